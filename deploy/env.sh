@@ -103,14 +103,15 @@ build_released() {
     released="$folder/portolan"
     if [ -x "$released" ]; then return 0; fi
     git cat-file -e "$1^{commit}" 2>/dev/null || return 1
-    # Without optimization, because that takes most of the time of a build.
-    quick=()
+    # Its dependencies with today's settings, so that they are compiled already. Its own crates without optimization,
+    # because that takes most of the time of a build.
+    quick=(--config profile.release.codegen-units=1 --config profile.release.debug=false)
     for crate in portolan portolan-{proto,oci,meta,store,trace,sabotage,peer,auth,consensus,replication,registry,api}; do
         quick+=(--config "profile.release.package.$crate.opt-level=0")
     done
     rm -rf "$folder" && mkdir -p "$folder/source" && git archive "$1" | tar -x -C "$folder/source" &&
         # As a dependency of a test, because RocksDB is compiled already for the features that this selects.
-        (cd "$folder/source" && CARGO_INCREMENTAL=0 cargo "${quick[@]}" test --release --locked --no-run \
+        (cd "$folder/source" && rm .cargo/config.toml && CARGO_INCREMENTAL=0 cargo "${quick[@]}" test --release --locked --no-run \
             -p portolan -p portolan-chaos-tests --test it) &&
         cp "$CARGO_TARGET_DIR/release/portolan" "$released.new" && mv "$released.new" "$released" || return 2
     rm -rf "$folder/source"

@@ -2,9 +2,9 @@
 #
 #   prepare_rocksdb [SUFFIX]    compiles it once per version into ~/.cache/portolan, and has cargo link that
 #
-# Its crate compiles each of 342 files alone, and spends more than half of the time on reading the same headers again.
-# Fourteen files to a unit take a quarter of it, with clang, which is faster than gcc here. The flags are those of the
-# crate's own build, at the level of optimization of RocksDB's own makefile.
+# Its crate compiles each of 342 files alone, and spends most of the time on the same headers and templates again. Four
+# units take a seventh of it, with clang, which is faster than gcc here, and 1 GB of memory each. The flags are those of
+# the crate's own build, at the level of optimization of RocksDB's own makefile.
 
 # crate_folder NAME: the unpacked sources of a crate in the version of Cargo.lock.
 crate_folder() {
@@ -18,8 +18,8 @@ rocksdb_units() {
     awk -v crate="$1" -v out="$2" '
         $1 == "" || $1 == "util/build_version.cc" { next }
         {
-            unit = out "/" int(files / 14) ".cc"
-            if (files % 14 == 0) print unit
+            unit = out "/" int(files / 86) ".cc"
+            if (files % 86 == 0) print unit
             printf "#include \"%s/rocksdb/%s\"\n", crate, $1 > unit
             files++
         }' "$1/rocksdb_lib_sources.txt" &&
@@ -55,7 +55,7 @@ prepare_rocksdb() {
     folder="$HOME/.cache/portolan/rocksdb/${crate##*/}-$(uname -m)-clang$(clang -dumpversion)${1:-}"
     if [ ! -e "$folder/librocksdb.a" ]; then
         mkdir -p "${folder%/*}"
-        echo "== compiling RocksDB (once; some four minutes on two cores)"
+        echo "== compiling RocksDB (once; some minutes)"
         if ! compile_rocksdb "$crate" "$folder"; then
             echo "RocksDB did not compile in groups of files; cargo compiles it file by file, which takes longer" >&2
             return 0

@@ -17,7 +17,7 @@ build_binary() {
     echo "== building portolan for $target (the first time takes half an hour on two cores)"
     library="$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')"
     # The path of the sources may contain spaces, so another character separates these flags.
-    printf -v flags '%s\x1f' --cfg tokio_unstable "--remap-path-prefix=$PWD=/portolan" \
+    printf -v flags '%s\x1f' "--remap-path-prefix=$PWD=/portolan" \
         "--remap-path-prefix=$folder=/target" "--remap-path-prefix=$cargo_home=/cargo" "--remap-path-prefix=$library"
     # Only crates contain C, so these flags need not name the sources.
     files="-ffile-prefix-map=$folder=/target -ffile-prefix-map=$cargo_home=/cargo"
