@@ -1,6 +1,6 @@
 //! Incremental computation of digests.
 
-use crate::digest::{Algorithm, Digest};
+use crate::digest::{Algorithm, Digest, prefers_vectors};
 use digest::common::hazmat::{SerializableState, SerializedState};
 use sha2::{Digest as _, Sha256, Sha512};
 use std::fmt;
@@ -9,7 +9,7 @@ use std::fmt;
 /// overflow. No real state exceeds this, so a state that does is damaged.
 const MAX_BLOCKS: u128 = 1 << 48;
 
-/// Computes a digest from pieces of content. The state can be saved and restored, so that an interrupted upload
+/// Computes a digest from pieces of content. The state can usually be saved and restored, so that an interrupted upload
 /// continues without reading its first bytes again.
 #[derive(Clone)]
 pub struct Hasher(HashState);
@@ -18,12 +18,28 @@ pub struct Hasher(HashState);
 enum HashState {
     Sha256(Sha256),
     Sha512(Sha512),
+    /// SHA-256 with vector instructions. `ring` does not expose its state.
+    VectorSha256(ring::digest::Context),
 }
 
 impl Hasher {
-    /// Creates a hasher without input.
+    /// Creates the fastest hasher for this processor. It may not be [restorable](Self::is_restorable).
     #[must_use]
     pub fn new(algorithm: Algorithm) -> Self {
+        if algorithm == Algorithm::Sha256 && prefers_vectors() {
+            Self::with_vectors()
+        } else {
+            Self::restorable(algorithm)
+        }
+    }
+
+    fn with_vectors() -> Self {
+        Self(HashState::VectorSha256(ring::digest::Context::new(&ring::digest::SHA256)))
+    }
+
+    /// Creates a hasher whose state can be restored. Use it to hash content again, so that this happens only once.
+    #[must_use]
+    pub fn restorable(algorithm: Algorithm) -> Self {
         Self(match algorithm {
             Algorithm::Sha256 => HashState::Sha256(Sha256::new()),
             Algorithm::Sha512 => HashState::Sha512(Sha512::new()),
@@ -33,9 +49,15 @@ impl Hasher {
     #[must_use]
     pub const fn algorithm(&self) -> Algorithm {
         match &self.0 {
-            HashState::Sha256(_) => Algorithm::Sha256,
+            HashState::Sha256(_) | HashState::VectorSha256(_) => Algorithm::Sha256,
             HashState::Sha512(_) => Algorithm::Sha512,
         }
+    }
+
+    /// Whether [`Hasher::restore`] accepts the saved state.
+    #[must_use]
+    pub const fn is_restorable(&self) -> bool {
+        !matches!(self.0, HashState::VectorSha256(_))
     }
 
     /// Adds the next bytes.
@@ -43,6 +65,7 @@ impl Hasher {
         match &mut self.0 {
             HashState::Sha256(hash) => hash.update(bytes),
             HashState::Sha512(hash) => hash.update(bytes),
+            HashState::VectorSha256(hash) => hash.update(bytes),
         }
     }
 
@@ -52,16 +75,18 @@ impl Hasher {
         match self.0 {
             HashState::Sha256(hash) => Digest::pad(Algorithm::Sha256, &hash.finalize()),
             HashState::Sha512(hash) => Digest::pad(Algorithm::Sha512, &hash.finalize()),
+            HashState::VectorSha256(hash) => Digest::pad(Algorithm::Sha256, hash.finish().as_ref()),
         }
     }
 
-    /// Returns the state: 104 bytes for SHA-256, 208 for SHA-512. Only the same minor version of the `sha2` crate can
-    /// read it. If [`Hasher::restore`] refuses it, hash the content again.
+    /// Returns the state: 104 bytes for SHA-256, 208 for SHA-512, none if it is not restorable. Only the same minor
+    /// version of the `sha2` crate can read it. If [`Hasher::restore`] refuses it, hash the content again.
     #[must_use]
     pub fn save(&self) -> Vec<u8> {
         match &self.0 {
             HashState::Sha256(hash) => hash.serialize().to_vec(),
             HashState::Sha512(hash) => hash.serialize().to_vec(),
+            HashState::VectorSha256(_) => Vec::new(),
         }
     }
 
@@ -108,8 +133,8 @@ mod tests {
 
     #[test]
     fn a_state_of_another_algorithm_or_length_is_refused() {
-        let sha256 = Hasher::new(Algorithm::Sha256).save();
-        let sha512 = Hasher::new(Algorithm::Sha512).save();
+        let sha256 = Hasher::restorable(Algorithm::Sha256).save();
+        let sha512 = Hasher::restorable(Algorithm::Sha512).save();
         assert_eq!((sha256.len(), sha512.len()), (104, 208));
         assert!(Hasher::restore(Algorithm::Sha512, &sha256).is_none());
         assert!(Hasher::restore(Algorithm::Sha256, &sha512).is_none());
@@ -124,7 +149,7 @@ mod tests {
     #[test]
     fn a_state_with_an_impossible_block_count_is_refused() {
         for algorithm in Algorithm::ALL {
-            let mut hasher = Hasher::new(algorithm);
+            let mut hasher = Hasher::restorable(algorithm);
             hasher.update(&[7; 3 * 128]);
             let saved = hasher.save();
             let (words, block) = if algorithm == Algorithm::Sha256 { (32, 64) } else { (64, 128) };
@@ -148,12 +173,22 @@ mod tests {
 
     proptest! {
         #[test]
+        fn both_implementations_of_sha256_agree(pieces in vec(vec(any::<u8>(), 0..200), 0..8)) {
+            let [vectors, restorable] = [Hasher::with_vectors(), Hasher::restorable(Algorithm::Sha256)].map(|mut hasher| {
+                pieces.iter().for_each(|piece| hasher.update(piece));
+                assert_eq!(Hasher::restore(Algorithm::Sha256, &hasher.save()).is_some(), hasher.is_restorable());
+                hasher.finish()
+            });
+            prop_assert_eq!(vectors, restorable);
+        }
+
+        #[test]
         fn a_resumed_hash_of_pieces_equals_the_digest_of_the_whole(
             pieces in vec(vec(any::<u8>(), 0..200), 0..8),
             pause in 0usize..8,
         ) {
             for algorithm in Algorithm::ALL {
-                let mut hasher = Hasher::new(algorithm);
+                let mut hasher = Hasher::restorable(algorithm);
                 for (index, piece) in pieces.iter().enumerate() {
                     if index == pause {
                         hasher = Hasher::restore(algorithm, &hasher.save()).unwrap();

@@ -51,7 +51,7 @@ fn check_hash(algorithm: Algorithm, input: &[u8]) {
     check_round_trip(whole);
     let cut = input.first().map_or(0, |byte| usize::from(*byte) % (input.len() + 1));
     let (before, after) = input.split_at(cut);
-    let mut hasher = Hasher::new(algorithm);
+    let mut hasher = Hasher::restorable(algorithm);
     hasher.update(before);
     let mut hasher = Hasher::restore(algorithm, &hasher.save()).expect("cannot restore a saved state");
     hasher.update(after);
@@ -60,7 +60,7 @@ fn check_hash(algorithm: Algorithm, input: &[u8]) {
 
 /// A damaged state must not cause a panic.
 fn check_restore(algorithm: Algorithm, input: &[u8]) {
-    let length = Hasher::new(algorithm).save().len();
+    let length = Hasher::restorable(algorithm).save().len();
     assert!(input.len() == length || Hasher::restore(algorithm, input).is_none(), "a state of {} bytes", input.len());
     let Some(state) = input.get(..length) else { return };
     if let Some(mut hasher) = Hasher::restore(algorithm, state) {

@@ -79,10 +79,10 @@ pub(crate) enum SessionFile {
 
 impl SessionFile {
     /// The place of a part between two requests. A synced part is closed: a session may be idle for a day, and
-    /// thousands of them must not hold as many open files. The next request usually follows soon. So a part that was
-    /// never synced stays open, until the sweep syncs it or the last request turns it into a blob.
+    /// thousands of them must not hold as many open files. The next request usually follows soon. So a part that would
+    /// have to be read again stays open, until the sweep closes it or the last request turns it into a blob.
     pub(crate) fn at_rest(part: Part) -> Self {
-        if part.is_durable() { Self::Closed } else { Self::Open(Box::new(part)) }
+        if part.is_cheap_to_reopen() { Self::Closed } else { Self::Open(Box::new(part)) }
     }
 }
 

@@ -164,9 +164,11 @@ impl ReceivedChunks {
         if chunks.present != present || sums.next().is_some() || hashed > chunks.run_end(0) {
             return None;
         }
-        // If another version of the hash wrote its state, the front is hashed again.
-        if let Some(hasher) = Hasher::restore(algorithm, hash) {
-            (chunks.hashed, chunks.hasher) = (hashed, hasher);
+        match Hasher::restore(algorithm, hash) {
+            Some(hasher) => (chunks.hashed, chunks.hasher) = (hashed, hasher),
+            // The state is missing or of another version, so the front is hashed again.
+            None if hashed > 0 => chunks.hasher = Hasher::restorable(algorithm),
+            None => {}
         }
         Some(chunks)
     }

@@ -114,6 +114,12 @@ impl Part {
         !self.is_empty() && self.synced_len == self.len()
     }
 
+    /// Whether the part could be opened again without reading its bytes.
+    #[must_use]
+    pub fn is_cheap_to_reopen(&self) -> bool {
+        self.is_durable() && self.progress.hasher.is_restorable()
+    }
+
     /// Appends bytes. After an error the part has none of them and remains usable.
     ///
     /// # Errors

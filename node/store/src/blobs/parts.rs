@@ -280,7 +280,7 @@ fn rewrite(file: &File, path: &Path, algorithm: Algorithm) -> Result<PartProgres
 }
 
 fn rehash(mut file: &File, path: &Path, algorithm: Algorithm) -> Result<PartProgress, StoreError> {
-    let mut progress = PartProgress::new(algorithm);
+    let mut progress = PartProgress::restorable(algorithm);
     let mut buffer = vec![0; 256 << 10];
     loop {
         let read = file.read(&mut buffer).map_err(|source| files::io("reading", path, source))?;

@@ -32,8 +32,8 @@ pub(super) enum SavedProgress {
     /// All bytes of the file count; see [`super::unsynced`].
     Unsynced(Algorithm),
     Complete(Box<PartProgress>),
-    /// Only the length of the durable prefix, because another version of the hash wrote the rest. Hash the prefix
-    /// again.
+    /// Only the length of the durable prefix, because the state of the hash is missing or of another version. Hash
+    /// the prefix again.
     OffsetOnly(Algorithm, u64),
     /// The state of a chunked part.
     Chunks(Box<ReceivedChunks>),
@@ -54,6 +54,11 @@ impl SavedProgress {
 impl PartProgress {
     pub(super) fn new(algorithm: Algorithm) -> Self {
         Self { hasher: Hasher::new(algorithm), sums: ChunkSumsBuilder::default() }
+    }
+
+    /// Like [`Self::new`], for a part that is hashed again; see [`Hasher::restorable`].
+    pub(super) fn restorable(algorithm: Algorithm) -> Self {
+        Self { hasher: Hasher::restorable(algorithm), sums: ChunkSumsBuilder::default() }
     }
 
     /// Length of the prefix in bytes.
@@ -128,7 +133,7 @@ mod tests {
         let bytes: Vec<u8> = (0..700_001_u32).map(|index| (index % 253) as u8).collect();
         for algorithm in Algorithm::ALL {
             for cut in [0, 1, 262_143, 262_144, 262_145, 700_000] {
-                let mut progress = PartProgress::new(algorithm);
+                let mut progress = PartProgress::restorable(algorithm);
                 progress.update(&bytes[..cut]);
                 let Some(SavedProgress::Complete(mut resumed)) = PartProgress::decode(&progress.encode()) else {
                     panic!("cut {cut}")
@@ -146,7 +151,7 @@ mod tests {
     fn rewinding_to_a_mark_discards_later_bytes() {
         let bytes = vec![9; 900_000];
         for cut in [0, 1, 262_144, 300_000, 800_000] {
-            let mut progress = PartProgress::new(Algorithm::Sha256);
+            let mut progress = PartProgress::restorable(Algorithm::Sha256);
             progress.update(&bytes[..cut]);
             let (mark, before) = (progress.mark(), progress.encode());
             progress.update(&bytes[cut..]);
@@ -158,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_damaged_state_is_detected() {
-        let encoded = PartProgress::new(Algorithm::Sha256).encode();
+        let encoded = PartProgress::restorable(Algorithm::Sha256).encode();
         for bit in 0..encoded.len() * 8 {
             let mut damaged = encoded.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
