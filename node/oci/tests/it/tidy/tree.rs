@@ -119,7 +119,9 @@ pub(crate) fn dependencies(manifest: &toml::Table) -> BTreeSet<String> {
     const TABLES: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
     let mut found = BTreeSet::new();
     let per_target = manifest.get("target").and_then(toml::Value::as_table);
-    let targets = per_target.into_iter().flat_map(|targets| targets.values()).filter_map(toml::Value::as_table);
+    // Dependencies for no target at all only pin versions.
+    let targets = per_target.into_iter().flatten().filter(|(target, _)| *target != "cfg(any())");
+    let targets = targets.filter_map(|(_, tables)| tables.as_table());
     for place in std::iter::once(manifest).chain(targets) {
         for table in TABLES.iter().filter_map(|table| place.get(*table)?.as_table()) {
             for (key, value) in table {
@@ -144,6 +146,8 @@ fn dependencies_are_found_in_all_tables_and_under_an_alias() {
         d = "1"
         [target.'cfg(unix)'.dependencies]
         e = "1"
+        [target.'cfg(any())'.dependencies]
+        f = "=1.0.0"
     "#;
     let found = dependencies(&manifest.parse().unwrap());
     assert_eq!(found.into_iter().collect::<Vec<_>>(), ["a", "b", "c", "d", "e"]);
