@@ -1,7 +1,8 @@
 //! Limits guesses of passwords and secrets.
 //!
 //! Only different wrong credentials count, because programs repeat one wrong password for ever. Nobody is locked out of
-//! an account: a network from which a user has signed in has a limit of its own for that user.
+//! an account: the limit of a name applies only to networks that have guessed for it themselves, and a network from
+//! which a user has signed in has a limit of its own for that user.
 
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -9,16 +10,22 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// Time for which wrong credentials count.
 const WINDOW: Duration = Duration::from_secs(60);
 /// Different wrong credentials from one network within [`WINDOW`].
 const PER_NETWORK: usize = 30;
-/// Different wrong credentials for one name within [`WINDOW`], except from networks with a limit of their own for it.
+/// Different wrong credentials for one name within [`WINDOW`]. After these, each network has a single attempt, unless it
+/// has a limit of its own for the name.
 const PER_NAME: usize = 100;
+/// Passwords from one network that are checked at the same time. A guess counts only after its check, so more of them
+/// would pass the limits together, and leave no capacity for the passwords of others.
+const CONCURRENT_CHECKS: usize = 8;
 /// Time for which a network has a limit of its own for a user who has signed in from there.
 const TRUSTED: Duration = Duration::from_secs(24 * 60 * 60);
 /// Number of networks and names whose guesses are known.
@@ -36,8 +43,7 @@ pub(crate) struct SignInAttempt {
 enum GuessSource {
     Network(IpAddr),
     Name(u64),
-    /// A user who has signed in from this network.
-    Known(IpAddr, u64),
+    NameFromNetwork(IpAddr, u64),
 }
 
 /// The wrong credentials of one source.
@@ -45,6 +51,13 @@ struct GuessWindow {
     began: Instant,
     /// Hashes of the different ones.
     seen: BTreeSet<u64>,
+}
+
+impl GuessWindow {
+    /// Time until the window ends, if it has at least this number of guesses.
+    fn wait(&self, limit: usize, now: Instant) -> Option<Duration> {
+        (self.began + WINDOW).checked_duration_since(now).filter(|left| !left.is_zero() && self.seen.len() >= limit)
+    }
 }
 
 /// A check of a password that has not ended. If its client disconnects, the node has the same work, but remembers no
@@ -77,6 +90,7 @@ pub(crate) struct GuessLimits {
     windows: Mutex<LruCache<GuessSource, GuessWindow>>,
     /// The last successful sign-in to each name from each network.
     trusted: Mutex<LruCache<(IpAddr, u64), Instant>>,
+    check_slots: Mutex<LruCache<IpAddr, Arc<Semaphore>>>,
 }
 
 impl GuessLimits {
@@ -86,12 +100,20 @@ impl GuessLimits {
             abandoned: AtomicU64::new(0),
             windows: Mutex::new(LruCache::sparse(SOURCES)),
             trusted: Mutex::new(LruCache::sparse(SOURCES)),
+            check_slots: Mutex::new(LruCache::sparse(SOURCES)),
         }
     }
 
     /// `name`: the user, if the credentials are for one.
     pub(crate) fn attempt(&self, address: Option<IpAddr>, name: Option<&str>) -> SignInAttempt {
         SignInAttempt { network: address.map(network), name: name.map(|name| self.hasher.hash_one(name)) }
+    }
+
+    /// Waits until the network of an attempt may begin another check of a password. Keep the result during the check.
+    pub(crate) async fn check_slot(&self, attempt: SignInAttempt) -> Option<OwnedSemaphorePermit> {
+        let create = || Arc::new(Semaphore::new(CONCURRENT_CHECKS));
+        let slots = Arc::clone(self.check_slots.lock().get_or_insert(attempt.network?, create));
+        slots.acquire_owned().await.ok()
     }
 
     /// Call this before the check of a password.
@@ -107,13 +129,15 @@ impl GuessLimits {
     fn wait_at(&self, attempt: SignInAttempt, now: Instant) -> Option<u64> {
         let sources = self.sources(attempt, now);
         let mut windows = self.windows.lock();
-        let waits = sources.into_iter().flatten().filter_map(|(source, limit)| {
-            let window = windows.get(&source).filter(|window| window.seen.len() >= limit)?;
-            let left = (window.began + WINDOW).checked_duration_since(now).filter(|left| !left.is_zero())?;
-            // Rounded up, so that the client does not come too early.
-            Some(left.as_secs() + 1)
+        let mut wait = |source, limit| windows.get(&source)?.wait(limit, now);
+        let waits = sources.into_iter().flatten().filter_map(|(source, limit)| match (source, attempt.network) {
+            (GuessSource::Name(name), Some(network)) => {
+                Some(wait(source, limit)?.min(wait(GuessSource::NameFromNetwork(network, name), 1)?))
+            }
+            _ => wait(source, limit),
         });
-        waits.max()
+        // Rounded up, so that the client does not come too early.
+        waits.max().map(|left| left.as_secs() + 1)
     }
 
     /// Counts wrong credentials, which `fingerprint` distinguishes from others.
@@ -147,16 +171,16 @@ impl GuessLimits {
     }
 
     /// The sources whose guesses an attempt counts for, with their limits.
-    fn sources(&self, attempt: SignInAttempt, now: Instant) -> [Option<(GuessSource, usize)>; 2] {
+    fn sources(&self, attempt: SignInAttempt, now: Instant) -> [Option<(GuessSource, usize)>; 3] {
         let SignInAttempt { network, name } = attempt;
-        if let (Some(network), Some(name)) = (network, name)
-            && let Some(at) = self.trusted.lock().get(&(network, name))
-            && now.saturating_duration_since(*at) < TRUSTED
-        {
-            return [Some((GuessSource::Known(network, name), PER_NETWORK)), None];
+        let both = network.zip(name);
+        let own = both.map(|(network, name)| (GuessSource::NameFromNetwork(network, name), PER_NETWORK));
+        let signed_in = both.and_then(|both| self.trusted.lock().get(&both).copied());
+        if signed_in.is_some_and(|at| now.saturating_duration_since(at) < TRUSTED) {
+            return [own, None, None];
         }
         let network = network.map(|network| (GuessSource::Network(network), PER_NETWORK));
-        [network, name.map(|name| (GuessSource::Name(name), PER_NAME))]
+        [own, network, name.map(|name| (GuessSource::Name(name), PER_NAME))]
     }
 }
 
@@ -174,7 +198,10 @@ fn network(address: IpAddr) -> IpAddr {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{Duration, GuessLimits, Instant, PER_NAME, PER_NETWORK, SignInAttempt, TRUSTED, WINDOW};
+    use super::{
+        CONCURRENT_CHECKS, Duration, GuessLimits, Instant, PER_NAME, PER_NETWORK, SignInAttempt, TRUSTED, WINDOW,
+    };
+    use futures::FutureExt;
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -234,8 +261,6 @@ mod tests {
         };
         guess_at(now);
         assert_eq!(limits.wait_at(own, now), None);
-        assert!(limits.wait_at(attempt(&limits, "192.0.2.2", "alice"), now).is_some());
-        assert_eq!(limits.wait_at(attempt(&limits, "192.0.2.2", "bob"), now), None);
         for fingerprint in 0..PER_NETWORK as u64 {
             assert_eq!(limits.wait_at(own, now), None, "{fingerprint}");
             limits.failed_at(own, fingerprint, now);
@@ -243,6 +268,34 @@ mod tests {
         assert!(limits.wait_at(own, now).is_some(), "the own network may not guess for ever");
         assert_eq!(limits.wait_at(attempt(&limits, "192.0.2.1", "bob"), now), None);
         guess_at(now + TRUSTED);
+        limits.failed_at(own, 1, now + TRUSTED);
         assert!(limits.wait_at(own, now + TRUSTED).is_some(), "the exemption ends");
+    }
+
+    #[test]
+    fn after_many_guesses_for_a_name_each_network_has_one_attempt() {
+        let (limits, now) = (GuessLimits::new(), Instant::now());
+        for fingerprint in 0..PER_NAME as u64 {
+            limits.failed_at(attempt(&limits, &format!("198.51.100.{}", fingerprint % 10), "alice"), fingerprint, now);
+        }
+        assert!(limits.wait_at(attempt(&limits, "198.51.100.1", "alice"), now).is_some());
+        assert_eq!(limits.wait_at(attempt(&limits, "198.51.100.1", "bob"), now), None);
+        let owner = attempt(&limits, "192.0.2.1", "alice");
+        limits.failed_at(attempt(&limits, "192.0.2.1", "bob"), 1, now);
+        assert_eq!(limits.wait_at(owner, now), None, "the owner can sign in from a new network");
+        limits.failed_at(owner, 1, now);
+        assert!(limits.wait_at(owner, now).is_some());
+        assert_eq!(limits.wait_at(owner, now + WINDOW), None);
+    }
+
+    #[test]
+    fn a_network_with_many_running_checks_waits_and_others_do_not() {
+        let limits = GuessLimits::new();
+        let slot = |address, name| limits.check_slot(attempt(&limits, address, name)).now_or_never();
+        let mut running: Vec<_> = (0..CONCURRENT_CHECKS).map(|_| slot("192.0.2.1", "alice").unwrap()).collect();
+        assert!(slot("192.0.2.1", "bob").is_none());
+        assert!(slot("192.0.2.2", "alice").is_some());
+        running.pop();
+        assert!(slot("192.0.2.1", "bob").is_some());
     }
 }

@@ -303,6 +303,7 @@ impl Identifier {
         let check = match known {
             Some(check) if check.counts(revision, now_ms) => check,
             earlier => {
+                let _slot = self.guesses.check_slot(attempt).await;
                 if let Some(retry_after_s) = self.guesses.wait_s(attempt) {
                     return Ok(CheckedCredentials::refused(Defect::Guessing { retry_after_s }));
                 }
