@@ -53,7 +53,8 @@ pub(crate) use principals::{
     UserSetArgs, principal,
 };
 pub(crate) use recovery::{
-    BackupArgs, DrCommand, DrillArgs, RecoverArgs, RestoreArgs, ScrubArgs, TagListArgs, TagRollbackArgs,
+    BackupArgs, BackupTargetArgs, DrCommand, DrillArgs, RecoverArgs, RestoreArgs, ScrubArgs, TagListArgs,
+    TagRollbackArgs,
 };
 pub(crate) use repo::{InheritableSetting, RepoCommand, RepoSetArgs, RepoShowArgs};
 use std::path::PathBuf;

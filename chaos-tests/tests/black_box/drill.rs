@@ -1,6 +1,7 @@
 //! `portolan dr drill`: a region fails on purpose, and returns alone, whatever happens to the command.
 
 use crate::operator_cli::program;
+use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::LogMark;
 use portolan_test_kit::geo::{self, Geo, Plan};
@@ -10,6 +11,8 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
 
 /// Time limit for each step, on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -166,6 +169,31 @@ async fn a_region_that_the_majority_needs_does_not_fail_on_purpose() -> Result<(
     let message = refused.err().ok_or("the drill has begun")?.to_string();
     assert!(message.contains(&format!("without {region}")) && message.contains("no majority"), "{message}");
     cluster.wait_writable(leader).await?;
+    cluster.stop().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_a_terminal_only_the_name_of_the_region_begins_a_drill() -> Result<()> {
+    if !tool::installed_or_skip("script", "on_a_terminal_only_the_name_of_the_region_begins_a_drill") {
+        return Ok(());
+    }
+    let mut cluster = Cluster::start(Options::patient()).await?;
+    let (region, eu, folder) = (&cluster.nodes()[AP].region, &cluster.nodes()[EU], tempfile::tempdir()?);
+    let server = format!("--server {} --token-file {}/admin.token", eu.registry, eu.data.display());
+    let drill = format!("{} dr drill --region {region} --for 1s {server}", binary().display());
+    for (answer, begins) in [("yes", false), (region.as_str(), true)] {
+        let mut script = Command::new("script");
+        script.args(["-qec", &drill, "/dev/null"]).current_dir(folder.path()).kill_on_drop(true);
+        let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut keyboard = script.stdin.take().ok_or("no standard input")?;
+        keyboard.write_all(format!("{answer}\n").as_bytes()).await?;
+        let output = tokio::time::timeout(2 * WITHIN, script.wait_with_output()).await??;
+        let screen = String::from_utf8_lossy(&output.stdout);
+        assert!(screen.contains("Type the name of the region"), "{screen}");
+        assert_eq!(screen.contains("not confirmed"), !begins, "{screen}");
+        assert_eq!(latest(&cluster, EU).await?.to_string().contains(region.as_str()), begins);
+    }
     cluster.stop().await?;
     Ok(())
 }

@@ -184,6 +184,51 @@ async fn a_moment_between_two_pushes_has_the_first_image() -> Result<()> {
     Ok(())
 }
 
+/// The options that the error of a damaged backup advises.
+fn advised_options(output: &CommandOutput) -> Result<Vec<&str>> {
+    let (_, options) = output.stderr.split_once(", add ").ok_or_else(|| output.stderr.clone())?;
+    Ok(options.split_whitespace().collect())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_earlier_backup_and_the_log_replace_a_damaged_backup() -> Result<()> {
+    let (mut old, root) = (small_cluster().await?, tempfile::tempdir()?);
+    let place = Place::folder(&root.path().join("backup"));
+    let images = [1, 2].map(|seed| Image::seeded(seed, &[50_000]));
+    let mut command = place.command(&old, &["--every", "10s"]).spawn()?;
+    wait::until("the first backup", WITHIN, async || place.backups().pop().ok_or_else(|| "none".to_owned())).await?;
+    for (image, tag) in images.iter().zip(["v1", "v2"]) {
+        old.registry(0).push(REPO, tag, image).await?;
+        place.wait_logged(image).await?;
+    }
+    command.kill().await?;
+    place.back_up(&old, &[]).await?.success_output()?;
+    old.stop().await?;
+
+    let listing = run(program(&["backup", &place.target, "--list", "--json"])).await?.json()?;
+    let backups = listing["backups"].as_array().ok_or("no list")?;
+    let ids: Vec<&str> = backups.iter().rev().filter_map(|backup| backup["id"].as_str()).collect();
+    assert_eq!(ids, place.backups(), "{listing}");
+    assert_eq!((&listing["latest_moment"], &listing["damaged"]), (&backups[0]["at"], &json!([])), "{listing}");
+    let backup_file = |id: &str, name| place.files.join("backups").join(id).join(name);
+    for id in &ids[1..] {
+        std::fs::write(backup_file(id, "state.gz"), "damaged")?;
+    }
+    let mut node = Machine::new(root.path(), "new")?;
+    let unknown = node.restore(&place, &["--backup", "yesterday"]).await?;
+    assert!(unknown.code == Some(1) && unknown.stderr.contains("--list"), "{}", unknown.stderr);
+    let refused = node.restore(&place, &[]).await?;
+    assert_eq!(advised_options(&refused)?, ["--backup", ids[0]]);
+    node.restore(&place, &["--backup", ids[0]]).await?.success_output()?;
+    node.start().await?;
+    node.registry().pull_and_compare(REPO, "v2", &images[1]).await?;
+
+    std::fs::write(backup_file(ids[0], "backup.json"), "damaged")?;
+    let output = run(program(&["backup", &place.target, "--list"])).await?;
+    assert!(output.code == Some(1) && output.stdout.contains(&format!("{}/backup.json", ids[0])), "{}", output.stdout);
+    Ok(())
+}
+
 /// Changes the bytes of a file.
 type Damage = fn(&mut Vec<u8>);
 
@@ -223,8 +268,7 @@ async fn a_damaged_backup_is_named_with_the_latest_intact_one() -> Result<()> {
         assert!(output.code == Some(1) && output.stderr.contains(file), "{name}: {}", output.stderr);
         assert!(node.is_empty(), "{name}");
         // The message has the option that restores the older one.
-        let (_, moment) = output.stderr.split_once("--at ").ok_or_else(|| output.stderr.clone())?;
-        let summary = node.restore(&place, &["--at", moment.trim()]).await?.json()?;
+        let summary = node.restore(&place, &advised_options(&output)?).await?.json()?;
         assert_eq!(summary["images"], 1, "{name}: {summary}");
         std::fs::write(&path, intact)?;
     }

@@ -48,6 +48,9 @@ pub(crate) struct BackupArgs {
     /// Also restore a cluster in a temporary folder, and pull images from it
     #[arg(long, requires = "verify", conflicts_with = "metadata_only")]
     pub(crate) restore: bool,
+    /// List the backups in the target instead of making one; needs no cluster
+    #[arg(long, conflicts_with_all = ["every", "keep", "metadata_only", "same_disk", "verify"])]
+    pub(crate) list: bool,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }
@@ -61,6 +64,9 @@ pub(crate) struct RestoreArgs {
     /// Restore the state as of this time in UTC, such as 2026-12-18T09:30Z [default: the latest]
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(crate) at: Option<u64>,
+    /// Begin with this backup, and apply the stored changes since then [default: the latest one up to --at]
+    #[arg(long, value_name = "ID")]
+    pub(crate) backup: Option<String>,
     /// Region of this node
     #[arg(long, value_name = "REGION", default_value = "main", value_parser = region)]
     pub(crate) region: String,

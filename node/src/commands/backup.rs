@@ -11,6 +11,7 @@ mod create;
 pub(crate) mod error;
 mod follower;
 mod images;
+mod listing;
 mod place;
 pub(crate) mod progress;
 mod report;
@@ -49,11 +50,14 @@ const TRIAL_IMAGES: usize = 3;
 /// Pause after the first failed backup, and the longest one.
 const PAUSES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(600)];
 
-/// Backs up the cluster, once or at an interval.
+/// Backs up the cluster, once or at an interval, or lists its backups.
 ///
 /// # Errors
 /// The cluster or the target failed, or the backup lacks blobs.
 pub(crate) async fn run(args: &BackupArgs) -> Result<(), CommandError> {
+    if args.list {
+        return Ok(listing::print_backups(&args.target, args.query.json).await?);
+    }
     let client = NodeClient::from_args(&args.query.server)?;
     let data = own_data_dir().filter(|_| !args.same_disk);
     let target = open_target(&args.target.target, args.target.target_ca.as_deref(), data)?;

@@ -65,12 +65,19 @@ pub(crate) enum BackupError {
         /// Time of the oldest backup.
         oldest: String,
     },
+    /// The target has no backup with the requested id up to the requested moment.
+    #[error("{place} has no backup {id:?} from before the time to restore; see `portolan backup {place} --list`")]
+    UnknownBackup {
+        /// The target.
+        place: String,
+        id: String,
+    },
     /// A file that a restoration needs is damaged.
     #[error("{source}\n{}", advice(intact.as_ref()))]
     DamagedBackup {
         /// The damage.
         source: BackupTargetError,
-        /// Time of the latest intact backup.
+        /// Options that restore the latest intact state.
         intact: Option<String>,
     },
     /// The disk has not enough space for the blobs.
@@ -123,7 +130,7 @@ pub(crate) enum BackupError {
     #[error("the backup lacks {0} blobs that the cluster could not return")]
     Incomplete(usize),
     /// Files of the backup are damaged.
-    #[error("{0} files of the backup were damaged")]
+    #[error("damaged files in the backup: {0}")]
     DamageFound(usize),
     /// Others could take the removal of old backups for dead.
     #[error("{0} responds too slowly to remove old backups; the next backup continues")]
@@ -165,7 +172,7 @@ impl From<BackupError> for CommandError {
 /// What to restore instead of a damaged backup.
 fn advice(intact: Option<&String>) -> String {
     match intact {
-        Some(moment) => format!("Nothing was changed. To restore the latest intact backup, add --at {moment}"),
+        Some(options) => format!("Nothing was changed. To restore the latest intact state, add {options}"),
         None => "Nothing was changed. There is no older backup that is intact.".to_owned(),
     }
 }

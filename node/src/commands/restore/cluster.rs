@@ -34,13 +34,13 @@ pub(super) async fn restore_cluster<'a>(
     node.check_client_certificate(&args.region, &peer_address)?;
     let target = BackupTarget::open(&args.target.target, args.target.target_ca.as_deref());
     let target = target.map_err(BackupError::from)?;
-    let plan = choose(&target, args.at).await?;
+    let plan = choose(&target, args.backup.as_deref(), args.at).await?;
     let id = ulid::Ulid::new().to_string();
     let data = match restore_data(&target, &plan, &node.restoring(), &id, sample).await {
         Ok(data) => data,
         Err(error) => {
             node.end_restoration(false)?;
-            return Err(explain(&target, &plan.backup, error).await.into());
+            return Err(explain(&target, &plan.backup, plan.until_ms, error).await.into());
         }
     };
     let authority = Authority::create(&id, SystemTime::now()).map_err(SetupError::Trust)?;

@@ -3,7 +3,7 @@
 use crate::commands::backup::archive::read_blob_list;
 use crate::commands::backup::error::BackupError;
 use portolan_backup::{
-    BackupRecord, BackupTarget, BackupTargetError, FileReader, StoredLog, stored_backups, stored_log,
+    BackupFile, BackupRecord, BackupTarget, BackupTargetError, FileReader, StoredLog, stored_backups, stored_log,
 };
 use portolan_registry::rfc3339;
 
@@ -15,67 +15,91 @@ pub(super) struct RestorePlan {
     pub(super) until_ms: Option<u64>,
 }
 
-/// Finds the latest backup that is not later than the moment, and the log up to the moment.
+/// Finds the backup with an id, or else the latest one that is not later than the moment, and the log up to the moment.
 ///
 /// # Errors
-/// The target failed, has no such backup, or has a later one whose description is damaged.
-pub(super) async fn choose(target: &BackupTarget, until_ms: Option<u64>) -> Result<RestorePlan, BackupError> {
+/// The target failed, has no such backup, or may have a later one whose description is damaged.
+pub(super) async fn choose(
+    target: &BackupTarget,
+    id: Option<&str>,
+    until_ms: Option<u64>,
+) -> Result<RestorePlan, BackupError> {
     let stored = stored_backups(target).await?;
     let oldest = stored.complete.last().map(|backup| rfc3339(backup.at_ms));
     let mut early = stored.complete.into_iter().filter(|backup| until_ms.is_none_or(|until| backup.at_ms <= until));
-    let backup = early.next();
+    let backup = early.find(|backup| id.is_none_or(|id| backup.id == id));
     for damage in stored.damaged {
-        // Without a moment, the damaged one may be the latest, and must not be passed over in silence.
-        if until_ms.is_none() {
-            return Err(BackupError::DamagedBackup {
-                source: damage,
-                intact: backup.map(|backup| rfc3339(backup.at_ms)),
-            });
+        // The damaged one may be the latest, so only the operator may pass over it.
+        if id.is_none() && until_ms.is_none() {
+            let intact = latest_intact(target, u64::MAX, None).await;
+            return Err(BackupError::DamagedBackup { source: damage, intact });
         }
         eprintln!("portolan: ignoring a backup: {damage}");
     }
     let Some(backup) = backup else {
         let place = target.place().to_owned();
-        return Err(match oldest {
-            Some(oldest) => BackupError::NoBackupBefore { place, oldest },
-            None => BackupError::NoBackup(place),
+        return Err(match (oldest, id) {
+            (None, _) => BackupError::NoBackup(place),
+            (Some(_), Some(id)) => BackupError::UnknownBackup { place, id: id.to_owned() },
+            (Some(oldest), None) => BackupError::NoBackupBefore { place, oldest },
         });
     };
     let log = match stored_log(target, &backup, until_ms).await {
         Ok(log) => log,
-        Err(error) => return Err(explain(target, &backup, error.into()).await),
+        Err(error) => return Err(explain(target, &backup, until_ms, error.into()).await),
     };
     Ok(RestorePlan { backup, log, until_ms })
 }
 
-/// Adds to the error of a damaged file which backup can be restored instead.
-pub(super) async fn explain(target: &BackupTarget, backup: &BackupRecord, error: BackupError) -> BackupError {
+/// Adds to the error of a damaged file what can be restored instead.
+pub(super) async fn explain(
+    target: &BackupTarget,
+    backup: &BackupRecord,
+    until_ms: Option<u64>,
+    error: BackupError,
+) -> BackupError {
     match error {
         BackupError::Target(source) if source.is_damage() => {
-            let intact = latest_intact(target, backup.at_ms).await.map(|backup| rfc3339(backup.at_ms));
-            BackupError::DamagedBackup { source, intact }
+            BackupError::DamagedBackup { source, intact: latest_intact(target, backup.at_ms, until_ms).await }
         }
         other => other,
     }
 }
 
-/// The latest backup up to a time whose state and list of blobs are intact.
-async fn latest_intact(target: &BackupTarget, until_ms: u64) -> Option<BackupRecord> {
+/// Returns the options that restore the latest intact backup up to `backup_ms`, and its log up to `until_ms` or up to
+/// the first damaged file.
+async fn latest_intact(target: &BackupTarget, backup_ms: u64, until_ms: Option<u64>) -> Option<String> {
     let stored = stored_backups(target).await.ok()?;
-    for backup in stored.complete.into_iter().filter(|backup| backup.at_ms <= until_ms) {
+    for backup in stored.complete.into_iter().filter(|backup| backup.at_ms <= backup_ms) {
         let has_list = match &backup.blobs {
             Some(list) => read_blob_list(target, list).await.is_ok(),
             None => true,
         };
-        if has_list && is_intact(target, &backup).await.is_ok() {
-            return Some(backup);
+        if has_list && check(target, &backup.state).await.is_ok() {
+            let end = end_before_damage(target, &backup, until_ms).await;
+            let at = end.map_or_else(String::new, |end_ms| format!(" --at {}", rfc3339(end_ms)));
+            return Some(format!("--backup {}{at}", backup.id));
         }
     }
     None
 }
 
-async fn is_intact(target: &BackupTarget, backup: &BackupRecord) -> Result<(), BackupTargetError> {
-    let mut state = FileReader::new(target, &backup.state);
-    while state.next().await?.is_some() {}
+/// Returns the time up to which the log of a backup is intact; `None` if all of it is, up to `until_ms`.
+async fn end_before_damage(target: &BackupTarget, backup: &BackupRecord, until_ms: Option<u64>) -> Option<u64> {
+    let mut end_ms = backup.at_ms;
+    let Ok(log) = stored_log(target, backup, until_ms).await else { return Some(end_ms) };
+    for record in log.records {
+        if check(target, &record.entries).await.is_err() {
+            return Some(end_ms);
+        }
+        end_ms = record.at_ms;
+    }
+    None
+}
+
+/// Reads a file, which verifies its digest.
+async fn check(target: &BackupTarget, file: &BackupFile) -> Result<(), BackupTargetError> {
+    let mut reader = FileReader::new(target, file);
+    while reader.next().await?.is_some() {}
     Ok(())
 }
