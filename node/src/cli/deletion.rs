@@ -191,7 +191,7 @@ pub(crate) struct PurgeArgs {
 
 const PURGE_HELP: &str = "\
 Exit codes:
-  0  no node has a byte that only the removed images needed
+  0  no node has a byte that only the removed image needed; with --trash, this covers blobs, but not manifests
   1  a node may still have some, or the request failed; run the command again
   2  wrong usage";
 

@@ -4,7 +4,8 @@ use super::daemon::Daemon;
 use super::shared::{busybox, pull_and_verify};
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::tool::{self, Home};
-use portolan_test_kit::{Result, image::Image};
+use portolan_test_kit::{Result, image::Image, wait};
+use std::time::Duration;
 
 /// An engine with the address of its socket.
 struct Docker {
@@ -100,7 +101,25 @@ async fn docker_pushes_in_one_region_and_pulls_in_the_others() -> Result<()> {
     cluster.wait_ready(0).await?;
     let first = docker_name(&cluster, 0, "team/app:v2")?;
     assert_eq!(docker.pull_and_remove(&first).await?, later);
+    check_full_quota(&cluster, &docker).await?;
     docker.daemon.stop().await?;
     cluster.stop().await?;
+    Ok(())
+}
+
+/// Docker prints why a push is refused.
+async fn check_full_quota(cluster: &Cluster, docker: &Docker) -> Result<()> {
+    cluster.portolan(1, &["repo", "set", "team", "--quota", "1kB"]).await?;
+    // The node permits uploads until it has measured the repositories.
+    let uploads = cluster.registry(1);
+    wait::until("a full quota", Duration::from_secs(60), async || {
+        let refused = uploads.push("team/probe", "v1", &Image::seeded(1, &[100])).await.err();
+        refused.filter(|refused| refused.to_string().contains("quota")).map(drop).ok_or_else(|| "accepted".to_owned())
+    })
+    .await?;
+    let name = docker_name(cluster, 1, "team/other:v1")?;
+    docker.import(&busybox("amd64").await?, "CMD [\"/bin/true\"]", &name).await?;
+    let message = docker.run(&["push", &name]).await.err().ok_or("the push was accepted")?.to_string();
+    assert!(message.contains("the quota of \"team\" is full"), "{message}");
     Ok(())
 }

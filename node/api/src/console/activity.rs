@@ -263,7 +263,7 @@ fn unfinished_purges(report: &GcReport, now_ms: u64) -> Markup {
                     code { (purge.image) }
                     @if !purge.waiting_for.is_empty() { " waits for " (purge.waiting_for.join(", ")) }
                     ", last request " (time(&purge.requested_at, now_ms)) "; to continue: "
-                    (copyable(&format!("portolan image purge {}", purge.image)))
+                    (copyable(&format!("portolan image purge {} --reason retry", purge.image)))
                 }
             }
         }

@@ -188,6 +188,7 @@ mod tests {
             image: "a@sha256:1".to_owned(),
             tags: vec!["v1".to_owned()],
             moved_tags: vec!["latest".to_owned()],
+            deleted_tags: Vec::new(),
             attached: 0,
         };
         let report = RestoreReport { restored: vec![restored], ..RestoreReport::default() };

@@ -59,10 +59,12 @@ async fn a_deleted_image_comes_back_with_its_platforms_and_tags() {
     assert_eq!((restored.image.as_str(), restored.attached), (format!("a@{index}").as_str(), 1));
     assert_eq!(restored.tags, ["v1"]);
     assert_eq!(restored.moved_tags, [""; 0]);
+    assert_eq!(restored.deleted_tags, ["latest"]);
     assert_eq!(statuses(&client, &all).await, [200, 404, 200, 200]);
 
     let rest = restore(&registry, &format!("a@{index}"), false).await.unwrap();
     assert_eq!(rest.restored[0].tags, ["latest"]);
+    assert_eq!(rest.restored[0].deleted_tags, [""; 0]);
     assert_eq!(statuses(&client, &all).await, [200; 4]);
     for digest in [&index, &image] {
         assert_eq!(client.send("DELETE", &format!("/v2/a/manifests/{digest}")).await.status(), 202);

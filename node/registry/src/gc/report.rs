@@ -267,6 +267,9 @@ pub struct RestoredImage {
     pub tags: Vec<String>,
     /// Tags that point to another image by now, and were not changed.
     pub moved_tags: Vec<String>,
+    /// Other tags of the image, which are still in the trash.
+    #[serde(default)]
+    pub deleted_tags: Vec<String>,
     /// Number of platforms, signatures and other attached manifests of the image.
     pub attached: u64,
 }

@@ -1,6 +1,7 @@
 //! Files of collected blobs.
 
 use crate::cluster::{Cluster, Node, Plan, TIMEOUT, random, repo, until};
+use crate::scrubbing::is_quarantined;
 use portolan_meta::command::Command;
 use portolan_meta::id::StoreId;
 use portolan_meta::outcome::Outcome;
@@ -76,5 +77,22 @@ async fn collected_blobs_leave_only_the_file_of_an_open_upload() {
     third.push(&random(62, 100)).await;
     until("nothing is left to delete", || !cluster.nodes.iter().any(has_files_to_delete)).await;
     assert!(cluster.names_beside(0, &open).is_empty());
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_purge_deletes_the_damaged_files_of_its_blobs_only() {
+    let cluster = Cluster::start(Plan::default()).await;
+    let node = &cluster.nodes[0];
+    let mut blobs = Vec::new();
+    for seed in [70, 71] {
+        let bytes = random(seed, 5_000);
+        let digest = node.push(&bytes).await;
+        node.blobs.quarantine(&digest, node.store_unrecorded(&bytes).file).unwrap();
+        blobs.push(digest);
+    }
+    delete(node, blobs[0]).await;
+    assert_eq!(node.replication.erase(blobs.clone()).await.unwrap(), [blobs[1]], "a repository needs the second one");
+    assert_eq!([0, 1].map(|blob: usize| is_quarantined(node, &blobs[blob])), [false, true]);
     cluster.shutdown().await;
 }

@@ -21,7 +21,7 @@ async fn wait_checked(node: &Node) {
 }
 
 /// Whether the quarantine of a node has a file of the blob.
-fn is_quarantined(node: &Node, digest: &Digest) -> bool {
+pub(crate) fn is_quarantined(node: &Node, digest: &Digest) -> bool {
     let is_found = AtomicBool::new(false);
     let removed = node.blobs.empty_quarantine(|file, _| {
         is_found.fetch_or(file == digest, Ordering::Relaxed);

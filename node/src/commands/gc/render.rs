@@ -70,7 +70,7 @@ fn unfinished_purge(purge: &UnfinishedPurge, now_ms: u64) -> String {
     let nodes = waiting_for.join(", ");
     let state = if nodes.is_empty() { "is unfinished".to_owned() } else { format!("waits for {nodes}") };
     let (short, time) = (short_digest(image), distance(requested_at, now_ms));
-    format!("{short} {state}, requested {time} ago; to continue it, run `portolan image purge {image}`")
+    format!("{short} {state}, requested {time} ago; to continue it, run `portolan image purge {image} --reason retry`")
 }
 
 fn due(report: &GcReport, now_ms: u64) -> String {
@@ -107,7 +107,7 @@ pub(super) fn render_run(report: &GcRunReport) -> String {
     if report.removed_images > 0 {
         lines.push(line(
             "removed",
-            &format!("{removed} from the trash; the blobs stay for another day (uploads.pin_ms)"),
+            &format!("{removed} from the trash; the blobs stay for deletes.grace_ms, by default a day"),
         ));
     }
     lines.push(line("freed", &format!("{blobs}, {}", bytes(report.freed_bytes as f64))));
@@ -199,6 +199,10 @@ pub(super) fn render_restore(report: &RestoreReport) -> String {
         lines.push(format!("{label}  {}{with}", short_digest(&image.image)));
         for tag in &image.moved_tags {
             lines.push(format!("kept      {tag}, which points to another image by now"));
+        }
+        if !image.deleted_tags.is_empty() {
+            let (tags, image) = (image.deleted_tags.join(", "), &image.image);
+            lines.push(format!("deleted   {tags}; to restore these tags too, run `portolan gc restore {image}`"));
         }
     }
     lines.extend(report.failed.iter().map(|failed| format!("failed    {}: {}", failed.image, failed.reason)));

@@ -57,8 +57,8 @@ paused   until 20 Dec 12:00 UTC by olga (backup); `portolan gc pause --for 0s` e
 pulled   {short} 3h ago, although it is in the trash; to restore it, run `portolan gc restore {image}`
 blocked  rules with \"unused\" or \"untagged\": ap-2 has not reported its pulls since 15 Dec 14:02 UTC; start the node, \
          or remove it
-purge    {short} waits for ap-2, ap-3, requested 3h ago; to continue it, run `portolan image purge {image}`
-purge    {short} is unfinished, requested 3h ago; to continue it, run `portolan image purge {image}`
+purge    {short} waits for ap-2, ap-3, requested 3h ago; to continue it, run `portolan image purge {image} --reason retry`
+purge    {short} is unfinished, requested 3h ago; to continue it, run `portolan image purge {image} --reason retry`
 pending  3,120 files (12 GB) on ap-2, which does not answer
 pending  unknown files on ap-3, which does not answer"
     );
@@ -88,7 +88,7 @@ fn a_round_shows_what_it_has_removed() {
     };
     assert_eq!(render_run(&report), "expired  212 tags, 253 images\nfreed    1,204 blobs, 38 GB");
     let text = render_run(&GcRunReport { removed_images: 1, ..report });
-    assert!(text.contains("\nremoved  1 image from the trash; the blobs stay for another day"), "{text}");
+    assert!(text.contains("\nremoved  1 image from the trash; the blobs stay for deletes.grace_ms"), "{text}");
 }
 
 fn reference(repository: &str, kind: &str, images: &[&str], more: u64, until: Option<&str>) -> Value {
@@ -138,13 +138,14 @@ blob, 48 MB, 6 copies
 #[test]
 fn a_restore_lists_images_tags_and_failures() {
     let image = format!("team/app@{}", Digest::sha256_of(b"x"));
-    let restored = json!({"image": image, "tags": ["v1.9.0"], "moved_tags": ["stable"], "attached": 3});
+    let restored = json!({"image": image, "tags": ["v1.9.0"], "moved_tags": ["stable"], "deleted_tags": ["v1", "v1.9"], "attached": 3});
     let failed = json!({"image": "team/old:v1", "reason": "its restore window has ended"});
     let report = json!({"restored": [restored], "failed": [failed], "dry_run": false});
     let want = format!(
         "\
 restored  {} with v1.9.0, 3 attached manifests
 kept      stable, which points to another image by now
+deleted   v1, v1.9; to restore these tags too, run `portolan gc restore {image}`
 failed    team/old:v1: its restore window has ended
 
 restored: 1 image; failed: 1",

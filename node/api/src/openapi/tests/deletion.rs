@@ -145,8 +145,13 @@ fn value(response: impl Serialize) -> Value {
 }
 
 fn responses(full: bool) -> Vec<(&'static str, Value)> {
-    let restored =
-        RestoredImage { image: text("a@x"), tags: vec![text("v1")], moved_tags: vec![text("v2")], attached: 1 };
+    let restored = RestoredImage {
+        image: text("a@x"),
+        tags: vec![text("v1")],
+        moved_tags: vec![text("v2")],
+        deleted_tags: vec![text("v3")],
+        attached: 1,
+    };
     let failed = vec![FailedRestore { image: text("a@x"), reason: text("it is gone") }];
     let shared = vec![SharedBlob { digest: Digest::sha256_of(b"x"), referenced_by: vec![reference(full)] }];
     let pending_metadata = vec![text("ap-2")];

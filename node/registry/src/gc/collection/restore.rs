@@ -134,7 +134,7 @@ impl TrashRestorer<'_> {
             let entries = session.read(move |view| trash_of_manifest(view, &manifest)).await?;
             let all_tags = entries.into_iter().filter_map(|entry| entry.tag).collect();
             self.restore_manifest(&mut session, repo, (manifest, None), image).await?;
-            return restored_image(&session, repo, manifest, all_tags).await;
+            return restored_image(&session, repo, manifest, all_tags, self.consensus.time().at_ms).await;
         };
         let mut parts: Vec<Vec<Tag>> = tags.chunks(TAGS_PER_DELETE).map(<[Tag]>::to_vec).collect();
         if parts.is_empty() {
@@ -143,7 +143,7 @@ impl TrashRestorer<'_> {
         for part in parts {
             self.restore_manifest(&mut session, repo, (manifest, Some(part)), image).await?;
         }
-        restored_image(&session, repo, manifest, tags).await
+        restored_image(&session, repo, manifest, tags, self.consensus.time().at_ms).await
     }
 
     /// Restores a manifest and these tags, or all its tags. If it lists manifests that were deleted individually,
@@ -229,20 +229,31 @@ async fn lost_manifests(
     session.read(read).await
 }
 
-/// Reports which of the tags point to the image after its restore.
+/// Reports which of the tags point to the image after its restore, and which others can still be restored.
 async fn restored_image(
     session: &DeletionSession,
     repo: &RepoName,
     manifest: ManifestPlace,
     tags: Vec<Tag>,
+    now_ms: u64,
 ) -> Result<RestoredImage, RegistryError> {
     let name = repo.clone();
     let read = move |view: &dyn View| {
         let (mut restored, mut moved) = (Vec::new(), Vec::new());
         for tag in tags {
-            let is_restored = query::tag(view, &name, &tag)?.is_some_and(|row| row.digest == manifest.digest);
-            let tags = if is_restored { &mut restored } else { &mut moved };
-            tags.push(tag.to_string());
+            match query::tag(view, &name, &tag)? {
+                Some(row) if row.digest == manifest.digest => restored.push(tag.to_string()),
+                Some(_) => moved.push(tag.to_string()),
+                // Its restore window has ended.
+                None => {}
+            }
+        }
+        let mut deleted_tags = Vec::new();
+        let entries = trash_of_manifest(view, &manifest)?.into_iter().filter(|entry| entry.row.until_ms > now_ms);
+        for tag in entries.filter_map(|entry| entry.tag) {
+            if query::tag(view, &name, &tag)?.is_none() {
+                deleted_tags.push(tag.to_string());
+            }
         }
         let manifests = match contents(view, &name, &manifest.digest, MAX_CONTENTS)? {
             Ok(Some(ImageContents { manifests, .. })) => manifests.len(),
@@ -250,7 +261,7 @@ async fn restored_image(
         };
         let image = ImageRef { repo: name, reference: Reference::Digest(manifest.digest) }.to_string();
         let attached = manifests.saturating_sub(1) as u64;
-        Ok::<_, ViewError>(RestoredImage { image, tags: restored, moved_tags: moved, attached })
+        Ok::<_, ViewError>(RestoredImage { image, tags: restored, moved_tags: moved, deleted_tags, attached })
     };
     session.read(read).await
 }
