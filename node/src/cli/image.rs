@@ -46,6 +46,9 @@ pub(crate) struct RefQueryArgs {
     pub(crate) ca: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) credentials: CredentialArgs,
+    /// File with the admin token of the node, instead of a user [default: search the data folders on this machine]
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_ADMIN_TOKEN_FILE")]
+    pub(crate) token_file: Option<PathBuf>,
     /// Print the response of the API as JSON
     #[arg(long)]
     pub(crate) json: bool,

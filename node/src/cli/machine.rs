@@ -43,6 +43,9 @@ pub(crate) struct ConfigCheckArgs {
     pub(crate) ca: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) credentials: CredentialArgs,
+    /// File with the admin token of the node, instead of a user [default: search the data folders on this machine]
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_ADMIN_TOKEN_FILE")]
+    pub(crate) token_file: Option<PathBuf>,
     /// Print the result as JSON
     #[arg(long)]
     pub(crate) json: bool,

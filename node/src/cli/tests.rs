@@ -184,6 +184,8 @@ fn variables_set_their_flags() {
         (&["repo", "set"][..], "server", "PORTOLAN_SERVER"),
         (&["repo", "set"], "token_file", "PORTOLAN_ADMIN_TOKEN_FILE"),
         (&["image", "status"], "server", "PORTOLAN_SERVER"),
+        (&["image", "status"], "token_file", "PORTOLAN_ADMIN_TOKEN_FILE"),
+        (&["config", "check"], "token_file", "PORTOLAN_ADMIN_TOKEN_FILE"),
         (&["top"], "server", "PORTOLAN_SERVER"),
         (&["top"], "ca", "PORTOLAN_CA"),
         (&["image", "status"], "ca", "PORTOLAN_CA"),

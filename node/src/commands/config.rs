@@ -35,7 +35,7 @@ async fn check(args: &ConfigCheckArgs) -> Result<(), CommandError> {
     };
     let mut warnings = config.warnings.clone();
     if let Some(server) = &args.server {
-        let client = NodeClient::signing_in(server, args.ca.as_deref(), &args.credentials, None)?;
+        let client = NodeClient::signing_in(server, args.ca.as_deref(), &args.credentials, args.token_file.as_deref())?;
         warnings.extend(check_region(&client, &config).await?);
     }
     if args.json {

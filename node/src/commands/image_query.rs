@@ -32,7 +32,8 @@ impl ImageQuery {
         let (host, _) = ImageRef::split_host(reference);
         let server =
             args.server.clone().or_else(|| host.map(server_url)).unwrap_or_else(|| default_server().to_owned());
-        let client = NodeClient::signing_in(&server, args.ca.as_deref(), &args.credentials, None)?;
+        let client =
+            NodeClient::signing_in(&server, args.ca.as_deref(), &args.credentials, args.token_file.as_deref())?;
         let (host_name, _) = client.host();
         let query = Self::of(client, reference, args.server.as_ref().map(|_| host_name.as_str()))?;
         Ok(Self { is_read_only: true, ..query })
