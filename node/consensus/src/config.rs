@@ -34,6 +34,16 @@ pub struct Timing {
 }
 
 impl TimingProfile {
+    /// Returns the name of the profile in the configuration.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Lan => "lan",
+            Self::Wan => "wan",
+            Self::Global => "global",
+        }
+    }
+
     /// Returns the timeouts of the profile.
     #[must_use]
     pub const fn timing(self) -> Timing {
@@ -54,7 +64,7 @@ impl TimingProfile {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConsensusConfig {
-    /// Timing of heartbeats and elections, by the distance between the voters.
+    /// Timing of heartbeats and elections, by the distance between the voters; the same on all nodes.
     pub profile: TimingProfile,
     /// Size of the log between two snapshots. One to two times this much of the log is kept, so that a node that was
     /// away briefly needs no snapshot.

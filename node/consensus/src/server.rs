@@ -255,6 +255,7 @@ impl ClusterHandler for ConsensusHandler {
             registry: condition.registry,
             state_loads: self.reports.state_loads(),
             trust: self.reports.trust(),
+            profile: self.group.config.profile.name().to_owned(),
         };
         async move {
             self.record_contact(from.node).await;

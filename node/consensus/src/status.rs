@@ -80,6 +80,8 @@ pub struct NodeProgress {
     pub trust: Option<PeerTrust>,
     /// New nodes that load the state from it, with their progress; empty for a silent node.
     pub state_loads: Vec<(NodeId, StateLoadProgress)>,
+    /// Name of the timing profile that it reported last; empty if it never did.
+    pub profile: String,
     /// Its entry in the static member list of this node, if that is outdated.
     pub outdated_entry: Option<OutdatedEntry>,
 }

@@ -362,6 +362,7 @@ impl ConsensusWorkers {
                 condition: Some(self.reports.condition()),
                 trust: self.reports.trust(),
                 state_loads: self.reports.state_loads(),
+                profile: self.group.config.profile.name().to_owned(),
                 ..base
             };
         }
@@ -396,6 +397,7 @@ impl ConsensusWorkers {
             leader,
             condition: Some(condition),
             trust: reply.trust,
+            profile: reply.profile,
             state_loads,
             ..base
         }

@@ -136,6 +136,7 @@ pub(crate) fn ping_to_wire(reply: PingReply) -> v1::PingReply {
         registry: reply.registry,
         state_loads: reply.state_loads.into_iter().map(state_load_to_wire).collect(),
         trust: reply.trust.map(|trust| trust_to_wire(&trust)),
+        profile: reply.profile,
     }
 }
 
@@ -252,6 +253,7 @@ pub(crate) fn ping_from_wire(reply: v1::PingReply) -> PingReply {
         registry: reply.registry,
         state_loads: reply.state_loads.iter().map(state_load_from_wire).collect(),
         trust: reply.trust.as_ref().map(trust_from_wire),
+        profile: reply.profile,
     }
 }
 
@@ -424,6 +426,7 @@ mod tests {
                 certificates,
                 registry: "http://10.0.1.10:5000".to_owned(),
                 state_loads: vec![(NodeId(4), progress)],
+                profile: "wan".to_owned(),
                 ..PingReply::default()
             };
             assert_eq!(ping_from_wire(ping_to_wire(reply.clone())), reply);

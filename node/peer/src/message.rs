@@ -159,6 +159,8 @@ pub struct PingReply {
     pub state_loads: Vec<(NodeId, StateLoadProgress)>,
     /// The CAs that it accepts, and that have signed its certificate.
     pub trust: Option<PeerTrust>,
+    /// Name of its timing profile; empty if unknown.
+    pub profile: String,
 }
 
 /// Progress of a new node that loads the state of a peer.

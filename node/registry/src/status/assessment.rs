@@ -42,6 +42,7 @@ pub(crate) struct ClusterFacts<'a> {
 pub(crate) fn assess(facts: &ClusterFacts<'_>) -> Vec<Warning> {
     let mut warnings: Vec<Warning> = facts.of_states().into_iter().chain(facts.of_voters()).collect();
     warnings.extend(facts.of_time());
+    warnings.extend(facts.of_profiles());
     warnings.extend(facts.of_members());
     warnings.extend(facts.of_member_list());
     warnings.extend(facts.of_departures());
@@ -119,6 +120,21 @@ impl ClusterFacts<'_> {
         });
         let ahead_ms = self.status.time.held_back_ms;
         off.chain((ahead_ms > 0).then_some(Warning::ClocksLeapt { ahead_ms })).collect()
+    }
+
+    fn of_profiles(&self) -> Vec<Warning> {
+        let is_known = |progress: &NodeProgress| progress.answers && !progress.profile.is_empty();
+        let leader = self.status.leader.and_then(|leader| self.status.nodes.get(&leader));
+        let Some(expected) = leader.filter(|leader| is_known(leader)).map(|leader| &leader.profile) else {
+            return Vec::new();
+        };
+        let others = self.status.nodes.iter().filter(|(_, other)| is_known(other) && other.profile != *expected);
+        let warning = |(id, other): (&NodeId, &NodeProgress)| Warning::ProfileDiffers {
+            node: self.named(*id),
+            profile: other.profile.clone(),
+            expected: expected.clone(),
+        };
+        others.map(warning).collect()
     }
 
     /// The leader that other nodes report, if it does not answer this node.

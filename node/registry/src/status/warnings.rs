@@ -213,6 +213,13 @@ pub enum Warning {
         /// Milliseconds by which the clocks are ahead of the cluster time.
         ahead_ms: u64,
     },
+    /// The timing profile of a node is not that of the leader.
+    ProfileDiffers {
+        node: NamedNode,
+        profile: String,
+        /// Profile of the leader.
+        expected: String,
+    },
     /// The cluster has enough nodes to survive a failure, but too few of them are voters.
     FewVoters {
         /// Number of voters.
@@ -307,7 +314,7 @@ pub enum Warning {
 }
 
 /// All kinds of warnings with their severity: the time series of `portolan_warnings`.
-pub(crate) const KINDS: [(&str, Severity); 32] = [
+pub(crate) const KINDS: [(&str, Severity); 33] = [
     ("states_differ", Severity::Critical),
     ("no_majority", Severity::Critical),
     ("no_leader", Severity::Critical),
@@ -324,6 +331,7 @@ pub(crate) const KINDS: [(&str, Severity); 32] = [
     ("one_more_failure", Severity::Warning),
     ("clock_off", Severity::Warning),
     ("clocks_leapt", Severity::Warning),
+    ("profile_differs", Severity::Warning),
     ("few_voters", Severity::Warning),
     ("node_down", Severity::Warning),
     ("node_out", Severity::Warning),
@@ -363,6 +371,7 @@ impl Warning {
             Self::OneMoreFailure { .. } => ("one_more_failure", Severity::Warning),
             Self::ClockOff { .. } => ("clock_off", Severity::Warning),
             Self::ClocksLeapt { .. } => ("clocks_leapt", Severity::Warning),
+            Self::ProfileDiffers { .. } => ("profile_differs", Severity::Warning),
             Self::FewVoters { .. } => ("few_voters", Severity::Warning),
             Self::NodeDown(_) => ("node_down", Severity::Warning),
             Self::NodeOut { .. } => ("node_out", Severity::Warning),
@@ -396,6 +405,7 @@ impl Warning {
             | Self::AuditFailing { node, .. }
             | Self::DiskFull { node, .. }
             | Self::ClockOff { node, .. }
+            | Self::ProfileDiffers { node, .. }
             | Self::Unlisted { node, .. }
             | Self::NodeInMaintenance { node, .. }
             | Self::NotInGroup { node, .. }

@@ -377,6 +377,18 @@ fn a_node_that_is_not_listed_causes_warnings_on_both_sides() {
 }
 
 #[test]
+fn a_node_with_another_timing_profile_than_the_leader_causes_a_warning() {
+    let mut cluster = ClusterFixture::new(3, 3);
+    // The third node is of the first release, which reports none.
+    for node in [1, 2] {
+        cluster.progress(node).profile = "wan".to_owned();
+    }
+    cluster.check("equal profiles", &[], &[]);
+    cluster.progress(3).profile = "lan".to_owned();
+    cluster.check("another profile", &["profile_differs"], &["n3 (10.0.3.10:7000) has the timing profile \"lan\""]);
+}
+
+#[test]
 fn diverged_states_and_wrong_clocks_cause_warnings_with_advice() {
     let mut cluster = ClusterFixture::new(3, 3);
     cluster.progress(2).clock_offset_ms = Some(-4_999);

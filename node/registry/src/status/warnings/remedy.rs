@@ -35,6 +35,7 @@ impl Warning {
             Self::NotAdmitted { joins: JoinMethod::MemberList, .. }
             | Self::Unlisted { joins: JoinMethod::MemberList, .. }
             | Self::NotInGroup { joins: JoinMethod::MemberList, .. }
+            | Self::ProfileDiffers { .. }
             | Self::MemberListOutdated { .. } => RESTART,
             Self::LaterEpoch { .. } => "portolan cluster recover --rejoin",
             Self::BlobsLost(_) | Self::BlobsUnreachable(_) => LIST_IMAGES,

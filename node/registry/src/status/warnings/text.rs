@@ -34,12 +34,8 @@ fn text(warning: &Warning) -> String {
         }
         Warning::StatesDiffer { nodes, index } => states_differ(nodes, *index, &command),
         Warning::ClockOff { node, offset_ms } => clock_off(node, *offset_ms, &command),
-        Warning::ClocksLeapt { ahead_ms } => format!(
-            "the clocks of most nodes are {} ahead of the cluster time, which catches up at no more than twice its \
-             normal speed so that no grace period ends early. Check the time synchronization of all machines, with \
-             systemd by `{command}`",
-            exact::duration(Duration::from_secs(ahead_ms / 1_000))
-        ),
+        Warning::ClocksLeapt { ahead_ms } => clocks_leapt(*ahead_ms, &command),
+        Warning::ProfileDiffers { node, profile, expected } => profile_differs(node, profile, expected, &command),
         Warning::FewVoters { voters, nodes } => {
             format!(
                 "one more failure may stop all pushes: {voters} of {nodes} nodes vote; `{command}` shows the reason"
@@ -207,6 +203,22 @@ fn clock_off(node: &NamedNode, offset_ms: i64, command: &str) -> String {
     format!(
         "the clock of {node} is {by} {direction}: check its time synchronization, with systemd by `{command}`. The \
          cluster's own time is not affected"
+    )
+}
+
+fn clocks_leapt(ahead_ms: u64, command: &str) -> String {
+    format!(
+        "the clocks of most nodes are {} ahead of the cluster time, which catches up at no more than twice its normal \
+         speed so that no grace period ends early. Check the time synchronization of all machines, with systemd by \
+         `{command}`",
+        exact::duration(Duration::from_secs(ahead_ms / 1_000))
+    )
+}
+
+fn profile_differs(node: &NamedNode, profile: &str, expected: &str, command: &str) -> String {
+    format!(
+        "{node} has the timing profile {profile:?}, and the leader has {expected:?}, which causes needless or late \
+         elections. Set the same cluster.profile on all nodes, then run `{command}` where it has changed"
     )
 }
 
