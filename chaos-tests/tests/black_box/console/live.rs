@@ -32,5 +32,10 @@ async fn an_open_list_shows_new_images_except_in_selected_rows() -> Result<()> {
     browser.wait_for("#tag-v1\\.9", &digest[..SHOWN]).await?;
     let selected = browser.text("#tag-latest").await?;
     assert!(!selected.contains(&digest[..SHOWN]), "nobody deletes another image than the one they see: {selected}");
+
+    registry.push(REPO, "v99", &image).await?;
+    browser.wait_for("#message", "Rows were added or removed").await?;
+    browser.click("#message a").await?;
+    browser.wait_for("#tag-v99", &digest[..SHOWN]).await?;
     Ok(())
 }

@@ -74,6 +74,15 @@ const isLive = document.querySelector("main [data-live]:not(#connection)") !== n
 // Since when the cluster has no leader, if the page says so.
 const cutOff = () => connection.querySelector("strong")?.textContent;
 
+// Rows stay in their places, so that nobody clicks on another one than intended. New and removed ones need a reload.
+const rowIds = (page) => [...page.querySelectorAll("tr[data-live]")].map((row) => row.id).sort().join();
+let hasOtherRows = false;
+
+function offerReload() {
+  const link = Object.assign(document.createElement("a"), { href: "", textContent: "Show the current list" });
+  document.getElementById("message").replaceChildren("Rows were added or removed. ", link);
+}
+
 // Returns what has changed about the connection to the cluster. The notice is at the top of the page, where people who
 // have scrolled down do not see it, and those who use a screen reader do not hear it.
 async function refresh() {
@@ -90,6 +99,7 @@ async function refresh() {
     const newer = next.getElementById(part.id);
     if (newer && newer.innerHTML !== part.innerHTML && !isInUse(part)) replace(part, newer);
   }
+  hasOtherRows = rowIds(document) !== rowIds(next);
   const now = cutOff();
   if (!before !== !now) return now ?? "A leader answers again.";
 }
@@ -104,6 +114,7 @@ async function keepFresh() {
     try {
       const news = await refresh();
       if (news || isLate) tell(news ?? "", NEWS_MS);
+      if (hasOtherRows && !document.getElementById("message").textContent) offerReload();
       [pause, seen, isLate] = [REFRESH_MS, new Date(), false];
     } catch {
       [pause, isLate] = [Math.min(2 * pause, LONGEST_MS), true];
