@@ -134,7 +134,7 @@ trap 'rm -rf "$work"' EXIT
 if [ -z "$binary" ]; then build_binary; fi
 write_files "$work/files"
 mkdir -p "$work/done" "$output"
-cp "$work/files/share/doc/portolan/sbom.cdx.json" "$work/done/portolan-$version.cdx.json"
+cp "$work/files/share/doc/portolan/sbom.cdx.json" "$work/done/portolan-$version-linux-$architecture.cdx.json"
 for kind in "${kinds[@]}"; do
     echo "== packing: $kind"
     case $kind in
