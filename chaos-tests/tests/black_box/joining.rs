@@ -3,6 +3,7 @@
 
 mod interrupted;
 mod moved;
+mod own_ca;
 mod refused;
 mod together;
 
@@ -154,8 +155,13 @@ fn join_commands(output: &str) -> Vec<Vec<&str>> {
 
 /// Creates a cluster with one node in each region.
 pub(crate) async fn create_cluster(root: &Path) -> Result<Vec<Node>> {
-    let (mut first, output) =
-        Node::set_up(root, "eu1", &["cluster", "init", "--region", "eu", "--expect", "us,ap"]).await?;
+    create_cluster_with(root, &[]).await
+}
+
+/// The same with further options of `portolan cluster init`.
+async fn create_cluster_with(root: &Path, options: &[&str]) -> Result<Vec<Node>> {
+    let init = [&["cluster", "init", "--region", "eu", "--expect", "us,ap"], options].concat();
+    let (mut first, output) = Node::set_up(root, "eu1", &init).await?;
     first.start_until_ready().await?;
     let mut nodes = vec![first];
     let commands = join_commands(&output);
@@ -208,6 +214,25 @@ async fn three_regions_join_and_a_dead_node_is_replaced_under_its_name() -> Resu
     replacement.start_until_ready().await?;
     let is_replaced = |report: &Value| members(report) == [(1, "eu1"), (1_026, "ap1"), (1_027, "us1")];
     replacement.report_until("/api/v1/nodes", is_replaced).await?;
+    replacement.registry().pull_and_compare(REPO, "v1", &image).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_node_hands_its_last_copies_to_its_replacement() -> Result<()> {
+    let root = tempfile::tempdir()?;
+    let mut nodes = create_cluster(root.path()).await?;
+    nodes[0].administer(&["repo", "set", REPO, "--regions", "us"]).await?;
+    let image = Image::seeded(2, &[200_000]);
+    nodes[1].registry().push(REPO, "v1", &image).await?;
+    let output = nodes[0].administer(&["cluster", "replace", "us1", "--live"]).await?;
+    let command = join_commands(&output).pop().ok_or_else(|| output.clone())?;
+    let (mut replacement, _) = Node::set_up(root.path(), "us2", &command).await?;
+    replacement.start_until_ready().await?;
+    let is_replaced = |report: &Value| members(report).iter().map(|(id, _)| *id).eq([1, 1_026, 1_027]);
+    replacement.report_until("/api/v1/nodes", is_replaced).await?;
+    let process = nodes[1].process.as_mut().ok_or("the process was started")?;
+    tokio::time::timeout(WITHIN, process.wait()).await??;
     replacement.registry().pull_and_compare(REPO, "v1", &image).await?;
     Ok(())
 }

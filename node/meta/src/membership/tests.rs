@@ -289,6 +289,29 @@ proptest! {
         prop_assert!(false, "the voters still change: {voters:?}, {candidates:?}");
     }
 
+    #[test]
+    fn after_a_permitted_change_the_cluster_can_commit(
+        members in vec((random_candidate(), any::<[bool; 2]>()), 1..8),
+    ) {
+        let (mut candidates, mut sets) = (Vec::new(), [BTreeSet::new(), BTreeSet::new()]);
+        for (id, (candidate, votes)) in (1..).map(NodeId).zip(members) {
+            candidates.push(VoterCandidate { id, ..candidate });
+            sets.iter_mut().zip(votes).for_each(|(set, votes)| set.extend(votes.then_some(id)));
+        }
+        let [old, new] = &sets;
+        if check_change(&candidates, old, new).is_ok() {
+            let answering = candidates.iter().filter(|candidate| matches!(candidate.health, CandidateHealth::Up { .. }));
+            let answering: BTreeSet<NodeId> = answering.map(|candidate| candidate.id).collect();
+            for voters in [old, new] {
+                prop_assert!(voters.intersection(&answering).count() > voters.difference(&answering).count());
+            }
+            for added in candidates.iter().filter(|candidate| new.contains(&candidate.id) && !old.contains(&candidate.id)) {
+                prop_assert!(answering.contains(&added.id) && added.is_in_raft && added.role != NodeRole::Edge);
+                prop_assert!(added.intent == MemberIntent::Member && added.missing_entries.is_some());
+            }
+        }
+    }
+
     /// The end of an upgrade must not move the votes of a cluster.
     #[test]
     fn a_new_cluster_has_the_planned_voters(regions in "[a-e]{1,12}") {
