@@ -49,8 +49,12 @@ async fn sign_in(daemon: &Daemon, host: &str, secret: &str) -> Result<()> {
 
 /// Builds the image of a folder, and pushes it to `repo`.
 async fn build(daemon: &Daemon, host: &str, folder: &str, repo: &str) -> Result<String> {
+    build_to(daemon, folder, &format!("type=image,name={host}/{repo}:v1,push=true")).await
+}
+
+async fn build_to(daemon: &Daemon, folder: &str, output: &str) -> Result<String> {
     let address = format!("--addr=unix://{}/socket", daemon.home().path().display());
-    let output = format!("--output=type=image,name={host}/{repo}:v1,push=true");
+    let output = format!("--output={output}");
     let (context, dockerfile) = (format!("--local=context={folder}"), format!("--local=dockerfile={folder}"));
     let sources = ["--frontend=dockerfile.v0", &context, &dockerfile];
     let arguments = [&[address.as_str(), "build", "--progress=plain"], &sources[..], &[output.as_str()]].concat();
@@ -64,6 +68,12 @@ pub(super) async fn builds_on_a_private_image(site: &Site) -> Result<()> {
     }
     let daemon = start_buildkit(site.host()).await?;
     refused(build(&daemon, site.host(), "context", "team/built").await)?;
+    // A public image needs no login, but a push beside it does.
+    let folder = daemon.home().path().join("public");
+    std::fs::create_dir(&folder)?;
+    std::fs::write(folder.join("Dockerfile"), format!("FROM {}/pub/base:v1\nCOPY Dockerfile /\n", site.host()))?;
+    build_to(&daemon, "public", "type=oci,dest=public.tar").await?;
+    refused(build(&daemon, site.host(), "public", "pub/built").await)?;
 
     sign_in(&daemon, site.host(), site.secret()).await?;
     // This build does not read the layer of its base image, so BuildKit does not download it, and mounts it.

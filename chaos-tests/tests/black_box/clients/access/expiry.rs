@@ -1,4 +1,4 @@
-//! Pushes over a slow link that take longer than an access token lasts.
+//! Pushes over a slow link and a load balancer that take longer than an access token lasts.
 
 use super::super::shared::layers;
 use super::buildkit;
@@ -6,6 +6,7 @@ use super::commands::{CLIENTS, ClientCommands};
 use super::session::Session;
 use futures::future::join_all;
 use portolan_test_kit::Result;
+use portolan_test_kit::balancer::Balancer;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options, PATIENT};
 use portolan_test_kit::image::Image;
@@ -54,7 +55,9 @@ async fn a_push_may_take_longer_than_its_token_lasts() -> Result<()> {
     let mut cluster = Cluster::start(Options { access: true, environment, ..Options::default() }).await?;
     let secret = cluster.add_robot(0, "ci", "team", "writer").await?;
     let faults = Faults { rate: BITS_PER_SECOND, ..Faults::default() };
-    let proxy = Proxy::start(cluster.nodes()[0].registry.parse()?, faults).await?;
+    let folder = tempfile::tempdir()?;
+    let balancer = Balancer::start(cluster.nodes(), folder.path()).await?;
+    let proxy = Proxy::start(balancer.address().parse()?, faults).await?;
     let host = proxy.address().to_string();
     let image = Image::seeded(17, &[LAYER_BYTES]);
     let pushes = join_all(CLIENTS.iter().map(|client| push(client, &host, &secret, &image)));

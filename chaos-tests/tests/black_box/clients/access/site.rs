@@ -44,6 +44,8 @@ impl Site {
         for repo in ["team/cosign", "pub/cosign", "team/base"] {
             site.registry(0).push(repo, "v1", &site.image).await?;
         }
+        // With another layer, because BuildKit mounts only layers that it has not downloaded.
+        site.registry(0).push("pub/base", "v1", &Image::seeded(15, &[1_000])).await?;
         Ok(site)
     }
 
