@@ -4,7 +4,7 @@ use crate::cluster::Node;
 use crate::content::Blob;
 use crate::data_folder::files_of;
 use futures::stream;
-use portolan_oci::{Algorithm, Digest, Hasher};
+use portolan_oci::Digest;
 use reqwest::{Body, Client};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub struct LargeBlob {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum PullOutcome {
-    /// All announced bytes arrived and match the digest.
+    /// All announced bytes arrived and are correct.
     Complete,
     /// The response ended early, after this number of bytes.
     Truncated(u64),
@@ -99,11 +99,11 @@ impl LargeBlob {
             )
             .into());
         }
-        let (mut hasher, mut length) = (Hasher::new(Algorithm::Sha256), 0);
+        let (mut comparison, mut length) = (self.content.compare(0), 0);
         loop {
             match response.chunk().await {
                 Ok(Some(bytes)) => {
-                    hasher.update(&bytes);
+                    comparison.update(&bytes);
                     length += bytes.len() as u64;
                     on_progress(length).await;
                 }
@@ -111,10 +111,10 @@ impl LargeBlob {
                 Err(_) => return Ok(PullOutcome::Truncated(length)),
             }
         }
-        match hasher.finish() {
+        match comparison.first_difference() {
             _ if length != self.size() => Err(format!("completed after {length} bytes").into()),
-            actual if actual != self.digest => Err(format!("completed with the bytes of {actual}").into()),
-            _ => Ok(PullOutcome::Complete),
+            Some(offset) => Err(format!("completed with a wrong byte at {offset}").into()),
+            None => Ok(PullOutcome::Complete),
         }
     }
 
@@ -134,14 +134,16 @@ impl LargeBlob {
         let files = self.files(node).map_err(|error| error.to_string())?;
         let [file] = &files[..] else { return Err(format!("{} files at {}", files.len(), node.name)) };
         let mut bytes = std::fs::File::open(file).map_err(|error| error.to_string())?;
-        let (mut hasher, mut buffer) = (Hasher::new(Algorithm::Sha256), vec![0; 1 << 20]);
+        let length = bytes.metadata().map_err(|error| error.to_string())?.len();
+        let (mut comparison, mut buffer) = (self.content.compare(0), vec![0; 1 << 20]);
         loop {
             match std::io::Read::read(&mut bytes, &mut buffer) {
                 Ok(0) => break,
-                Ok(length) => hasher.update(&buffer[..length]),
+                Ok(read) => comparison.update(&buffer[..read]),
                 Err(error) => return Err(error.to_string()),
             }
         }
-        if hasher.finish() == self.digest { Ok(()) } else { Err(format!("wrong content at {}", node.name)) }
+        let is_correct = length == self.size() && comparison.first_difference().is_none();
+        if is_correct { Ok(()) } else { Err(format!("wrong content at {}", node.name)) }
     }
 }

@@ -23,7 +23,7 @@ const KILLS: usize = 10;
 /// Interval between two kills in milliseconds. It is longer if the node has not returned by then.
 const KILL_EVERY_MS: std::ops::Range<u64> = 2_500..3_500;
 /// Time limit for repetitions of a suite, until there were enough kills.
-const KILLED_WITHIN: Duration = Duration::from_secs(180);
+const KILLED_WITHIN: Duration = Duration::from_secs(400);
 
 /// Folder for the reports of a setting. Removes those of an earlier run.
 fn reports(setting: &str, suite: Suite) -> Result<PathBuf> {

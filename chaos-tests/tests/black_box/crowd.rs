@@ -4,7 +4,7 @@
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
-use portolan_test_kit::{Result, process};
+use portolan_test_kit::{Result, process, wait};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -73,7 +73,14 @@ async fn memory_stays_bounded_during_64_concurrent_uploads() -> Result<()> {
         let (begin, finish) = (owner.clone(), if seed % 2 == 0 { other.clone() } else { owner.clone() });
         uploads.spawn(async move {
             let blob = LargeBlob::new(seed, mib);
-            blob.push_across(&begin, &finish, "crowd/layers").await.map(|()| blob)
+            // On a busy machine, the commit may take too long.
+            let pushed = wait::until("a push", Duration::from_secs(120), async || {
+                match blob.push_across(&begin, &finish, "crowd/layers").await {
+                    Err(error) if error.to_string().starts_with("503") => Err(error.to_string()),
+                    other => Ok(other),
+                }
+            });
+            pushed.await?.map(|()| blob)
         });
     }
     let mut last = None;

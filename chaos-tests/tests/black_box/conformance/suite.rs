@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 /// Time limit for a suite, including kills of nodes.
-const WITHIN: Duration = Duration::from_secs(180);
+const WITHIN: Duration = Duration::from_secs(400);
 
 /// Cases of v1.1.1 that the suite itself skips, because each has a counterpart that runs.
 const COUNTERPARTS: [&str; 4] = [

@@ -1,5 +1,6 @@
 //! All pages at all widths, without scripts, and by keyboard.
 
+use super::pictures::is_recording;
 use super::setup::{HOSTILE, PAGES, READER, REPO, sign_in_admin, start, url};
 use futures::future::try_join_all;
 use portolan_test_kit::browser::{self, Browser, CONTROL, ENTER, Screen, TAB};
@@ -86,7 +87,9 @@ async fn problems_on(screen: Screen, cluster: &Cluster, axe: Option<&str>) -> Re
         if !shown.contains(text) {
             found.push(format!("no {text:?} in {shown:?}"));
         }
-        browser.picture_of_page(&picture(screen, page)).await?;
+        if is_recording() {
+            browser.picture_of_page(&picture(screen, page)).await?;
+        }
         if let Some(axe) = axe {
             browser.run(axe, &[]).await?;
             found.extend(texts(&browser.run(CHECK, &[]).await?));

@@ -9,6 +9,11 @@ use std::path::Path;
 /// Environment variable that replaces the pictures.
 const RECORD: &str = "PORTOLAN_RECORD_PICTURES";
 
+/// Whether the tests write pictures, which takes longer than their checks.
+pub(super) fn is_recording() -> bool {
+    std::env::var_os(RECORD).is_some()
+}
+
 /// Name of the file, page, whether it is dark, and texts that the page has to have as long as the picture is right.
 const PICTURES: [(&str, &str, bool, &[&str]); 3] = [
     ("repository", "/ui/repos/team/shop", false, &["docker pull", "v1.10", "signed", "ap-south"]),
@@ -33,7 +38,7 @@ async fn pictures_of_the_documentation() -> Result<()> {
             assert!(shown.contains(text), "{page} has no {text:?}, so record {name}.png again: {shown}");
         }
         let file = folder.join(format!("{name}.png"));
-        if std::env::var_os(RECORD).is_some() {
+        if is_recording() {
             browser.picture(&file).await?;
         }
         assert!(file.is_file(), "run this test with {RECORD}=1 to write {}", file.display());

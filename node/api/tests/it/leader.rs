@@ -8,7 +8,13 @@ use serde_json::{Value, json};
 const LEADER: &str = "/api/v1/cluster/leader";
 
 async fn three_nodes() -> Server {
-    Server::with(Setup { nodes: 3, ..Setup::default() }).await
+    let server = Server::with(Setup { nodes: 3, ..Setup::default() }).await;
+    // A node has a name once the cluster has recorded its start.
+    let has_all = |report: &Value| report["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3);
+    for node in 1..=3 {
+        server.client(node).report_until("cluster", has_all).await;
+    }
+    server
 }
 
 /// Sends a request for a leadership transfer to a node.

@@ -40,7 +40,9 @@ async fn all_listed_nodes_become_learners_in_a_single_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_nodes_that_start_at_the_same_moment_get_the_state_and_their_votes() {
-    let cluster = Cluster::start(1, 10, config()).await;
+    // With frequent pings between so many nodes, a busy machine would have no time for anything else.
+    let config = ConsensusConfig { ping_interval_ms: 1_000, housekeeping_interval_ms: 250, ..config() };
+    let cluster = Cluster::start(1, 10, config).await;
     cluster.put(11, 1).await;
     for id in cluster.ids() {
         assert!(cluster.has_now(id, 1).await, "node {id}");
