@@ -28,14 +28,17 @@ const LONG_PAUSE: u32 = 3;
 /// that meets a command waits for one more sync of the log, however short the command is. So only a few commands in a
 /// second keep the latency of almost all pushes.
 const PAUSE_FOR_OTHERS: Duration = Duration::from_millis(200);
+/// Time for which a round makes these pauses. They limit it to some dozen blobs per second, so it would never catch up
+/// with clients that leave more.
+const YIELDS_FOR: Duration = Duration::from_secs(3_600);
 
 /// Reads the state, and proposes one command at a time.
 #[derive(Clone)]
 pub(super) struct DeletionSteps {
     consensus: Arc<Consensus>,
     writer: DeletionWriter,
-    /// Whether no client waits for the deletion.
-    is_background: bool,
+    /// Time until which the steps make [`PAUSE_FOR_OTHERS`]. `None`: a client waits for the deletion.
+    yields_until: Option<Instant>,
 }
 
 /// The effect that a command would have now.
@@ -49,12 +52,12 @@ enum CommandForecast {
 
 impl DeletionSteps {
     pub(super) fn new(consensus: &Arc<Consensus>, writer: &DeletionWriter) -> Self {
-        Self { consensus: Arc::clone(consensus), writer: writer.clone(), is_background: false }
+        Self { consensus: Arc::clone(consensus), writer: writer.clone(), yields_until: None }
     }
 
-    /// Returns the same steps for a deletion that no client waits for.
+    /// Returns the same steps for a round that begins now, and that no client waits for.
     pub(super) fn in_background(&self) -> Self {
-        Self { is_background: true, ..self.clone() }
+        Self { yields_until: Some(Instant::now() + YIELDS_FOR), ..self.clone() }
     }
 
     /// See [`DeletionWriter::now_ms`].
@@ -81,7 +84,7 @@ impl DeletionSteps {
     ) -> Result<DeletionProgress, RegistryError> {
         let mut total = DeletionProgress { is_complete: true, ..DeletionProgress::default() };
         let (mut pending, mut size) = (vec![items], CommandSize::default());
-        let mut pace = CommandPace { is_background: self.is_background, commands: 0, applied: self.applied() };
+        let mut pace = CommandPace { yields_until: self.yields_until, commands: 0, applied: self.applied() };
         while let Some(items) = pending.pop() {
             let items = size.split(items, &mut pending);
             let next = command(items.clone());
@@ -160,7 +163,7 @@ impl DeletionSteps {
 
 /// The pauses between commands.
 struct CommandPace {
-    is_background: bool,
+    yields_until: Option<Instant>,
     /// Number of commands so far.
     commands: usize,
     /// Index of the last log entry at the end of the last command.
@@ -177,7 +180,8 @@ impl CommandPace {
             return duration;
         }
         let pause = duration.saturating_mul(LONG_PAUSE);
-        if self.is_background && has_others { pause.max(PAUSE_FOR_OTHERS) } else { pause }
+        let yields = self.yields_until.is_some_and(|until| Instant::now() < until);
+        if yields && has_others { pause.max(PAUSE_FOR_OTHERS) } else { pause }
     }
 }
 
@@ -240,7 +244,9 @@ fn has_effect(writes: &Writes) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{CommandPace, CommandSize, Duration, MAX_APPLY, PAUSE_FOR_OTHERS, QUICK_COMMANDS, halves};
+    use super::{
+        CommandPace, CommandSize, Duration, Instant, MAX_APPLY, PAUSE_FOR_OTHERS, QUICK_COMMANDS, YIELDS_FOR, halves,
+    };
 
     #[test]
     fn the_halves_contain_each_item_once_and_get_shorter() {
@@ -255,10 +261,12 @@ mod tests {
     }
 
     #[test]
-    fn a_long_deletion_in_the_background_leaves_the_log_to_others() {
+    fn a_deletion_in_the_background_leaves_the_log_to_others_until_it_is_late() {
         let (duration, later) = (Duration::from_millis(4), Duration::from_millis(12));
-        for (is_background, expected) in [(true, PAUSE_FOR_OTHERS), (false, later)] {
-            let mut pace = CommandPace { is_background, commands: 0, applied: 10 };
+        let now = Instant::now();
+        for (yields_until, expected) in [(Some(now + YIELDS_FOR), PAUSE_FOR_OTHERS), (Some(now), later), (None, later)]
+        {
+            let mut pace = CommandPace { yields_until, commands: 0, applied: 10 };
             for command in 1..=QUICK_COMMANDS as u64 {
                 assert_eq!(pace.pause(duration, 10 + 2 * command), duration);
             }
