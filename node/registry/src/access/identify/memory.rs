@@ -5,7 +5,8 @@ use parking_lot::Mutex;
 use portolan_auth::{Credentials, Identity};
 use portolan_meta::id::PrincipalId;
 use ring::hmac;
-use ring::rand::SystemRandom;
+use ring::rand::{self, SystemRandom};
+use siphasher::sip128::SipHasher24;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -84,15 +85,20 @@ struct KnownIdentity {
 
 pub(crate) struct CredentialMemory {
     key: hmac::Key,
+    /// For headers, which are hashed for each request.
+    header_hasher: SipHasher24,
     entries: Mutex<LruCache<CredentialKey, RememberedCredentials>>,
     checks: Mutex<LruCache<CredentialKey, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl CredentialMemory {
     pub(crate) fn new() -> Self {
-        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
+        let random = SystemRandom::new();
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &random);
+        let header_key = rand::generate::<[u8; 16]>(&random);
         Self {
             key: key.expect("the operating system provides random bytes"),
+            header_hasher: SipHasher24::new_with_key(&header_key.expect("as for the first key").expose()),
             entries: Mutex::new(LruCache::sparse(ENTRIES)),
             checks: Mutex::new(LruCache::sparse(CHECKS)),
         }
@@ -116,9 +122,11 @@ impl CredentialMemory {
         }
     }
 
-    /// The key of a whole `Authorization` header.
+    /// The key of a whole `Authorization` header. `SipHash` is a MAC with 128 bits, and several times faster than HMAC.
     pub(crate) fn header_key(&self, header: &str) -> CredentialKey {
-        self.hash(6, &[header.as_bytes()])
+        let mut key = [0; 32];
+        key[..16].copy_from_slice(&self.header_hasher.hash(header.as_bytes()).as_bytes());
+        CredentialKey(key)
     }
 
     fn hash(&self, kind: u8, texts: &[&[u8]]) -> CredentialKey {
@@ -227,6 +235,14 @@ mod tests {
         }
         assert!(memory.key(ShownProof::Credentials(&password("a", "bc"))) == keys[1]);
         assert!(CredentialMemory::new().key(ShownProof::Credentials(&all[1])) != keys[1], "the hash has a key");
+    }
+
+    #[test]
+    fn the_key_of_a_header_depends_on_its_text_and_on_the_process() {
+        let memory = CredentialMemory::new();
+        assert!(memory.header_key("Bearer a") == memory.header_key("Bearer a"));
+        assert!(memory.header_key("Bearer a") != memory.header_key("Bearer b"));
+        assert!(memory.header_key("Bearer a") != CredentialMemory::new().header_key("Bearer a"));
     }
 
     #[test]
