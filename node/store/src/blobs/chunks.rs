@@ -183,7 +183,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
     use super::{CHUNK_BYTES, ReceivedChunks};
-    use portolan_oci::Algorithm;
+    use portolan_oci::{Algorithm, Hasher};
 
     fn sample() -> ReceivedChunks {
         let mut chunks = ReceivedChunks::new(Algorithm::Sha256, 20 * CHUNK_BYTES + 7);
@@ -210,6 +210,7 @@ mod tests {
     #[test]
     fn a_saved_state_round_trips() {
         let mut chunks = sample();
+        chunks.hasher = Hasher::restorable(Algorithm::Sha256);
         chunks.hasher.update(&[7; 256 << 10]);
         chunks.hashed = 1;
         let restored = ReceivedChunks::decode(&chunks.encode()).unwrap();
