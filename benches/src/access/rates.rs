@@ -2,7 +2,7 @@
 
 use super::plan::AccessPlan;
 use super::token;
-use crate::compare::bench::Bench;
+use crate::compare::bench::{Bench, ChartId};
 use crate::compare::http::{Check, Connection};
 use crate::compare::load::{self, Client, Kind, Meter, Until};
 use crate::compare::outcome::Better;
@@ -18,6 +18,8 @@ const ROBOT: &str = "reader";
 const CLIENTS: usize = 8;
 /// Smallest acceptable rate with access control, relative to that without.
 const GOAL: f64 = 0.9;
+/// Values of `audit.pulls_percent`. They tell the cost of the decision from that of its record.
+const RECORDED_PERCENTS: [u8; 2] = [100, 1];
 const WITHIN: Duration = Duration::from_secs(30);
 
 struct Reader {
@@ -41,14 +43,22 @@ impl Client for Reader {
 pub async fn run(bench: &mut Bench<AccessPlan>) -> Result<()> {
     let note = format!(
         "{CLIENTS} clients read a manifest of one node in closed loops. With enforce, they have a token of a robot, \
-         and the node records every request in its audit log."
+         and the node records a share of the requests in its audit log."
     );
     let rates = bench.chart("rates", "Manifest reads", ("requests/s", Better::Higher), note);
     let note = "The ratio of two measurements that follow each other.";
     let ratios = bench.chart("rates", "Manifest reads, enforce relative to open", ("ratio", Better::Higher), note);
     bench.set_goal(ratios, GOAL);
+    for percent in RECORDED_PERCENTS {
+        compare_modes(bench, (rates, ratios), percent).await?;
+    }
+    Ok(())
+}
+
+/// Measures a node that records this percentage of the pulls.
+async fn compare_modes(bench: &mut Bench<AccessPlan>, (rates, ratios): (ChartId, ChartId), percent: u8) -> Result<()> {
     bench.prepare("a node");
-    let environment = vec![("RUST_LOG", "warn".to_owned())];
+    let environment = vec![("RUST_LOG", "warn".to_owned()), ("PORTOLAN_AUDIT_PULLS_PERCENT", percent.to_string())];
     let options = Options { regions: vec!["solo"], access: true, environment, ..Options::default() };
     let mut cluster = Cluster::start(options).await?;
     let image = Image::seeded(1, &[10_000]);
@@ -58,7 +68,8 @@ pub async fn run(bench: &mut Bench<AccessPlan>) -> Result<()> {
     let token = token::for_pulls(&open.address, REPO, (ROBOT, &secret)).await?;
     let check = Check { length: Some(image.manifest.bytes.len() as u64), digest: None };
     let digest = image.manifest.digest.to_string();
-    for (case, reference) in [("GET by tag", "v1"), ("GET by digest", digest.as_str())] {
+    for (kind, reference) in [("tag", "v1"), ("digest", digest.as_str())] {
+        let case = &format!("GET by {kind}, {percent} % recorded");
         let path = format!("/v2/{REPO}/manifests/{reference}");
         for repetition in 0..bench.plan.repetitions {
             let mut values = [0.0; 2];

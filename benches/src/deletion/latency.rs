@@ -1,6 +1,5 @@
 //! Measures pushes and pulls while the nodes delete many blobs.
 
-use super::files::observe_deletion;
 use super::images::{self, BLOBS};
 use super::plan::DeletionPlan;
 use crate::compare::bench::Bench;
@@ -9,6 +8,7 @@ use crate::compare::push::next_seed;
 use crate::geo::pace::{PacedRequest, Stop, p99, pace};
 use crate::members::writes::write;
 use portolan_test_kit::client::Registry;
+use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::report::text_format::count;
 use portolan_test_kit::{Error, Result};
@@ -24,6 +24,10 @@ const SETTLED_AFTER: f64 = 3.0;
 /// Largest acceptable latency, relative to that before the deletion.
 const GOAL: f64 = 1.2;
 const WITHIN: Duration = Duration::from_secs(30);
+/// Maximum time until the last blob is collected.
+const COLLECTED_WITHIN: Duration = Duration::from_secs(600);
+/// Interval between two reads of the number of collected blobs.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Compares the latency of requests while the nodes delete half of the blobs with that shortly before.
 ///
@@ -49,24 +53,22 @@ pub async fn run(bench: &mut Bench<DeletionPlan>) -> Result<()> {
         let images = images::push(&cluster, plan.blobs, SIZE).await?;
         let image = Image::seeded(next_seed(), &[1_000]);
         cluster.registry(0).push(REPO, "v1", &image).await?;
-        let (deleted, kept) = images.split_at(images.len() / 2);
+        let deleted = &images[..images.len() / 2];
         images::delete(&cluster, deleted).await?;
         let (server, started, stop) = (cluster.nodes()[0].registry.clone(), Instant::now(), Stop::default());
         let observing = async {
-            // The image for the pulls, and that of the pushes.
-            let own = 2 * image.blobs().count();
-            let observed = observe_deletion(&cluster, (kept.len() * BLOBS + own) * cluster.nodes().len()).await;
+            let observed = observe_collection(&cluster, deleted.len() * BLOBS).await;
             stop.stop();
             observed
         };
         let pulling = pull(&server, &image, started, stop.clone());
         let (pushes, pulls, observed) =
             tokio::join!(write(&server, started, INTERVAL, stop.clone()), pulling, observing);
-        let observed = observed?;
+        let (first, last) = observed?;
         let at = |moment: Instant| moment.saturating_duration_since(started).as_secs_f64();
         for (name, requests) in [("pushes", pushes?), ("pulls", pulls?)] {
-            let before = p99(&requests, SETTLED_AFTER, at(observed.first));
-            let during = p99(&requests, at(observed.first), at(observed.last));
+            let before = p99(&requests, SETTLED_AFTER, at(first));
+            let during = p99(&requests, at(first), at(last));
             bench.add_value(latency, &format!("{name}, {case}"), "before", before);
             bench.add_value(latency, &format!("{name}, {case}"), "during the deletion", during);
             bench.add_value(ratio, &case, name, during / before);
@@ -74,6 +76,26 @@ pub async fn run(bench: &mut Bench<DeletionPlan>) -> Result<()> {
         cluster.stop().await?;
     }
     Ok(())
+}
+
+/// Waits until the leader has collected this number of blobs. Returns when that began and ended. The nodes delete the
+/// files meanwhile; counting those would take more processor time than the deletion.
+async fn observe_collection(cluster: &Cluster, blobs: usize) -> Result<(Instant, Instant)> {
+    let (leader, started) = (cluster.leader().await?, Instant::now());
+    let mut first = started;
+    loop {
+        let (now, collected) = (Instant::now(), cluster.metrics(leader).await?.sum("portolan_gc_blobs_total"));
+        if collected >= blobs as f64 {
+            return Ok((first, now));
+        }
+        if collected < 1.0 {
+            first = now;
+        }
+        if started.elapsed() > COLLECTED_WITHIN {
+            return Err(format!("only {collected} of {blobs} blobs are collected after {COLLECTED_WITHIN:?}").into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Pulls a layer at each interval, until it is stopped.

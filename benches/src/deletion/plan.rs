@@ -35,7 +35,7 @@ impl TopicPlan for DeletionPlan {
             layers: 4_000,
             bytes: 128 << 10,
             fill: None,
-            blobs: 20_000,
+            blobs: 4_000,
             manifests: 1_000_000,
             seconds: 30 * 60,
         }
