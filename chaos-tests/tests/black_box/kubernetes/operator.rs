@@ -35,6 +35,17 @@ pub(super) async fn run_pod(installation: &Installation, name: &str) -> Result<(
     kubernetes.kubectl(&["wait", "--for=condition=Ready", "--timeout=60s", "pod/app"]).await.map(drop)
 }
 
+/// Lets the API server check the objects that configure containerd. Their pods would change this machine.
+pub(super) async fn check_mirror_objects(installation: &Installation) -> Result<()> {
+    let objects = installation.portolan(&["client-config", "kubernetes", "--name", &registry()]).await?;
+    let kubernetes = &installation.kubernetes;
+    std::fs::write(kubernetes.home().path().join("mirrors.yaml"), objects)?;
+    let apply = ["apply", "--dry-run=server", "--validate=strict", "--filename", "mirrors.yaml"];
+    let output = kubernetes.kubectl(&apply).await?;
+    assert!(output.contains("daemonset.apps/portolan-mirrors-eu-west created"), "{output}");
+    Ok(())
+}
+
 /// The ids of the pods of all regions.
 async fn pods(installation: &Installation) -> Result<Vec<String>> {
     let select = ["get", "pods", "--selector", "app.kubernetes.io/instance=portolan"];
