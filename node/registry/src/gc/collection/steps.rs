@@ -13,12 +13,19 @@ use portolan_meta::key;
 use portolan_meta::outcome::{DeletionProgress, DeletionRefusal, Outcome, Refusal};
 use portolan_meta::view::{RowWrite, View, ViewError, Writes};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// Longest time that the apply of a command should take. Each node delays all requests meanwhile.
+/// Longest time that the apply of a command should take where commits are quick. Each node delays all requests
+/// meanwhile.
 const MAX_APPLY: Duration = Duration::from_millis(1);
+/// The same where commits take long, as between continents. There is only about one command per second, which would
+/// otherwise delete a few blobs.
+const MAX_APPLY_FAR: Duration = Duration::from_millis(10);
+/// In between, the apply may take this fraction of a commit, for which each push waits anyway.
+const APPLIES_PER_COMMIT: u32 = 20;
 /// Number of commands after which the pauses become longer. Small collections end quickly, and clients hardly notice
 /// long ones.
 const QUICK_COMMANDS: usize = 4;
@@ -37,6 +44,8 @@ const YIELDS_FOR: Duration = Duration::from_secs(3_600);
 pub(super) struct DeletionSteps {
     consensus: Arc<Consensus>,
     writer: DeletionWriter,
+    /// Duration of the last commit, in microseconds.
+    commit_us: Arc<AtomicU64>,
     /// Time until which the steps make [`PAUSE_FOR_OTHERS`]. `None`: a client waits for the deletion.
     yields_until: Option<Instant>,
 }
@@ -52,7 +61,7 @@ enum CommandForecast {
 
 impl DeletionSteps {
     pub(super) fn new(consensus: &Arc<Consensus>, writer: &DeletionWriter) -> Self {
-        Self { consensus: Arc::clone(consensus), writer: writer.clone(), yields_until: None }
+        Self { consensus: Arc::clone(consensus), writer: writer.clone(), commit_us: Arc::default(), yields_until: None }
     }
 
     /// Returns the same steps for a round that begins now, and that no client waits for.
@@ -75,8 +84,8 @@ impl DeletionSteps {
     }
 
     /// Proposes commands about some items until nothing is left to do: as many per command as the nodes can apply
-    /// within [`MAX_APPLY`]. Skips and logs items with damaged rows. Pauses after each command, so that pushes get most
-    /// of the time.
+    /// within [`apply_limit`]. Skips and logs items with damaged rows. Pauses after each command, so that pushes get
+    /// most of the time.
     pub(super) async fn carry_out<T: Clone>(
         &self,
         items: Vec<T>,
@@ -96,12 +105,15 @@ impl DeletionSteps {
                 // The damaged item is in one of the halves.
                 CommandForecast::Damaged(_) => pending.extend(halves(items)),
                 CommandForecast::Changes(apply_time) => {
-                    if !size.adapt(items.len(), apply_time) {
+                    let limit = apply_limit(Duration::from_micros(self.commit_us.load(Ordering::Relaxed)));
+                    if !size.adapt(items.len(), apply_time, limit) {
                         pending.push(items);
                         continue;
                     }
                     let began = Instant::now();
                     let progress = self.propose(next).await?;
+                    let commit_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+                    self.commit_us.store(commit_us, Ordering::Relaxed);
                     add(&mut total, &progress);
                     if !progress.is_complete {
                         // Shorter commands check fewer items that are done already.
@@ -185,6 +197,11 @@ impl CommandPace {
     }
 }
 
+/// Returns the longest time that the apply of a command should take, if a commit takes this time.
+fn apply_limit(commit_time: Duration) -> Duration {
+    (commit_time / APPLIES_PER_COMMIT).clamp(MAX_APPLY, MAX_APPLY_FAR)
+}
+
 /// The number of items of a command. It depends on the rows of the items, and on the machine.
 struct CommandSize(usize);
 
@@ -204,13 +221,13 @@ impl CommandSize {
     }
 
     /// Learns from the duration of an apply. Returns whether it is short enough; otherwise the next command is shorter.
-    fn adapt(&mut self, items: usize, apply_time: Duration) -> bool {
-        if apply_time > MAX_APPLY && items > 1 {
-            let fitting = items as u128 * MAX_APPLY.as_nanos() / apply_time.as_nanos();
+    fn adapt(&mut self, items: usize, apply_time: Duration, limit: Duration) -> bool {
+        if apply_time > limit && items > 1 {
+            let fitting = items as u128 * limit.as_nanos() / apply_time.as_nanos();
             self.0 = usize::try_from(fitting).unwrap_or(usize::MAX).max(1);
             return false;
         }
-        if apply_time < MAX_APPLY / 2 {
+        if apply_time < limit / 2 {
             self.0 = self.0.saturating_mul(2);
         }
         true
@@ -245,7 +262,8 @@ fn has_effect(writes: &Writes) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{
-        CommandPace, CommandSize, Duration, Instant, MAX_APPLY, PAUSE_FOR_OTHERS, QUICK_COMMANDS, YIELDS_FOR, halves,
+        CommandPace, CommandSize, Duration, Instant, MAX_APPLY, PAUSE_FOR_OTHERS, QUICK_COMMANDS, YIELDS_FOR,
+        apply_limit, halves,
     };
 
     #[test]
@@ -278,12 +296,12 @@ mod tests {
     }
 
     /// Applies all items on a machine that needs `item_time` for each, and returns the sizes of the commands.
-    fn sizes(items: usize, item_time: Duration) -> Vec<usize> {
+    fn sizes(items: usize, item_time: Duration, commit_ms: u64) -> Vec<usize> {
         let (mut pending, mut size, mut found) = (vec![vec![0; items]], CommandSize::default(), Vec::new());
         while let Some(items) = pending.pop() {
             let items = size.split(items, &mut pending);
             let apply_time = item_time * u32::try_from(items.len()).unwrap_or(u32::MAX);
-            if size.adapt(items.len(), apply_time) {
+            if size.adapt(items.len(), apply_time, apply_limit(Duration::from_millis(commit_ms))) {
                 found.push(items.len());
             } else {
                 pending.push(items);
@@ -301,17 +319,24 @@ mod tests {
             (100, MAX_APPLY / 100, vec![100]),
             (100, MAX_APPLY / 40, vec![40, 40, 20]),
         ] {
-            assert_eq!(sizes(items, item_time), expected, "{items} items, {item_time:?} each");
+            assert_eq!(sizes(items, item_time, 2), expected, "{items} items, {item_time:?} each");
+        }
+    }
+
+    #[test]
+    fn commands_are_longer_where_commits_take_long() {
+        for (commit_ms, expected) in [(0, 4), (20, 4), (100, 20), (200, 40), (5_000, 40)] {
+            assert_eq!(sizes(100, MAX_APPLY / 4, commit_ms)[0], expected, "commits of {commit_ms} ms");
         }
     }
 
     #[test]
     fn a_single_slow_apply_does_not_leave_the_commands_short() {
         let mut size = CommandSize::default();
-        assert!(!size.adapt(100, MAX_APPLY * 200));
+        assert!(!size.adapt(100, MAX_APPLY * 200, MAX_APPLY));
         assert_eq!(size.0, 1);
         for expected in [2, 4, 8] {
-            assert!(size.adapt(size.0, MAX_APPLY / 100));
+            assert!(size.adapt(size.0, MAX_APPLY / 100, MAX_APPLY));
             assert_eq!(size.0, expected);
         }
     }
