@@ -5,9 +5,9 @@
 # bash, because other shells drop variables with a hyphen, such as CARGO_BIN_EXE_portolan-chaos.
 rustc=$1
 shift
-# The model of deletion computes more than it compiles.
+# The model of deletion and the checkers of histories compute more than they compile.
 case "${CARGO_PKG_NAME:-} $* " in
-    "portolan-meta --crate-name it "*) level=1 ;;
+    "portolan-meta --crate-name it "* | *" --crate-name portolan_chaos_tests "*) level=1 ;;
     *) level=0 ;;
 esac
 # Without optimization, rustc also enables the debug assertions of the standard library. They slow down each loop over a

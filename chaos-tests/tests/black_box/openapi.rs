@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 const WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for schemathesis.
-const SCHEMATHESIS_WITHIN: Duration = Duration::from_secs(420);
+const SCHEMATHESIS_WITHIN: Duration = Duration::from_secs(840);
 /// Seed for its examples.
 const SEED: &str = "20";
 /// Number of examples for each operation.

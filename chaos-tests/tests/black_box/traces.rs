@@ -121,6 +121,8 @@ async fn a_streamed_pull_is_one_trace_across_reader_and_holder() -> Result<()> {
     environment.push(("RUST_LOG", "error".to_owned()));
     let mut cluster = Cluster::start(Options { environment, ..Options::default() }).await?;
     let (holder, reader) = (cluster.nodes()[0].clone(), cluster.nodes()[2].clone());
+    // The reader would also ask this node if the holder is slow.
+    cluster.terminate(1).await?;
     // During the transfer of this blob, the node fetches others only for pulls.
     LargeBlob::new(0, 512).push(&holder, REPO).await?;
     let pull = async |seed| -> Result<Option<String>> {

@@ -13,8 +13,8 @@ const LENGTH: Duration = Duration::from_secs(20);
 /// Number of different calls.
 const KINDS: usize = 13;
 
-/// Time limit until each kind of call has occurred.
-const KINDS_WITHIN: Duration = Duration::from_secs(120);
+/// Time limit until each kind of call has occurred, and many tags were written.
+const KINDS_WITHIN: Duration = Duration::from_secs(240);
 
 /// Time limit for reading a tag.
 const WITHIN: Duration = Duration::from_secs(30);
@@ -33,7 +33,8 @@ async fn a_production_workload_gets_correct_responses_and_loses_no_tag() -> Resu
     let plan = Plan { seed: seed(), mix: Mix::study(), file: Some(path.clone()), ..Plan::default() };
     let running = Workload::start(cluster.nodes(), plan)?;
     let (mut counts, run_content, began) = (running.watch(), running.run_content(), Instant::now());
-    let all = |counts: &Counts| began.elapsed() >= LENGTH && counts.by_call.len() == KINDS;
+    let has_tags = |counts: &Counts| counts.by_call.get("put_tag").is_some_and(|puts| *puts >= 150);
+    let all = |counts: &Counts| began.elapsed() >= LENGTH && counts.by_call.len() == KINDS && has_tags(counts);
     // The rarest call has a frequency of one in four hundred, which takes longer on a slow machine.
     let every_kind = tokio::time::timeout(KINDS_WITHIN, counts.wait_for(all)).await.is_ok_and(|seen| seen.is_ok());
     let history = running.stop().await?;

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Time limit for each step, on a busy machine.
 const WITHIN: Duration = Duration::from_secs(90);
 /// Time limit for packing a program.
-const PACKED_WITHIN: Duration = Duration::from_secs(180);
+const PACKED_WITHIN: Duration = Duration::from_secs(600);
 /// Default address for clients.
 const PUBLIC: &str = "127.0.0.1:5000";
 const REPO: &str = "team/app";

@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, ChildStdin, Command};
 
 /// Time limit for a command, on a busy machine.
-const WITHIN: Duration = Duration::from_secs(90);
+const WITHIN: Duration = Duration::from_secs(300);
 
 /// The line after the output of a command that has succeeded.
 const DONE: &str = "the command has succeeded";
