@@ -1,18 +1,18 @@
-//! P10: the memory of the nodes stays constant during a push and pulls of a blob of 1 GiB.
+//! P10: the memory of the nodes stays constant during a push and pulls of a blob of 2 GiB.
 
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
 use portolan_test_kit::{Result, process, wait};
 use std::time::Duration;
 
-const SIZE_MIB: u64 = 1024;
-/// A fifth of the blob. An idle node has about 65 MiB. Up to 64 MiB are in the windows of a far node that fetches the
+const SIZE_MIB: u64 = 2048;
+/// A tenth of the blob. An idle node has about 65 MiB. Up to 64 MiB are in the windows of a far node that fetches the
 /// blob for itself and for a client at the same time, and the arenas of glibc keep some freed memory.
 const LIMIT_MIB: f64 = 200.0;
 const REPO: &str = "flat/memory";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory_stays_bounded_during_a_push_and_pulls_of_1_gib() -> Result<()> {
+async fn memory_stays_bounded_during_a_push_and_pulls_of_2_gib() -> Result<()> {
     let mut cluster = Cluster::start(Options::patient()).await?;
     let blob = LargeBlob::new(1, SIZE_MIB);
     blob.push(&cluster.nodes()[0], REPO).await?;

@@ -64,8 +64,8 @@ async fn a_cold_range_needs_few_round_trips_and_little_extra_traffic() -> Result
     );
     // The whole chunks at both ends, headers, and the checksum table.
     assert!(each < MIB * 8 / 5, "a range of 1 MiB cost {each} bytes");
-    // The fastest, because a busy machine delays the others.
-    assert!(times.iter().any(|time| *time < RTT * ROUND_TRIPS), "{ms:?} ms");
+    times.sort();
+    assert!(times[times.len() / 2] < RTT * ROUND_TRIPS, "{ms:?} ms");
     assert!(!holders(&geo, &blob).contains(&reader), "the node stored the whole blob");
     geo.down().await
 }
