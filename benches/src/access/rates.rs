@@ -18,7 +18,7 @@ const ROBOT: &str = "reader";
 const CLIENTS: usize = 8;
 /// Smallest acceptable rate with access control, relative to that without.
 const GOAL: f64 = 0.9;
-/// Values of `audit.pulls_percent`. They tell the cost of the decision from that of its record.
+/// Values of `audit.pulls_percent`. Their difference shows the cost of writing the audit log.
 const RECORDED_PERCENTS: [u8; 2] = [100, 1];
 const WITHIN: Duration = Duration::from_secs(30);
 
