@@ -10,10 +10,12 @@ build_binary() {
     unset ROCKSDB_LIB_DIR ROCKSDB_STATIC
     if [ -n "$is_foreign" ]; then
         options=(--target "$target")
-    else
-        # The library of other builds may be older than the script that compiles it, and have other bytes.
-        prepare_rocksdb "-$(cksum <deploy/rocksdb.sh | cut -d ' ' -f 1)"
+        if [ ! -d "$(rustc --print target-libdir --target "$target")" ]; then
+            fail "the Rust toolchain cannot build for $target; run \`rustup target add $target\`"
+        fi
     fi
+    # The library of other builds may be older than the script that compiles it, and have other bytes.
+    prepare_rocksdb "-$(cksum <deploy/rocksdb.sh | cut -d ' ' -f 1)" "${target%%-*}"
     echo "== building portolan for $target (the first time takes half an hour on two cores)"
     library="$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')"
     # The path of the sources may contain spaces, so another character separates these flags.
@@ -34,9 +36,6 @@ build_binary() {
 
 # use_cross_compiler: sets the variables that cargo, cc and bindgen read.
 use_cross_compiler() {
-    if [ ! -d "$(rustc --print target-libdir --target "$target")" ]; then
-        fail "the Rust toolchain cannot build for $target; run \`rustup target add $target\`"
-    fi
     export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$target")_LINKER=$tuple-gcc"
     export TARGET_CC="ccache $tuple-gcc" TARGET_CXX="ccache $tuple-g++" TARGET_AR="$tuple-ar"
     export "BINDGEN_EXTRA_CLANG_ARGS_${target//-/_}=-I/usr/$tuple/include"
