@@ -15,9 +15,9 @@
 //!   earlier starts (`OldIncarnation`), including repeated and forwarded ones, because only the key decides. The sweep
 //!   begins after this node has applied the `NodeBoot` of this start. So a location of an earlier start is either in
 //!   the rows that are read then, or will never exist.
-//! - This start names its own files, and those of earlier starts that it adopts. The file id distinguishes them: the
-//!   store creates no id that is older than its start, even if the clock is set back. A sealed upload exists only in
-//!   memory. After a restart its session is unknown, so no repeated request of a client can name its file.
+//! - This start names its own files, and those of earlier starts that it adopts. The file id distinguishes them: it
+//!   contains a mark of the start that created it. A sealed upload exists only in memory. After a restart its session
+//!   is unknown, so no repeated request of a client can name its file.
 //! - A file is adopted only under protection ([`LocationCommitter::protect`]), and the sweep protects a file before it
 //!   reads the rows, until after the deletion. A file that this start has proposed stays, whatever the rows contain,
 //!   until no proposal can record it any more ([`LocationCommitter::may_be_recorded`]). The cluster refuses such a file

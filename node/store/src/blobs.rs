@@ -17,6 +17,7 @@
 mod batch;
 mod chunked;
 mod chunks;
+mod file_ids;
 mod install;
 mod layout;
 mod orphaned_sums;
@@ -58,6 +59,7 @@ use crate::error::StoreError;
 use crate::files;
 use crate::gauges::approximate;
 use crate::telemetry::{self, DiskOperation, timed};
+use file_ids::FileIdSource;
 use layout::BlobLayout;
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
@@ -67,7 +69,6 @@ use std::fs::Metadata;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use ulid::Ulid;
 
 /// Part of the disk that cached blobs may take by default, in percent. The rest is for metadata.
 const CACHE_PERCENT: u64 = 80;
@@ -89,9 +90,9 @@ impl Blobs {
         files::create_dir(data_dir)?;
         let layout = BlobLayout::create(data_dir)?;
         let space = DiskSpace { root: data_dir.to_owned(), reserve_bytes: config.reserve_bytes };
-        let (open, started_ms) = (OpenParts::default(), Ulid::new().timestamp_ms());
+        let (open, file_ids) = (OpenParts::default(), FileIdSource::new());
         let (protected, boot_id, config) = (Arc::default(), unsynced::boot_id(), config.clone());
-        let shared = Arc::new(BlobsContext { layout, space, config, open, protected, started_ms, boot_id });
+        let shared = Arc::new(BlobsContext { layout, space, config, open, protected, file_ids, boot_id });
         let blobs = Arc::new(Self { shared });
         for kind in PartKind::ALL {
             blobs.parts(kind).sweep()?;
@@ -162,11 +163,10 @@ impl Blobs {
         Ok(names.iter().filter_map(|name| layout::blob_in(name, digest.algorithm())).collect())
     }
 
-    /// Whether an earlier start created a file. Always `false` for files of this start, even if the clock is set back.
-    /// Also `false` for files that an earlier start created while its clock was ahead.
+    /// Whether an earlier start created a file. The answer does not depend on the clock.
     #[must_use]
     pub fn is_from_earlier_start(&self, file: FileId) -> bool {
-        Ulid(file.0).timestamp_ms() < self.shared.started_ms
+        !self.shared.file_ids.has_created(file)
     }
 
     /// Returns the length of a blob file in bytes; `None` if it does not exist.

@@ -132,7 +132,7 @@ impl BlobBatch<'_> {
     }
 
     fn plan(&self, index: usize, blob: &WholeBlob, sums: &FileChunkSums) -> StagedFile {
-        let (digest, file) = (blob.digest, layout::fresh_file_id(self.shared.started_ms));
+        let (digest, file) = (blob.digest, self.shared.file_ids.create());
         let stored = StoredFile { digest, size: sums.size, file, sums: sums.digest() };
         StagedFile {
             sealed: SealedFile::new(stored, FileProtection::new(&self.shared.protected, file)),

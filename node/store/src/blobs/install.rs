@@ -1,6 +1,5 @@
 //! The last steps from a part to a blob, for both kinds of parts.
 
-use super::layout;
 use super::part_folder::PartFolder;
 use super::protection::{FileProtection, SealedFile};
 use super::stored::StoredFile;
@@ -27,7 +26,7 @@ pub(super) fn install(
     renamed: impl FnOnce(),
 ) -> Result<SealedFile, StoreError> {
     let layout = &folder.shared.layout;
-    let file = layout::fresh_file_id(folder.shared.started_ms);
+    let file = folder.shared.file_ids.create();
     // Before the file has its name, so that no other task finds it unprotected.
     let protection = FileProtection::new(&folder.shared.protected, file);
     let blob_folder = layout.durable_folder(digest)?;

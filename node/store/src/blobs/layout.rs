@@ -132,13 +132,6 @@ fn name(digest: &Digest, file: FileId) -> String {
     format!("{}.{}", digest.hex(), Ulid(file.0))
 }
 
-/// Returns a new file id that is not older than this start. Otherwise, after the clock is set back, the file would look
-/// like one of an earlier start.
-pub(super) fn fresh_file_id(started_ms: u64) -> FileId {
-    let fresh = Ulid::new();
-    FileId(Ulid::from_parts(fresh.timestamp_ms().max(started_ms), fresh.random()).0)
-}
-
 /// Parses the file id in the name of a blob file of `digest`; `None` for other names.
 pub(super) fn file_id_in(name: &str, digest: &Digest) -> Option<FileId> {
     let id = name.strip_prefix(&digest.hex())?.strip_prefix('.')?;

@@ -68,13 +68,14 @@ mod tests {
         // Only a blob of several chunks has a checksum file.
         let stored = store(&blobs, &[7; 300_000]);
         let digest = stored.digest;
-        let (old, new) = (FileId(Ulid::from_parts(1, 1).0), FileId(Ulid::from_parts(u64::MAX >> 16, 1).0));
+        let (old, ahead) = (FileId(Ulid::from_parts(1, 1).0), FileId(Ulid::from_parts(u64::MAX >> 16, 1).0));
+        let new = blobs.shared.file_ids.create();
         let create = |file, suffix| {
             let path = path_of(dir.path(), &digest, file, suffix);
             std::fs::write(&path, b"sums").unwrap();
             path
         };
-        let orphans = [create(old, ".sum"), create(old, ".sum.tmp")];
+        let orphans = [create(old, ".sum"), create(old, ".sum.tmp"), create(ahead, ".sum")];
         let remaining = [
             create(new, ".sum"),
             path_of(dir.path(), &digest, stored.file, ""),
@@ -97,22 +98,9 @@ mod tests {
         let first = open(dir.path());
         let stored = store(&first, b"some bytes");
         assert!(!first.is_from_earlier_start(stored.file));
-        // File ids have a resolution of one millisecond.
-        let created_ms = Ulid(stored.file.0).timestamp_ms();
-        while Ulid::new().timestamp_ms() <= created_ms {
-            std::thread::yield_now();
-        }
         let second = open(dir.path());
         assert!(second.is_from_earlier_start(stored.file));
         assert_eq!(second.size_of(&stored.digest, stored.file).unwrap(), Some(10));
         assert_eq!(second.size_of(&stored.digest, FileId(7)).unwrap(), None);
-    }
-
-    #[test]
-    fn no_new_file_id_is_older_than_the_start() {
-        let ahead_ms = Ulid::new().timestamp_ms() + 3_600_000;
-        let file = super::layout::fresh_file_id(ahead_ms);
-        assert_eq!(Ulid(file.0).timestamp_ms(), ahead_ms);
-        assert_ne!(super::layout::fresh_file_id(ahead_ms), file);
     }
 }

@@ -1,5 +1,6 @@
 //! The state that all blob files and parts of a disk share.
 
+use super::file_ids::FileIdSource;
 use super::layout::{BlobLayout, PartKind};
 use super::protection::ProtectedFiles;
 use super::space::DiskSpace;
@@ -16,8 +17,7 @@ pub(super) struct BlobsContext {
     pub(super) config: StoreConfig,
     pub(super) open: OpenParts,
     pub(super) protected: Arc<ProtectedFiles>,
-    /// Beginning of this start in milliseconds since the Unix epoch. No file id of this start is older.
-    pub(super) started_ms: u64,
+    pub(super) file_ids: FileIdSource,
     /// See [`super::unsynced`].
     pub(super) boot_id: Vec<u8>,
 }
