@@ -4,7 +4,7 @@ use clap::Parser;
 use portolan_benches::compare::topic::{Topic, TopicOptions, TopicPlan};
 use portolan_benches::compare::{options, program};
 use portolan_benches::members::plan::MembersPlan;
-use portolan_benches::members::{growth, join, scenarios};
+use portolan_benches::members::{fill, growth, scenarios};
 use portolan_test_kit::Result;
 use std::process::ExitCode;
 
@@ -39,7 +39,7 @@ async fn run(arguments: Arguments) -> Result<bool> {
     if plan.repetitions > MAX_REPETITIONS {
         return Err(format!("too many repetitions: {}; the maximum is {MAX_REPETITIONS}", plan.repetitions).into());
     }
-    plan.tags = arguments.tags.unwrap_or(plan.tags).max(join::REPOS);
+    plan.tags = arguments.tags.unwrap_or(plan.tags).max(fill::REPOS);
     plan.manifests = arguments.manifests.unwrap_or(plan.manifests).max(growth::MIN_MANIFESTS);
     let topic = Topic {
         name: "members",

@@ -1,6 +1,6 @@
 //! Measures whether requests and the start of a node take longer when it has many manifests.
 
-use super::join::{REPOS, SETTLED_AFTER, write_tags};
+use super::fill::{REPOS, fill_single_node};
 use super::plan::MembersPlan;
 use crate::compare::bench::{Bench, ChartId};
 use crate::compare::http::{Check, Connection};
@@ -14,7 +14,7 @@ use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Image};
 use portolan_test_kit::report::stats::median;
 use portolan_test_kit::report::text_format::count;
-use portolan_test_kit::{Error, Result, wait};
+use portolan_test_kit::{Error, Result};
 use serde::Deserialize;
 use std::time::{Duration, Instant};
 
@@ -34,10 +34,6 @@ const CREATORS: usize = 16;
 const REQUESTS: usize = 300;
 /// Number of pushes in a repetition.
 const PUSHES: usize = 50;
-/// Maximum duration of the compactions after the manifests were written.
-const COMPACTED_WITHIN: Duration = Duration::from_secs(600);
-/// Metrics that are not 0 during compactions.
-const COMPACTIONS: [&str; 2] = ["portolan_rocksdb_running_compactions", "portolan_rocksdb_compaction_pending"];
 
 /// Fills two nodes, and measures them in turn.
 ///
@@ -162,17 +158,7 @@ impl FilledNode {
             cluster.registry(0).push(&repo(number), "first", &Image::seeded(next_seed(), &[1_000])).await?;
         }
         create_untagged_repos(&cluster).await?;
-        tokio::time::sleep_until((created + SETTLED_AFTER).into()).await;
-        cluster.stop().await?;
-        write_tags(&cluster.nodes()[0].data, manifests).await?;
-        cluster.start_again().await?;
-        cluster.wait_writable(0).await?;
-        wait::until("the end of all compactions", COMPACTED_WITHIN, async || {
-            let metrics = cluster.metrics(0).await.map_err(|error| error.to_string())?;
-            let running: f64 = COMPACTIONS.iter().map(|name| metrics.sum(name)).sum();
-            if running == 0.0 { Ok(()) } else { Err(format!("{running} are running or pending")) }
-        })
-        .await?;
+        fill_single_node(&mut cluster, created, manifests).await?;
         let connection = Connection::new(&cluster.nodes()[0].registry);
         let tags_page = format!("/v2/{}/tags/list?n={PAGE}&last={}", repo(REPOS / 2), tag(manifests / 2));
         let mut node = Self { name, cluster, connection, sampled: Vec::new(), tags_page };

@@ -1,6 +1,7 @@
 //! Measures the join of a node to a cluster with many tags, and its effect on writes.
 
 use super::cluster::{JoinTimes, WITHIN, add_node, add_node_on_disk, options, pids, wait_voters};
+use super::fill::{REPOS, SETTLED_AFTER, write_tags};
 use super::plan::MembersPlan;
 use super::writes::write;
 use crate::compare::bench::{Bench, ChartId};
@@ -9,19 +10,17 @@ use crate::compare::push::next_seed;
 use crate::geo::cpu_meter::{CpuMeter, CpuTimes};
 use crate::geo::pace::{PacedRequest, Stop, p99};
 use futures::future::join;
+use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{Cluster, Machines};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::report::plot::{Line, Plot};
 use portolan_test_kit::report::text_format::count;
-use portolan_test_kit::{Result, tool};
 use portolan_units::rounded;
 use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Number of repositories that share the tags.
-pub const REPOS: usize = 100;
 /// The nodes of the measurement join in the second region.
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 /// Interval between two writes.
@@ -30,11 +29,6 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const BEFORE: Duration = Duration::from_secs(15);
 /// Duration of the writes after a join.
 const AFTER: Duration = Duration::from_secs(3);
-/// Maximum time to write the tags.
-const FILLED_WITHIN: Duration = Duration::from_secs(900);
-/// Age of the cluster before the tags are written. By then, the leader has searched all manifests for missing edges,
-/// which it does once. And a node that joins loads the state only if the cluster is older than ten seconds.
-pub const SETTLED_AFTER: Duration = Duration::from_secs(12);
 /// Moves the votes soon, so that this does not happen during a measurement.
 const SETTINGS: [(&str, &str); 1] = [("PORTOLAN_CLUSTER_PROMOTE_AFTER_MS", "1000")];
 
@@ -153,22 +147,6 @@ async fn fill(bench: &mut Bench<MembersPlan>, tags: usize) -> Result<(Cluster, u
     }
     wait_voters(&cluster, REGIONS.len()).await?;
     Ok((cluster, state_bytes))
-}
-
-/// Writes tags into the data folder of a stopped node, each with its own manifest. Returns the size of the metadata in
-/// bytes.
-///
-/// # Errors
-/// The program for that is missing or fails.
-pub async fn write_tags(data: &Path, tags: usize) -> Result<u64> {
-    let program = std::env::current_exe()?.with_file_name("portolan-tag-writer");
-    if !program.is_file() {
-        let build = "cargo build --release -p portolan-tag-writer";
-        return Err(format!("there is no {}; build it: {build}", program.display()).into());
-    }
-    let (data, tags) = (data.display().to_string(), tags.to_string());
-    let size = tool::run(FILLED_WITHIN, &program.to_string_lossy(), &[data.as_str(), "--tags", tags.as_str()]).await?;
-    Ok(size.trim().parse()?)
 }
 
 /// Writes at the leader, and lets a node join meanwhile, with its data folder in `disk`.

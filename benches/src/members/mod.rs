@@ -2,10 +2,12 @@
 //! many manifests. Reading order:
 //!
 //! - [`plan`]: size of the load; [`cluster`]: joins to a cluster; [`writes`]: writes at fixed times;
+//!   [`fill`]: a node with many manifests;
 //! - [`create`], [`join`], [`tenth`], [`remove`] and [`growth`]: the scenarios.
 
 pub mod cluster;
 pub mod create;
+pub mod fill;
 pub mod growth;
 pub mod join;
 pub mod plan;
