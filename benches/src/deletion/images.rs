@@ -9,6 +9,7 @@ use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Blob};
 use portolan_test_kit::{Error, Result, wait};
+use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -25,7 +26,7 @@ const PIN_MS: &str = "30000";
 const CONCURRENT: usize = 4;
 const WITHIN: Duration = Duration::from_secs(120);
 /// Maximum duration of a request to the admin API.
-const REQUEST_WITHIN: Duration = Duration::from_secs(600);
+const REQUEST_WITHIN: Duration = Duration::from_secs(1_800);
 
 /// Starts a cluster of three regions without a trash. Half a second after the pins of blobs have ended, their deletion
 /// begins.
@@ -103,7 +104,7 @@ pub async fn delete(cluster: &Cluster, images: &[PushedImage]) -> Result<()> {
     };
     stream::iter(images.iter().map(delete)).buffer_unordered(CONCURRENT).try_collect::<Vec<()>>().await?;
     wait::until("an empty trash", WITHIN, async || {
-        let report = request(cluster, Method::GET, "gc").await.map_err(|error| error.to_string())?;
+        let report = request(cluster, Method::GET, "gc", None).await.map_err(|error| error.to_string())?;
         let remaining = &report["trash_images"];
         if *remaining == 0 { Ok(()) } else { Err(format!("{remaining} images remain")) }
     })
@@ -114,10 +115,13 @@ pub async fn delete(cluster: &Cluster, images: &[PushedImage]) -> Result<()> {
 ///
 /// # Errors
 /// The node refuses it or does not answer.
-pub async fn request(cluster: &Cluster, method: Method, path: &str) -> Result<Value> {
+pub async fn request(cluster: &Cluster, method: Method, path: &str, json: Option<&Value>) -> Result<Value> {
     let node = &cluster.nodes()[0];
     let token = std::fs::read_to_string(node.data.join("admin.token"))?;
-    let request = reqwest::Client::new().request(method, format!("http://{}/api/v1/{path}", node.registry));
+    let mut request = reqwest::Client::new().request(method, format!("http://{}/api/v1/{path}", node.registry));
+    if let Some(json) = json {
+        request = request.header(CONTENT_TYPE, "application/json").body(json.to_string());
+    }
     let response = request.timeout(REQUEST_WITHIN).bearer_auth(token.trim()).send().await?;
     let (status, body) = (response.status(), response.text().await?);
     if status.is_success() { Ok(serde_json::from_str(&body)?) } else { Err(format!("{path}: {status}: {body}").into()) }

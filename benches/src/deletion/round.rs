@@ -45,7 +45,9 @@ pub async fn run(bench: &mut Bench<DeletionPlan>) -> Result<()> {
     let round = (Method::POST, "gc/run?timeout=600s");
     measure(bench, &cluster, charts, (case.as_str(), "a round without rules", Duration::from_secs(10)), &round).await?;
     for number in 0..ruled_repos {
-        cluster.set_lifecycle(0, &repo(number), &json!({"retention": RULES})).await?;
+        // The node evaluates new rules before it responds.
+        let path = format!("lifecycle?prefix={}", repo(number));
+        request(&cluster, Method::PUT, &path, Some(&json!({"retention": RULES}))).await?;
     }
     let with_rules = format!("a round with rules for {} tags", count(ruled_tags));
     measure(bench, &cluster, charts, (case.as_str(), with_rules.as_str(), evaluation), &round).await?;
@@ -84,7 +86,9 @@ async fn measure(
     for _ in 0..bench.plan.repetitions {
         if bench.enter(name, estimate) {
             let (started, cpu_at_start) = (Instant::now(), cpu_seconds(cluster)?);
-            request(cluster, method.clone(), path).await?;
+            if request(cluster, method.clone(), path, None).await?["done"] == false {
+                return Err(format!("{name} did not end within {:.0?}", started.elapsed()).into());
+            }
             bench.add_value(time, case, name, started.elapsed().as_secs_f64());
             bench.add_value(cpu, case, name, cpu_seconds(cluster)? - cpu_at_start);
         }
