@@ -27,7 +27,7 @@ needed_packages() {
     mkdir -p "$work/libraries/debian"
     # dpkg-shlibdeps only checks that this file exists and has a package.
     printf 'Source: portolan\n\nPackage: portolan\nArchitecture: any\n' >"$work/libraries/debian/control"
-    # Packages with libraries for a cross compiler have a suffix.
+    # Packages with libraries for a cross compiler have a suffix, or name their architecture.
     (cd "$work/libraries" && DEB_HOST_ARCH="$architecture" dpkg-shlibdeps ${is_foreign:+"-l$libraries"} -O "$1") |
-        sed "s/^shlibs:Depends=//; s/-$architecture-cross//g"
+        sed "s/^shlibs:Depends=//; s/-$architecture-cross//g; s/:$architecture//g"
 }
