@@ -18,7 +18,7 @@ use portolan_peer::{
     UploadReply, WaitingBody,
 };
 use portolan_replication::{NodeLocality, OpenedBlob, Replication, ReplicationConfig};
-use portolan_store::{Blobs, PartKind, RaftLog, StateDatabase, StoredFile};
+use portolan_store::{Blobs, PartKind, RaftLog, StateDatabase, StoreError, StoredFile};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use std::path::PathBuf;
@@ -214,8 +214,8 @@ impl Cluster {
             },
             local_node,
             self.members(),
-            RaftLog::open(&dir, &store).unwrap(),
-            StateDatabase::open(&dir, &store).unwrap(),
+            open_when_closed(|| RaftLog::open(&dir, &store)).await,
+            open_when_closed(|| StateDatabase::open(&dir, &store)).await,
             Arc::clone(&peers),
         )
         .await
@@ -514,4 +514,18 @@ pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
 
 fn address(index: usize) -> String {
     format!("n{}:7000", index + 1)
+}
+
+/// Opens a database. After a shutdown, a task of the earlier start may hold its lock for a moment, because the process
+/// has not ended.
+async fn open_when_closed<T>(open: impl Fn() -> Result<T, StoreError>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match open() {
+            Err(error) if format!("{error:?}").contains("lock hold") && Instant::now() < deadline => {
+                sleep(Duration::from_millis(20)).await;
+            }
+            result => return result.unwrap(),
+        }
+    }
 }
