@@ -18,7 +18,7 @@ const COMPACTED_WITHIN: Duration = Duration::from_secs(600);
 const COMPACTIONS: [&str; 2] = ["portolan_rocksdb_running_compactions", "portolan_rocksdb_compaction_pending"];
 
 /// Restarts the only node of a cluster with this number of manifests, and waits until it is idle. Each repository must
-/// have an image.
+/// have an image. `created`: when the cluster was created.
 ///
 /// # Errors
 /// The node fails, or the tags cannot be written.
