@@ -9,7 +9,6 @@ use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Blob};
 use portolan_test_kit::{Error, Result, wait};
-use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -120,7 +119,7 @@ pub async fn request(cluster: &Cluster, method: Method, path: &str, json: Option
     let token = std::fs::read_to_string(node.data.join("admin.token"))?;
     let mut request = reqwest::Client::new().request(method, format!("http://{}/api/v1/{path}", node.registry));
     if let Some(json) = json {
-        request = request.header(CONTENT_TYPE, "application/json").body(json.to_string());
+        request = request.json(json);
     }
     let response = request.timeout(REQUEST_WITHIN).bearer_auth(token.trim()).send().await?;
     let (status, body) = (response.status(), response.text().await?);
