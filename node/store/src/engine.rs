@@ -6,10 +6,16 @@ use crate::wal;
 use rocksdb::Options;
 use rocksdb::statistics::StatsLevel;
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
-    DBCompressionType, Error, ErrorKind, LogLevel, ReadOptions,
+    BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
+    CompactOptions, DB, DBCompressionType, Error, ErrorKind, LogLevel, LruCacheOptions, ReadOptions,
 };
 use std::path::Path;
+
+/// Minimum size of a shard of a block cache. A shard cannot keep a larger block, and in the tables of data format 1 the
+/// whole index or filter is one block of up to a megabyte.
+const MIN_SHARD_BYTES: u64 = 4 << 20;
+/// A block cache has at most 64 shards, as by default.
+const MAX_SHARD_BITS: u32 = 6;
 
 /// The settings of a column family.
 pub(crate) struct FamilySpec {
@@ -48,8 +54,8 @@ pub(crate) fn failed(database: &'static str, action: &'static str) -> impl Fn(Er
 ///
 /// If a crash cut the write-ahead log short, the replay ends there: only the last unsynced writes may be lost. A
 /// database is refused if its log is damaged in a part that its marks cover ([`wal`]), if a whole log is missing or
-/// shorter than at its sync, or if a table has another length than in the manifest or an unreadable index. The checksum
-/// of a damaged data block fails when the block is read.
+/// shorter than at its sync, or if a table has another length than in the manifest or an unreadable top-level index.
+/// The checksum of another damaged block fails when the block is read.
 pub(crate) fn open(path: &Path, layout: &DatabaseLayout) -> Result<DB, StoreError> {
     // The clone shares the counters.
     open_with(layout.options.clone(), path, layout)
@@ -64,7 +70,7 @@ pub(crate) fn open_existing(path: &Path, layout: &DatabaseLayout) -> Result<DB, 
 
 fn open_with(mut options: Options, path: &Path, layout: &DatabaseLayout) -> Result<DB, StoreError> {
     wal::recover(path, layout.name, |logs| replay(path, logs, layout.name))?;
-    let cache = Cache::new_lru_cache(size(layout.cache_bytes));
+    let cache = block_cache(layout.cache_bytes);
     if let Some(bytes) = layout.write_buffers_bytes {
         options.set_db_write_buffer_size(size(bytes));
     }
@@ -159,6 +165,14 @@ pub(crate) fn options(config: &StoreConfig) -> Options {
     options
 }
 
+fn block_cache(bytes: u64) -> Cache {
+    let shard_bits = (bytes / MIN_SHARD_BYTES).checked_ilog2().unwrap_or(0).min(MAX_SHARD_BITS);
+    let mut options = LruCacheOptions::default();
+    options.set_capacity(size(bytes));
+    options.set_num_shard_bits(shard_bits.cast_signed());
+    Cache::new_lru_cache_opts(&options)
+}
+
 fn family_options(family: &FamilySpec, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
@@ -166,8 +180,14 @@ fn family_options(family: &FamilySpec, cache: &Cache) -> Options {
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_block_size(16 << 10);
+    // The indexes and filters of millions of rows exceed the cache. In partitions, a read that misses it loads 4 KiB of
+    // each, instead of those of a whole table. A table records its own layout, so every version reads both.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_metadata_block_size(4 << 10);
+    table.set_pin_top_level_index_and_filter(true);
     if family.bloom {
         table.set_bloom_filter(10.0, false);
+        table.set_partition_filters(true);
     }
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
@@ -190,6 +210,7 @@ mod tests {
 
     use super::{DatabaseLayout, FamilySpec, StoreError, open, options};
     use crate::config::StoreConfig;
+    use rocksdb::statistics::Ticker;
     use std::fs;
 
     /// More tables than RocksDB opens at the start.
@@ -201,6 +222,29 @@ mod tests {
         let options = options(&StoreConfig::default());
         let families = FAMILIES.map(family).into();
         DatabaseLayout { name: "state", options, cache_bytes: 1 << 20, write_buffers_bytes: None, families }
+    }
+
+    #[test]
+    fn a_read_loads_few_bytes_if_the_filter_of_its_table_exceeds_the_cache() {
+        const ROWS: u64 = 200_000;
+        const READS: u64 = 200;
+        let families = vec![FamilySpec { name: "a", write_buffer_bytes: 32 << 20, compress: false, bloom: true }];
+        let layout = DatabaseLayout { cache_bytes: 128 << 10, families, ..layout() };
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(folder.path(), &layout).unwrap();
+        let family = db.cf_handle("a").unwrap();
+        for row in 0..ROWS {
+            db.put_cf(family, row.to_be_bytes(), b"x").unwrap();
+        }
+        // The cache pins the filters of the first level.
+        super::erase(&db, family, None::<&[u8]>, None);
+        let loaded = || layout.options.get_ticker_count(Ticker::BlockCacheBytesWrite);
+        let before = loaded();
+        for read in 0..READS {
+            assert!(db.get_cf(family, (read * 7_919 % ROWS).to_be_bytes()).unwrap().is_some());
+        }
+        let bytes_per_read = (loaded() - before) / READS;
+        assert!((1..32 << 10).contains(&bytes_per_read), "{bytes_per_read} bytes per read");
     }
 
     #[test]
