@@ -142,7 +142,7 @@ impl Blobs {
             .map(sums::FileChunkSums::into_chunks)
     }
 
-    /// Returns the local files of a digest, with or without a location, oldest first.
+    /// Returns the local files of a digest, with or without a location, in the order of their ids.
     ///
     /// # Errors
     /// Fails on a disk error.

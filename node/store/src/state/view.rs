@@ -60,7 +60,10 @@ impl View for DatabaseReader<'_> {
             && let Some((key, value)) = iterator.item()
         {
             rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-            iterator.next();
+            // The next row may be in another block, or behind many deleted ones.
+            if rows.len() < limit {
+                iterator.next();
+            }
         }
         iterator.status().map_err(failed(family))?;
         Ok(rows)
