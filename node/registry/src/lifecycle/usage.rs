@@ -1,11 +1,12 @@
 //! The size of repositories, and quotas.
 //!
-//! `walk` measures the blobs below a prefix, `sample` limits the memory for that, and `quota` measures in the
-//! background.
+//! `walk` measures the blobs below a prefix, `page` reads the manifests for that, `sample` limits its memory, and
+//! `quota` measures in the background.
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 pub(crate) mod fixtures;
+mod page;
 mod quota;
 mod sample;
 mod walk;
@@ -16,11 +17,11 @@ use crate::gc::DeletionError;
 use crate::state::{LongReads, StateReader};
 use portolan_meta::lifecycle::effective;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::view::ViewError;
 use portolan_oci::RepoName;
 use quota::QuotaMeters;
 pub(super) use sample::BlobSample;
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 use walk::UsageWalk;
 
 /// Measures the size of repositories, and checks quotas.
@@ -36,16 +37,23 @@ impl UsageReports {
         Arc::new(Self { reader: Arc::clone(reader), long_reads: Arc::clone(long_reads), quotas })
     }
 
-    /// Measures the repositories below a prefix.
+    /// Measures the repositories below a prefix. That takes minutes for millions of images, so it ends when the caller
+    /// stops waiting.
     ///
     /// # Errors
     /// `NotConfirmed`, `View`.
     pub async fn usage(&self, prefix: &RepoPrefix) -> Result<UsageReport, RegistryError> {
         let (state, prefix) = (self.reader.linearizable().await?, prefix.clone());
+        let abandoned = CancellationToken::new();
+        let _waiting = abandoned.clone().drop_guard();
         let measure = move || {
             let mut walk = state.read(|view| UsageWalk::new(view, prefix))?;
             // Each step reads a new snapshot, because an old one holds back compaction.
-            while state.read(|view| walk.step(view))? {}
+            while state.read(|view| walk.step(view))? {
+                if abandoned.is_cancelled() {
+                    return Err(RegistryError::Stopping);
+                }
+            }
             let mut report = state.read(|view| walk.report(view))?;
             for usage in report.repositories.iter_mut().filter(|usage| usage.quota_bytes.is_some()) {
                 // Repositories below the prefix may have their own quota, and do not count for this one.
@@ -53,9 +61,9 @@ impl UsageReports {
                     usage.quota_used_bytes = Some(quota::measure(&state, prefix)?);
                 }
             }
-            Ok::<_, ViewError>(report)
+            Ok(report)
         };
-        Ok(self.long_reads.run(measure).await??)
+        self.long_reads.run(measure).await?
     }
 
     /// Refuses an upload if the quota of its repository is full. The first upload after the start of this node, and

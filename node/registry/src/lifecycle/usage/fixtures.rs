@@ -1,11 +1,11 @@
 //! A state with images, created by the real commands.
 
-use portolan_meta::command::{Command, ManifestBytes, NodeBoot, Proposal, ProposalKey, PutManifest};
+use portolan_meta::command::{Command, DeletionCommand, ManifestBytes, NodeBoot, Proposal, ProposalKey, PutManifest};
 use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::level;
 use portolan_meta::memory::MemoryState;
 use portolan_meta::outcome::Outcome;
-use portolan_meta::row::{Child, ChildKind, NodeRole};
+use portolan_meta::row::{Child, ChildKind, ManifestPlace, NodeRole};
 use portolan_oci::{Digest, media_type};
 use std::collections::BTreeMap;
 
@@ -107,6 +107,14 @@ impl TestRegistry {
             is_durable: false,
             condition: None,
         })));
+    }
+
+    /// Records a pull of an image.
+    pub(crate) fn pull(&mut self, repo: &str, image: &str) {
+        let repo = portolan_meta::query::repo(&self.state, &repo.parse().unwrap()).unwrap().unwrap().id;
+        let pulled = vec![ManifestPlace { repo, digest: digest(image) }];
+        let record = DeletionCommand::RecordPulls { pulled, pushed: Vec::new(), reported_ms: self.now_ms };
+        self.run(Command::Deletion(Box::new(record)));
     }
 
     pub(crate) fn delete(&mut self, repo: &str, image: &str) {

@@ -1,5 +1,6 @@
 //! Measures the blobs below a prefix, from the images down to their blobs.
 
+use super::page::{ListedManifest, manifest_page};
 use super::sample::BlobSample;
 use crate::lifecycle::report::{RepoUsage, UsageReport};
 use crate::timestamp::rfc3339;
@@ -11,10 +12,9 @@ use portolan_meta::lifecycle::Lifecycles;
 use portolan_meta::manifest_tree::for_each_group;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
-use portolan_meta::retention::manifests_in;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow, RepoRow};
 use portolan_meta::view::{View, ViewError};
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, RepoName};
 use std::cmp::Reverse;
 use std::collections::{HashSet, VecDeque};
 
@@ -277,11 +277,11 @@ impl RepoWalk {
     fn step(&mut self, view: &dyn View, total: &mut MeasuredImages) -> Result<bool, ViewError> {
         match &self.next {
             NextPage::Manifests(after) => {
-                let page = manifests_in(view, self.id, after.as_ref(), PAGE)?;
-                let last = page.last().filter(|_| page.len() >= PAGE).map(|(digest, _)| *digest);
+                let page = manifest_page(view, self.id, after.as_ref(), PAGE)?;
+                let last = page.last().filter(|_| page.len() >= PAGE).map(|manifest| manifest.digest);
                 self.next = last.map_or(NextPage::Trash(None), |last| NextPage::Manifests(Some(last)));
-                for (digest, row) in page {
-                    self.add_manifest(view, digest, row, total)?;
+                for manifest in page {
+                    self.add_manifest(view, manifest, total)?;
                 }
                 Ok(true)
             }
@@ -302,12 +302,10 @@ impl RepoWalk {
     fn add_manifest(
         &mut self,
         view: &dyn View,
-        digest: Digest,
-        row: ManifestRow,
+        ListedManifest { digest, row, tag, pulled_ms }: ListedManifest,
         total: &mut MeasuredImages,
     ) -> Result<(), ViewError> {
         let place = ManifestPlace { repo: self.id, digest };
-        let tag = first_tag(view, &place)?;
         let is_listed = !query::parents(view, ChildKind::Manifest, &digest, self.id, 1)?.is_empty();
         if is_listed && tag.is_none() {
             // The walk reaches it from the index.
@@ -323,7 +321,6 @@ impl RepoWalk {
             is_listed && !deletion::active_parents(view, ChildKind::Manifest, &digest, self.id, 1)?.is_empty();
         if owner.is_none() && !is_part {
             self.measured.images += 1;
-            let pulled_ms = deletion::ages(view, &place, &row)?.pulled_ms;
             self.measured.pulled_ms = self.measured.pulled_ms.max(pulled_ms);
         }
         let class = owner.unwrap_or(if tag.is_some() { ImageClass::Tagged } else { ImageClass::Untagged });
@@ -368,16 +365,12 @@ impl RepoWalk {
     }
 }
 
-fn first_tag(view: &dyn View, place: &ManifestPlace) -> Result<Option<Tag>, ViewError> {
-    Ok(query::tags_of(view, place.repo, &place.digest, 1)?.pop().map(|(tag, _)| tag))
-}
-
 /// What an image counts for; `None` if the repository does not have it. Signatures count for the same.
 fn image_class(view: &dyn View, place: &ManifestPlace) -> Result<Option<ImageClass>, ViewError> {
     let Some((state, _)) = deletion::stored_manifest(view, place)? else { return Ok(None) };
     Ok(Some(match state {
         ManifestState::Trashed => ImageClass::Trashed,
-        ManifestState::Active if first_tag(view, place)?.is_some() => ImageClass::Tagged,
+        ManifestState::Active if !query::tags_of(view, place.repo, &place.digest, 1)?.is_empty() => ImageClass::Tagged,
         // A platform counts for its index, which usually has a tag.
         ManifestState::Active
             if !query::parents(view, ChildKind::Manifest, &place.digest, place.repo, 1)?.is_empty() =>
