@@ -6,6 +6,7 @@ use crate::error::RegistryError;
 use crate::state::refused;
 use crate::tasks::outcome;
 use crate::telemetry;
+use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_meta::command::DeletionCommand;
 use portolan_meta::family::Family;
@@ -46,8 +47,8 @@ pub(super) struct DeletionSteps {
     writer: DeletionWriter,
     /// Duration of the last commit, in microseconds.
     commit_us: Arc<AtomicU64>,
-    /// Time until which the steps make [`PAUSE_FOR_OTHERS`]. `None`: a client waits for the deletion.
-    yields_until: Option<Instant>,
+    /// The pace after the last command. A large collection has many short steps.
+    pace: Arc<Mutex<CommandPace>>,
 }
 
 /// The effect that a command would have now.
@@ -61,12 +62,19 @@ enum CommandForecast {
 
 impl DeletionSteps {
     pub(super) fn new(consensus: &Arc<Consensus>, writer: &DeletionWriter) -> Self {
-        Self { consensus: Arc::clone(consensus), writer: writer.clone(), commit_us: Arc::default(), yields_until: None }
+        Self {
+            consensus: Arc::clone(consensus),
+            writer: writer.clone(),
+            commit_us: Arc::default(),
+            pace: Arc::default(),
+        }
     }
 
     /// Returns the same steps for a round that begins now, and that no client waits for.
     pub(super) fn in_background(&self) -> Self {
-        Self { yields_until: Some(Instant::now() + YIELDS_FOR), ..self.clone() }
+        let yields_until = Some(Instant::now() + YIELDS_FOR);
+        let pace = CommandPace { yields_until, applied: self.applied(), ..CommandPace::default() };
+        Self { pace: Arc::new(Mutex::new(pace)), ..self.clone() }
     }
 
     /// See [`DeletionWriter::now_ms`].
@@ -93,7 +101,7 @@ impl DeletionSteps {
     ) -> Result<DeletionProgress, RegistryError> {
         let mut total = DeletionProgress { is_complete: true, ..DeletionProgress::default() };
         let (mut pending, mut size) = (vec![items], CommandSize::default());
-        let mut pace = CommandPace { yields_until: self.yields_until, commands: 0, applied: self.applied() };
+        let mut pace = self.pace.lock().next_step();
         while let Some(items) = pending.pop() {
             let items = size.split(items, &mut pending);
             let next = command(items.clone());
@@ -119,7 +127,9 @@ impl DeletionSteps {
                         // Shorter commands check fewer items that are done already.
                         pending.extend(halves(items));
                     }
-                    sleep(pace.pause(began.elapsed(), self.applied())).await;
+                    let pause = pace.pause(began.elapsed(), self.applied());
+                    *self.pace.lock() = pace;
+                    sleep(pause).await;
                 }
             }
         }
@@ -174,26 +184,32 @@ impl DeletionSteps {
 }
 
 /// The pauses between commands.
+#[derive(Clone, Copy, Default)]
 struct CommandPace {
+    /// Time until which the steps make [`PAUSE_FOR_OTHERS`]. `None`: a client waits for the deletion.
     yields_until: Option<Instant>,
-    /// Number of commands so far.
+    /// Number of commands of this step so far.
     commands: usize,
+    /// Number of commands of earlier steps.
+    earlier_commands: usize,
     /// Index of the last log entry at the end of the last command.
     applied: u64,
 }
 
 impl CommandPace {
+    const fn next_step(self) -> Self {
+        Self { commands: 0, earlier_commands: self.earlier_commands + self.commands, ..self }
+    }
+
     /// Returns the pause after a command that took this time. `applied`: index of the last log entry.
     fn pause(&mut self, duration: Duration, applied: u64) -> Duration {
         // One of the new entries is the command.
         let has_others = applied.saturating_sub(self.applied) > 1;
         (self.commands, self.applied) = (self.commands + 1, applied);
-        if self.commands <= QUICK_COMMANDS {
-            return duration;
-        }
-        let pause = duration.saturating_mul(LONG_PAUSE);
+        let pause = if self.commands <= QUICK_COMMANDS { duration } else { duration.saturating_mul(LONG_PAUSE) };
+        let is_large = self.earlier_commands + self.commands > QUICK_COMMANDS;
         let yields = self.yields_until.is_some_and(|until| Instant::now() < until);
-        if yields && has_others { pause.max(PAUSE_FOR_OTHERS) } else { pause }
+        if is_large && yields && has_others { pause.max(PAUSE_FOR_OTHERS) } else { pause }
     }
 }
 
@@ -284,7 +300,7 @@ mod tests {
         let now = Instant::now();
         for (yields_until, expected) in [(Some(now + YIELDS_FOR), PAUSE_FOR_OTHERS), (Some(now), later), (None, later)]
         {
-            let mut pace = CommandPace { yields_until, commands: 0, applied: 10 };
+            let mut pace = CommandPace { yields_until, applied: 10, ..CommandPace::default() };
             for command in 1..=QUICK_COMMANDS as u64 {
                 assert_eq!(pace.pause(duration, 10 + 2 * command), duration);
             }
@@ -293,6 +309,21 @@ mod tests {
             assert_eq!(pace.pause(duration, applied + 3), later, "nobody else has written since");
             assert_eq!(pace.pause(PAUSE_FOR_OTHERS, applied + 5), 3 * PAUSE_FOR_OTHERS, "a long command needs more");
         }
+    }
+
+    #[test]
+    fn a_round_of_many_short_steps_leaves_the_log_to_others_too() {
+        let duration = Duration::from_millis(4);
+        let mut pace = CommandPace { yields_until: Some(Instant::now() + YIELDS_FOR), ..CommandPace::default() };
+        let mut step_of_one_command = |entries: u64| {
+            pace = pace.next_step();
+            pace.pause(duration, pace.applied + entries)
+        };
+        for _ in 0..QUICK_COMMANDS {
+            assert_eq!(step_of_one_command(2), duration);
+        }
+        assert_eq!(step_of_one_command(2), PAUSE_FOR_OTHERS);
+        assert_eq!(step_of_one_command(1), duration, "nobody else has written since");
     }
 
     /// Applies all items on a machine that needs `item_time` for each, and returns the sizes of the commands.
