@@ -60,10 +60,12 @@ impl Invariant for PullsGoOn {
     }
 }
 
-/// Time from which the object must have existed without an interruption. If the nodes collect blobs, one that was
-/// pushed again may have no new copy on this node yet.
+/// Time from which the object must have existed without an interruption. A node may know that a manifest was deleted,
+/// but not yet that it was restored or pushed again. If the nodes collect blobs, one that was pushed again may have no
+/// new copy on this node yet.
 fn existed_from(evidence: &Evidence, record: &Record, stored: &Record) -> Micros {
-    if evidence.bounds.collection_time == 0 { record.start } else { Micros(stored.end.0 + 1) }
+    let has_lasting_copy = matches!(record.call, Call::GetBlob { .. }) && evidence.bounds.collection_time == 0;
+    if has_lasting_copy { record.start } else { Micros(stored.end.0 + 1) }
 }
 
 /// The object that the node certainly stores after this call.
@@ -173,6 +175,15 @@ mod tests {
         passes(&PullsGoOn, &cut([put("n").at(4, 5), get_manifest("n").status(503).on(2).at(110, 111)]));
         let deleted = [delete_manifest("m").lost().at(20, 30), get_manifest("m").status(404).on(2).at(110, 111)];
         passes(&PullsGoOn, &cut(deleted));
+    }
+
+    #[test]
+    fn a_deleted_manifest_counts_again_once_the_node_has_served_it() {
+        let renewed = || [delete_manifest("m").at(20, 30), put("m").at(90, 99)];
+        let refused = || get_manifest("m").status(503).on(2).at(110, 111);
+        passes(&PullsGoOn, &cut(renewed().into_iter().chain([refused()])));
+        let served = get_manifest("m").on(2).at(101, 102);
+        caught(&PullsGoOn, &cut(renewed().into_iter().chain([served, refused()])), "c-1 stores r@m", 2);
     }
 
     #[test]
