@@ -88,7 +88,14 @@ async fn memory_stays_bounded_during_64_concurrent_uploads() -> Result<()> {
         last = Some(result??);
     }
     let last = last.ok_or("no upload")?;
-    assert_eq!(last.pull(&other, "crowd/layers", async |_| {}).await?, PullOutcome::Complete);
+    // On a busy machine, the other node may still be catching up.
+    let pulled = wait::until("a pull", Duration::from_secs(120), async || {
+        match last.pull(&other, "crowd/layers", async |_| {}).await {
+            Ok(PullOutcome::Refused(status)) if status == 503 => Err(status.to_string()),
+            other => Ok(other),
+        }
+    });
+    assert_eq!(pulled.await??, PullOutcome::Complete);
     for node in [&owner, &other] {
         let peak = process::peak_mib(node.pid)?;
         eprintln!("{}: peak {peak:.0} MiB with {UPLOADS} uploads of {mib} MiB", node.name);

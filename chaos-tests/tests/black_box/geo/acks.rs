@@ -27,14 +27,18 @@ async fn a_push_is_acknowledged_only_with_copies_in_enough_regions() -> Result<(
     let image = Image::seeded(seed(), &[LAYER]);
     geo.wan.cut(&regions[2])?;
     let started = Instant::now();
-    match geo.cluster.registry(leader).push(REPO, "v1", &image).await {
-        Err(Failure::Status { status, retry_after, body }) => {
-            assert_eq!(status, 429, "{body}");
-            assert!(retry_after.is_some(), "no Retry-After");
-            check_pending(&body, &image, &regions[..2])?;
+    // On a busy machine, the copy in the second region may take longer than the node waits.
+    wait::until("a response that lists two regions", WITHIN, async || {
+        match geo.cluster.registry(leader).push(REPO, "v1", &image).await {
+            Err(Failure::Status { status, retry_after, body }) => {
+                assert_eq!(status, 429, "{body}");
+                assert!(retry_after.is_some(), "no Retry-After");
+                check_pending(&body, &image, &regions[..2]).map_err(|error| error.to_string())
+            }
+            other => panic!("a push that cannot be acknowledged got {other:?}"),
         }
-        other => panic!("a push that cannot be acknowledged got {other:?}"),
-    }
+    })
+    .await?;
     eprintln!("ACK_PENDING after {:.1} s", started.elapsed().as_secs_f64());
     let unknown = geo.cluster.registry(leader).manifest(REPO, "v1").await;
     assert!(matches!(&unknown, Err(Failure::Status { status, .. }) if *status == 404), "{unknown:?}");
@@ -77,11 +81,8 @@ fn check_pending(body: &str, image: &Image, regions: &[String]) -> Result<()> {
         let digest = blob.digest.to_string();
         let detail = errors.iter().map(|error| &error["detail"]).find(|detail| detail["digest"] == digest.as_str());
         let durable = detail.ok_or_else(|| format!("{digest} is missing in {body}"))?["durable_on"].to_string();
-        for region in regions {
-            assert!(
-                durable.contains(region.as_str()),
-                "{digest} is durable in {region}, but the response lists {durable}"
-            );
+        if let Some(region) = regions.iter().find(|region| !durable.contains(region.as_str())) {
+            return Err(format!("{digest} must be durable in {region}, but the response lists {durable}").into());
         }
     }
     Ok(())

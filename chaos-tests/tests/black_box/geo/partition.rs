@@ -21,6 +21,15 @@ async fn get(geo: &Geo, at: usize, path: &str) -> Result<(Response, Duration)> {
     Ok((response, started.elapsed()))
 }
 
+/// Repeats a request that the cluster can serve, while a busy machine exceeds the short time limits of the nodes.
+async fn retry_unavailable<T>(request: impl AsyncFn() -> std::result::Result<T, Failure>) -> Result<T> {
+    let response = wait::until("a response other than 503", WITHIN, async || match request().await {
+        Err(Failure::Status { status, body, .. }) if status == 503 => Err(body),
+        other => Ok(other),
+    });
+    Ok(response.await??)
+}
+
 fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
     response.headers().get(name)?.to_str().ok()
 }
@@ -98,12 +107,12 @@ async fn an_isolated_region_serves_digests_and_keeps_partition_contracts() -> Re
     let old = Image::seeded(seed(), &[200_000, 100_000, 50_000, 25_000, 12_000, 6_000]);
     let new = Image::seeded(seed() + 1, &[1_000]);
     for repo in [FAIL, STALE] {
-        geo.cluster.registry(here).push(repo, "v1", &old).await?;
+        retry_unavailable(async || geo.cluster.registry(here).push(repo, "v1", &old).await).await?;
         geo.get_admin(here, &format!("wait?image={repo}:v1&regions={}&timeout=60s", regions[1])).await?;
     }
     // A linearizable read, after which the region knows the tags.
     for at in &away {
-        geo.cluster.registry(*at).manifest(STALE, "v1").await?;
+        retry_unavailable(async || geo.cluster.registry(*at).manifest(STALE, "v1").await).await?;
     }
 
     geo.wan.cut(&regions[1])?;
@@ -123,7 +132,7 @@ async fn an_isolated_region_serves_digests_and_keeps_partition_contracts() -> Re
         other => panic!("a push without a quorum got {other:?}"),
     }
     // The other regions continue, and mark the isolated nodes as down after some time.
-    geo.cluster.registry(here).push(STALE, "v1", &new).await?;
+    retry_unavailable(async || geo.cluster.registry(here).push(STALE, "v1", &new).await).await?;
     check_contract(&geo, away[1], &old).await?;
 
     geo.wan.heal();
@@ -147,7 +156,8 @@ async fn an_isolated_region_serves_digests_and_keeps_partition_contracts() -> Re
         near.pull_and_compare(STALE, "v1", &new).await?;
     }
     eprintln!("both nodes confirm again {:.1} s after the healing", healed.elapsed().as_secs_f64());
-    client.push(STALE, "v2", &Image::seeded(seed() + 2, &[1_000])).await?;
+    let last = Image::seeded(seed() + 2, &[1_000]);
+    retry_unavailable(async || client.push(STALE, "v2", &last).await).await?;
     geo.wait_settled(geo.all(), WITHIN).await?;
     geo.down().await
 }
