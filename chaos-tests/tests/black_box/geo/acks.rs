@@ -28,17 +28,18 @@ async fn a_push_is_acknowledged_only_with_copies_in_enough_regions() -> Result<(
     geo.wan.cut(&regions[2])?;
     let started = Instant::now();
     // On a busy machine, the copy in the second region may take longer than the node waits.
-    wait::until("a response that lists two regions", WITHIN, async || {
+    let body = wait::until("a response that lists two regions", WITHIN, async || {
         match geo.cluster.registry(leader).push(REPO, "v1", &image).await {
             Err(Failure::Status { status, retry_after, body }) => {
                 assert_eq!(status, 429, "{body}");
                 assert!(retry_after.is_some(), "no Retry-After");
-                check_pending(&body, &image, &regions[..2]).map_err(|error| error.to_string())
+                if lacks_copy(&body, &regions[1]) { Err(body) } else { Ok(body) }
             }
             other => panic!("a push that cannot be acknowledged got {other:?}"),
         }
     })
     .await?;
+    check_pending(&body, &image, &regions[..2])?;
     eprintln!("ACK_PENDING after {:.1} s", started.elapsed().as_secs_f64());
     let unknown = geo.cluster.registry(leader).manifest(REPO, "v1").await;
     assert!(matches!(&unknown, Err(Failure::Status { status, .. }) if *status == 404), "{unknown:?}");
@@ -72,6 +73,13 @@ async fn a_push_is_acknowledged_only_with_copies_in_enough_regions() -> Result<(
     geo.down().await
 }
 
+/// Whether the response lists a blob that is not yet durable in this region.
+fn lacks_copy(body: &str, region: &str) -> bool {
+    let body: Value = serde_json::from_str(body).unwrap_or_default();
+    let mut lists = body["errors"].as_array().into_iter().flatten().map(|error| &error["detail"]["durable_on"]);
+    lists.any(|nodes| !nodes.is_null() && !nodes.to_string().contains(region))
+}
+
 /// The response lists each blob of the image with the regions in which it is durable.
 fn check_pending(body: &str, image: &Image, regions: &[String]) -> Result<()> {
     let body: Value = serde_json::from_str(body)?;
@@ -81,8 +89,11 @@ fn check_pending(body: &str, image: &Image, regions: &[String]) -> Result<()> {
         let digest = blob.digest.to_string();
         let detail = errors.iter().map(|error| &error["detail"]).find(|detail| detail["digest"] == digest.as_str());
         let durable = detail.ok_or_else(|| format!("{digest} is missing in {body}"))?["durable_on"].to_string();
-        if let Some(region) = regions.iter().find(|region| !durable.contains(region.as_str())) {
-            return Err(format!("{digest} must be durable in {region}, but the response lists {durable}").into());
+        for region in regions {
+            assert!(
+                durable.contains(region.as_str()),
+                "{digest} is durable in {region}, but the response lists {durable}"
+            );
         }
     }
     Ok(())
