@@ -37,7 +37,7 @@ const COLLECTED_WITHIN: Duration = Duration::from_secs(600);
 /// Interval between two checks of the progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Two adjacent periods: one while the collection is paused, and one while the nodes delete blobs.
+/// A period while the collection is paused, and one while the nodes delete blobs in the next round of the leader.
 struct Cycle {
     before: Range<Instant>,
     during: Range<Instant>,

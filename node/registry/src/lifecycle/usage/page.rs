@@ -1,4 +1,4 @@
-//! Reads many manifests at once, with what a report needs to know about each.
+//! Reads a page of manifests, with the first tag and the last pull of each.
 
 use portolan_meta::codec::{corrupt, decode};
 use portolan_meta::family::Family;
