@@ -174,6 +174,14 @@ impl RaftGroup {
         timeout_at(deadline, later).await.ok().flatten()
     }
 
+    /// Waits until Raft has stopped, and returns the reason.
+    pub(crate) async fn wait_stopped(&self) -> String {
+        // The metrics with the reason change with every message, and would wake the thread of the caller each time.
+        self.until(|_| None::<()>).await;
+        let state = self.raft.metrics().borrow_watched().running_state.clone();
+        state.err().map_or_else(|| "its task has ended".to_owned(), |error| error.to_string())
+    }
+
     /// Waits until `pick` finds a value in the metrics. Returns `None` if Raft stopped.
     async fn until<T>(&self, mut pick: impl FnMut(&RaftServerMetrics<RaftTypes>) -> Option<T>) -> Option<T> {
         let mut metrics = self.raft.server_metrics();

@@ -33,7 +33,6 @@ use crate::upgrade::{IncompatibleNode, StableVersions, UpgradeError, UpgradeResu
 use crate::workers::ConsensusWorkers;
 use futures::future::BoxFuture;
 use openraft::EmptyNode;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use portolan_meta::archive::ArchiveFrame;
@@ -531,15 +530,7 @@ impl Consensus {
     /// Returns when Raft stops without a request, which only a failing store causes. The node must then be stopped; its
     /// log shows the cause.
     pub async fn failed(&self) -> ConsensusError {
-        let mut metrics = self.group.raft.metrics();
-        loop {
-            if let Err(error) = &metrics.borrow_watched().running_state {
-                return ConsensusError::Raft(error.to_string());
-            }
-            if metrics.changed().await.is_err() {
-                return ConsensusError::Raft("its task has ended".to_owned());
-            }
-        }
+        ConsensusError::Raft(self.group.wait_stopped().await)
     }
 
     /// Stops all tasks and Raft, waits for them, and makes state and log durable. Waiting proposals and reads fail with
