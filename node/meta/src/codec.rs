@@ -69,6 +69,16 @@ pub fn read<T: DeserializeOwned>(view: &dyn View, family: Family, key: &[u8]) ->
     view.get(family, key)?.map(|bytes| decode(family, key, &bytes)).transpose()
 }
 
+/// Parses the name or tag that follows the first `skip` bytes of a key.
+///
+/// # Errors
+/// [`ViewError::Corrupt`] if the rest of the key is not a valid name.
+pub fn decode_name<T: std::str::FromStr>(family: Family, key: &[u8], skip: usize) -> Result<T, ViewError> {
+    key.get(skip..)
+        .and_then(|rest| std::str::from_utf8(rest).ok()?.parse().ok())
+        .ok_or_else(|| corrupt(family, key, "the key does not end in a valid name"))
+}
+
 /// The error for an invalid row.
 #[must_use]
 pub fn corrupt(family: Family, key: &[u8], reason: &str) -> ViewError {

@@ -1,7 +1,7 @@
 //! Queries of the state. Each function reads one view. Lists have a limit; `after` is the last entry of the previous
 //! page.
 
-use crate::codec::{corrupt, decode, read};
+use crate::codec::{corrupt, decode, decode_name, read};
 use crate::family::Family;
 use crate::id::{FileId, NodeId, RepoId, StoreId};
 use crate::key;
@@ -142,7 +142,7 @@ pub fn repo_name(view: &dyn View, id: RepoId) -> Result<Option<RepoName>, ViewEr
 pub fn catalog(view: &dyn View, after: Option<&RepoName>, limit: usize) -> Result<Vec<RepoName>, ViewError> {
     let after = after.map(key::repo_listed);
     let rows = view.scan(Family::Repos, &key::repos_listed(), after.as_deref(), limit)?;
-    rows.iter().map(|(key, _)| text(Family::Repos, key, 1)).collect()
+    rows.iter().map(|(key, _)| decode_name(Family::Repos, key, 1)).collect()
 }
 
 /// Returns the row of a tag.
@@ -172,7 +172,8 @@ pub fn tags(
     let prefix = key::tags(repo.id);
     let after = after.map(|tag| key::tag(repo.id, tag));
     let rows = view.scan(Family::Tags, &prefix, after.as_deref(), limit)?;
-    let tags: Result<Vec<Tag>, ViewError> = rows.iter().map(|(key, _)| text(Family::Tags, key, prefix.len())).collect();
+    let tags: Result<Vec<Tag>, ViewError> =
+        rows.iter().map(|(key, _)| decode_name(Family::Tags, key, prefix.len())).collect();
     tags.map(Some)
 }
 
@@ -184,7 +185,7 @@ pub fn tags_of(view: &dyn View, repo: RepoId, digest: &Digest, limit: usize) -> 
     let prefix = key::tags_of_manifest(repo, digest);
     let mut found = Vec::new();
     for (key, _) in view.scan(Family::TagsByManifest, &prefix, None, limit)? {
-        let tag: Tag = text(Family::TagsByManifest, &key, prefix.len())?;
+        let tag: Tag = decode_name(Family::TagsByManifest, &key, prefix.len())?;
         let row = read(view, Family::Tags, &key::tag(repo, &tag))?
             .ok_or_else(|| corrupt(Family::TagsByManifest, &key, "the tag has no row in column family tags"))?;
         found.push((tag, row));
@@ -563,12 +564,4 @@ pub(crate) fn list<T, R: DeserializeOwned>(
             entry(&key[prefix.len()..], row).ok_or_else(|| corrupt(family, key, "the key has an unexpected form"))
         })
         .collect()
-}
-
-/// Parses the name or tag at the end of a key.
-fn text<T: std::str::FromStr>(family: Family, key: &[u8], skip: usize) -> Result<T, ViewError> {
-    std::str::from_utf8(&key[skip..])
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .ok_or_else(|| corrupt(family, key, "the key does not end in a valid name"))
 }

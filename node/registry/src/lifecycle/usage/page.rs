@@ -1,6 +1,6 @@
 //! Reads a page of manifests, with the first tag and the last pull of each.
 
-use portolan_meta::codec::{corrupt, decode};
+use portolan_meta::codec::{decode, decode_name};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
@@ -64,8 +64,7 @@ impl TagCursor {
             self.has_more = self.rows.len() == TAGS_PER_READ;
         }
         let Some((key, _)) = self.rows.front().filter(|(key, _)| key.starts_with(&prefix)) else { return Ok(None) };
-        let tag = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|tag| tag.parse().ok());
-        tag.map(Some).ok_or_else(|| corrupt(Family::TagsByManifest, key, "the key does not end in a tag"))
+        decode_name(Family::TagsByManifest, key, prefix.len()).map(Some)
     }
 }
 
