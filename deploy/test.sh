@@ -46,7 +46,7 @@ if [ "${steps[*]}" != conformance ]; then
     need slapd slapd
     need ldapadd ldap-utils
     need htpasswd apache2-utils
-    need chromium chromium
+    need chromium-headless-shell chromium-headless-shell
     need chromedriver chromium-driver
     # Without a font, the pictures of pages have boxes instead of letters.
     need "/usr/share/fonts/truetype/*/*.ttf" fonts-dejavu-core

@@ -11,8 +11,10 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::process::Child;
 
-/// Debian has them in the packages `chromium` and `chromium-driver`.
-const BROWSER: &str = "chromium";
+/// Debian has them in the packages `chromium-headless-shell` and `chromium-driver`. The shell is Chromium without its
+/// user interface, and needs half of the processor time. Its script in `PATH` would start it as a child, which outlives
+/// a test.
+const BROWSER: &str = "/usr/lib/chromium/chromium-headless-shell";
 const DRIVER: &str = "chromedriver";
 /// The output of the driver, in its home folder.
 const LOG: &str = "driver.log";
@@ -22,9 +24,13 @@ const WITHIN: Duration = Duration::from_secs(60);
 
 /// Chromium makes no requests of its own, and reaches no other machine: requests for other hosts go to a proxy that
 /// does not exist. It never uses a proxy for loopback addresses.
-const ARGUMENTS: [&str; 10] = [
-    "--headless=new",
+const ARGUMENTS: [&str; 13] = [
     "--disable-gpu",
+    // Pages need no WebGL, and further processes cost time.
+    "--disable-software-rasterizer",
+    "--use-gl=disabled",
+    "--in-process-gpu",
+    "--enable-features=NetworkServiceInProcess2",
     "--disable-quic",
     "--disable-background-networking",
     "--disable-component-update",
@@ -76,7 +82,7 @@ pub fn installed_or_skip(test: &str) -> bool {
 }
 
 impl Browser {
-    /// Starts a browser. Its programs have to be in `PATH`.
+    /// Starts a browser. Its driver has to be in `PATH`.
     ///
     /// # Errors
     /// When it does not start within the time limit.

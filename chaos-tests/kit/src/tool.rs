@@ -9,7 +9,7 @@ use tokio::process::{Child, Command};
 /// Time limit for a command of a registry client.
 const CLIENT_WITHIN: Duration = Duration::from_secs(300);
 
-/// The path of a program, or of another file, in the folders of `PATH`.
+/// The path of a program, or of another file, in the folders of `PATH`. An absolute path is used as it is.
 #[must_use]
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
