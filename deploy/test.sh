@@ -62,6 +62,7 @@ mkdir -p "$tools"
 install_nextest
 install_schemathesis
 install_axe
+if wants clients; then install_large_clients; fi
 need_component fmt rustfmt
 need_component clippy clippy
 
@@ -219,7 +220,7 @@ if [ -e "${results[0]}" ]; then
     echo
     echo "slowest tests:"
     sed -nE 's/^ *<testcase name="([^"]*)".* time="([0-9.]*)".*/\2 s  \1/p' "${results[@]}" | sort -rn | head -10
-    grep -hoE 'skipped: [^<]*' "${results[@]}"
+    grep -hoP '(^|>)\Kskipped: [^<]*' "${results[@]}"
 fi
 grep -hE '^ +(FLAKY|FAIL|TIMEOUT|SIGTERM|ABORT) ' "$logs"/*.log | sort -u
 echo

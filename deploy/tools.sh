@@ -4,6 +4,7 @@
 #   install_nextest          the test runner
 #   install_schemathesis     the test program for the admin API
 #   install_axe              the script that checks the accessibility of the web console
+#   install_large_clients    helm and cosign from conda-forge, where micromamba is installed
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
 #                            they are written in Go
 #   install_go_programs      builds them, which takes minutes
@@ -21,6 +22,22 @@ wheel() {
         "$work/bin/pip" install --quiet --disable-pip-version-check --no-deps --target "$folder" "$@" || status=1
     rm -rf "$work"
     return $status
+}
+
+# install_from_conda FOLDER PACKAGE=VERSION ...: once. Fails without micromamba.
+install_from_conda() {
+    local folder=$1
+    shift
+    if [ "$(cat "$folder/packages" 2>/dev/null)" = "$*" ]; then return 0; fi
+    command -v micromamba >/dev/null 2>&1 || return 1
+    echo "== installing: $*"
+    rm -rf "$folder"
+    if micromamba create --yes --quiet --prefix "$folder" --channel conda-forge "$@" >/dev/null; then
+        echo "$*" >"$folder/packages"
+    else
+        rm -rf "$folder"
+        return 1
+    fi
 }
 
 # The version comes from conda-forge where micromamba is installed; elsewhere cargo builds it, which takes five minutes.
@@ -79,13 +96,26 @@ install_axe() {
     rm -rf "$work"
 }
 
+# Versions that conda-forge has, because Go takes longer for these two clients than for all others.
+helm_version=3.19.0 cosign_version=3.0.4
+
+# If this fails, Go builds them.
+install_large_clients() {
+    local name
+    install_from_conda "$tools/clients" "kubernetes-helm=$helm_version" "cosign=$cosign_version" || return 0
+    for name in helm cosign; do
+        ln -sf "clients/bin/$name" "$tools/$name"
+        rm -f "$tools/$name.pin"
+    done
+}
+
 # Clients: NAME MODULE@VERSION, for the program `cmd/NAME` of the module.
 clients=(
     "crane github.com/google/go-containerregistry@v0.22.1"
     "oras oras.land/oras@v1.3.3"
     "regctl github.com/regclient/regclient@v0.11.7"
-    "helm helm.sh/helm/v3@v3.22.0"
-    "cosign github.com/sigstore/cosign/v3@v3.1.3"
+    "helm helm.sh/helm/v3@v$helm_version"
+    "cosign github.com/sigstore/cosign/v3@v$cosign_version"
     "buildkitd github.com/moby/buildkit@v0.35.1"
     "buildctl github.com/moby/buildkit@v0.35.1"
 )
@@ -111,7 +141,7 @@ provider="v3.55.1 h1:wN6FiZbQOCWbbpbjpVWn8Cj6vFSJc341aIII2x9GgnY= h1:689MuYsEUwL
 
 missing_clients=() missing_suites=() missing_provider=
 
-# has_pin NAME VERSION: whether this version is installed. A program without a recorded version was installed by hand.
+# has_pin NAME VERSION: whether this version is installed. A program without a recorded version was not built by Go.
 has_pin() {
     local pin
     [ -x "$tools/$1" ] || return 1
