@@ -96,7 +96,7 @@ install_axe() {
     rm -rf "$work"
 }
 
-# Versions that conda-forge has, because Go takes longer for these two clients than for all others.
+# Versions that conda-forge has, because Go takes minutes for each of these two clients.
 helm_version=3.19.0 cosign_version=3.0.4
 
 # If this fails, Go builds them.
