@@ -62,7 +62,7 @@ mkdir -p "$tools"
 install_nextest
 install_schemathesis
 install_axe
-if wants clients; then install_large_clients; fi
+if wants clients; then install_helm; fi
 need_component fmt rustfmt
 need_component clippy clippy
 

@@ -4,7 +4,7 @@
 #   install_nextest          the test runner
 #   install_schemathesis     the test program for the admin API
 #   install_axe              the script that checks the accessibility of the web console
-#   install_large_clients    helm and cosign from conda-forge, where micromamba is installed
+#   install_helm             helm from conda-forge, where micromamba is installed
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
 #                            they are written in Go
 #   install_go_programs      builds them, which takes minutes
@@ -96,17 +96,15 @@ install_axe() {
     rm -rf "$work"
 }
 
-# Versions that conda-forge has, because Go takes minutes for each of these two clients.
-helm_version=3.19.0 cosign_version=3.0.4
+# A version that conda-forge has, because Go takes minutes for helm. The cosign of conda-forge is too old: it gives
+# attestations the type of signatures.
+helm_version=3.19.0
 
-# If this fails, Go builds them.
-install_large_clients() {
-    local name
-    install_from_conda "$tools/clients" "kubernetes-helm=$helm_version" "cosign=$cosign_version" || return 0
-    for name in helm cosign; do
-        ln -sf "clients/bin/$name" "$tools/$name"
-        rm -f "$tools/$name.pin"
-    done
+# If this fails, Go builds it.
+install_helm() {
+    install_from_conda "$tools/helm-package" "kubernetes-helm=$helm_version" || return 0
+    ln -sf helm-package/bin/helm "$tools/helm"
+    rm -f "$tools/helm.pin"
 }
 
 # Clients: NAME MODULE@VERSION, for the program `cmd/NAME` of the module.
@@ -115,7 +113,7 @@ clients=(
     "oras oras.land/oras@v1.3.3"
     "regctl github.com/regclient/regclient@v0.11.7"
     "helm helm.sh/helm/v3@v$helm_version"
-    "cosign github.com/sigstore/cosign/v3@v$cosign_version"
+    "cosign github.com/sigstore/cosign/v3@v3.1.3"
     "buildkitd github.com/moby/buildkit@v0.35.1"
     "buildctl github.com/moby/buildkit@v0.35.1"
 )

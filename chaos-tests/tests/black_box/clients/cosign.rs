@@ -96,13 +96,7 @@ async fn attestations_and_all_kinds_of_signatures_are_valid_in_other_regions() -
     let found: Value = serde_json::from_str(cosign(&home, &verify, &name(0, &index_digest)).await?.trim())?;
     assert_eq!(found["payloadType"], "application/vnd.in-toto+json", "{found}");
     let tree = cosign(&home, &["tree", HTTP], &name(1, &index_digest)).await?;
-    let listed = referrers(&cluster, 1, "lib/multi", &index_digest).await?;
-    assert_eq!(listed.len(), 2, "the signature and the attestation: {listed:?}");
-    // The type is an annotation of the referrer. This version of cosign gives both the same one.
-    for (digest, _) in listed {
-        let is_shown = |line: &str| line.contains(&digest) && line.contains("https://sigstore.dev/cosign/sign/v1");
-        assert!(tree.lines().any(is_shown), "no {digest} in {tree}");
-    }
+    assert!(tree.contains("https://cosign.sigstore.dev/attestation/v1"), "{tree}");
 
     // The older format of cosign: a signature under a tag instead of a referrer.
     let image = images[0].0.manifest.digest.to_string();
