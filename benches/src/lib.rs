@@ -7,7 +7,7 @@
 //! backups and restorations. Reading order:
 //!
 //! - [`report`]: collects and prints results;
-//! - [`peer`]: the servers for comparison;
+//! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
 //! - [`transfer`]: pushes and pulls of large blobs;
 //! - [`scenario`]: the scenarios of `portolan-bench`;
 //! - [`compare`]: the scenarios of `portolan-compare`;
@@ -20,6 +20,7 @@
 //! `portolan-test-kit` starts the clusters, emulates the WAN and draws the charts.
 
 pub mod access;
+pub mod certificate;
 pub mod compare;
 pub mod deletion;
 pub mod geo;

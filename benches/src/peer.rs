@@ -1,5 +1,6 @@
 //! The servers for comparison: registries that store files, and nginx with the same content as static files.
 
+use crate::certificate::Certificate;
 use portolan_test_kit::{Result, process, wait};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -24,12 +25,14 @@ pub enum Program {
     Distribution,
     /// zot without extensions.
     Zot,
+    /// zot with the setting `commit`: it fsyncs files, but no folders.
+    ZotWithFsync,
     /// Debian's docker-registry, which is version 2 of `distribution`.
     DockerRegistry,
 }
 
 impl Program {
-    /// All servers.
+    /// All servers with their default settings.
     pub const ALL: [Self; 4] = [Self::Nginx, Self::Distribution, Self::Zot, Self::DockerRegistry];
 
     /// Returns the name of the software.
@@ -44,7 +47,7 @@ impl Program {
         match self {
             Self::Nginx => "nginx",
             Self::Distribution => "registry",
-            Self::Zot => "zot",
+            Self::Zot | Self::ZotWithFsync => "zot",
             Self::DockerRegistry => "docker-registry",
         }
     }
@@ -54,7 +57,7 @@ impl Program {
     pub fn source(self) -> &'static str {
         match self {
             Self::Nginx => "Debian package nginx-light",
-            Self::Distribution | Self::Zot => "benches/compare builds it with Go",
+            Self::Distribution | Self::Zot | Self::ZotWithFsync => "benches/compare builds it with Go",
             Self::DockerRegistry => "Debian package docker-registry",
         }
     }
@@ -72,8 +75,8 @@ impl Program {
     /// The program is not installed, or does not answer in time.
     pub async fn start(self) -> Result<Peer> {
         match self {
-            Self::Nginx => Peer::nginx().await,
-            Self::Zot => Peer::zot().await,
+            Self::Nginx => Peer::nginx(None).await,
+            Self::Zot | Self::ZotWithFsync => Peer::zot(self == Self::ZotWithFsync).await,
             Self::Distribution | Self::DockerRegistry => Peer::distribution(self.command()).await,
         }
     }
@@ -116,13 +119,13 @@ impl Peer {
     }
 
     /// Starts zot without the background tasks that read stored blobs.
-    async fn zot() -> Result<Self> {
+    async fn zot(fsync: bool) -> Result<Self> {
         let (folder, address) = new_folder_and_address()?;
         let config = folder.path().join("config.json");
         let (host, port) = address.split_once(':').ok_or("an address without a port")?;
         let settings = json!({
             "distSpecVersion": "1.1.1",
-            "storage": {"rootDirectory": folder.path().join("data"), "dedupe": false, "gc": false},
+            "storage": {"rootDirectory": folder.path().join("data"), "dedupe": false, "gc": false, "commit": fsync},
             "http": {"address": host, "port": port},
             "log": {"level": "error"},
         });
@@ -131,8 +134,11 @@ impl Peer {
         Self { process, address, folder }.wait_ready("/v2/").await
     }
 
-    /// Starts nginx with an empty folder. [`Peer::put`] adds files.
-    async fn nginx() -> Result<Self> {
+    /// Starts nginx with an empty folder, and with TLS if there is a certificate. [`Peer::put`] adds files.
+    ///
+    /// # Errors
+    /// The program is not installed, or does not answer in time.
+    pub async fn nginx(certificate: Option<&Certificate>) -> Result<Self> {
         let (folder, address) = new_folder_and_address()?;
         let root = folder.path();
         fs::create_dir(root.join("data"))?;
@@ -140,6 +146,10 @@ impl Peer {
         let readable: fs::Permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(root, readable)?;
         let root = root.display();
+        let tls = certificate.map_or_else(String::new, |Certificate { file, key_file, .. }| {
+            let (file, key_file) = (file.display(), key_file.display());
+            format!(" ssl; ssl_protocols TLSv1.3; ssl_certificate {file}; ssl_certificate_key {key_file}")
+        });
         // Portolan has the same send buffer for clients on its own machine, and closes no connection after a number of
         // requests.
         let text = format!(
@@ -148,11 +158,12 @@ impl Peer {
              http {{ access_log off; sendfile on; keepalive_requests 1000000000;\n\
              client_body_temp_path {root}/body; proxy_temp_path {root}/proxy;\n\
              fastcgi_temp_path {root}/f; uwsgi_temp_path {root}/u; scgi_temp_path {root}/s;\n\
-             server {{ listen {address} sndbuf=256k; root {root}/data; }} }}\n"
+             server {{ listen {address} sndbuf=256k{tls}; root {root}/data; }} }}\n"
         );
         let config = folder.path().join("nginx.conf");
         fs::write(&config, text)?;
         let process = spawn(Command::new("nginx").arg("-c").arg(&config), folder.path())?;
+        // With TLS, nginx refuses this plain request, which is a response too.
         Self { process, address, folder }.wait_ready("/").await
     }
 

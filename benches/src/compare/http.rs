@@ -1,6 +1,8 @@
 //! A persistent HTTP connection with low CPU use, because the clients share the machine with the server.
 
 use super::load::Meter;
+use super::target::Target;
+use crate::certificate::HOST;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -9,9 +11,13 @@ use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use portolan_oci::{Algorithm, Digest, Hasher};
 use portolan_test_kit::Result;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
 
 /// Maximum time for each step of a request.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -19,6 +25,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A connection to one server. It opens at the first request, and again after an error.
 pub struct Connection {
     address: String,
+    tls: Option<Arc<ClientConfig>>,
     /// The header `Authorization` of every request.
     authorization: Option<String>,
     open: Option<Open>,
@@ -57,7 +64,13 @@ impl Connection {
     /// Creates a connection to `host:port`.
     #[must_use]
     pub fn new(address: &str) -> Self {
-        Self { address: address.to_owned(), authorization: None, open: None }
+        Self { address: address.to_owned(), tls: None, authorization: None, open: None }
+    }
+
+    /// Creates a connection to a target, with TLS if it requires that.
+    #[must_use]
+    pub fn to(target: &Target) -> Self {
+        Self { tls: target.tls.clone(), ..Self::new(&target.address) }
     }
 
     /// Sends an access token with every request.
@@ -159,7 +172,7 @@ impl Connection {
         // A connection cannot be used again after an error, or if its last body was not read completely.
         let mut open = match self.open.take().filter(|open| !open.sender.is_closed()) {
             Some(open) => open,
-            None => connect(&self.address).await?,
+            None => connect(&self.address, self.tls.as_ref()).await?,
         };
         tokio::time::timeout(LIMIT, open.sender.ready()).await??;
         let response = tokio::time::timeout(LIMIT, open.sender.send_request(request)).await??;
@@ -170,9 +183,15 @@ impl Connection {
 
 const ACCEPTED: &str = "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, */*";
 
-async fn connect(address: &str) -> Result<Open> {
+async fn connect(address: &str, tls: Option<&Arc<ClientConfig>>) -> Result<Open> {
     let stream = tokio::time::timeout(LIMIT, TcpStream::connect(address)).await??;
     stream.set_nodelay(true)?;
+    let Some(tls) = tls else { return begin_http(stream).await };
+    let handshake = TlsConnector::from(Arc::clone(tls)).connect(HOST.try_into()?, stream);
+    begin_http(tokio::time::timeout(LIMIT, handshake).await??).await
+}
+
+async fn begin_http(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Open> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // The pending request reports the error of a connection.
     let driver = tokio::spawn(async move { drop(connection.await) });

@@ -5,8 +5,8 @@
 //! - [`target`]: starts the servers; [`host`]: properties of the machine;
 //! - [`load`]: runs clients against a server; [`http`]: their connections;
 //! - [`ratio`]: relations between the servers, and goals; [`bench`] and [`row`]: common parts of the scenarios;
-//! - [`read`], [`package`] and [`small_images`], [`push`]: the default scenarios; [`images`], [`study`] and [`replay`],
-//!   [`listing`]: further ones; [`wan`]: those on the emulated WAN;
+//! - [`read`], [`package`] and [`small_images`], [`push`], [`tls`]: the default scenarios; [`images`], [`study`] and
+//!   [`replay`], [`listing`]: further ones; [`wan`]: those on the emulated WAN;
 //! - [`table`], [`chart`] and [`page`]: tables and charts;
 //! - [`program`], [`options`] and [`topic`]: common parts of the programs.
 
@@ -32,6 +32,7 @@ pub mod small_images;
 pub mod study;
 pub mod table;
 pub mod target;
+pub mod tls;
 pub mod topic;
 pub mod wan;
 
@@ -94,8 +95,14 @@ async fn scenarios(bench: &mut Bench, programs: &[Program]) -> Result<()> {
     if bench.selection.includes("cluster") {
         read::cluster(bench).await?;
     }
+    if bench.selection.includes("tls") {
+        tls::reads(bench).await?;
+    }
     if bench.selection.includes("push-methods") {
         push::methods(bench, programs).await?;
+    }
+    if bench.selection.includes("fsync-pushes") {
+        push::with_fsync(bench).await?;
     }
     Ok(())
 }
@@ -103,7 +110,7 @@ async fn scenarios(bench: &mut Bench, programs: &[Program]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::plan::{DEFAULT, Plan};
-    use super::{push, read, small_images};
+    use super::{push, read, small_images, tls};
     use crate::peer::Program;
 
     /// Duration of a start and a stop of all servers.
@@ -131,6 +138,8 @@ mod tests {
                 repetitions * (START + registries * size * (1.0 / PUSH + 1.0 / VERIFY))
             }
             "cluster" => START + rows(read::CLUSTER_ROWS.len(), 2.0),
+            // Only Portolan gets a push, and is twice as fast as the slowest server.
+            "tls" => START + rows(1 + tls::READERS.len(), 2.0) + plan.largest_mib as f64 * (0.5 / PUSH + 2.0 / VERIFY),
             other => panic!("no estimate for {other}"),
         }
     }

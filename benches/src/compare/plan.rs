@@ -5,20 +5,22 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 /// Names and descriptions of the default scenarios, in the order in which they run.
-pub const DEFAULT: [(&str, &str); 5] = [
+pub const DEFAULT: [(&str, &str); 6] = [
     ("manifests", "manifest GET and HEAD, by tag and by digest"),
     ("blobs", "blob GET of 4 KiB, 10 MiB and the largest, with up to 64 readers"),
     ("small-images", "push of images with three layers of 4 KiB"),
     ("pushes", "push of 1 MiB, 100 MiB and the largest"),
     ("cluster", "manifest GET at one of three nodes"),
+    ("tls", "manifest and blob GET over TLS, beside nginx"),
 ];
 
 /// Names and descriptions of the further scenarios on loopback, in the order in which they run.
-pub const FURTHER: [(&str, &str); 4] = [
+pub const FURTHER: [(&str, &str); 5] = [
     ("images", "push of images with five layers"),
     ("replay", "mixed load: 95 % reads, most of them for a few images"),
     ("tags", "tag PUT, and tags/list of all of them"),
     ("push-methods", "push of 1 MiB, 32 MiB and the largest: monolithic, chunked, streamed"),
+    ("fsync-pushes", "the loads of pushes, beside a zot that fsyncs too"),
 ];
 
 /// Names and descriptions of the scenarios on the emulated WAN.

@@ -70,15 +70,7 @@ pub(super) fn loads(plan: &Plan) -> Vec<PushLoad> {
 /// # Errors
 /// Portolan does not start.
 pub async fn sizes(bench: &mut Bench, programs: &[Program]) -> Result<()> {
-    let mut note = DURABILITY;
-    let mut rows = Vec::new();
-    for load in loads(&bench.plan) {
-        let clients = plural(load.clients, "client", "clients");
-        let title = format!("Blob push, {}, {clients}", size_name(load.size_mib));
-        let chart = bench.chart("pushes", title, ("MiB/s", Better::Higher), note);
-        rows.push((chart, clients, load));
-        note = "";
-    }
+    let rows = add_charts(bench, "pushes", "Blob push", DURABILITY);
     measure(bench, programs, &rows).await?;
     for (chart, _, load) in rows {
         let mut limits = vec![Limit::Rate(0.8, ZOT)];
@@ -88,6 +80,34 @@ pub async fn sizes(bench: &mut Bench, programs: &[Program]) -> Result<()> {
         bench.set_limits(chart, PORTOLAN_1, &limits);
     }
     Ok(())
+}
+
+/// Measures the loads of [`sizes`] beside a zot that fsyncs.
+///
+/// # Errors
+/// Portolan does not start.
+pub async fn with_fsync(bench: &mut Bench) -> Result<()> {
+    let note = "With its setting commit, zot responds when the file is fsynced, but not its folder.";
+    let rows = add_charts(bench, "fsync-pushes", "Blob push, zot with fsync", note);
+    measure(bench, &[Program::ZotWithFsync], &rows).await
+}
+
+/// Adds a chart for each of the [`loads`]. The first one has the note.
+fn add_charts(
+    bench: &mut Bench,
+    scenario: &'static str,
+    title: &str,
+    mut note: &str,
+) -> Vec<(ChartId, String, PushLoad)> {
+    let mut rows = Vec::new();
+    for load in loads(&bench.plan) {
+        let clients = plural(load.clients, "client", "clients");
+        let title = format!("{title}, {}, {clients}", size_name(load.size_mib));
+        let chart = bench.chart(scenario, title, ("MiB/s", Better::Higher), note);
+        rows.push((chart, clients, load));
+        note = "";
+    }
+    rows
 }
 
 /// Measures pushes of 1 MiB, 32 MiB and the largest size with the three methods of the specification: in one request,

@@ -4,6 +4,7 @@ use super::bench::{Bench, ChartId, flush_disks};
 use super::http::{Check, Connection};
 use super::load::{Client, Kind, Meter};
 use super::outcome::Better;
+use super::plan::Plan;
 use super::ratio::{BEST_REGISTRY, Limit};
 use super::row::{self, Row};
 use super::target::{NGINX, PORTOLAN_1, PORTOLAN_3, Target, Targets, ZOT};
@@ -36,6 +37,9 @@ const CLUSTER_CLIENTS: usize = 64;
 /// Numbers of readers for a small blob, and for large ones.
 pub(super) const READERS: [&[usize]; 2] = [&[1, 64], &[1, 8, 32]];
 
+/// Size from which the rate of blobs is in bytes instead of requests.
+pub(super) const LARGE_BYTES: u64 = 1 << 20;
+
 /// Largest acceptable memory of a node with 32 readers of a large blob, in MiB.
 const MEMORY_MIB: f64 = 90.0;
 
@@ -46,7 +50,7 @@ pub(super) enum Reference {
     Digest,
 }
 
-struct Reader {
+pub(super) struct Reader {
     connection: Connection,
     method: Method,
     path: String,
@@ -63,13 +67,9 @@ impl Client for Reader {
     }
 }
 
-fn readers(count: usize, target: &Target, method: &Method, path: &str, check: Check) -> Vec<Reader> {
-    let reader = |_| Reader {
-        connection: Connection::new(&target.address),
-        method: method.clone(),
-        path: path.to_owned(),
-        check,
-    };
+pub(super) fn readers(count: usize, target: &Target, method: &Method, path: &str, check: Check) -> Vec<Reader> {
+    let reader =
+        |_| Reader { connection: Connection::to(target), method: method.clone(), path: path.to_owned(), check };
     (0..count).map(reader).collect()
 }
 
@@ -112,7 +112,12 @@ pub async fn cluster(bench: &mut Bench) -> Result<()> {
 }
 
 /// Pushes an image to all registries, and adds its manifest to the files of nginx.
-async fn prepare_manifest(bench: &mut Bench, scenario: &str, targets: &Targets, image: &Image) -> Vec<Target> {
+pub(super) async fn prepare_manifest(
+    bench: &mut Bench,
+    scenario: &str,
+    targets: &Targets,
+    image: &Image,
+) -> Vec<Target> {
     let prepare = async |target: &Target| -> Result<()> {
         if target.name == NGINX {
             let content = [Bytes::copy_from_slice(&image.manifest.bytes)];
@@ -125,7 +130,7 @@ async fn prepare_manifest(bench: &mut Bench, scenario: &str, targets: &Targets, 
     bench.prepare_each(scenario, targets.all(), prepare).await
 }
 
-fn manifest_path(reference: Reference, image: &Image) -> String {
+pub(super) fn manifest_path(reference: Reference, image: &Image) -> String {
     match reference {
         Reference::Tag => format!("/v2/{REPO}/manifests/{TAG}"),
         Reference::Digest => format!("/v2/{REPO}/manifests/{}", image.manifest.digest),
@@ -156,18 +161,13 @@ async fn measure_manifest(
 /// # Errors
 /// The runtime is stopping.
 pub async fn blobs(bench: &mut Bench, targets: &Targets) -> Result<()> {
-    let largest = bench.plan.largest_mib << 20;
-    for (seed, size) in [4 << 10, 10 << 20, largest].into_iter().enumerate() {
+    let sizes @ [.., largest] = blob_sizes(&bench.plan);
+    for (seed, size) in sizes.into_iter().enumerate() {
         bench.prepare(&format!("a blob of {}", exact::size(size)));
         let payload = Payload::of_bytes(seed as u64, size);
-        let path = format!("/v2/{REPO}/blobs/{}", payload.digest());
+        let path = blob_path(&payload);
         let prepare = async |target: &Target| -> Result<()> {
-            if target.name == NGINX {
-                targets.put_static(&path, payload.chunks())?;
-            } else {
-                transfer::push(&target.address, REPO, &payload).await?;
-                target.settle().await?;
-            }
+            store_blob(targets, target, &payload).await?;
             transfer::verify(&target.address, REPO, &payload).await
         };
         let ready = bench.prepare_each("blobs", targets.all(), prepare).await;
@@ -187,9 +187,26 @@ pub async fn blobs(bench: &mut Bench, targets: &Targets) -> Result<()> {
     Ok(())
 }
 
+pub(super) fn blob_sizes(plan: &Plan) -> [u64; 3] {
+    [4 << 10, 10 << 20, plan.largest_mib << 20]
+}
+
+pub(super) fn blob_path(payload: &Payload) -> String {
+    format!("/v2/{REPO}/blobs/{}", payload.digest())
+}
+
+/// Pushes a blob to a registry, or adds it to the files of nginx.
+pub(super) async fn store_blob(targets: &Targets, target: &Target, payload: &Payload) -> Result<()> {
+    if target.name == NGINX {
+        return targets.put_static(&blob_path(payload), payload.chunks());
+    }
+    transfer::push(&target.address, REPO, payload).await?;
+    target.settle().await
+}
+
 /// Returns the chart of the last row and its load.
 async fn measure_blob(bench: &mut Bench, targets: &[Target], payload: &Payload, path: &str) -> (ChartId, String) {
-    let is_small = payload.size() < 1 << 20;
+    let is_small = payload.size() < LARGE_BYTES;
     let [few, many] = READERS;
     let (counts, unit) = if is_small { (few, "requests/s") } else { (many, "MiB/s") };
     let check = Check { length: Some(payload.size()), digest: is_small.then_some(payload.digest()) };

@@ -1,10 +1,15 @@
 //! The measured servers, and their resource usage.
 
+use crate::certificate::Certificate;
 use crate::peer::{Peer, Program};
-use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::cluster::{Cluster, Machines, Options};
 use portolan_test_kit::metrics::Metrics;
 use portolan_test_kit::{Result, process, wait};
+use serde_json::json;
+use std::fs;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio_rustls::rustls::ClientConfig;
 
 /// Portolan with one node.
 pub const PORTOLAN_1: &str = "Portolan, 1 node";
@@ -35,6 +40,8 @@ pub struct Target {
     pub name: &'static str,
     /// Address for clients, `host:port`.
     pub address: String,
+    /// Settings of the clients, if the server requires TLS.
+    pub tls: Option<Arc<ClientConfig>>,
     /// Process ids of the server.
     pub pids: Vec<i32>,
     /// Addresses of the nodes' metrics, `host:port`. Empty for other servers than Portolan.
@@ -69,37 +76,65 @@ impl Targets {
     /// Portolan does not start.
     pub async fn start(programs: &[Program], three_nodes: bool) -> Result<Self> {
         let one = Cluster::start(Options { regions: vec!["solo"], ..Options::default() }).await?;
-        let mut targets = Self {
-            all: vec![of_cluster(PORTOLAN_1, &one, 0)],
-            clusters: vec![one],
-            peers: Vec::new(),
-            failures: Vec::new(),
-        };
+        let mut targets = Self::of_node(one);
         if three_nodes {
             let three = Cluster::start(Options::default()).await?;
             targets.all.push(of_cluster(PORTOLAN_3, &three, 0));
             targets.clusters.push(three);
         }
         for program in programs {
-            if let Err(error) = targets.add(*program).await {
-                targets.failures.push(format!("{}: {error}", program.name()));
-            }
+            targets.add(*program, program.start().await, None);
         }
         Ok(targets)
     }
 
-    async fn add(&mut self, program: Program) -> Result<()> {
-        let peer = program.start().await?;
+    fn of_node(one: Cluster) -> Self {
+        let all = vec![of_cluster(PORTOLAN_1, &one, 0)];
+        Self { all, clusters: vec![one], peers: Vec::new(), failures: Vec::new() }
+    }
+
+    /// Starts nginx with TLS, and one node of Portolan, which accepts plain HTTP until [`Self::restart_with_tls`].
+    ///
+    /// # Errors
+    /// Portolan does not start.
+    pub async fn start_for_tls(certificate: &Certificate) -> Result<Self> {
+        let mut targets = Self::of_node(Cluster::create(Machines::loopback(&["solo"]), Options::default()).await?);
+        targets.add(Program::Nginx, Peer::nginx(Some(certificate)).await, Some(Arc::clone(&certificate.client)));
+        Ok(targets)
+    }
+
+    /// Restarts the single node with TLS.
+    ///
+    /// # Errors
+    /// The node does not stop or start.
+    pub async fn restart_with_tls(&mut self, certificate: &Certificate) -> Result<()> {
+        let cluster = &mut self.clusters[0];
+        cluster.terminate(0).await?;
+        let config = cluster.nodes()[0].data.join("portolan.toml");
+        let keys = format!("tls_cert = {}\ntls_key = {}", json!(certificate.file), json!(certificate.key_file));
+        fs::write(&config, fs::read_to_string(&config)?.replace("plain_http = true", &keys))?;
+        cluster.restart(0)?;
+        cluster.wait_writable(0).await?;
+        let (pids, tls) = (vec![cluster.pid(0)?.as_raw_nonzero().get()], Some(Arc::clone(&certificate.client)));
+        self.all[0] = Target { tls, pids, ..of_cluster(PORTOLAN_1, cluster, 0) };
+        Ok(())
+    }
+
+    /// Adds a server, or the reason why it did not start.
+    fn add(&mut self, program: Program, started: Result<Peer>, tls: Option<Arc<ClientConfig>>) {
+        let (pid, peer) = match started.and_then(|peer| Ok((peer.pid()?, peer))) {
+            Ok(running) => running,
+            Err(error) => return self.failures.push(format!("{}: {error}", program.name())),
+        };
         let name = match program {
             Program::Nginx => NGINX,
             Program::Distribution => DISTRIBUTION,
-            Program::Zot => ZOT,
+            Program::Zot | Program::ZotWithFsync => ZOT,
             Program::DockerRegistry => DOCKER_REGISTRY,
         };
-        let (address, pids) = (peer.address.clone(), process::with_children(peer.pid()?));
-        self.all.push(Target { name, address, pids, ops: Vec::new() });
+        let (address, pids) = (peer.address.clone(), process::with_children(pid));
+        self.all.push(Target { name, address, tls, pids, ops: Vec::new() });
         self.peers.push((program, peer));
-        Ok(())
     }
 
     /// Returns all targets.
@@ -141,6 +176,7 @@ pub fn of_cluster(name: &'static str, cluster: &Cluster, node: usize) -> Target 
     Target {
         name,
         address: cluster.nodes()[node].registry.clone(),
+        tls: None,
         pids: cluster.nodes().iter().map(|node| node.pid).collect(),
         ops: cluster.nodes().iter().map(|node| node.ops.clone()).collect(),
     }

@@ -1,0 +1,44 @@
+//! A certificate for the servers on the loopback interface, and clients that trust it.
+
+use portolan_test_kit::Result;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tempfile::TempDir;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::version::TLS13;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+/// The name in the certificate.
+pub const HOST: &str = "127.0.0.1";
+
+/// A self-signed certificate. Dropping it removes its files.
+pub struct Certificate {
+    /// The certificate, as PEM.
+    pub file: PathBuf,
+    /// The private key, as PEM.
+    pub key_file: PathBuf,
+    /// Settings of a client. It offers only TLS 1.3 with AES-128-GCM, so that all servers use the same cipher.
+    pub client: Arc<ClientConfig>,
+    _folder: TempDir,
+}
+
+impl Certificate {
+    /// Creates a certificate for [`HOST`] in a temporary folder.
+    ///
+    /// # Errors
+    /// The files cannot be written.
+    pub fn create() -> Result<Self> {
+        let (own, folder) = (rcgen::generate_simple_self_signed([HOST.to_owned()])?, TempDir::new()?);
+        let (file, key_file) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
+        fs::write(&file, own.cert.pem())?;
+        fs::write(&key_file, own.signing_key.serialize_pem())?;
+        let mut roots = RootCertStore::empty();
+        roots.add(own.cert.der().clone())?;
+        let mut provider = ring::default_provider();
+        provider.cipher_suites = vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256];
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&[&TLS13])?;
+        let client = Arc::new(builder.with_root_certificates(roots).with_no_client_auth());
+        Ok(Self { file, key_file, client, _folder: folder })
+    }
+}

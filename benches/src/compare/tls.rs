@@ -1,0 +1,87 @@
+//! Measures reads over TLS, at Portolan and at nginx.
+
+use super::bench::{Bench, flush_disks};
+use super::http::{Check, Connection};
+use super::load::Meter;
+use super::ratio::Limit;
+use super::read::{self, Reference};
+use super::row::{self, Row};
+use super::target::{NGINX, Target, Targets};
+use crate::certificate::Certificate;
+use crate::transfer::Payload;
+use hyper::Method;
+use portolan_test_kit::Result;
+use portolan_test_kit::image::Image;
+use portolan_test_kit::report::text_format::plural;
+use portolan_units::exact;
+
+const SCENARIO: &str = "tls";
+const MANIFEST_CLIENTS: usize = 64;
+/// Numbers of readers for the blobs of [`read::blob_sizes`].
+pub(super) const READERS: [usize; 3] = [64, 8, 1];
+
+/// Reads of one path.
+struct TlsReads {
+    title: String,
+    path: String,
+    check: Check,
+    readers: usize,
+}
+
+/// Measures GET of a manifest, and of blobs of three sizes.
+///
+/// # Errors
+/// Portolan does not start or stop.
+pub async fn reads(bench: &mut Bench) -> Result<()> {
+    bench.prepare("servers with TLS");
+    let certificate = Certificate::create()?;
+    let mut targets = Targets::start_for_tls(&certificate).await?;
+    bench.skip_all(&targets.failures);
+    let rows = store(bench, &targets).await;
+    targets.restart_with_tls(&certificate).await?;
+    flush_disks().await?;
+    let mut note =
+        "TLS 1.3 with AES-128-GCM, and HTTP/1.1. Each client keeps its connection, so handshakes hardly count.";
+    for reads in &rows {
+        measure(bench, &targets, reads, note).await;
+        note = "";
+    }
+    targets.stop().await
+}
+
+/// Stores the content at all servers, while Portolan still accepts plain HTTP.
+async fn store(bench: &mut Bench, targets: &Targets) -> Vec<TlsReads> {
+    let image = Image::seeded(1, &[10_000, 10_000]);
+    let mut rows = vec![TlsReads {
+        title: "Manifest GET by tag over TLS".to_owned(),
+        path: read::manifest_path(Reference::Tag, &image),
+        check: Check { length: Some(image.manifest.bytes.len() as u64), digest: Some(image.manifest.digest) },
+        readers: MANIFEST_CLIENTS,
+    }];
+    for (size, readers) in read::blob_sizes(&bench.plan).into_iter().zip(READERS) {
+        let payload = Payload::of_bytes(size, size);
+        let store = async |target: &Target| read::store_blob(targets, target, &payload).await;
+        bench.prepare_each(SCENARIO, targets.all(), store).await;
+        rows.push(TlsReads {
+            title: format!("Blob GET over TLS, {}", exact::size(size)),
+            path: read::blob_path(&payload),
+            check: Check { length: Some(size), digest: Some(payload.digest()) },
+            readers,
+        });
+    }
+    // Last, because the push of each blob moves the tag.
+    read::prepare_manifest(bench, SCENARIO, targets, &image).await;
+    rows
+}
+
+async fn measure(bench: &mut Bench, targets: &Targets, reads: &TlsReads, note: &str) {
+    let TlsReads { title, path, check, readers } = reads;
+    let verify =
+        async |target: &Target| Connection::to(target).read(Method::GET, path, *check, &Meter::default()).await;
+    let ready = bench.prepare_each(SCENARIO, targets.all(), verify).await;
+    let (unit, least) = if check.length < Some(read::LARGE_BYTES) { ("requests/s", 0.6) } else { ("MiB/s", 0.9) };
+    let load = plural(*readers, "reader", "readers");
+    let row = Row { scenario: SCENARIO, title, load: &load, unit, note, limits: &[Limit::Rate(least, NGINX)] };
+    let check = Check { digest: None, ..*check };
+    row::measure(bench, &row, &ready, |target| read::readers(*readers, target, &Method::GET, path, check)).await;
+}
