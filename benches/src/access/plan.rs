@@ -28,7 +28,7 @@ impl TopicPlan for AccessPlan {
     ];
 
     fn full() -> Self {
-        Self { repetitions: 5, warm_up_ms: 500, window_ms: 3_000, groups: 1_000, changes: 50, seconds: 10 * 60 }
+        Self { repetitions: 5, warm_up_ms: 200, window_ms: 600, groups: 1_000, changes: 50, seconds: 10 * 60 }
     }
 
     fn quick() -> Self {

@@ -15,11 +15,13 @@ use std::time::Duration;
 
 const REPO: &str = "bench/access";
 const ROBOT: &str = "reader";
-const CLIENTS: usize = 8;
+const CLIENTS: usize = 64;
 /// Smallest acceptable rate with access control, relative to that without.
 const GOAL: f64 = 0.9;
 /// Values of `audit.pulls_percent`. Their difference shows the cost of writing the audit log.
 const RECORDED_PERCENTS: [u8; 2] = [100, 1];
+/// Pairs of measurements per repetition. The speed of a virtual machine changes within seconds, so they are short.
+const PAIRS: usize = 4;
 const WITHIN: Duration = Duration::from_secs(30);
 
 struct Reader {
@@ -42,8 +44,8 @@ impl Client for Reader {
 /// The cluster fails.
 pub async fn run(bench: &mut Bench<AccessPlan>) -> Result<()> {
     let note = format!(
-        "{CLIENTS} clients read a manifest of one node in closed loops. With enforce, they have a token of a robot, \
-         and the node records a share of the requests in its audit log."
+        "{CLIENTS} clients read a manifest of one node in closed loops, which logs each request. With enforce, they \
+         have a token of a robot, and the node records a share of the requests in its audit log."
     );
     let rates = bench.chart("rates", "Manifest reads", ("requests/s", Better::Higher), note);
     let note = "The ratio of two measurements that follow each other.";
@@ -58,7 +60,7 @@ pub async fn run(bench: &mut Bench<AccessPlan>) -> Result<()> {
 /// Measures a node that records this percentage of the pulls.
 async fn compare_modes(bench: &mut Bench<AccessPlan>, (rates, ratios): (ChartId, ChartId), percent: u8) -> Result<()> {
     bench.prepare("a node");
-    let environment = vec![("RUST_LOG", "warn".to_owned()), ("PORTOLAN_AUDIT_PULLS_PERCENT", percent.to_string())];
+    let environment = vec![("RUST_LOG", "info".to_owned()), ("PORTOLAN_AUDIT_PULLS_PERCENT", percent.to_string())];
     let options = Options { regions: vec!["solo"], access: true, environment, ..Options::default() };
     let mut cluster = Cluster::start(options).await?;
     let image = Image::seeded(1, &[10_000]);
@@ -71,7 +73,7 @@ async fn compare_modes(bench: &mut Bench<AccessPlan>, (rates, ratios): (ChartId,
     for (kind, reference) in [("tag", "v1"), ("digest", digest.as_str())] {
         let case = &format!("GET by {kind}, {percent} % recorded");
         let path = format!("/v2/{REPO}/manifests/{reference}");
-        for repetition in 0..bench.plan.repetitions {
+        for repetition in 0..bench.plan.repetitions * PAIRS {
             let mut values = [0.0; 2];
             // The order alternates, so that other activity on the machine affects both equally.
             let order = if repetition % 2 == 0 { [0, 1] } else { [1, 0] };

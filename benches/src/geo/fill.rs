@@ -4,7 +4,7 @@ use super::blobs;
 use super::cpu_meter::CpuMeter;
 use super::plan::GeoPlan;
 use super::site::Site;
-use crate::compare::bench::{Bench, ChartId};
+use crate::compare::bench::{Bench, ChartId, touch_memory};
 use crate::compare::outcome::Better;
 use crate::compare::plan::size_name;
 use crate::compare::push::next_seed;
@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 const SMALL: u64 = 10 << 10;
 /// Layers per image of small blobs. One entry of the log writes at most 4,096 rows.
 const LAYERS: usize = 1_000;
-/// Interval between reads of the nodes' metrics.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between reads of the nodes' metrics. Each read takes CPU time from the copies.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const WITHIN: Duration = Duration::from_secs(180);
 /// Copies per region, if it has enough nodes.
 const COPIES: usize = 2;
@@ -106,6 +106,8 @@ async fn copy(
 ) -> Result<()> {
     let far = site.nodes_of(&site.far);
     let copies = load.blobs * COPIES.min(far.len());
+    // The page cache of the copies.
+    touch_memory(usize::try_from(load.bytes)? * COPIES).await?;
     let before = snapshot(site, &far, Instant::now()).await?;
     let cpu_meter = CpuMeter::open(site)?;
     site.add_far(&load.repo).await?;
@@ -148,9 +150,7 @@ fn curve(load: &Load, snapshots: &[Snapshot]) -> Plot {
     let rate = |pair: &[Snapshot]| {
         (pair[1].seconds, (pair[1].transferred - pair[0].transferred) / 1e6 / (pair[1].seconds - pair[0].seconds))
     };
-    // Uses every fifth reading, because a node counts bytes per blob or read, not per packet.
-    let thin: Vec<Snapshot> = snapshots.iter().step_by(5).map(|snapshot| Snapshot { ..*snapshot }).collect();
-    let points = thin.windows(2).map(rate).collect();
+    let points = snapshots.windows(2).map(rate).collect();
     let line = Line { name: "blob data over the WAN".to_owned(), joined: true, points };
     let title = format!("{}: data read by the nodes of the remote region, first repetition", load.case);
     Plot { title, across: "s since the change of the setting", up: "MB/s", marks: Vec::new(), lines: vec![line] }
