@@ -129,9 +129,11 @@ impl BatchFetcher {
     /// while one of them waits for a round trip or for the disk.
     pub(crate) async fn fetch(
         self: &Arc<Self>,
-        wanted: Vec<Digest>,
+        mut wanted: Vec<Digest>,
         purpose: ReadPurpose,
     ) -> Vec<(Digest, TransferOutcome)> {
+        // Both nodes read the rows faster in the order of their keys.
+        wanted.sort_unstable();
         let mut done = Vec::with_capacity(wanted.len());
         let (claim, others) = self.claim(wanted);
         done.extend(others.into_iter().map(|digest| (digest, TransferOutcome::Redundant)));

@@ -219,7 +219,7 @@ impl LocationCommitter {
     pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut failures = 0_u32;
         loop {
-            let batch: Vec<FinishedFile> = {
+            let mut batch: Vec<FinishedFile> = {
                 let mut waiting = self.lock();
                 let count = waiting.queue.len().min(self.batch);
                 waiting.queue.drain(..count).collect()
@@ -230,6 +230,8 @@ impl LocationCommitter {
                     () = stop.cancelled() => return,
                 }
             }
+            // Every node reads and writes the rows faster in the order of their keys.
+            batch.sort_by_key(|finished| finished.digest);
             let proposed = tokio::select! {
                 proposed = self.propose(&batch) => proposed,
                 () = stop.cancelled() => return,

@@ -264,7 +264,10 @@ fn read_copies(
             let topology = Topology::read(view)?.with_observed(observed);
             let inputs = PlacementInputs::read(view, &topology, own)?;
             let status = |digest: Digest| Ok((digest, placement_status(view, &topology, &digest)?));
-            let blobs = pick(view)?.into_iter().map(status).collect::<Result<Vec<_>, ViewError>>()?;
+            let mut digests = pick(view)?;
+            // In the order of their keys, each search finds most of its path in the cache of the processor.
+            digests.sort_unstable();
+            let blobs = digests.into_iter().map(status).collect::<Result<Vec<_>, ViewError>>()?;
             Ok(ScannedBlobs { inputs, blobs })
         })
     });
