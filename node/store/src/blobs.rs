@@ -32,6 +32,7 @@ mod removal;
 mod scrub_progress;
 mod shared;
 mod space;
+mod spare;
 mod state_file;
 mod stored;
 mod stream;
@@ -65,6 +66,7 @@ use portolan_meta::id::FileId;
 use portolan_oci::Digest;
 use shared::{BlobsContext, OpenParts};
 use space::DiskSpace;
+use spare::SpareFolders;
 use std::fs::Metadata;
 use std::path::Path;
 use std::sync::Arc;
@@ -90,9 +92,17 @@ impl Blobs {
         files::create_dir(data_dir)?;
         let layout = BlobLayout::create(data_dir)?;
         let space = DiskSpace { root: data_dir.to_owned(), reserve_bytes: config.reserve_bytes };
-        let (open, file_ids) = (OpenParts::default(), FileIdSource::new());
-        let (protected, boot_id, config) = (Arc::default(), unsynced::boot_id(), config.clone());
-        let shared = Arc::new(BlobsContext { layout, space, config, open, protected, file_ids, boot_id });
+        let shared = Arc::new(BlobsContext {
+            layout,
+            space,
+            config: config.clone(),
+            open: OpenParts::default(),
+            spare: SpareFolders::open(data_dir)?,
+            protected: Arc::default(),
+            file_ids: FileIdSource::new(),
+            boot_id: unsynced::boot_id(),
+            loads: Arc::default(),
+        });
         let blobs = Arc::new(Self { shared });
         for kind in PartKind::ALL {
             blobs.parts(kind).sweep()?;

@@ -14,6 +14,7 @@
 //! preload/                            another node's state, until all of it is here   -> preload
 //! blobs/<alg>/<2 hex>/<hex>.<file id> a blob, and in `.sum` a checksum per chunk      -> blobs
 //! uploads/<id>/ fetches/<id>/         parts: growing files with the data to resume them
+//! spare/                              folders of finished parts, for further ones
 //! quarantine/                         damaged files, for a while
 //! scrub.json                          progress of the check of all blobs
 //! ```

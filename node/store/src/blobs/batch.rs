@@ -14,6 +14,7 @@
 use super::layout;
 use super::protection::{FileProtection, SealedFile};
 use super::shared::BlobsContext;
+use super::spare::FolderContents;
 use super::stored::StoredFile;
 use super::sums::{ChunkSumsBuilder, FileChunkSums};
 use crate::error::StoreError;
@@ -78,14 +79,13 @@ pub(super) fn store(shared: &BlobsContext, blobs: &[WholeBlob]) -> Result<Vec<Se
         // start removes it after a crash.
         let staging = shared.layout.parts(layout::PartKind::Fetch).join(format!("batch-{}", Ulid::new()));
         let mut batch = BlobBatch { shared, staging, files: Vec::with_capacity(blobs.len()) };
-        let result =
-            files::create_dir(&batch.staging).and_then(|()| batch.fill(blobs)).and_then(|()| batch.install(&folders));
+        let result = batch.create_folder().and_then(|()| batch.fill(blobs)).and_then(|()| batch.install(&folders));
         if let Err(error) = result {
             batch.undo();
             return Err(error);
         }
         // No sync, because the folder is empty.
-        files::remove_dir(&batch.staging)?;
+        shared.spare.put(FolderContents::Nothing, &batch.staging)?;
         Ok(batch.files.into_iter().map(|file| file.sealed).collect())
     })
 }
@@ -107,6 +107,11 @@ struct StagedFile {
 }
 
 impl BlobBatch<'_> {
+    fn create_folder(&self) -> Result<(), StoreError> {
+        let is_spare = self.shared.spare.take(&FolderContents::Nothing, &self.staging)?;
+        if is_spare { Ok(()) } else { files::create_dir(&self.staging) }
+    }
+
     /// Writes the bytes and checksum files, and syncs the bytes.
     fn fill(&mut self, blobs: &[WholeBlob]) -> Result<(), StoreError> {
         let mut unchecked = 0;
@@ -177,18 +182,17 @@ fn sums_of(bytes: &[u8]) -> FileChunkSums {
     builder.finish()
 }
 
-/// Runs `work` for each path, on up to [`SYNC_THREADS`] threads if there are several. Returns the first error.
+/// Runs `work` for each path, on up to [`SYNC_THREADS`] threads including this one. Returns the first error.
 fn in_parallel<P: AsRef<Path> + Sync>(
     paths: &[P],
     work: impl Fn(&Path) -> Result<(), StoreError> + Sync,
 ) -> Result<(), StoreError> {
-    if let [only] = paths {
-        return work(only.as_ref());
-    }
-    let per_thread = paths.len().div_ceil(SYNC_THREADS).max(1);
+    let mut groups = paths.chunks(paths.len().div_ceil(SYNC_THREADS).max(1));
+    let own = groups.next().unwrap_or_default();
     let run = |group: &[P]| group.iter().try_for_each(|path| work(path.as_ref()));
     std::thread::scope(|scope| {
-        let threads: Vec<_> = paths.chunks(per_thread).map(|group| scope.spawn(move || run(group))).collect();
+        let threads: Vec<_> = groups.map(|group| scope.spawn(move || run(group))).collect();
+        run(own)?;
         let panicked = || Err(StoreError::Closed { what: "the writer thread of a batch" });
         threads.into_iter().try_for_each(|thread| thread.join().unwrap_or_else(|_| panicked()))
     })

@@ -42,7 +42,7 @@ pub(super) fn install(
         files::sync_dir(&blob_folder)?;
     }
     // No sync: if a crash restores the folder, it has no data, and the next start removes it.
-    files::remove_dir(&folder.dir)?;
+    folder.release()?;
     Ok(SealedFile::new(StoredFile { digest: *digest, size: sums.size, file, sums: sums.digest() }, protection))
 }
 

@@ -268,7 +268,7 @@ impl Part {
     /// # Errors
     /// Fails on a disk error.
     pub fn discard(self) -> Result<(), StoreError> {
-        files::remove_dir(&self.folder.dir)
+        if self.is_empty() { self.folder.release() } else { files::remove_dir(&self.folder.dir) }
     }
 
     /// Returns a reader of the growing file. It continues to work after the part is sealed or removed.

@@ -2,6 +2,7 @@
 
 use super::layout::PartKind;
 use super::shared::BlobsContext;
+use super::spare::FolderContents;
 use crate::error::StoreError;
 use crate::files;
 use parking_lot::Mutex;
@@ -28,6 +29,8 @@ pub(super) struct PartFolder {
     pub(super) names_durable: AtomicBool,
     /// Whether the state file is that of [`super::unsynced`]. A sync replaces it.
     pub(super) never_synced: AtomicBool,
+    /// The files with which the part was created; empty if it was opened again, or has chunks.
+    pub(super) created_with: OnceLock<FolderContents>,
     /// Whether the disk was full when a sync failed; empty if none has. After a failed sync, bytes since the last
     /// successful one may be lost, even if a later sync succeeds.
     sync_failure: OnceLock<bool>,
@@ -48,6 +51,7 @@ impl PartFolder {
             kind,
             names_durable: AtomicBool::new(false),
             never_synced: AtomicBool::new(false),
+            created_with: OnceLock::new(),
             sync_failure: OnceLock::new(),
             synced_bytes: Mutex::new(None),
         }))
@@ -55,6 +59,15 @@ impl PartFolder {
 
     pub(super) fn data(&self) -> PathBuf {
         self.dir.join(DATA)
+    }
+
+    /// Removes the folder, whose data file must be empty or gone, or keeps it for another part. Not durable on return.
+    pub(super) fn release(&self) -> Result<(), StoreError> {
+        let is_unchanged = self.never_synced.load(Ordering::Acquire) && self.sync_failure.get().is_none();
+        match self.created_with.get().filter(|_| is_unchanged) {
+            Some(contents) => self.shared.spare.put(contents.clone(), &self.dir),
+            None => files::remove_dir(&self.dir),
+        }
     }
 
     /// Fails if written bytes may be lost: with [`StoreError::Full`] if a full disk is the cause.

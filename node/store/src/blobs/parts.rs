@@ -8,6 +8,7 @@ use super::part_folder::{DATA, NOTE, PartFolder, STATE};
 use super::progress::{PartProgress, SavedProgress};
 use super::reader;
 use super::shared::BlobsContext;
+use super::spare::FolderContents;
 use super::unsynced;
 use crate::error::StoreError;
 use crate::files;
@@ -54,7 +55,11 @@ impl Parts {
     pub fn create(&self, id: &str, algorithm: Algorithm, note: &[u8]) -> Result<Part, StoreError> {
         self.shared.space.check()?;
         let folder = PartFolder::claim(&self.shared, self.kind, id)?;
-        let file = create_files(&folder, note, &unsynced::encode(algorithm, &self.shared.boot_id))?;
+        let state = unsynced::encode(algorithm, &self.shared.boot_id);
+        let contents =
+            folder.created_with.get_or_init(|| FolderContents::NewPart { note: note.to_vec(), state: state.clone() });
+        let is_spare = self.shared.spare.take(contents, &folder.dir)?;
+        let file = if is_spare { reset_data(&folder)? } else { create_files(&folder, note, &state)? };
         folder.never_synced.store(true, Ordering::Release);
         Ok(Part::new(folder, file, Bytes::copy_from_slice(note), Box::new(PartProgress::new(algorithm))))
     }
@@ -254,6 +259,16 @@ fn create_files(folder: &PartFolder, note: &[u8], state: &[u8]) -> Result<File, 
         files::remove_dir(&folder.dir)?;
     }
     result
+}
+
+/// Returns the data file of a spare folder. The truncation sets its time, by which an unused part expires.
+fn reset_data(folder: &PartFolder) -> Result<File, StoreError> {
+    let path = folder.data();
+    let opened = File::options().read(true).write(true).create(true).truncate(true).open(&path);
+    if opened.is_err() {
+        files::remove_dir(&folder.dir)?;
+    }
+    opened.map_err(|source| files::io("creating", &path, source))
 }
 
 /// Opens the data file of a part. Returns its length as well.

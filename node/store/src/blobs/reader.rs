@@ -21,6 +21,7 @@ use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 /// Bytes per read while a file is hashed.
@@ -28,7 +29,10 @@ const HASH_BATCH_BYTES: usize = 1 << 20;
 /// Bytes per read while a file is loaded into the page cache.
 const LOAD_BATCH_BYTES: usize = 64 << 10;
 /// Distance in bytes between the pages that show whether a range is in the page cache.
-const CACHE_PROBE_STEP: usize = 64 << 10;
+const PROBE_STEP: usize = 512 << 10;
+/// The same while a reader loads a range, which may then have gaps. Always using this distance would take a tenth of
+/// the CPU time of a pull.
+const PROBE_STEP_DURING_LOADS: usize = 64 << 10;
 
 /// An open blob file. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -44,6 +48,8 @@ struct OpenBlobFile {
     batch_bytes: u64,
     /// Present if a check is due: reads are then verified.
     check: Option<ChecksumCheck>,
+    /// See [`BlobsContext::loads`].
+    loads: Arc<AtomicUsize>,
 }
 
 #[derive(Debug)]
@@ -80,7 +86,8 @@ pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> R
     };
     // Verification needs whole chunks, so each batch has whole chunks.
     let batch_bytes = shared.config.read_batch_bytes.next_multiple_of(CHUNK_BYTES).max(CHUNK_BYTES);
-    Ok(BlobReader { open: Arc::new(OpenBlobFile { file, path, size, batch_bytes, check }) })
+    let loads = Arc::clone(&shared.loads);
+    Ok(BlobReader { open: Arc::new(OpenBlobFile { file, path, size, batch_bytes, check, loads }) })
 }
 
 /// Whether the last verification is too old or unknown. A time in the future counts as unknown.
@@ -182,15 +189,16 @@ impl BlobReader {
         self.open.check.is_some()
     }
 
-    /// Whether a range is in the page cache. Does not block. Looks at several pages, because another reader may be
-    /// loading the range now. Returns false if the file system does not report it, as on tmpfs.
+    /// Whether a range is in the page cache, judging by some of its pages. Does not block. Returns false if the file
+    /// system does not report it, as on tmpfs.
     #[must_use]
     pub fn is_cached(&self, range: &Range<u64>) -> bool {
         let is_cached = |offset| {
             let mut byte = [0_u8];
             preadv2(&self.open.file, &mut [IoSliceMut::new(&mut byte)], offset, ReadWriteFlags::NOWAIT).is_ok()
         };
-        range.clone().step_by(CACHE_PROBE_STEP).chain(range.clone().next_back()).all(is_cached)
+        let step = if self.open.loads.load(Ordering::Relaxed) == 0 { PROBE_STEP } else { PROBE_STEP_DURING_LOADS };
+        range.clone().step_by(step).chain(range.clone().next_back()).all(is_cached)
     }
 
     /// Reads a range into the page cache. Blocks.
@@ -198,7 +206,8 @@ impl BlobReader {
     /// # Errors
     /// Fails on a disk error.
     pub fn load(&self, range: &Range<u64>) -> Result<(), StoreError> {
-        timed(DiskOperation::Read, || {
+        self.open.loads.fetch_add(1, Ordering::Relaxed);
+        let loaded = timed(DiskOperation::Read, || {
             let (mut discarded, mut offset) = (vec![0_u8; LOAD_BATCH_BYTES], range.start);
             while offset < range.end {
                 let length = as_length(range.end - offset).min(LOAD_BATCH_BYTES);
@@ -210,7 +219,9 @@ impl BlobReader {
                 }
             }
             Ok(())
-        })
+        });
+        self.open.loads.fetch_sub(1, Ordering::Relaxed);
+        loaded
     }
 
     /// Records the current time as that of the last use, for [`super::Blobs::usage_of`]. File systems record reads at

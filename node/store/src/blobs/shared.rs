@@ -4,10 +4,12 @@ use super::file_ids::FileIdSource;
 use super::layout::{BlobLayout, PartKind};
 use super::protection::ProtectedFiles;
 use super::space::DiskSpace;
+use super::spare::SpareFolders;
 use crate::config::StoreConfig;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use tokio::sync::Notify;
 
 #[derive(Debug)]
@@ -16,10 +18,13 @@ pub(super) struct BlobsContext {
     pub(super) space: DiskSpace,
     pub(super) config: StoreConfig,
     pub(super) open: OpenParts,
+    pub(super) spare: SpareFolders,
     pub(super) protected: Arc<ProtectedFiles>,
     pub(super) file_ids: FileIdSource,
     /// See [`super::unsynced`].
     pub(super) boot_id: Vec<u8>,
+    /// Number of running calls of [`super::BlobReader::load`].
+    pub(super) loads: Arc<AtomicUsize>,
 }
 
 /// The parts that are open in this process. Each has one user at a time, because two writers would mix their bytes.

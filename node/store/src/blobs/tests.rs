@@ -12,6 +12,7 @@ use std::io::IoSliceMut;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 const CHUNK: usize = 256 << 10;
@@ -199,6 +200,25 @@ fn a_range_is_cached_only_if_the_middle_is_cached_too() {
     let can_tell = preadv2(&file, &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT).is_ok();
     assert_eq!(reader.is_cached(&(0..LENGTH)), can_tell);
     assert!(reader.is_cached(&(5..5)));
+    assert_eq!(blobs.shared.loads.load(Ordering::Relaxed), 0);
+}
+
+#[test]
+fn while_a_reader_loads_a_range_is_cached_only_without_small_gaps() {
+    const LENGTH: u64 = 1 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let blobs = open(dir.path());
+    let stored = store(&blobs, &vec![7; 1 << 20]);
+    let reader = blobs.reader(&stored.digest, stored.file).unwrap();
+    let file = std::fs::File::open(path_of(dir.path(), &stored)).unwrap();
+    for advice in [Advice::DontNeed, Advice::Random] {
+        fadvise(&file, 0, None, advice).unwrap();
+    }
+    for offset in [0, LENGTH / 2, LENGTH - 1] {
+        file.read_exact_at(&mut [0], offset).unwrap();
+    }
+    blobs.shared.loads.fetch_add(1, Ordering::Relaxed);
+    assert!(!reader.is_cached(&(0..LENGTH)));
 }
 
 #[test]
