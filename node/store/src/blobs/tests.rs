@@ -180,6 +180,18 @@ fn an_open_reader_outlives_the_removal_of_its_file() {
     assert_eq!(reader.read_at(0, bytes.len()).unwrap(), bytes);
 }
 
+/// Leaves only the pages at these offsets of a file in the page cache.
+fn cache_only(path: &Path, offsets: &[u64]) -> std::fs::File {
+    let file = std::fs::File::open(path).unwrap();
+    for advice in [Advice::DontNeed, Advice::Random] {
+        fadvise(&file, 0, None, advice).unwrap();
+    }
+    for offset in offsets {
+        file.read_exact_at(&mut [0], *offset).unwrap();
+    }
+    file
+}
+
 #[test]
 fn a_range_is_cached_only_if_the_middle_is_cached_too() {
     const LENGTH: u64 = 4 << 20;
@@ -188,13 +200,7 @@ fn a_range_is_cached_only_if_the_middle_is_cached_too() {
     let stored = store(&blobs, &vec![7; 4 << 20]);
     let reader = blobs.reader(&stored.digest, stored.file).unwrap();
     // Another reader has loaded both ends.
-    let file = std::fs::File::open(path_of(dir.path(), &stored)).unwrap();
-    for advice in [Advice::DontNeed, Advice::Random] {
-        fadvise(&file, 0, None, advice).unwrap();
-    }
-    for offset in [0, LENGTH - 1] {
-        file.read_exact_at(&mut [0], offset).unwrap();
-    }
+    let file = cache_only(&path_of(dir.path(), &stored), &[0, LENGTH - 1]);
     assert!(!reader.is_cached(&(0..LENGTH)));
     reader.load(&(0..LENGTH)).unwrap();
     let can_tell = preadv2(&file, &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT).is_ok();
@@ -204,21 +210,13 @@ fn a_range_is_cached_only_if_the_middle_is_cached_too() {
 }
 
 #[test]
-fn while_a_reader_loads_a_range_is_cached_only_without_small_gaps() {
-    const LENGTH: u64 = 1 << 20;
+fn during_a_load_a_range_with_small_gaps_is_not_cached() {
     let dir = tempfile::tempdir().unwrap();
-    let blobs = open(dir.path());
+    let (blobs, length) = (open(dir.path()), 1 << 20);
     let stored = store(&blobs, &vec![7; 1 << 20]);
-    let reader = blobs.reader(&stored.digest, stored.file).unwrap();
-    let file = std::fs::File::open(path_of(dir.path(), &stored)).unwrap();
-    for advice in [Advice::DontNeed, Advice::Random] {
-        fadvise(&file, 0, None, advice).unwrap();
-    }
-    for offset in [0, LENGTH / 2, LENGTH - 1] {
-        file.read_exact_at(&mut [0], offset).unwrap();
-    }
+    cache_only(&path_of(dir.path(), &stored), &[0, length / 2, length - 1]);
     blobs.shared.loads.fetch_add(1, Ordering::Relaxed);
-    assert!(!reader.is_cached(&(0..LENGTH)));
+    assert!(!blobs.reader(&stored.digest, stored.file).unwrap().is_cached(&(0..length)));
 }
 
 #[test]
