@@ -71,8 +71,8 @@ impl Plan {
         Self {
             repetitions: 3,
             three_nodes: false,
-            warm_up_ms: 300,
-            window_ms: 1_000,
+            warm_up_ms: 200,
+            window_ms: 700,
             commit_window_ms: 8_000,
             largest_mib: 1_024,
             small_pushes: 40,
@@ -86,10 +86,11 @@ impl Plan {
         }
     }
 
-    /// The default load with more repetitions, and with three nodes.
+    /// The default load with more and longer repetitions, and with three nodes.
     #[must_use]
     pub fn thorough() -> Self {
-        Self { repetitions: 7, three_nodes: true, loopback_seconds: 60 * 60, wan_seconds: 20 * 60, ..Self::full() }
+        let longer = Self { warm_up_ms: 300, window_ms: 1_000, ..Self::full() };
+        Self { repetitions: 7, three_nodes: true, loopback_seconds: 60 * 60, wan_seconds: 20 * 60, ..longer }
     }
 
     /// A small load without repetitions, to check that all scenarios work.
