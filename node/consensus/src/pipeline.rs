@@ -10,11 +10,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 /// Connects the two directions of an append stream. Answers arrive in the order of the requests.
-#[derive(Clone)]
+///
+/// The requests end when the pipeline is dropped, alone or with its answers. The connection owns them, and would
+/// otherwise wait forever for a free slot. Meanwhile they may hold a lock that openraft needs for its next stream to
+/// this follower, which would never get entries again.
 pub(crate) struct AppendPipeline {
     shared: Arc<PipelineState>,
+    ended: CancellationToken,
+}
+
+impl Drop for AppendPipeline {
+    fn drop(&mut self) {
+        self.ended.cancel();
+    }
 }
 
 struct PipelineState {
@@ -42,7 +53,7 @@ impl AppendPipeline {
             pending: Mutex::default(),
             sent: Notify::new(),
         };
-        Self { shared: Arc::new(shared) }
+        Self { shared: Arc::new(shared), ended: CancellationToken::new() }
     }
 
     /// Passes on the requests, each as soon as the limit allows it. A request that cannot be encoded ends the stream.
@@ -51,7 +62,7 @@ impl AppendPipeline {
         S: Stream<Item = io::Result<T>> + Send + Unpin,
         T: Send,
     {
-        stream::unfold((Arc::clone(&self.shared), input), |(shared, mut input)| async move {
+        let requests = stream::unfold((Arc::clone(&self.shared), input), |(shared, mut input)| async move {
             shared.permits.acquire().await.ok()?.forget();
             match input.next().await? {
                 Ok(request) => {
@@ -63,23 +74,24 @@ impl AppendPipeline {
                     None
                 }
             }
-        })
+        });
+        requests.take_until(self.ended.clone().cancelled_owned())
     }
 
     /// Passes on the answers. If the next one is overdue, the last item is [`PeerError::Deadline`].
-    pub(crate) fn answers<S>(&self, input: S) -> impl Stream<Item = Result<Bytes, PeerError>> + Send + use<S>
+    pub(crate) fn answers<S>(self, input: S) -> impl Stream<Item = Result<Bytes, PeerError>> + Send + use<S>
     where
         S: Stream<Item = Result<Bytes, PeerError>> + Send + Unpin,
     {
-        stream::unfold(Some((Arc::clone(&self.shared), input)), |state| async move {
-            let (shared, mut input) = state?;
+        stream::unfold(Some((self, input)), |state| async move {
+            let (pipeline, mut input) = state?;
             let item = tokio::select! {
                 biased;
                 item = input.next() => item?,
-                () = shared.overdue() => return Some((Err(PeerError::Deadline), None)),
+                () = pipeline.shared.overdue() => return Some((Err(PeerError::Deadline), None)),
             };
-            shared.record_answer();
-            Some((item, Some((shared, input))))
+            pipeline.shared.record_answer();
+            Some((item, Some((pipeline, input))))
         })
     }
 }
@@ -122,7 +134,7 @@ impl PipelineState {
 #[cfg(test)]
 mod tests {
     use super::{AppendPipeline, Bytes, Duration, Instant, PeerError, io};
-    use futures::{StreamExt, stream};
+    use futures::{FutureExt, StreamExt, stream};
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::ReceiverStream;
 
@@ -144,6 +156,17 @@ mod tests {
         answer.send(Ok(Bytes::new())).await.expect("the answer channel is closed");
         assert_eq!(answers.next().await, Some(Ok(Bytes::new())));
         assert!(requests.next().await.is_some());
+    }
+
+    #[tokio::test]
+    async fn requests_that_wait_for_a_slot_end_with_the_answers() {
+        let pipeline = AppendPipeline::new(1, Duration::from_secs(1));
+        let mut requests = Box::pin(pipeline.requests(endless()));
+        let answers = pipeline.answers(stream::pending());
+        assert!(requests.next().await.is_some());
+        assert_eq!(requests.next().now_or_never(), None);
+        drop(answers);
+        assert_eq!(requests.next().now_or_never(), Some(None));
     }
 
     #[tokio::test]
