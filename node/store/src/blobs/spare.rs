@@ -70,7 +70,11 @@ impl SpareFolders {
             folders.push_back((contents, spare));
             if folders.len() > MAX_FOLDERS { folders.pop_front() } else { None }
         };
-        oldest.map_or(Ok(()), |(_, oldest)| files::remove_dir(&oldest))
+        // The caller has nothing to do with that folder, and its own work is complete.
+        if let Some(Err(error)) = oldest.map(|(_, oldest)| files::remove_dir(&oldest)) {
+            tracing::warn!(%error, "cannot remove a spare folder; the next start removes it");
+        }
+        Ok(())
     }
 }
 
@@ -181,6 +185,21 @@ mod tests {
             blobs.store_many(&[WholeBlob::check(Digest::sha256_of(bytes.as_bytes()), bytes.into()).unwrap()]).unwrap();
             assert_eq!(spares(dir.path()), 1);
         }
+    }
+
+    #[test]
+    fn an_upload_succeeds_if_the_oldest_spare_folder_cannot_be_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = open(dir.path());
+        for number in 0..MAX_FOLDERS {
+            begin(&blobs, "empty", &number.to_string(), b"").discard().unwrap();
+        }
+        for name in names_in(&dir.path().join("spare")).unwrap() {
+            let spare = dir.path().join("spare").join(name);
+            fs::remove_dir_all(&spare).unwrap();
+            fs::write(&spare, "no folder").unwrap();
+        }
+        upload(&blobs, "next", "app");
     }
 
     #[test]
