@@ -306,6 +306,32 @@ mod tests {
     use bytes::Bytes;
     use portolan_oci::Digest;
     use std::fs;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::{Duration, Instant};
+
+    #[test]
+    fn other_readers_see_that_a_range_is_being_loaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::open(dir.path(), &StoreConfig { reserve_bytes: 0, ..StoreConfig::default() }).unwrap();
+        let content = Bytes::from(vec![7; 1 << 20]);
+        let digest = Digest::sha256_of(&content);
+        let file = blobs.store_many(&[WholeBlob::check(digest, content).unwrap()]).unwrap()[0].file;
+        let (reader, seen) = (blobs.reader(&digest, file).unwrap(), AtomicBool::new(false));
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let waits = || !seen.load(Ordering::Relaxed) && Instant::now() < deadline;
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while waits() {
+                    reader.load(&(0..reader.size())).unwrap();
+                }
+            });
+            while waits() {
+                seen.store(blobs.shared.loads.load(Ordering::Relaxed) > 0, Ordering::Relaxed);
+                std::thread::yield_now();
+            }
+        });
+        assert!(seen.into_inner());
+    }
 
     #[test]
     fn an_intact_blob_is_readable_even_if_its_verification_cannot_be_recorded() {
