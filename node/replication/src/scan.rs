@@ -179,7 +179,10 @@ impl BlobScan {
         if !self.is_idle() {
             self.outdated.extend(&digests);
         }
-        match read_copies(&self.consensus, self.observed.get(), move |_| Ok(digests.into_iter().collect())).await {
+        let mut digests = Vec::from_iter(digests);
+        // In the order of their keys, each search finds most of its path in the cache of the processor.
+        digests.sort_unstable();
+        match read_copies(&self.consensus, self.observed.get(), move |_| Ok(digests)).await {
             Ok(ScannedBlobs { inputs, blobs }) => {
                 if self.inputs.as_ref() != Some(&inputs) {
                     self.begin_again();
@@ -264,10 +267,7 @@ fn read_copies(
             let topology = Topology::read(view)?.with_observed(observed);
             let inputs = PlacementInputs::read(view, &topology, own)?;
             let status = |digest: Digest| Ok((digest, placement_status(view, &topology, &digest)?));
-            let mut digests = pick(view)?;
-            // In the order of their keys, each search finds most of its path in the cache of the processor.
-            digests.sort_unstable();
-            let blobs = digests.into_iter().map(status).collect::<Result<Vec<_>, ViewError>>()?;
+            let blobs = pick(view)?.into_iter().map(status).collect::<Result<Vec<_>, ViewError>>()?;
             Ok(ScannedBlobs { inputs, blobs })
         })
     });
