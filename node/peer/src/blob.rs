@@ -11,11 +11,38 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Status;
 
+/// Maximum length in bytes of the first chunk. It fits into the initial congestion window of TCP, so the receiver knows
+/// after one round trip that the source delivers. On an idle connection, 256 KiB take five round trips.
+const FIRST_CHUNK_BYTES: usize = 8 << 10;
+
 struct BlobFrameWriter {
     source: BoxStream<'static, Result<Bytes, PeerError>>,
     rest: Bytes,
     offset: u64,
     chunk: usize,
+    /// Number of chunks so far.
+    sent: u64,
+}
+
+impl BlobFrameWriter {
+    async fn next(&mut self) -> Option<Result<BlobChunk, PeerError>> {
+        while self.rest.is_empty() {
+            match self.source.next().await? {
+                Ok(bytes) => self.rest = bytes,
+                Err(error) => return Some(Err(error)),
+            }
+        }
+        if self.sent == 1 {
+            // Otherwise tonic would put this chunk into the frame of the first one, and HTTP/2 delivers whole frames.
+            tokio::task::yield_now().await;
+        }
+        let longest = if self.sent == 0 { self.chunk.min(FIRST_CHUNK_BYTES) } else { self.chunk };
+        let bytes = self.rest.split_to(self.rest.len().min(longest));
+        let chunk = BlobChunk { offset: self.offset, crc32c: crc32c::crc32c(&bytes), bytes };
+        self.offset += chunk.bytes.len() as u64;
+        self.sent += 1;
+        Some(Ok(chunk))
+    }
 }
 
 /// Returns the frames of a blob: a header, then chunks of at most `chunk` bytes. The source is read only as fast as the
@@ -26,19 +53,13 @@ pub(crate) fn frames(
     chunk: usize,
 ) -> impl Stream<Item = Result<BlobFrame, Status>> + Send + 'static {
     let header = BlobFrame { frame: Some(Frame::Header(BlobHeader { size: blob.size })) };
-    let writer = BlobFrameWriter { source: blob.stream, rest: Bytes::new(), offset, chunk: chunk.max(1) };
+    let writer = BlobFrameWriter { source: blob.stream, rest: Bytes::new(), offset, chunk: chunk.max(1), sent: 0 };
     let chunks = unfold(Some(writer), |state| async move {
         let mut writer = state?;
-        while writer.rest.is_empty() {
-            match writer.source.next().await? {
-                Ok(bytes) => writer.rest = bytes,
-                Err(error) => return Some((Err(to_status(&error)), None)),
-            }
-        }
-        let bytes = writer.rest.split_to(writer.rest.len().min(writer.chunk));
-        let chunk = BlobChunk { offset: writer.offset, crc32c: crc32c::crc32c(&bytes), bytes };
-        writer.offset += chunk.bytes.len() as u64;
-        Some((Ok(BlobFrame { frame: Some(Frame::Chunk(chunk)) }), Some(writer)))
+        Some(match writer.next().await? {
+            Ok(chunk) => (Ok(BlobFrame { frame: Some(Frame::Chunk(chunk)) }), Some(writer)),
+            Err(error) => (Err(to_status(&error)), None),
+        })
     });
     once(async move { Ok(header) }).chain(chunks)
 }
@@ -135,13 +156,13 @@ impl<S: Stream<Item = Result<BlobFrame, Status>> + Unpin> BlobFrameReader<S> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-    use super::{frames, receive};
+    use super::{FIRST_CHUNK_BYTES, frames, receive};
     use crate::error::PeerError;
     use crate::message::{ReadBlobCall, RelayMode, RemoteBlob};
     use crate::status::to_status;
     use bytes::Bytes;
-    use futures::StreamExt;
     use futures::stream::{iter, pending};
+    use futures::{FutureExt, StreamExt};
     use portolan_oci::Digest;
     use portolan_proto::v1::{BlobChunk, BlobFrame, BlobHeader, blob_frame::Frame};
     use std::time::Duration;
@@ -244,6 +265,19 @@ mod tests {
         assert_eq!(blob.stream.next().await, Some(Err(PeerError::Deadline)));
         let silent = pending::<Result<BlobFrame, Status>>();
         assert_eq!(receive(silent, &read(0, None), SHORT, SHORT).await.unwrap_err(), PeerError::Deadline);
+    }
+
+    #[tokio::test]
+    async fn the_first_chunk_is_short_and_is_sent_alone() {
+        let blob = RemoteBlob { size: 1 << 20, stream: iter([Ok(Bytes::from(vec![1; 1 << 20]))]).boxed() };
+        let lengths = frames(blob, 0, 512 << 10).skip(1).map(|frame| match frame.unwrap().frame {
+            Some(Frame::Chunk(chunk)) => chunk.bytes.len(),
+            other => panic!("{other:?}"),
+        });
+        let mut lengths = lengths.boxed();
+        assert_eq!(lengths.next().await, Some(FIRST_CHUNK_BYTES));
+        assert_eq!(lengths.next().now_or_never(), None, "the transport would combine both chunks");
+        assert_eq!(lengths.collect::<Vec<_>>().await, [512 << 10, (512 << 10) - FIRST_CHUNK_BYTES]);
     }
 
     #[tokio::test]

@@ -49,6 +49,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
 
+/// Maximum number of checksums that use the control connection: 8 KiB, for a blob of 512 MiB. On a bulk connection they
+/// may queue behind the blob, whose first chunk waits for them. More of them would delay pings and proposals.
+const MAX_CONTROL_SUMS: u64 = 2_048;
+
 /// Calls other nodes. Connections are opened on first use, and again after they break.
 pub struct Peers {
     connector: Arc<dyn Connector>,
@@ -414,12 +418,13 @@ impl Peers {
     }
 
     /// Reads the CRC32C of each chunk of 256 KiB of a blob from a node that has the complete blob. They are sufficient
-    /// to check any range, but not to trust the whole.
+    /// to check any range, but not to trust the whole. `chunks` is their expected number.
     ///
     /// # Errors
     /// [`PeerError::NotFound`] if the node does not have the complete blob; see [`PeerError`].
-    pub async fn blob_sums(&self, target: NodeId, digest: &Digest) -> Result<Vec<u32>, PeerError> {
-        let mut client = self.blobs(target, ConnectionClass::Bulk)?;
+    pub async fn blob_sums(&self, target: NodeId, digest: &Digest, chunks: u64) -> Result<Vec<u32>, PeerError> {
+        let class = if chunks <= MAX_CONTROL_SUMS { ConnectionClass::Control } else { ConnectionClass::Bulk };
+        let mut client = self.blobs(target, class)?;
         let timeout = self.shared.config.open_timeout();
         let request = with_deadline(v1::SumsRequest { digest: digest.to_string() }, timeout);
         blob_batch::sums_from_wire(bounded("blob_sums", timeout, client.sums(request)).await?)

@@ -70,17 +70,17 @@ impl ChunkSumsLookup {
     }
 
     async fn request(&self, digest: Digest, size: u64, committed: Digest) -> Option<ChunkSums> {
-        let deadline = Instant::now() + self.timeout;
+        let (deadline, chunks) = (Instant::now() + self.timeout, size.div_ceil(CHUNK_BYTES));
         let known = self.holders.of(&digest).ok().flatten()?;
         // A relay has no table before it has the blob.
         let holders = known.candidates.iter().filter(|candidate| !candidate.relay);
         for holder in holders.take(MAX_HOLDERS) {
             let until = deadline.min(Instant::now() + self.timeout / 3);
-            match timeout_at(until, self.peers.blob_sums(holder.node, &digest))
+            match timeout_at(until, self.peers.blob_sums(holder.node, &digest, chunks))
                 .await
                 .unwrap_or(Err(PeerError::Deadline))
             {
-                Ok(sums) if sums.len() as u64 == size.div_ceil(CHUNK_BYTES) && table_digest(&sums) == committed => {
+                Ok(sums) if sums.len() as u64 == chunks && table_digest(&sums) == committed => {
                     return Some(ChunkSums(sums.into()));
                 }
                 Ok(_) => warn!(%digest, peer = %holder.node, "a peer's checksum table differs from the committed one"),

@@ -129,7 +129,7 @@ async fn small_blobs_with_a_wrong_checksum_are_refused() {
         assert_eq!(blobs.next().await, Some(Ok((0, Some(Bytes::from("good"))))));
         assert_eq!(blobs.next().await, Some(Err(PeerError::Corrupt { offset: 0 })));
         assert_eq!(blobs.next().await, None);
-        assert_eq!(peers.blob_sums(NodeId(2), &digest).await, Err(PeerError::Corrupt { offset: 0 }));
+        assert_eq!(peers.blob_sums(NodeId(2), &digest, 1).await, Err(PeerError::Corrupt { offset: 0 }));
     })
     .await;
 }

@@ -102,6 +102,24 @@ async fn connections_for_raft_messages_are_open_before_the_first_message() {
     server.stop().await;
 }
 
+#[tokio::test]
+async fn only_a_long_checksum_table_shares_a_connection_with_blobs() {
+    let (config, network) = (PeerConfig { bulk_connections: 1, ..PeerConfig::default() }, MemoryNetwork::new());
+    let table = IdentityTable::new(LocalIdentity::known(identity(2)));
+    let server = TestServer::start(config.clone(), identity(2), table, network.listen(&address(2)));
+    let dialed = Arc::new(AtomicU64::new(0));
+    let connector = CountingConnector { inner: network.connector(&address(1)), dialed: Arc::clone(&dialed) };
+    let (peers, _) = client(config, 1, Arc::new(connector));
+    let digest = Digest::sha256_of(b"x");
+    server.echo.blobs.lock().insert(digest, Bytes::from_static(b"x"));
+    peers.read_blob(PEER, ReadBlobCall { digest, offset: 0, limit: None, relay: RelayMode::Never }).await.unwrap();
+    for (chunks, connections) in [(2_049, 1), (2_048, 2)] {
+        peers.blob_sums(PEER, &digest, chunks).await.unwrap();
+        assert_eq!(dialed.load(Ordering::SeqCst), connections, "{chunks} chunks");
+    }
+    server.stop().await;
+}
+
 /// Counts the connections that it opens.
 struct CountingConnector {
     inner: Arc<dyn Connector>,

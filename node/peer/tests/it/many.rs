@@ -91,12 +91,12 @@ async fn sums_and_transfers_reach_their_handlers() {
     let (_network, peers, server) = pair(&PeerConfig::default());
     let (digest, _) = blobs(1, 0).remove(0);
     server.echo.blobs.lock().insert(digest, Bytes::from_static(&[3, 1, 2]));
-    assert_eq!(peers.blob_sums(PEER, &digest).await, Ok(vec![3, 1, 2]));
+    assert_eq!(peers.blob_sums(PEER, &digest, 3).await, Ok(vec![3, 1, 2]));
     let unknown = Digest::sha256_of(b"?");
-    assert_eq!(peers.blob_sums(PEER, &unknown).await, Err(PeerError::NotFound));
+    assert_eq!(peers.blob_sums(PEER, &unknown, 1).await, Err(PeerError::NotFound));
     // As many as a blob of a tebibyte has.
     server.echo.blobs.lock().insert(unknown, vec![9; (4 << 20) - 64].into());
-    assert_eq!(peers.blob_sums(PEER, &unknown).await.unwrap().len(), (4 << 20) - 64);
+    assert_eq!(peers.blob_sums(PEER, &unknown, 4 << 20).await.unwrap().len(), (4 << 20) - 64);
 
     let state = |digest| TransferState { digest, received: 7, from: Some(NodeId(1)), bytes_per_second: 9 };
     let requested = vec![digest, unknown];
@@ -130,7 +130,7 @@ async fn a_starting_node_answers_no_batch_calls() {
     let connector = network.connector(&crate::support::address(1));
     let (peers, _) = crate::support::client(PeerConfig::default(), 1, connector);
     let digest = Digest::sha256_of(b"x");
-    assert_eq!(peers.blob_sums(PEER, &digest).await, Err(PeerError::Starting));
+    assert_eq!(peers.blob_sums(PEER, &digest, 1).await, Err(PeerError::Starting));
     assert_eq!(peers.read_many(PEER, vec![digest]).await.map(|_| ()).err(), Some(PeerError::Starting));
     assert_eq!(peers.transfers(PEER, vec![digest], TIMEOUT).await, Err(PeerError::Starting));
     assert_eq!(peers.erase(PEER, vec![digest], TIMEOUT).await, Err(PeerError::Starting));
