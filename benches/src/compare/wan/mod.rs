@@ -48,6 +48,8 @@ async fn scenarios(bench: &mut Bench, topology: &Topology) -> Result<()> {
     }
     bench.prepare("a cluster across regions");
     let mut site = Site::up(topology).await?;
+    let first_bytes =
+        if bench.selection.includes("wan-pull") { Some(pull::first_bytes(bench, &site).await?) } else { None };
     if bench.selection.includes("wan-commit") {
         commit::run(bench, &site).await?;
     }
@@ -57,11 +59,11 @@ async fn scenarios(bench: &mut Bench, topology: &Topology) -> Result<()> {
     if bench.selection.includes("wan-durable") {
         copies::run(bench, &site).await?;
     }
-    if bench.selection.includes("wan-pull") {
-        pull::first_bytes(bench, &site).await?;
+    if let Some(chart) = first_bytes {
         bench.print("The node of the third region is stopped now, so that it causes no traffic during the pull.");
         site.kill_all_but_two().await?;
         pull::run(bench, &site).await?;
+        pull::first_bytes_after_transfers(bench, &site, chart).await;
     }
     site.down().await
 }

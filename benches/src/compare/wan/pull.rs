@@ -1,6 +1,6 @@
 //! Measures pulls in a far region without a copy: the time until the first bytes, and the utilization of the link.
 
-use super::super::bench::Bench;
+use super::super::bench::{Bench, ChartId};
 use super::super::http::{Check, Connection, FirstBytes};
 use super::super::load::{self, Client, Kind, Meter, Until};
 use super::super::outcome::Better;
@@ -42,35 +42,47 @@ impl Client for Puller {
     }
 }
 
-/// Measures the time until the first bytes of a blob arrive that only the leader's region has.
+/// Measures the time until the first bytes of a blob arrive that only the leader's region has. Call this before any
+/// other transfer between the regions. Returns the chart for [`first_bytes_after_transfers`].
 ///
 /// # Errors
 /// The cluster refuses the policy of the repository.
-pub async fn first_bytes(bench: &mut Bench, site: &Site) -> Result<()> {
+pub async fn first_bytes(bench: &mut Bench, site: &Site) -> Result<ChartId> {
     let rtt = site.round_trip_ms();
     let note = format!(
         "A client in a remote region pulls a blob of {NEAR_MIB} MiB through the node of its region; only the leader's \
-         region has a copy. The node sends no byte before it has verified a chunk of 256 KiB, so the slow start of TCP \
-         counts. The round trip between the regions is {rtt:.0} ms."
+         region has a copy. The node sends the headers when a holder begins to deliver, and the body when it has \
+         verified the first 256 KiB. On new connections between the nodes, the slow start of TCP delays these. The \
+         round trip between the regions is {rtt:.0} ms."
     );
     let title = "First bytes of a cold blob in a far region";
     let chart = bench.chart("wan-pull", title, ("round trips", Better::Lower), note);
     bench.set_goal(chart, FIRST_BYTES.0 + FIRST_BYTES.1 / rtt);
     site.keep_near_leader(NEAR_REPO).await?;
+    // Once, because a repetition may get a used connection.
+    add_first_bytes(bench, site, chart, "new connections").await;
+    Ok(chart)
+}
+
+/// Like [`first_bytes`], after a large blob has used all connections between the regions.
+pub async fn first_bytes_after_transfers(bench: &mut Bench, site: &Site, chart: ChartId) {
     for _ in 0..bench.plan.repetitions {
-        if !bench.begin("first bytes", &site.target(site.far), Duration::from_secs(3)) {
-            continue;
-        }
-        match time_first_bytes(site).await {
-            Ok(FirstBytes { head, body }) => {
-                for (name, time) in [("headers", head), ("body", body)] {
-                    bench.add_value(chart, "one client", name, time.as_secs_f64() * 1e3 / rtt);
-                }
-            }
-            Err(error) => bench.add_error(chart, "one client", "body", &error),
-        }
+        add_first_bytes(bench, site, chart, "used connections").await;
     }
-    Ok(())
+}
+
+async fn add_first_bytes(bench: &mut Bench, site: &Site, chart: ChartId, case: &str) {
+    if !bench.begin("first bytes", &site.target(site.far), Duration::from_secs(3)) {
+        return;
+    }
+    match time_first_bytes(site).await {
+        Ok(FirstBytes { head, body }) => {
+            for (name, time) in [("headers", head), ("body", body)] {
+                bench.add_value(chart, case, name, time.as_secs_f64() * 1e3 / site.round_trip_ms());
+            }
+        }
+        Err(error) => bench.add_error(chart, case, "body", &error),
+    }
 }
 
 async fn time_first_bytes(site: &Site) -> Result<FirstBytes> {
