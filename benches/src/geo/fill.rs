@@ -21,8 +21,10 @@ use std::time::{Duration, Instant};
 const SMALL: u64 = 10 << 10;
 /// Layers per image of small blobs. One entry of the log writes at most 4,096 rows.
 const LAYERS: usize = 1_000;
-/// Interval between reads of the nodes' metrics. Each read takes CPU time from the copies.
+/// Interval between reads of the nodes' metrics, once a full link could have transferred all bytes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest interval before that. At the short one, the reads would take a tenth of the CPU time.
+const EARLY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const WITHIN: Duration = Duration::from_secs(180);
 /// Copies per region, if it has enough nodes.
 const COPIES: usize = 2;
@@ -84,7 +86,7 @@ fn charts(bench: &mut Bench<GeoPlan>) -> [ChartId; 2] {
         "`portolan repo set` adds a remote region to the regions that store an image, and its nodes (1 or {nodes}) \
          copy the blobs in the background, over a link with 1 Gbit/s and a round trip of 100 ms. The time starts when \
          the command returns. \"All transferred\": the region has read all bytes. \"All durable\": it has {COPIES} \
-         durable copies of each blob, or one with a single node ({COPIED}, read every {} ms). The utilization counts \
+         durable copies of each blob, or one with a single node ({COPIED}, exact to {} ms). The utilization counts \
          only the data of blobs; for comparison, the chart has a plain TCP stream of 3 s. The time includes the first \
          round trips and the slow start of TCP: a full link needs 0.83 s for 100 MB.",
         POLL_INTERVAL.as_millis()
@@ -119,12 +121,10 @@ async fn copy(
             return Ok(());
         }
         let now = snapshot(site, &far, started).await?;
-        snapshots.push(Snapshot {
-            transferred: now.transferred - before.transferred,
-            copies: now.copies - before.copies,
-            ..now
-        });
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let transferred = now.transferred - before.transferred;
+        snapshots.push(Snapshot { transferred, copies: now.copies - before.copies, ..now });
+        let earliest_end = Duration::from_secs_f64((load.bytes as f64 - transferred).max(0.0) * 8.0 / site.rate());
+        tokio::time::sleep(earliest_end.clamp(POLL_INTERVAL, EARLY_POLL_INTERVAL)).await;
     }
     let cpu_times = cpu_meter.close(site)?;
     let percent = |seconds: f64| load.bytes as f64 * 8.0 / seconds / site.rate() * 100.0;
