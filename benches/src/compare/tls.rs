@@ -26,6 +26,8 @@ struct TlsReads {
     path: String,
     check: Check,
     readers: usize,
+    /// Names of the servers that have the content.
+    servers: Vec<&'static str>,
 }
 
 /// Measures GET of a manifest, and of blobs of three sizes.
@@ -51,34 +53,38 @@ pub async fn reads(bench: &mut Bench) -> Result<()> {
 
 /// Stores the content at all servers, while Portolan still accepts plain HTTP.
 async fn store(bench: &mut Bench, targets: &Targets) -> Vec<TlsReads> {
-    let image = Image::seeded(1, &[10_000, 10_000]);
-    let mut rows = vec![TlsReads {
-        title: "Manifest GET by tag over TLS".to_owned(),
-        path: read::manifest_path(Reference::Tag, &image),
-        check: Check { length: Some(image.manifest.bytes.len() as u64), digest: Some(image.manifest.digest) },
-        readers: MANIFEST_CLIENTS,
-    }];
+    let names = |ready: Vec<Target>| ready.iter().map(|target| target.name).collect();
+    let mut rows = Vec::new();
     for (size, readers) in read::blob_sizes(&bench.plan).into_iter().zip(READERS) {
         let payload = Payload::of_bytes(size, size);
         let store = async |target: &Target| read::store_blob(targets, target, &payload).await;
-        bench.prepare_each(SCENARIO, targets.all(), store).await;
         rows.push(TlsReads {
             title: format!("Blob GET over TLS, {}", exact::size(size)),
             path: read::blob_path(&payload),
             check: Check { length: Some(size), digest: Some(payload.digest()) },
             readers,
+            servers: names(bench.prepare_each(SCENARIO, targets.all(), store).await),
         });
     }
     // Last, because the push of each blob moves the tag.
-    read::prepare_manifest(bench, SCENARIO, targets, &image).await;
+    let image = Image::seeded(1, &[10_000, 10_000]);
+    let manifest = TlsReads {
+        title: "Manifest GET by tag over TLS".to_owned(),
+        path: read::manifest_path(Reference::Tag, &image),
+        check: Check { length: Some(image.manifest.bytes.len() as u64), digest: Some(image.manifest.digest) },
+        readers: MANIFEST_CLIENTS,
+        servers: names(read::prepare_manifest(bench, SCENARIO, targets, &image).await),
+    };
+    rows.insert(0, manifest);
     rows
 }
 
 async fn measure(bench: &mut Bench, targets: &Targets, reads: &TlsReads, note: &str) {
-    let TlsReads { title, path, check, readers } = reads;
+    let TlsReads { title, path, check, readers, servers } = reads;
     let verify =
         async |target: &Target| Connection::to(target).read(Method::GET, path, *check, &Meter::default()).await;
-    let ready = bench.prepare_each(SCENARIO, targets.all(), verify).await;
+    let stored = targets.all().into_iter().filter(|target| servers.contains(&target.name)).collect();
+    let ready = bench.prepare_each(SCENARIO, stored, verify).await;
     let (unit, least) = if check.length < Some(read::LARGE_BYTES) { ("requests/s", 0.6) } else { ("MiB/s", 0.9) };
     let load = plural(*readers, "reader", "readers");
     let row = Row { scenario: SCENARIO, title, load: &load, unit, note, limits: &[Limit::Rate(least, NGINX)] };
