@@ -99,7 +99,9 @@ fn plan(arguments: &Arguments) -> Plan {
         (_, true) => Plan::thorough(),
         _ => Plan::full(),
     };
-    plan.repetitions = arguments.scenarios.repetitions.unwrap_or(plan.repetitions).max(1);
+    if let Some(repetitions) = arguments.scenarios.repetitions {
+        plan.set_repetitions(repetitions);
+    }
     plan.largest_mib = arguments.largest_mib.unwrap_or(plan.largest_mib).max(1);
     plan
 }

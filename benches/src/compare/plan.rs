@@ -114,6 +114,15 @@ impl Plan {
         }
     }
 
+    /// Sets the number of repetitions. More of them extend the time limits.
+    pub fn set_repetitions(&mut self, repetitions: usize) {
+        let (before, after) = (self.repetitions as u64, repetitions.max(self.repetitions) as u64);
+        for seconds in [&mut self.loopback_seconds, &mut self.wan_seconds] {
+            *seconds = seconds.saturating_mul(after) / before;
+        }
+        self.repetitions = repetitions.max(1);
+    }
+
     /// Returns the duration of a closed loop.
     #[must_use]
     pub fn loop_duration(&self) -> Duration {
@@ -182,8 +191,17 @@ impl TimeLimit {
 
 #[cfg(test)]
 mod tests {
-    use super::{TimeLimit, size_name};
+    use super::{Plan, TimeLimit, size_name};
     use std::time::Duration;
+
+    #[test]
+    fn more_repetitions_extend_the_time_limits() {
+        for (asked, expected) in [(0, (1, 600, 480)), (2, (2, 600, 480)), (6, (6, 1_200, 960))] {
+            let mut plan = Plan::full();
+            plan.set_repetitions(asked);
+            assert_eq!((plan.repetitions, plan.loopback_seconds, plan.wan_seconds), expected);
+        }
+    }
 
     #[test]
     fn a_time_limit_keeps_a_reserve() {
