@@ -74,7 +74,11 @@ impl LocalFiles {
     pub(crate) async fn open(self: &Arc<Self>, digest: &Digest, size: u64, files: &[FileId]) -> Option<LocalFile> {
         for &file in files {
             let (blobs, name) = (Arc::clone(&self.blobs), *digest);
-            match blocking(move || blobs.reader(&name, file)).await {
+            let opened = match blobs.try_reader(digest, file) {
+                Some(reader) => Ok(reader),
+                None => blocking(move || blobs.reader(&name, file)).await,
+            };
+            match opened {
                 Ok(reader) if reader.size() == size => return Some(self.opened(*digest, file, reader)),
                 Ok(reader) => {
                     warn!(%digest, recorded = size, found = reader.size(), "a local file has the wrong size");

@@ -20,6 +20,7 @@ mod chunks;
 mod file_ids;
 mod install;
 mod layout;
+mod name_cache;
 mod orphaned_sums;
 mod part;
 mod part_folder;
@@ -62,6 +63,7 @@ use crate::gauges::approximate;
 use crate::telemetry::{self, DiskOperation, timed};
 use file_ids::FileIdSource;
 use layout::BlobLayout;
+use name_cache::NameCache;
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
 use shared::{BlobsContext, OpenParts};
@@ -70,7 +72,7 @@ use spare::SpareFolders;
 use std::fs::Metadata;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Part of the disk that cached blobs may take by default, in percent. The rest is for metadata.
 const CACHE_PERCENT: u64 = 80;
@@ -102,6 +104,7 @@ impl Blobs {
             file_ids: FileIdSource::new(),
             boot_id: unsynced::boot_id(),
             loads: Arc::default(),
+            names: NameCache::of(&data_dir.join("blobs")),
         });
         let blobs = Arc::new(Self { shared });
         for kind in PartKind::ALL {
@@ -123,6 +126,14 @@ impl Blobs {
     /// [`StoreError::NotFound`]; [`StoreError::Corrupt`] if the check finds a wrong length or digest.
     pub fn reader(&self, digest: &Digest, file: FileId) -> Result<BlobReader, StoreError> {
         timed(DiskOperation::Open, || reader::open(&self.shared, digest, file))
+    }
+
+    /// Like [`Blobs::reader`], but does not block. Returns `None` if that would need the disk, if a check is due, and
+    /// after any error.
+    #[must_use]
+    pub fn try_reader(&self, digest: &Digest, file: FileId) -> Option<BlobReader> {
+        let start = Instant::now();
+        reader::try_open(&self.shared, digest, file).inspect(|_| DiskOperation::Open.record(start))
     }
 
     /// Stores many small blobs together, much faster than one by one, and returns their files in the same order. They

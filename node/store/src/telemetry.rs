@@ -59,6 +59,11 @@ impl DiskOperation {
         }
     }
 
+    /// Records an action that has just ended.
+    pub(crate) fn record(self, start: Instant) {
+        self.seconds().record(start.elapsed());
+    }
+
     fn seconds(self) -> Histogram {
         histogram!(ACTION_SECONDS, "driver" => DRIVER, "action" => self.label())
     }
@@ -68,7 +73,7 @@ impl DiskOperation {
 pub(crate) fn timed<T>(action: DiskOperation, work: impl FnOnce() -> T) -> T {
     let start = Instant::now();
     let result = work();
-    action.seconds().record(start.elapsed());
+    action.record(start);
     result
 }
 

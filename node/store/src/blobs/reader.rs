@@ -5,7 +5,7 @@
 
 use super::shared::BlobsContext;
 use super::sums::{CHUNK_BYTES, ChunkSumsBuilder, FileChunkSums};
-use crate::config::VerifyReads;
+use crate::config::{StoreConfig, VerifyReads};
 use crate::error::StoreError;
 use crate::files;
 use crate::telemetry::{DiskOperation, timed};
@@ -16,7 +16,7 @@ use portolan_sabotage::Sabotage::{CompleteUnproven, ServeRot, TrustPeerBytes};
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 use std::fs::{File, FileTimes, Metadata};
-use std::io::{ErrorKind, IoSliceMut};
+use std::io::{self, ErrorKind, IoSliceMut};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
@@ -63,11 +63,7 @@ pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> R
     let file = File::open(&path).map_err(|source| files::io("opening", &path, source))?;
     let metadata = file.metadata().map_err(|source| files::io("reading the size of", &path, source))?;
     let size = metadata.len();
-    let due = match shared.config.verify_reads {
-        VerifyReads::Always => true,
-        VerifyReads::Interval => is_due(&sidecar, &metadata, Duration::from_millis(shared.config.verify_interval_ms)),
-        VerifyReads::Never => false,
-    };
+    let due = is_due(&shared.config, &metadata, || std::fs::metadata(&sidecar));
     // Sabotaged: skips the verification of local files, so that damaged bytes get as far as the other safeguards allow.
     let skips_checks = [ServeRot, TrustPeerBytes, CompleteUnproven].into_iter().any(portolan_sabotage::is);
     let check = if due && !skips_checks {
@@ -84,15 +80,27 @@ pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> R
     } else {
         None
     };
-    // Verification needs whole chunks, so each batch has whole chunks.
-    let batch_bytes = shared.config.read_batch_bytes.next_multiple_of(CHUNK_BYTES).max(CHUNK_BYTES);
-    let loads = Arc::clone(&shared.loads);
-    Ok(BlobReader { open: Arc::new(OpenBlobFile { file, path, size, batch_bytes, check, loads }) })
+    Ok(BlobReader::new(shared, file, path, size, check))
 }
 
-/// Whether the last verification is too old or unknown. A time in the future counts as unknown.
-fn is_due(sidecar: &Path, file: &Metadata, interval: Duration) -> bool {
-    let verified = match std::fs::metadata(sidecar) {
+/// See [`super::Blobs::try_reader`].
+pub(super) fn try_open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Option<BlobReader> {
+    let (names, path) = (shared.names?, shared.layout.blob(digest, file_id));
+    let file = names.open(&path).ok()?;
+    let metadata = file.metadata().ok()?;
+    let due = is_due(&shared.config, &metadata, || names.metadata(&shared.layout.sums(digest, file_id)));
+    (!due).then(|| BlobReader::new(shared, file, path, metadata.len(), None))
+}
+
+/// Whether reads of a file have to be verified. With an interval, they do if the last verification is too old or
+/// unknown. A time in the future counts as unknown.
+fn is_due(config: &StoreConfig, file: &Metadata, sidecar: impl FnOnce() -> io::Result<Metadata>) -> bool {
+    let interval = match config.verify_reads {
+        VerifyReads::Always => return true,
+        VerifyReads::Interval => Duration::from_millis(config.verify_interval_ms),
+        VerifyReads::Never => return false,
+    };
+    let verified = match sidecar() {
         Err(error) if error.kind() == ErrorKind::NotFound && file.len() <= CHUNK_BYTES => file.modified(),
         sidecar => sidecar.and_then(|sidecar| sidecar.modified()),
     };
@@ -177,6 +185,13 @@ impl AsFd for BlobReader {
 }
 
 impl BlobReader {
+    fn new(shared: &BlobsContext, file: File, path: PathBuf, size: u64, check: Option<ChecksumCheck>) -> Self {
+        // Verification needs whole chunks, so each batch has whole chunks.
+        let batch_bytes = shared.config.read_batch_bytes.next_multiple_of(CHUNK_BYTES).max(CHUNK_BYTES);
+        let loads = Arc::clone(&shared.loads);
+        Self { open: Arc::new(OpenBlobFile { file, path, size, batch_bytes, check, loads }) }
+    }
+
     /// Returns the actual length of the file in bytes, to compare with the row of the blob.
     #[must_use]
     pub fn size(&self) -> u64 {

@@ -2,6 +2,7 @@
 
 use super::file_ids::FileIdSource;
 use super::layout::{BlobLayout, PartKind};
+use super::name_cache::NameCache;
 use super::protection::ProtectedFiles;
 use super::space::DiskSpace;
 use super::spare::SpareFolders;
@@ -25,6 +26,7 @@ pub(super) struct BlobsContext {
     pub(super) boot_id: Vec<u8>,
     /// Number of running calls of [`super::BlobReader::load`].
     pub(super) loads: Arc<AtomicUsize>,
+    pub(super) names: Option<NameCache>,
 }
 
 /// The parts that are open in this process. Each has one user at a time, because two writers would mix their bytes.
