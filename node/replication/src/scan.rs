@@ -179,10 +179,9 @@ impl BlobScan {
         if !self.is_idle() {
             self.outdated.extend(&digests);
         }
-        let mut digests = Vec::from_iter(digests);
         // In the order of their keys, each search finds most of its path in the cache of the processor.
-        digests.sort_unstable();
-        match read_copies(&self.consensus, self.observed.get(), move |_| Ok(digests)).await {
+        let sorted = move |_: &dyn View| Ok(Vec::from_iter(BTreeSet::from_iter(digests)));
+        match read_copies(&self.consensus, self.observed.get(), sorted).await {
             Ok(ScannedBlobs { inputs, blobs }) => {
                 if self.inputs.as_ref() != Some(&inputs) {
                     self.begin_again();
