@@ -1,5 +1,5 @@
 //! Opens files whose names the kernel has in its cache. That never waits for the disk, so an async task can do it.
-//! Handing the work to another thread and back takes as long as sending a mebibyte.
+//! Handing the work to another thread and back would delay each pull.
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2, statfs};
 use std::fs::{File, Metadata};

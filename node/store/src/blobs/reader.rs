@@ -85,7 +85,8 @@ pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> R
 
 /// See [`super::Blobs::try_reader`].
 pub(super) fn try_open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Option<BlobReader> {
-    let (names, path) = (shared.names?, shared.layout.blob(digest, file_id));
+    let names = shared.names.filter(|_| !matches!(shared.config.verify_reads, VerifyReads::Always))?;
+    let path = shared.layout.blob(digest, file_id);
     let file = names.open(&path).ok()?;
     let metadata = file.metadata().ok()?;
     let due = is_due(&shared.config, &metadata, || names.metadata(&shared.layout.sums(digest, file_id)));
