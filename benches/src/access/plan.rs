@@ -28,11 +28,11 @@ impl TopicPlan for AccessPlan {
     ];
 
     fn full() -> Self {
-        Self { repetitions: 5, warm_up_ms: 200, window_ms: 600, groups: 1_000, changes: 50, seconds: 10 * 60 }
+        Self { repetitions: 5, warm_up_ms: 50, window_ms: 150, groups: 1_000, changes: 50, seconds: 10 * 60 }
     }
 
     fn quick() -> Self {
-        Self { repetitions: 1, warm_up_ms: 100, window_ms: 250, groups: 20, changes: 5, seconds: 180 }
+        Self { repetitions: 1, warm_up_ms: 50, window_ms: 100, groups: 20, changes: 5, seconds: 180 }
     }
 
     fn limits(&mut self) -> (&mut usize, &mut u64) {

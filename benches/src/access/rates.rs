@@ -21,7 +21,7 @@ const GOAL: f64 = 0.9;
 /// Values of `audit.pulls_percent`. Their difference shows the cost of writing the audit log.
 const RECORDED_PERCENTS: [u8; 2] = [100, 1];
 /// Pairs of measurements per repetition. The speed of a virtual machine changes within seconds, so they are short.
-const PAIRS: usize = 4;
+const PAIRS: usize = 16;
 const WITHIN: Duration = Duration::from_secs(30);
 
 struct Reader {
