@@ -160,7 +160,7 @@ pub(crate) fn describe(
         Action::StartUpload { repo } | Action::FinishUpload { repo, .. } => {
             (Some(repo.to_string()), Query::of(&parts.uri).get("digest").map(str::to_owned))
         }
-        _ => (action.repo().map(ToString::to_string), reference(action)),
+        _ => (action.repo().map(|repo| repo.as_str().to_owned()), reference(action)),
     };
     AuditEvent {
         request: request_id.to_owned(),

@@ -26,8 +26,8 @@
 //! `past_tags`, `scrub`, `drill`, `recovery`, `json_body` and `openapi`, and `sign_in` with `cookie`), `console`,
 //! `request_body`, `errors`, `headers`, `body` and `multipart`, `concurrency`, `middleware` with `client_info`,
 //! `proxy_network`, `meter`, `request_metrics`, `request_log` and `span`, `health`, `service`, `public_service` with
-//! `cors`, `ops`, `starting`, `incoming`, `serve` with `connections`, `activity`, `connection_traffic`, `stall` and
-//! `linger`.
+//! `cors`, `ops`, `starting`, `incoming`, `serve` with `connections`, `activity`, `connection_traffic`, `stall`,
+//! `linger` and `deferred`.
 
 // The futures of the use cases are nested deeply.
 #![recursion_limit = "256"]
@@ -53,6 +53,7 @@ mod connections;
 mod console;
 mod cookie;
 mod cors;
+mod deferred;
 mod dispatch;
 mod drill;
 mod errors;

@@ -2,6 +2,7 @@
 
 use crate::client_info::ClientInfo;
 use crate::concurrency::ConcurrencySlot;
+use crate::deferred::defer;
 use crate::request_log::LoggedRequest;
 use crate::request_metrics::{RequestLabels, RequestMetrics};
 use crate::route::{handler_label, reference};
@@ -11,6 +12,7 @@ use http::{Method, Request, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use portolan_auth::Action;
 use portolan_oci::RepoName;
+use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -175,22 +177,27 @@ impl Drop for RequestMeter {
         metrics.traffic.ended(status >= 500);
         let labels = RequestLabels { handler, method: method_label(&self.method), status };
         metrics.record(labels, duration, self.announced.unwrap_or(received), self.sent);
-        let line = LoggedRequest {
-            request_id: &self.id,
-            client: self.client.address,
-            forwarded_for: self.client.forwarded_for,
-            user_agent: self.client.user_agent.as_deref(),
-            method: self.method.as_str(),
-            path: &self.path,
-            repo: subject.and_then(|subject| subject.repo.as_ref()),
-            reference: subject.and_then(|subject| subject.reference.as_deref()),
-            status,
-            duration_ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
-            received_bytes: received,
-            sent_bytes: self.sent,
-            cut_short: !self.complete,
-        };
-        line.write();
+        let (id, client, subject) = (Arc::clone(&self.id), Arc::clone(&self.client), subject.cloned());
+        let (method, path) = (mem::take(&mut self.method), mem::take(&mut self.path));
+        let (sent_bytes, cut_short) = (self.sent, !self.complete);
+        defer(move || {
+            let line = LoggedRequest {
+                request_id: &id,
+                client: client.address,
+                forwarded_for: client.forwarded_for,
+                user_agent: client.user_agent.as_deref(),
+                method: method.as_str(),
+                path: &path,
+                repo: subject.as_ref().and_then(|subject| subject.repo.as_ref()),
+                reference: subject.as_ref().and_then(|subject| subject.reference.as_deref()),
+                status,
+                duration_ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
+                received_bytes: received,
+                sent_bytes,
+                cut_short,
+            };
+            line.write();
+        });
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod sendfile;
 use crate::activity::{ConnectionActivity, ConnectionTimeouts, TimeoutReason};
 use crate::connection_traffic::ConnectionTraffic;
 use crate::connections::Connections;
+use crate::deferred::poll_then_finish;
 use crate::incoming::{AcceptedConnection, ConnectionIo};
 use crate::linger::{LingerLimits, LingeringClose, RequestBody};
 use crate::service::PortService;
@@ -22,6 +23,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use sendfile::SendfileIo;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -266,7 +268,7 @@ async fn connection(server: Arc<HttpServer>, accepted: AnyConnection, slot: Owne
         tokio::select! {
             // A request that has arrived is read before the connection may end.
             biased;
-            ended = connection.as_mut() => break ended,
+            ended = poll_fn(|cx| poll_then_finish(|| connection.as_mut().poll(cx))) => break ended,
             () = server.ending(&activity), if !ending => {}
             why = activity.overdue(timeouts) => {
                 if ending || why == TimeoutReason::Head {
