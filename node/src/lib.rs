@@ -26,6 +26,7 @@ mod error;
 #[cfg(test)]
 mod fake_node;
 mod folder_history;
+mod heap;
 mod http_ports;
 mod lenient;
 mod listeners;

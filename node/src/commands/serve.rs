@@ -9,7 +9,7 @@ use crate::restart::start_again;
 use crate::service_manager::{ServiceManager, ServiceState};
 use crate::shutdown::StopSignal;
 use crate::telemetry::Telemetry;
-use crate::{condition, config_file, data_dir, enrollment};
+use crate::{condition, config_file, data_dir, enrollment, heap};
 use std::time::Duration;
 
 /// Time after which the service manager considers the node started, although it still waits for other nodes or copies
@@ -43,6 +43,7 @@ async fn run_node(args: &ServeArgs, reloads: ReloadRequests, service: &ServiceMa
         tracing::warn!("{warning}");
     }
     condition::raise_file_limit();
+    heap::keep_transfer_buffers();
     let stop = StopSignal::watch(args.stop_on_stdin_eof)?;
     if args.silence_ms > 0 {
         service.notify(ServiceState::Status("silent, because it takes part in a drill"));
