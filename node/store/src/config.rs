@@ -58,7 +58,7 @@ impl Default for StoreConfig {
             cache_bytes: None,
             verify_reads: VerifyReads::Interval,
             verify_interval_ms: 24 * 60 * 60 * 1000,
-            writer_buffer_bytes: 4 << 20,
+            writer_buffer_bytes: 2 << 20,
             sync_every_bytes: 32 << 20,
             read_batch_bytes: 512 << 10,
             state_cache_bytes: 32 << 20,

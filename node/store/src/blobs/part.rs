@@ -150,6 +150,10 @@ impl Part {
         if added <= PARALLEL_BYTES {
             write_pieces(&self.file, pieces, start).map_err(|source| self.undo_write(source))?;
             self.begin_write_back(length + added, is_last);
+            if is_last {
+                // The thread of the sync may wait for this core. It needs it briefly, and then waits for the disk.
+                std::thread::yield_now();
+            }
             pieces.iter().for_each(|piece| self.progress.update(piece));
             return Ok(());
         }

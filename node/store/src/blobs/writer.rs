@@ -3,6 +3,9 @@
 //! While a batch is written and hashed on the blocking pool, the next bytes are collected. So batches grow with the
 //! speed of the sender, and a slow sender occupies no thread. The first batch waits for 1 MiB, because most transfers
 //! are shorter, and need no other one. After every [`crate::StoreConfig::sync_every_bytes`] a sync runs in parallel.
+//!
+//! A batch ends at a multiple of 1 MiB if it reaches one. The kernel keeps aligned writes in larger pieces of the page
+//! cache, which cost less to fill, to store and to send.
 
 use super::part::{Part, PartReader};
 use crate::error::StoreError;
@@ -17,6 +20,9 @@ const MIN_PIECE_BYTES: u64 = 512;
 /// Number of bytes that wait for further ones before the first batch begins.
 const FIRST_BATCH_BYTES: u64 = 1 << 20;
 
+/// Number of bytes to whose multiples batches are aligned.
+const ALIGNMENT_BYTES: u64 = 1 << 20;
+
 type AppendedPart = (Part, Result<(), StoreError>);
 
 /// The current user of the part.
@@ -28,6 +34,17 @@ enum PartState {
     Busy(JoinHandle<AppendedPart>),
     /// The thread that had the part has panicked.
     Lost,
+}
+
+/// What follows a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AfterBatch {
+    /// Further bytes, so the waiting ones after the last boundary can wait for them.
+    MoreBytes,
+    /// A pause of the sender.
+    Pause,
+    /// Nothing.
+    End,
 }
 
 /// Async writer of a [`Part`]. If it is dropped, running operations still finish; [`crate::Parts::wait_free`] waits for
@@ -87,7 +104,7 @@ impl PartWriter {
             return Err(StoreError::Closed { what: "the partial file" });
         }
         if !bytes.is_empty() {
-            self.pending_bytes += (bytes.len() as u64).max(MIN_PIECE_BYTES);
+            self.pending_bytes += counted_bytes(&bytes);
             self.pending.push(bytes);
         }
         let full = self.pending_bytes >= self.limit_bytes;
@@ -95,7 +112,7 @@ impl PartWriter {
             self.finish_batch().await?;
         }
         if self.begun || self.pending_bytes > FIRST_BATCH_BYTES.min(self.limit_bytes) {
-            self.begin_batch(false);
+            self.begin_batch(AfterBatch::MoreBytes);
         }
         Ok(())
     }
@@ -106,13 +123,13 @@ impl PartWriter {
     /// # Errors
     /// As [`PartWriter::write`].
     pub async fn flush(&mut self) -> Result<(), StoreError> {
-        self.write_pending(false).await
+        self.write_pending(AfterBatch::Pause).await
     }
 
-    async fn write_pending(&mut self, is_last: bool) -> Result<(), StoreError> {
+    async fn write_pending(&mut self, after: AfterBatch) -> Result<(), StoreError> {
         while !self.pending.is_empty() || matches!(self.state, PartState::Busy(_)) {
             self.finish_batch().await?;
-            self.begin_batch(is_last);
+            self.begin_batch(after);
         }
         Ok(())
     }
@@ -137,7 +154,7 @@ impl PartWriter {
     /// The error of accepted bytes that no [`PartWriter::write`] has returned. The part is closed then, in the state of
     /// its last sync.
     pub async fn finish(mut self) -> Result<Part, StoreError> {
-        self.write_pending(true).await?;
+        self.write_pending(AfterBatch::End).await?;
         let PartState::Free(mut part) = self.state else { return Err(StoreError::Closed { what: "the partial file" }) };
         // The last batch may have begun before it was known to be the last one.
         part.begin_write_back(part.len(), true);
@@ -168,8 +185,8 @@ impl PartWriter {
         result
     }
 
-    /// Hands the waiting bytes to the blocking pool, unless a batch is running. `is_last`: no further ones will follow.
-    fn begin_batch(&mut self, is_last: bool) {
+    /// Hands the waiting bytes to the blocking pool, unless a batch is running.
+    fn begin_batch(&mut self, after: AfterBatch) {
         match std::mem::replace(&mut self.state, PartState::Lost) {
             PartState::Free(mut part) => {
                 self.begin_sync(&mut part);
@@ -177,10 +194,13 @@ impl PartWriter {
                     self.state = PartState::Free(part);
                     return;
                 }
-                let pieces = std::mem::take(&mut self.pending);
-                (self.pending_bytes, self.begun) = (0, true);
+                let mut pieces = std::mem::take(&mut self.pending);
+                if after == AfterBatch::MoreBytes {
+                    self.pending = split_off_unaligned(&mut pieces, part.len());
+                }
+                (self.pending_bytes, self.begun) = (self.pending.iter().map(counted_bytes).sum(), true);
                 self.state = PartState::Busy(spawn_blocking(move || {
-                    let result = part.append_pieces(&pieces, is_last);
+                    let result = part.append_pieces(&pieces, after == AfterBatch::End);
                     (part, result)
                 }));
             }
@@ -208,6 +228,27 @@ impl PartWriter {
     }
 }
 
+fn counted_bytes(piece: &Bytes) -> u64 {
+    (piece.len() as u64).max(MIN_PIECE_BYTES)
+}
+
+/// Takes the bytes after the last boundary from pieces that begin at `offset`. Takes none if they reach no boundary.
+fn split_off_unaligned(pieces: &mut Vec<Bytes>, offset: u64) -> Vec<Bytes> {
+    let end = offset + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
+    let boundary = end - end % ALIGNMENT_BYTES;
+    let mut position = offset;
+    for (index, piece) in pieces.iter_mut().enumerate() {
+        match usize::try_from(boundary.saturating_sub(position)) {
+            Ok(kept) if (1..=piece.len()).contains(&kept) => {
+                let rest = Some(piece.split_off(kept)).filter(|rest| !rest.is_empty());
+                return rest.into_iter().chain(pieces.drain(index + 1..)).collect();
+            }
+            _ => position += piece.len() as u64,
+        }
+    }
+    Vec::new()
+}
+
 /// Processes the result of a sync. After an error, a resumed transfer starts further back. If written bytes may be
 /// lost, the part refuses further use.
 fn finish_sync(part: &mut Part, result: Result<Result<u64, StoreError>, JoinError>) {
@@ -222,10 +263,33 @@ fn finish_sync(part: &mut Part, result: Result<Result<u64, StoreError>, JoinErro
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+    use super::{ALIGNMENT_BYTES, split_off_unaligned};
     use crate::blobs::{Blobs, PartKind};
     use crate::config::StoreConfig;
     use bytes::Bytes;
     use portolan_oci::{Algorithm, Digest};
+
+    #[test]
+    fn a_batch_ends_at_the_last_boundary_that_it_reaches() {
+        let unit = usize::try_from(ALIGNMENT_BYTES).unwrap();
+        let cases: [(usize, &[usize], &[usize]); 7] = [
+            (0, &[10, 20], &[]),
+            (unit, &[10, 20], &[]),
+            (unit + 5, &[10], &[]),
+            (unit - 30, &[10, 20], &[]),
+            (unit - 10, &[10, 20], &[20]),
+            (unit - 15, &[10, 20, 30], &[15, 30]),
+            (7, &[unit, unit, 1], &[7, 1]),
+        ];
+        for (offset, lengths, expected) in cases {
+            let numbered = |length: &usize| (0..=250).cycle().take(*length).collect::<Bytes>();
+            let all: Vec<Bytes> = lengths.iter().map(numbered).collect();
+            let mut batch = all.clone();
+            let rest = split_off_unaligned(&mut batch, offset as u64);
+            assert_eq!(rest.iter().map(Bytes::len).collect::<Vec<_>>(), expected, "{lengths:?} at {offset}");
+            assert!([batch, rest].concat().concat() == all.concat(), "{lengths:?} at {offset}");
+        }
+    }
 
     #[tokio::test]
     async fn the_first_bytes_wait_for_further_ones_a_flush_or_the_end() {
