@@ -28,11 +28,11 @@ enum CountedRequest {
 /// Most allocations of the node for each request. The test prints the current numbers; a limit should be a fifth
 /// higher.
 const LIMITS: [(CountedRequest, f64); 5] = [
-    (CountedRequest::ManifestByTag, 62.0),
-    (CountedRequest::ManifestByDigest, 60.0),
-    (CountedRequest::ManifestHead, 60.0),
-    (CountedRequest::SmallBlob, 64.0),
-    (CountedRequest::BlobPush, 1_250.0),
+    (CountedRequest::ManifestByTag, 39.0),
+    (CountedRequest::ManifestByDigest, 38.0),
+    (CountedRequest::ManifestHead, 38.0),
+    (CountedRequest::SmallBlob, 39.0),
+    (CountedRequest::BlobPush, 1_170.0),
 ];
 
 /// A client with a single connection, because each request waits for the response to the previous one.
