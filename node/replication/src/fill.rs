@@ -1,7 +1,7 @@
 //! Fills the file of one transfer. A large blob is read in segments from the front, over several parallel streams, each
 //! from the best source that works. If a stream fails, it returns the rest of its segment, and another one continues at
 //! the same offset. With a committed checksum table each chunk is verified before it is written, so that a source with
-//! wrong bytes costs only one chunk. At the end, a slow stream leaves its segments to the idle ones.
+//! wrong bytes costs only one chunk.
 //!
 //! Ranges of waiting readers have priority over the front. They use separate streams, so that they do not wait for
 //! running segments. If neither a reader nor a policy needs the whole blob, only these ranges are read.
@@ -10,7 +10,6 @@ use crate::chunk_sums::{ChunkSums, ChunkSumsLookup};
 use crate::config::ReplicationConfig;
 use crate::segments::Segments;
 use crate::source::{BannedSources, FailoverReadError, FailoverReader, ReadStep, SourceClient};
-use crate::stragglers::{Stragglers, StreamPace, StreamRate};
 use crate::transfer::Fetch;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FusedFuture, FutureExt, Shared, join};
@@ -24,9 +23,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError};
-use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, warn};
+use tracing::warn;
 
 /// Number of chunks per stream that may be on their way to the disk.
 const MAX_PENDING_WRITES: usize = 2;
@@ -119,7 +117,6 @@ impl PartFiller {
             parallel,
             first_connection: self.next_connection.fetch_add(parallel, Ordering::Relaxed),
             segments: Mutex::new(Segments::new(part.missing(), self.segment_bytes, parallel)),
-            stragglers: Mutex::new(Stragglers::new(parallel)),
             banned: Arc::default(),
             contributors: Mutex::default(),
             progressed: Notify::new(),
@@ -141,7 +138,6 @@ struct FetchWorkers<'a> {
     /// Number of the connection for the first stream.
     first_connection: usize,
     segments: Mutex<Segments>,
-    stragglers: Mutex<Stragglers>,
     banned: Arc<BannedSources>,
     contributors: Mutex<Vec<NodeId>>,
     /// Notified when a source begins to send or a segment is complete, because there may be work for another stream
@@ -156,8 +152,6 @@ struct FetchStreams<'s> {
     slots: Vec<usize>,
     /// Slots for streams that read only requested ranges.
     range_slots: Vec<usize>,
-    /// Number of running streams that also read the front.
-    front_streams: usize,
     /// Whether several streams may read the front.
     is_wide: bool,
 }
@@ -171,8 +165,6 @@ fn permit(is_first: bool, permits: &Arc<Semaphore>) -> Result<Option<OwnedSemaph
 enum StreamEnd {
     /// No segment is left for it.
     Done,
-    /// It is far slower than an idle one. Its slot, and so its connection, is not used again.
-    Slow,
     /// No source delivers more bytes.
     Ended(FailoverReadError),
     /// A chunk was corrupt. Contains its sender, unless several nodes sent parts of it.
@@ -195,16 +187,13 @@ impl ActiveSegment {
     }
 }
 
-/// The incomplete chunk of a stream, its chunks on their way to the disk, and its speed.
+/// The incomplete chunk of a stream, and its chunks on their way to the disk.
 #[derive(Default)]
 struct ChunkBuffer {
     pieces: Vec<Bytes>,
     from: Vec<NodeId>,
     last_from: Option<NodeId>,
     writes: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
-    received_bytes: u64,
-    /// `None` for a stream that reads only requested ranges.
-    pace: Option<StreamPace>,
 }
 
 impl ChunkBuffer {
@@ -228,7 +217,6 @@ impl FetchWorkers<'_> {
             running: FuturesUnordered::new(),
             slots: (0..self.parallel).rev().collect(),
             range_slots: (self.parallel..self.parallel + self.filler.parallel).rev().collect(),
-            front_streams: 0,
             is_wide: self.is_wide(),
         };
         self.begin_streams(&mut streams);
@@ -236,11 +224,9 @@ impl FetchWorkers<'_> {
             tokio::select! {
                 Some((slot, end)) = streams.running.next() => {
                     let slots = if slot < self.parallel { &mut streams.slots } else { &mut streams.range_slots };
-                    slots.extend(Some(slot).filter(|_| !matches!(end, StreamEnd::Slow)));
-                    streams.front_streams -= usize::from(slot < self.parallel);
+                    slots.push(slot);
                     match end {
                         StreamEnd::Done => failed = None,
-                        StreamEnd::Slow => debug!(digest = %self.fetch.digest, slot, "replacing a slow stream"),
                         StreamEnd::Disk(error) => return FillResult::Disk(error),
                         StreamEnd::Ended(FailoverReadError::Lost { asked }) => {
                             // The other streams may still deliver the segment that this one returned.
@@ -285,13 +271,12 @@ impl FetchWorkers<'_> {
         while let Some(slot) = streams.slots.last().copied() {
             // Only one while the source is a relay, because that has no bytes after its own front.
             let limit = if streams.is_wide && !self.fetch.relay.is_relaying() { self.parallel } else { 1 };
-            if streams.front_streams >= limit {
+            if self.parallel - streams.slots.len() >= limit {
                 break;
             }
-            let Ok(permit) = permit(streams.front_streams == 0, &self.filler.streams) else { break };
+            let Ok(permit) = permit(streams.slots.len() == self.parallel, &self.filler.streams) else { break };
             let Some(claim) = self.claim(slot) else { break };
             streams.slots.pop();
-            streams.front_streams += 1;
             streams.running.push(self.stream(slot, claim, permit).boxed());
         }
     }
@@ -309,12 +294,8 @@ impl FetchWorkers<'_> {
         first: ActiveSegment,
         _permit: Option<OwnedSemaphorePermit>,
     ) -> (usize, StreamEnd) {
-        let (pace, begun) = ((slot < self.parallel).then(StreamPace::default), Instant::now());
-        let mut buffer = ChunkBuffer { pace, ..ChunkBuffer::default() };
+        let mut buffer = ChunkBuffer::default();
         let end = self.read_segments(slot, first, &mut buffer).await;
-        if matches!(end, StreamEnd::Done) && slot < self.parallel {
-            self.stragglers.lock().note_idle(StreamRate { bytes: buffer.received_bytes, time: begun.elapsed() });
-        }
         match buffer.drain_writes(0).await {
             Ok(()) => (slot, end),
             Err(error) => (slot, StreamEnd::Disk(error)),
@@ -399,17 +380,9 @@ impl FetchWorkers<'_> {
             if !reader.is_connected() {
                 self.connect(reader, claim).await?;
             }
-            let asked = Instant::now();
-            let step = reader.step(claim.offset, claim.range.end, self.fetch.purpose()).await;
-            let ReadStep::Bytes(from, bytes) = step else { continue };
-            let piece = StreamRate { bytes: bytes.len() as u64, time: asked.elapsed() };
-            buffer.received_bytes += piece.bytes;
-            self.take(buffer, claim, from, bytes).await?;
-            // Another stream would get the bytes of a relay no sooner.
-            if let Some(pace) = buffer.pace.as_mut().filter(|_| !reader.is_relayed())
-                && self.stragglers.lock().note_piece(pace, piece, claim.range.end - claim.offset)
-            {
-                return Err(StreamEnd::Slow);
+            match reader.step(claim.offset, claim.range.end, self.fetch.purpose()).await {
+                ReadStep::Bytes(from, bytes) => self.take(buffer, claim, from, bytes).await?,
+                ReadStep::Failed => {}
             }
         }
         Ok(())

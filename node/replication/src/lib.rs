@@ -11,7 +11,7 @@
 //!   the reads from each node.
 //! - `outcome`: how a transfer ends, for its readers, the worker and the metrics.
 //! - `source`: reads one blob, and replaces sources that fail.
-//! - `chunk_sums`, `segments`: the checksums of its chunks, and its remaining bytes. `stragglers`: slow streams.
+//! - `chunk_sums`, `segments`: the checksums of its chunks, and its remaining bytes.
 //! - `parts`, `transfer`, `fill`, `fetch`, `follow`: one transfer of one blob into a growing file, and the readers
 //!   that follow it.
 //! - `demand`, `steer`: readers of ranges, which a transfer fetches before the rest.
@@ -83,7 +83,6 @@ mod serve;
 mod source;
 pub mod status;
 mod steer;
-mod stragglers;
 mod surplus;
 mod sweep;
 mod telemetry;

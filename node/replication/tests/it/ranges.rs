@@ -10,7 +10,7 @@ use portolan_replication::{BlobOpenError, BlobReadError, BlobSource, OpenedBlob,
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 const MIB: u64 = 1 << 20;
 const CHUNK: u64 = 256 << 10;
@@ -100,24 +100,6 @@ async fn parallel_streams_of_a_large_blob_survive_a_failed_source() {
     assert_eq!(sent_bytes(&cluster) - before, size, "bytes were transferred twice");
     // The node that was cut off may be the leader, which has to commit the new copy.
     cluster.heal(first, 2);
-    cluster.nodes[2].wait_recorded(&digest).await;
-    cluster.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn idle_streams_take_over_the_segments_of_a_slow_one() {
-    let cluster = Cluster::start(plan().with_long_timeouts()).await;
-    let size = 12 * MIB + 5;
-    let bytes = blob(21, size);
-    let (digest, before) = on_two_nodes(&cluster, &bytes).await;
-    for node in &cluster.nodes[..2] {
-        node.tamper.set(Behaviour::TricklesFrom(MIB));
-    }
-    // The slow stream alone would need twenty minutes.
-    let reading = timeout(TIMEOUT, read_all(cluster.nodes[2].open(&digest).await)).await;
-    assert!(reading.expect("the transfer waits for the slow stream").unwrap() == bytes, "the reader got wrong bytes");
-    let repeated = sent_bytes(&cluster) - before - size;
-    assert!((1..=MIB + CHUNK).contains(&repeated), "{repeated} bytes were sent twice, not the next segment at most");
     cluster.nodes[2].wait_recorded(&digest).await;
     cluster.shutdown().await;
 }

@@ -1,7 +1,6 @@
 //! A blob handler between a node and its peers that can misbehave, and counts the transferred bytes.
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::stream::{BoxStream, StreamExt, unfold};
 use parking_lot::Mutex;
 use portolan_oci::Digest;
@@ -10,9 +9,7 @@ use portolan_peer::{
 };
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 /// How a node sends blobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +28,6 @@ pub(crate) enum Behaviour {
     HoldsAt(u64),
     /// All bytes except those between these offsets, until the behaviour changes.
     HoldsWithin(u64, u64),
-    /// A read that begins at this offset is very slow.
-    TricklesFrom(u64),
     /// Like a version that does not relay ranges.
     RelaysNoRanges,
     /// As if the node had no blobs: streams end, and new reads wait until the behaviour changes, and then get "not
@@ -49,16 +44,6 @@ impl Behaviour {
             _ => None,
         }
     }
-}
-
-/// Sends the first piece of a stream at once, and then 100 bytes per 150 ms.
-fn trickle(inner: BoxStream<'static, Result<Bytes, PeerError>>) -> BoxStream<'static, Result<Bytes, PeerError>> {
-    let pieces = inner.enumerate().flat_map(|(index, bytes)| {
-        let bytes = bytes.unwrap();
-        let length = if index == 0 { bytes.len() } else { 100 };
-        futures::stream::iter(bytes.chunks(length).map(|piece| bytes.slice_ref(piece)).collect::<Vec<_>>())
-    });
-    pieces.then(|piece| sleep(Duration::from_millis(150)).map(|()| Ok(piece))).boxed()
 }
 
 /// The state of the handler, and its records.
@@ -115,8 +100,7 @@ impl Tamper {
     }
 
     fn stream(self: Arc<Self>, remote: RemoteBlob, offset: u64) -> BoxStream<'static, Result<Bytes, PeerError>> {
-        let trickles = *self.behaviour.borrow() == Behaviour::TricklesFrom(offset);
-        let state = (self, if trickles { trickle(remote.stream) } else { remote.stream }, offset, false);
+        let state = (self, remote.stream, offset, false);
         unfold(state, |(tamper, mut inner, offset, ended)| async move {
             if ended {
                 return None;
@@ -200,7 +184,6 @@ impl Tamper {
                 | Behaviour::Resizes
                 | Behaviour::RelaysNoRanges
                 | Behaviour::HoldsAt(_)
-                | Behaviour::TricklesFrom(_)
                 | Behaviour::HoldsWithin(..) => Some(bytes),
             };
             tamper.count(bytes.as_ref().map_or(0, Bytes::len));
