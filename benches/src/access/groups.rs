@@ -45,7 +45,7 @@ pub async fn run(bench: &mut Bench<AccessPlan>) -> Result<()> {
     let address = cluster.nodes()[0].registry.clone();
     for (user, label) in [("few", "no group".to_owned()), ("many", format!("{} groups", plan.groups))] {
         let token = token::for_pulls(&address, REPO, (user, PASSWORD)).await?;
-        let mut connection = Connection::new(&address).with_token(&token);
+        let mut connection = Connection::new(&address).with_token(&token)?;
         for _ in 0..plan.repetitions {
             if !bench.enter(&format!("a user with {label}"), Duration::from_secs(10)) {
                 continue;

@@ -104,8 +104,8 @@ async fn measure(
     }
     let reader = |_| {
         let connection = Connection::new(&target.address);
-        let connection = if let Some(token) = token { connection.with_token(token) } else { connection };
-        Reader { connection, path: path.to_owned(), check }
+        let connection = if let Some(token) = token { connection.with_token(token)? } else { connection };
+        Ok(Reader { connection, path: path.to_owned(), check })
     };
-    load::run(target, (0..CLIENTS).map(reader).collect(), Until::Window { warm_up, window }).await
+    load::run(target, (0..CLIENTS).map(reader).collect::<Result<_>>()?, Until::Window { warm_up, window }).await
 }

@@ -7,13 +7,9 @@ use super::plan::{Plan, TimeLimit};
 use super::ratio::{self, Limit};
 use super::target::Target;
 use indicatif::{ProgressBar, ProgressStyle};
-use memmap2::{Advice, MmapMut};
 use portolan_test_kit::Result;
 use portolan_test_kit::report::plot::Plot;
 use std::time::Duration;
-
-/// Size of the smallest page of memory on any machine.
-const SMALL_PAGE_BYTES: usize = 4 << 10;
 
 /// A running benchmark.
 pub struct Bench<P = Plan> {
@@ -201,24 +197,6 @@ pub async fn flush_disks() -> Result<f64> {
     let started = std::time::Instant::now();
     tokio::task::spawn_blocking(rustix::fs::sync).await?;
     Ok(started.elapsed().as_secs_f64())
-}
-
-/// Writes to this much free memory and frees it again. A virtual machine gets memory from its host when a program first
-/// writes to it, which takes longer than a copy of the data, and otherwise counts as CPU time of the server.
-///
-/// The kernel takes small and large pages from different lists, and the page cache uses both.
-///
-/// # Errors
-/// There is not enough memory, or the runtime is stopping.
-pub async fn touch_memory(bytes: usize) -> Result<()> {
-    let touch = move |pages: Advice| -> std::io::Result<()> {
-        let mut memory = MmapMut::map_anon(bytes)?;
-        // Fails if the kernel has only small pages.
-        let _ = memory.advise(pages);
-        memory.iter_mut().step_by(SMALL_PAGE_BYTES).for_each(|byte| *byte = 1);
-        Ok(())
-    };
-    Ok(tokio::task::spawn_blocking(move || touch(Advice::NoHugePage).and_then(|()| touch(Advice::HugePage))).await??)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use portolan_oci::{Algorithm, Digest, Hasher};
@@ -27,7 +28,7 @@ pub struct Connection {
     address: String,
     tls: Option<Arc<ClientConfig>>,
     /// The header `Authorization` of every request.
-    authorization: Option<String>,
+    authorization: Option<HeaderValue>,
     open: Option<Open>,
 }
 
@@ -74,9 +75,11 @@ impl Connection {
     }
 
     /// Sends an access token with every request.
-    #[must_use]
-    pub fn with_token(self, token: &str) -> Self {
-        Self { authorization: Some(format!("Bearer {token}")), ..self }
+    ///
+    /// # Errors
+    /// The token is not valid in a header.
+    pub fn with_token(self, token: &str) -> Result<Self> {
+        Ok(Self { authorization: Some(format!("Bearer {token}").try_into()?), ..self })
     }
 
     /// Sends a GET or HEAD request, discards the body, and checks it.

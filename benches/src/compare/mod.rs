@@ -2,7 +2,7 @@
 //! that other activity on the machine affects all of them equally. Reading order:
 //!
 //! - [`plan`]: size of the load and time limits; [`outcome`]: results of a run;
-//! - [`target`]: starts the servers; [`host`]: properties of the machine;
+//! - [`target`]: starts the servers; [`host`]: properties of the machine; [`memory`]: its free memory;
 //! - [`load`]: runs clients against a server; [`http`]: their connections;
 //! - [`ratio`]: relations between the servers, and goals; [`bench`] and [`row`]: common parts of the scenarios;
 //! - [`read`], [`package`] and [`small_images`], [`push`], [`tls`]: the default scenarios; [`images`], [`study`] and
@@ -17,6 +17,7 @@ pub mod http;
 pub mod images;
 pub mod listing;
 pub mod load;
+pub mod memory;
 pub mod options;
 pub mod outcome;
 pub mod package;

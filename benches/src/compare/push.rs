@@ -1,7 +1,8 @@
 //! Measures pushes of single blobs.
 
-use super::bench::{Bench, ChartId, flush_disks, touch_memory};
+use super::bench::{Bench, ChartId, flush_disks};
 use super::load::{self, Client, Kind, Meter, Until};
+use super::memory::touch_memory;
 use super::outcome::Better;
 use super::plan::{Plan, size_name};
 use super::ratio::Limit;

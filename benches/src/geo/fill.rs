@@ -4,7 +4,8 @@ use super::blobs;
 use super::cpu_meter::CpuMeter;
 use super::plan::GeoPlan;
 use super::site::Site;
-use crate::compare::bench::{Bench, ChartId, touch_memory};
+use crate::compare::bench::{Bench, ChartId};
+use crate::compare::memory::MemoryReserve;
 use crate::compare::outcome::Better;
 use crate::compare::plan::size_name;
 use crate::compare::push::next_seed;
@@ -107,9 +108,10 @@ async fn copy(
     draw: bool,
 ) -> Result<()> {
     let far = site.nodes_of(&site.far);
-    let copies = load.blobs * COPIES.min(far.len());
+    let per_blob = COPIES.min(far.len());
+    let copies = load.blobs * per_blob;
     // The page cache of the copies.
-    touch_memory(usize::try_from(load.bytes)? * COPIES).await?;
+    let mut memory = MemoryReserve::take(usize::try_from(load.bytes)? * per_blob).await?;
     let before = snapshot(site, &far, Instant::now()).await?;
     let cpu_meter = CpuMeter::open(site)?;
     site.add_far(&load.repo).await?;
@@ -123,6 +125,8 @@ async fn copy(
         let now = snapshot(site, &far, started).await?;
         let transferred = now.transferred - before.transferred;
         snapshots.push(Snapshot { transferred, copies: now.copies - before.copies, ..now });
+        let until_next_poll = site.rate() / 8.0 * EARLY_POLL_INTERVAL.as_secs_f64();
+        memory.free_up_to((transferred + until_next_poll) as usize * per_blob);
         let earliest_end = Duration::from_secs_f64((load.bytes as f64 - transferred).max(0.0) * 8.0 / site.rate());
         tokio::time::sleep(earliest_end.clamp(POLL_INTERVAL, EARLY_POLL_INTERVAL)).await;
     }
