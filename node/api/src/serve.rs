@@ -294,27 +294,59 @@ async fn connection(server: Arc<HttpServer>, accepted: AnyConnection, slot: Owne
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{FIRST_REQUEST, ServeLimits, ServerStop, serve};
+    use crate::deferred::defer;
     use crate::incoming::AcceptedConnection;
     use axum::Router;
+    use futures::{FutureExt, StreamExt, stream};
+    use parking_lot::Mutex;
     use std::net::SocketAddr;
     use std::sync::Arc;
     use std::time::{Duration, Instant};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+    use tokio::sync::oneshot;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    const ONE_CONNECTION: ServeLimits = ServeLimits {
+        connections: 1,
+        idle_timeout: TIMEOUT,
+        header_timeout: TIMEOUT,
+        stall_timeout: TIMEOUT,
+        drain: TIMEOUT,
+    };
+    const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+
+    fn accepted(io: DuplexStream) -> AcceptedConnection<DuplexStream> {
+        AcceptedConnection { io, peer: SocketAddr::from(([127, 0, 0, 1], 1)), names: Arc::default() }
+    }
+
+    #[tokio::test]
+    async fn the_client_has_its_response_before_deferred_work_runs() {
+        let (mut client, server) = duplex(1024);
+        client.write_all(REQUEST).await.unwrap();
+        let (sender, received) = oneshot::channel();
+        let read_without_waiting = move || {
+            let mut response = Vec::with_capacity(1024);
+            client.read_buf(&mut response).now_or_never();
+            sender.send(response).unwrap();
+        };
+        let work = Arc::new(Mutex::new(Some(read_without_waiting)));
+        let router = Router::new().fallback(async move || {
+            defer(work.lock().take().unwrap());
+            "the body"
+        });
+        let incoming = stream::iter([Ok(accepted(server))]).chain(stream::pending());
+        let response = tokio::select! {
+            _ = serve(incoming, router, ONE_CONNECTION, ServerStop::default()) => panic!("the server has stopped"),
+            response = tokio::time::timeout(TIMEOUT, received) => response.unwrap().unwrap(),
+        };
+        assert!(response.ends_with(b"the body"), "{}", response.escape_ascii());
+    }
 
     #[tokio::test]
     async fn a_full_server_gives_new_clients_time_for_their_first_request() {
-        let timeout = Duration::from_secs(60);
-        let limits = ServeLimits {
-            connections: 1,
-            idle_timeout: timeout,
-            header_timeout: timeout,
-            stall_timeout: timeout,
-            drain: timeout,
-        };
         let ((mut silent, first), (mut waiting, second)) = (duplex(1024), duplex(1024));
-        waiting.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
-        let accepted = [first, second].map(|io| Ok(AcceptedConnection { io, peer, names: Arc::default() }));
+        waiting.write_all(REQUEST).await.unwrap();
+        let incoming = stream::iter([first, second].map(|io| Ok(accepted(io))));
         let began = Instant::now();
         let clients = async {
             silent.read_to_end(&mut Vec::new()).await.unwrap();
@@ -324,7 +356,7 @@ mod tests {
             waiting.read_to_end(&mut response).await.unwrap();
             assert!(response.starts_with(b"HTTP/1.1 404 "), "{}", response.escape_ascii());
         };
-        let serving = serve(futures::stream::iter(accepted), Router::new(), limits, ServerStop::default());
+        let serving = serve(incoming, Router::new(), ONE_CONNECTION, ServerStop::default());
         let (cut, ()) = tokio::join!(serving, clients);
         assert_eq!(cut, 0);
     }

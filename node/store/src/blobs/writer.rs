@@ -292,6 +292,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_bytes_after_a_boundary_wait_for_further_ones_or_a_flush() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = Blobs::open(dir.path(), &StoreConfig { reserve_bytes: 0, ..StoreConfig::default() }).unwrap();
+        let mut writer = blobs.parts(PartKind::Upload).create("u", Algorithm::Sha256, b"").unwrap().into_writer();
+        writer.write(Bytes::from(vec![5; 1_400_000])).await.unwrap();
+        writer.finish_batch().await.unwrap();
+        assert_eq!(*writer.written().borrow(), ALIGNMENT_BYTES);
+        writer.flush().await.unwrap();
+        assert_eq!(*writer.written().borrow(), 1_400_000);
+    }
+
+    #[tokio::test]
     async fn the_first_bytes_wait_for_further_ones_a_flush_or_the_end() {
         let dir = tempfile::tempdir().unwrap();
         let blobs = Blobs::open(dir.path(), &StoreConfig { reserve_bytes: 0, ..StoreConfig::default() }).unwrap();
