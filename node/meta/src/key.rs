@@ -422,6 +422,12 @@ pub fn edge(kind: ChildKind, child: &Digest, repo: RepoId, parent: &Digest) -> V
     KeyBuilder::new().kind(kind).digest(child).number(repo.0).digest(parent).0
 }
 
+/// Prefix of the edges of all children of one kind.
+#[must_use]
+pub fn all_edges(kind: ChildKind) -> Vec<u8> {
+    KeyBuilder::new().kind(kind).0
+}
+
 /// Prefix of the edges of a child in all repositories.
 #[must_use]
 pub fn edges(kind: ChildKind, child: &Digest) -> Vec<u8> {

@@ -82,6 +82,11 @@ impl CopyInventory {
         self.plan().needs_scan() || self.exposed().needs_scan() || self.surplus().needs_scan()
     }
 
+    /// Marks the beginning of a scan of some repositories.
+    pub(crate) fn begin_partial_scan(&self) {
+        *self.scanning.lock() = true;
+    }
+
     /// Marks the beginning of a complete scan.
     pub(crate) fn begin_scan(&self) {
         *self.scanning.lock() = true;
@@ -95,7 +100,7 @@ impl CopyInventory {
         *self.serving.lock() = serving;
     }
 
-    /// Marks the end of a complete scan.
+    /// Marks the end of a scan.
     pub(crate) fn end_scan(&self) {
         *self.scanning.lock() = false;
     }

@@ -25,7 +25,7 @@
 //! - `confirm`: commits the locations of finished files.
 //! - `plan`, `exposure`, `surplus`, `inventory`: missing copies, copies in only one region, surplus copies.
 //! - `observed`: the nodes that answer while there is no leader.
-//! - `changes`, `scan`: the blobs whose copies have to be read again.
+//! - `changes`, `scan_scope`, `scan`: the blobs whose copies have to be read again.
 //! - `worker`, `reclaim`: the tasks that fetch copies for policies, and drop surplus ones. `unneeded`: deletes files
 //!   that the cluster has given up.
 //! - `adopt`, `unrecorded`, `sweep`: files that an earlier start finished but did not record. `erase`: the remains of
@@ -76,6 +76,7 @@ pub mod replication;
 #[cfg(test)]
 mod rows;
 mod scan;
+mod scan_scope;
 mod scrub;
 mod segments;
 mod sendable_file;

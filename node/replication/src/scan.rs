@@ -6,29 +6,29 @@
 //! affected:
 //!
 //! - at the start, and after a snapshot has replaced the state;
-//! - after a change of the inputs. Each read also returns the inputs that it has used, because a change may be undone
-//!   before the worker looks at it. Without a leader, the state announces no failure of a node, so the worker regularly
-//!   checks which nodes answer;
+//! - after a change of the nodes, or of the policy for all repositories. Without a leader, the state announces no
+//!   failure of a node, so the worker regularly checks which nodes answer;
 //! - after missed announcements, and after a failed read;
 //! - after more copies were missing than the inventory can remember.
 //!
-//! So a missed announcement causes a scan at the latest at the next check (`replication.rescan_ms`). Otherwise a check
+//! After a change of another policy, the scan reads only the blobs below its prefix. Each read also returns the inputs
+//! that it has used, because a change may be undone before the worker looks at it.
+//!
+//! A missed announcement causes a scan at the latest at the next check (`replication.rescan_ms`). Otherwise a check
 //! only reads the next page of blobs again, in case that an apply has changed a row without announcing it. That covers
 //! all blobs of a small cluster in one pass, and costs no more in a large one.
 //!
 //! Changes do not restart a running scan: otherwise a cluster with constant changes would never reach its last blobs.
-//! If a change may affect every blob, another scan follows.
+//! If the inputs change meanwhile, another scan follows.
 
 use crate::inventory::CopyInventory;
 use crate::observed::{ObservedStates, SteadyStates, observed_states};
+use crate::scan_scope::{PlacementInputs, ScanScope};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portolan_consensus::Consensus;
-use portolan_meta::id::{NodeId, StoreId};
-use portolan_meta::placement::{PlacementStatus, Topology, placement_status, serving_nodes};
-use portolan_meta::policies::Policies;
+use portolan_meta::placement::{PlacementStatus, RepoBlobSearch, Topology, placement_status};
 use portolan_meta::query;
-use portolan_meta::row::{NodeRole, NodeState, StoreRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use std::collections::{BTreeSet, HashSet};
@@ -39,6 +39,8 @@ use tracing::error;
 pub(crate) struct ScannedBlobs {
     inputs: PlacementInputs,
     blobs: Vec<(Digest, Option<PlacementStatus>)>,
+    /// The rest of the search that has found the blobs.
+    search: Option<RepoBlobSearch>,
 }
 
 type ScanPage = BoxFuture<'static, Result<ScannedBlobs, ViewError>>;
@@ -47,29 +49,10 @@ enum ScanStage {
     Idle,
     /// Reads the blobs that have a row.
     Rows(ScanPage),
+    /// Reads the blobs of some repositories.
+    Repos(ScanPage),
     /// Checks the known blobs without a row, which no page of rows contains.
     Known(ScanPage, Vec<Digest>),
-}
-
-/// What the placement of all blobs depends on, apart from their own rows.
-#[derive(Debug, PartialEq, Eq)]
-struct PlacementInputs {
-    /// Whether an operator drains or removes this node, which then drops more copies.
-    is_leaving: bool,
-    policies: Policies,
-    stores: Vec<(StoreId, StoreRow)>,
-    /// Id, region, role and state of each node.
-    nodes: Vec<(NodeId, String, NodeRole, NodeState)>,
-    /// Nodes whose copies can be read. Without a leader, they may differ from the nodes that are committed as up.
-    serving: BTreeSet<NodeId>,
-}
-
-impl PlacementInputs {
-    fn read(view: &dyn View, topology: &Topology, own: NodeId) -> Result<Self, ViewError> {
-        let nodes = topology.nodes().map(|node| (node.id, node.region.clone(), node.role, node.state)).collect();
-        let (is_leaving, policies) = (topology.is_leaving(own), topology.policies().clone());
-        Ok(Self { is_leaving, policies, stores: query::stores(view)?, nodes, serving: serving_nodes(topology) })
-    }
 }
 
 /// The running scan or check, if there is one.
@@ -86,8 +69,8 @@ pub(crate) struct BlobScan {
     inputs: Option<PlacementInputs>,
     /// The states of nodes that no leader can commit.
     observed: SteadyStates,
-    /// Set if all blobs have to be read.
-    rescan: bool,
+    /// The blobs that the next scan has to read.
+    due: ScanScope,
     /// Blobs that changed since the read of the current page began, which may have older facts about them.
     outdated: HashSet<Digest>,
 }
@@ -103,17 +86,17 @@ impl BlobScan {
             checked: None,
             inputs: None,
             observed: SteadyStates::default(),
-            rescan: true,
+            due: ScanScope::All,
             outdated: HashSet::new(),
         }
     }
 
-    /// Begins to read the next page of blobs, or all blobs if that is necessary. Does nothing while a scan is running.
+    /// Begins to read the next page of blobs, or a scan if that is necessary. Does nothing while a scan is running.
     pub(crate) fn check(&mut self) {
         if !self.is_idle() {
             return;
         }
-        if self.rescan || self.inventory.needs_scan() {
+        if self.due != ScanScope::NOTHING || self.inventory.needs_scan() {
             self.begin();
         } else {
             self.is_complete = false;
@@ -123,17 +106,22 @@ impl BlobScan {
 
     /// Ensures that every blob is read after this moment.
     pub(crate) fn begin_again(&mut self) {
-        self.rescan = true;
+        self.due = ScanScope::All;
         if self.is_idle() {
             self.begin();
         }
     }
 
-    /// Like [`Self::begin_again`], but only if the placement of blobs depends on what has changed. It does not if a
-    /// node has restarted or moved to another address, and a scan costs every node a read of all blobs.
+    /// Like [`Self::begin_again`], but only for the blobs whose placement depends on what has changed. There are none
+    /// if a node has restarted or moved to another address.
     pub(crate) fn topology_changed(&mut self) {
-        if self.inputs.is_none() || self.inputs != self.read_inputs() {
-            self.begin_again();
+        self.follow(self.read_inputs().as_ref());
+    }
+
+    /// Ensures that the blobs are read again whose placement differs with these inputs.
+    fn follow(&mut self, inputs: Option<&PlacementInputs>) {
+        if self.due.add_difference(self.inputs.as_ref(), inputs) && self.is_idle() {
+            self.begin();
         }
     }
 
@@ -155,12 +143,22 @@ impl BlobScan {
     }
 
     fn begin(&mut self) {
-        (self.rescan, self.is_complete) = (false, true);
-        self.inputs = self.read_inputs();
-        if let Some(inputs) = &self.inputs {
-            self.inventory.surplus().set_leaving(inputs.is_leaving);
-            self.inventory.set_serving(inputs.serving.clone());
+        let inputs = self.read_inputs();
+        let mut scope = std::mem::replace(&mut self.due, ScanScope::NOTHING);
+        scope.add_difference(self.inputs.as_ref(), inputs.as_ref());
+        self.inputs = inputs;
+        if let ScanScope::Below(prefixes) = scope
+            && !self.inventory.needs_scan()
+        {
+            self.inventory.begin_partial_scan();
+            self.read_repos(move |view| RepoBlobSearch::below(view, &prefixes));
+            return;
         }
+        if let Some(PlacementInputs { cluster, .. }) = &self.inputs {
+            self.inventory.surplus().set_leaving(cluster.is_leaving);
+            self.inventory.set_serving(cluster.serving.clone());
+        }
+        self.is_complete = true;
         self.inventory.begin_scan();
         self.read_rows(None);
     }
@@ -180,17 +178,15 @@ impl BlobScan {
             self.outdated.extend(&digests);
         }
         // In the order of their keys, each search finds most of its path in the cache of the processor.
-        let sorted = move |_: &dyn View| Ok(Vec::from_iter(BTreeSet::from_iter(digests)));
+        let sorted = move |_: &dyn View| Ok((Vec::from_iter(BTreeSet::from_iter(digests)), None));
         match read_copies(&self.consensus, self.observed.get(), sorted).await {
-            Ok(ScannedBlobs { inputs, blobs }) => {
-                if self.inputs.as_ref() != Some(&inputs) {
-                    self.begin_again();
-                }
+            Ok(ScannedBlobs { inputs, blobs, .. }) => {
+                self.follow(Some(&inputs));
                 self.inventory.note(blobs);
             }
             Err(error) => {
                 error!(%error, "cannot read the copies of changed blobs; the next check reads all blobs");
-                self.rescan = true;
+                self.due = ScanScope::All;
             }
         }
     }
@@ -199,7 +195,7 @@ impl BlobScan {
     pub(crate) async fn page(&mut self) -> Result<ScannedBlobs, ViewError> {
         match &mut self.stage {
             ScanStage::Idle => std::future::pending().await,
-            ScanStage::Rows(page) | ScanStage::Known(page, _) => page.await,
+            ScanStage::Rows(page) | ScanStage::Repos(page) | ScanStage::Known(page, _) => page.await,
         }
     }
 
@@ -210,13 +206,18 @@ impl BlobScan {
     pub(crate) fn process_page(&mut self, page: Result<ScannedBlobs, ViewError>) -> Result<bool, ViewError> {
         let stage = std::mem::replace(&mut self.stage, ScanStage::Idle);
         let outdated = std::mem::take(&mut self.outdated);
-        let ScannedBlobs { inputs, mut blobs } = page.inspect_err(|_| self.rescan = true)?;
-        self.rescan |= self.inputs.as_ref() != Some(&inputs);
+        let ScannedBlobs { inputs, mut blobs, search } = page.inspect_err(|_| self.due = ScanScope::All)?;
+        self.due.add_difference(self.inputs.as_ref(), Some(&inputs));
         let last = blobs.last().map(|(digest, _)| *digest).filter(|_| blobs.len() == self.page_blobs);
         blobs.retain(|(digest, _)| !outdated.contains(digest));
         self.inventory.note(blobs);
         let mut known = match stage {
             ScanStage::Known(_, remaining) => remaining,
+            ScanStage::Repos(_) => {
+                let Some(search) = search else { return Ok(true) };
+                self.read_repos(|_| Ok(search));
+                return Ok(false);
+            }
             ScanStage::Rows(_) | ScanStage::Idle => {
                 if self.is_complete && last.is_some() {
                     self.read_rows(last);
@@ -233,14 +234,15 @@ impl BlobScan {
             return Ok(true);
         }
         let page = known.split_off(known.len().saturating_sub(self.page_blobs));
-        self.stage = ScanStage::Known(read_copies(&self.consensus, self.observed.get(), move |_| Ok(page)), known);
+        let page = read_copies(&self.consensus, self.observed.get(), move |_| Ok((page, None)));
+        self.stage = ScanStage::Known(page, known);
         Ok(false)
     }
 
     /// Ends a scan or check after its last page. Begins a scan if necessary.
     pub(crate) fn end(&mut self) {
         self.inventory.end_scan();
-        if self.rescan {
+        if self.due != ScanScope::NOTHING {
             self.begin();
         }
     }
@@ -249,16 +251,22 @@ impl BlobScan {
         let limit = self.page_blobs;
         self.stage = ScanStage::Rows(read_copies(&self.consensus, self.observed.get(), move |view| {
             let page = query::blobs_after(view, after.as_ref(), limit)?;
-            Ok(page.into_iter().map(|(digest, _)| digest).collect())
+            Ok((page.into_iter().map(|(digest, _)| digest).collect(), None))
         }));
+    }
+
+    fn read_repos(&mut self, search: impl FnOnce(&dyn View) -> Result<RepoBlobSearch, ViewError> + Send + 'static) {
+        let limit = self.page_blobs;
+        let pick = move |view: &dyn View| search(view)?.next_page(view, limit);
+        self.stage = ScanStage::Repos(read_copies(&self.consensus, self.observed.get(), pick));
     }
 }
 
-/// Reads the copies of some blobs on a blocking thread.
+/// Reads the copies of some blobs on a blocking thread. `pick` returns them, and the rest of its search.
 fn read_copies(
     consensus: &Consensus,
     observed: &ObservedStates,
-    pick: impl FnOnce(&dyn View) -> Result<Vec<Digest>, ViewError> + Send + 'static,
+    pick: impl FnOnce(&dyn View) -> Result<(Vec<Digest>, Option<RepoBlobSearch>), ViewError> + Send + 'static,
 ) -> ScanPage {
     let (state, own, observed) = (consensus.local(), consensus.node(), observed.clone());
     let read = tokio::task::spawn_blocking(move || {
@@ -266,8 +274,9 @@ fn read_copies(
             let topology = Topology::read(view)?.with_observed(observed);
             let inputs = PlacementInputs::read(view, &topology, own)?;
             let status = |digest: Digest| Ok((digest, placement_status(view, &topology, &digest)?));
-            let blobs = pick(view)?.into_iter().map(status).collect::<Result<Vec<_>, ViewError>>()?;
-            Ok(ScannedBlobs { inputs, blobs })
+            let (digests, search) = pick(view)?;
+            let blobs = digests.into_iter().map(status).collect::<Result<Vec<_>, ViewError>>()?;
+            Ok(ScannedBlobs { inputs, blobs, search })
         })
     });
     let joined = async {
@@ -278,35 +287,4 @@ fn read_copies(
         }
     };
     joined.boxed()
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-    use super::{NodeId, NodeRole, NodeState, PlacementInputs, Topology};
-    use crate::rows::Rows;
-    use portolan_meta::command::Command;
-    use portolan_meta::policy::{PolicyRow, RepoPrefix};
-
-    #[test]
-    fn the_restart_of_a_node_does_not_affect_placement() {
-        let mut rows = Rows::of(&["a", "b", "c"]);
-        let read = |rows: &Rows| {
-            let topology = Topology::read(&rows.state).unwrap();
-            PlacementInputs::read(&rows.state, &topology, NodeId(1)).unwrap()
-        };
-        let before = read(&rows);
-        rows.restart(3, "c");
-        assert_eq!(read(&rows), before);
-        rows.mark(2, NodeState::Down);
-        let down = read(&rows);
-        assert_ne!(down, before);
-        rows.set_role(2, "b", NodeRole::Edge);
-        let edge = read(&rows);
-        assert_ne!(edge.nodes, down.nodes);
-        let policy = PolicyRow { copies: Some(1), ..PolicyRow::default() };
-        rows.apply(1, Command::SetPolicy { prefix: RepoPrefix::default(), policy });
-        assert_ne!(read(&rows), edge);
-    }
 }

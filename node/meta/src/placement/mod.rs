@@ -4,12 +4,14 @@
 //! - [`Topology`]: the nodes, stores and policies;
 //! - [`desired_placement`]: the targets of a blob; rendezvous hashing selects among the stores of a region;
 //! - [`placement_status`]: the copies of a blob compared with its targets: deficit and surplus;
+//! - [`RepoBlobSearch`]: the blobs that a change of a policy affects;
 //! - [`ack_policy`], [`durable`]: the copies that a push waits for;
 //! - [`voters`]: the voters of a new cluster.
 
 mod ack;
 mod desired;
 mod rendezvous;
+mod search;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,7 @@ mod voters;
 
 pub use ack::{ack_policy, counts_for_acks, default_ack, durability, durable};
 pub use desired::{DesiredPlacement, desired_placement, may_cache, may_store, targets};
+pub use search::RepoBlobSearch;
 pub use status::{PlacementStatus, is_surplus, placement_status, serving_nodes};
 pub use topology::{DISK_WEIGHT, Topology};
 pub use voters::voters;

@@ -65,6 +65,29 @@ async fn copies_follow_changes_of_the_placement_policy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn copies_follow_changes_of_the_policy_of_a_prefix() {
+    let plan = quick(&["a", "b"], 0);
+    // The blobs fill several pages, and no regular check finds one that the scan has missed.
+    let config = ReplicationConfig { scan_page: 2, rescan_ms: 3_600_000, ..plan.config };
+    let cluster = Cluster::start(Plan { config, ..plan }).await;
+    let node = &cluster.nodes[0];
+    let only = |region| regions(Regions::Only(region_names(&[region])));
+    node.set_policy(only("a")).await;
+    let (mut inside, mut outside) = (Vec::new(), Vec::new());
+    for seed in 0..5 {
+        inside.push(node.push_to("team/app", &random(seed, 1_000)).await);
+        outside.push(node.push_to("other", &random(10 + seed, 1_000)).await);
+    }
+    let are_settled = |digests: &[Digest], files| digests.iter().all(|digest| is_settled(&cluster, digest, files));
+    until("all copies are in a", || are_settled(&inside, &[1, 0]) && are_settled(&outside, &[1, 0])).await;
+    node.set_policy_of("team", only("b")).await;
+    until("the copies of the prefix are in b", || are_settled(&inside, &[0, 1])).await;
+    node.set_policy_of("team", PolicyRow::default()).await;
+    until("all copies are in a again", || are_settled(&inside, &[1, 0]) && are_settled(&outside, &[1, 0])).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn residency_allows_streaming_but_no_storage_in_other_regions() {
     let cluster = Cluster::start(quick(&["a", "b", "c"], 3_600_000)).await;
     cluster.nodes[0].set_policy(regions(Regions::NeverOutside(region_names(&["a"])))).await;
