@@ -6,8 +6,8 @@ use maud::{Markup, html};
 
 const WIDTH: f64 = 900.0;
 /// Width of the names, and of the axis.
-const NAMES: f64 = 330.0;
-const AXIS: f64 = 440.0;
+const NAMES: f64 = 370.0;
+const AXIS: f64 = 420.0;
 const HEAD: f64 = 24.0;
 
 /// A comparison of two values.
