@@ -120,9 +120,11 @@ async fn an_isolated_region_serves_digests_and_keeps_partition_contracts() -> Re
         check_contract(&geo, *at, &old).await?;
         let near = geo.cluster.registry(*at);
         for repo in [FAIL, STALE] {
-            assert_eq!(near.manifest(repo, &old.manifest.digest.to_string()).await?.bytes, old.manifest.bytes);
+            let failed = |error| format!("{repo} by digest during the partition: {error}");
+            let manifest = near.manifest(repo, &old.manifest.digest.to_string()).await.map_err(failed)?;
+            assert_eq!(manifest.bytes, old.manifest.bytes);
             for blob in old.blobs() {
-                near.blob(repo, &blob.digest.to_string()).await?;
+                near.blob(repo, &blob.digest.to_string()).await.map_err(failed)?;
             }
         }
     }
@@ -153,7 +155,7 @@ async fn an_isolated_region_serves_digests_and_keeps_partition_contracts() -> Re
             })
             .await?;
         }
-        near.pull_and_compare(STALE, "v1", &new).await?;
+        near.pull_and_compare(STALE, "v1", &new).await.map_err(|error| format!("after the healing: {error}"))?;
     }
     eprintln!("both nodes confirm again {:.1} s after the healing", healed.elapsed().as_secs_f64());
     let last = Image::seeded(seed() + 2, &[1_000]);

@@ -77,7 +77,7 @@ fn markers_of_this_node_do_not_change_the_hash() {
 /// expected ones.
 #[test]
 fn a_hash_covers_a_consistent_snapshot_during_writes() {
-    const MOMENTS: u64 = 200;
+    const HASHES: usize = 50;
     let (dir, replica_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let write = |state: &StateDatabase, moment: u64| {
         let value = moment.to_be_bytes().to_vec();
@@ -88,24 +88,16 @@ fn a_hash_covers_a_consistent_snapshot_during_writes() {
     let state = open(dir.path());
     write(&state, 0);
     let seen = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| (1..MOMENTS).for_each(|moment| write(&state, moment)));
-        let mut seen = Vec::new();
-        while !writer.is_finished() {
-            seen.push(hash(&state));
-        }
-        seen
+        let hasher = scope.spawn(|| (0..HASHES).map(|_| hash(&state)).collect::<Vec<_>>());
+        (1..).take_while(|_| !hasher.is_finished()).for_each(|moment| write(&state, moment));
+        hasher.join().unwrap()
     });
     let replica = open(replica_dir.path());
-    let expected: Vec<DatabaseHash> = (0..MOMENTS)
-        .map(|moment| {
-            write(&replica, moment);
-            hash(&replica)
-        })
-        .collect();
-    assert!(!seen.is_empty());
+    assert_eq!(seen.len(), HASHES);
     for found in seen {
         let at = u64::from_be_bytes(found.markers["applied"].as_slice().try_into().unwrap());
-        assert_eq!(found, expected[usize::try_from(at).unwrap()], "at {at}");
+        write(&replica, at);
+        assert_eq!(found, hash(&replica), "at {at}");
     }
 }
 
