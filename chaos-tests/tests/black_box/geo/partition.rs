@@ -91,6 +91,19 @@ async fn check_stale(geo: &Geo, at: usize, path: &str, image: Option<&Image>) ->
     .await
 }
 
+/// Reads the manifest and the blobs of `image` by digest, which needs no leader under either contract.
+async fn check_digests(near: &Registry, image: &Image) -> Result<()> {
+    for repo in [FAIL, STALE] {
+        let failed = |error| format!("{repo} by digest during the partition: {error}");
+        let manifest = near.manifest(repo, &image.manifest.digest.to_string()).await.map_err(failed)?;
+        assert_eq!(manifest.bytes, image.manifest.bytes);
+        for blob in image.blobs() {
+            near.blob(repo, &blob.digest.to_string()).await.map_err(failed)?;
+        }
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_region_serves_digests_and_keeps_partition_contracts() -> Result<()> {
     if !tool::root_or_skip("an_isolated_region_serves_digests_and_keeps_partition_contracts") {
@@ -118,15 +131,7 @@ async fn an_isolated_region_serves_digests_and_keeps_partition_contracts() -> Re
     geo.wan.cut(&regions[1])?;
     for at in &away {
         check_contract(&geo, *at, &old).await?;
-        let near = geo.cluster.registry(*at);
-        for repo in [FAIL, STALE] {
-            let failed = |error| format!("{repo} by digest during the partition: {error}");
-            let manifest = near.manifest(repo, &old.manifest.digest.to_string()).await.map_err(failed)?;
-            assert_eq!(manifest.bytes, old.manifest.bytes);
-            for blob in old.blobs() {
-                near.blob(repo, &blob.digest.to_string()).await.map_err(failed)?;
-            }
-        }
+        check_digests(&geo.cluster.registry(*at), &old).await?;
     }
     let client = Registry::new(&geo.node(away[0]).registry, Duration::from_secs(30));
     match client.push(STALE, "v1", &new).await {
