@@ -24,7 +24,7 @@ pub(crate) use histories::is_history_over;
 pub use histories::{OldHistories, old_histories};
 pub use holds::{held, holds, holds_in};
 pub(crate) use names::attached_tag_stem;
-pub use names::{attached_tag, repos_below};
+pub use names::{all_repos_below, attached_tag, repos_below};
 pub(crate) use purges::{is_purge_over, recorded_purges};
 pub use purges::{purged_blobs, unfinished_purges};
 pub use references::{BlobReference, ExpiredPins, expired_pins, is_referenced, references};

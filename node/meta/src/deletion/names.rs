@@ -11,6 +11,8 @@ use portolan_oci::{Algorithm, Digest, RepoName, Tag};
 
 /// Number of hex digits of a SHA-256 digest.
 const HEX_DIGITS: usize = 64;
+/// Number of repositories that [`all_repos_below`] reads at a time.
+const REPOS_PER_READ: usize = 256;
 
 /// Returns the image that a tag such as `sha256-<hex>.sig` belongs to. Clients use such tags for signatures and for
 /// lists of referrers. The specification truncates SHA-512 digests in them, so for these images it returns `None`.
@@ -56,4 +58,72 @@ pub fn repos_below(
         found.push((name, decode(Family::Repos, &key, &value)?));
     }
     Ok(found)
+}
+
+/// Like [`repos_below`], without a limit: reads the next page when it is needed. Ends after an error.
+pub fn all_repos_below<'a>(
+    view: &'a dyn View,
+    prefix: &'a RepoPrefix,
+    after: Option<&RepoName>,
+) -> impl Iterator<Item = Result<(RepoName, RepoRow), ViewError>> + use<'a> {
+    let (mut after, mut page, mut has_more) = (after.cloned(), Vec::new().into_iter(), true);
+    std::iter::from_fn(move || {
+        if page.as_slice().is_empty() && std::mem::take(&mut has_more) {
+            let rows = match repos_below(view, prefix, after.as_ref(), REPOS_PER_READ) {
+                Ok(rows) => rows,
+                Err(error) => return Some(Err(error)),
+            };
+            has_more = rows.len() == REPOS_PER_READ;
+            after = rows.last().map(|(name, _)| name.clone());
+            page = rows.into_iter();
+        }
+        page.next().map(Ok)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+    use super::{REPOS_PER_READ, all_repos_below};
+    use crate::codec::encode;
+    use crate::family::Family;
+    use crate::id::RepoId;
+    use crate::key;
+    use crate::memory::MemoryState;
+    use crate::policy::RepoPrefix;
+    use crate::row::RepoRow;
+    use portolan_oci::RepoName;
+
+    /// Returns a state with this many repositories below `team`, and their names.
+    fn with_repos(count: usize) -> (MemoryState, Vec<RepoName>) {
+        let names: Vec<RepoName> = (0..count).map(|number| format!("team/{number:04}").parse().unwrap()).collect();
+        let mut state = MemoryState::new();
+        for (id, name) in (0..).zip(names.iter().chain([&"web".parse().unwrap()])) {
+            state.put(Family::Repos, key::repo(name), encode(&RepoRow { id: RepoId(id), ever_held: true }));
+        }
+        (state, names)
+    }
+
+    #[test]
+    fn each_repository_below_a_prefix_is_returned_once_across_reads() {
+        let prefix = RepoPrefix::parse("team").unwrap();
+        for count in [0, 1, REPOS_PER_READ, REPOS_PER_READ + 1, 2 * REPOS_PER_READ + 2] {
+            let (state, names) = with_repos(count);
+            for skipped in 0..=count.min(1) {
+                let repos = all_repos_below(&state, &prefix, names[..skipped].last());
+                let found: Vec<RepoName> = repos.take(count + 1).map(|repo| repo.unwrap().0).collect();
+                assert_eq!(found, names[skipped..], "{count} repositories");
+            }
+        }
+    }
+
+    #[test]
+    fn a_corrupt_repository_ends_the_iteration_with_one_error() {
+        let (mut state, names) = with_repos(REPOS_PER_READ + 1);
+        state.put(Family::Repos, key::repo(&names[REPOS_PER_READ]), Vec::new());
+        let prefix = RepoPrefix::parse("team").unwrap();
+        let rest = all_repos_below(&state, &prefix, None).skip(REPOS_PER_READ).take(2);
+        assert_eq!(rest.map(|repo| repo.is_err()).collect::<Vec<_>>(), [true]);
+    }
 }

@@ -214,13 +214,11 @@ fn page_of(
         }
         last = Some(repo);
     }
-    while holds.len() <= n {
-        let repos = deletion::repos_below(view, prefix, last.as_ref(), PAGE)?;
-        for (repo, row) in &repos {
-            add_holds(view, (repo, row.id), None, (now_ms, n), &mut holds)?;
-        }
-        let Some((repo, _)) = repos.into_iter().next_back() else { break };
-        last = Some(repo);
+    let mut repos = deletion::all_repos_below(view, prefix, last.as_ref());
+    while holds.len() <= n
+        && let Some((repo, row)) = repos.next().transpose()?
+    {
+        add_holds(view, (&repo, row.id), None, (now_ms, n), &mut holds)?;
     }
     let has_more = holds.len() > n;
     holds.truncate(n);

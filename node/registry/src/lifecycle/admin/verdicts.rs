@@ -28,9 +28,6 @@ const MAX_EMPTIED: usize = 1_000;
 /// Number of tags or manifests per read.
 const PAGE: usize = 1_024;
 
-/// Number of repositories per read.
-const REPOS_PER_PAGE: usize = 256;
-
 /// Number of [`kind`]s.
 const KINDS: usize = 6;
 
@@ -80,16 +77,11 @@ pub(super) fn report_where(
         freed: FreedBlobs::default(),
         report: RetentionReport::default(),
     };
-    let mut after: Option<RepoName> = None;
-    loop {
-        let page = deletion::repos_below(view, prefix, after.as_ref(), REPOS_PER_PAGE)?;
-        for (name, row) in page.iter().filter(|(name, _)| is_wanted(name)) {
-            verdicts.add_repo(name, row, &lifecycles.of(name).retention)?;
+    for repo in deletion::all_repos_below(view, prefix, None) {
+        let (name, row) = repo?;
+        if is_wanted(&name) {
+            verdicts.add_repo(&name, &row, &lifecycles.of(&name).retention)?;
         }
-        if page.len() < REPOS_PER_PAGE {
-            break;
-        }
-        after = page.last().map(|(name, _)| name.clone());
     }
     verdicts.report.expiring_bytes = verdicts.freed.bytes(view)?;
     Ok(verdicts.report)

@@ -2,7 +2,7 @@
 
 use super::report::PastTagReport;
 use crate::gc::DeletionError;
-use portolan_meta::deletion::{ManifestState, repos_below, stored_manifest};
+use portolan_meta::deletion::{ManifestState, all_repos_below, stored_manifest};
 use portolan_meta::id::RepoId;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
@@ -11,7 +11,7 @@ use portolan_meta::row::ManifestPlace;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{RepoName, Tag};
 
-/// Largest page, and number of repositories per read.
+/// Largest page, and number of tags per read.
 pub(super) const PAGE: usize = 1_000;
 
 /// Returns at most `n` tags below a prefix that existed at a moment, and the position of the next page. `after` is the
@@ -29,13 +29,11 @@ pub(super) fn page_of(
         }
         last = Some(repo);
     }
-    while tags.len() <= n {
-        let repos = repos_below(view, prefix, last.as_ref(), PAGE)?;
-        for (repo, row) in &repos {
-            add_tags(view, (repo, row.id), None, (at_ms, n), &mut tags)?;
-        }
-        let Some((repo, _)) = repos.into_iter().next_back() else { break };
-        last = Some(repo);
+    let mut repos = all_repos_below(view, prefix, last.as_ref());
+    while tags.len() <= n
+        && let Some((repo, row)) = repos.next().transpose()?
+    {
+        add_tags(view, (&repo, row.id), None, (at_ms, n), &mut tags)?;
     }
     let has_more = tags.len() > n;
     tags.truncate(n);
