@@ -4,7 +4,7 @@
 //! less than the placement of each blob.
 
 use crate::codec::corrupt;
-use crate::deletion::repos_below;
+use crate::deletion::all_repos_below;
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
@@ -14,8 +14,8 @@ use crate::view::{View, ViewError};
 use portolan_oci::Digest;
 use std::collections::{BTreeSet, HashSet};
 
-/// Number of repositories per read.
-const REPOS_PER_READ: usize = 1_000;
+/// Most repositories that a search remembers, in about 1 MiB. With more, it finds the blobs of all repositories.
+const MAX_REPOS: usize = 100_000;
 
 /// A blob and a repository that shows it, in the order of the keys of edges and pins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,26 +29,28 @@ struct ShownBlob {
 /// A search for the blobs that some repositories show. Each page may use a newer state.
 #[derive(Debug)]
 pub struct RepoBlobSearch {
-    repos: HashSet<RepoId>,
+    /// `None` for all repositories.
+    repos: Option<HashSet<RepoId>>,
     /// The end of the previous page.
     after: Option<ShownBlob>,
 }
 
 impl RepoBlobSearch {
-    /// Begins a search for the repositories that exist below these prefixes now.
+    /// Begins a search for the repositories that exist below these prefixes now. If there are very many, it also finds
+    /// the blobs of all others.
     ///
     /// # Errors
     /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
     pub fn below(view: &dyn View, prefixes: &BTreeSet<RepoPrefix>) -> Result<Self, ViewError> {
         let mut repos = HashSet::new();
-        for prefix in prefixes {
-            let mut page = repos_below(view, prefix, None, REPOS_PER_READ)?;
-            while let Some((last, _)) = page.last() {
-                repos.extend(page.iter().map(|(_, row)| row.id));
-                page = repos_below(view, prefix, Some(last), REPOS_PER_READ)?;
+        for repo in prefixes.iter().flat_map(|prefix| all_repos_below(view, prefix, None)) {
+            let (_, row) = repo?;
+            repos.insert(row.id);
+            if repos.len() > MAX_REPOS {
+                return Ok(Self { repos: None, after: None });
             }
         }
-        Ok(Self { repos, after: None })
+        Ok(Self { repos: Some(repos), after: None })
     }
 
     /// Reads the next `limit` edges and pins. Returns the blobs found there, and the search unless it is complete. A
@@ -57,7 +59,7 @@ impl RepoBlobSearch {
     /// # Errors
     /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
     pub fn next_page(self, view: &dyn View, limit: usize) -> Result<(Vec<Digest>, Option<Self>), ViewError> {
-        if self.repos.is_empty() {
+        if self.repos.as_ref().is_some_and(HashSet::is_empty) {
             return Ok((Vec::new(), None));
         }
         let edges = self.read(view, Family::Edges, &key::all_edges(ChildKind::Blob), limit)?;
@@ -65,8 +67,8 @@ impl RepoBlobSearch {
         // Both end at the same place. Otherwise an edge could replace a pin between two pages, and hide its blob.
         let end = [&edges, &pins].into_iter().filter_map(|rows| rows.get(limit.saturating_sub(1))).min().cloned();
         let on_page = edges.iter().chain(&pins).filter(|row| end.as_ref().is_none_or(|end| *row <= end));
-        let found: BTreeSet<Digest> =
-            on_page.filter(|row| self.repos.contains(&row.repo)).map(|row| row.digest).collect();
+        let covered = on_page.filter(|row| self.repos.as_ref().is_none_or(|repos| repos.contains(&row.repo)));
+        let found: BTreeSet<Digest> = covered.map(|row| row.digest).collect();
         Ok((found.into_iter().collect(), end.map(|end| Self { after: Some(end), ..self })))
     }
 
@@ -88,7 +90,7 @@ impl RepoBlobSearch {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-    use super::{REPOS_PER_READ, RepoBlobSearch};
+    use super::{MAX_REPOS, RepoBlobSearch};
     use crate::codec::encode;
     use crate::family::Family;
     use crate::id::RepoId;
@@ -160,10 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_search_covers_more_repositories_than_one_read_returns() {
-        let names: Vec<String> = (0..=REPOS_PER_READ).map(|number| format!("team/{number:05}")).collect();
-        let mut state = with_repos(&names);
-        show(&mut state, (7, REPOS_PER_READ, 1));
-        assert_eq!(search(&[state], 10), [digest(7)].into());
+    fn a_search_for_too_many_repositories_finds_the_blobs_of_all() {
+        for (count, expected) in [(MAX_REPOS, &[7][..]), (MAX_REPOS + 1, &[7, 8])] {
+            let below = (1..=count).map(|number| format!("team/{number:06}"));
+            let names: Vec<String> = std::iter::once("other".to_owned()).chain(below).collect();
+            let mut state = with_repos(&names);
+            show(&mut state, (7, count, 1));
+            show(&mut state, (8, 0, 1));
+            assert_eq!(search(&[state], 1), expected.iter().copied().map(digest).collect(), "{count} repositories");
+        }
     }
 }
