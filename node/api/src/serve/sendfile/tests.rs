@@ -23,6 +23,7 @@ use portolan_registry::{ChunkHeaders, Registry};
 use portolan_replication::{DirectContent, SendableFile};
 use portolan_testing::{Cluster, Setup, TIMEOUT};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rustix::fs::{Advice, fadvise};
 use std::convert::Infallible;
 use std::fs::File;
 use std::future::poll_fn;
@@ -81,6 +82,11 @@ impl FileService {
             "short" => {
                 let path = std::fs::read_link(format!("/proc/self/fd/{}", body.file.as_fd().as_raw_fd())).unwrap();
                 File::options().write(true).open(path).unwrap().set_len(SHORT as u64).unwrap();
+                Body::new(body)
+            }
+            // After the body has checked its first piece, so that `sendfile` itself meets the gap in that one.
+            "evicted" => {
+                evict_partly(&body.file);
                 Body::new(body)
             }
             _ => Body::new(body),
@@ -143,6 +149,17 @@ fn repo() -> RepoName {
     "a".parse().unwrap()
 }
 
+/// Leaves only the first page of each piece in the page cache. Evicts the whole file first, because the kernel ignores
+/// a range that covers only a part of one of its large pages.
+fn evict_partly(file: &SendableFile) {
+    for advice in [Advice::DontNeed, Advice::Random] {
+        fadvise(file, 0, None, advice).unwrap();
+    }
+    for piece in (0..SIZE as u64).step_by(PIECE_BYTES) {
+        file.load(&(piece..piece + 1)).unwrap();
+    }
+}
+
 /// Sends requests for ranges at the same time, and returns all that the server sends before it closes the connection.
 async fn exchange(address: SocketAddr, kind: &str, ranges: &[Range<usize>]) -> Vec<u8> {
     let mut requests = String::new();
@@ -201,6 +218,25 @@ async fn responses_have_the_requested_bytes_in_order() {
     let http2 = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
     let response = http2.get(format!("http://{}/whole/0-1", server.address)).send().await.unwrap();
     assert_eq!(response.status().as_u16(), 501);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_partly_evicted_piece_is_loaded_on_another_thread() {
+    let (server, _) = FileServer::start().await;
+    let mut body = server.service.body(FileLane::default(), &(0..SIZE)).await;
+    evict_partly(&body.file);
+    body.frame().await.unwrap().unwrap();
+    assert!(body.loading.is_some(), "the second piece would block the thread of the connection");
+    drop(body);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_file_that_is_evicted_during_the_response_arrives_whole() {
+    let (server, bytes) = FileServer::start().await;
+    let received = exchange(server.address, "evicted", std::slice::from_ref(&(1..SIZE))).await;
+    assert!(after_head(&received) == &bytes[1..], "wrong or missing bytes");
     server.stop().await;
 }
 
