@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
 use portolan_trust::CertifiedNode;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -33,33 +33,42 @@ pub(crate) struct PeerLink {
     shared: Arc<CallContext>,
     raft: PreparedConnection,
     heartbeat: PreparedConnection,
-    control: OnceLock<Channel>,
-    bulk: Vec<PreparedConnection>,
+    control: PreparedConnection,
+    blobs: Mutex<Arc<BlobConnections>>,
     next_bulk: AtomicUsize,
-    paced: Vec<OnceLock<Channel>>,
     next_paced: AtomicUsize,
+}
+
+/// The connections for new calls that carry blobs.
+struct BlobConnections {
+    bulk: Vec<PreparedConnection>,
+    paced: Vec<PreparedConnection>,
+    /// Number of connections for pings that had ended before these were created.
+    control_ends: u64,
+}
+
+impl BlobConnections {
+    fn new(config: &PeerConfig, control_ends: u64) -> Arc<Self> {
+        let unopened = || (0..config.bulk_connections.max(1)).map(|_| PreparedConnection::default()).collect();
+        Arc::new(Self { bulk: unopened(), paced: unopened(), control_ends })
+    }
 }
 
 /// A connection that can be opened before it is needed, so that no call has to wait for the round trips of a new one.
 #[derive(Default)]
 struct PreparedConnection {
     channel: OnceLock<Channel>,
-    /// Whether the connection is open.
-    is_open: Arc<AtomicBool>,
+    state: Arc<ConnectionState>,
     /// The call that opens the connection.
     opening: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 impl PreparedConnection {
-    fn slot(&self) -> (&OnceLock<Channel>, Option<&Arc<AtomicBool>>) {
-        (&self.channel, Some(&self.is_open))
-    }
-
     /// Opens the connection with a `call` if it is not open. It does not wait itself: a pending call is kept, and
     /// polled again the next time.
     fn open(&self, call: impl FnOnce() -> BoxFuture<'static, ()>) {
         let mut opening = self.opening.lock();
-        if opening.is_none() && !self.is_open.load(Ordering::Acquire) {
+        if opening.is_none() && !self.state.is_open.load(Ordering::Acquire) {
             *opening = Some(call());
         }
         if let Some(call) = opening.as_mut()
@@ -70,69 +79,87 @@ impl PreparedConnection {
     }
 }
 
+/// The state of a channel, which opens one connection after the other.
+#[derive(Default)]
+struct ConnectionState {
+    is_open: AtomicBool,
+    /// Number of connections that have ended.
+    ends: AtomicU64,
+}
+
 /// Marks a connection as open until it is dropped.
-struct ConnectedGuard(Arc<AtomicBool>);
+struct ConnectedGuard(Arc<ConnectionState>);
 
 impl ConnectedGuard {
-    fn new(is_open: &Arc<AtomicBool>) -> Self {
-        is_open.store(true, Ordering::Release);
-        Self(Arc::clone(is_open))
+    fn new(state: &Arc<ConnectionState>) -> Self {
+        state.is_open.store(true, Ordering::Release);
+        Self(Arc::clone(state))
     }
 }
 
 impl Drop for ConnectedGuard {
     fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
+        self.0.is_open.store(false, Ordering::Release);
+        self.0.ends.fetch_add(1, Ordering::Release);
     }
 }
 
 impl PeerLink {
     pub(crate) fn new(target: Arc<CallTarget>, connector: Arc<dyn Connector>, shared: Arc<CallContext>) -> Self {
-        let count = shared.config.bulk_connections.max(1);
-        let bulk = (0..count).map(|_| PreparedConnection::default()).collect();
-        let paced = (0..count).map(|_| OnceLock::new()).collect();
+        let blobs = Mutex::new(BlobConnections::new(&shared.config, 0));
         Self {
             target,
             connector,
             shared,
             raft: PreparedConnection::default(),
             heartbeat: PreparedConnection::default(),
-            control: OnceLock::new(),
-            bulk,
+            control: PreparedConnection::default(),
+            blobs,
             next_bulk: AtomicUsize::new(0),
-            paced,
             next_paced: AtomicUsize::new(0),
         }
     }
 
     pub(crate) fn stub(&self, class: ConnectionClass) -> Stub {
-        let (slot, is_open) = match class {
-            ConnectionClass::Raft => self.raft.slot(),
-            ConnectionClass::Heartbeat => self.heartbeat.slot(),
-            ConnectionClass::Control => (&self.control, None),
-            ConnectionClass::Bulk => self.bulk(self.next_bulk.fetch_add(1, Ordering::Relaxed)).slot(),
-            ConnectionClass::Pinned(number) => self.bulk(number).slot(),
-            ConnectionClass::Paced => {
-                (&self.paced[self.next_paced.fetch_add(1, Ordering::Relaxed) % self.paced.len()], None)
-            }
-        };
+        let next = |counter: &AtomicUsize| counter.fetch_add(1, Ordering::Relaxed);
+        let among = |all: &[PreparedConnection], number: usize| self.stub_over(class, &all[number % all.len()]);
+        match class {
+            ConnectionClass::Raft => self.stub_over(class, &self.raft),
+            ConnectionClass::Heartbeat => self.stub_over(class, &self.heartbeat),
+            ConnectionClass::Control => self.stub_over(class, &self.control),
+            ConnectionClass::Bulk => among(&self.blob_connections().bulk, next(&self.next_bulk)),
+            ConnectionClass::Pinned(number) => among(&self.blob_connections().bulk, number),
+            ConnectionClass::Paced => among(&self.blob_connections().paced, next(&self.next_paced)),
+        }
+    }
+
+    fn stub_over(&self, class: ConnectionClass, connection: &PreparedConnection) -> Stub {
         let make = || {
             let dialer = Dialer::new(&self.shared.config, class, &self.target.address, &self.connector);
             let expected = Some((Arc::clone(&self.shared.local), self.target.node));
-            channel(&self.shared.config, class, Dialer { expected, is_open: is_open.map(Arc::clone), ..dialer })
+            let state = Some(Arc::clone(&connection.state));
+            channel(&self.shared.config, class, Dialer { expected, state, ..dialer })
         };
-        let channel = slot.get_or_init(make).clone();
+        let channel = connection.channel.get_or_init(make).clone();
         Stub { channel, target: Some(Arc::clone(&self.target)), shared: Arc::clone(&self.shared) }
     }
 
-    fn bulk(&self, number: usize) -> &PreparedConnection {
-        &self.bulk[number % self.bulk.len()]
+    /// Replaces the connections for blobs after the one for pings has broken. With their longer timeout they outlive a
+    /// partition, but TCP retransmits ever more rarely, and so they stay silent for seconds after it. Each of the old
+    /// ones closes after its running calls.
+    fn blob_connections(&self) -> Arc<BlobConnections> {
+        let mut blobs = self.blobs.lock();
+        let control_ends = self.control.state.ends.load(Ordering::Acquire);
+        if blobs.control_ends != control_ends {
+            *blobs = BlobConnections::new(&self.shared.config, control_ends);
+        }
+        Arc::clone(&blobs)
     }
 
     /// Opens the missing connections for bulk data, each with a `call`.
     pub(crate) fn open_bulk_connections(&self, call: impl Fn(Stub) -> BoxFuture<'static, ()>) {
-        for (number, connection) in self.bulk.iter().enumerate() {
-            connection.open(|| call(self.stub(ConnectionClass::Pinned(number))));
+        for connection in &self.blob_connections().bulk {
+            connection.open(|| call(self.stub_over(ConnectionClass::Bulk, connection)));
         }
     }
 
@@ -190,8 +217,7 @@ struct Dialer {
     connector: Arc<dyn Connector>,
     timeout: Duration,
     backoff: Mutex<ConnectBackoff>,
-    /// Set while the connection is open.
-    is_open: Option<Arc<AtomicBool>>,
+    state: Option<Arc<ConnectionState>>,
     /// Only the connection for pings logs failed handshakes, on behalf of all connections.
     log: Option<Throttle<String>>,
 }
@@ -204,7 +230,7 @@ impl Dialer {
             connector: Arc::clone(connector),
             timeout: config.connect_timeout(),
             backoff: Mutex::new(ConnectBackoff::new(config)),
-            is_open: None,
+            state: None,
             log: (class == ConnectionClass::Control).then(|| Throttle::new(TLS_LOG_INTERVAL)),
         }
     }
@@ -233,10 +259,9 @@ impl Dialer {
             if let Err(error) = &result {
                 self.log_error(error);
             }
-            let is_open = self.is_open.as_ref();
-            Ok(TokioIo::new(match (result?, is_open) {
-                (io, Some(is_open)) => {
-                    Box::new(PeerConnection::new(io, self.address.as_str()).with_guard(ConnectedGuard::new(is_open)))
+            Ok(TokioIo::new(match (result?, &self.state) {
+                (io, Some(state)) => {
+                    Box::new(PeerConnection::new(io, self.address.as_str()).with_guard(ConnectedGuard::new(state)))
                 }
                 (io, None) => io,
             }))

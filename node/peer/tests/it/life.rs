@@ -4,17 +4,18 @@ use crate::support::{SHORT_TIMEOUT, TIMEOUT, TestServer, address, append, client
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
 use portolan_peer::{
-    ConnectionClass, Connector, IdentityTable, IoStream, LocalIdentity, MemoryNetwork, PeerConfig, PeerError,
+    ConnectionClass, Connector, IdentityTable, IoStream, LocalIdentity, MemoryNetwork, PeerConfig, PeerError, Peers,
     ProposeCall, ReadBlobCall, RelayMode,
 };
 use portolan_trust::CertifiedNode;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -97,8 +98,23 @@ async fn an_unfinished_call_is_cancelled_after_the_grace_period() {
 /// A connector that counts its connections, and can make them silent without breaking them, as when a host loses power.
 struct FreezableConnector {
     inner: Arc<dyn Connector>,
-    frozen: Arc<AtomicBool>,
-    connections: AtomicUsize,
+    /// Whether each connection is silent, in the order of their opening.
+    frozen: Mutex<Vec<Arc<AtomicBool>>>,
+}
+
+impl FreezableConnector {
+    fn connections(&self) -> usize {
+        self.frozen.lock().len()
+    }
+
+    /// Makes the first connections silent.
+    fn freeze(&self, count: usize) {
+        self.frozen.lock()[..count].iter().for_each(|frozen| frozen.store(true, Ordering::SeqCst));
+    }
+
+    fn is_closed(&self, number: usize) -> bool {
+        Arc::strong_count(&self.frozen.lock()[number]) == 1
+    }
 }
 
 struct FreezableStream {
@@ -112,9 +128,9 @@ impl Connector for FreezableConnector {
         address: String,
         expected: Option<CertifiedNode>,
     ) -> BoxFuture<'static, io::Result<Box<dyn IoStream>>> {
-        self.connections.fetch_add(1, Ordering::SeqCst);
         let connecting = self.inner.connect(address, expected);
-        let frozen = Arc::clone(&self.frozen);
+        let frozen = Arc::<AtomicBool>::default();
+        self.frozen.lock().push(Arc::clone(&frozen));
         Box::pin(async move {
             let inner = connecting.await?;
             Ok(Box::new(FreezableStream { inner, frozen }) as Box<dyn IoStream>)
@@ -147,11 +163,7 @@ impl AsyncWrite for FreezableStream {
 }
 
 fn connector(network: &Arc<MemoryNetwork>) -> Arc<FreezableConnector> {
-    Arc::new(FreezableConnector {
-        inner: network.connector(&address(1)),
-        frozen: Arc::default(),
-        connections: AtomicUsize::new(0),
-    })
+    Arc::new(FreezableConnector { inner: network.connector(&address(1)), frozen: Mutex::default() })
 }
 
 #[tokio::test]
@@ -162,14 +174,77 @@ async fn a_silent_peer_is_detected_on_an_idle_stream() {
     let connector = connector(&network);
     let (peers, _) = client(config, 1, connector.clone());
     let (_sender, mut answers) = append(&peers).await;
-    connector.frozen.store(true, Ordering::SeqCst);
+    connector.freeze(connector.connections());
     let silent = Instant::now();
     let end = answers.next().await;
     assert!(matches!(end, Some(Err(PeerError::Unreachable(_)))), "{end:?}");
     // The settings allow one second. The default timeout alone is as long as this limit.
     assert!(silent.elapsed() < Duration::from_secs(4), "{:?}", silent.elapsed());
-    connector.frozen.store(false, Ordering::SeqCst);
     eventually("the reconnection", async || peers.ping(PEER, TIMEOUT).await.is_ok()).await;
+    server.crash();
+}
+
+/// Returns a client that has opened its connection for pings and then its only one for bulk data. Only the first ends
+/// when it is silent.
+async fn connected_client(network: &Arc<MemoryNetwork>) -> (Arc<Peers>, Arc<FreezableConnector>) {
+    let config = PeerConfig {
+        keepalive_interval_ms: 500,
+        keepalive_timeout_ms: 1_000,
+        bulk_keepalive_timeout_ms: 3_600_000,
+        bulk_connections: 1,
+        stream_window_bytes: 1 << 20,
+        ..PeerConfig::default()
+    };
+    let connector = connector(network);
+    let (peers, _) = client(config, 1, connector.clone());
+    peers.ping(PEER, TIMEOUT).await.unwrap();
+    eventually("both connections", async || connector.connections() == 2).await;
+    (peers, connector)
+}
+
+/// Adds a blob to a server, and returns a call that reads it.
+fn add_blob(server: &TestServer, bytes: &[u8]) -> ReadBlobCall {
+    let digest = Digest::sha256_of(bytes);
+    server.echo.blobs.lock().insert(digest, Bytes::copy_from_slice(bytes));
+    ReadBlobCall { digest, offset: 0, limit: None, relay: RelayMode::Never }
+}
+
+#[tokio::test]
+async fn after_a_partition_new_reads_avoid_the_connections_that_outlived_it() {
+    let network = MemoryNetwork::new();
+    let server = start(&network, 5);
+    let read = add_blob(&server, b"layer");
+    let (peers, connector) = connected_client(&network).await;
+    let read_over_all = async || {
+        for class in [ConnectionClass::Bulk, ConnectionClass::Pinned(0), ConnectionClass::Paced] {
+            let blob = peers.read_blob_over(PEER, class, read.clone()).await;
+            let pieces: Vec<_> = blob.unwrap_or_else(|error| panic!("{class:?}: {error}")).stream.collect().await;
+            assert_eq!(pieces, [Ok(Bytes::from_static(b"layer"))], "{class:?}");
+        }
+    };
+    read_over_all().await;
+    connector.freeze(connector.connections());
+    eventually("the reconnection", async || peers.ping(PEER, TIMEOUT).await.is_ok()).await;
+    read_over_all().await;
+    server.crash();
+}
+
+#[tokio::test]
+async fn a_replaced_connection_closes_only_after_its_running_read() {
+    let network = MemoryNetwork::new();
+    let server = start(&network, 5);
+    // More than the window of the stream, so that the read needs its connection until the end.
+    let bytes = vec![7; 4 << 20];
+    let read = add_blob(&server, &bytes);
+    let (peers, connector) = connected_client(&network).await;
+    let running = peers.read_blob(PEER, read).await.unwrap();
+    connector.freeze(1);
+    eventually("the reconnection", async || peers.ping(PEER, TIMEOUT).await.is_ok()).await;
+    eventually("a new connection for blobs", async || connector.connections() >= 4).await;
+    assert!(!connector.is_closed(1));
+    let pieces: Vec<_> = running.stream.map(Result::unwrap).collect().await;
+    assert!(pieces.concat() == bytes, "wrong or missing bytes");
+    eventually("the end of the old connection", async || connector.is_closed(1)).await;
     server.crash();
 }
 
@@ -179,7 +254,7 @@ async fn each_connection_class_has_its_own_connections() {
     let server = start(&network, 5);
     let connector = connector(&network);
     let (peers, _) = client(PeerConfig::default(), 1, connector.clone());
-    let connections = || connector.connections.load(Ordering::SeqCst);
+    let connections = || connector.connections();
     let digest = Digest::sha256_of(b"x");
     server.echo.blobs.lock().insert(digest, "x".into());
     for _ in 0..2 {
