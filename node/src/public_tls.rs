@@ -126,7 +126,10 @@ pub(crate) fn explain_pair([cert, key]: [&str; 2], chain: &[u8], secret: &[u8]) 
     match parsed.iter().position(|certificate| certificate.public_key().raw == public.as_ref()) {
         None => Some(format!("{key} does not match {cert}")),
         Some(0) => (parsed[0].version() != X509Version::V3).then(|| {
-            format!("{cert} is a certificate of version 1, which has no host names; issue it again with the extension subjectAltName")
+            format!(
+                "{cert} is a certificate of version 1, which has no host names; issue it again with the \
+                 extension subjectAltName"
+            )
         }),
         Some(position) => Some(format!("{key} belongs to certificate {} in {cert}; put that one first", position + 1)),
     }

@@ -92,8 +92,9 @@ impl AuditLog {
     #[must_use]
     pub fn is_in_place(&self) -> bool {
         self.file.as_ref().is_none_or(|CurrentFile { path, file, length }| {
-        matches!((fs::metadata(path), file.metadata()), (Ok(named), Ok(open)) if named.ino() == open.ino() && named.len() >= *length)
-    })
+            let (Ok(named), Ok(open)) = (fs::metadata(path), file.metadata()) else { return false };
+            named.ino() == open.ino() && named.len() >= *length
+        })
     }
 
     /// Removes the oldest files that exceed the limit. Call it after each write. Before a removal, it writes the line that

@@ -129,8 +129,8 @@ impl MetadataEraser {
         while self.transfers.count() > 0 || self.purged() < index {
             if self.transfers.count() == 0 {
                 self.group.raft.trigger().purge_log(index).await.map_err(stopped)?;
-                // Raft postpones the purge while it sends these entries to a node. If the last such node leaves the group, only a
-                // further snapshot lets it continue.
+                // Raft postpones the purge while it sends these entries to a node. If the last such node leaves the
+                // group, only a further snapshot lets it continue.
                 if self.has_group_changed() {
                     self.group.raft.trigger().snapshot().await.map_err(stopped)?;
                 }

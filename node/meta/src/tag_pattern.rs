@@ -40,17 +40,26 @@ impl TagPattern {
     /// Describes each glob that looks like a regular expression, or that no tag can match.
     pub fn mistakes(&self) -> impl Iterator<Item = String> {
         self.0.split(',').map(|glob| excluded(glob).unwrap_or(glob)).filter_map(|glob| {
-        // After a number or a `*`, as in `v1.*` and `v*.*`, the dot belongs to a version.
-        let is_operator = |at: usize| {
-            glob[at..].starts_with(".*") && !glob[..at].ends_with(|last: char| last.is_ascii_digit() || last == '*')
-        };
-        let meant: String = glob.char_indices().filter(|(at, _)| !is_operator(*at)).map(|(_, letter)| letter).collect();
-        if meant != glob {
-            return Some(format!("{glob:?} is a glob, not a regular expression, and its dot matches only a dot; did you mean {meant:?}?"));
-        }
-        let has_match = ["", "a"].iter().any(|text| glob.replace('*', text).parse::<Tag>().is_ok());
-        (!has_match).then(|| format!("{glob:?} selects nothing: a tag has up to 128 characters, and begins with no dot or dash"))
-    })
+            // After a number or a `*`, as in `v1.*` and `v*.*`, the dot belongs to a version.
+            let is_operator = |at: usize| {
+                glob[at..].starts_with(".*") && !glob[..at].ends_with(|last: char| last.is_ascii_digit() || last == '*')
+            };
+            let meant: String =
+                glob.char_indices().filter(|(at, _)| !is_operator(*at)).map(|(_, letter)| letter).collect();
+            if meant != glob {
+                return Some(format!(
+                    "{glob:?} is a glob, not a regular expression, and its dot matches only a \
+                     dot; did you mean {meant:?}?"
+                ));
+            }
+            let has_match = ["", "a"].iter().any(|text| glob.replace('*', text).parse::<Tag>().is_ok());
+            (!has_match).then(|| {
+                format!(
+                    "{glob:?} selects nothing: a tag has up to 128 characters, and begins \
+                     with no dot or dash"
+                )
+            })
+        })
     }
 
     /// Whether the pattern selects a tag.
