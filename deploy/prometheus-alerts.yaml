@@ -302,7 +302,7 @@ groups:
           summary: The nodes have been running {{ $value }} different versions for a day.
           description: >-
             Finish the upgrade or revert it. The table of nodes in the dashboard shows the version of each node.
-          runbook: docs/operating.md#upgrade
+          runbook: docs/upgrade.md#steps
 
   - name: portolan-replication
     rules:

@@ -59,6 +59,7 @@ pub(super) const THREE_MACHINES: PageGroup = PageGroup {
         "docs/kubernetes.md",
         "docs/member-list.md",
         "docs/operating.md",
+        "docs/upgrade.md",
         "docs/nodes.md",
         "docs/certificates.md",
         "docs/troubleshooting.md",
