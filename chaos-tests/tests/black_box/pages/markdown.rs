@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Folders of the repository with pages.
-const FOLDERS: [&str; 5] = [".", "docs", "deploy", "node", "chaos-tests/released"];
+const FOLDERS: [&str; 6] = [".", "docs", "deploy", "node", "chaos-tests", "chaos-tests/released"];
+
+/// Folders whose subfolders may have a README.
+const PARENTS: [&str; 3] = ["node", "node/api", "node/registry"];
 
 /// Last lines of commands that begin with `for` or `if`.
 const ENDS: [&str; 2] = ["done", "fi"];
@@ -33,6 +36,14 @@ pub(super) fn pages() -> Result<Vec<String>> {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if name.ends_with(".md") {
                 pages.push(format!("{folder}/{name}").trim_start_matches("./").to_owned());
+            }
+        }
+    }
+    for parent in PARENTS {
+        for entry in std::fs::read_dir(repository().join(parent))? {
+            let page = format!("{parent}/{}/README.md", entry?.file_name().to_string_lossy());
+            if repository().join(&page).exists() {
+                pages.push(page);
             }
         }
     }

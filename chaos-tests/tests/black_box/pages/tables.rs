@@ -89,8 +89,13 @@ pub(super) const THREE_MACHINES: PageGroup = PageGroup {
 };
 
 /// The cluster of `docs/testing.md`.
-pub(super) const EMULATED_WAN: PageGroup =
-    PageGroup { pages: &["docs/testing.md"], machines: &[""], registry: "10.77.1.1:5001", engine: None, changes: &[] };
+pub(super) const EMULATED_WAN: PageGroup = PageGroup {
+    pages: &["CONTRIBUTING.md", "docs/testing.md"],
+    machines: &[""],
+    registry: "10.77.1.1:5001",
+    engine: None,
+    changes: &[],
+};
 
 pub(super) const GROUPS: [&PageGroup; 3] = [&ONE_MACHINE, &THREE_MACHINES, &EMULATED_WAN];
 
