@@ -5,8 +5,8 @@ use crate::errors::ApiError;
 use crate::listing::{JSON, json};
 use crate::route::RouteError;
 use crate::{
-    access, audit, backup, bandwidth, catalog, drill, gc, history, holds, images, leader, lifecycle, nodes, openapi,
-    past_tags, principals, providers, recovery, repos, roles, scrub, sign_in, tokens, trust, upgrade, usage,
+    access, audit, backup, bandwidth, catalog, device, drill, gc, history, holds, images, leader, lifecycle, nodes,
+    openapi, past_tags, principals, providers, recovery, repos, roles, scrub, tokens, trust, upgrade, usage,
 };
 use axum::body::Body;
 use futures::FutureExt;
@@ -116,8 +116,8 @@ pub(crate) async fn change(call: AuthorizedRequest, resource: AdminResource) -> 
         AdminResource::Secrets => principals::secrets(call).boxed().await,
         AdminResource::Roles => roles::change(call).boxed().await,
         AdminResource::Provider => providers::change(call).boxed().await,
-        AdminResource::DeviceLogin => sign_in::begin_device(call).boxed().await,
-        AdminResource::DeviceToken => sign_in::poll_device(call).boxed().await,
+        AdminResource::DeviceLogin => device::begin_device(call).boxed().await,
+        AdminResource::DeviceToken => device::poll_device(call).boxed().await,
         AdminResource::GcRun => gc::run(call).boxed().await,
         AdminResource::GcPause => gc::pause(call).boxed().await,
         AdminResource::GcRestore => gc::restore(call).boxed().await,

@@ -21,10 +21,10 @@ const OPERATORS: &[Role] = &[Role::Operator];
 /// The client of a page of the console. The console has identified it already, before the page sends requests on its
 /// behalf. Only this process can add it to a request.
 #[derive(Clone, Debug)]
-pub(crate) struct ConsoleClient(pub(crate) Arc<Identity>);
+pub struct ConsoleClient(pub Arc<Identity>);
 
 /// Identifies the sender. `form` has the credentials of a request for a token without an `Authorization` header.
-pub(crate) async fn identify(
+pub async fn identify(
     registry: &Registry,
     action: &Action,
     (parts, client): (&Parts, &ClientInfo),
@@ -118,12 +118,7 @@ pub(crate) async fn permit(
 
 /// Whether the sender may perform an action, by the local state. Pages offer only what the sender may do, so this does
 /// not count as a refusal.
-pub(crate) fn may(
-    registry: &Registry,
-    identity: &Identity,
-    action: &Action,
-    query: &Query,
-) -> Result<bool, RegistryError> {
+pub fn may(registry: &Registry, identity: &Identity, action: &Action, query: &Query) -> Result<bool, RegistryError> {
     let access = &registry.access;
     let repo = repo_of(action, query);
     match need_by_query(identity, action, query, repo.as_ref()) {

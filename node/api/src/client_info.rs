@@ -13,19 +13,19 @@ use std::sync::Arc;
 const LONGEST_AGENT: usize = 256;
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct ClientInfo {
+pub struct ClientInfo {
     /// Remote address of the connection.
-    pub(crate) address: Option<SocketAddr>,
+    pub address: Option<SocketAddr>,
     /// Address of the client according to a trusted proxy.
-    pub(crate) forwarded_for: Option<IpAddr>,
-    pub(crate) user_agent: Option<String>,
+    pub forwarded_for: Option<IpAddr>,
+    pub user_agent: Option<String>,
     /// Whether the connection comes from a trusted proxy.
-    pub(crate) is_behind_proxy: bool,
+    pub is_behind_proxy: bool,
     /// Whether a proxy has forwarded the request, trusted or not.
     pub(crate) is_forwarded: bool,
     /// Names in the verified certificate of the client. `None` if the connection is that of a proxy, which may have a
     /// certificate of its own.
-    pub(crate) certificate: Option<Arc<[String]>>,
+    pub certificate: Option<Arc<[String]>>,
 }
 
 impl ClientInfo {
@@ -46,12 +46,12 @@ impl ClientInfo {
     }
 
     /// Address that the connection comes from.
-    pub(crate) fn connection(&self) -> Option<IpAddr> {
+    pub fn connection(&self) -> Option<IpAddr> {
         self.address.map(|address| address.ip())
     }
 
     /// Address of the client: the one that a trusted proxy reports, otherwise that of the connection.
-    pub(crate) fn ip(&self) -> Option<IpAddr> {
+    pub fn ip(&self) -> Option<IpAddr> {
         self.forwarded_for.or_else(|| self.connection())
     }
 }

@@ -19,21 +19,21 @@ const WAIT: Duration = Duration::from_secs(2);
 const UPLOAD_WAIT: Duration = Duration::from_secs(10);
 
 /// A slot of a concurrency limit. Dropping it releases the slot.
-pub(crate) type ConcurrencySlot = OwnedSemaphorePermit;
+pub type ConcurrencySlot = OwnedSemaphorePermit;
 
 /// Limit of the requests that wait for slots of any kind, and thereby of the resources that they hold.
 #[derive(Clone)]
-pub(crate) struct QueuedRequestLimit(Arc<Semaphore>);
+pub struct QueuedRequestLimit(Arc<Semaphore>);
 
 impl QueuedRequestLimit {
-    pub(crate) fn new(limit: usize) -> Self {
+    pub fn new(limit: usize) -> Self {
         Self(Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))))
     }
 }
 
 /// The slots of one concurrency limit.
 #[derive(Clone)]
-pub(crate) struct ConcurrencyLimit {
+pub struct ConcurrencyLimit {
     free: Arc<Semaphore>,
     what: &'static str,
     limit: usize,
@@ -41,13 +41,13 @@ pub(crate) struct ConcurrencyLimit {
 }
 
 impl ConcurrencyLimit {
-    pub(crate) fn new(what: &'static str, limit: usize, waiting: &QueuedRequestLimit) -> Self {
+    pub fn new(what: &'static str, limit: usize, waiting: &QueuedRequestLimit) -> Self {
         let limit = limit.clamp(1, Semaphore::MAX_PERMITS);
         Self { free: Arc::new(Semaphore::new(limit)), what, limit, waiting: waiting.clone() }
     }
 
     /// Takes a slot. Fails if none becomes free in time, or if too many requests are already waiting.
-    pub(crate) async fn take(&self) -> Result<ConcurrencySlot, ApiError> {
+    pub async fn take(&self) -> Result<ConcurrencySlot, ApiError> {
         self.take_within(WAIT).await
     }
 

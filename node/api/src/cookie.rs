@@ -5,24 +5,24 @@ const SECURE_PREFIX: &str = "__Host-";
 
 /// A cookie, by its name on plain HTTP.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BrowserCookie(pub(crate) &'static str);
+pub struct BrowserCookie(pub &'static str);
 
 impl BrowserCookie {
     /// The value of `Set-Cookie`. `is_secure`: the browser uses TLS. Without `max_age_s`, the browser removes the
     /// cookie when it is closed.
-    pub(crate) fn set(self, is_secure: bool, value: &str, max_age_s: Option<u32>) -> String {
+    pub fn set(self, is_secure: bool, value: &str, max_age_s: Option<u32>) -> String {
         let max_age = max_age_s.map(|seconds| format!("; Max-Age={seconds}")).unwrap_or_default();
         let secure = if is_secure { "; Secure" } else { "" };
         format!("{}={value}; Path=/{max_age}; HttpOnly; SameSite=Lax{secure}", self.name(is_secure))
     }
 
     /// The value of `Set-Cookie` that removes the cookie.
-    pub(crate) fn removal(self, is_secure: bool) -> String {
+    pub fn removal(self, is_secure: bool) -> String {
         self.set(is_secure, "", Some(0))
     }
 
     /// Finds the value in the `Cookie` headers of a request.
-    pub(crate) fn find<'a>(self, headers: impl IntoIterator<Item = &'a str>, is_secure: bool) -> Option<&'a str> {
+    pub fn find<'a>(self, headers: impl IntoIterator<Item = &'a str>, is_secure: bool) -> Option<&'a str> {
         let name = self.name(is_secure);
         let mut pairs =
             headers.into_iter().flat_map(|header| header.split(';')).filter_map(|pair| pair.split_once('='));

@@ -17,7 +17,7 @@ use portolan_registry::{
 use serde_json::{Value, json};
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ApiError {
+pub enum ApiError {
     #[error(transparent)]
     Registry(#[from] RegistryError),
     #[error(transparent)]
@@ -489,7 +489,7 @@ fn details(error: &ApiError) -> Option<Vec<Value>> {
 
 /// Builds the response to a failure, and logs the failure. For most server errors, the response has only the code, a
 /// general message and the request id. The log has the cause.
-pub(crate) fn respond(error: &ApiError, request_id: &str) -> Response<Body> {
+pub fn respond(error: &ApiError, request_id: &str) -> Response<Body> {
     let ErrorResponse { status, code, header } = classify(error);
     let message = match error {
         ApiError::Provider(ProviderError::Unreachable { provider, .. }) => {

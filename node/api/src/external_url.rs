@@ -15,7 +15,7 @@ pub(crate) struct ConfiguredUrl(pub(crate) Arc<str>);
 ///
 /// `https` is whether the port uses TLS. A configured URL takes precedence, and then with `trusts_proxy` the headers of
 /// the proxy.
-pub(crate) fn external_url(request: &Parts, https: bool, trusts_proxy: bool) -> Option<String> {
+pub fn external_url(request: &Parts, https: bool, trusts_proxy: bool) -> Option<String> {
     let Parts { headers, uri, extensions, .. } = request;
     if let Some(ConfiguredUrl(url)) = extensions.get() {
         return Some(url.to_string());

@@ -32,7 +32,7 @@ const REUSED_HEADERS: usize = 24;
 const TAG_BYTES: usize = 73;
 
 /// Converts text to a header value. Invalid characters become question marks.
-pub(crate) fn text(value: impl AsRef<str>) -> HeaderValue {
+pub fn text(value: impl AsRef<str>) -> HeaderValue {
     let value = value.as_ref();
     HeaderValue::from_str(value).unwrap_or_else(|_| {
         let plain: String = value.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect();
@@ -40,7 +40,7 @@ pub(crate) fn text(value: impl AsRef<str>) -> HeaderValue {
     })
 }
 
-pub(crate) fn empty(status: StatusCode) -> Response<Body> {
+pub fn empty(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     response
@@ -108,7 +108,7 @@ pub(crate) fn content(headers: &mut HeaderMap, digest: &Digest) {
     headers.insert(ETAG, value(tag));
 }
 
-pub(crate) fn etag(headers: &mut HeaderMap, digest: &Digest) {
+pub fn etag(headers: &mut HeaderMap, digest: &Digest) {
     headers.insert(ETAG, text(format!("\"{digest}\"")));
 }
 
@@ -145,7 +145,7 @@ pub(crate) fn next_page(headers: &mut HeaderMap, target: &str) {
 }
 
 /// Whether `If-None-Match` names this content (RFC 9110, section 13.1.2, with weak comparison).
-pub(crate) fn is_not_modified(headers: &HeaderMap, digest: &Digest) -> bool {
+pub fn is_not_modified(headers: &HeaderMap, digest: &Digest) -> bool {
     if !headers.contains_key(IF_NONE_MATCH) {
         return false;
     }
@@ -189,6 +189,12 @@ fn named(headers: &HeaderMap, name: &HeaderName, compared: impl Fn(&str) -> Opti
     }
     let digests = tags.into_iter().filter_map(compared).filter_map(|tag| tag.trim_matches('"').parse().ok());
     Some(ManifestMatch::These(digests.collect()))
+}
+
+/// The response may contain a token or a code, so nobody may store it.
+pub fn unstored(mut response: Response<Body>) -> Response<Body> {
+    response.headers_mut().insert(http::header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
 #[cfg(test)]

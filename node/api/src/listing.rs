@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 
-pub(crate) const JSON: &str = "application/json";
+pub const JSON: &str = "application/json";
 
 #[derive(Serialize)]
 struct TagList<'a> {

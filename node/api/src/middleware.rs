@@ -22,7 +22,7 @@ const LONGEST_ID: usize = 128;
 
 /// The id of a request in the log, in the response header and in the body of a server error.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestId(pub(crate) Arc<str>);
+pub struct RequestId(pub Arc<str>);
 
 /// What the middleware knows about a request, for its handler. An extension of each request that the router serves.
 #[derive(Clone)]

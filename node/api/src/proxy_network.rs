@@ -28,7 +28,7 @@ impl TryFrom<String> for ProxyNetwork {
 }
 
 impl ProxyNetwork {
-    pub(crate) fn contains(&self, address: &IpAddr) -> bool {
+    pub fn contains(&self, address: &IpAddr) -> bool {
         self.0.contains(address)
     }
 }

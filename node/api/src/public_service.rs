@@ -8,7 +8,7 @@ use crate::meter::RequestSubject;
 use crate::middleware::{MiddlewareState, RequestContext, limit_and_measure, limit_and_measure_route};
 use crate::public_api::PublicApi;
 use crate::service::PortService;
-use crate::{console, cors, headers, sign_in, span};
+use crate::{cors, headers, span};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
@@ -23,6 +23,14 @@ use std::sync::Arc;
 /// Serves the registry API, the admin API, the sign-in by browser, the web console, and health.
 pub struct PublicService(Arc<PublicRoutes>);
 
+/// The routes of the pages for people.
+pub struct PageRoutes {
+    /// The sign-in by browser.
+    pub login: Router,
+    /// The web console.
+    pub console: Router,
+}
+
 struct PublicRoutes {
     state: Arc<ApiState>,
     middleware: Arc<MiddlewareState>,
@@ -35,8 +43,9 @@ struct PublicRoutes {
 impl PublicService {
     /// `/v2/` and `/api/v1/` are behind a middleware that assigns request ids, and limits, logs and measures requests.
     /// The health endpoints are not, so that a node at its request limit still answers them.
+    /// `pages` gets the routes of the API without that middleware.
     #[must_use]
-    pub fn new(api: PublicApi) -> Self {
+    pub fn new(api: PublicApi, pages: fn(&PublicApi, Router) -> PageRoutes) -> Self {
         let limits = &api.registry.config().limits;
         let waiting = QueuedRequestLimit::new(limits.queued_requests);
         let traffic = Arc::clone(api.registry.traffic());
@@ -44,7 +53,6 @@ impl PublicService {
             MiddlewareState::new(limits.requests, &waiting, traffic, api.trusted_proxies.clone())
                 .with_external_url(api.external_url.as_deref()),
         );
-        let login = sign_in::routes(api.clone()).layer(from_fn(label_login));
         let health = health_router(Arc::clone(&api.registry));
         let cors = cors::layer(&api.cors_origins);
         let public = api.clone();
@@ -57,8 +65,9 @@ impl PublicService {
             .fallback(route_nowhere)
             .with_state(Arc::clone(&state));
         let measured = from_fn_with_state(Arc::clone(&middleware), limit_and_measure_route);
-        let console = console::routes(&public, routes.clone()).layer(from_fn(label_console)).layer(measured.clone());
-        let router = routes.merge(login).layer(measured);
+        let PageRoutes { login, console } = pages(&public, routes.clone());
+        let console = console.layer(from_fn(label_console)).layer(measured.clone());
+        let router = routes.merge(login.layer(from_fn(label_login))).layer(measured);
         let has_cors = cors.is_some();
         // The CORS layer is outside that middleware, so that browsers may also read its error responses. It answers
         // preflight requests itself, so they need no slot.

@@ -18,20 +18,20 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Keys and values, percent-decoded, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Query(Vec<(String, String)>);
+pub struct Query(Vec<(String, String)>);
 
 impl Query {
     /// Parses the text after the question mark. Malformed escapes remain, and the types of the parameters reject them.
-    pub(crate) fn parse(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         Self::of_form(text.as_bytes())
     }
 
     /// Parses a form of the type `application/x-www-form-urlencoded`.
-    pub(crate) fn of_form(bytes: &[u8]) -> Self {
+    pub fn of_form(bytes: &[u8]) -> Self {
         Self(form_urlencoded::parse(bytes).into_owned().collect())
     }
 
-    pub(crate) fn of(uri: &Uri) -> Self {
+    pub fn of(uri: &Uri) -> Self {
         Self::parse(uri.query().unwrap_or_default())
     }
 
@@ -41,23 +41,23 @@ impl Query {
     }
 
     /// The first value of a key.
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(found, _)| found == key).map(|(_, value)| value.as_str())
     }
 
-    pub(crate) fn all<'q>(&'q self, key: &'q str) -> impl Iterator<Item = &'q str> {
+    pub fn all<'q>(&'q self, key: &'q str) -> impl Iterator<Item = &'q str> {
         self.0.iter().filter(move |(found, _)| found == key).map(|(_, value)| value.as_str())
     }
 }
 
 /// Percent-decodes text. Invalid UTF-8 becomes a replacement character, which is invalid in every name, tag and digest.
-pub(crate) fn decode(text: &str) -> Cow<'_, str> {
+pub fn decode(text: &str) -> Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }
 
 /// Splits a path into decoded segments. An escaped slash stays inside its segment (RFC 3986, section 2.2); the route
 /// decides where that is allowed.
-pub(crate) fn segments(path: &str) -> Vec<Cow<'_, str>> {
+pub fn segments(path: &str) -> Vec<Cow<'_, str>> {
     path.split('/').map(decode).collect()
 }
 

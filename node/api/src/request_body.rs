@@ -45,7 +45,7 @@ pub(crate) async fn read_request_body(body: Body, limit: u64, idle_ms: u64) -> R
 }
 
 /// Reads JSON or a form. Fails if the client sends nothing for `idle_ms`.
-pub(crate) async fn read_small_body(body: Body, idle_ms: u64) -> Result<Bytes, ApiError> {
+pub async fn read_small_body(body: Body, idle_ms: u64) -> Result<Bytes, ApiError> {
     read_request_body(body, SMALL_BODY_BYTES as u64, idle_ms).await.map_err(|error| match error {
         RequestBodyError::TooLong => ApiError::BodyTooLong { limit: SMALL_BODY_BYTES },
         RequestBodyError::Idle => ApiError::BodySilent { idle_ms },

@@ -12,7 +12,7 @@ use portolan_oci::{Digest, ParseError, Reference, RepoName};
 
 /// Why a request has no action.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RouteError {
+pub enum RouteError {
     #[error("no such path")]
     NoSuchPath,
     #[error("method not allowed; use {allow}")]

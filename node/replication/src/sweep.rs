@@ -1,5 +1,5 @@
 //! Deletes unrecorded files of earlier starts in the background, once per start (see "Files and reports" in
-//! `node/ARCHITECTURE.md`).
+//! `node/replication/README.md`).
 //!
 //! A start leaves such a file if it ends between the rename of a finished file and the commit of its location. If
 //! placement requires the blob here, the worker records the file instead of fetching the blob ([`crate::adopt`]). All

@@ -1,13 +1,13 @@
 //! `portolan config`.
 
-use super::terminal::{Colour, paint, print_line};
-use crate::cli::{ConfigCheckArgs, ConfigCommand, ConfigShowArgs};
-use crate::client::NodeClient;
-use crate::config::report::{EffectiveSetting, SettingOrigin};
-use crate::config::{ConfigProblem, ConfigProblems, NodeConfig, SettingSource, misspelt};
-use crate::config_file;
-use crate::error::CommandError;
-use crate::listeners::NodeTls;
+use portolan_cli::cli::{ConfigCheckArgs, ConfigCommand, ConfigShowArgs};
+use portolan_cli::client::NodeClient;
+use portolan_cli::commands::terminal::{Colour, paint, print_line};
+use portolan_config::config::report::{EffectiveSetting, SettingOrigin};
+use portolan_config::config::{ConfigProblem, ConfigProblems, NodeConfig, SettingSource, misspelt};
+use portolan_process::config_file;
+use portolan_process::error::CommandError;
+use portolan_server::listeners::NodeTls;
 use serde_json::{Value, json};
 use std::path::Path;
 

@@ -1,13 +1,13 @@
 //! `portolan cluster init`.
 
 use super::new_node::{Membership, NewNode, wait_for_service};
-use super::terminal::{Colour, paint, print_line};
-use super::token::join_command;
-use crate::cli::InitArgs;
-use crate::enrollment::create::{FIRST, save_certificates, save_server_certificate};
-use crate::error::{CommandError, SetupError};
-use crate::setup::{ExpectedToken, SetupTask};
+use portolan_cli::cli::InitArgs;
+use portolan_cli::commands::terminal::{Colour, paint, print_line};
+use portolan_cli::commands::token::join_command;
 use portolan_meta::row::{AuthorityRow, NodeRole};
+use portolan_process::error::{CommandError, SetupError};
+use portolan_process::setup::{ExpectedToken, SetupTask};
+use portolan_server::enrollment::create::{FIRST, save_certificates, save_server_certificate};
 use portolan_trust::{Authority, JoinToken, NodeKey, TokenId, TokenSecret};
 use serde_json::{Value, json};
 use std::path::Path;

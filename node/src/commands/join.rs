@@ -1,14 +1,14 @@
 //! `portolan cluster join`.
 
 use super::new_node::{Membership, NewNode, listen_address, wait_for_service};
-use super::terminal::{Colour, paint, print_line};
-use crate::cli::JoinArgs;
-use crate::enrollment::join;
-use crate::error::{CommandError, SetupError};
-use crate::sabotage::version;
+use portolan_cli::cli::JoinArgs;
+use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_meta::level::NEWEST;
 use portolan_peer::tls::answer_probes;
 use portolan_peer::{JoinAccepted, JoinCall};
+use portolan_process::error::{CommandError, SetupError};
+use portolan_process::sabotage::version;
+use portolan_server::enrollment::join;
 use portolan_trust::{JoinToken, NodeKey};
 use portolan_units::rounded;
 use std::net::SocketAddr;

@@ -4,11 +4,11 @@ mod compare;
 mod repeat;
 mod view;
 
-use super::admin_api::{ChangeRequest, request_change, send_change};
-use super::terminal::{confirm, print_report};
-use crate::cli::RecoverArgs;
-use crate::client::{ClientError, NodeClient, ReportResponse};
-use crate::error::CommandError;
+use portolan_cli::cli::RecoverArgs;
+use portolan_cli::client::{ClientError, NodeClient, ReportResponse};
+use portolan_cli::commands::admin_api::{ChangeRequest, request_change, send_change};
+use portolan_cli::commands::terminal::{confirm, print_report};
+use portolan_process::error::CommandError;
 use portolan_registry::{PushStatus, RecoveryReport, RecoveryStarted};
 use std::io::{self, IsTerminal};
 use std::time::Duration;

@@ -11,13 +11,13 @@ pub(super) mod metadata;
 mod plan;
 mod trial;
 
-use super::decisions::{describe_loss, render_decisions};
-use super::formatting::{bytes, counted};
 use super::new_node::{NewNode, wait_for_service};
-use super::terminal::{Colour, paint, print_line};
-use crate::cli::RestoreArgs;
-use crate::error::CommandError;
 use cluster::{RestoredCluster, restore_cluster};
+use portolan_cli::cli::RestoreArgs;
+use portolan_cli::commands::decisions::{describe_loss, render_decisions};
+use portolan_cli::commands::formatting::{bytes, counted};
+use portolan_cli::commands::terminal::{Colour, paint, print_line};
+use portolan_process::error::CommandError;
 use portolan_registry::rfc3339;
 pub(super) use trial::{TrialResult, try_restore};
 

@@ -1,15 +1,17 @@
 //! `portolan serve`.
 
-use crate::assembly::RunningNode;
-use crate::cli::ServeArgs;
-use crate::config::NodeConfig;
-use crate::error::{CommandError, NodeRecovery};
-use crate::reload::{ConfigReloads, ReloadRequests, SERVING};
-use crate::restart::start_again;
-use crate::service_manager::{ServiceManager, ServiceState};
-use crate::shutdown::StopSignal;
-use crate::telemetry::Telemetry;
-use crate::{condition, config_file, data_dir, enrollment, heap};
+use portolan_cli::cli::ServeArgs;
+use portolan_config::config::NodeConfig;
+use portolan_config::data_dir;
+use portolan_process::config_file;
+use portolan_process::error::{CommandError, NodeRecovery};
+use portolan_process::shutdown::StopSignal;
+use portolan_server::assembly::RunningNode;
+use portolan_server::reload::{ConfigReloads, ReloadRequests, SERVING};
+use portolan_server::restart::start_again;
+use portolan_server::service_manager::{ServiceManager, ServiceState};
+use portolan_server::telemetry::Telemetry;
+use portolan_server::{condition, enrollment, heap};
 use std::time::Duration;
 
 /// Time after which the service manager considers the node started, although it still waits for other nodes or copies

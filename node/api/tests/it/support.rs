@@ -109,7 +109,10 @@ fn public(cluster: &Cluster, node: u64) -> PublicService {
 fn public_behind(cluster: &Cluster, node: u64, trusted_proxies: Vec<ProxyNetwork>) -> PublicService {
     let cors_origins = vec![UI_ORIGIN.to_owned()];
     let registry = cluster.registry(node);
-    PublicService::new(PublicApi { registry, https: false, external_url: None, cors_origins, trusted_proxies })
+    PublicService::new(
+        PublicApi { registry, https: false, external_url: None, cors_origins, trusted_proxies },
+        portolan_api_console::pages,
+    )
 }
 
 fn ops(cluster: &Cluster, node: u64) -> Router {

@@ -3,9 +3,9 @@
 #![no_main]
 
 #[allow(dead_code, unused_imports, reason = "the target uses only a part of the module")]
-#[path = "../../../src/config/mod.rs"]
+#[path = "../../../config/src/config/mod.rs"]
 mod config;
-#[path = "../../../src/config/properties.rs"]
+#[path = "../../../config/src/config/properties.rs"]
 mod properties;
 
 use std::path::PathBuf;

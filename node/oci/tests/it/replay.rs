@@ -1,4 +1,4 @@
-//! Replays the inputs that the fuzz targets in `node/oci/fuzz` have found. `node/src/config` replays those of the
+//! Replays the inputs that the fuzz targets in `node/oci/fuzz` have found. `node/config` replays those of the
 //! target `config`, `node/auth` those of `credentials`, `node/trust` those of `join_token`, and `node/pem` its own.
 
 #[path = "../../fuzz/properties/content_range.rs"]

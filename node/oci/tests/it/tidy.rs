@@ -22,7 +22,8 @@ use tree::{Tree, Violation};
 type Rule = fn(&Tree) -> Vec<Violation>;
 
 /// All rules with their titles.
-const RULES: [(&str, Rule); 11] = [
+const RULES: [(&str, Rule); 12] = [
+    ("crate length", length::long_crates),
     ("file length", length::long_files),
     ("function length", length::long_functions),
     ("circular imports", circles::circular_imports),

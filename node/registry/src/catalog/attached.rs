@@ -71,8 +71,8 @@ fn is_signature(row: &ManifestRow, tag: Option<&Tag>) -> bool {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{BUNDLE_CONTENT, ManifestRow, is_signature, referrers};
-    use crate::lifecycle::fixtures::{TestRegistry, digest};
     use portolan_meta::query;
+    use portolan_registry_deletion::lifecycle::fixtures::{TestRegistry, digest};
 
     #[test]
     fn signatures_are_distinguished_from_attestations() {

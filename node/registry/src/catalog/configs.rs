@@ -1,12 +1,12 @@
 //! Configurations of images. They are blobs, possibly on other nodes, so a report waits only a short time for them.
 
 use super::fields;
-use crate::pull::Pulls;
 use futures::StreamExt;
 use futures::stream;
 use lru::LruCache;
 use parking_lot::Mutex;
 use portolan_oci::{Digest, RepoName};
+use portolan_registry_content::pull::Pulls;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroUsize;

@@ -1,7 +1,6 @@
 //! The copies of images in each region. Images of a repository share layers, so the blobs of a page are read once.
 
 use super::report::{CopyState, TagRegion};
-use crate::image::required_copies;
 use portolan_meta::image;
 use portolan_meta::placement::{self, Topology};
 use portolan_meta::policies;
@@ -9,6 +8,7 @@ use portolan_meta::query;
 use portolan_meta::row::ManifestRow;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
+use portolan_registry_base::image::required_copies;
 use portolan_replication::ObservedStates;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -114,7 +114,7 @@ pub(super) fn listed_bytes(manifest: &ManifestRow) -> u64 {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{CopyFinder, CopyState, CountedBlob, Digest, ImageCopies, copy_state, query};
-    use crate::lifecycle::fixtures::{TestRegistry, digest};
+    use portolan_registry_deletion::lifecycle::fixtures::{TestRegistry, digest};
 
     fn blob(copies: &[(&str, u32)]) -> CountedBlob {
         let copies = copies.iter().map(|(region, count)| ((*region).to_owned(), *count)).collect();

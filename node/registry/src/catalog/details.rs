@@ -4,13 +4,13 @@ use super::attached::referrers;
 use super::copies::{CopyFinder, listed_bytes};
 use super::fields;
 use super::report::{ImageDetails, PlatformReport};
-use crate::timestamp::rfc3339;
 use portolan_meta::id::RepoId;
 use portolan_meta::query::{self, Manifest};
 use portolan_meta::retention;
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
+use portolan_registry_base::timestamp::rfc3339;
 use serde_json::Value;
 
 /// Maximum number of entries in each list.
@@ -89,7 +89,7 @@ fn cut<T>(entries: &mut Vec<T>) -> bool {
 mod tests {
     use super::{ENTRIES, ImageDetails, ImageParts, query};
     use crate::catalog::LayerReport;
-    use crate::lifecycle::fixtures::{TestRegistry, digest};
+    use portolan_registry_deletion::lifecycle::fixtures::{TestRegistry, digest};
     use serde_json::{Value, json};
 
     /// An image with this number of layers.

@@ -86,7 +86,7 @@ fn last_name_within(prefix: &RepoPrefix, name: &RepoName) -> RepoName {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{PAGE, RepoPrefix, folders};
-    use crate::lifecycle::fixtures::TestRegistry;
+    use portolan_registry_deletion::lifecycle::fixtures::TestRegistry;
 
     fn registry(names: &[&str]) -> TestRegistry {
         let mut registry = TestRegistry::new();

@@ -15,11 +15,6 @@ mod report;
 mod search;
 mod tags;
 
-use crate::access::Readable;
-use crate::error::RegistryError;
-use crate::image::ImageRef;
-use crate::pull::{Pulls, missing_manifest};
-use crate::state::{FreshView, LongReads, Staleness, StateReader};
 use configs::ImageConfigs;
 use details::ImageParts;
 use portolan_consensus::StateView;
@@ -28,6 +23,11 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query::{self, Manifest};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
+use portolan_registry_access::access::Readable;
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::image::ImageRef;
+use portolan_registry_base::state::{FreshView, LongReads, Staleness, StateReader};
+use portolan_registry_content::pull::{Pulls, missing_manifest};
 pub use report::{
     ConfigReport, CopyState, FolderSummary, FoldersReport, FoundTag, ImageDetails, LayerReport, PlatformReport,
     ReferrerReport, SearchReport, TagRegion, TagSummary, TagsQuery, TagsReport,

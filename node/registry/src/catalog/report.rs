@@ -1,7 +1,7 @@
 //! Requests and responses: search results, folders of repositories, tags, and the parts of an image.
 
-use crate::open_enum::OpenEnum;
 use portolan_oci::{Digest, RepoName, Tag};
+use portolan_registry_base::open_enum::OpenEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -3,7 +3,6 @@
 use super::fields::artifact_type;
 use super::ranked::{FirstEntries, RankedTag};
 use super::report::{FoundTag, SearchReport};
-use crate::timestamp::rfc3339;
 use portolan_meta::access::catalog;
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::id::RepoId;
@@ -12,6 +11,7 @@ use portolan_meta::query;
 use portolan_meta::retention::manifests_in;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Algorithm, Digest, RepoName, Tag};
+use portolan_registry_base::timestamp::rfc3339;
 
 /// Number of repositories or tags per read.
 const PAGE: usize = 1_024;
@@ -231,7 +231,7 @@ fn found_tag(
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{Algorithm, Digest, RepoPrefix, SearchReport, SearchWords, search};
-    use crate::lifecycle::fixtures::{TestRegistry, digest};
+    use portolan_registry_deletion::lifecycle::fixtures::{TestRegistry, digest};
 
     fn registry() -> TestRegistry {
         let mut registry = TestRegistry::new();

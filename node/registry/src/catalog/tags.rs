@@ -5,7 +5,6 @@ use super::copies::CopyFinder;
 use super::fields;
 use super::ranked::{FirstEntries, RankedTag};
 use super::report::{TagSummary, TagsQuery, TagsReport};
-use crate::timestamp::rfc3339;
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::id::RepoId;
 use portolan_meta::query;
@@ -13,6 +12,7 @@ use portolan_meta::retention;
 use portolan_meta::row::{ManifestPlace, ManifestRow, TagRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
+use portolan_registry_base::timestamp::rfc3339;
 use portolan_replication::ObservedStates;
 
 /// Number of tags per read.
@@ -148,7 +148,7 @@ impl ImageReader<'_> {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{Digest, ObservedStates, PAGE, TagPage, TagsQuery, query};
-    use crate::lifecycle::fixtures::{TestRegistry, digest};
+    use portolan_registry_deletion::lifecycle::fixtures::{TestRegistry, digest};
 
     fn wanted(text: &str, image: Option<Digest>, n: usize, after: Option<&str>) -> TagsQuery {
         let (text, after) = (Some(text.to_owned()), after.map(|tag| tag.parse().unwrap()));

@@ -3,11 +3,11 @@
 use super::search::{SearchWords, search};
 use super::tags::TagPage;
 use super::{RepoPrefix, TagsQuery, View, ViewError, query};
-use crate::lifecycle::fixtures::TestRegistry;
 use bytes::Bytes;
 use portolan_meta::family::Family;
 use portolan_meta::memory::MemoryState;
 use portolan_meta::view::Row;
+use portolan_registry_deletion::lifecycle::fixtures::TestRegistry;
 use portolan_replication::ObservedStates;
 use std::cell::Cell;
 

@@ -1,9 +1,9 @@
 //! Copies blobs from the nodes to the target.
 
 use super::error::BackupError;
-use crate::client::{ClientError, NodeClient};
 use parking_lot::Mutex;
 use portolan_backup::{BackupTarget, TargetWriter, blob_path};
+use portolan_cli::client::{ClientError, NodeClient};
 use portolan_meta::row::NodeRole;
 use portolan_oci::{Digest, Hasher, RepoName};
 use portolan_registry::ClusterReport;
@@ -198,7 +198,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{BackupError, BackupTarget, BlobCopier, BlobCopy, Digest, NodeClient, WantedBlob, blob_path};
-    use crate::fake_node::{error_body, serve};
+    use portolan_cli::fake_node::{error_body, serve};
     use serde_json::json;
     use std::io::{Read, Write};
     use std::net::TcpListener;

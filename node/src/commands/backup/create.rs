@@ -8,11 +8,11 @@ use super::follower::{LogFollower, LogMoment};
 use super::images::name_images;
 use super::progress::progress_bar;
 use super::session::BackupSession;
-use crate::commands::formatting::now_ms;
 use portolan_backup::{
     BackupFile, BackupRecord, StoredBlob, StoredLog, backup_folder, backup_format, backup_record_path, stored_backups,
     stored_log,
 };
+use portolan_cli::commands::formatting::now_ms;
 use portolan_meta::archive::ArchiveDecoder;
 use portolan_oci::Digest;
 use portolan_registry::rfc3339;
@@ -177,9 +177,9 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{BackupRecord, BackupSession, StateContents, backup_record_path, store_list};
-    use crate::client::NodeClient;
-    use crate::fake_node::serve;
     use portolan_backup::{BackupTarget, FORMAT, log_path};
+    use portolan_cli::client::NodeClient;
+    use portolan_cli::fake_node::serve;
     use tokio_util::sync::CancellationToken;
 
     #[tokio::test]

@@ -1,11 +1,11 @@
 //! Errors of backups.
 
-use crate::client::ClientError;
-use crate::error::CommandError;
 use portolan_backup::BackupTargetError;
+use portolan_cli::client::ClientError;
 use portolan_meta::archive::ArchiveError;
 use portolan_meta::codec::CodecError;
 use portolan_meta::view::ViewError;
+use portolan_process::error::CommandError;
 use portolan_store::StoreError;
 use portolan_units::rounded::size;
 use std::io;

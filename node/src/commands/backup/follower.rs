@@ -4,16 +4,16 @@ use super::archive::{ArchiveWriter, write_archive};
 use super::copier::{BlobCopy, WantedBlob};
 use super::error::BackupError;
 use super::session::BackupSession;
-use crate::client::ClientError;
-use crate::error::chain;
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use portolan_backup::{FORMAT, LogRecord, StoredBlob, log_path};
+use portolan_cli::client::ClientError;
 use portolan_meta::archive::{ArchiveDecoder, ArchiveFrame};
 use portolan_meta::codec::decode_proposal;
 use portolan_meta::command::Command;
 use portolan_meta::row::{Child, ChildKind};
 use portolan_oci::{Digest, RepoName};
+use portolan_process::error::chain;
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::time::Duration;
@@ -195,9 +195,9 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{BackupSession, Command, Digest, LogEntries, LogMoment};
-    use crate::client::NodeClient;
-    use crate::fake_node::{error_body, serve};
     use portolan_backup::BackupTarget;
+    use portolan_cli::client::NodeClient;
+    use portolan_cli::fake_node::{error_body, serve};
     use portolan_meta::codec::encode_proposal;
     use portolan_meta::command::{Proposal, ProposalKey};
     use portolan_meta::id::{FileId, NodeId, StoreId};

@@ -1,10 +1,10 @@
 //! `portolan backup --list`: the backups in a target, and the moments that they can restore.
 
 use super::error::BackupError;
-use crate::cli::BackupTargetArgs;
-use crate::commands::formatting::counted;
-use crate::commands::terminal::{print_line, render_table, table};
 use portolan_backup::{BackupRecord, BackupTarget, stored_backups, stored_log};
+use portolan_cli::cli::BackupTargetArgs;
+use portolan_cli::commands::formatting::counted;
+use portolan_cli::commands::terminal::{print_line, render_table, table};
 use portolan_registry::rfc3339;
 use serde::Serialize;
 

@@ -2,10 +2,10 @@
 
 use super::create::CreatedBackup;
 use super::verify::VerificationReport;
-use crate::commands::formatting::{bytes, counted};
 use crate::commands::restore::TrialResult;
-use crate::commands::terminal::{render_table, table};
 use portolan_backup::MissingBlob;
+use portolan_cli::commands::formatting::{bytes, counted};
+use portolan_cli::commands::terminal::{render_table, table};
 use portolan_registry::rfc3339;
 use serde::Serialize;
 

@@ -4,11 +4,11 @@ use super::archive::read_blob_list;
 use super::error::BackupError;
 use super::run_lease::REMOVAL_RENEWAL;
 use super::session::BackupSession;
-use crate::commands::formatting::{milliseconds, now_ms};
 use futures::{StreamExt, TryStreamExt, stream};
 use portolan_backup::{
     BackupRecord, BackupTarget, LogRecord, backup_record_path, digest_in, indexes_in, stored_backups,
 };
+use portolan_cli::commands::formatting::{milliseconds, now_ms};
 use portolan_oci::Digest;
 use std::collections::HashSet;
 use std::time::Duration;

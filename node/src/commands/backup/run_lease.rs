@@ -4,8 +4,8 @@
 //! old backups, at least one sees the other, and waits or removes nothing.
 
 use super::error::BackupError;
-use crate::commands::formatting::now_ms;
 use portolan_backup::{BackupTarget, BackupTargetError, RunRecord, run_path};
+use portolan_cli::commands::formatting::now_ms;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};

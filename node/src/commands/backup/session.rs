@@ -3,11 +3,11 @@
 use super::copier::{BlobCopier, BlobCopy, WantedBlob};
 use super::error::BackupError;
 use super::run_lease::RunLease;
-use crate::client::NodeClient;
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use portolan_backup::{BackupTarget, BackupTargetError, FORMAT, StoredBlob, TARGET_FILE, TargetRecord, digest_in};
+use portolan_cli::client::NodeClient;
 use portolan_oci::Digest;
 use std::collections::HashMap;
 use tokio_util::sync::CancellationToken;

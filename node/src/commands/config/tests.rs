@@ -1,8 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
 use super::{ORIGINS, describe_setting, load_as_at_start, render, toml_to_json};
-use crate::config::NodeConfig;
-use crate::config::report::{EffectiveSetting, effective_settings};
+use portolan_config::config::NodeConfig;
+use portolan_config::config::report::{EffectiveSetting, effective_settings};
 use serde_json::json;
 
 /// A node that creates its cluster. It needs no certificates yet.

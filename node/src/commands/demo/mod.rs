@@ -6,9 +6,9 @@ mod steps;
 mod timeline;
 
 use super::local_cluster::NodeProcesses;
-use super::terminal::{Colour, paint, print_line};
-use crate::cli::DevArgs;
-use crate::error::CommandError;
+use portolan_cli::cli::DevArgs;
+use portolan_cli::commands::terminal::{Colour, paint, print_line};
+use portolan_process::error::CommandError;
 use steps::Demo;
 
 /// The image that remains after the demo.

@@ -79,7 +79,7 @@ impl RegistryClient {
     /// # Errors
     /// Fails if the client cannot be created.
     pub(crate) fn new(address: std::net::SocketAddr) -> Result<Self, RegistryClientError> {
-        let http = crate::client::http_client(TIMEOUT)?;
+        let http = portolan_cli::client::http_client(TIMEOUT)?;
         let base = Url::parse(&format!("http://{address}/v2/")).map_err(|_| RegistryClientError::NoLocation)?;
         Ok(Self { http, base })
     }

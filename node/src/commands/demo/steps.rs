@@ -3,12 +3,12 @@
 use super::image::DemoImage;
 use super::registry::{PullResult, RegistryClient, RegistryClientError};
 use super::timeline::Timeline;
-use crate::client::NodeClient;
 use crate::commands::local_cluster::{NodePlan, NodeProcesses, wait_ready};
-use crate::commands::status::leader;
-use crate::error::CommandError;
 use futures::future::try_join_all;
+use portolan_cli::client::NodeClient;
+use portolan_cli::commands::status::leader;
 use portolan_meta::row::NodeState;
+use portolan_process::error::CommandError;
 use portolan_units::rounded;
 use std::collections::BTreeSet;
 use std::io;

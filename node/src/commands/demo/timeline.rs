@@ -1,6 +1,6 @@
 //! The timeline of the demo. It is printed immediately, or returned as JSON at the end.
 
-use crate::commands::terminal::{Colour, paint, print_line};
+use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_units::rounded;
 use serde::Serialize;
 use std::io;

@@ -1,13 +1,13 @@
 //! `portolan dev --access`: a user with the role admin, and the mode `enforce`.
 
-use crate::client::{ClientError, NodeClient};
-use crate::commands::admin_api::{ChangeRequest, request_change};
 use crate::commands::local_cluster::NodePlan;
-use crate::commands::principals::SECRETS;
-use crate::commands::roles::grant_everywhere;
-use crate::credentials::ClientCredential;
-use crate::durable_file;
-use crate::error::CommandError;
+use portolan_cli::client::{ClientError, NodeClient};
+use portolan_cli::commands::admin_api::{ChangeRequest, request_change};
+use portolan_cli::commands::principals::SECRETS;
+use portolan_cli::commands::roles::grant_everywhere;
+use portolan_cli::credentials::ClientCredential;
+use portolan_config::durable_file;
+use portolan_process::error::CommandError;
 use portolan_registry::{
     AccessChanged, AccessMode, AccessReport, AccessSettings, PrincipalChange, PrincipalRequest, Role, SecretRequest,
     SecretSettings,
@@ -130,8 +130,8 @@ mod tests {
 
     use super::{DevAdmin, enforce};
     use crate::commands::local_cluster::NodePlan;
-    use crate::fake_node::{error_body, serve};
     use parking_lot::Mutex;
+    use portolan_cli::fake_node::{error_body, serve};
     use portolan_meta::row::NodeRole;
     use serde_json::{Value, json};
     use std::path::Path;

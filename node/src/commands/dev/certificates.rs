@@ -2,7 +2,7 @@
 //! uses them again.
 
 use crate::commands::local_cluster::NodePlan;
-use crate::error::CommandError;
+use portolan_process::error::CommandError;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };

@@ -1,11 +1,11 @@
 //! The data folder of `portolan dev`: the layout of its cluster, and the configuration of each node.
 
 use super::certificates::{authority_path, node_paths};
-use crate::cli::DevArgs;
 use crate::commands::local_cluster::NodePlan;
 use crate::commands::new_node::toml_path;
-use crate::error::{CommandError, UsageError};
+use portolan_cli::cli::DevArgs;
 use portolan_meta::row::NodeRole;
+use portolan_process::error::{CommandError, UsageError};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -129,10 +129,10 @@ mod tests {
 
     use super::super::certificates;
     use super::{config, make_folders, open};
-    use crate::cli::{Cli, CliCommand, DevArgs};
     use crate::commands::local_cluster::plan;
-    use crate::config::NodeConfig;
     use clap::Parser;
+    use portolan_cli::cli::{Cli, CliCommand, DevArgs};
+    use portolan_config::config::NodeConfig;
     use portolan_meta::id::NodeId;
 
     fn args(folder: &std::path::Path, regions: &str) -> DevArgs {

@@ -8,11 +8,11 @@ mod ports;
 
 use super::demo;
 use super::local_cluster::{NodePlan, NodeProcesses, log_tail, plan, wait_ready};
-use super::terminal::print_line;
-use crate::cli::DevArgs;
-use crate::error::CommandError;
-use crate::shutdown::StopSignal;
 use access::DevAdmin;
+use portolan_cli::cli::DevArgs;
+use portolan_cli::commands::terminal::print_line;
+use portolan_process::error::CommandError;
+use portolan_process::shutdown::StopSignal;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
@@ -152,9 +152,9 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{CommandError, ExitStatus, exit_message, plan};
-    use crate::cli::{Cli, CliCommand};
-    use crate::error::NodeRecovery;
     use clap::Parser;
+    use portolan_cli::cli::{Cli, CliCommand};
+    use portolan_process::error::NodeRecovery;
     use std::os::unix::process::ExitStatusExt;
     use std::path::Path;
 

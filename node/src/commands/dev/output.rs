@@ -1,10 +1,10 @@
 //! The output of `portolan dev` when the cluster is ready.
 
 use super::access::{DevAdmin, admin_token};
-use crate::client::NodeClient;
 use crate::commands::local_cluster::NodePlan;
-use crate::commands::status::leader;
-use crate::commands::terminal::{Colour, paint, table};
+use portolan_cli::client::NodeClient;
+use portolan_cli::commands::status::leader;
+use portolan_cli::commands::terminal::{Colour, paint, table};
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;

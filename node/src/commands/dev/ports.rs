@@ -1,7 +1,7 @@
 //! Checks that the ports of `portolan dev` are free, before a node starts.
 
 use crate::commands::local_cluster::NodePlan;
-use crate::error::CommandError;
+use portolan_process::error::CommandError;
 use std::io;
 use std::net::TcpListener;
 

@@ -1,6 +1,6 @@
 //! The prefixes whose pushes need a region. A drill pushes only to a repository of its own, so it reads their settings.
 
-use crate::client::{ClientError, NodeClient};
+use portolan_cli::client::{ClientError, NodeClient};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::PolicyRow;
 use portolan_meta::row::{AckPolicy, NodeRole};

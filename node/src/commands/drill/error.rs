@@ -1,8 +1,8 @@
 //! The errors of `portolan dr drill`.
 
 use super::probe::ProbeError;
-use crate::client::ClientError;
-use crate::error::CommandError;
+use portolan_cli::client::ClientError;
+use portolan_process::error::CommandError;
 
 /// Why a drill was not carried out or not measured.
 #[derive(Debug, thiserror::Error)]

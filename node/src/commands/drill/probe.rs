@@ -1,11 +1,11 @@
 //! A registry client of one node. Each probe uses a new connection and signs in anew, like a client that has just
 //! started.
 
-use crate::client::{ClientError, NodeClient};
-use crate::request::encode;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header};
+use portolan_cli::client::{ClientError, NodeClient};
+use portolan_cli::request::encode;
 use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_oci::media_type::{OCI_CONFIG, OCI_MANIFEST};
 use portolan_oci::{Digest, ErrorBody, ManifestError, ParsedManifest, manifest};
@@ -264,8 +264,8 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{NodeClient, ProbeClient, ProbeError, ProbeImage, TrustStore};
-    use crate::credentials::ClientCredential;
-    use crate::fake_node::{ReceivedRequest, error_body, serve};
+    use portolan_cli::credentials::ClientCredential;
+    use portolan_cli::fake_node::{ReceivedRequest, error_body, serve};
     use portolan_oci::manifest;
     use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! The result of a drill: as JSON for programs, and as a Markdown page for auditors.
 
 use super::record::{Availability, Period, ProbeHistory, pull_failures};
-use crate::commands::formatting::{bytes, counted, grouped, milliseconds, prefix_label};
+use portolan_cli::commands::formatting::{bytes, counted, grouped, milliseconds, prefix_label};
 use portolan_peer::calendar::iso_date;
 use portolan_registry::{DrillReport, RegionRpo};
 use portolan_units::rounded;

@@ -3,11 +3,11 @@
 use super::error::DrillError;
 use super::probe::ProbeClient;
 use super::probes::ProbedRegion;
-use crate::client::{ClientError, NodeClient};
-use crate::error::CommandError;
-use crate::own_node::authorities_of;
 use futures::future::join_all;
+use portolan_cli::client::{ClientError, NodeClient};
+use portolan_config::own_node::authorities_of;
 use portolan_https::TrustStore;
+use portolan_process::error::CommandError;
 use portolan_registry::{ClusterReport, NodeReport};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

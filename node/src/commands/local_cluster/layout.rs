@@ -1,8 +1,8 @@
 //! Plans the names, ports, addresses and folders of the nodes of `portolan dev`. Pure.
 
-use crate::cli::DevArgs;
-use crate::error::UsageError;
+use portolan_cli::cli::DevArgs;
 use portolan_meta::row::NodeRole;
+use portolan_process::error::UsageError;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -105,7 +105,7 @@ fn check(args: &DevArgs) -> Result<(), UsageError> {
     let mut seen = BTreeSet::new();
     for region in &args.regions {
         // The name of a node is that of its region and a number, and has at most 63 characters as well.
-        if !crate::config::is_name(region) || region.len() > 58 {
+        if !portolan_config::config::is_name(region) || region.len() > 58 {
             return Err(UsageError::RegionName(region.clone()));
         }
         if !seen.insert(region) {
@@ -243,7 +243,7 @@ mod tests {
         ] {
             let nodes = plan(&args(regions, per_region, 5001), Path::new("/data")).unwrap();
             let members: Vec<_> = nodes.iter().map(|node| (node.name.clone(), node.region.clone())).collect();
-            let voters = crate::members::voters(&members);
+            let voters = portolan_server::members::voters(&members);
             assert_eq!(voters, expected, "{regions:?} x {per_region}");
         }
     }

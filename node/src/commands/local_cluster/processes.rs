@@ -1,7 +1,7 @@
 //! The processes of the nodes of `portolan dev`. They are never restarted automatically.
 
 use super::layout::NodePlan;
-use crate::error::CommandError;
+use portolan_process::error::CommandError;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::path::Path;

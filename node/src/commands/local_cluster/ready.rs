@@ -1,9 +1,9 @@
 //! Waits until the cluster is ready: it has a leader, and every node accepts pulls and pushes.
 
 use super::layout::NodePlan;
-use crate::client::{ClientError, NodeClient};
-use crate::commands::status::leader;
-use crate::error::CommandError;
+use portolan_cli::client::{ClientError, NodeClient};
+use portolan_cli::commands::status::leader;
+use portolan_process::error::CommandError;
 use std::time::Duration;
 use tokio::time::Instant;
 

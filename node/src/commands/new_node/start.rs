@@ -1,6 +1,6 @@
 //! The start of a new node, by systemd or by the operator.
 
-use crate::service_variables::{UNIT, UNIT_FOLDERS};
+use portolan_config::service_variables::{UNIT, UNIT_FOLDERS};
 use std::path::Path;
 use std::process::{Command, Stdio};
 

@@ -1,10 +1,10 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
 use super::{Membership, NewNode, NodeConfig, NodeId, NodeRole, listen_address, node_name};
-use crate::cli::{Cli, CliCommand, ClusterCommand, NewNodeArgs};
-use crate::setup::{NodeSetup, SetupTask};
 use clap::Parser;
+use portolan_cli::cli::{Cli, CliCommand, ClusterCommand, NewNodeArgs};
 use portolan_meta::row::AuthorityRow;
+use portolan_process::setup::{NodeSetup, SetupTask};
 use portolan_store::FolderIdentity;
 use portolan_trust::{Authority, CertifiedNode, NodeKey};
 use std::net::TcpListener;

@@ -1,12 +1,12 @@
 //! Repeats protective decisions in a running cluster.
 
-use crate::cli::RecoverArgs;
-use crate::client::NodeClient;
-use crate::commands::admin_api::{ChangeRequest, request_change, send_change};
-use crate::commands::decisions::render_decisions;
-use crate::commands::terminal::{confirm, print_line};
-use crate::error::CommandError;
+use portolan_cli::cli::RecoverArgs;
+use portolan_cli::client::NodeClient;
+use portolan_cli::commands::admin_api::{ChangeRequest, request_change, send_change};
+use portolan_cli::commands::decisions::render_decisions;
+use portolan_cli::commands::terminal::{confirm, print_line};
 use portolan_meta::row::DecisionRow;
+use portolan_process::error::CommandError;
 use portolan_registry::{DecisionReport, DecisionsReport, DecisionsRequest};
 use std::io::{self, IsTerminal};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The text of `portolan cluster recover`.
 
-use crate::commands::decisions::describe_loss;
-use crate::commands::formatting::{clock, counted, grouped, minute, now_ms};
-use crate::commands::terminal::{render_table, table};
+use portolan_cli::commands::decisions::describe_loss;
+use portolan_cli::commands::formatting::{clock, counted, grouped, minute, now_ms};
+use portolan_cli::commands::terminal::{render_table, table};
 use portolan_registry::{RecoveryReport, SilentVoterReport, parse_moment};
 use portolan_units::rounded;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use super::data::{RestoredData, restore_data};
 use super::plan::{RestorePlan, choose, explain};
-use crate::cli::RestoreArgs;
 use crate::commands::backup::error::BackupError;
 use crate::commands::init::NewCluster;
 use crate::commands::new_node::NewNode;
-use crate::error::{CommandError, SetupError};
 use portolan_backup::BackupTarget;
+use portolan_cli::cli::RestoreArgs;
+use portolan_process::error::{CommandError, SetupError};
 use portolan_trust::Authority;
 use std::time::SystemTime;
 

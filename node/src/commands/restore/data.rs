@@ -7,10 +7,10 @@ use super::metadata::{
     sample_images, write_rows,
 };
 use super::plan::{RestorePlan, choose};
-use crate::cli::RestoreArgs;
 use crate::commands::backup::archive::read_archive;
 use crate::commands::backup::error::BackupError;
 use portolan_backup::{BackupTarget, StoredBlob};
+use portolan_cli::cli::RestoreArgs;
 use portolan_consensus::{ReplayEnd, found_restored};
 use portolan_meta::access::settings;
 use portolan_meta::level::{DECISIONS, level};

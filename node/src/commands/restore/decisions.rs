@@ -1,8 +1,8 @@
 //! Carries the protective decisions of the latest stored state into an earlier one. Everything here blocks.
 
 use crate::commands::backup::error::BackupError;
-use crate::commands::decisions::render_decisions;
-use crate::commands::terminal::confirm;
+use portolan_cli::commands::decisions::render_decisions;
+use portolan_cli::commands::terminal::confirm;
 use portolan_consensus::{ReplayEnd, replay};
 use portolan_meta::codec::{encode, encode_proposal};
 use portolan_meta::command::{Command, DeletionCommand, Proposal, ProposalKey, RecoveryCommand};

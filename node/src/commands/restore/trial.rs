@@ -2,14 +2,14 @@
 
 use super::cluster::restore_cluster;
 use super::metadata::SampledImage;
-use crate::cli::RestoreArgs;
-use crate::client::NodeClient;
 use crate::commands::backup::error::BackupError;
 use crate::commands::local_cluster::log_tail;
 use crate::commands::new_node::NewNode;
-use crate::error::CommandError;
 use clap::Parser;
+use portolan_cli::cli::RestoreArgs;
+use portolan_cli::client::NodeClient;
 use portolan_oci::{Digest, Hasher};
+use portolan_process::error::CommandError;
 use serde::Serialize;
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File};

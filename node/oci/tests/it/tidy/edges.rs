@@ -8,13 +8,25 @@ struct CrateImports {
     folder: &'static str,
     name: &'static str,
     allowed: &'static [&'static str],
+    /// Further crates, of its own layer.
+    beside: &'static [&'static str],
+}
+
+impl CrateImports {
+    const fn and(self, beside: &'static [&'static str]) -> Self {
+        Self { beside, ..self }
+    }
+
+    fn all(&self) -> Vec<&'static str> {
+        [self.allowed, self.beside].concat()
+    }
 }
 
 const fn imports(folder: &'static str, name: &'static str, allowed: &'static [&'static str]) -> CrateImports {
-    CrateImports { folder, name, allowed }
+    CrateImports { folder, name, allowed, beside: &[] }
 }
 
-/// Crates that the binary may import.
+/// Crates that the binary and its parts may import.
 const ALL: &[&str] = &[
     "proto",
     "units",
@@ -36,8 +48,24 @@ const ALL: &[&str] = &[
     "api",
 ];
 
+/// Crates that the use cases may import.
+const BELOW_REGISTRY: &[&str] = &[
+    "units",
+    "trust",
+    "oci",
+    "meta",
+    "store",
+    "peer",
+    "auth",
+    "directory",
+    "audit",
+    "consensus",
+    "replication",
+    "sabotage",
+];
+
 /// Every crate that may import `meta` may also import `oci`, because the types of `meta` use those of `oci`.
-const ALLOWED_IMPORTS: [CrateImports; 27] = [
+const ALLOWED_IMPORTS: &[CrateImports] = &[
     // Has no code. The tests of every crate may depend on it.
     imports("node/features", "portolan-features", &[]),
     imports("proto", "portolan-proto", &[]),
@@ -57,24 +85,27 @@ const ALLOWED_IMPORTS: [CrateImports; 27] = [
     imports("node/backup", "portolan-backup", &["https", "oci"]),
     imports("node/consensus", "portolan-consensus", &["oci", "meta", "store", "trace", "peer", "sabotage"]),
     imports("node/replication", "portolan-replication", &["oci", "meta", "store", "peer", "consensus", "sabotage"]),
-    imports(
-        "node/registry",
-        "portolan-registry",
-        &[
-            "units",
-            "trust",
-            "oci",
-            "meta",
-            "store",
-            "peer",
-            "auth",
-            "directory",
-            "audit",
-            "consensus",
-            "replication",
-            "sabotage",
-        ],
-    ),
+    imports("node/registry/base", "portolan-registry-base", BELOW_REGISTRY),
+    imports("node/registry/access", "portolan-registry-access", BELOW_REGISTRY).and(&["registry-base"]),
+    imports("node/registry/deletion", "portolan-registry-deletion", BELOW_REGISTRY).and(&["registry-base"]),
+    imports("node/registry/content", "portolan-registry-content", BELOW_REGISTRY).and(&[
+        "registry-base",
+        "registry-access",
+        "registry-deletion",
+    ]),
+    imports("node/registry/cluster", "portolan-registry-cluster", BELOW_REGISTRY).and(&[
+        "registry-base",
+        "registry-access",
+        "registry-deletion",
+        "registry-content",
+    ]),
+    imports("node/registry", "portolan-registry", BELOW_REGISTRY).and(&[
+        "registry-base",
+        "registry-access",
+        "registry-deletion",
+        "registry-content",
+        "registry-cluster",
+    ]),
     imports(
         "node/testing",
         "portolan-testing",
@@ -86,7 +117,12 @@ const ALLOWED_IMPORTS: [CrateImports; 27] = [
         "portolan-api",
         &["units", "oci", "trace", "auth", "consensus", "registry", "replication", "sabotage", "testing"],
     ),
-    imports("node", "portolan", ALL),
+    imports("node/api/console", "portolan-api-console", &["units", "oci", "auth", "registry", "api"]),
+    imports("node/config", "portolan-config", ALL),
+    imports("node/process", "portolan-process", ALL).and(&["config"]),
+    imports("node/server", "portolan-server", ALL).and(&["api-console", "config", "process"]),
+    imports("node/cli", "portolan-cli", ALL).and(&["config", "process"]),
+    imports("node", "portolan", ALL).and(&["config", "process", "server", "cli"]),
     // The tests and benchmarks of whole processes do not import the crates of the node.
     imports("chaos-tests/kit", "portolan-test-kit", &["units", "oci"]),
     imports("chaos-tests", "portolan-chaos-tests", &["units", "oci", "test-kit"]),
@@ -112,9 +148,11 @@ pub(crate) fn forbidden_imports(tree: &Tree) -> Vec<Violation> {
             let is_internal = dependency == "portolan" || dependency.starts_with("portolan-");
             let short_name = dependency.strip_prefix("portolan-").unwrap_or(&dependency);
             let is_linked = manifest.get("dependencies").is_some_and(|linked| linked.get(&dependency).is_some());
-            let is_for_features = short_name == "features" && !is_linked;
-            if is_internal && !is_for_features && !entry.allowed.contains(&short_name) {
-                report(format!("{name} may not import {dependency}; it may import {:?}", entry.allowed));
+            // The tests of `api` serve the pages, too.
+            let is_for_tests =
+                !is_linked && (short_name == "features" || (folder, short_name) == ("node/api", "api-console"));
+            if is_internal && !is_for_tests && !entry.all().contains(&short_name) {
+                report(format!("{name} may not import {dependency}; it may import {:?}", entry.all()));
             }
         }
     }
@@ -153,9 +191,9 @@ mod tests {
     #[test]
     fn each_crate_follows_its_dependencies_in_the_table() {
         for (position, entry) in ALLOWED_IMPORTS.iter().enumerate() {
-            for dependency in entry.allowed {
+            for dependency in entry.all() {
                 let is_dependency =
-                    |other: &CrateImports| other.name.strip_prefix("portolan-").unwrap_or(other.name) == *dependency;
+                    |other: &CrateImports| other.name.strip_prefix("portolan-").unwrap_or(other.name) == dependency;
                 let dependency = ALLOWED_IMPORTS.iter().position(is_dependency).unwrap();
                 assert!(dependency < position, "{} imports a crate that follows it in the table", entry.name);
             }

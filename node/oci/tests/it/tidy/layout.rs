@@ -2,7 +2,7 @@
 
 use super::tree::{Tree, Violation};
 
-const FOLDERS_AND_FILES: [&str; 17] = [
+const FOLDERS_AND_FILES: [&str; 18] = [
     ".cargo",
     ".ci",
     ".config",
@@ -10,6 +10,7 @@ const FOLDERS_AND_FILES: [&str; 17] = [
     ".gitignore",
     ".clippy.toml",
     ".rustfmt.toml",
+    "CONTRIBUTING.md",
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",

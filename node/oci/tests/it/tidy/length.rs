@@ -1,10 +1,23 @@
-//! Limits the length of files and functions. Files should have at most 300 lines.
+//! Limits the length of crates, files and functions. Files should have at most 300 lines.
 
 use super::tokens::Token;
 use super::tree::{Tree, Violation};
 
+const CRATE_LINES: usize = 20_000;
 const FILE_LINES: usize = 600;
 const FUNCTION_LINES: usize = 70;
+
+/// Finds crates that are too long without their tests.
+pub(crate) fn long_crates(tree: &Tree) -> Vec<Violation> {
+    let check = |folder: &str| {
+        let sources = format!("{folder}/src/");
+        let product = tree.files.iter().filter(|(path, _)| path.starts_with(&sources) && !path.contains("/tests"));
+        let lines = product.flat_map(|(_, text)| text.lines().take_while(|line| *line != "mod tests {")).count();
+        let message = format!("{lines} lines without tests; the limit is {CRATE_LINES}");
+        (lines > CRATE_LINES).then_some(Violation { path: sources, line: 0, message })
+    };
+    tree.crates().filter_map(|(folder, _)| check(folder)).collect()
+}
 
 /// Finds files that are too long. Cargo manifests have no limit.
 pub(crate) fn long_files(tree: &Tree) -> Vec<Violation> {
@@ -78,7 +91,7 @@ fn end_of_body(tokens: &[Token]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FILE_LINES, FUNCTION_LINES, long_files, long_functions};
+    use super::{CRATE_LINES, FILE_LINES, FUNCTION_LINES, long_crates, long_files, long_functions};
     use crate::tidy::tree::Tree;
 
     #[test]
@@ -109,5 +122,14 @@ mod tests {
         }
         let two_short = format!("fn f() {{\n{0}}}\nfn g() {{\n{0}}}\n", body(FUNCTION_LINES));
         assert_eq!(long_functions(&Tree::of(&[("a.rs", &two_short)])), []);
+    }
+
+    #[test]
+    fn a_crate_is_measured_without_its_tests_and_its_nested_crates() {
+        let full = "\n".repeat(CRATE_LINES) + "mod tests {\n}\n";
+        for (further, expected) in [("a/src/b.rs", 1), ("a/src/b/tests.rs", 0), ("a/b/src/lib.rs", 0)] {
+            let tree = Tree::of(&[("a/Cargo.toml", ""), ("a/src/lib.rs", &full), (further, "\n")]);
+            assert_eq!(long_crates(&tree).len(), expected, "{further}");
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Errors of the comparison with the folder of a lost node.
 
-use crate::error::CommandError;
 use portolan_oci::Digest;
+use portolan_process::error::CommandError;
 use std::path::PathBuf;
 
 /// Why the folder of a lost node was not compared or pushed.

@@ -1,7 +1,6 @@
 //! The data folder of a lost node.
 
 use super::error::CompareError;
-use crate::error::CommandError;
 use bytes::Bytes;
 use portolan_consensus::read_stopped_node;
 use portolan_meta::manifest_tree::{for_each_group, manifests_after};
@@ -9,6 +8,7 @@ use portolan_meta::query;
 use portolan_meta::row::{Child, ChildKind, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
+use portolan_process::error::CommandError;
 use portolan_store::{DataDir, StoreConfig};
 use std::collections::BTreeMap;
 use std::io;

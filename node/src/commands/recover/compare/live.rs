@@ -2,15 +2,15 @@
 
 use super::error::CompareError;
 use super::folder::{FolderImage, FolderManifest, LostFolder};
-use crate::client::NodeClient;
-use crate::error::CommandError;
-use crate::node_connection::NodeConnection;
-use crate::request::encode;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{Method, Request, Response};
+use portolan_cli::client::NodeClient;
+use portolan_cli::node_connection::NodeConnection;
+use portolan_cli::request::encode;
 use portolan_oci::{Digest, RepoName};
+use portolan_process::error::CommandError;
 use portolan_registry::{RecoveryReport, TagHistory, TagMove, parse_moment};
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,10 +1,9 @@
 //! A temporary copy of the state of the running cluster. A 404 does not say whether an image was lost or purged, and a 200
 //! does not say whether its blobs have a copy.
 
-use crate::client::{ClientError, NodeClient};
 use crate::commands::backup::error::BackupError;
 use crate::commands::restore::metadata::{images_with, needed_blobs, write_rows};
-use crate::error::CommandError;
+use portolan_cli::client::{ClientError, NodeClient};
 use portolan_meta::decisions::{LostDecision, Remedy, lacking, unknown};
 use portolan_meta::deletion::{BlobReference, references, trashed};
 use portolan_meta::level::{DECISIONS, level};
@@ -12,6 +11,7 @@ use portolan_meta::query;
 use portolan_meta::row::{DecisionRow, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
+use portolan_process::error::CommandError;
 use portolan_store::StateDatabase;
 use std::collections::BTreeSet;
 use std::fs::Permissions;

@@ -1,0 +1,142 @@
+//! The person who has signed in: roles, password and secrets, and the command for docker.
+
+use super::address::{ACCOUNT, LOGIN, LOGOUT, ROLES, with_query};
+use super::call::PageCall;
+use super::client::ApiClient;
+use super::frame::ConsolePage;
+use super::parts::{command, empty, facts, form, hidden, password, section, submit};
+use super::principals::credentials::{create_secret, new_secret, secret_fields, secrets_table};
+use super::principals::forms::{FormOutcome, changed};
+use super::principals::grants::grants_table;
+use super::principals::kinds::{REVOKE, address, target};
+use super::principals::rights::ManagedAccess;
+use super::refusal::PageRefusal;
+use super::serve::{PageResult, get_page, post_form};
+use super::state::ConsoleState;
+use axum::Router;
+use futures::try_join;
+use http::{Method, StatusCode};
+use maud::{Markup, html};
+use portolan_api::query::encode;
+use portolan_auth::PrincipalRef;
+use portolan_registry::{GrantsReport, PrincipalChange, PrincipalKind, PrincipalReport, PrincipalSettings};
+use std::sync::Arc;
+
+/// Number of roles on the page.
+const ROWS: usize = 50;
+
+pub(crate) fn routes() -> Router<ConsoleState> {
+    Router::new().route(ACCOUNT, get_page(show).merge(post_form(change)))
+}
+
+/// `GET /ui/account`.
+async fn show(call: Arc<PageCall>) -> PageResult {
+    let Some(own) = call.identity.principal() else {
+        let sign_in = with_query(LOGIN, &[("next", ACCOUNT)]);
+        let content = html! {
+            p { "You have not signed in. You see what everybody may see." }
+            p { a href=(sign_in) { "Sign in" } }
+        };
+        return Ok(ConsolePage::new("Your account", content).into());
+    };
+    Ok(page(&call, own, &FormOutcome::default()).await?.into())
+}
+
+/// `POST /ui/account`. The field `change` says which form it is. A stolen session must not create lasting credentials,
+/// so the API verifies the password again.
+async fn change(call: Arc<PageCall>) -> PageResult {
+    let Some(own) = call.identity.principal() else {
+        return Err(PageRefusal::new(StatusCode::UNAUTHORIZED, "sign in first"));
+    };
+    // People without a password here have proved who they are at their identity provider.
+    let current = call.form.get("current");
+    let api = current.map_or_else(|| call.api.clone(), |current| call.api.with_password(&own.name, current));
+    let answer = if call.form.get("change") == Some("password") {
+        set_password(&call, &api, own).await
+    } else {
+        create_secret(&call, &api, None).await.map(|change| new_secret(&call, &change, ACCOUNT))
+    };
+    match answer {
+        Ok(answer) => Ok(answer.into()),
+        Err(refusal) => Ok(page(&call, own, &FormOutcome::refused(&refusal)).await?.into()),
+    }
+}
+
+async fn set_password(call: &PageCall, api: &ApiClient, own: &PrincipalRef) -> Result<ConsolePage, PageRefusal> {
+    let password = call.form.get("password").map(str::to_owned);
+    let settings = PrincipalSettings { password, ..PrincipalSettings::default() };
+    let change = api.change::<PrincipalChange>(Method::PUT, &target(own.kind, &own.name), &settings).await?;
+    let content = html! {
+        (changed(&html! { p { "Your password is changed. All of your sign-ins have ended." } }, &change.unconfirmed))
+        p { a href=(with_query(LOGIN, &[("next", ACCOUNT)])) { "Sign in with the new password" } }
+    };
+    Ok(ConsolePage::new("Your account", content))
+}
+
+async fn page(call: &PageCall, own: &PrincipalRef, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
+    let name = &*own.name;
+    let (account, granted) = (target(own.kind, name), format!("roles?n={ROWS}&principal={}", encode(name)));
+    let (report, roles) =
+        try_join!(call.api.read::<PrincipalReport>(&account), call.api.read::<GrantsReport>(&granted))?;
+    let (managed, now_ms) = (ManagedAccess::of(call).await, call.registry.now_ms());
+    // Robots cannot revoke their own secrets.
+    let revocation = (own.kind == PrincipalKind::User).then(|| format!("{}{REVOKE}", address(own.kind, name)));
+    let content = html! {
+        (facts(&[("Name", html! { (name) }), ("Signed in with", html! { (call.identity.proof.to_string()) })]))
+        (form(LOGOUT, &submit("Sign out")))
+        (section("Use docker", &html! {
+            p { "Sign in on your machine, with the same password or secret:" }
+            (command(&format!("docker login {} -u {name}", call.host())))
+        }))
+        (section("Your roles", &own_roles(&report, &roles, &grants_table(&roles.grants, &managed, now_ms))))
+        (section("Your secrets", &html! {
+            p { "Programs and machines sign in with a secret, so that they do not need your password." }
+            (secrets_table(&report.secrets, revocation.as_deref(), now_ms))
+        }))
+        @if !call.registry.access.is_cut_off() { (credentials(call, outcome, &report)) }
+    };
+    Ok(outcome.page("Your account", &content))
+}
+
+fn own_roles(report: &PrincipalReport, roles: &GrantsReport, table: &Markup) -> Markup {
+    let others = report.groups.iter().map(String::as_str).chain(["signed-in", "anyone"]);
+    html! {
+        @if roles.grants.is_empty() {
+            (empty("You have no roles of your own.", &html! {
+                p { "If you need one, ask an admin or the maintainer of a repository." }
+            }))
+        } @else {
+            (table)
+        }
+        p {
+            "You also have the roles of:"
+            @for name in others.take(ROWS) { " " a href=(with_query(ROLES, &[("principal", name)])) { (name) } }
+        }
+    }
+}
+
+/// The forms for a new secret and a new password. Only users may change their credentials.
+fn credentials(call: &PageCall, outcome: &FormOutcome, report: &PrincipalReport) -> Markup {
+    let current = html! {
+        @if report.has_password { (password("Your current password", "current", "current-password")) }
+    };
+    let is_user = report.kind == PrincipalKind::User;
+    html! {
+        @if is_user && (report.has_password || report.provider.is_some()) {
+            (section("New secret", &form(ACCOUNT, &html! {
+                (hidden("change", "secret"))
+                (secret_fields(call, outcome, &report.secrets))
+                (current)
+                (submit("Create a secret"))
+            })))
+        }
+        @if is_user && report.has_password {
+            (section("New password", &form(ACCOUNT, &html! {
+                (hidden("change", "password"))
+                (current)
+                (password("New password", "password", "new-password"))
+                (submit("Change the password"))
+            })))
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Parts that the pages about repositories share, and what their forms have in common.
+
+use super::address::{HOME, LOGIN, REPOS, TRASH, image, repo, settings, trash, with_query};
+use super::call::PageCall;
+use super::parts::{Tone, command, copy_button, counted, crumbs, mark, notice, table, tabs};
+use super::refusal::PageRefusal;
+use super::serve::reasons;
+use http::StatusCode;
+use maud::{Markup, html};
+use portolan_api::query::Query;
+use portolan_auth::Action;
+use portolan_oci::ParseError;
+use portolan_registry::{AccessMode, FolderSummary, ImageRef};
+
+/// Maximum number of images in a form.
+const MOST_IMAGES: usize = 100;
+/// Maximum number of names in a sentence.
+const MOST_NAMES: usize = 10;
+/// The API counts no further repositories below a folder.
+const MOST_BELOW: u64 = 1_000;
+
+/// What happened to an image of a form.
+pub(crate) type ImageOutcome<T> = (ImageRef, Result<T, PageRefusal>);
+
+/// The way to a repository or a folder, or to all repositories if the name is empty. `page`: the title of another page
+/// about it.
+pub(crate) fn path(name: &str, page: Option<&str>) -> Markup {
+    let ends = name.match_indices('/').map(|(end, _)| end).chain((!name.is_empty()).then_some(name.len()));
+    let folders = ends.map(|end| (name[..end].rsplit('/').next().unwrap_or_default(), repo(&name[..end])));
+    let first = [("Images", HOME.to_owned())];
+    let entries = first.into_iter().chain(folders).chain(page.map(|page| (page, String::new())));
+    crumbs(&entries.collect::<Vec<_>>())
+}
+
+/// The pages about a repository. `current`: the beginning of the address of this one.
+pub(crate) fn views(name: &str, current: &str) -> Markup {
+    let entries = [
+        ("Images", repo(name), current == REPOS),
+        ("Deleted images", trash(name), current == TRASH),
+        ("Settings and size", settings(name), false),
+    ];
+    tabs("Pages about the repository", &entries)
+}
+
+/// Folders and repositories with links to them.
+pub(crate) fn folder_table(folders: &[FolderSummary]) -> Markup {
+    let row = |folder: &FolderSummary| {
+        vec![html! { a href=(repo(&folder.name)) { (folder.name) } }, html! { (folder_contents(folder)) }]
+    };
+    table("Repositories", &["Name", "Contents"], &folders.iter().map(row).collect::<Vec<_>>())
+}
+
+fn folder_contents(folder: &FolderSummary) -> String {
+    let more = if folder.below >= MOST_BELOW { "at least " } else { "" };
+    let below = format!("{more}{}", counted(folder.below, "repository"));
+    match (folder.is_repository, folder.below) {
+        (true, 0) => "images".to_owned(),
+        (true, _) => format!("images, and {below} below"),
+        (false, _) => below,
+    }
+}
+
+/// Whether the person may push to a repository now.
+pub(crate) fn may_push(call: &PageCall, name: &str) -> bool {
+    let action = |image: ImageRef| Action::PutManifest { repo: image.repo, reference: image.reference };
+    first_image(name).parse::<ImageRef>().is_ok_and(|image| call.may(&action(image), ""))
+}
+
+fn first_image(repo: &str) -> String {
+    format!("{repo}:v1")
+}
+
+/// What leads to the first image of a repository: the commands that push one, if the person may do that now.
+pub(crate) fn first_push(call: &PageCall, name: &str) -> Markup {
+    html! {
+        @if call.registry.access.is_cut_off() {
+            p { "Images can be pushed when a leader answers again." }
+        } @else if may_push(call, name) {
+            p { "Push an image, such as busybox:" }
+            (push_commands(call.host(), &first_image(name), call.registry.access.mode()))
+        } @else if call.is_signed_in() {
+            p { "To push images, you need the role writer. Ask an admin or the maintainer of a repository." }
+        } @else {
+            p { a href=(with_query(LOGIN, &[("next", call.target.as_str())])) { "Sign in" } " to push images." }
+        }
+    }
+}
+
+/// Commands that work as they are, also on a new machine.
+fn push_commands(host: &str, reference: &str, mode: AccessMode) -> Markup {
+    html! {
+        @if mode == AccessMode::Enforce { (command(&format!("docker login {host}"))) }
+        (command("docker pull busybox"))
+        (command(&format!("docker tag busybox {host}/{reference}")))
+        (command(&format!("docker push {host}/{reference}")))
+    }
+}
+
+/// The command that pulls an image. `artifact_type`: container images have none, and docker pulls only them.
+pub(crate) fn pull_command(name: &str, artifact_type: Option<&str>) -> String {
+    format!("{} pull {name}", if artifact_type.is_some() { "oras" } else { "docker" })
+}
+
+/// A link to an image, and a button that copies the command that pulls it.
+pub(crate) fn image_link(host: &str, reference: &str, text: &str, artifact_type: Option<&str>) -> Markup {
+    let command = pull_command(&format!("{host}/{reference}"), artifact_type);
+    html! { a href=(image(reference)) { (text) } " " span.copy { (copy_button(&command)) } }
+}
+
+/// Names separated by commas. Of many, only the first ones.
+pub(crate) fn listed<T: AsRef<str>>(names: &[T]) -> String {
+    let shown: Vec<&str> = names.iter().take(MOST_NAMES).map(AsRef::as_ref).collect();
+    match names.len().saturating_sub(MOST_NAMES) {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+/// The images in the fields `image` of a form or an address.
+pub(crate) fn selected_images(fields: &Query) -> Result<Vec<ImageRef>, PageRefusal> {
+    let invalid = |reason: String| PageRefusal::new(StatusCode::BAD_REQUEST, reason);
+    let images: Result<Vec<ImageRef>, ParseError> = fields.all("image").map(str::parse).collect();
+    let images = images.map_err(|error| invalid(error.to_string()))?;
+    match images.len() {
+        ..=MOST_IMAGES => Ok(images),
+        many => Err(invalid(format!("{many} images are selected; select at most {MOST_IMAGES}"))),
+    }
+}
+
+/// The refusal that all further images of a form would get as well, each perhaps after a long wait: nobody has signed
+/// in, or the cluster has no leader.
+pub(crate) fn general_refusal<T>(outcomes: &[ImageOutcome<T>]) -> Option<&PageRefusal> {
+    let (_, last) = outcomes.last()?;
+    let is_general =
+        |refusal: &&PageRefusal| matches!(refusal.status, StatusCode::UNAUTHORIZED | StatusCode::SERVICE_UNAVAILABLE);
+    last.as_ref().err().filter(is_general)
+}
+
+/// What a form has done with each image. `done`: the word for success, such as `deleted`. Fails if the form could not
+/// change anything for a general reason.
+pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Markup>]) -> Result<Markup, PageRefusal> {
+    if let Some(refusal) = general_refusal(&outcomes[..outcomes.len().min(1)]) {
+        return Err(refusal.clone());
+    }
+    let successes = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).count();
+    let tone = if successes == outcomes.len() { Tone::Good } else { Tone::Bad };
+    let row = |(image, outcome): &ImageOutcome<Markup>| {
+        let outcome = match outcome {
+            Ok(details) => html! { (mark(Tone::Good, done)) " " (details) },
+            Err(refusal) => html! { (mark(Tone::Bad, &format!("not {done}"))) (reasons(refusal)) },
+        };
+        vec![html! { (image.to_string()) }, outcome]
+    };
+    Ok(html! {
+        (notice(tone, &html! { p { (successes) " of " (outcomes.len()) " " (done) } }))
+        (table("Result", &["Image", "Result"], &outcomes.iter().map(row).collect::<Vec<_>>()))
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{
+        AccessMode, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, StatusCode, folder_contents,
+        general_refusal, html, image_link, listed, outcome_table, path, push_commands, selected_images,
+    };
+
+    #[test]
+    fn the_way_to_a_page_has_a_link_to_each_folder() {
+        let html = path("team/app", Some("Deleted images")).into_string();
+        for expected in [
+            "<a href=\"/ui/\">Images</a>",
+            "<a href=\"/ui/repos/team\">team</a>",
+            "<a href=\"/ui/repos/team/app\">app</a>",
+            "<span aria-current=\"page\">Deleted images</span>",
+        ] {
+            assert!(html.contains(expected), "{expected}: {html}");
+        }
+        assert!(path("team/app", None).into_string().contains("<span aria-current=\"page\">app</span>"));
+        assert_eq!(path("", Some("Settings")).into_string().matches("<li>").count(), 2);
+    }
+
+    #[test]
+    fn a_folder_says_what_it_contains() {
+        for (is_repository, below, expected) in [
+            (true, 0, "images"),
+            (true, 1, "images, and 1 repository below"),
+            (false, 2, "2 repositories"),
+            (false, 1_000, "at least 1,000 repositories"),
+        ] {
+            let folder = FolderSummary { name: "team".to_owned(), is_repository, below };
+            assert_eq!(folder_contents(&folder), expected);
+        }
+    }
+
+    #[test]
+    fn the_first_push_needs_no_image_on_the_machine() {
+        let commands = |mode| push_commands("eu.reg", "team/app:v1", mode).into_string();
+        let login = "<code>docker login eu.reg</code>";
+        let html = commands(AccessMode::Enforce);
+        for expected in [login, "<code>docker pull busybox</code>", "<code>docker push eu.reg/team/app:v1</code>"] {
+            assert!(html.contains(expected), "{expected}: {html}");
+        }
+        assert!(!commands(AccessMode::Open).contains(login), "everybody may push");
+    }
+
+    #[test]
+    fn the_button_beside_an_image_copies_the_command_that_pulls_it() {
+        for (artifact_type, expected) in [(None, "docker pull eu.reg/a:v1"), (Some("x/y"), "oras pull eu.reg/a:v1")] {
+            let html = image_link("eu.reg", "a:v1", "v1", artifact_type).into_string();
+            assert!(html.contains("href=\"/ui/images/a:v1\">v1</a>"), "{html}");
+            assert!(html.contains(&format!("data-copy=\"{expected}\"")), "{html}");
+        }
+    }
+
+    #[test]
+    fn long_lists_are_cut() {
+        assert_eq!(listed(&["a", "b"]), "a, b");
+        assert!(listed(&["a"; 15]).ends_with("a, a and 5 more"));
+    }
+
+    #[test]
+    fn a_form_selects_a_limited_number_of_valid_images() {
+        let selected = |text: &str| selected_images(&Query::parse(text)).map(|images| images.len());
+        assert_eq!(selected("image=team%2Fapp%3Av1&image=b@sha256:zz").unwrap_err().status, StatusCode::BAD_REQUEST);
+        assert_eq!(selected("image=team%2Fapp%3Av1&other=%3Cb%3E&image=b"), Ok(2));
+        assert_eq!(selected(&"image=a&".repeat(MOST_IMAGES)), Ok(MOST_IMAGES));
+        let refusal = selected(&"image=a&".repeat(MOST_IMAGES + 1)).unwrap_err();
+        assert_eq!(refusal.message, "101 images are selected; select at most 100");
+    }
+
+    #[test]
+    fn each_image_has_its_own_result() {
+        let outcome = |status| -> ImageOutcome<Markup> {
+            ("a:v1".parse().unwrap(), Err(PageRefusal::new(status, "held as <prod>")))
+        };
+        let done = || -> ImageOutcome<Markup> { ("b:v1".parse().unwrap(), Ok(html! {})) };
+        let html = outcome_table("deleted", &[outcome(StatusCode::METHOD_NOT_ALLOWED), done()]).unwrap().into_string();
+        for expected in ["1 of 2 deleted", "not deleted", "held as &lt;prod&gt;", "b:v1"] {
+            assert!(html.contains(expected), "{expected}: {html}");
+        }
+        let without_leader = StatusCode::SERVICE_UNAVAILABLE;
+        assert!(general_refusal(&[done(), outcome(without_leader)]).is_some());
+        assert!(general_refusal(&[done(), outcome(StatusCode::NOT_FOUND)]).is_none());
+        assert_eq!(outcome_table("deleted", &[outcome(without_leader)]).unwrap_err().status, without_leader);
+    }
+}

@@ -1,0 +1,360 @@
+//! A repository with its tags, or a folder of repositories. A name can be both.
+
+use super::address::{DELETE, REPOS, repo, settings, trash, with_query};
+use super::call::PageCall;
+use super::frame::ConsolePage;
+use super::parts::{
+    Tone, command, counted, cut, empty, field, filter, live_table, mark, next_page, remove, section, select_all,
+    select_row, short_digest, size, submit, unbroken,
+};
+use super::refusal::PageRefusal;
+use super::repo_parts::{first_push, folder_table, image_link, path, pull_command, views};
+use super::serve::{PageResult, get_page};
+use super::state::ConsoleState;
+use super::times::time;
+use axum::Router;
+use http::StatusCode;
+use maud::{Markup, html};
+use portolan_api::query::encode;
+use portolan_auth::{Action, AdminResource};
+use portolan_oci::{RepoName, Tag};
+use portolan_registry::{CopyState, FoldersReport, OpenEnum, TagRegion, TagSummary, TagsReport};
+use std::sync::Arc;
+
+/// Number of tags on a page.
+const TAGS: &str = "50";
+/// Number of repositories on the page of a folder.
+const FOLDERS: &str = "60";
+/// Number of repositories on a page that has tags, too.
+const FOLDERS_BESIDE_TAGS: usize = 10;
+/// Number of platforms in a row.
+const PLATFORMS: usize = 2;
+/// Number of regions that have a mark of their own in a row.
+const REGIONS: usize = 4;
+
+/// The marks of a tag.
+const SIGNED: &str = "signed";
+const THERE: &str = "there";
+const ON_ITS_WAY: &str = "on its way";
+const MISSING: &str = "missing";
+const STREAMED: &str = "streamed";
+
+const COLUMNS: [&str; 7] = ["Tag", "Digest", "Content", "Size", "Pushed", "Last pull", "Copies"];
+
+pub(crate) fn routes() -> Router<ConsoleState> {
+    Router::new().route(&format!("{REPOS}{{*name}}"), get_page(show))
+}
+
+/// What a page shows of a repository.
+struct TagListQuery<'a> {
+    name: &'a str,
+    /// Part of the tags.
+    text: &'a str,
+    /// Last tag of the page before.
+    after: &'a str,
+}
+
+impl TagListQuery<'_> {
+    /// Whether the page begins with the newest tag.
+    const fn is_from_start(&self) -> bool {
+        self.text.is_empty() && self.after.is_empty()
+    }
+}
+
+/// `GET /ui/repos/NAME[?q=][&after=][&below=]`. `after` continues the tags, `below` the list of repositories.
+async fn show(call: Arc<PageCall>) -> PageResult {
+    let name = call.below(REPOS);
+    let [text, after, below] = ["q", "after", "below"].map(|key| call.query.get(key).unwrap_or_default().trim());
+    let query = TagListQuery { name: name.trim_end_matches('/'), text, after };
+    let (folders, tags) = tokio::try_join!(read_folders(&call, &query, below), read_tags(&call, &query))?;
+    let tags = match tags {
+        // The API says why there is nothing.
+        None if folders.is_none() => Some(call.api.read(&tags_target(&query)).await?),
+        tags => tags,
+    };
+    let list = match &tags {
+        Some(report) if report.tags.is_empty() => no_tags(&call, &query),
+        Some(report) => tag_list(&query, report, (call.host(), call.registry.now_ms()), may_delete(&call, report)),
+        None if call.may_read(AdminResource::Lifecycle, &format!("prefix={}", encode(query.name))) => {
+            html! { p { a href=(settings(query.name)) { "Settings and size of the repositories below" } } }
+        }
+        None => html! {},
+    };
+    let content = html! {
+        (path(query.name, None))
+        @if tags.is_some() { (views(query.name, REPOS)) }
+        (list)
+        @if let Some(folders) = folders { (folder_list(query.name, folders, tags.is_some())) }
+    };
+    Ok(ConsolePage::new(query.name, content).into())
+}
+
+fn tags_target(query: &TagListQuery<'_>) -> String {
+    with_query("tags", &[("repo", query.name), ("n", TAGS), ("q", query.text), ("after", query.after)])
+}
+
+/// Returns `None` if the name is only a folder, or if the person may only read repositories below it.
+async fn read_tags(call: &PageCall, query: &TagListQuery<'_>) -> Result<Option<TagsReport>, PageRefusal> {
+    if !call.may_read(AdminResource::Tags, &format!("repo={}", encode(query.name))) {
+        return Ok(None);
+    }
+    if_known(call.api.read(&tags_target(query)).await)
+}
+
+/// Returns `None` if there are no repositories below. Later pages of the tags, and those with a filter, leave them out.
+async fn read_folders(
+    call: &PageCall,
+    query: &TagListQuery<'_>,
+    after: &str,
+) -> Result<Option<FoldersReport>, PageRefusal> {
+    if !query.is_from_start() {
+        return Ok(None);
+    }
+    let target = with_query("folders", &[("prefix", query.name), ("n", FOLDERS), ("after", after)]);
+    let report: Option<FoldersReport> = if_known(call.api.read(&target).await)?;
+    Ok(report.filter(|report| !report.folders.is_empty()))
+}
+
+/// Leaves out a part of the page that does not exist, or that no leader can confirm. The other part may be known.
+fn if_known<T>(report: Result<T, PageRefusal>) -> Result<Option<T>, PageRefusal> {
+    match report {
+        Err(refusal) if matches!(refusal.status, StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE) => Ok(None),
+        report => report.map(Some),
+    }
+}
+
+fn folder_list(name: &str, report: FoldersReport, has_tags: bool) -> Markup {
+    let FoldersReport { mut folders, mut next, .. } = report;
+    if has_tags && folders.len() > FOLDERS_BESIDE_TAGS {
+        folders.truncate(FOLDERS_BESIDE_TAGS);
+        next = folders.last().map(|last| last.name.clone());
+    }
+    section(
+        "Repositories below",
+        &html! {
+            (folder_table(&folders))
+            @if let Some(next) = next {
+                p { a href=(with_query(&repo(name), &[("below", &next)])) { "More repositories" } }
+            }
+        },
+    )
+}
+
+fn no_tags(call: &PageCall, query: &TagListQuery<'_>) -> Markup {
+    if query.is_from_start() {
+        let deleted = html! { p { a href=(trash(query.name)) { "Show deleted images" } } };
+        return empty("There are no tags.", &html! { (first_push(call, query.name)) (deleted) });
+    }
+    let title = match query.text {
+        "" => "There are no further tags.".to_owned(),
+        text => format!("No tag contains “{text}”."),
+    };
+    empty(&title, &html! { p { a href=(repo(query.name)) { "Show all tags" } } })
+}
+
+/// Whether the person may delete the tags of the repository.
+fn may_delete(call: &PageCall, report: &TagsReport) -> bool {
+    let first: Option<(RepoName, Tag)> =
+        report.tags.first().and_then(|first| Some((report.repository.parse().ok()?, first.tag.parse().ok()?)));
+    first.is_some_and(|(repo, tag)| call.may(&Action::DeleteTag { repo, tag }, ""))
+}
+
+fn tag_list(query: &TagListQuery<'_>, report: &TagsReport, (host, now_ms): (&str, u64), may_delete: bool) -> Markup {
+    let rows: Vec<_> = report.tags.iter().map(|tag| tag_row(report, tag, (host, now_ms), may_delete)).collect();
+    let tags = live_table("Tags", &COLUMNS, &rows);
+    let address = repo(query.name);
+    html! {
+        @if let Some(newest) = report.tags.first().filter(|_| query.is_from_start()) {
+            @let name = format!("{host}/{}:{}", report.repository, newest.tag);
+            (command(&pull_command(&name, newest.artifact_type.as_deref())))
+        }
+        @if !query.is_from_start() || report.next.is_some() {
+            (filter(&address, &html! {
+                (field("Part of the tag", "q", query.text, &counted(report.total, "tag")))
+                (submit("Filter tags"))
+            }))
+        }
+        @if may_delete {
+            (filter(DELETE, &html! { (select_all("image")) (tags) p { (remove("Delete selected tags…")) } }))
+        } @else {
+            (tags)
+        }
+        (legend(&report.tags))
+        @if let Some(next) = &report.next {
+            (next_page(&with_query(&address, &[("q", query.text), ("after", next)])))
+        }
+    }
+}
+
+/// A row with its id.
+fn tag_row(
+    report: &TagsReport,
+    tag: &TagSummary,
+    (host, now_ms): (&str, u64),
+    may_delete: bool,
+) -> (String, Vec<Markup>) {
+    let reference = format!("{}:{}", report.repository, tag.tag);
+    let name = html! {
+        @if may_delete { (select_row("image", &reference)) " " }
+        (image_link(host, &reference, &tag.tag, tag.artifact_type.as_deref()))
+        @if tag.signatures > 0 { " " (mark(Tone::Good, SIGNED)) }
+    };
+    let pulled = tag.pulled_at.as_ref().map_or_else(|| html! { "–" }, |at| time(at, now_ms));
+    let cells = vec![
+        name,
+        short_digest(&tag.digest.to_string()),
+        tag_content(tag),
+        html! { (size(tag.bytes)) },
+        time(&tag.pushed_at, now_ms),
+        pulled,
+        copies(&tag.regions),
+    ];
+    (format!("tag-{}", tag.tag), cells)
+}
+
+fn tag_content(tag: &TagSummary) -> Markup {
+    if let Some(found) = &tag.artifact_type {
+        return html! { code { (cut(found)) } };
+    }
+    let more = tag.platforms.len().saturating_sub(PLATFORMS);
+    let all = tag.platforms.join(", ");
+    html! {
+        div title=[(more > 0).then(|| cut(&all))] {
+            @if tag.platforms.is_empty() { "–" }
+            @for platform in tag.platforms.iter().take(PLATFORMS) { (unbroken(platform)) " " }
+            @if more > 0 { "+" (more) }
+        }
+    }
+}
+
+/// The copies in each region, or a summary of them if there are many regions.
+fn copies(regions: &[TagRegion]) -> Markup {
+    let states: Vec<_> = regions.iter().map(|region| (region.region.as_str(), copy_state(&region.copies))).collect();
+    if states.len() <= REGIONS {
+        return html! {
+            @if states.is_empty() { "–" }
+            @for (region, (tone, word)) in states { (region_mark(tone, region, &format!("{region}: {word}"))) " " }
+        };
+    }
+    let count = |wanted: Tone| states.iter().filter(|(_, (tone, _))| *tone == wanted).count();
+    let tone = [Tone::Bad, Tone::Busy].into_iter().find(|tone| count(*tone) > 0).unwrap_or(Tone::Good);
+    let all = states.iter().map(|(region, (_, word))| format!("{region}: {word}")).collect::<Vec<_>>().join(", ");
+    region_mark(tone, &format!("{} of {} regions", count(Tone::Good), states.len()), &all)
+}
+
+/// A mark whose state is a word for everybody who cannot see its symbol.
+fn region_mark(tone: Tone, word: &str, meaning: &str) -> Markup {
+    html! { span role="img" aria-label=(meaning) title=(meaning) { (mark(tone, word)) } }
+}
+
+fn copy_state(copies: &OpenEnum<CopyState>) -> (Tone, &str) {
+    match copies {
+        OpenEnum::Known(CopyState::Complete) => (Tone::Good, THERE),
+        OpenEnum::Known(CopyState::Arriving) => (Tone::Busy, ON_ITS_WAY),
+        OpenEnum::Known(CopyState::Missing) => (Tone::Bad, MISSING),
+        OpenEnum::Known(CopyState::Streamed) => (Tone::Idle, STREAMED),
+        OpenEnum::Unknown(word) => (Tone::Idle, word.as_str()),
+    }
+}
+
+/// What the marks mean.
+fn legend(tags: &[TagSummary]) -> Markup {
+    let states = [(Tone::Good, THERE), (Tone::Busy, ON_ITS_WAY), (Tone::Bad, MISSING), (Tone::Idle, STREAMED)];
+    let is_missing = |tag: &TagSummary| tag.regions.iter().any(|region| region.copies == CopyState::Missing);
+    html! {
+        p { "Copies in each region: " @for (tone, word) in states { (mark(tone, word)) " " } }
+        @if tags.iter().any(is_missing) {
+            p { "Of a missing image, a part has no copy in any region. Push the image again." }
+        }
+        @if tags.iter().any(|tag| tag.signatures > 0) {
+            p { (mark(Tone::Good, SIGNED)) " The image has a signature. The registry does not verify it." }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CopyState, OpenEnum, TagListQuery, TagRegion, TagSummary, TagsReport, copies, tag_list};
+    use portolan_oci::Digest;
+
+    const HOSTILE: &str = "<script>alert(1)</script>";
+
+    fn summary(tag: &str, artifact_type: Option<&str>, platforms: &[&str]) -> TagSummary {
+        TagSummary {
+            tag: tag.to_owned(),
+            digest: Digest::sha256_of(tag.as_bytes()),
+            artifact_type: artifact_type.map(str::to_owned),
+            platforms: platforms.iter().map(|&platform| platform.to_owned()).collect(),
+            bytes: 1_500_000,
+            pushed_at: "2025-11-21T11:20:31.999Z".to_owned(),
+            pushed_by: HOSTILE.to_owned(),
+            pulled_at: None,
+            signatures: 1,
+            attached: 0,
+            regions: regions(&[CopyState::Complete, CopyState::Missing]),
+        }
+    }
+
+    fn regions(states: &[CopyState]) -> Vec<TagRegion> {
+        let region = |(at, state): (usize, &CopyState)| TagRegion { region: format!("r{at}"), copies: (*state).into() };
+        states.iter().enumerate().map(region).collect()
+    }
+
+    fn list(tags: Vec<TagSummary>, text: &str, may_delete: bool) -> String {
+        let query = TagListQuery { name: "team/app", text, after: "" };
+        let report = TagsReport { repository: "team/app".to_owned(), total: 70, tags, next: Some("v1".to_owned()) };
+        tag_list(&query, &report, ("eu.reg:5000", 0), may_delete).into_string()
+    }
+
+    #[test]
+    fn the_list_begins_with_the_command_that_pulls_the_newest_tag() {
+        let images =
+            || vec![summary("v2", None, &["linux/amd64", "linux/arm64", "linux/arm/v7"]), summary("v1", None, &[])];
+        let html = list(images(), "", false);
+        for expected in [
+            "docker pull eu.reg:5000/team/app:v2<",
+            "data-copy=\"docker pull eu.reg:5000/team/app:v1\"",
+            "<tr id=\"tag-v1\" role=\"row\" data-live>",
+            "<a href=\"/ui/images/team/app:v1\">v1</a>",
+            ">linux/arm64</code> +1</div>",
+            "1.5 MB",
+            "70 tags",
+            "The registry does not verify it.",
+            "Push the image again.",
+            "href=\"/ui/repos/team/app?after=v1\"",
+        ] {
+            assert!(html.contains(expected), "{expected}: {html}");
+        }
+        assert!(!html.contains("/ui/delete"), "{html}");
+        let html = list(images(), "v", true);
+        assert!(!html.contains(">docker pull") && html.contains("?q=v&amp;after=v1\""), "{html}");
+        assert!(html.contains("action=\"/ui/delete\"") && html.contains("value=\"team/app:v1\""), "{html}");
+    }
+
+    #[test]
+    fn texts_of_clients_are_shown_as_text() {
+        let html =
+            list(vec![summary("javascript", Some(HOSTILE), &[]), summary("v1", None, &[HOSTILE])], HOSTILE, true);
+        assert!(html.contains("<code>&lt;script&gt;alert(1)&lt;/script&gt;</code>"), "{html}");
+        assert!(!html.contains("<script") && html.contains("oras pull eu.reg:5000/team/app:javascript"), "{html}");
+    }
+
+    #[test]
+    fn copies_have_a_word_for_each_region_or_a_summary() {
+        use CopyState::{Arriving, Complete, Missing, Streamed};
+        let html = copies(&regions(&[Complete, Arriving, Missing, Streamed])).into_string();
+        for expected in ["r0: there", "r1: on its way", "r2: missing", "r3: streamed"] {
+            assert!(html.contains(&format!("aria-label=\"{expected}\"")), "{expected}: {html}");
+        }
+        for (states, class, text) in [
+            ([Complete, Complete, Streamed, Complete, Complete], "mark good", "4 of 5 regions"),
+            ([Complete, Arriving, Complete, Complete, Complete], "mark busy", "4 of 5 regions"),
+            ([Missing, Arriving, Complete, Complete, Complete], "mark bad", "3 of 5 regions"),
+        ] {
+            let html = copies(&regions(&states)).into_string();
+            assert!(html.contains(class) && html.contains(text) && html.contains("r4: there"), "{html}");
+        }
+        let newer = TagRegion { region: "r".to_owned(), copies: OpenEnum::Unknown("moving".to_owned()) };
+        assert!(copies(&[newer]).into_string().contains("r: moving"));
+    }
+}

@@ -1,0 +1,219 @@
+//! The roles of users, robots and groups, with forms that grant and revoke them, and the reason for a permission.
+
+use super::address::{ROLES, with_query};
+use super::call::PageCall;
+use super::frame::ConsolePage;
+use super::parts::{Tone, choice, field, filter, form, hidden, next_page, notice, remove, section, submit};
+use super::principals::credentials::{lifetime, lifetime_field};
+use super::principals::forms::{FormOutcome, changed, invalid};
+use super::principals::grants::{REVOKE_ROLE, grants_table, place, revoke_link};
+use super::principals::kinds::access_tabs;
+use super::principals::rights::ManagedAccess;
+use super::refusal::PageRefusal;
+use super::serve::{PageResult, get_page, post_form, reasons};
+use super::state::ConsoleState;
+use axum::Router;
+use http::{Method, StatusCode};
+use maud::{Markup, html};
+use portolan_api::query::encode;
+use portolan_registry::{
+    Explanation, GrantReport, GrantRequest, GrantsChange, GrantsReport, RepoAction, RepoPrefix, Role, UnknownRole,
+};
+use std::sync::Arc;
+
+/// Rows of the table.
+const ROWS: usize = 50;
+
+pub(crate) fn routes() -> Router<ConsoleState> {
+    Router::new()
+        .route(ROLES, get_page(show).merge(post_form(grant)))
+        .route(REVOKE_ROLE, get_page(show_revocation).merge(post_form(revoke)))
+}
+
+/// `GET /ui/roles[?prefix=&principal=&after=]`. `who`, `action` and `repo` ask for the reason of a permission.
+async fn show(call: Arc<PageCall>) -> PageResult {
+    Ok(page(&call, &FormOutcome::default()).await?.into())
+}
+
+/// `POST /ui/roles`: grants a role.
+async fn grant(call: Arc<PageCall>) -> PageResult {
+    let granted = match wanted(&call) {
+        Ok(wanted) => call.api.change::<GrantsChange>(Method::PUT, "roles", &wanted).await,
+        Err(refusal) => Err(refusal),
+    };
+    let message = granted.map(|change| {
+        let text = html! {
+            @for grant in &change.grants {
+                p { (grant.principal) " is " (grant.role.to_string()) " of " (place(grant)) ". " (revoke_link(grant)) }
+            }
+        };
+        changed(&text, &change.unconfirmed)
+    });
+    Ok(page(&call, &FormOutcome::of(&call, message)?).await?.into())
+}
+
+fn wanted(call: &PageCall) -> Result<GrantRequest, PageRefusal> {
+    let entered = |field| call.form.get(field).unwrap_or_default().trim();
+    Ok(GrantRequest {
+        prefix: RepoPrefix::parse(entered("prefix")).map_err(|error| invalid(error.to_string()))?,
+        principal: entered("principal").to_owned(),
+        role: entered("role").parse().map_err(|error: UnknownRole| invalid(error.to_string()))?,
+        ttl_ms: lifetime(call)?,
+        ends_at: None,
+    })
+}
+
+/// The page below the outcome of a form.
+async fn page(call: &PageCall, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
+    let asked = |name| call.query.get(name).unwrap_or_default().trim();
+    let filters = [("principal", asked("principal")), ("prefix", asked("prefix"))];
+    let target = with_query(&format!("roles?n={ROWS}"), &[&filters[..], &[("after", asked("after"))]].concat());
+    let report = match call.api.read::<GrantsReport>(&target).await {
+        // The person can correct the filter.
+        Err(refusal) if refusal.status != StatusCode::UNAUTHORIZED => Err(notice(Tone::Bad, &reasons(&refusal))),
+        report => Ok(report?),
+    };
+    let managed = ManagedAccess::of(call).await;
+    let explanation = explanation(call).await;
+    let content = html! {
+        (access_tabs(call, ROLES))
+        (filter(ROLES, &html! {
+            (field("Name", "principal", filters[0].1, "A user, robot or group; anyone for everybody."))
+            (field("Repositories", "prefix", filters[1].1, "A prefix such as team."))
+            (submit("Show roles"))
+        }))
+        @match &report {
+            Ok(report) => {
+                (grants_table(&report.grants, &managed, call.registry.now_ms()))
+                @if let Some(next) = &report.next {
+                    (next_page(&with_query(ROLES, &[&filters[..], &[("after", next.as_str())]].concat())))
+                }
+            }
+            Err(message) => { (message) }
+        }
+        @if managed.may_grant() { (section("Grant a role", &grant_form(call, outcome, &managed))) }
+        (section("Permission check", &html! {
+            @if let Some(explanation) = explanation { (explanation) }
+            (question(call))
+        }))
+    };
+    Ok(outcome.page("Roles", &content))
+}
+
+fn grant_form(call: &PageCall, outcome: &FormOutcome, managed: &ManagedAccess) -> Markup {
+    // The filter probably says who needs the role.
+    let value = |field| match outcome.value(call, field) {
+        "" => call.query.get(field).unwrap_or_default(),
+        entered => entered,
+    };
+    let roles: Vec<(&str, &str)> = managed.roles().iter().map(|role| (role.name(), describe(*role))).collect();
+    form(
+        ROLES,
+        &html! {
+            (field("Name", "principal", value("principal"), "A user, robot or group; anyone, or signed-in."))
+            (choice("Role", "role", &roles, outcome.value(call, "role")))
+            (field("Repositories", "prefix", value("prefix"), "Such as team/app. Empty: all, or the cluster."))
+            (lifetime_field(call, outcome))
+            (submit("Grant the role"))
+        },
+    )
+}
+
+const fn describe(role: Role) -> &'static str {
+    match role {
+        Role::Reader => "reader: pull",
+        Role::Writer => "writer: also push, and delete tags",
+        Role::Maintainer => "maintainer: also delete images, and manage settings, roles and robots",
+        Role::Admin => "admin: everything",
+        Role::Operator => "operator: manage nodes and settings",
+        Role::Auditor => "auditor: read the status, the roles and the audit log",
+    }
+}
+
+fn question(call: &PageCall) -> Markup {
+    let asked = |field| call.query.get(field).unwrap_or_default();
+    let actions = RepoAction::ALL.map(|action| (action.name(), action.name()));
+    filter(
+        ROLES,
+        &html! {
+            (field("Name", "who", asked("who"), "A user or robot, or anyone."))
+            (choice("Action", "action", &actions, asked("action")))
+            (field("Repository", "repo", asked("repo"), "Such as team/app."))
+            (submit("Explain the permission"))
+        },
+    )
+}
+
+/// The answer to the question in the query. `None`: there is no complete one.
+async fn explanation(call: &PageCall) -> Option<Markup> {
+    let asked = |field| call.query.get(field).map(str::trim).filter(|value| !value.is_empty());
+    let (who, action, repo) = (asked("who")?, asked("action")?, asked("repo")?);
+    let target = with_query("roles/explain", &[("principal", who), ("action", action), ("repo", repo)]);
+    Some(match call.api.read::<Explanation>(&target).await {
+        Ok(Explanation { allowed: true, reason, limited_secrets, .. }) => {
+            let text = html! {
+                p { "Yes: " (reason) "." }
+                @for secret in &limited_secrets { p { "Its secret " (secret) " works from some networks only." } }
+            };
+            notice(Tone::Good, &text)
+        }
+        Ok(Explanation { reason, .. }) => notice(Tone::Warning, &html! { p { "No: " (reason) "." } }),
+        Err(refusal) => notice(Tone::Bad, &reasons(&refusal)),
+    })
+}
+
+/// `GET /ui/roles/revoke?principal=&role=&prefix=`.
+async fn show_revocation(call: Arc<PageCall>) -> PageResult {
+    let asked = |field| call.query.get(field).unwrap_or_default();
+    let (principal, role, prefix) = (asked("principal"), asked("role"), asked("prefix"));
+    let target = with_query(&format!("roles?n={ROWS}"), &[("principal", principal), ("prefix", prefix)]);
+    let mut report = call.api.read::<GrantsReport>(&target).await?;
+    report.grants.retain(|grant| grant.prefix == prefix && grant.role.to_string() == role);
+    let managed = ManagedAccess::of(&call).await;
+    let content = html! {
+        @if report.grants.is_empty() {
+            p { "There is no such role. Somebody may have revoked it already." }
+        } @else if !report.grants.iter().all(|grant| managed.may_revoke(grant)) {
+            p { "You cannot revoke this role now." }
+        } @else {
+            @for grant in &report.grants {
+                p { (grant.principal) " will no longer be " (role) " of " (place(grant)) "." }
+            }
+            (form(REVOKE_ROLE, &html! {
+                (hidden("principal", principal))
+                (hidden("role", role))
+                (hidden("prefix", prefix))
+                (remove("Revoke the role"))
+            }))
+        }
+        p { a href=(ROLES) { "Back to the roles" } }
+    };
+    Ok(ConsolePage::new("Revoke a role", content).into())
+}
+
+/// `POST /ui/roles/revoke`.
+async fn revoke(call: Arc<PageCall>) -> PageResult {
+    let entered = |field| encode(call.form.get(field).unwrap_or_default());
+    let target =
+        format!("roles?principal={}&role={}&prefix={}", entered("principal"), entered("role"), entered("prefix"));
+    let revoked = call.api.change::<GrantsChange>(Method::DELETE, &target, &()).await;
+    let message = revoked.map(|change| {
+        let text = html! { @for grant in &change.grants { (undo(grant)) } };
+        changed(&text, &change.unconfirmed)
+    });
+    Ok(page(&call, &FormOutcome::of(&call, message)?).await?.into())
+}
+
+/// What was revoked, with a form that grants it again.
+fn undo(grant: &GrantReport) -> Markup {
+    let role = grant.role.to_string();
+    html! {
+        p { (grant.principal) " is not " (role) " of " (place(grant)) " any more." }
+        (form(ROLES, &html! {
+            (hidden("principal", &grant.principal))
+            (hidden("role", &role))
+            (hidden("prefix", &grant.prefix))
+            (submit("Grant it again"))
+        }))
+    }
+}

@@ -1,0 +1,204 @@
+//! Deleted images and tags of a repository, and their way back.
+
+use super::address::{TRASH, repo, trash, with_query};
+use super::call::PageCall;
+use super::frame::ConsolePage;
+use super::parts::{Tone, cut, digest, empty, form, next_page, notice, select_all, select_row, submit, table};
+use super::refusal::PageRefusal;
+use super::repo_parts::{ImageOutcome, general_refusal, listed, outcome_table, path, selected_images, views};
+use super::serve::{PageResult, get_page, post_form};
+use super::state::ConsoleState;
+use super::times::{exact, time};
+use axum::Router;
+use http::{Method, StatusCode};
+use maud::{Markup, html};
+use portolan_api::query::encode;
+use portolan_auth::AdminResource;
+use portolan_oci::Reference;
+use portolan_registry::{ExplainReport, ImageRef, RestoreReport, RestoreRequest, TrashedImage};
+use std::sync::Arc;
+
+/// Title of the page, before the name of the repository.
+const TITLE: &str = "Deleted images";
+/// Number of entries on a page.
+const ENTRIES: usize = 50;
+
+pub(crate) fn routes() -> Router<ConsoleState> {
+    Router::new().route(&format!("{TRASH}{{*name}}"), get_page(show).merge(post_form(restore)))
+}
+
+/// `GET /ui/trash/NAME[?from=]`. `from`: number of entries on the pages before.
+async fn show(call: Arc<PageCall>) -> PageResult {
+    Ok(list(&call, &html! {}).await?.into())
+}
+
+async fn list(call: &PageCall, message: &Markup) -> Result<ConsolePage, PageRefusal> {
+    let name = call.below(TRASH);
+    let name = name.trim_end_matches('/');
+    let report: ExplainReport = call.api.read(&format!("gc/explain?name={}", encode(name))).await?;
+    let mut entries = report.trash;
+    // The newest first. Tags follow the image that was deleted with them.
+    entries.sort_by(|one, other| other.deleted_at.cmp(&one.deleted_at));
+    let from: usize = call.query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
+    let end = from.saturating_add(ENTRIES);
+    let may_restore = call.may_change(AdminResource::GcRestore, &format!("prefix={}", encode(name)));
+    let now_ms = call.registry.now_ms();
+    let shown = entries.iter().skip(from).take(ENTRIES);
+    let rows: Vec<_> = shown.map(|entry| entry_row(entry, now_ms, may_restore)).collect();
+    let content = html! {
+        (path(name, Some(TITLE)))
+        (views(name, TRASH))
+        (message)
+        @if rows.is_empty() {
+            (empty("There is nothing to restore.", &html! {
+                p { "Deleted images and tags are here until the end of their restore window." }
+            }))
+        } @else {
+            (entry_table(name, &rows, may_restore))
+        }
+        @if entries.len() > end { (next_page(&with_query(&trash(name), &[("from", &end.to_string())]))) }
+    };
+    Ok(ConsolePage::new(format!("{TITLE} of {name}"), content))
+}
+
+fn entry_table(name: &str, rows: &[Vec<Markup>], may_restore: bool) -> Markup {
+    let entries = table(TITLE, &["Image", "Deleted", "By", "Can be restored until"], rows);
+    if may_restore {
+        return form(
+            &trash(name),
+            &html! { (select_all("image")) (entries) p { (submit("Restore selected images")) } },
+        );
+    }
+    html! { (entries) p { "Maintainers of the repository can restore them." } }
+}
+
+fn entry_row(entry: &TrashedImage, now_ms: u64, may_restore: bool) -> Vec<Markup> {
+    let TrashedImage { image, deleted_at, by, rule, until, held_as } = entry;
+    let name = html! {
+        @if may_restore { (select_row("image", image)) " " }
+        @if let Some((_, found)) = image.split_once('@') {
+            (digest(found)) " with its tags"
+        } @else {
+            (image)
+        }
+    };
+    let by = match (rule, by.as_str()) {
+        (Some(rule), _) => html! { "the rule " code { (cut(rule)) } },
+        (None, "") => html! { "the removal of its image" },
+        (None, by) => html! { code { (cut(by)) } },
+    };
+    let until = match held_as {
+        Some(hold) => html! { "the end of the hold " code { (hold) } },
+        None => html! { (exact(until)) " " small { "(" (time(until, now_ms)) ")" } },
+    };
+    vec![name, time(deleted_at, now_ms), by, until]
+}
+
+/// `POST /ui/trash/NAME`.
+async fn restore(call: Arc<PageCall>) -> PageResult {
+    let mut images = selected_images(&call.form)?;
+    if images.is_empty() {
+        let message = notice(Tone::Bad, &html! { p { "Select the images to restore." } });
+        return Ok(list(&call, &message).await?.with_status(StatusCode::BAD_REQUEST).into());
+    }
+    // A deleted image comes back with its tags. They may be selected, too.
+    images.sort_by_key(|image| matches!(image.reference, Reference::Tag(_)));
+    let mut outcomes: Vec<ImageOutcome<RestoreReport>> = Vec::new();
+    for image in images {
+        if is_restored(&image, &outcomes) {
+            continue;
+        }
+        let outcome = match general_refusal(&outcomes) {
+            Some(refusal) => Err(refusal.clone()),
+            None => restore_image(&call, &image).await,
+        };
+        outcomes.push((image, outcome));
+    }
+    let outcomes: Vec<ImageOutcome<Markup>> =
+        outcomes.into_iter().map(|(image, outcome)| (image, outcome.map(|report| restored_tags(&report)))).collect();
+    let results = outcome_table("restored", &outcomes)?;
+    let name = call.below(TRASH);
+    let content = html! { (path(&name, Some(TITLE))) (results) p { a href=(repo(&name)) { "Show the repository" } } };
+    Ok(ConsolePage::new(format!("{TITLE} of {name}"), content).into())
+}
+
+async fn restore_image(call: &PageCall, image: &ImageRef) -> Result<RestoreReport, PageRefusal> {
+    let target = format!("gc/restore?image={}", encode(&image.to_string()));
+    call.api.change(Method::POST, &target, &RestoreRequest::default()).await
+}
+
+/// Whether a tag came back with its image.
+fn is_restored(image: &ImageRef, outcomes: &[ImageOutcome<RestoreReport>]) -> bool {
+    let Reference::Tag(tag) = &image.reference else { return false };
+    let reports = outcomes.iter().filter(|(other, _)| other.repo == image.repo).flat_map(|(_, outcome)| outcome);
+    reports.flat_map(|report| &report.restored).any(|restored| restored.tags.iter().any(|found| found == tag.as_str()))
+}
+
+fn restored_tags(report: &RestoreReport) -> Markup {
+    html! {
+        @for image in &report.restored {
+            @if !image.tags.is_empty() { p { "Tags: " code { (listed(&image.tags)) } } }
+            @if !image.moved_tags.is_empty() {
+                p { "These tags point to another image by now, and stay there: " code { (listed(&image.moved_tags)) } }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{
+        ImageOutcome, PageRefusal, RestoreReport, StatusCode, TrashedImage, entry_row, is_restored, restored_tags,
+    };
+    use maud::html;
+    use portolan_registry::RestoredImage;
+
+    #[test]
+    fn an_entry_says_who_deleted_it_and_shows_hostile_texts_as_text() {
+        let entry = |image: &str, by: &str, rule: Option<&str>, held_as: Option<&str>| TrashedImage {
+            image: image.to_owned(),
+            deleted_at: "2025-11-21T11:20:31.999Z".to_owned(),
+            by: by.to_owned(),
+            rule: rule.map(str::to_owned),
+            until: "2025-11-28T11:20:31.999Z".to_owned(),
+            held_as: held_as.map(str::to_owned),
+        };
+        let digest = format!("sha256:{}", "ab".repeat(32));
+        for (entry, expected) in [
+            (entry("a:v1", "<b>mona", None, None), "<code>&lt;b&gt;mona</code>"),
+            (entry("a:v1", "", Some("expire <i>"), None), "the rule <code>expire &lt;i&gt;</code>"),
+            (entry("a:v1", "", None, None), "the removal of its image"),
+            (entry("a:v1", "mona", None, Some("prod")), "the end of the hold <code>prod</code>"),
+            (entry("a:v1", "mona", None, None), "2025-11-28 11:20 UTC"),
+            (entry(&format!("a@{digest}"), "mona", None, None), ">sha256:abababababab</code>"),
+        ] {
+            for may_restore in [false, true] {
+                let row = entry_row(&entry, 0, may_restore);
+                let html = html! { @for cell in &row { (cell) } }.into_string();
+                assert!(html.contains(expected), "{expected}: {html}");
+                assert_eq!(html.contains(&format!("value=\"{}\"", entry.image)), may_restore, "{html}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_tag_that_came_back_with_its_image_needs_no_request() {
+        let restored = RestoredImage {
+            image: "a@sha256:1".to_owned(),
+            tags: vec!["v1".to_owned()],
+            moved_tags: vec!["latest".to_owned()],
+            deleted_tags: Vec::new(),
+            attached: 0,
+        };
+        let report = RestoreReport { restored: vec![restored], ..RestoreReport::default() };
+        let html = restored_tags(&report).into_string();
+        assert!(html.contains("Tags: <code>v1<") && html.contains("stay there: <code>latest<"), "{html}");
+        let refused = PageRefusal::new(StatusCode::NOT_FOUND, "no");
+        let outcomes: [ImageOutcome<RestoreReport>; 2] =
+            [("a:other".parse().unwrap(), Err(refused)), ("a:v0".parse().unwrap(), Ok(report))];
+        for (image, expected) in [("a:v1", true), ("a:latest", false), ("a:other", false), ("b:v1", false)] {
+            assert_eq!(is_restored(&image.parse().unwrap(), &outcomes), expected, "{image}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The command line.
+
+mod access;
+mod arguments;
+mod audit;
+mod bandwidth;
+mod client_config;
+mod cluster;
+mod deletion;
+mod dev;
+mod image;
+mod joining;
+mod login;
+mod machine;
+mod principals;
+mod recovery;
+mod repo;
+mod trust;
+
+pub use access::{
+    AccessArgs, ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, RoleApplyArgs, RoleCommand, RoleExplainArgs,
+    RoleGrantArgs, RoleListArgs, RoleRevokeArgs,
+};
+pub(crate) use access::{AccessModeArgs, AccessSubcommand, CutOffLimit, RotateKeysArgs};
+use arguments::interval;
+pub(crate) use arguments::repo_prefix;
+pub use arguments::{CredentialArgs, QueryArgs, ServerArgs};
+pub use audit::AuditArgs;
+pub(crate) use audit::{AccessReportArgs, AuditCommand, AuditShowArgs, AuditVerifyArgs};
+pub(crate) use bandwidth::BandwidthRate;
+pub use bandwidth::{BandwidthCommand, BandwidthSetArgs};
+use clap::{Args, Parser, Subcommand};
+pub use client_config::ClientConfigArgs;
+pub(crate) use client_config::ContainerTool;
+pub use cluster::{
+    ClusterCommand, DrainArgs, RemoveArgs, StatusArgs, TransferLeaderArgs, UpgradeCommand, VoteArgs, VotersArgs,
+};
+pub(crate) use deletion::LifecycleArgs;
+pub use deletion::{
+    GcCommand, GcExplainArgs, GcPauseArgs, GcRestoreArgs, GcRunArgs, HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs,
+    UsageArgs,
+};
+pub use dev::DevArgs;
+pub(crate) use image::RefQueryArgs;
+pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs};
+pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, NewNodeArgs, ReplaceArgs, TokenArgs};
+pub(crate) use joining::{CreateTokenArgs, RemoveTokenArgs, TokenCommand};
+pub use login::BrowserLoginArgs;
+use login::CONSOLE_HELP;
+pub use machine::{
+    CompletionArgs, ConfigCheckArgs, ConfigCommand, ConfigShowArgs, HealthArgs, MachineCommand, ManualArgs,
+};
+use portolan_config::data_dir::DEFAULT_CONFIG;
+use portolan_process::sabotage::version;
+pub(crate) use principals::principal;
+pub use principals::{
+    GroupAddArgs, GroupCommand, GroupSetArgs, PrincipalArgs, RobotAddArgs, RobotCommand, RobotRotateArgs, RobotSetArgs,
+    SecretAddArgs, SecretCommand, SecretListArgs, SecretRemoveArgs, UserAddArgs, UserCommand, UserImportArgs,
+    UserSetArgs,
+};
+pub use recovery::{
+    BackupArgs, BackupTargetArgs, DrCommand, DrillArgs, RecoverArgs, RestoreArgs, ScrubArgs, TagListArgs,
+    TagRollbackArgs,
+};
+pub(crate) use repo::InheritableSetting;
+pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs};
+use std::path::PathBuf;
+use std::time::Duration;
+pub use trust::{TrustChangeArgs, TrustCommand};
+
+/// A geo-replicated container registry.
+#[derive(Debug, Parser)]
+#[command(name = "portolan", version = version(), propagate_version = true)]
+pub struct Cli {
+    #[command(subcommand)]
+    pub command: CliCommand,
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub enum CliCommand {
+    /// Run one node of a cluster
+    Serve(ServeArgs),
+    /// Run a whole cluster on this machine, one process per node
+    Dev(DevArgs),
+    /// Create or join a cluster, show its status, and manage its nodes
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// Show a live view of nodes, regions, lag, request rates and links
+    Top(TopArgs),
+    /// Manage placement, durability, retention and quotas of repositories
+    #[command(subcommand)]
+    Repo(RepoCommand),
+    /// Show the replication status of an image, protect it from deletion, or remove it permanently
+    #[command(subcommand)]
+    Image(ImageCommand),
+    /// List tags, show their history, and roll them back
+    #[command(subcommand)]
+    Tag(TagCommand),
+    /// Restore deleted images, and manage the garbage collection
+    #[command(subcommand)]
+    Gc(GcCommand),
+    /// Show the data that the loss of each region would destroy now
+    Rpo(QueryArgs),
+    /// Back up the cluster to a folder or a bucket
+    Backup(BackupArgs),
+    /// Create a cluster from a backup, with this machine as its first node
+    Restore(RestoreArgs),
+    /// Show the progress of the scrub that finds damaged blobs, or start one
+    Scrub(ScrubArgs),
+    /// Rehearse the failure of a region
+    #[command(subcommand)]
+    Dr(DrCommand),
+    /// Manage bandwidth limits between regions
+    #[command(subcommand)]
+    Bandwidth(BandwidthCommand),
+    /// Show or change whether clients need credentials
+    Access(AccessArgs),
+    /// Manage the roles of users, robots and groups
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// Manage users
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Manage robots, which are the accounts of programs
+    #[command(subcommand)]
+    Robot(RobotCommand),
+    /// Manage groups of users
+    #[command(subcommand)]
+    Group(GroupCommand),
+    /// Manage the secrets of users and robots
+    #[command(subcommand)]
+    Secret(SecretCommand),
+    /// Manage identity providers: OpenID Connect issuers and LDAP directories
+    #[command(subcommand)]
+    Provider(ProviderCommand),
+    /// Sign in with a browser, also for docker
+    Login(BrowserLoginArgs),
+    /// Print the address of the web console, and on the machine of the node a link that creates an admin
+    #[command(after_help = CONSOLE_HELP)]
+    Console(QueryArgs),
+    /// Show or verify the audit log
+    Audit(AuditArgs),
+    /// Configure container tools to trust a cluster and pull from the nearest region
+    ClientConfig(ClientConfigArgs),
+    #[command(flatten)]
+    Machine(MachineCommand),
+}
+
+/// Arguments of `portolan serve`.
+#[derive(Debug, Args)]
+pub struct ServeArgs {
+    /// Configuration file (TOML); environment variables PORTOLAN_TABLE_KEY override its keys
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_CONFIG", default_value = DEFAULT_CONFIG)]
+    pub config: PathBuf,
+    /// Stop at the end of standard input (a pipe), so that nodes of `portolan dev` exit with their parent process
+    #[arg(long, hide = true)]
+    pub stop_on_stdin_eof: bool,
+    /// Time that the node waits before it starts, because it takes part in a drill
+    #[arg(long, hide = true, value_name = "MS", default_value_t = 0)]
+    pub silence_ms: u64,
+}
+
+/// Arguments of `portolan top`.
+#[derive(Debug, Args)]
+pub struct TopArgs {
+    #[command(flatten)]
+    pub(crate) server: ServerArgs,
+    /// Interval between samples, such as 500ms, 1s or 1m
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval)]
+    pub(crate) interval: Duration,
+    /// Print one sample as text and exit; works without a terminal
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Print one line of JSON per sample
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[cfg(test)]
+mod tests;

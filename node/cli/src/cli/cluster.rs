@@ -1,0 +1,177 @@
+//! Arguments of the commands about the nodes of a cluster.
+
+use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, interval, node, region};
+use super::joining::{ClusterSecretArgs, InitArgs, JoinArgs, ReplaceArgs, TokenArgs};
+use super::recovery::RecoverArgs;
+use super::trust::TrustCommand;
+use clap::{Args, Subcommand};
+use portolan_registry::VoterMode;
+use std::time::Duration;
+
+/// Arguments of `portolan cluster status`.
+#[derive(Debug, Args)]
+#[command(after_help = STATUS_EXIT_CODES)]
+pub struct StatusArgs {
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+    /// Keep the view up to date until q or Ctrl-C; without a terminal, print a line for each change
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// Interval between updates of --watch, such as 500ms, 1s or 1m
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval, requires = "watch")]
+    pub(crate) interval: Duration,
+}
+
+/// Exit codes of `portolan cluster status`.
+const STATUS_EXIT_CODES: &str = "\
+Exit codes:
+  0  no warning and no critical issue; notices are possible (\"health\": \"ok\")
+  1  a warning or a critical issue (\"health\": \"warning\" or \"critical\"), or the node does not answer
+  2  wrong usage
+With --watch, the exit code is 0 after q or Ctrl-C, and 1 if the node does not answer the first request.";
+
+/// Commands about a cluster.
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Create a cluster with this machine as its first node
+    Init(InitArgs),
+    /// Join a cluster with a token
+    Join(JoinArgs),
+    /// Create a secret with which all nodes of a new cluster find each other, without further commands
+    Secret(ClusterSecretArgs),
+    /// Create a join token for new nodes; list and remove tokens
+    Token(TokenArgs),
+    /// Create a join token for a machine that replaces a node
+    Replace(ReplaceArgs),
+    /// Show the health and the nodes of the cluster, and the remedy for each problem
+    Status(StatusArgs),
+    /// Transfer leadership to another voter
+    TransferLeader(TransferLeaderArgs),
+    /// Move the copies and the vote of a node to other nodes; the node continues to serve
+    Drain(DrainArgs),
+    /// Drain a node, then remove it from the cluster
+    Remove(RemoveArgs),
+    /// Prefer a node as a voter
+    Promote(VoteArgs),
+    /// Let a node vote only while no other node can
+    Demote(VoteArgs),
+    /// Show the voters, or change how the cluster selects them
+    Voters(VotersArgs),
+    /// Show or replace the CA that signs the certificates of the nodes
+    #[command(subcommand)]
+    Trust(TrustCommand),
+    /// Show the state of an upgrade, or finish it
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
+    /// Show the survivors after the loss of a majority, and recover the cluster
+    Recover(RecoverArgs),
+}
+
+/// Arguments of `portolan cluster drain`.
+#[derive(Debug, Args)]
+#[command(after_help = ADMIN_TOKEN_HELP)]
+pub struct DrainArgs {
+    /// Name of the node
+    #[arg(value_name = "NODE", value_parser = node, required_unless_present = "region")]
+    pub(crate) node: Option<String>,
+    /// Drain all nodes of this region, so that no copies move from one to another
+    #[arg(long, value_name = "REGION", value_parser = region, conflicts_with = "node")]
+    pub(crate) region: Option<String>,
+    /// Cancel the drain; the node becomes a full member again
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) cancel: bool,
+    /// Show the progress until the node is drained; Ctrl-C ends only the display
+    #[arg(long)]
+    pub(crate) wait: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan cluster remove`.
+#[derive(Debug, Args)]
+#[command(after_help = ADMIN_TOKEN_HELP)]
+pub struct RemoveArgs {
+    /// Name of the node
+    #[arg(value_name = "NODE", value_parser = node, required_unless_present = "region")]
+    pub(crate) node: Option<String>,
+    /// Remove all nodes of this region, so that no copies move from one to another
+    #[arg(long, value_name = "REGION", value_parser = region, conflicts_with = "node")]
+    pub(crate) region: Option<String>,
+    /// Write off the copies of a node that is down and will not return
+    #[arg(long, conflicts_with = "region")]
+    pub(crate) lost: bool,
+    /// Also replace the CA if the node has its key, because the machine was stolen or broken into
+    #[arg(long, conflicts_with = "region")]
+    pub(crate) compromised: bool,
+    /// Cancel the removal; the node becomes a full member again
+    #[arg(long, conflicts_with_all = ["lost", "compromised", "wait", "yes"])]
+    pub(crate) cancel: bool,
+    /// Show the progress until the node is removed; Ctrl-C ends only the display
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Do not ask for a confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan cluster promote` and `portolan cluster demote`.
+#[derive(Debug, Args)]
+#[command(after_help = ADMIN_TOKEN_HELP)]
+pub struct VoteArgs {
+    /// Name of the node
+    #[arg(value_name = "NODE", value_parser = node)]
+    pub(crate) node: String,
+    /// Cancel a promotion or demotion; the cluster decides about the vote again
+    #[arg(long)]
+    pub(crate) cancel: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan cluster voters`.
+#[derive(Debug, Args)]
+#[command(after_help = ADMIN_TOKEN_HELP)]
+pub struct VotersArgs {
+    /// Who selects the voters: the cluster, or you with promote and demote [default: no change]
+    #[arg(value_name = "auto|manual", value_parser = voter_mode)]
+    pub(crate) mode: Option<VoterMode>,
+    /// Number of voters, which is odd [default: derived from the nodes and their regions]
+    #[arg(long, value_name = "N")]
+    pub(crate) count: Option<u32>,
+    /// Regions that get votes and the leadership first, in this order; none removes them [default: no change]
+    #[arg(long, value_name = "none|A,B", value_delimiter = ',', value_parser = region)]
+    pub(crate) preferred_regions: Option<Vec<String>>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Commands about an upgrade of the cluster.
+#[derive(Debug, Subcommand)]
+pub enum UpgradeCommand {
+    /// Show the state of the upgrade and the nodes that block it
+    Status(QueryArgs),
+    /// Finish the upgrade now instead of after 24 h; the previous version is then refused permanently
+    #[command(after_help = ADMIN_TOKEN_HELP)]
+    Finish(QueryArgs),
+}
+
+/// Arguments of `portolan cluster transfer-leader`.
+#[derive(Debug, Args)]
+#[command(after_help = ADMIN_TOKEN_HELP)]
+pub struct TransferLeaderArgs {
+    /// Name or id of the new leader [default: a voter in a preferred region, if there is one]
+    #[arg(value_name = "NODE")]
+    pub(crate) node: Option<String>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+fn voter_mode(text: &str) -> Result<VoterMode, String> {
+    match text {
+        "auto" => Ok(VoterMode::Auto),
+        "manual" => Ok(VoterMode::Manual),
+        _ => Err("expected auto or manual".to_owned()),
+    }
+}

@@ -1,0 +1,99 @@
+//! Arguments of the commands about images and tags.
+
+use super::arguments::{CredentialArgs, duration, region};
+use super::deletion::{HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs};
+use super::recovery::{TagListArgs, TagRollbackArgs};
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Commands about images.
+#[derive(Debug, Subcommand)]
+pub enum ImageCommand {
+    /// Show the copies of an image in each region, including its signatures and SBOMs
+    Status(ImageStatusArgs),
+    /// Wait until an image is durable in regions; exit with 1 after the timeout
+    Wait(ImageWaitArgs),
+    /// Protect images from deletion by clients and retention rules
+    Hold(HoldArgs),
+    /// List the holds on images, with their ends, authors and reasons
+    Holds(HoldListArgs),
+    /// End a hold on an image
+    Release(ReleaseArgs),
+    /// Remove an image permanently, on all nodes and without the trash
+    Purge(PurgeArgs),
+}
+
+/// An image, and the server that reports on it.
+#[derive(Debug, Args)]
+pub(crate) struct ImageArgs {
+    /// [HOST[:PORT]/]REPOSITORY[:TAG[@TIME]|@DIGEST], with a TIME such as 2026-12-18T09:30Z; a REPOSITORY that begins
+    /// like a host name requires HOST:PORT
+    #[arg(value_name = "REF")]
+    pub(crate) image: String,
+    #[command(flatten)]
+    pub(crate) query: RefQueryArgs,
+}
+
+/// Server and output format of a command with a reference.
+#[derive(Debug, Args)]
+pub(crate) struct RefQueryArgs {
+    /// Registry address of any node: HOST:PORT or http(s)://HOST:PORT [default: the host in REF, else this machine]
+    #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER")]
+    pub(crate) server: Option<String>,
+    /// CA certificates for https:// (PEM) [default: the CA of the node on this machine, else the system store]
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_CA")]
+    pub(crate) ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) credentials: CredentialArgs,
+    /// File with the admin token of the node, instead of a user [default: search the data folders on this machine]
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_ADMIN_TOKEN_FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Print the response of the API as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// Arguments of `portolan image status`.
+#[derive(Debug, Args)]
+pub struct ImageStatusArgs {
+    #[command(flatten)]
+    pub(crate) image: ImageArgs,
+    /// Show the progress until all required copies exist: bars on a terminal, otherwise lines
+    #[arg(long)]
+    pub(crate) watch: bool,
+}
+
+/// Arguments of `portolan image wait`.
+#[derive(Debug, Args)]
+pub struct ImageWaitArgs {
+    #[command(flatten)]
+    pub(crate) image: ImageArgs,
+    /// Regions to wait for [default: all regions that store copies of the repository]
+    #[arg(long, value_name = "A,B", value_delimiter = ',', value_parser = region)]
+    pub(crate) regions: Vec<String>,
+    /// Maximum time to wait, such as 500ms, 60s or 1h30m
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration)]
+    pub(crate) timeout: Duration,
+}
+
+/// Commands about tags.
+#[derive(Debug, Subcommand)]
+pub enum TagCommand {
+    /// Show the changes of a tag, newest first, even if it was deleted
+    History(TagHistoryArgs),
+    /// List the tags of repositories, now or as of an earlier time
+    Ls(TagListArgs),
+    /// Roll back tags to the images of an earlier time
+    Rollback(TagRollbackArgs),
+}
+
+/// Arguments of `portolan tag history`.
+#[derive(Debug, Args)]
+pub struct TagHistoryArgs {
+    /// [HOST[:PORT]/]REPOSITORY[:TAG]; TAG defaults to latest
+    #[arg(value_name = "REF")]
+    pub(crate) tag: String,
+    #[command(flatten)]
+    pub(crate) query: RefQueryArgs,
+}

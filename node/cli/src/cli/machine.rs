@@ -1,0 +1,101 @@
+//! Arguments of the commands about this machine: the configuration and the health of its node, and help for its shells.
+
+use super::arguments::CredentialArgs;
+use clap::{Args, Subcommand};
+use clap_complete::Shell;
+use portolan_config::data_dir::DEFAULT_CONFIG;
+use std::path::PathBuf;
+
+/// Commands about this machine.
+#[derive(Debug, Subcommand)]
+pub enum MachineCommand {
+    /// Check or show the configuration of a node
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Check whether the node on this machine is ready, for health checks of containers and for scripts
+    Health(HealthArgs),
+    /// Print a completion script for a shell
+    Completion(CompletionArgs),
+    /// Write the manual pages of all commands
+    Manual(ManualArgs),
+}
+
+/// Commands about the configuration of a node.
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Check a configuration as a node does at its start; exit with 2 if it is not valid
+    Check(ConfigCheckArgs),
+    /// Show all settings of a node with their values and origins, in the format of a configuration file
+    Show(ConfigShowArgs),
+}
+
+/// Arguments of `portolan config check`.
+#[derive(Debug, Args)]
+pub struct ConfigCheckArgs {
+    /// Configuration file; environment variables PORTOLAN_TABLE_KEY override its keys
+    #[arg(value_name = "FILE", env = "PORTOLAN_CONFIG", default_value = DEFAULT_CONFIG)]
+    pub file: PathBuf,
+    /// Registry address of a node of the cluster; warn if the region looks like a misspelt one of this cluster
+    #[arg(long, value_name = "ADDRESS")]
+    pub server: Option<String>,
+    /// CA certificates for an https:// address of --server (PEM) [default: system store]
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_CA")]
+    pub ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
+    /// File with the admin token of the node, instead of a user [default: search the data folders on this machine]
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_ADMIN_TOKEN_FILE")]
+    pub token_file: Option<PathBuf>,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Arguments of `portolan config show`.
+#[derive(Debug, Args)]
+pub struct ConfigShowArgs {
+    /// Configuration file; environment variables PORTOLAN_TABLE_KEY override its keys
+    #[arg(value_name = "FILE", env = "PORTOLAN_CONFIG", default_value = DEFAULT_CONFIG)]
+    pub file: PathBuf,
+    /// Leave out the settings that have their default
+    #[arg(long)]
+    pub changed: bool,
+    /// Print the settings as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Arguments of `portolan health`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Exit codes:
+  0  the node is ready
+  1  it is not, or does not answer
+  2  its configuration cannot be read")]
+pub struct HealthArgs {
+    /// Configuration file of the node, which has the address of its ops port
+    #[arg(long, value_name = "FILE", env = "PORTOLAN_CONFIG", default_value = DEFAULT_CONFIG)]
+    pub(crate) config: PathBuf,
+    /// Check whether the node accepts pushes, not only pulls
+    #[arg(long)]
+    pub(crate) write: bool,
+}
+
+/// Arguments of `portolan completion`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Example, for bash:
+  portolan completion bash > ~/.local/share/bash-completion/completions/portolan")]
+pub struct CompletionArgs {
+    /// The shell
+    #[arg(value_name = "SHELL", value_enum)]
+    pub(crate) shell: Shell,
+}
+
+/// Arguments of `portolan manual`.
+#[derive(Debug, Args)]
+pub struct ManualArgs {
+    /// Folder for the pages, such as ~/.local/share/man/man1
+    #[arg(value_name = "DIR")]
+    pub(crate) folder: PathBuf,
+}

@@ -1,0 +1,366 @@
+//! Arguments of the commands about users, robots, groups and their secrets.
+
+use super::arguments::{QueryArgs, duration, repo_prefix};
+use clap::{Args, Subcommand};
+use portolan_meta::row::{BUILT_IN, is_principal_name};
+use portolan_registry::{RepoPrefix, Role, SourceNetwork, WorkloadIdentity};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Where the passwords come from if standard input has two of them.
+const NEW_PASSWORD_HELP: &str = "\
+With --password-stdin, standard input has the new password. With --user, the first line is the password of that user,
+and the second line the new password.";
+
+/// Commands about users.
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Create a user with a password or a secret
+    Add(UserAddArgs),
+    /// Change the password of a user, or disable the user
+    Set(UserSetArgs),
+    /// Remove a user and its roles
+    Rm(PrincipalArgs),
+    /// List the users with their roles
+    Ls(QueryArgs),
+    /// Create the users of an htpasswd file; they keep their passwords
+    Import(UserImportArgs),
+}
+
+/// Arguments of `portolan user add`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = NEW_PASSWORD_HELP,
+    mut_arg("password_stdin", |arg| arg.help("Read the password of the new user from standard input; see below"))
+)]
+pub struct UserAddArgs {
+    /// Name of the user
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    /// Role on all repositories, or in the cluster: admin, operator or auditor [default: none]
+    #[arg(long, value_name = "ROLE")]
+    pub(crate) role: Option<Role>,
+    /// Also create a secret, for programs of the user [default: only without a password]
+    #[arg(long)]
+    pub(crate) secret: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan user set`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = NEW_PASSWORD_HELP,
+    mut_arg("password_stdin", |arg| arg.help("Read the new password from standard input; see below"))
+)]
+pub struct UserSetArgs {
+    /// Name of the user
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) state: PrincipalStateArgs,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Whether the credentials and the roles of a user or robot count.
+#[derive(Debug, Args)]
+pub(crate) struct PrincipalStateArgs {
+    /// Accept the credentials again
+    #[arg(long, conflicts_with = "disable")]
+    enable: bool,
+    /// Refuse the credentials, and keep the roles for later
+    #[arg(long)]
+    disable: bool,
+}
+
+impl PrincipalStateArgs {
+    /// The new state; `None` if it stays.
+    pub(crate) const fn enabled(&self) -> Option<bool> {
+        match (self.enable, self.disable) {
+            (true, _) => Some(true),
+            (false, true) => Some(false),
+            (false, false) => None,
+        }
+    }
+}
+
+/// Arguments of `portolan user import`.
+#[derive(Debug, Args)]
+pub struct UserImportArgs {
+    /// File with a line `NAME:HASH` for each user
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Check the file, and create nobody
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// A user, robot or group.
+#[derive(Debug, Args)]
+pub struct PrincipalArgs {
+    /// Its name
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Commands about robots, which are the accounts of programs.
+#[derive(Debug, Subcommand)]
+pub enum RobotCommand {
+    /// Create a robot, and print its secret
+    Add(RobotAddArgs),
+    /// Disable a robot, or change its identities at providers
+    Set(RobotSetArgs),
+    /// Remove a robot and its roles
+    Rm(PrincipalArgs),
+    /// List the robots with their roles, and the next end of a secret
+    Ls(QueryArgs),
+    /// Replace the secret of a robot; the old one may continue to work for a while
+    Rotate(RobotRotateArgs),
+    /// Refuse all secrets of a robot everywhere, even without a leader
+    Revoke(PrincipalArgs),
+}
+
+/// Arguments of `portolan robot add`.
+#[derive(Debug, Args)]
+pub struct RobotAddArgs {
+    /// Name of the robot
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    /// Prefix whose maintainers manage the robot; all of its roles are below it [default: admins manage the robot]
+    #[arg(long, value_name = "PREFIX", value_parser = repo_prefix)]
+    pub(crate) home: Option<RepoPrefix>,
+    /// Lifetime of the secret, such as 12h or 90d [default: it does not end]
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["certificate", "identity"])]
+    pub(crate) ttl: Option<Duration>,
+    /// Networks from which the secret works, such as 10.0.0.0/8,2001:db8::/32 [default: it works everywhere]
+    #[arg(long, value_name = "A,B", value_delimiter = ',', conflicts_with_all = ["certificate", "identity"])]
+    pub(crate) networks: Vec<SourceNetwork>,
+    /// DNS name or URI in the client certificate of the robot, instead of a secret
+    #[arg(long, value_name = "NAME")]
+    pub(crate) certificate: Option<String>,
+    /// Claims in identity tokens of the robot, such as github:repository_id=1234, instead of a secret; repeatable
+    #[arg(long, value_name = "PROVIDER:CLAIM=VALUE,…", value_parser = identity)]
+    pub(crate) identity: Vec<WorkloadIdentity>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan robot set`.
+#[derive(Debug, Args)]
+pub struct RobotSetArgs {
+    /// Name of the robot
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) state: PrincipalStateArgs,
+    /// Claims in identity tokens that stand for the robot; repeatable, and replaces the previous identities
+    #[arg(long, value_name = "PROVIDER:CLAIM=VALUE,…", value_parser = identity)]
+    pub(crate) identity: Vec<WorkloadIdentity>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan robot rotate`.
+#[derive(Debug, Args)]
+pub struct RobotRotateArgs {
+    /// Name of the robot
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    /// Time for which the old secrets continue to work, such as 12h or 7d [default: they end immediately]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) overlap: Option<Duration>,
+    /// Lifetime of the new secret, such as 12h or 90d [default: it does not end]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) ttl: Option<Duration>,
+    /// Networks from which the new secret works, such as 10.0.0.0/8 [default: those of the newest old secret]
+    #[arg(long, value_name = "A,B", value_delimiter = ',')]
+    pub(crate) networks: Vec<SourceNetwork>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Commands about groups of users.
+#[derive(Debug, Subcommand)]
+pub enum GroupCommand {
+    /// Create a group
+    Add(GroupAddArgs),
+    /// Add users to a group, or remove them
+    Set(GroupSetArgs),
+    /// Remove a group and its roles; its users stay
+    Rm(PrincipalArgs),
+    /// List the groups with their roles
+    Ls(QueryArgs),
+}
+
+/// Arguments of `portolan group add`.
+#[derive(Debug, Args)]
+pub struct GroupAddArgs {
+    /// Name of the group
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    /// Identity provider that decides who belongs to the group [default: you do, with `portolan group set`]
+    #[arg(long, value_name = "NAME", requires = "group", value_parser = principal)]
+    pub(crate) provider: Option<String>,
+    /// The group as the provider names it: a value of the groups claim, or a DN
+    #[arg(long, value_name = "VALUE", requires = "provider")]
+    pub(crate) group: Option<String>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan group set`.
+#[derive(Debug, Args)]
+pub struct GroupSetArgs {
+    /// Name of the group
+    #[arg(value_name = "NAME", value_parser = principal)]
+    pub(crate) name: String,
+    /// Users to add
+    #[arg(long, value_name = "A,B", value_delimiter = ',', value_parser = principal)]
+    pub(crate) add: Vec<String>,
+    /// Users to remove
+    #[arg(long, value_name = "A,B", value_delimiter = ',', value_parser = principal)]
+    pub(crate) remove: Vec<String>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Commands about the secrets of users and robots.
+#[derive(Debug, Subcommand)]
+pub enum SecretCommand {
+    /// Create a secret, and print it
+    Add(SecretAddArgs),
+    /// Refuse a secret everywhere, even without a leader
+    Rm(SecretRemoveArgs),
+    /// List the secrets with their ends and their last use
+    Ls(SecretListArgs),
+}
+
+/// Arguments of `portolan secret add`.
+#[derive(Debug, Args)]
+pub struct SecretAddArgs {
+    /// User or robot that gets the secret [default: you]
+    #[arg(value_name = "PRINCIPAL", value_parser = principal)]
+    pub(crate) principal: Option<String>,
+    /// What the secret is for
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    pub(crate) label: String,
+    /// Lifetime of the secret, such as 12h or 90d [default: it does not end]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) ttl: Option<Duration>,
+    /// Networks from which the secret works, such as 10.0.0.0/8,2001:db8::/32 [default: it works everywhere]
+    #[arg(long, value_name = "A,B", value_delimiter = ',')]
+    pub(crate) networks: Vec<SourceNetwork>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan secret rm`.
+#[derive(Debug, Args)]
+#[command(allow_missing_positional = true)]
+pub struct SecretRemoveArgs {
+    /// User or robot that has the secret [default: you]
+    #[arg(value_name = "PRINCIPAL", value_parser = principal)]
+    pub(crate) principal: Option<String>,
+    /// Number of the secret in the output of `portolan secret ls`
+    #[arg(value_name = "NUMBER", value_parser = secret_number)]
+    pub(crate) number: u32,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan secret ls`.
+#[derive(Debug, Args)]
+pub struct SecretListArgs {
+    /// User or robot [default: you]
+    #[arg(value_name = "PRINCIPAL", value_parser = principal)]
+    pub(crate) principal: Option<String>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Parses the name of a user, robot, group or provider, which becomes a part of a URL.
+pub(crate) fn principal(text: &str) -> Result<String, String> {
+    if is_principal_name(text) {
+        Ok(text.to_owned())
+    } else if is_built_in(text) {
+        Err("this name stands for several clients; choose another one".to_owned())
+    } else {
+        Err("expected up to 128 letters, digits and . _ - @ +, beginning with a letter or digit".to_owned())
+    }
+}
+
+/// Whether a name stands for everybody, or for everybody with valid credentials.
+fn is_built_in(text: &str) -> bool {
+    BUILT_IN.iter().any(|(_, name)| *name == text)
+}
+
+fn secret_number(text: &str) -> Result<u32, String> {
+    text.parse().map_err(|_| "expected the number of a secret, as in `portolan secret ls`".to_owned())
+}
+
+/// Parses a name that may be that of a built-in group.
+pub(crate) fn principal_or_everybody(text: &str) -> Result<String, String> {
+    if is_built_in(text) { Ok(text.to_owned()) } else { principal(text) }
+}
+
+/// Parses an identity of a robot: `PROVIDER:CLAIM=VALUE,CLAIM=VALUE`.
+fn identity(text: &str) -> Result<WorkloadIdentity, String> {
+    let error = || "expected a provider and claims, such as github:repository_id=1234,ref=refs/heads/main".to_owned();
+    let (provider, claims) = text.split_once(':').ok_or_else(error)?;
+    let claim = |claim: &str| {
+        let (name, value) = claim.split_once('=')?;
+        (!name.is_empty() && !value.is_empty()).then(|| (name.to_owned(), value.to_owned()))
+    };
+    let claims: BTreeMap<String, String> = claims.split(',').map(claim).collect::<Option<_>>().ok_or_else(error)?;
+    Ok(WorkloadIdentity { provider: principal(provider)?, claims })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{identity, principal, principal_or_everybody};
+
+    #[test]
+    fn an_identity_has_a_provider_and_claims() {
+        for (text, expected) in [
+            ("github:repository_id=1", Some(("github", vec![("repository_id", "1")]))),
+            ("k8s:sub=system:serviceaccount:ci:build", Some(("k8s", vec![("sub", "system:serviceaccount:ci:build")]))),
+            ("gitlab:ref=a=b,project_id=7", Some(("gitlab", vec![("project_id", "7"), ("ref", "a=b")]))),
+            ("github", None),
+            ("github:", None),
+            ("github:sub", None),
+            ("github:sub=", None),
+            ("github:sub=a,", None),
+            (":sub=a", None),
+        ] {
+            let found = identity(text).ok();
+            let claims = |identity: &super::WorkloadIdentity| {
+                let claims = identity.claims.iter().map(|(name, value)| format!("{name}={value}"));
+                (identity.provider.clone(), claims.collect::<Vec<_>>())
+            };
+            let expected = expected.map(|(provider, claims)| {
+                let claims = claims.into_iter().map(|(name, value)| format!("{name}={value}"));
+                (provider.to_owned(), claims.collect::<Vec<_>>())
+            });
+            assert_eq!(found.as_ref().map(claims), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_roles_can_be_those_of_everybody() {
+        for (name, is_principal, can_have_roles) in [
+            ("ci", true, true),
+            ("alice@corp", true, true),
+            ("anyone", false, true),
+            ("a/b", false, false),
+            ("", false, false),
+        ] {
+            assert_eq!((principal(name).is_ok(), principal_or_everybody(name).is_ok()), (is_principal, can_have_roles));
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Arguments of the commands about repositories.
+
+use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, region};
+use super::deletion::{LifecycleArgs, UsageArgs};
+use clap::{Args, Subcommand, ValueEnum};
+use portolan_meta::policy::{PartitionContract, Regions};
+use portolan_registry::TagReadsSetting;
+use portolan_units::parse;
+
+/// Commands about repositories.
+#[derive(Debug, Subcommand)]
+pub enum RepoCommand {
+    /// List prefixes with their settings, and repositories with their effective settings
+    Ls(QueryArgs),
+    /// Show the effective settings of a repository, and the prefix of each
+    Show(RepoShowArgs),
+    /// Change settings of a prefix; other settings keep their values
+    Set(Box<RepoSetArgs>),
+    /// Show the size of repositories, and how much of it deleting them would free
+    Usage(UsageArgs),
+}
+
+/// Arguments of `portolan repo show`.
+#[derive(Debug, Args)]
+pub struct RepoShowArgs {
+    /// Name of the repository, which need not exist yet
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan repo set`.
+#[derive(Debug, Args)]
+#[command(after_help = ADMIN_TOKEN_HELP)]
+pub struct RepoSetArgs {
+    /// Prefix in whole name components: team/prod covers team/prod and team/prod/app; "" covers all repositories
+    #[arg(value_name = "PREFIX", value_parser = prefix)]
+    pub(crate) prefix: String,
+    /// Regions that store copies: all, or a list; other regions stream blobs and cache them
+    #[arg(long, value_name = "all|A,B", value_parser = regions, conflicts_with = "never_outside")]
+    pub(crate) regions: Option<Regions>,
+    /// Regions that store copies; other regions stream blobs and never store them
+    #[arg(long, value_name = "A,B", value_delimiter = ',', value_parser = region)]
+    pub(crate) never_outside: Vec<String>,
+    /// Number of copies in each of these regions
+    #[arg(long, value_name = "N")]
+    pub(crate) copies: Option<u32>,
+    /// Number of regions in which a push must be durable before its acknowledgement
+    #[arg(long, value_name = "N")]
+    pub(crate) ack_regions: Option<u32>,
+    /// Number of copies that each of these regions must have by then
+    #[arg(long, value_name = "N")]
+    pub(crate) ack_copies: Option<u32>,
+    /// Consistency of tags and lists: linearizable, or bounded:2s for up to 2 s of staleness
+    #[arg(long, value_name = "HOW", value_parser = tag_reads)]
+    pub(crate) tag_reads: Option<TagReadsSetting>,
+    /// Response to tag reads without a leader: the last known tag, or an error
+    #[arg(long, value_name = "serve-stale|fail", value_parser = partition)]
+    pub(crate) without_leader: Option<PartitionContract>,
+    /// Remove a setting from this prefix, so that the prefix inherits it
+    #[arg(long, value_name = "SETTING", value_enum)]
+    pub(crate) inherit: Vec<InheritableSetting>,
+    #[command(flatten)]
+    pub(crate) lifecycle: LifecycleArgs,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// A setting of a prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum InheritableSetting {
+    /// Regions that store copies.
+    Regions,
+    /// Copies per region.
+    Copies,
+    /// Regions and copies that a push waits for.
+    Ack,
+    /// Consistency of tags and lists.
+    TagReads,
+    /// Response to tag reads without a leader.
+    WithoutLeader,
+    /// Retention rules.
+    Retention,
+    /// Tags that can never point to another image.
+    Immutable,
+    /// Maximum total size.
+    Quota,
+    /// How long deleted images can be restored.
+    Restore,
+}
+
+/// Parses the regions that store copies.
+fn regions(text: &str) -> Result<Regions, String> {
+    if text == "all" {
+        Ok(Regions::All)
+    } else {
+        text.split(',').map(region).collect::<Result<_, _>>().map(Regions::Only)
+    }
+}
+
+/// Parses a prefix, which the node validates further. Only `""` stands for all repositories, so that a stray slash does
+/// not.
+fn prefix(text: &str) -> Result<String, String> {
+    if text.is_empty() || !text.trim_matches('/').is_empty() {
+        Ok(text.to_owned())
+    } else {
+        Err("a prefix needs a name component; use \"\" for all repositories".to_owned())
+    }
+}
+
+/// Parses the consistency of tag reads.
+fn tag_reads(text: &str) -> Result<TagReadsSetting, String> {
+    let error = || "expected linearizable, or bounded with a duration, such as bounded:2s".to_owned();
+    match text.split_once(':') {
+        None if text == "linearizable" => Ok(TagReadsSetting::Linearizable),
+        Some(("bounded", bound)) => Ok(TagReadsSetting::BoundedMs(parse::milliseconds(bound).map_err(|_| error())?)),
+        _ => Err(error()),
+    }
+}
+
+fn partition(text: &str) -> Result<PartitionContract, String> {
+    match text {
+        "serve-stale" => Ok(PartitionContract::ServeStale),
+        "fail" => Ok(PartitionContract::Fail),
+        _ => Err("expected serve-stale or fail".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{TagReadsSetting, tag_reads};
+
+    #[test]
+    fn tag_reads_are_linearizable_or_bounded_by_a_duration() {
+        for (text, want) in [
+            ("linearizable", Some(TagReadsSetting::Linearizable)),
+            ("bounded:2s", Some(TagReadsSetting::BoundedMs(2_000))),
+            ("bounded:250ms", Some(TagReadsSetting::BoundedMs(250))),
+            ("bounded:1h", Some(TagReadsSetting::BoundedMs(3_600_000))),
+            ("bounded", None),
+            ("bounded:", None),
+            ("bounded:2", None),
+            ("stale", None),
+            ("", None),
+        ] {
+            assert_eq!(tag_reads(text).ok(), want, "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! The HTTP client of the command line. It needs only the public address of one node, and signs itself in when the node
+//! demands that.
+
+use crate::cli::{CredentialArgs, ServerArgs};
+use crate::credentials::{ClientCredential, SignIn};
+use crate::node_connection::NodeConnection;
+use crate::request::{DownloadSlot, NodeRequest, NodeResponse, TIMEOUT};
+use crate::response_warnings::ResponseWarnings;
+use futures::future::BoxFuture;
+use http::Method;
+use portolan_https::{ResponseBody, SendError};
+pub use portolan_process::client_error::ClientError;
+use portolan_process::error::CommandError;
+use portolan_registry::ClusterReport;
+use serde::de::DeserializeOwned;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time limit for the begin of a download. The node may look for a copy of a blob meanwhile.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A report of a node.
+pub struct ReportResponse<T> {
+    /// The parsed report.
+    pub data: T,
+    /// The report as JSON.
+    pub json: String,
+    /// Warnings and staleness.
+    pub warnings: ResponseWarnings,
+}
+
+impl<T> ReportResponse<T> {
+    /// Whether a leader confirmed the content.
+    pub(crate) const fn is_confirmed(&self) -> bool {
+        self.warnings.stale.is_none()
+    }
+}
+
+/// A client of one node.
+#[derive(Clone)]
+pub struct NodeClient {
+    connection: NodeConnection,
+    /// `None`: the client never has credentials.
+    sign_in: Option<Arc<SignIn>>,
+}
+
+impl NodeClient {
+    /// Creates a client of the node at `server`, `host:port` or a URL, that never has credentials.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid, or the client cannot be created.
+    pub fn new(server: &str) -> Result<Self, ClientError> {
+        Ok(Self { connection: NodeConnection::open(server, None)?, sign_in: None })
+    }
+
+    /// The same for the server arguments of a command.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid, there are no CA certificates, or the client cannot be created.
+    pub(crate) fn without_credentials(args: &ServerArgs) -> Result<Self, ClientError> {
+        Ok(Self { connection: NodeConnection::open(&args.server, args.ca.as_deref())?, sign_in: None })
+    }
+
+    /// Creates a client for the server arguments of a command. It signs itself in.
+    ///
+    /// # Errors
+    /// Fails if the arguments are invalid, there are no CA certificates, or the client cannot be created.
+    pub fn from_args(args: &ServerArgs) -> Result<Self, CommandError> {
+        Self::signing_in(&args.server, args.ca.as_deref(), &args.credentials, args.token_file.as_deref())
+    }
+
+    /// The same for a server that the arguments do not name. `token_file` has the admin token of the node.
+    ///
+    /// # Errors
+    /// Those of [`Self::from_args`].
+    pub fn signing_in(
+        server: &str,
+        ca: Option<&Path>,
+        credentials: &CredentialArgs,
+        token_file: Option<&Path>,
+    ) -> Result<Self, CommandError> {
+        let connection = NodeConnection::open(server, ca)?;
+        let sign_in = SignIn::from_args(credentials, token_file, &connection)?;
+        Ok(Self { connection, sign_in: Some(Arc::new(sign_in)) })
+    }
+
+    /// Creates a client of the node at `server` that has these credentials.
+    ///
+    /// # Errors
+    /// Those of [`Self::new`].
+    pub fn signed_in(server: &str, credential: ClientCredential) -> Result<Self, ClientError> {
+        let connection = NodeConnection::open(server, None)?;
+        Ok(Self { connection, sign_in: Some(Arc::new(SignIn::with(credential))) })
+    }
+
+    /// Creates a client of another node of the cluster. It trusts the same CA certificates and has the same
+    /// credentials, but not the admin token of this node.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid, or would change between plain HTTP and TLS.
+    pub fn for_server(&self, server: &str) -> Result<Self, ClientError> {
+        let sign_in = self.sign_in.as_ref().map(|sign_in| Arc::new(sign_in.for_other_node()));
+        Ok(Self { connection: self.connection.to_server(server)?, sign_in })
+    }
+
+    /// Reads the trusted CA certificates again: from the file `ca`, or by default those of [`NodeConnection::open`].
+    ///
+    /// # Errors
+    /// Fails if there are none now. The client then trusts the same ones as before.
+    pub(crate) fn renew_trust(&mut self, ca: Option<&Path>) -> Result<(), ClientError> {
+        self.connection = NodeConnection::open(self.connection.server(), ca)?;
+        Ok(())
+    }
+
+    /// The connection, and the `Authorization` header for requests of images.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub async fn for_images(&self) -> Result<(NodeConnection, Option<String>), ClientError> {
+        let Some(sign_in) = &self.sign_in else { return Ok((self.connection.clone(), None)) };
+        Ok((self.connection.clone(), sign_in.image_authorization(&self.connection).await?))
+    }
+
+    /// Address of the node, as given.
+    pub fn server(&self) -> &str {
+        self.connection.server()
+    }
+
+    /// Host and port of the node.
+    pub(crate) fn host(&self) -> (String, u16) {
+        self.connection.host()
+    }
+
+    /// The `Authorization` header with the name and the password or secret that the user of the command has given.
+    pub(crate) fn given_login(&self) -> Option<&str> {
+        Some(self.sign_in.as_ref()?.given()?.header())
+    }
+
+    /// Finds the credentials for a change. Errors of the following request then concern the change itself.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub(crate) async fn prepare_change(&self) -> Result<(), ClientError> {
+        match &self.sign_in {
+            Some(sign_in) => sign_in.prepare(&self.connection).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Name of the user or robot in the credentials of this client, if they have one.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub(crate) async fn user_name(&self) -> Result<Option<String>, ClientError> {
+        match &self.sign_in {
+            Some(sign_in) => sign_in.user_name(&self.connection).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Sends a request and returns the response, whatever its status. A request without credentials gets those of the
+    /// client: a change always, and a read unless the cluster is open.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer in time, or accepts none of the credentials.
+    pub fn send<'a>(&'a self, request: NodeRequest<'a>) -> BoxFuture<'a, Result<NodeResponse, ClientError>> {
+        // Not an `async fn`: the compiler repeats the body of one beside each command that awaits it.
+        Box::pin(self.send_with_credentials(request))
+    }
+
+    async fn send_with_credentials(&self, request: NodeRequest<'_>) -> Result<NodeResponse, ClientError> {
+        let Some(sign_in) = self.sign_in.as_ref().filter(|_| request.authorization.is_none()) else {
+            return self.connection.send(&request).await;
+        };
+        let is_first_read = request.method == Method::GET && !sign_in.is_signed_in();
+        // The report about this mode would otherwise list the commands of an admin as requests of nobody.
+        let is_rehearsing = is_first_read && sign_in.is_rehearsing(&self.connection).await?;
+        if is_first_read && !is_rehearsing {
+            let response = self.connection.send(&request).await?;
+            if response.status != 401 {
+                return Ok(response);
+            }
+        }
+        match sign_in.send(&self.connection, &request).await {
+            Err(refusal @ ClientError::Unauthorized { .. }) if is_rehearsing => {
+                let response = self.connection.send(&request).await?;
+                if response.status == 401 { Err(refusal) } else { Ok(response) }
+            }
+            result => result,
+        }
+    }
+
+    /// Sends a GET request and returns the body of the successful response piece by piece, from this offset.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or returns an error.
+    pub async fn download(&self, target: &str, offset: u64) -> Result<ResponseBody, ClientError> {
+        let slot = DownloadSlot { offset, ..DownloadSlot::default() };
+        let request = NodeRequest { timeout: DOWNLOAD_TIMEOUT, download: Some(&slot), ..NodeRequest::get(target) };
+        let response = self.send(request).await?;
+        slot.body.into_inner().ok_or_else(|| self.response_error(&response))
+    }
+
+    /// Creates the error of a download that ended early.
+    pub fn connection_error(&self, source: SendError) -> ClientError {
+        self.connection.connection_error(source)
+    }
+
+    /// Sends a GET request and returns the body of the `200`.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or returns an error.
+    pub async fn get(&self, target: &str) -> Result<String, ClientError> {
+        let response = self.send(NodeRequest::get(target)).await?;
+        if response.status == 200 { Ok(response.body) } else { Err(self.response_error(&response)) }
+    }
+
+    /// Sends a GET request and returns the parsed body of the `200`, and its JSON. Refuses settings that this version
+    /// does not know: a command that writes the others back would remove them.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or returns an error or a body that cannot be parsed.
+    pub async fn read<T: DeserializeOwned>(&self, target: &str) -> Result<(T, String), ClientError> {
+        let (data, json, _) = self.read_with_etag(target).await?;
+        Ok((data, json))
+    }
+
+    /// The same with the `ETag` of the response. A change with this tag cannot overwrite that of another client.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`].
+    pub(crate) async fn read_with_etag<T: DeserializeOwned>(
+        &self,
+        target: &str,
+    ) -> Result<(T, String, Option<String>), ClientError> {
+        let response = self.send(NodeRequest::get(target)).await?;
+        if response.status != 200 {
+            return Err(self.response_error(&response));
+        }
+        let data = serde_json::from_str(&response.body).map_err(|source| self.connection.parse_error(source))?;
+        Ok((data, response.body, response.etag))
+    }
+
+    /// Sends a GET request and returns the parsed report with its warnings.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`].
+    pub async fn report<T: DeserializeOwned>(&self, target: &str) -> Result<ReportResponse<T>, ClientError> {
+        self.report_within(target, TIMEOUT).await
+    }
+
+    /// The same with another time limit.
+    ///
+    /// # Errors
+    /// Those of [`Self::read`].
+    pub async fn report_within<T: DeserializeOwned>(
+        &self,
+        target: &str,
+        timeout: Duration,
+    ) -> Result<ReportResponse<T>, ClientError> {
+        let response = self.send(NodeRequest { timeout, ..NodeRequest::get(target) }).await?;
+        if response.status == 200 { self.parse_report(response) } else { Err(self.response_error(&response)) }
+    }
+
+    /// Parses a response as a report.
+    ///
+    /// # Errors
+    /// Fails if the body has another format.
+    pub(crate) fn parse_report<T: DeserializeOwned>(
+        &self,
+        response: NodeResponse,
+    ) -> Result<ReportResponse<T>, ClientError> {
+        let warnings = response.warnings.with_json(&response.body);
+        Ok(ReportResponse { data: self.connection.parse(&response.body)?, json: response.body, warnings })
+    }
+
+    /// Parses a body. Ignores fields that this version does not know.
+    ///
+    /// # Errors
+    /// Fails if the body has another format.
+    pub fn parse<T: DeserializeOwned>(&self, text: &str) -> Result<T, ClientError> {
+        self.connection.parse(text)
+    }
+
+    /// Converts an error response into an error.
+    pub(crate) fn response_error(&self, response: &NodeResponse) -> ClientError {
+        self.connection.response_error(response)
+    }
+
+    /// Requests the status of the cluster. Returns it parsed and as JSON.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or returns an error or a body that cannot be parsed.
+    pub async fn cluster(&self) -> Result<(ClusterReport, String), ClientError> {
+        self.cluster_within(TIMEOUT).await
+    }
+
+    /// The same with another time limit.
+    ///
+    /// # Errors
+    /// Those of [`Self::cluster`].
+    pub async fn cluster_within(&self, timeout: Duration) -> Result<(ClusterReport, String), ClientError> {
+        let response = self.send(NodeRequest { timeout, ..NodeRequest::get("/api/v1/cluster") }).await?;
+        if response.status != 200 {
+            return Err(self.response_error(&response));
+        }
+        let report = serde_json::from_str(&response.body).map_err(|source| self.connection.parse_error(source))?;
+        Ok((report, response.body))
+    }
+}
+
+/// Creates an HTTP client with `timeout` for the connection and for each read. It uses no proxy, because every server
+/// is the user's own.
+pub fn http_client(timeout: Duration) -> Result<reqwest::Client, reqwest::Error> {
+    reqwest::Client::builder().no_proxy().connect_timeout(timeout).read_timeout(timeout).build()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! `portolan access`: whether clients need credentials.
+
+use super::admin_api::{ChangeRequest, send_change};
+use super::formatting::milliseconds;
+use super::paged_report::read_all;
+use super::revocation::unconfirmed;
+use super::terminal::{Colour, paint, print_line};
+use super::{audit, roles};
+use crate::cli::{AccessArgs, AccessModeArgs, AccessSubcommand, CutOffLimit, QueryArgs, RotateKeysArgs};
+use crate::client::{ClientError, NodeClient};
+use portolan_process::error::CommandError;
+use portolan_registry::{AccessChanged, AccessMode, AccessReport, AccessSettings, GrantsReport, Role};
+use portolan_units::exact;
+
+/// Path of the mode and its settings.
+const TARGET: &str = "/api/v1/access";
+
+/// Shows or changes the mode, shows whom `enforce` would refuse, or replaces the keys of the tokens.
+///
+/// # Errors
+/// Fails if the node refuses the request or does not answer.
+pub async fn run(args: &AccessArgs) -> Result<(), CommandError> {
+    match &args.command {
+        None => show(&args.query).await,
+        Some(AccessSubcommand::Open(args)) => set(AccessMode::Open, args).await,
+        Some(AccessSubcommand::Rehearse(args)) => set(AccessMode::Rehearse, args).await,
+        Some(AccessSubcommand::Enforce(args)) => set(AccessMode::Enforce, args).await,
+        Some(AccessSubcommand::Report(args)) => audit::report(args).await,
+        Some(AccessSubcommand::RotateKeys(args)) => rotate_keys(args).await,
+    }
+}
+
+async fn show(args: &QueryArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.server)?;
+    let (report, json) = client.read::<AccessReport>(TARGET).await?;
+    if args.json {
+        return Ok(print_line(json.trim_end())?);
+    }
+    print_line(&describe(&report))?;
+    Ok(print_line(&admins(&client).await?)?)
+}
+
+/// The users and groups with the role admin. A client without a role sees only its own roles.
+async fn admins(client: &NodeClient) -> Result<String, CommandError> {
+    let grants = match read_all::<GrantsReport>(client, roles::TARGET).await {
+        Ok(report) => report.data.grants,
+        Err(CommandError::Client(
+            ClientError::Unauthorized { .. } | ClientError::Refused { status: 401 | 403, .. },
+        )) => {
+            return Ok("admins:  sign in as an admin or auditor to see them".to_owned());
+        }
+        Err(error) => return Err(error),
+    };
+    let admins: Vec<String> =
+        grants.into_iter().filter(|grant| grant.role == Role::Admin).map(|grant| grant.principal).collect();
+    Ok(if admins.is_empty() {
+        "admins:  none that you may see; `portolan user add NAME --role admin` creates one".to_owned()
+    } else {
+        format!("admins:  {}", admins.join(", "))
+    })
+}
+
+async fn set(mode: AccessMode, args: &AccessModeArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let cut_off_limit_ms = match args.cut_off_limit {
+        Some(CutOffLimit::Unlimited) => None,
+        Some(CutOffLimit::Limited(limit)) => Some(milliseconds(limit)),
+        None => client.read::<AccessReport>(TARGET).await?.0.cut_off_limit_ms,
+    };
+    let wanted = AccessSettings { mode, cut_off_limit_ms };
+    send_change(&client, ChangeRequest::put(TARGET, &wanted)?, &args.query, render_change).await
+}
+
+async fn rotate_keys(args: &RotateKeysArgs) -> Result<(), CommandError> {
+    let target = format!("{TARGET}/rotate-keys?now={}", args.now);
+    let render = |change: &AccessChanged| {
+        let text = if args.now {
+            "the keys of all nodes are replaced; everybody has to sign in again"
+        } else {
+            "the keys of all nodes are replaced; tokens of the previous keys work until they end"
+        };
+        format!("{text}{}", unconfirmed(&change.unconfirmed, "accept tokens of the previous keys"))
+    };
+    let client = NodeClient::from_args(&args.query.server)?;
+    send_change(&client, ChangeRequest::post(&target), &args.query, render).await
+}
+
+fn render_change(change: &AccessChanged) -> String {
+    format!("{}{}", describe(&change.access), unconfirmed(&change.unconfirmed, "have the previous mode"))
+}
+
+/// The mode with its effect, and the limit of nodes without a leader.
+fn describe(report: &AccessReport) -> String {
+    let effect = if report.mode == AccessMode::Open {
+        "everybody may pull and push"
+    } else if report.mode == AccessMode::Rehearse {
+        "everybody may pull and push; `portolan access report` lists whom the mode enforce would refuse"
+    } else if report.mode == AccessMode::Enforce {
+        "each request needs a role"
+    } else {
+        "this version of portolan does not know the mode"
+    };
+    let limit = report.cut_off_limit_ms.map_or_else(String::new, |limit| {
+        let limit = exact::milliseconds(limit);
+        format!("\ncut off: a node without a leader serves clients with credentials for {limit}")
+    });
+    format!("mode:    {} ({effect}){limit}", paint(&report.mode.to_string(), Colour::Strong))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AccessChanged, AccessMode, AccessReport, render_change};
+
+    #[test]
+    fn a_change_shows_the_mode_its_effect_and_nodes_that_have_not_confirmed_it() {
+        for (mode, cut_off_limit_ms, unconfirmed, expected) in [
+            (AccessMode::Open, None, &[][..], "mode:    open (everybody may pull and push)"),
+            (
+                AccessMode::Enforce,
+                Some(3_600_000),
+                &["us-1"],
+                "mode:    enforce (each request needs a role)\ncut off: a node without a leader serves clients with \
+                 credentials for 1 h\nnot confirmed by us-1, which may still have the previous mode until the \
+                 next contact with the cluster",
+            ),
+        ] {
+            let access = AccessReport {
+                mode: mode.into(),
+                cluster_id: "c".to_owned(),
+                node: "eu-1".to_owned(),
+                node_id: 1,
+                cut_off_limit_ms,
+                providers: Vec::new(),
+            };
+            let unconfirmed = unconfirmed.iter().map(|node| (*node).to_owned()).collect();
+            assert_eq!(render_change(&AccessChanged { access, unconfirmed }), expected);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! `portolan client-config`: lets the container tools of machines trust the cluster, and pull from the nearest region.
+//!
+//! `mirrors` selects the nodes, `containerd`, `docker` and `containers` create the files of their tools, `files` writes
+//! them, and `kubernetes` creates objects that run this command on all machines of a cluster.
+
+mod containerd;
+mod containers;
+mod docker;
+mod files;
+mod kubernetes;
+mod mirrors;
+
+use super::cluster::failover::FailoverClient;
+use super::terminal::print_line;
+use crate::cli::{ClientConfigArgs, ContainerTool};
+use crate::client::NodeClient;
+use files::{ToolConfig, script, write_changed};
+use kubernetes::{RegionMachines, manifest};
+use mirrors::{ClientRegistry, RegistryAddress, regions, select};
+use portolan_config::own_address::is_loopback;
+use portolan_config::own_node::authorities_of;
+use portolan_config::text_file::read_text;
+use portolan_process::docker_config::registry_names;
+use portolan_process::error::{CommandError, UsageError};
+use portolan_process::shutdown::StopSignal;
+use portolan_trust::CertificateFacts;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+/// Prints a script that configures the tool, or writes its files.
+///
+/// # Errors
+/// Fails if the arguments are invalid, the CA cannot be read, no node answers, or a file cannot be written.
+pub async fn run(args: &ClientConfigArgs) -> Result<(), CommandError> {
+    let mut source = RegistrySource::new(args)?;
+    if args.tool == ContainerTool::Kubernetes {
+        return source.print_for_kubernetes().await;
+    }
+    match (&args.output, args.every) {
+        (None, _) => {
+            let registry = source.read().await?;
+            print_line(script(&registry.name.host, &configs(args.tool, &registry)).trim_end())?;
+            Ok(())
+        }
+        (Some(folder), None) => source.read().await.and_then(|registry| update(args.tool, folder, &registry)),
+        (Some(folder), Some(interval)) => {
+            let stop = StopSignal::watch(false)?;
+            let updates = Box::pin(source.keep_updated(folder, interval));
+            let result = stop.token().run_until_cancelled(updates).await;
+            stop.finish().await;
+            result.unwrap_or(Ok(()))
+        }
+    }
+}
+
+/// The files of a tool.
+fn configs(tool: ContainerTool, registry: &ClientRegistry) -> Vec<ToolConfig> {
+    match tool {
+        ContainerTool::Containerd => vec![containerd::config(registry)],
+        ContainerTool::Docker => vec![docker::config(registry)],
+        ContainerTool::Podman => vec![containers::config(registry)],
+        ContainerTool::All => {
+            vec![containerd::config(registry), docker::config(registry), containers::config(registry)]
+        }
+        ContainerTool::Kubernetes => Vec::new(),
+    }
+}
+
+/// The folder below `/etc` that `--output` replaces.
+const fn folder_below_etc(tool: ContainerTool) -> &'static str {
+    match tool {
+        ContainerTool::Containerd => "containerd/certs.d/",
+        ContainerTool::Docker => "docker/certs.d/",
+        ContainerTool::Podman => "containers/",
+        ContainerTool::All | ContainerTool::Kubernetes => "",
+    }
+}
+
+/// Writes the changed files, and prints their paths.
+fn update(tool: ContainerTool, folder: &Path, registry: &ClientRegistry) -> Result<(), CommandError> {
+    for path in write_changed(folder, folder_below_etc(tool), &configs(tool, registry))? {
+        print_line(&format!("updated {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// The arguments of the command, and the nodes that know the mirrors.
+struct RegistrySource<'a> {
+    args: &'a ClientConfigArgs,
+    client: FailoverClient,
+    /// The address in the names of images.
+    name: RegistryAddress,
+    /// File with the CA certificates for HTTPS. It changes when the cluster replaces its CA.
+    ca: Option<&'a Path>,
+    /// `Authorization` header for the pulls.
+    login: Option<String>,
+}
+
+impl<'a> RegistrySource<'a> {
+    fn new(args: &'a ClientConfigArgs) -> Result<Self, CommandError> {
+        let client = NodeClient::from_args(&args.server)?;
+        let login = client.given_login().filter(|_| args.with_login).map(str::to_owned);
+        if args.with_login && login.is_none() {
+            return Err(CommandError::Usage(UsageError::LoginMissing));
+        }
+        let server = args.server.server.as_str();
+        let ca = args.server.ca.as_deref().or_else(|| authorities_of(server));
+        // Without a scheme, a CA says that the registry has HTTPS. The command may not need the server at all.
+        let is_secure = server.starts_with("https://") || !server.contains("://") && ca.is_some();
+        let (host, port) = client.host();
+        let host = args.name.clone().or_else(|| registry_names(&host, port).into_iter().next()).unwrap_or(host);
+        let name = RegistryAddress { is_secure, host };
+        Ok(Self { args, client: FailoverClient::new(client), name, ca, login })
+    }
+
+    /// The registry with its present mirrors, if the command has a region.
+    async fn read(&mut self) -> Result<ClientRegistry, CommandError> {
+        let Some(region) = &self.args.region else { return self.registry(Vec::new()) };
+        let report = self.client.ask().await?.report;
+        self.registry(select(&report, region).map_err(CommandError::Usage)?)
+    }
+
+    fn registry(&self, mirrors: Vec<RegistryAddress>) -> Result<ClientRegistry, CommandError> {
+        let is_secure = mirrors.first().map_or(self.name.is_secure, |nearest| nearest.is_secure);
+        let name = RegistryAddress { is_secure, host: self.name.host.clone() };
+        let ca = self.ca.map(read_authorities).transpose()?;
+        Ok(ClientRegistry { name, mirrors, ca, login: self.login.clone() })
+    }
+
+    /// Updates the files for ever. While no node answers, they stay as they are.
+    async fn keep_updated(&mut self, folder: &Path, interval: Duration) -> Result<(), CommandError> {
+        let mut last_problem = None;
+        loop {
+            let problem = match self.read().await {
+                Ok(registry) => {
+                    update(self.args.tool, folder, &registry)?;
+                    None
+                }
+                Err(CommandError::Client(error)) if error.is_temporary() => Some(error.to_string()),
+                Err(error) => return Err(error),
+            };
+            if let Some(problem) = problem.as_ref().filter(|_| problem != last_problem) {
+                eprintln!("portolan: {problem}; the files stay as they are");
+            }
+            last_problem = problem;
+            tokio::time::sleep(interval).await;
+            // The operator may have replaced the CA. If its file cannot be read now, `read` reports that.
+            let _ = self.client.renew_trust(self.ca);
+        }
+    }
+
+    async fn print_for_kubernetes(&mut self) -> Result<(), CommandError> {
+        if self.args.output.is_some() {
+            return Err(CommandError::Usage(UsageError::KubernetesOutput));
+        }
+        let report = self.client.ask().await?.report;
+        let wanted = self.args.region.as_deref();
+        let machines = |region| {
+            let nearest = select(&report, region)?.into_iter().next().map(|nearest| nearest.url());
+            let given = Some(self.args.server.server.clone()).filter(|server| !is_loopback(server));
+            Ok::<_, UsageError>(RegionMachines { region, server: given.or(nearest).unwrap_or_default() })
+        };
+        let regions = wanted.map_or_else(|| regions(&report).into_iter().collect(), |region| vec![region]);
+        let machines: Result<Vec<_>, _> = regions.into_iter().map(machines).collect();
+        let text = manifest(&self.registry(Vec::new())?, &machines.map_err(CommandError::Usage)?, &self.args.image);
+        Ok(print_line(text.trim_end())?)
+    }
+}
+
+/// Reads CA certificates for the clients.
+fn read_authorities(path: &Path) -> Result<String, CommandError> {
+    let text = read_text(path).map_err(CommandError::file(path))?;
+    CertificateFacts::from_pem(&text)
+        .map_err(|error| CommandError::file(path)(io::Error::new(io::ErrorKind::InvalidData, error.to_string())))?;
+    portolan_pem::normalized(text.as_bytes()).map_err(io::Error::other).map_err(CommandError::file(path))
+}
+
+#[cfg(test)]
+mod tests;

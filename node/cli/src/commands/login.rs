@@ -1,0 +1,170 @@
+//! `portolan login`: signs a person in with a browser on any device, and docker with them.
+
+use super::admin_api::{ChangeRequest, request_change};
+use super::terminal::{Colour, paint, print_line};
+use crate::cli::BrowserLoginArgs;
+use crate::client::NodeClient;
+use portolan_process::docker_config::{DockerConfig, registry_names};
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::{AccessReport, DeviceProgress, DeviceRequest, DeviceSignIn, DeviceTokenRequest, ProviderKind};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Path of the requests.
+const TARGET: &str = "/api/v1/login/device";
+const TOKEN_TARGET: &str = "/api/v1/login/device/token";
+/// Shortest pause between two requests for the token.
+const MIN_PAUSE: Duration = Duration::from_millis(200);
+
+/// Shows the address of the identity provider, waits until the person has signed in there, and stores the login where
+/// docker does.
+///
+/// # Errors
+/// Fails if the person does not sign in in time, the provider refuses, or the login cannot be stored.
+pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
+    let client = NodeClient::without_credentials(&args.query.server)?;
+    // Nobody should sign in for a login that cannot be stored.
+    let config = DockerConfig::read()?;
+    let provider = match &args.provider {
+        Some(provider) => provider.clone(),
+        None => only_provider(client.read::<AccessReport>("/api/v1/access").await?.0)?,
+    };
+    let request = ChangeRequest::create(TARGET, &DeviceRequest { provider })?;
+    let (sign_in, _) = request_change::<DeviceSignIn>(&client, request).await.map_err(certain)?;
+    // Standard output has only the result, which a program may read.
+    eprintln!("{}", instructions(&sign_in));
+    let (name, token, json) = wait(&client, &sign_in).await?;
+    let (host, port) = client.host();
+    let registry = registry_names(&host, port).swap_remove(0);
+    config.store(&registry, &name, &token).await?;
+    if args.query.json {
+        return Ok(print_line(json.trim_end())?);
+    }
+    let name = paint(&name, Colour::Strong);
+    Ok(print_line(&format!("signed in as {name}; docker is signed in to {registry}, too"))?)
+}
+
+/// The provider of a cluster that has only one for browsers.
+fn only_provider(report: AccessReport) -> Result<String, CommandError> {
+    let browsers = report.providers.into_iter().filter(|provider| provider.kind == ProviderKind::Oidc);
+    let mut known: Vec<String> = browsers.map(|provider| provider.name).collect();
+    match known.pop() {
+        Some(only) if known.is_empty() => Ok(only),
+        last => {
+            known.extend(last);
+            Err(CommandError::Usage(UsageError::ProviderMissing { known }))
+        }
+    }
+}
+
+fn instructions(sign_in: &DeviceSignIn) -> String {
+    let code = &sign_in.user_code;
+    match &sign_in.verification_uri_complete {
+        Some(address) => {
+            format!("Open this address on any device, and check that it shows the code {code}:\n  {address}")
+        }
+        None => format!("Open this address on any device, and enter the code {code}:\n  {}", sign_in.verification_uri),
+    }
+}
+
+/// The requests for a sign-in change nothing, so an error leaves nothing uncertain.
+fn certain(error: CommandError) -> CommandError {
+    match error {
+        CommandError::UncertainChange(error) => error.into(),
+        error => error,
+    }
+}
+
+/// Waits until the person has signed in. Returns the name, the sign-in token, and the last response as JSON.
+async fn wait(client: &NodeClient, sign_in: &DeviceSignIn) -> Result<(String, String, String), CommandError> {
+    let mut pause = Duration::from_millis(sign_in.interval_ms);
+    // The last question comes after the end of the code. Its answer is in the audit log.
+    let deadline = Instant::now() + Duration::from_millis(sign_in.ends_in_ms) + pause;
+    let wanted = DeviceTokenRequest { provider: sign_in.provider.clone(), device_code: sign_in.device_code.clone() };
+    loop {
+        tokio::time::sleep(pause.max(MIN_PAUSE)).await;
+        let progress = request_change::<DeviceProgress>(client, ChangeRequest::create(TOKEN_TARGET, &wanted)?).await;
+        match progress.map_err(certain) {
+            Ok((DeviceProgress { name: Some(name), token: Some(token), .. }, json)) => return Ok((name, token, json)),
+            Ok((progress, _)) => pause = Duration::from_millis(progress.wait_ms),
+            // The provider or the leader may be away for a moment.
+            Err(CommandError::Client(error)) if error.is_temporary() => {}
+            Err(error) => return Err(error),
+        }
+        if Instant::now() >= deadline {
+            return Err(CommandError::SignInExpired { provider: sign_in.provider.clone() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
+
+    use super::{AccessReport, DeviceSignIn, instructions, only_provider, wait};
+    use crate::client::NodeClient;
+    use crate::fake_node::{error_body, serve};
+    use serde_json::{Value, json};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    fn report(providers: &Value) -> AccessReport {
+        let report = json!({"mode": "enforce", "cluster_id": "c", "node": "eu-1", "node_id": 1,
+            "cut_off_limit_ms": null, "providers": providers});
+        serde_json::from_value(report).unwrap()
+    }
+
+    fn sign_in(ends_in_ms: u64) -> DeviceSignIn {
+        DeviceSignIn {
+            provider: "corp".to_owned(),
+            device_code: "d3v1ce".to_owned(),
+            user_code: "ABCD-EFGH".to_owned(),
+            verification_uri: "https://id.example.org/device".to_owned(),
+            verification_uri_complete: None,
+            interval_ms: 0,
+            ends_in_ms,
+        }
+    }
+
+    #[test]
+    fn the_only_provider_for_browsers_is_the_default() {
+        let (corp, github, ldap) = (
+            json!({"name": "corp", "kind": "oidc"}),
+            json!({"name": "github", "kind": "oidc"}),
+            json!({"name": "staff", "kind": "ldap"}),
+        );
+        assert_eq!(only_provider(report(&json!([corp, ldap]))).unwrap(), "corp");
+        for (providers, words) in
+            [(json!([ldap]), "`docker login`"), (json!([corp, github]), "--provider: corp, github")]
+        {
+            let error = only_provider(report(&providers)).unwrap_err().to_string();
+            assert!(error.contains(words), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_login_ends_with_the_token_or_after_its_time() {
+        let requests = AtomicUsize::new(0);
+        let client = NodeClient::new(&serve(move |request| {
+            assert!(request.body.contains("d3v1ce"), "{request:?}");
+            match requests.fetch_add(1, Ordering::Relaxed) {
+                0 => (503, error_body("UNAVAILABLE", "the provider does not answer")),
+                2 => (200, json!({"name": "alice", "token": "a.b.c", "wait_ms": 1}).to_string()),
+                _ => (200, json!({"name": null, "token": null, "wait_ms": 1}).to_string()),
+            }
+        }));
+        let client = client.unwrap();
+        let (name, token, _) = wait(&client, &sign_in(60_000)).await.unwrap();
+        assert_eq!((name.as_str(), token.as_str()), ("alice", "a.b.c"));
+        let error = wait(&client, &sign_in(1)).await.unwrap_err().to_string();
+        assert!(error.contains("nobody has signed in at corp in time"), "{error}");
+    }
+
+    #[test]
+    fn the_person_gets_an_address_and_a_code() {
+        let complete = Some("https://id.example.org/device?code=ABCD-EFGH".to_owned());
+        for sign_in in [sign_in(1), DeviceSignIn { verification_uri_complete: complete, ..sign_in(1) }] {
+            let text = instructions(&sign_in);
+            assert!(text.contains("ABCD-EFGH") && text.contains("\n  https://id.example.org/device"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! `portolan user`, `portolan robot` and `portolan group`.
+
+mod render;
+
+use super::admin_api::{ChangeRequest, request_change};
+use super::formatting::milliseconds;
+use super::import;
+use super::paged_report::read_all;
+use super::revocation::{revoke, unconfirmed};
+use super::roles::{self, grant_everywhere};
+use super::terminal::{Colour, paint, print_line, print_report};
+use crate::cli::{
+    CredentialArgs, GroupAddArgs, GroupCommand, GroupSetArgs, PrincipalArgs, QueryArgs, RobotAddArgs, RobotCommand,
+    RobotRotateArgs, RobotSetArgs, ServerArgs, UserAddArgs, UserCommand, UserSetArgs,
+};
+use crate::client::NodeClient;
+use crate::credentials::read_password;
+use crate::request::encode;
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::{
+    ExternalGroup, GrantsReport, PrincipalChange, PrincipalKind, PrincipalRequest, PrincipalSettings, PrincipalsReport,
+    SecretRequest, SecretSettings, WorkloadIdentity,
+};
+pub(super) use render::revoked;
+
+/// Path of the secrets of all users and robots.
+pub const SECRETS: &str = "/api/v1/secrets";
+
+/// Creates, changes, removes, lists or imports users.
+///
+/// # Errors
+/// Fails if the node refuses the request or does not answer.
+pub async fn users(command: &UserCommand) -> Result<(), CommandError> {
+    match command {
+        UserCommand::Add(args) => add_user(args).await,
+        UserCommand::Set(args) => set_user(args).await,
+        UserCommand::Rm(args) => remove(PrincipalKind::User, args).await,
+        UserCommand::Ls(args) => list(PrincipalKind::User, args).await,
+        UserCommand::Import(args) => import::run(args).await,
+    }
+}
+
+/// Creates, changes, removes or lists robots, or replaces or revokes their secrets.
+///
+/// # Errors
+/// Fails if the node refuses the request or does not answer.
+pub async fn robots(command: &RobotCommand) -> Result<(), CommandError> {
+    match command {
+        RobotCommand::Add(args) => add_robot(args).await,
+        RobotCommand::Set(args) => set_robot(args).await,
+        RobotCommand::Rm(args) => remove(PrincipalKind::Robot, args).await,
+        RobotCommand::Ls(args) => list(PrincipalKind::Robot, args).await,
+        RobotCommand::Rotate(args) => rotate(args).await,
+        RobotCommand::Revoke(args) => revoke_secrets(args).await,
+    }
+}
+
+/// Creates, changes, removes or lists groups.
+///
+/// # Errors
+/// Fails if the node refuses the request or does not answer.
+pub async fn groups(command: &GroupCommand) -> Result<(), CommandError> {
+    match command {
+        GroupCommand::Add(args) => add_group(args).await,
+        GroupCommand::Set(args) => set_group(args).await,
+        GroupCommand::Rm(args) => remove(PrincipalKind::Group, args).await,
+        GroupCommand::Ls(args) => list(PrincipalKind::Group, args).await,
+    }
+}
+
+/// Path of all users, robots or groups.
+pub(super) const fn collection(kind: PrincipalKind) -> &'static str {
+    match kind {
+        PrincipalKind::User => "/api/v1/users",
+        PrincipalKind::Robot => "/api/v1/robots",
+        PrincipalKind::Group => "/api/v1/groups",
+    }
+}
+
+async fn add_user(args: &UserAddArgs) -> Result<(), CommandError> {
+    let (client, password) = sign_in_with_new_password(&args.query.server)?;
+    let secret = (args.secret || password.is_none()).then(SecretSettings::default);
+    let wanted = PrincipalRequest { name: args.name.clone(), password, secret, ..PrincipalRequest::default() };
+    // The secret is printed before anything else can fail, because no later response has it.
+    create(&client, PrincipalKind::User, &wanted, &args.query).await?;
+    let Some(role) = args.role else { return Ok(()) };
+    let granted = grant_everywhere(&client, &args.name, role).await?;
+    if args.query.json { Ok(()) } else { Ok(print_line(&granted)?) }
+}
+
+async fn set_user(args: &UserSetArgs) -> Result<(), CommandError> {
+    let (client, password) = sign_in_with_new_password(&args.query.server)?;
+    let wanted = PrincipalSettings { enabled: args.state.enabled(), password, ..PrincipalSettings::default() };
+    change(&client, PrincipalKind::User, &args.name, &wanted, &args.query).await
+}
+
+/// Returns a client, and the new password for a user if the command reads one. Standard input has the password of
+/// `--user` first.
+fn sign_in_with_new_password(server: &ServerArgs) -> Result<(NodeClient, Option<String>), CommandError> {
+    let ServerArgs { server: address, ca, credentials, token_file } = server;
+    let has_new_password = credentials.password_stdin;
+    let password_stdin = has_new_password && credentials.user.is_some();
+    let own = CredentialArgs { password_stdin, user: credentials.user.clone() };
+    let client = NodeClient::signing_in(address, ca.as_deref(), &own, token_file.as_deref())?;
+    Ok((client, if has_new_password { Some(read_password()?) } else { None }))
+}
+
+async fn add_robot(args: &RobotAddArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let wanted = PrincipalRequest {
+        name: args.name.clone(),
+        home: args.home.as_ref().map(ToString::to_string),
+        certificate: args.certificate.clone(),
+        secret: Some(SecretSettings {
+            label: String::new(),
+            ttl_ms: args.ttl.map(milliseconds),
+            networks: args.networks.clone(),
+        }),
+        ..PrincipalRequest::default()
+    };
+    if args.identity.is_empty() && args.certificate.is_none() {
+        return create(&client, PrincipalKind::Robot, &wanted, &args.query).await;
+    }
+    let (robot, json) = create_without_secret(&client, &wanted, &args.identity).await?;
+    print_created(PrincipalKind::Robot, &robot, &json, &args.query)
+}
+
+/// Creates a robot that signs in with an identity token or a certificate.
+async fn create_without_secret(
+    client: &NodeClient,
+    wanted: &PrincipalRequest,
+    identities: &[WorkloadIdentity],
+) -> Result<(PrincipalChange, String), CommandError> {
+    request_change::<PrincipalChange>(client, ChangeRequest::create(collection(PrincipalKind::Robot), wanted)?).await?;
+    let name = &wanted.name;
+    if !identities.is_empty() {
+        let target = resource(PrincipalKind::Robot, name);
+        let settings = PrincipalSettings { identities: Some(identities.to_vec()), ..PrincipalSettings::default() };
+        let change = request_change::<PrincipalChange>(client, ChangeRequest::put(&target, &settings)?).await;
+        change.map_err(|cause| CommandError::NoIdentity { name: name.clone(), cause: Box::new(cause) })?;
+    }
+    // A node creates each robot with a secret. Nobody has seen this one, and the robot does not need it.
+    let target = format!("{SECRETS}?principal={}", encode(name));
+    request_change(client, ChangeRequest::delete(&target)).await
+}
+
+async fn set_robot(args: &RobotSetArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let identities = Some(args.identity.clone()).filter(|identities| !identities.is_empty());
+    let wanted = PrincipalSettings { enabled: args.state.enabled(), identities, ..PrincipalSettings::default() };
+    change(&client, PrincipalKind::Robot, &args.name, &wanted, &args.query).await
+}
+
+async fn rotate(args: &RobotRotateArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let wanted = SecretRequest {
+        principal: Some(args.name.clone()),
+        label: String::new(),
+        ttl_ms: args.ttl.map(milliseconds),
+        overlap_ms: Some(args.overlap.map_or(0, milliseconds)),
+        networks: Some(args.networks.clone()).filter(|networks| !networks.is_empty()),
+    };
+    let (change, json) = request_change::<PrincipalChange>(&client, ChangeRequest::create(SECRETS, &wanted)?).await?;
+    Ok(print_line(&if args.query.json {
+        json.trim_end().to_owned()
+    } else {
+        render::rotated(&change, args.overlap.is_some())
+    })?)
+}
+
+async fn revoke_secrets(args: &PrincipalArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let target = format!("{SECRETS}?principal={}", encode(&args.name));
+    let (change, json) = revoke(&client, &ChangeRequest::delete(&target)).await?;
+    let text = || revoked(&change, &format!("all secrets of {}", args.name));
+    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { text() })?)
+}
+
+async fn add_group(args: &GroupAddArgs) -> Result<(), CommandError> {
+    let group = args.provider.clone().zip(args.group.clone());
+    let group = group.map(|(provider, group)| ExternalGroup { provider, group });
+    let wanted = PrincipalRequest { name: args.name.clone(), group, ..PrincipalRequest::default() };
+    create(&NodeClient::from_args(&args.query.server)?, PrincipalKind::Group, &wanted, &args.query).await
+}
+
+async fn set_group(args: &GroupSetArgs) -> Result<(), CommandError> {
+    let wanted = PrincipalSettings {
+        add_members: args.add.clone(),
+        remove_members: args.remove.clone(),
+        ..PrincipalSettings::default()
+    };
+    change(&NodeClient::from_args(&args.query.server)?, PrincipalKind::Group, &args.name, &wanted, &args.query).await
+}
+
+fn resource(kind: PrincipalKind, name: &str) -> String {
+    format!("{}/{}", collection(kind), encode(name))
+}
+
+async fn create(
+    client: &NodeClient,
+    kind: PrincipalKind,
+    wanted: &PrincipalRequest,
+    args: &QueryArgs,
+) -> Result<(), CommandError> {
+    let request = ChangeRequest::create(collection(kind), wanted)?;
+    let (change, json) = request_change::<PrincipalChange>(client, request).await?;
+    print_created(kind, &change, &json, args)
+}
+
+fn print_created(
+    kind: PrincipalKind,
+    change: &PrincipalChange,
+    json: &str,
+    args: &QueryArgs,
+) -> Result<(), CommandError> {
+    Ok(print_line(&if args.json { json.trim_end().to_owned() } else { render::created(kind, change) })?)
+}
+
+/// Changes a user, robot or group. Every node has to know that its credentials are refused.
+async fn change(
+    client: &NodeClient,
+    kind: PrincipalKind,
+    name: &str,
+    wanted: &PrincipalSettings,
+    args: &QueryArgs,
+) -> Result<(), CommandError> {
+    if *wanted == PrincipalSettings::default() {
+        let example = if kind == PrincipalKind::Group { "--add NAME" } else { "--disable" };
+        return Err(CommandError::Usage(UsageError::NothingToChange { example }));
+    }
+    let target = resource(kind, name);
+    let request = ChangeRequest::put(&target, wanted)?;
+    let (change, json) = if wanted.enabled == Some(false) {
+        revoke(client, &request).await?
+    } else {
+        request_change::<PrincipalChange>(client, request).await?
+    };
+    let verb = match wanted.enabled {
+        Some(true) => "enabled",
+        Some(false) => "disabled",
+        None => "changed",
+    };
+    let text = || {
+        let unconfirmed = unconfirmed(&change.unconfirmed, "decide by the previous state");
+        format!("{verb} {kind} {}{unconfirmed}", paint(name, Colour::Strong))
+    };
+    Ok(print_line(&if args.json { json.trim_end().to_owned() } else { text() })?)
+}
+
+async fn remove(kind: PrincipalKind, args: &PrincipalArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let target = resource(kind, &args.name);
+    let (change, json) = revoke(&client, &ChangeRequest::delete(&target)).await?;
+    let text = || {
+        let unconfirmed = unconfirmed(&change.unconfirmed, &format!("accept {}", args.name));
+        format!("removed {kind} {}{unconfirmed}", paint(&args.name, Colour::Strong))
+    };
+    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { text() })?)
+}
+
+async fn list(kind: PrincipalKind, args: &QueryArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.server)?;
+    let principals = read_all::<PrincipalsReport>(&client, collection(kind)).await?;
+    if args.json {
+        return Ok(print_line(principals.json.trim_end())?);
+    }
+    let grants = read_all::<GrantsReport>(&client, roles::TARGET).await?;
+    Ok(print_report(&principals, false, |report| render::list(kind, &report.principals, &grants.data.grants))?)
+}
+
+#[cfg(test)]
+mod tests;

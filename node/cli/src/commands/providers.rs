@@ -1,0 +1,177 @@
+//! `portolan provider`: identity providers.
+
+use super::admin_api::{ChangeRequest, send_change};
+use super::terminal::{print_report, render_table, table};
+use crate::cli::{ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, QueryArgs};
+use crate::client::NodeClient;
+use crate::request::{TIMEOUT, encode};
+use portolan_config::text_file::read_text;
+use portolan_process::error::CommandError;
+use portolan_registry::{LdapSettings, OidcSettings, ProviderSettings, ProvidersReport, SearchSettings};
+use std::path::Path;
+
+/// Path of all providers.
+const TARGET: &str = "/api/v1/providers";
+/// Factor for the time limit of new settings, because the node tries several requests to the provider.
+const TRIAL_FACTOR: u32 = 6;
+/// Attribute with the name of a person, if the filter does not say it.
+const NAME_ATTRIBUTE: &str = "uid";
+
+/// Adds, changes, removes or lists identity providers.
+///
+/// # Errors
+/// Fails if a file cannot be read, the node refuses the settings, or it does not answer.
+pub async fn run(command: &ProviderCommand) -> Result<(), CommandError> {
+    match command {
+        ProviderCommand::Set(args) => set(args).await,
+        ProviderCommand::Rm(args) => remove(args).await,
+        ProviderCommand::Ls(args) => list(args).await,
+    }
+}
+
+async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
+    let wanted = settings(args)?;
+    let target = target(&args.name, args.unchecked);
+    let request = ChangeRequest::put(&target, &wanted)?.with_timeout(TIMEOUT.saturating_mul(TRIAL_FACTOR));
+    let checked = if args.unchecked { "saved without a check" } else { "saved; this node can use it" };
+    let client = NodeClient::from_args(&args.query.server)?;
+    send_change(&client, request, &args.query, |_: &ProvidersReport| format!("provider {}: {checked}", args.name)).await
+}
+
+async fn remove(args: &ProviderRemoveArgs) -> Result<(), CommandError> {
+    let target = target(&args.name, args.unchecked);
+    let client = NodeClient::from_args(&args.query.server)?;
+    let render = |_: &ProvidersReport| format!("removed provider {}", args.name);
+    send_change(&client, ChangeRequest::delete(&target), &args.query, render).await
+}
+
+async fn list(args: &QueryArgs) -> Result<(), CommandError> {
+    let report = NodeClient::from_args(&args.server)?.report::<ProvidersReport>(TARGET).await?;
+    Ok(print_report(&report, args.json, render_list)?)
+}
+
+/// Path of a provider, for a change.
+fn target(name: &str, unchecked: bool) -> String {
+    format!("{TARGET}/{}{}", encode(name), if unchecked { "?unchecked=true" } else { "" })
+}
+
+/// The settings in the arguments, with the content of the files that they name.
+fn settings(args: &ProviderSetArgs) -> Result<ProviderSettings, CommandError> {
+    let ca = read(args.ca_file.as_deref())?;
+    let Some(url) = &args.ldap else {
+        return Ok(ProviderSettings::Oidc(OidcSettings {
+            issuer: args.oidc.clone().unwrap_or_default(),
+            client_id: args.client_id.clone(),
+            client_secret: read_secret(args.client_secret_file.as_deref())?,
+            audience: args.audience.clone(),
+            groups_claim: args.groups_claim.clone(),
+            keys: read(args.keys.as_deref())?,
+            ca,
+        }));
+    };
+    let search = |base: &str, filter: &str| SearchSettings { base: base.to_owned(), filter: filter.to_owned() };
+    let name_attribute = args.name_attribute.as_deref().or_else(|| compared_attribute(&args.users_filter));
+    Ok(ProviderSettings::Ldap(LdapSettings {
+        url: url.clone(),
+        ca,
+        bind_dn: args.bind_dn.clone(),
+        bind_password: read_secret(args.bind_password_file.as_deref())?,
+        users: search(args.users.as_deref().unwrap_or_default(), &args.users_filter),
+        groups: args.groups.as_ref().map(|base| search(base, &args.groups_filter)),
+        name_attribute: name_attribute.unwrap_or(NAME_ATTRIBUTE).to_owned(),
+    }))
+}
+
+/// The attribute that a filter such as `(sAMAccountName={name})` compares with the name of a person.
+fn compared_attribute(filter: &str) -> Option<&str> {
+    let (before, _) = filter.split_once("={name}")?;
+    before.rsplit(['(', ' ']).next().filter(|attribute| !attribute.is_empty())
+}
+
+fn read(file: Option<&Path>) -> Result<Option<String>, CommandError> {
+    file.map(|file| read_text(file).map_err(CommandError::file(file))).transpose()
+}
+
+/// Reads a secret. Editors end a file with a line feed, which does not belong to it.
+fn read_secret(file: Option<&Path>) -> Result<Option<String>, CommandError> {
+    Ok(read(file)?.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
+}
+
+fn render_list(report: &ProvidersReport) -> String {
+    if report.providers.is_empty() {
+        return "no identity providers; add one with `portolan provider set`".to_owned();
+    }
+    let mut rows = table(&["NAME", "KIND", "ADDRESS", "FOR"]);
+    for provider in &report.providers {
+        let (kind, address, purpose) = match &provider.settings {
+            ProviderSettings::Oidc(OidcSettings { issuer, client_id: Some(_), .. }) => {
+                ("oidc", issuer, "people and jobs")
+            }
+            ProviderSettings::Oidc(OidcSettings { issuer, .. }) => ("oidc", issuer, "jobs"),
+            ProviderSettings::Ldap(LdapSettings { url, .. }) => ("ldap", url, "people"),
+        };
+        rows.add_row([provider.name.as_str(), kind, address, purpose]);
+    }
+    render_table(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
+
+    use super::{ProviderSetArgs, ProvidersReport, render_list, settings};
+    use crate::cli::{Cli, CliCommand, ProviderCommand};
+    use clap::Parser;
+    use portolan_registry::ProviderReport;
+    use serde_json::{Value, json};
+
+    fn args(arguments: &[&str]) -> ProviderSetArgs {
+        let arguments = ["portolan", "provider", "set", "corp"].iter().chain(arguments);
+        match Cli::try_parse_from(arguments).unwrap().command {
+            CliCommand::Provider(ProviderCommand::Set(args)) => *args,
+            other => panic!("not provider set: {other:?}"),
+        }
+    }
+
+    fn wanted(arguments: &[&str]) -> Value {
+        serde_json::to_value(settings(&args(arguments)).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn the_arguments_and_their_files_become_settings() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("secret");
+        std::fs::write(&file, "\u{feff}s3cret\r\n").unwrap();
+        let file = file.to_str().unwrap();
+        let ci = wanted(&["--oidc", "https://token.actions.githubusercontent.com"]);
+        assert_eq!((&ci["oidc"]["audience"], &ci["oidc"]["client_id"]), (&json!("portolan"), &Value::Null));
+        let people = wanted(&["--oidc", "https://id", "--client-id", "registry", "--client-secret-file", file]);
+        assert_eq!(people["oidc"]["client_secret"], "s3cret");
+        let bind = ["--bind-dn", "cn=registry", "--bind-password-file", file];
+        let directory =
+            ["--ldap", "ldaps://dc", "--users", "dc=corp", "--users-filter", "(&(sAMAccountName={name})(x=y))"];
+        let directory = &wanted(&[&directory[..], &["--groups", "dc=corp"], &bind].concat())["ldap"];
+        assert_eq!(
+            (&directory["name_attribute"], &directory["bind_password"]),
+            (&json!("sAMAccountName"), &json!("s3cret"))
+        );
+        assert_eq!(directory["groups"], json!({"base": "dc=corp", "filter": "(member={dn})"}));
+        assert_eq!(wanted(&["--ldap", "ldaps://dc", "--users", "dc=corp"])["ldap"]["name_attribute"], "uid");
+    }
+
+    #[test]
+    fn the_list_says_what_each_provider_is_for() {
+        let provider = |name: &str, arguments: &[&str]| ProviderReport {
+            name: name.to_owned(),
+            settings: settings(&args(arguments)).unwrap(),
+        };
+        let providers = vec![
+            provider("github", &["--oidc", "https://token.example.org"]),
+            provider("corp", &["--ldap", "ldaps://dc", "--users", "dc=corp"]),
+        ];
+        let text = render_list(&ProvidersReport { providers });
+        let rows: Vec<&str> = text.lines().skip(1).map(str::trim).collect();
+        assert!(rows[0].starts_with("github") && rows[0].ends_with("jobs"), "{text}");
+        assert!(rows[1].contains("ldaps://dc") && rows[1].ends_with("people"), "{text}");
+    }
+}

@@ -1,0 +1,132 @@
+//! `portolan image purge`: removes images permanently, on all nodes.
+
+use super::admin_api::{ChangeRequest, change_error, reported_change};
+use super::formatting::{bytes, counted};
+use super::gc::render::{describe_reference, pending_lines};
+use super::image_query::ImageQuery;
+use super::terminal::{confirm, print_report};
+use crate::cli::PurgeArgs;
+use crate::client::{ClientError, NodeClient, ReportResponse};
+use crate::request::encode;
+use portolan_process::error::{CommandError, UnfinishedDeletion, UsageError};
+use portolan_registry::{ImageRef, PurgeReport, PurgeRequest, RepoPrefix, SharedBlob};
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+/// Time limit of the request. The node waits for up to a minute until all nodes have deleted the files, after it has
+/// removed the images.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Removes an image, or the trash below a prefix. On a terminal, the user confirms that.
+///
+/// # Errors
+/// Fails if the user does not confirm it, the node refuses the request or does not answer, or a node may still have
+/// bytes of an image.
+pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
+    let prefix = args.trash.as_ref().map_or("", RepoPrefix::as_str);
+    let what = match &args.image {
+        Some(image) => image.clone(),
+        None if prefix.is_empty() => "the whole trash".to_owned(),
+        None => format!("the trash of {prefix}"),
+    };
+    if !args.yes {
+        if !io::stdin().is_terminal() {
+            return Err(CommandError::Usage(UsageError::UnconfirmedPurge));
+        }
+        if !confirm(&format!("Remove {what} permanently, on all nodes?"))? {
+            return Err(CommandError::NotApproved);
+        }
+    }
+    let body = serde_json::to_string(&PurgeRequest { reason: args.reason.clone() }).map_err(io::Error::other)?;
+    let report = match &args.image {
+        Some(image) => {
+            let mut query = ImageQuery::at_server(image, &args.query.server)?;
+            query.client.prepare_change().await?;
+            query
+                .run(async |client: &NodeClient, image: &ImageRef| {
+                    purge(client, &format!("image={}", encode(&image.to_string())), &body).await
+                })
+                .await
+        }
+        None => {
+            let client = NodeClient::from_args(&args.query.server)?;
+            client.prepare_change().await?;
+            purge(&client, &format!("prefix={}", encode(prefix)), &body).await
+        }
+    };
+    let report = report.map_err(change_error)?;
+    print_report(&report, args.query.json, render)?;
+    if report.data.done { Ok(()) } else { Err(UnfinishedDeletion::Purge.into()) }
+}
+
+async fn purge(client: &NodeClient, query: &str, body: &str) -> Result<ReportResponse<PurgeReport>, ClientError> {
+    let target = format!("/api/v1/purge?{query}");
+    let change = ChangeRequest::post(&target).with_body(body.to_owned()).with_timeout(PURGE_TIMEOUT);
+    reported_change(client, &change).await
+}
+
+fn render(report: &PurgeReport) -> String {
+    let (images, blobs) = (counted(report.images, "image"), counted(report.freed_blobs, "blob"));
+    let mut text = format!("purged   {images}, {blobs}, {}", bytes(report.freed_bytes as f64));
+    for SharedBlob { digest, referenced_by } in &report.shared {
+        let references = referenced_by.iter().map(|reference| {
+            let (repository, reference) = (&reference.repository, describe_reference(reference));
+            format!("{repository} ({reference})")
+        });
+        let references = references.collect::<Vec<_>>().join(", ");
+        // The node does not name repositories that the client may not read.
+        let references = if references.is_empty() { "other repositories" } else { &references };
+        text.push_str(&format!("\nshared   {digest} stays, because it is needed in {references}"));
+    }
+    text.push_str(&pending_lines(&report.pending_files));
+    if !report.pending_metadata.is_empty() {
+        text.push_str(&format!("\npending  manifests in the metadata of {}", report.pending_metadata.join(", ")));
+    }
+    if report.done {
+        text.push_str("\nchecked  all nodes have deleted their files");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::render;
+    use portolan_oci::Digest;
+    use portolan_registry::{BlobReferenceKind, BlobReferenceReport, PendingFiles, PurgeReport, SharedBlob};
+
+    #[test]
+    fn the_output_names_what_stays_and_what_waits() {
+        let digest = Digest::sha256_of(b"x");
+        let reference = BlobReferenceReport {
+            repository: "team/base".to_owned(),
+            kind: BlobReferenceKind::Image.into(),
+            images: vec!["v3".to_owned()],
+            more: 0,
+            until: None,
+        };
+        let report = PurgeReport {
+            images: 1,
+            freed_blobs: 2,
+            freed_bytes: 48_200_000,
+            shared: vec![
+                SharedBlob { digest, referenced_by: vec![reference] },
+                SharedBlob { digest, referenced_by: Vec::new() },
+            ],
+            pending_files: vec![PendingFiles { node: "ap-2".to_owned(), files: 1, bytes: 24_000_000, answers: false }],
+            pending_metadata: vec!["ap-1".to_owned(), "ap-2".to_owned()],
+            done: false,
+        };
+        let want = format!(
+            "\
+purged   1 image, 2 blobs, 48 MB
+shared   {digest} stays, because it is needed in team/base (v3)
+shared   {digest} stays, because it is needed in other repositories
+pending  1 file (24 MB) on ap-2, which does not answer
+pending  manifests in the metadata of ap-1, ap-2"
+        );
+        assert_eq!(render(&report), want);
+        // After a repetition, the numbers alone would not say that the files are gone.
+        let text = render(&PurgeReport { done: true, ..PurgeReport::default() });
+        assert_eq!(text, "purged   0 images, 0 blobs, 0 B\nchecked  all nodes have deleted their files");
+    }
+}

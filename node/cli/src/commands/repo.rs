@@ -1,0 +1,172 @@
+//! `portolan repo`: placement, durability and lifecycle of repositories.
+
+mod lifecycle;
+mod settings;
+
+use super::admin_api::{ChangeRequest, send_change};
+use super::formatting::prefix_label;
+use super::terminal::{Colour, align_right, paint, print_line, print_report, render_table, table};
+use crate::cli::{QueryArgs, RepoSetArgs, RepoShowArgs};
+use crate::client::NodeClient;
+use crate::request::encode;
+use comfy_table::Table;
+use portolan_process::error::CommandError;
+use portolan_registry::{LifecycleReport, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
+use settings::{FIELDS, apply_arguments, default_text, render_setting};
+
+/// Number of repositories per request.
+const PAGE_SIZE: usize = 1_000;
+
+/// Prints all prefixes with settings, and all repositories with the settings that apply to them.
+///
+/// # Errors
+/// Fails if the node does not answer.
+pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.server)?;
+    let mut target = format!("/api/v1/repos?n={PAGE_SIZE}");
+    let mut all = client.report::<ReposReport>(&target).await?;
+    while let Some(last) = all.data.next.take() {
+        target = format!("/api/v1/repos?n={PAGE_SIZE}&last={}", encode(&last));
+        let page = client.report::<ReposReport>(&target).await?;
+        all.data.repositories.extend(page.data.repositories);
+        all.data.next = page.data.next;
+        all.warnings = all.warnings.merge(page.warnings);
+    }
+    let mut json = serde_json::to_value(&all.data).map_err(std::io::Error::other)?;
+    // The whole report is as stale as its oldest page.
+    json["stale_ms"] = serde_json::json!(all.warnings.stale_ms());
+    all.json = json.to_string();
+    Ok(print_report(&all, args.json, render_all)?)
+}
+
+/// Prints the settings that apply to one repository.
+///
+/// # Errors
+/// Fails if the node does not answer.
+pub async fn show(args: &RepoShowArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let mut report = client.report::<ReposReport>(&format!("/api/v1/repos?name={}", encode(&args.name))).await?;
+    let lifecycle = lifecycle::read(&client, &args.name).await?;
+    if let Some(lifecycle) = &lifecycle {
+        let mut json: serde_json::Value = client.parse(&report.json)?;
+        json["lifecycle"] = serde_json::json!(lifecycle);
+        report.json = json.to_string();
+    }
+    Ok(print_report(&report, args.query.json, |report| render_one(report, lifecycle.as_ref()))?)
+}
+
+/// Changes the given settings of a prefix, and keeps the others.
+///
+/// # Errors
+/// Fails if there is nothing to change, or the node refuses the change or does not answer.
+pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
+    if lifecycle::is_addressed(args) {
+        return lifecycle::set(args).await;
+    }
+    let query = &args.query;
+    let client = NodeClient::from_args(&query.server)?;
+    let target = format!("/api/v1/repos?prefix={}", encode(&args.prefix));
+    let (report, _) = client.read::<ReposReport>(&target).await?;
+    let before = report.prefixes.into_iter().next().map(|prefix| prefix.settings).unwrap_or_default();
+    let after = apply_arguments(&before, args).map_err(CommandError::Usage)?;
+    let change = if after != RepoSettings::default() {
+        ChangeRequest::put(&target, &after)?
+    } else if before != RepoSettings::default() {
+        ChangeRequest::delete(&target)
+    } else {
+        return Ok(print_line(&unchanged(&args.prefix, query.json))?);
+    };
+    send_change(&client, change, &args.query, render_change).await
+}
+
+/// The output if a prefix has no settings and the command adds none. It needs no request to the node.
+fn unchanged(prefix: &str, json: bool) -> String {
+    if !json {
+        return format!("{}: no settings", prefix_label(prefix));
+    }
+    let settings = RepoSettings::default();
+    let prefix = prefix.trim_end_matches('/');
+    serde_json::json!({ "prefix": prefix, "before": settings, "settings": settings, "warnings": [] }).to_string()
+}
+
+/// Renders prefixes and repositories as two tables.
+fn render_all(report: &ReposReport) -> String {
+    let heads = ["REGIONS", "COPIES", "ACK", "TAG READS", "WITHOUT LEADER"];
+    let mut text = String::new();
+    if !report.prefixes.is_empty() {
+        let mut rows = table(&["PREFIX", heads[0], heads[1], heads[2], heads[3], heads[4]]);
+        for prefix in &report.prefixes {
+            let cells = FIELDS.map(|field| render_setting(&prefix.settings, field).unwrap_or_else(|| "-".to_owned()));
+            rows.add_row(std::iter::once(prefix_label(prefix.prefix.as_str()).to_owned()).chain(cells));
+        }
+        text.push_str(&render_settings_table(rows));
+        text.push_str("\n\n");
+    }
+    if report.repositories.is_empty() {
+        text.push_str("no repositories");
+        return text;
+    }
+    let mut rows = table(&["REPOSITORY", heads[0], heads[1], heads[2], heads[3], heads[4]]);
+    for repo in &report.repositories {
+        let cells =
+            FIELDS.map(|field| render_setting(&repo.settings, field).unwrap_or_else(|| default_text(field).to_owned()));
+        rows.add_row(std::iter::once(repo.name.to_string()).chain(cells));
+    }
+    text.push_str(&render_settings_table(rows));
+    text
+}
+
+/// Renders a table of settings, with numbers aligned to the right.
+fn render_settings_table(mut rows: Table) -> String {
+    align_right(&mut rows, [2]);
+    render_table(&rows)
+}
+
+/// Renders the settings that apply to one repository, with the prefix that defines each.
+fn render_one(report: &ReposReport, lifecycle: Option<&LifecycleReport>) -> String {
+    let Some(repo) = report.repositories.first() else { return "unknown repository".to_owned() };
+    let from = [&repo.from.regions, &repo.from.copies, &repo.from.ack, &repo.from.tag_reads, &repo.from.partition];
+    let mut rows = table(&["SETTING", "VALUE", "FROM"]);
+    for (field, from) in FIELDS.into_iter().zip(from) {
+        rows.add_row([
+            field.name().to_owned(),
+            render_setting(&repo.settings, field).unwrap_or_else(|| default_text(field).to_owned()),
+            from.as_ref().map_or("default", |prefix: &RepoPrefix| prefix_label(prefix.as_str())).to_owned(),
+        ]);
+    }
+    for row in lifecycle.map(lifecycle::rows).into_iter().flatten() {
+        rows.add_row(row);
+    }
+    let unknown = if repo.known { "" } else { "  (no pushes yet)" };
+    format!("{}{unknown}\n\n{}", repo.name, render_table(&rows))
+}
+
+/// Renders the changed settings, and the warnings about them.
+fn render_change(change: &SettingsChange) -> String {
+    let mut text = paint(prefix_label(change.prefix.as_str()), Colour::Strong);
+    let setting_text =
+        |settings: &RepoSettings, field| render_setting(settings, field).unwrap_or_else(|| "inherited".to_owned());
+    let changed: Vec<_> = FIELDS
+        .into_iter()
+        .map(|field| (field, setting_text(&change.before, field), setting_text(&change.settings, field)))
+        .filter(|(_, before, after)| before != after)
+        .collect();
+    for (field, before, after) in &changed {
+        text.push_str(&format!("\n  {:<15} {before} -> {after}", field.name()));
+    }
+    if changed.is_empty() {
+        text.push_str("\n  unchanged");
+    }
+    let moves_copies =
+        change.before.regions != change.settings.regions || change.before.copies != change.settings.copies;
+    if moves_copies {
+        text.push_str("\n\nNodes create missing copies and remove surplus copies in the background.");
+    }
+    for warning in &change.warnings {
+        text.push_str(&format!("\n{} {warning}", paint("warning:", Colour::Bad)));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests;

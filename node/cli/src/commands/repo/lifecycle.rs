@@ -1,0 +1,256 @@
+//! Retention rules, immutable tags, quota and restore window of a prefix: `portolan repo set` and `portolan repo show`.
+
+use crate::cli::{InheritableSetting, LifecycleArgs, RepoSetArgs};
+use crate::client::{ClientError, NodeClient};
+use crate::commands::admin_api::{ChangeRequest, request_change, send_change};
+use crate::commands::formatting::{bytes, milliseconds, now_ms, prefix_label};
+use crate::commands::retention::{expiring, render_verdicts};
+use crate::commands::terminal::{Colour, confirm, paint};
+use crate::request::encode;
+use portolan_config::config::decode;
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::{
+    ImportedRules, LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, RetentionReport, import_rules,
+};
+use portolan_units::exact;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::time::Duration;
+
+/// Time limit of a change. The node evaluates new rules for all images below the prefix first.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// These settings, in the order in which they are shown.
+const FIELDS: [InheritableSetting; 4] = [
+    InheritableSetting::Retention,
+    InheritableSetting::Immutable,
+    InheritableSetting::Quota,
+    InheritableSetting::Restore,
+];
+
+/// Whether a command is about these settings, and not about those for copies.
+pub(super) fn is_addressed(args: &RepoSetArgs) -> bool {
+    let LifecycleArgs { dry_run, all, yes, .. } = args.lifecycle;
+    dry_run || all || yes || FIELDS.iter().any(|field| is_set(args, *field) || args.inherit.contains(field))
+}
+
+/// Changes the given settings of a prefix, and keeps the others. On a terminal, the user confirms new rules.
+///
+/// # Errors
+/// Fails if the arguments are invalid, the node refuses the change or does not answer, or the user does not confirm it.
+pub(super) async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
+    check(args).map_err(CommandError::Usage)?;
+    // An unusable file is reported before any request.
+    let policy = args.lifecycle.retention_from.as_deref().map(PolicyFile::read).transpose()?;
+    let client = NodeClient::from_args(&args.query.server)?;
+    let target = format!("/api/v1/lifecycle?prefix={}", encode(&args.prefix));
+    let (LifecycleReport { settings: before, effective, .. }, _, mut etag) = client.read_with_etag(&target).await?;
+    let immutable = args.lifecycle.immutable.as_ref().or(effective.immutable.as_ref()).map(String::as_str);
+    let imported = policy.map(|policy| policy.rules(immutable)).transpose()?.unwrap_or_default();
+    let mut after = apply_arguments(before.clone(), args, imported.clone());
+    let preview = format!("{target}&dry_run=true&all={}", args.lifecycle.all);
+    let preview = ChangeRequest::put(&preview, &after)?.with_timeout(CHANGE_TIMEOUT);
+    if args.lifecycle.dry_run {
+        let render = |change: &LifecycleChange| format!("{} Nothing was changed.", render_preview(change, now_ms()));
+        return send_change(&client, preview, &args.query, render).await;
+    }
+    // Without any rule, nothing can expire.
+    let has_new_rules = after.retention != before.retention && after.retention != Some(Vec::new());
+    if has_new_rules && !args.lifecycle.yes && io::stdin().is_terminal() {
+        let (change, _) = request_change::<LifecycleChange>(&client, preview).await?;
+        if !confirm(&format!("{}\nApply these rules?", render_preview(&change, now_ms())))? {
+            return Err(CommandError::NotApproved);
+        }
+        // Others may have changed other settings meanwhile.
+        let (LifecycleReport { settings, .. }, _, newest) = client.read_with_etag(&target).await?;
+        (after, etag) = (apply_arguments(settings, args, imported), newest);
+    }
+    let change = ChangeRequest::put(&target, &after)?.with_timeout(CHANGE_TIMEOUT).with_if_match(etag);
+    send_change(&client, change, &args.query, render_change).await
+}
+
+/// The effective settings of a repository. `None` if the version of the node does not have them, or if no leader
+/// confirms them, which is reported on standard error.
+///
+/// # Errors
+/// Fails if the node does not answer, or refuses the request.
+pub(super) async fn read(client: &NodeClient, name: &str) -> Result<Option<LifecycleReport>, ClientError> {
+    match client.report::<LifecycleReport>(&format!("/api/v1/lifecycle?prefix={}", encode(name))).await {
+        Ok(report) => Ok(Some(report.data)),
+        Err(ClientError::Refused { status: 404 | 409, .. }) => Ok(None),
+        Err(error @ ClientError::Refused { status: 503, .. }) => {
+            eprintln!("portolan: retention, immutable tags, quota and restore window are unknown now: {error}");
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Rows with the name, the value and the origin of each setting.
+pub(super) fn rows(report: &LifecycleReport) -> impl Iterator<Item = [String; 3]> {
+    let LifecycleOrigin { retention, immutable, quota_bytes, restore_ms } = &report.from;
+    FIELDS.into_iter().zip([retention, immutable, quota_bytes, restore_ms]).map(move |(field, from)| {
+        let value = render_setting(&report.effective, field).unwrap_or_else(|| "none".to_owned());
+        let from = from.as_ref().map_or("default", |prefix| prefix_label(prefix.as_str()));
+        [field.name().to_owned(), value, from.to_owned()]
+    })
+}
+
+/// Renders a setting; `None` if it is inherited, or not one of [`FIELDS`].
+fn render_setting(settings: &LifecycleSettings, field: InheritableSetting) -> Option<String> {
+    let none = || "none".to_owned();
+    match field {
+        InheritableSetting::Retention => {
+            settings.retention.as_ref().map(|rules| if rules.is_empty() { none() } else { rules.join("; ") })
+        }
+        InheritableSetting::Immutable => settings.immutable.clone(),
+        InheritableSetting::Quota => settings.quota_bytes.map(|quota| bytes(quota as f64)),
+        InheritableSetting::Restore => {
+            settings.restore_ms.map(|restore_ms| if restore_ms == 0 { none() } else { exact::milliseconds(restore_ms) })
+        }
+        _ => None,
+    }
+}
+
+/// Whether a command sets one of [`FIELDS`].
+fn is_set(args: &RepoSetArgs, field: InheritableSetting) -> bool {
+    let LifecycleArgs { retention, retention_from, immutable, quota, restore, .. } = &args.lifecycle;
+    match field {
+        InheritableSetting::Retention => !retention.is_empty() || retention_from.is_some(),
+        InheritableSetting::Immutable => immutable.is_some(),
+        InheritableSetting::Quota => quota.is_some(),
+        InheritableSetting::Restore => restore.is_some(),
+        _ => false,
+    }
+}
+
+/// Checks the arguments before any request.
+///
+/// # Errors
+/// Fails if the command names no setting, contradicts itself, or also changes settings for copies.
+fn check(args: &RepoSetArgs) -> Result<(), UsageError> {
+    let sets_copies = args.regions.is_some()
+        || !args.never_outside.is_empty()
+        || args.copies.is_some()
+        || args.ack_regions.is_some()
+        || args.ack_copies.is_some()
+        || args.tag_reads.is_some()
+        || args.without_leader.is_some();
+    if sets_copies || args.inherit.iter().any(|field| !FIELDS.contains(field)) {
+        return Err(UsageError::MixedSettings);
+    }
+    let is_both = |field: &&InheritableSetting| is_set(args, **field) && args.inherit.contains(field);
+    if let Some(field) = FIELDS.iter().find(is_both) {
+        return Err(UsageError::SetAndInherited(field.name()));
+    }
+    let has_setting = !args.inherit.is_empty() || FIELDS.iter().any(|field| is_set(args, *field));
+    if has_setting { Ok(()) } else { Err(UsageError::NothingToSet) }
+}
+
+/// The settings of a prefix after a command. Settings that it does not name stay the same.
+fn apply_arguments(before: LifecycleSettings, args: &RepoSetArgs, imported: Vec<String>) -> LifecycleSettings {
+    let kept = |field: InheritableSetting| !args.inherit.contains(&field);
+    let LifecycleArgs { retention, immutable, quota, restore, .. } = &args.lifecycle;
+    let rules = || retention.iter().filter(|rule| !rule.is_empty()).cloned().chain(imported).collect();
+    LifecycleSettings {
+        retention: if is_set(args, InheritableSetting::Retention) {
+            Some(rules())
+        } else {
+            before.retention.filter(|_| kept(InheritableSetting::Retention))
+        },
+        immutable: immutable.clone().or_else(|| before.immutable.filter(|_| kept(InheritableSetting::Immutable))),
+        quota_bytes: quota.or_else(|| before.quota_bytes.filter(|_| kept(InheritableSetting::Quota))),
+        restore_ms: restore
+            .map(milliseconds)
+            .or_else(|| before.restore_ms.filter(|_| kept(InheritableSetting::Restore))),
+    }
+}
+
+/// The retention policy of another registry. The file is read once, because it may be a pipe.
+struct PolicyFile<'a> {
+    path: &'a Path,
+    text: String,
+}
+
+impl<'a> PolicyFile<'a> {
+    fn read(path: &'a Path) -> Result<Self, CommandError> {
+        let bytes = std::fs::read(path).map_err(CommandError::file(path))?;
+        let text = decode(bytes).map_err(|_| invalid_policy(path, "save the file as UTF-8"))?;
+        import_rules(&text, None).map_err(|error| invalid_policy(path, &error.to_string()))?;
+        Ok(Self { path, text })
+    }
+
+    /// The rules for a prefix with these immutable tags. Standard error shows them, and what has no equivalent.
+    fn rules(&self, immutable: Option<&str>) -> Result<Vec<String>, CommandError> {
+        let Self { path, text } = self;
+        let ImportedRules { rules, skipped } =
+            import_rules(text, immutable).map_err(|error| invalid_policy(path, &error.to_string()))?;
+        for note in skipped {
+            eprintln!("portolan: {}: {note}", path.display());
+        }
+        if rules.is_empty() {
+            // This must not remove the rules of the prefix.
+            return Err(invalid_policy(path, "no rule has an equivalent; write the rules with --retention"));
+        }
+        eprintln!("portolan: {} has these rules:\n  {}", path.display(), rules.join("\n  "));
+        Ok(rules)
+    }
+}
+
+fn invalid_policy(file: &Path, reason: &str) -> CommandError {
+    CommandError::Usage(UsageError::RetentionFile { file: file.to_owned(), reason: reason.to_owned() })
+}
+
+/// Renders what new settings would do. Ends with a sentence.
+fn render_preview(change: &LifecycleChange, now_ms: u64) -> String {
+    let Some(plan) = &change.plan else { return format!("{}\n\nThe rules stay the same.", render_change(change)) };
+    let verdicts = render_verdicts(plan, change.prefix.as_str(), "--all lists more", now_ms);
+    let warnings = warnings(change);
+    if plan.expiring_tags == 0 && plan.expiring_images == 0 {
+        return format!("{verdicts}{warnings}\n\nNothing would expire now.");
+    }
+    let (expiring, freed) = (expiring(plan), bytes(plan.expiring_bytes as f64));
+    format!("{verdicts}{warnings}\n\n{expiring} would expire now. After their time in the trash, this frees {freed}.")
+}
+
+/// Renders the changed settings, and how to undo new rules.
+fn render_change(change: &LifecycleChange) -> String {
+    let prefix = prefix_label(change.prefix.as_str());
+    let mut text = paint(prefix, Colour::Strong);
+    let setting_text =
+        |settings: &LifecycleSettings, field| render_setting(settings, field).unwrap_or_else(|| "inherited".to_owned());
+    let mut is_changed = false;
+    for field in FIELDS {
+        let (before, after) = (setting_text(&change.before, field), setting_text(&change.settings, field));
+        if before != after {
+            text.push_str(&format!("\n  {:<15} {before} -> {after}", field.name()));
+            is_changed = true;
+        }
+    }
+    if !is_changed {
+        text.push_str("\n  unchanged");
+    }
+    let expiring_now =
+        change.plan.as_ref().filter(|plan| !change.dry_run && plan.expiring_images + plan.expiring_tags > 0);
+    if let Some(plan) = expiring_now {
+        let prefix = if change.prefix.as_str().is_empty() { "\"\"" } else { prefix };
+        let expiring = expiring(plan);
+        text.push_str(&format!(
+            "\n\n{expiring} expire now. To restore them, run `portolan gc restore {prefix} --since 1h --by-rule`."
+        ));
+    }
+    text.push_str(&warnings(change));
+    text
+}
+
+fn warnings(change: &LifecycleChange) -> String {
+    let has_images = |plan: &RetentionReport| !plan.tags.is_empty() || plan.untagged_images > 0 || plan.truncated;
+    let is_unused = change.plan.as_ref().is_some_and(|plan| !has_images(plan));
+    let prefix = prefix_label(change.prefix.as_str());
+    let unused = is_unused.then(|| format!("the rules of {prefix} apply to no tag yet; check the prefix"));
+    let label = paint("warning:", Colour::Bad);
+    change.warnings.iter().chain(&unused).map(|warning| format!("\n{label} {warning}")).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,129 @@
+//! Renders the settings for copies and tag reads of a prefix, and applies the arguments of a command to them. Pure.
+
+use crate::cli::{InheritableSetting, RepoSetArgs};
+use portolan_meta::policy::{PartitionContract, Regions};
+use portolan_process::error::UsageError;
+use portolan_registry::{AckSetting, RepoSettings, TagReadsSetting};
+
+/// These settings, in the order in which they are shown.
+pub(super) const FIELDS: [InheritableSetting; 5] = [
+    InheritableSetting::Regions,
+    InheritableSetting::Copies,
+    InheritableSetting::Ack,
+    InheritableSetting::TagReads,
+    InheritableSetting::WithoutLeader,
+];
+
+impl InheritableSetting {
+    /// Name on the command line.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Regions => "regions",
+            Self::Copies => "copies",
+            Self::Ack => "ack",
+            Self::TagReads => "tag-reads",
+            Self::WithoutLeader => "without-leader",
+            Self::Retention => "retention",
+            Self::Immutable => "immutable",
+            Self::Quota => "quota",
+            Self::Restore => "restore",
+        }
+    }
+}
+
+/// Renders a setting; `None` if it is inherited, or not one of [`FIELDS`].
+pub(super) fn render_setting(settings: &RepoSettings, field: InheritableSetting) -> Option<String> {
+    let list = |regions: &std::collections::BTreeSet<String>| regions.iter().cloned().collect::<Vec<_>>().join(",");
+    match field {
+        InheritableSetting::Regions => settings.regions.as_ref().map(|regions| match regions {
+            Regions::All => "all".to_owned(),
+            Regions::Only(regions) => list(regions),
+            Regions::NeverOutside(regions) => format!("never outside {}", list(regions)),
+        }),
+        InheritableSetting::Copies => settings.copies.map(|copies| copies.to_string()),
+        InheritableSetting::Ack => settings.ack.map(|AckSetting { regions, copies }| {
+            let copies = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
+            if regions == 1 { copies } else { format!("{copies} in each of {regions} regions") }
+        }),
+        InheritableSetting::TagReads => settings.tag_reads.map(|reads| match reads {
+            TagReadsSetting::Linearizable => "linearizable".to_owned(),
+            TagReadsSetting::BoundedMs(ms) if ms.is_multiple_of(1_000) => format!("bounded:{}s", ms / 1_000),
+            TagReadsSetting::BoundedMs(ms) => format!("bounded:{ms}ms"),
+        }),
+        InheritableSetting::WithoutLeader => settings.partition.map(|contract| {
+            match contract {
+                PartitionContract::ServeStale => "serve-stale",
+                PartitionContract::Fail => "fail",
+            }
+            .to_owned()
+        }),
+        InheritableSetting::Retention
+        | InheritableSetting::Immutable
+        | InheritableSetting::Quota
+        | InheritableSetting::Restore => None,
+    }
+}
+
+/// Text for a setting that no prefix defines and whose default is not a fixed value.
+pub(super) const fn default_text(field: InheritableSetting) -> &'static str {
+    match field {
+        InheritableSetting::Ack => "2 copies, or 1 while one node is up",
+        InheritableSetting::WithoutLeader => "default of the node",
+        _ => "-",
+    }
+}
+
+/// The settings of a prefix after a command. Settings that it does not name stay the same.
+///
+/// # Errors
+/// Fails if the command names no setting, or contradicts itself.
+pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Result<RepoSettings, UsageError> {
+    let mut after = before.clone();
+    for field in &args.inherit {
+        match field {
+            InheritableSetting::Regions => after.regions = None,
+            InheritableSetting::Copies => after.copies = None,
+            InheritableSetting::Ack => after.ack = None,
+            InheritableSetting::TagReads => after.tag_reads = None,
+            InheritableSetting::WithoutLeader => after.partition = None,
+            // A command that names one of these changes no others; see `lifecycle`.
+            InheritableSetting::Retention
+            | InheritableSetting::Immutable
+            | InheritableSetting::Quota
+            | InheritableSetting::Restore => {}
+        }
+    }
+    let never_outside = || Regions::NeverOutside(args.never_outside.iter().cloned().collect());
+    let regions = args.regions.clone().or_else(|| (!args.never_outside.is_empty()).then(never_outside));
+    let ack = ack(before, args)?;
+    let set = [
+        (InheritableSetting::Regions, regions.is_some()),
+        (InheritableSetting::Copies, args.copies.is_some()),
+        (InheritableSetting::Ack, ack.is_some()),
+        (InheritableSetting::TagReads, args.tag_reads.is_some()),
+        (InheritableSetting::WithoutLeader, args.without_leader.is_some()),
+    ];
+    if let Some((field, _)) = set.iter().find(|(field, set)| *set && args.inherit.contains(field)) {
+        return Err(UsageError::SetAndInherited(field.name()));
+    }
+    if args.inherit.is_empty() && !set.iter().any(|(_, set)| *set) {
+        return Err(UsageError::NothingToSet);
+    }
+    after.regions = regions.or(after.regions);
+    after.copies = args.copies.or(after.copies);
+    after.ack = ack.or(after.ack);
+    after.tag_reads = args.tag_reads.or(after.tag_reads);
+    after.partition = args.without_leader.or(after.partition);
+    Ok(after)
+}
+
+/// The ack policy in a command. If the command has only one half, the prefix provides the other.
+fn ack(before: &RepoSettings, args: &RepoSetArgs) -> Result<Option<AckSetting>, UsageError> {
+    match (args.ack_regions, args.ack_copies, before.ack) {
+        (None, None, _) => Ok(None),
+        (Some(regions), Some(copies), _) => Ok(Some(AckSetting { regions, copies })),
+        (Some(regions), None, Some(before)) => Ok(Some(AckSetting { regions, ..before })),
+        (None, Some(copies), Some(before)) => Ok(Some(AckSetting { copies, ..before })),
+        (Some(_), None, None) | (None, Some(_), None) => Err(UsageError::IncompleteAck),
+    }
+}

@@ -1,0 +1,77 @@
+//! Revocations of secrets, users and robots. They have to reach every node, also those without a leader.
+
+use super::admin_api::{ChangeRequest, response_to};
+use crate::client::NodeClient;
+use crate::request::NodeRequest;
+use futures::future::join_all;
+use portolan_process::error::CommandError;
+use portolan_registry::{ClusterReport, PrincipalChange};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Time limit for the response of a node that has not confirmed a revocation. Without a leader, it takes ten seconds.
+const REPEAT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Sends a revocation, and repeats it at each node that has not confirmed it: a node without a leader cannot change the
+/// cluster, but it can refuse a secret. Returns the response, parsed and as JSON. Its unconfirmed nodes are those that
+/// still may not know of the revocation.
+///
+/// # Errors
+/// Fails if the first node refuses the revocation or does not answer.
+pub(super) async fn revoke(
+    client: &NodeClient,
+    revocation: &ChangeRequest<'_>,
+) -> Result<(PrincipalChange, String), CommandError> {
+    let json = response_to(client, revocation).await?;
+    let mut change: PrincipalChange = client.parse(&json)?;
+    if change.unconfirmed.is_empty() {
+        return Ok((change, json));
+    }
+    // An operator in an emergency should not wait in the dark.
+    eprintln!("portolan: not confirmed by {}; sending the revocation there", change.unconfirmed.join(", "));
+    change.unconfirmed = repeat(client, revocation, std::mem::take(&mut change.unconfirmed)).await;
+    let mut response: Value = client.parse(&json)?;
+    response["unconfirmed"] = json!(change.unconfirmed);
+    Ok((change, response.to_string()))
+}
+
+/// Sends a revocation to these nodes, and returns those that do not confirm it.
+async fn repeat(client: &NodeClient, revocation: &ChangeRequest<'_>, nodes: Vec<String>) -> Vec<String> {
+    // The addresses are in the status, which not everybody may read.
+    let Ok((cluster, _)) = client.cluster().await else { return nodes };
+    let requests = nodes.into_iter().map(|name| {
+        let address = registry_address(&cluster, &name);
+        async move {
+            let is_confirmed = match address {
+                Some(address) => is_revoked_at(client, revocation, &address).await,
+                None => false,
+            };
+            (!is_confirmed).then_some(name)
+        }
+    });
+    join_all(requests).await.into_iter().flatten().collect()
+}
+
+fn registry_address(cluster: &ClusterReport, name: &str) -> Option<String> {
+    cluster.nodes.iter().find(|node| node.name == name)?.registry.clone()
+}
+
+async fn is_revoked_at(client: &NodeClient, revocation: &ChangeRequest<'_>, address: &str) -> bool {
+    let Ok(node) = client.for_server(address) else { return false };
+    match node.send(NodeRequest { timeout: REPEAT_TIMEOUT, ..revocation.to_request() }).await {
+        // With 404 and 409, the node has applied the revocation meanwhile: it knows nothing to revoke.
+        Ok(response) => matches!(response.status, 200 | 404 | 409),
+        Err(_) => false,
+    }
+}
+
+/// A sentence about nodes that have not confirmed a change; empty if there are none. `risk` is what they may still do.
+pub(super) fn unconfirmed(nodes: &[String], risk: &str) -> String {
+    if nodes.is_empty() {
+        return String::new();
+    }
+    format!("\nnot confirmed by {}, which may still {risk} until the next contact with the cluster", nodes.join(", "))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,137 @@
+//! `portolan secret`: the secrets of users and robots.
+
+use super::admin_api::{ChangeRequest, request_change};
+use super::formatting::{milliseconds, minute};
+use super::principals::{SECRETS, collection, revoked};
+use super::revocation::{revoke, unconfirmed};
+use super::terminal::{print_line, print_report, render_table, table};
+use crate::cli::{SecretAddArgs, SecretCommand, SecretListArgs, SecretRemoveArgs};
+use crate::client::{ClientError, NodeClient, ReportResponse};
+use crate::request::encode;
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::{PrincipalChange, PrincipalKind, PrincipalReport, SecretRequest};
+
+/// Creates, revokes or lists secrets.
+///
+/// # Errors
+/// Fails if the node refuses the request or does not answer.
+pub async fn run(command: &SecretCommand) -> Result<(), CommandError> {
+    match command {
+        SecretCommand::Add(args) => add(args).await,
+        SecretCommand::Rm(args) => remove(args).await,
+        SecretCommand::Ls(args) => list(args).await,
+    }
+}
+
+async fn add(args: &SecretAddArgs) -> Result<(), CommandError> {
+    let wanted = SecretRequest {
+        principal: args.principal.clone(),
+        label: args.label.clone(),
+        ttl_ms: args.ttl.map(milliseconds),
+        overlap_ms: None,
+        networks: Some(args.networks.clone()),
+    };
+    let client = NodeClient::from_args(&args.query.server)?;
+    let (change, json) = request_change::<PrincipalChange>(&client, ChangeRequest::create(SECRETS, &wanted)?).await?;
+    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { render_new(&change) })?)
+}
+
+async fn remove(args: &SecretRemoveArgs) -> Result<(), CommandError> {
+    let owner = args.principal.as_ref().map_or_else(String::new, |name| format!("&principal={}", encode(name)));
+    let target = format!("{SECRETS}?number={}{owner}", args.number);
+    let client = NodeClient::from_args(&args.query.server)?;
+    let (change, json) = revoke(&client, &ChangeRequest::delete(&target)).await?;
+    let text = || revoked(&change, &format!("secret {} of {}", args.number, change.name));
+    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { text() })?)
+}
+
+async fn list(args: &SecretListArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let name = match &args.principal {
+        Some(name) => name.clone(),
+        None => client.user_name().await?.ok_or(CommandError::Usage(UsageError::NameMissing))?,
+    };
+    Ok(print_report(&find(&client, &name).await?, args.query.json, render_list)?)
+}
+
+/// Reads a user or a robot. They share their names, so that the command need not say which of them it means.
+async fn find(client: &NodeClient, name: &str) -> Result<ReportResponse<PrincipalReport>, ClientError> {
+    let target = |kind| format!("{}/{}", collection(kind), encode(name));
+    let mut report = match client.report(&target(PrincipalKind::User)).await {
+        Err(error) if error.is_unknown_or_hidden() => client.report(&target(PrincipalKind::Robot)).await,
+        other => other,
+    };
+    if let Err(ClientError::Refused { status: 404, message, .. }) = &mut report {
+        *message = format!("there is no user or robot named {name}");
+    }
+    report
+}
+
+fn render_new(change: &PrincipalChange) -> String {
+    let number = change.principal.secrets.last().map_or_else(String::new, |secret| format!(" {}", secret.number));
+    let secret = change.secret.as_deref().unwrap_or_default();
+    let unconfirmed = unconfirmed(&change.unconfirmed, "refuse it");
+    format!("created secret{number} of {}, shown only now:\n{secret}{unconfirmed}", change.name)
+}
+
+fn render_list(principal: &PrincipalReport) -> String {
+    if principal.secrets.is_empty() {
+        return format!("{0} has no secrets; create one with `portolan secret add {0}`", principal.name);
+    }
+    let mut rows = table(&["NUMBER", "LABEL", "CREATED", "ENDS", "WORKS FROM", "LAST USE"]);
+    for secret in &principal.secrets {
+        rows.add_row([
+            secret.number.to_string(),
+            if secret.label.is_empty() { "-".to_owned() } else { secret.label.clone() },
+            minute(&secret.created_at),
+            secret.ends_at.as_ref().map_or_else(|| "-".to_owned(), |end| minute(end)),
+            if secret.networks.is_empty() { "everywhere".to_owned() } else { secret.networks.join(", ") },
+            secret.last_used_on.clone().unwrap_or_else(|| "-".to_owned()),
+        ]);
+    }
+    render_table(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
+
+    use super::{NodeClient, PrincipalReport, find, render_list};
+    use crate::fake_node::{error_body, serve};
+    use serde_json::{Value, json};
+
+    fn robot(secrets: &Value) -> Value {
+        json!({
+            "name": "ci", "kind": "robot", "enabled": true, "home": null, "provider": null, "certificate": null,
+            "has_password": false, "secrets": secrets, "identities": [], "groups": [], "members": null,
+            "created_at": "2026-12-24T06:20:11.042Z", "created_by": "alice",
+        })
+    }
+
+    #[tokio::test]
+    async fn a_robot_is_found_by_clients_who_may_not_see_users() {
+        for (status, code) in [(403, "DENIED"), (404, "ACCESS_UNFIT")] {
+            let address = serve(move |request| match request.line.as_str() {
+                "GET /api/v1/robots/ci" => (200, robot(&json!([])).to_string()),
+                _ => (status, error_body(code, "no")),
+            });
+            let client = NodeClient::new(&address).unwrap();
+            assert_eq!(find(&client, "ci").await.unwrap().data.name, "ci");
+            let error = find(&client, "none").await.err().unwrap().to_string();
+            assert_eq!(error.contains("there is no user or robot named none"), status == 404, "{error}");
+        }
+    }
+
+    #[test]
+    fn each_secret_is_a_row_without_its_text() {
+        let report = |secrets| -> PrincipalReport { serde_json::from_value(robot(&secrets)).unwrap() };
+        let secret = json!({"number": 3, "label": "laptop", "created_at": "2026-12-24T06:20:11.042Z",
+            "ends_at": null, "networks": ["10.0.0.0/8", "::1/128"], "last_used_on": "2026-12-25"});
+        let text = render_list(&report(json!([secret])));
+        let row = text.lines().nth(1).unwrap_or_default();
+        for word in ["3", "laptop", "2026-12-24 06:20 UTC", "10.0.0.0/8, ::1/128", "2026-12-25"] {
+            assert!(row.contains(word), "{text}");
+        }
+        assert!(render_list(&report(json!([]))).ends_with("`portolan secret add ci`"));
+    }
+}

@@ -1,0 +1,107 @@
+//! `portolan cluster trust`.
+
+use super::admin_api::{ChangeRequest, request_change};
+use super::terminal::print_line;
+use crate::cli::{QueryArgs, TrustChangeArgs, TrustCommand};
+use crate::client::NodeClient;
+use portolan_process::error::CommandError;
+use portolan_registry::{OpenEnum, TrustReport, TrustStage};
+use std::time::Duration;
+
+const TARGET: &str = "/api/v1/trust";
+/// Interval between two requests of `--wait`.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Shows or replaces the CA of the cluster.
+///
+/// # Errors
+/// Fails if the node refuses the change or does not answer.
+pub async fn run(command: &TrustCommand) -> Result<(), CommandError> {
+    match command {
+        TrustCommand::Status(args) => status(args).await,
+        TrustCommand::Rotate(args) => change("rotate", args).await,
+        TrustCommand::Adopt(args) => change("adopt", args).await,
+    }
+}
+
+async fn status(args: &QueryArgs) -> Result<(), CommandError> {
+    let response = NodeClient::from_args(&args.server)?.read::<TrustReport>(TARGET).await?;
+    Ok(print_line(&text(&response, args.json))?)
+}
+
+async fn change(action: &str, args: &TrustChangeArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let target = format!("{TARGET}/{}", if args.cancel { "cancel" } else { action });
+    let mut response = request_change::<TrustReport>(&client, ChangeRequest::post(&target)).await?;
+    let mut shown = text(&response, args.query.json);
+    print_line(&shown)?;
+    while args.wait && !is_finished(&response.0) {
+        tokio::time::sleep(UPDATE_INTERVAL).await;
+        response = match client.read(TARGET).await {
+            Ok(response) => response,
+            // The node may restart.
+            Err(error) if error.is_temporary() => continue,
+            Err(error) => return Err(error.into()),
+        };
+        let now = text(&response, args.query.json);
+        if now != shown {
+            print_line(&now)?;
+            shown = now;
+        }
+    }
+    Ok(())
+}
+
+fn is_finished(report: &TrustReport) -> bool {
+    report.stage == TrustStage::Settled || report.stage == TrustStage::Manual
+}
+
+fn text((report, json): &(TrustReport, String), wants_json: bool) -> String {
+    if wants_json { json.trim_end().to_owned() } else { render(report) }
+}
+
+/// Renders the stage, and the members that it waits for.
+fn render(report: &TrustReport) -> String {
+    let mut text = describe(&report.stage);
+    if let Some(authority) = report.authorities.first().filter(|_| report.stage == TrustStage::Settled) {
+        text.push_str(&format!("; SHA-256 of its key: {}", authority.key));
+    }
+    for blocker in &report.waiting_for {
+        text.push_str(&format!("\n  waiting for {}: {}", blocker.node, blocker.reason));
+    }
+    text
+}
+
+fn describe(stage: &OpenEnum<TrustStage>) -> String {
+    let OpenEnum::Known(known) = stage else { return stage.to_string() };
+    let text = match known {
+        TrustStage::Manual => {
+            "the certificates of the nodes were made by hand; `portolan cluster trust adopt` lets the cluster issue them"
+        }
+        _ => known.progress().unwrap_or("all nodes use the CA of the cluster"),
+    };
+    text.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{TrustReport, TrustStage, render};
+    use portolan_registry::{AuthorityReport, TrustBlocker};
+
+    #[test]
+    fn the_stage_is_followed_by_the_members_that_it_waits_for() {
+        let reason = "it does not accept the new CA yet".to_owned();
+        let report = |stage: TrustStage, waiting_for| TrustReport {
+            stage: stage.into(),
+            waiting_for,
+            authorities: vec![AuthorityReport { key: "9f86d081".to_owned(), certificate: String::new() }],
+            changed_by: None,
+            changed_at: None,
+        };
+        let waiting = render(&report(TrustStage::Distributing, vec![TrustBlocker { node: "us-1".to_owned(), reason }]));
+        assert!(waiting.starts_with("phase 1 of 3: "), "{waiting}");
+        assert!(waiting.ends_with("\n  waiting for us-1: it does not accept the new CA yet"), "{waiting}");
+        assert!(!waiting.contains("9f86d081"), "{waiting}");
+        assert!(render(&report(TrustStage::Settled, Vec::new())).ends_with("9f86d081"));
+    }
+}

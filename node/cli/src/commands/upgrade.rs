@@ -1,0 +1,79 @@
+//! `portolan cluster upgrade`.
+
+use super::admin_api::{ChangeRequest, send_change};
+use super::terminal::print_line;
+use crate::cli::QueryArgs;
+use crate::client::NodeClient;
+use portolan_process::error::CommandError;
+use portolan_registry::{UpgradeReport, UpgradeRequest};
+
+const TARGET: &str = "/api/v1/cluster/upgrade";
+
+/// Prints the progress of the upgrade.
+///
+/// # Errors
+/// Fails if the node does not answer.
+pub async fn status(args: &QueryArgs) -> Result<(), CommandError> {
+    let (report, json) = NodeClient::from_args(&args.server)?.read::<UpgradeReport>(TARGET).await?;
+    print_line(&if args.json { json.trim_end().to_owned() } else { render(&report) })?;
+    Ok(())
+}
+
+/// Finishes the upgrade.
+///
+/// # Errors
+/// Fails if a node does not support the new level yet, or the node refuses the change.
+pub async fn finish(args: &QueryArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.server)?;
+    send_change(&client, ChangeRequest::put(TARGET, &UpgradeRequest { finished: true })?, args, render).await
+}
+
+fn render(report: &UpgradeReport) -> String {
+    let UpgradeReport { finished, level, newest_level, waiting_for, unconfirmed } = report;
+    let mut lines = vec![if *finished {
+        format!("finished: level {level}; the cluster refuses older versions")
+    } else if waiting_for.is_empty() {
+        format!("every node is ready for level {newest_level}; to finish, run `portolan cluster upgrade finish`")
+    } else {
+        format!("level {level}; nodes that block the upgrade to level {newest_level}: {}", waiting_for.len())
+    }];
+    lines.extend(waiting_for.iter().map(|blocker| match &blocker.version {
+        Some(version) => format!("  {} runs version {version}: upgrade it", blocker.node),
+        None => format!("  {} does not answer: start it with the new version", blocker.node),
+    }));
+    lines.extend(
+        unconfirmed
+            .iter()
+            .map(|node| format!("  {node} has not confirmed the new level: do not start an older version there")),
+    );
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{UpgradeReport, render};
+    use portolan_registry::UpgradeBlocker;
+
+    #[test]
+    fn each_node_that_blocks_an_upgrade_is_shown_with_its_remedy() {
+        let report = |finished, waiting_for| UpgradeReport {
+            finished,
+            level: if finished { 2 } else { 1 },
+            newest_level: 2,
+            waiting_for,
+            unconfirmed: Vec::new(),
+        };
+        let blocker = |node: &str, version: Option<&str>| UpgradeBlocker {
+            node: node.to_owned(),
+            version: version.map(str::to_owned),
+        };
+        assert_eq!(render(&report(true, vec![])), "finished: level 2; the cluster refuses older versions");
+        assert!(render(&report(false, vec![])).starts_with("every node is ready for level 2"));
+        let waiting = render(&report(false, vec![blocker("eu-1", Some("0.1.0")), blocker("us-1", None)]));
+        let lines: Vec<&str> = waiting.lines().skip(1).collect();
+        assert_eq!(
+            lines,
+            ["  eu-1 runs version 0.1.0: upgrade it", "  us-1 does not answer: start it with the new version"]
+        );
+    }
+}

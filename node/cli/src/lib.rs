@@ -1,0 +1,15 @@
+//! The command line, and the commands that are clients of the admin API.
+//!
+//! [`cli`] defines the arguments of all commands, [`commands`] runs them, and [`client`] sends their requests with
+//! [`credentials`]. Commands that run a node or open its data belong to the crate `portolan`.
+
+pub mod cli;
+pub mod client;
+pub mod commands;
+pub mod credentials;
+#[doc(hidden)]
+pub mod fake_node;
+mod lenient;
+pub mod node_connection;
+pub mod request;
+mod response_warnings;

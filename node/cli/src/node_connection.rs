@@ -1,0 +1,365 @@
+//! The connection to one node: sends single requests, and explains failures.
+
+use crate::lenient;
+use crate::request::{DownloadSlot, NodeRequest, NodeResponse};
+use crate::response_warnings::ResponseWarnings;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use portolan_config::own_node::{authorities_of, registry_instead_of};
+use portolan_https::{HttpsClient, SendError, TrustStore};
+use portolan_oci::ErrorBody;
+use portolan_process::client_error::ClientError;
+use reqwest::Url;
+use serde::de::DeserializeOwned;
+use std::path::Path;
+use std::time::Duration;
+
+/// Largest response body, in bytes.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+/// The same for an error instead of a download.
+const MAX_ERROR_BYTES: usize = 64 << 10;
+/// Maximum number of redirects that a read follows.
+const MAX_REDIRECTS: usize = 10;
+/// Name of the command line in logs and in the audit log.
+const USER_AGENT: &str = concat!("portolan/", env!("CARGO_PKG_VERSION"));
+/// Part of the TLS error about a response that is not TLS.
+const NOT_TLS: &str = "InvalidContentType";
+
+/// The address of a node, with an HTTP client for it. Clones share their connections.
+#[derive(Clone)]
+pub struct NodeConnection {
+    http: HttpsClient,
+    base: Url,
+    server: String,
+    /// Origin of the trusted CA certificates, if the connection uses TLS.
+    trust: Option<String>,
+}
+
+impl NodeConnection {
+    /// Prepares requests to the node at `server`: `host:port` or a URL. An `https://` address needs CA certificates:
+    /// those in the file `ca`, or by default those of the cluster for the node of this machine, and those of the system
+    /// for all others.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid, there are no CA certificates, or the HTTP client cannot be created.
+    pub fn open(server: &str, ca: Option<&Path>) -> Result<Self, ClientError> {
+        let server = server.to_owned();
+        let Some(base) = address(&server) else { return Err(ClientError::Address { server }) };
+        let is_secure = base.scheme() == "https";
+        let trust = match ca.or_else(|| authorities_of(&server)) {
+            _ if !is_secure => Ok(TrustStore::empty()),
+            Some(path) => TrustStore::from_file(path),
+            None => TrustStore::from_system(),
+        };
+        let trust = trust.map_err(|source| ClientError::Authorities { server: server.clone(), source })?;
+        let origin = is_secure.then(|| trust.to_string());
+        Ok(Self { http: HttpsClient::new(trust, None)?, base, server, trust: origin })
+    }
+
+    /// Prepares requests to another node that trusts the same CA certificates.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid, or would change between plain HTTP and TLS.
+    pub(crate) fn to_server(&self, server: &str) -> Result<Self, ClientError> {
+        let server = server.to_owned();
+        match address(&server).filter(|base| base.scheme() == self.base.scheme()) {
+            Some(base) => Ok(Self { http: self.http.clone(), base, server, trust: self.trust.clone() }),
+            None => Err(ClientError::Address { server }),
+        }
+    }
+
+    /// Address of the node, as given.
+    pub fn server(&self) -> &str {
+        &self.server
+    }
+
+    /// Host and port of the node.
+    pub(crate) fn host(&self) -> (String, u16) {
+        let host = self.base.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        (host.to_owned(), self.base.port_or_known_default().unwrap_or(80))
+    }
+
+    /// Sends a request as it is, and returns the response, whatever its status.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer in time.
+    pub fn send<'a>(&'a self, request: &'a NodeRequest<'_>) -> BoxFuture<'a, Result<NodeResponse, ClientError>> {
+        // Not an `async fn`: the compiler repeats the body of one beside each command that awaits it.
+        Box::pin(self.send_and_redirect(request))
+    }
+
+    /// Sends a request, and follows the redirects of a proxy.
+    async fn send_and_redirect(&self, request: &NodeRequest<'_>) -> Result<NodeResponse, ClientError> {
+        let mut url = self.url(request.target)?;
+        let mut redirects = 0..MAX_REDIRECTS;
+        let response = loop {
+            let mut builder = Request::builder().method(&request.method).uri(url.as_str());
+            builder = builder.header(header::USER_AGENT, USER_AGENT);
+            if let Some(authorization) = request.authorization {
+                builder = builder.header(header::AUTHORIZATION, authorization);
+            }
+            if let Some(etag) = request.if_match {
+                builder = builder.header(header::IF_MATCH, etag);
+            }
+            if request.body.is_some() {
+                builder = builder.header(header::CONTENT_TYPE, "application/json");
+            }
+            if let Some(offset) = request.download.map(|slot| slot.offset).filter(|offset| *offset > 0) {
+                builder = builder.header(header::RANGE, format!("bytes={offset}-"));
+            }
+            let http_request =
+                builder.body(request.body.clone().unwrap_or_default().into()).map_err(|_| self.invalid_address())?;
+            let response = match request.download {
+                Some(slot) => self.download(http_request, slot, request.timeout).await,
+                None => self.http.send(http_request, request.timeout, MAX_RESPONSE_BYTES).await,
+            };
+            let response = response.map_err(|source| self.connection_error(source))?;
+            match redirect(request, &url, response.status(), response.headers()) {
+                Some(next) if redirects.next().is_some() => url = next,
+                _ => break response,
+            }
+        };
+        let warnings = ResponseWarnings::from_headers(response.headers());
+        let body = String::from_utf8_lossy(response.body()).into_owned();
+        let etag = response.headers().get(header::ETAG).and_then(|etag| etag.to_str().ok()).map(str::to_owned);
+        Ok(NodeResponse { status: response.status().as_u16(), body, etag, warnings })
+    }
+
+    /// Sends a request of the distribution API, and returns the response, whatever its status. Follows no redirect.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer in time.
+    pub async fn exchange(
+        &self,
+        request: http::request::Builder,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<Response<Bytes>, ClientError> {
+        let request = request.header(header::USER_AGENT, USER_AGENT).body(body).map_err(|_| self.invalid_address())?;
+        self.http.send(request, within, MAX_RESPONSE_BYTES).await.map_err(|source| self.connection_error(source))
+    }
+
+    /// Returns the URL of a path on the node.
+    ///
+    /// # Errors
+    /// Fails if the path is invalid.
+    pub fn url(&self, path: &str) -> Result<Url, ClientError> {
+        self.base.join(path).map_err(|_| self.invalid_address())
+    }
+
+    /// Creates the error of an address to which no request can be sent.
+    pub fn invalid_address(&self) -> ClientError {
+        ClientError::Address { server: self.server.clone() }
+    }
+
+    /// Sends a request, and leaves the body of a successful response in the slot.
+    async fn download(
+        &self,
+        request: Request<Bytes>,
+        slot: &DownloadSlot,
+        within: Duration,
+    ) -> Result<Response<Bytes>, SendError> {
+        let (head, mut body) = self.http.open(request, within).await?.into_parts();
+        // A server that ignores the range would send the beginning again.
+        let expected = if slot.offset > 0 { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
+        if head.status == expected {
+            *slot.body.lock() = Some(body);
+            return Ok(Response::from_parts(head, Bytes::new()));
+        }
+        let mut text = Vec::new();
+        while text.len() < MAX_ERROR_BYTES
+            && let Some(piece) = body.next().await
+        {
+            text.extend(piece?);
+        }
+        Ok(Response::from_parts(head, text.into()))
+    }
+
+    /// Creates the error of a connection that failed.
+    pub fn connection_error(&self, source: SendError) -> ClientError {
+        let server = self.server.clone();
+        match &self.trust {
+            None => ClientError::Unreachable { server, source },
+            Some(_) if source.root_cause().to_string().contains(NOT_TLS) => {
+                ClientError::PlainHttp { server, host: self.base.authority().to_owned() }
+            }
+            Some(trust) => ClientError::Tls { server, trust: trust.clone(), source },
+        }
+    }
+
+    /// Parses a body. Ignores fields that this version does not know.
+    ///
+    /// # Errors
+    /// Fails if the body has another format.
+    pub fn parse<T: DeserializeOwned>(&self, text: &str) -> Result<T, ClientError> {
+        lenient::parse(text).map_err(|source| self.parse_error(source))
+    }
+
+    /// Creates the error about a body that cannot be parsed.
+    pub(crate) fn parse_error(&self, source: serde_json::Error) -> ClientError {
+        ClientError::Unreadable { server: self.server.clone(), source }
+    }
+
+    /// Converts an error response into an error.
+    pub(crate) fn response_error(&self, response: &NodeResponse) -> ClientError {
+        let (server, status) = (self.server.clone(), response.status);
+        match serde_json::from_str::<ErrorBody>(&response.body).ok().and_then(|body| body.errors.into_iter().next()) {
+            Some(entry) if !entry.message.is_empty() => {
+                let detail = entry.detail.unwrap_or_default();
+                let reasons = detail["reasons"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+                ClientError::Refused {
+                    server,
+                    status,
+                    message: entry.message,
+                    code: entry.code.to_string(),
+                    request: detail["request_id"].as_str().map(str::to_owned),
+                    reasons: reasons.map(str::to_owned).collect(),
+                }
+            }
+            // A registry explains its errors.
+            _ if status == 404 && response.body.is_empty() => {
+                let (host, port) = self.host();
+                let guess = || format!("{}:5000 by default", self.base.host_str().unwrap_or_default());
+                let registry = registry_instead_of(&host, port).map_or_else(guess, str::to_owned);
+                ClientError::NoRegistry { server, registry }
+            }
+            _ => ClientError::Status { server, status, body: one_line(&response.body) },
+        }
+    }
+}
+
+/// The URL of `host:port`, `http://host[:port]` or `https://host[:port]`; `None` for anything else.
+fn address(server: &str) -> Option<Url> {
+    let url = match server.split_once("://") {
+        Some(("http" | "https", _)) => Url::parse(server).ok()?,
+        None if server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => {
+            Url::parse(&format!("http://{server}")).ok()?
+        }
+        Some(_) | None => return None,
+    };
+    let is_plain = url.path() == "/" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty();
+    (url.has_host() && is_plain).then_some(url)
+}
+
+/// The beginning of a text on one line, which is enough to recognise a server.
+fn one_line(text: &str) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    words.join(" ").chars().take(160).collect()
+}
+
+/// The URL that a proxy names instead. Only reads without credentials follow it, and never to another scheme.
+fn redirect(request: &NodeRequest<'_>, url: &Url, status: StatusCode, headers: &HeaderMap) -> Option<Url> {
+    let next = url.join(headers.get(header::LOCATION)?.to_str().ok()?).ok()?;
+    let is_read = request.method == Method::GET && request.authorization.is_none();
+    (is_read && status.is_redirection() && next.scheme() == url.scheme()).then_some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
+
+    use super::{ClientError, NodeConnection, address, redirect};
+    use crate::fake_node::serve;
+    use crate::request::{NodeRequest, NodeResponse};
+    use crate::response_warnings::ResponseWarnings;
+    use http::{HeaderMap, Method, StatusCode, header};
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    #[test]
+    fn errors_show_the_request_id_and_5xx_may_have_been_applied() {
+        let connection = NodeConnection::open("node-a:5000", None).unwrap();
+        for (status, body, message, may_have_applied) in [
+            (
+                500,
+                r#"{"errors":[{"code":"UNKNOWN","message":"it failed","detail":{"request_id":"01K"}}]}"#,
+                "node-a:5000 returned an error: it failed (UNKNOWN, request 01K)",
+                true,
+            ),
+            (
+                409,
+                r#"{"errors":[{"code":"POLICY_INVALID","message":"no","detail":{"known":["eu"]}}]}"#,
+                "node-a:5000 returned an error: no (POLICY_INVALID)",
+                false,
+            ),
+            (
+                409,
+                r#"{"errors":[{"code":"NODE_UNFIT","message":"no","detail":{"reasons":["a","b"]}}]}"#,
+                "node-a:5000 returned an error: no (NODE_UNFIT)\n  a\n  b",
+                false,
+            ),
+            (502, "a proxy's  page", "node-a:5000 returned 502: a proxy's page", true),
+        ] {
+            let (body, warnings) = (body.to_owned(), ResponseWarnings::default());
+            let response = NodeResponse { status, body, etag: None, warnings };
+            let error = connection.response_error(&response);
+            assert_eq!((error.to_string().as_str(), error.may_have_applied()), (message, may_have_applied));
+        }
+        let invalid_address = ClientError::Address { server: String::new() };
+        assert!(!invalid_address.may_have_applied() && invalid_address.is_usage_error());
+    }
+
+    #[tokio::test]
+    async fn errors_about_the_wrong_port_or_scheme_name_the_right_one() {
+        let plain = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = plain.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut connection, _) = plain.accept().unwrap();
+            assert!(connection.read(&mut [0; 4_096]).unwrap() > 0);
+            connection.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
+        });
+        let folder = tempfile::tempdir().unwrap();
+        let ca = folder.path().join("ca.pem");
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = rcgen::CertificateParams::new(Vec::new()).unwrap().self_signed(&key).unwrap();
+        std::fs::write(&ca, certificate.pem()).unwrap();
+        let connection = NodeConnection::open(&format!("https://{address}"), Some(&ca)).unwrap();
+        let error = connection.send(&NodeRequest::get("/")).await.err().unwrap();
+        assert_eq!(error.to_string(), format!("https://{address} speaks plain HTTP; use http://{address}"));
+
+        let ops = serve(|_| (404, String::new()));
+        let connection = NodeConnection::open(&ops, None).unwrap();
+        let response = connection.send(&NodeRequest::get("/api/v1/cluster")).await.unwrap();
+        let error = connection.response_error(&response).to_string();
+        assert!(error.ends_with("use its registry address, 127.0.0.1:5000 by default"), "{error}");
+    }
+
+    #[test]
+    fn only_reads_without_credentials_follow_redirects_within_their_scheme() {
+        let url = "http://proxy:80/api/v1/cluster".parse().unwrap();
+        let redirected_to = |request: &NodeRequest<'_>, status: u16, to: &str| {
+            let headers = HeaderMap::from_iter([(header::LOCATION, to.parse().unwrap())]);
+            redirect(request, &url, StatusCode::from_u16(status).unwrap(), &headers).map(String::from)
+        };
+        let read = NodeRequest::get("/api/v1/cluster");
+        assert_eq!(redirected_to(&read, 307, "http://node-a:5000/x").as_deref(), Some("http://node-a:5000/x"));
+        assert_eq!(redirected_to(&read, 301, "/x").as_deref(), Some("http://proxy/x"));
+        assert_eq!(redirected_to(&read, 301, "https://node-a/x"), None);
+        assert_eq!(redirected_to(&read, 200, "/x"), None);
+        let signed = NodeRequest { authorization: Some("Bearer secret"), ..NodeRequest::get("/") };
+        assert_eq!(redirected_to(&signed, 301, "/x"), None);
+        assert_eq!(redirected_to(&NodeRequest { method: Method::PUT, ..NodeRequest::get("/") }, 301, "/x"), None);
+    }
+
+    #[test]
+    fn only_plain_server_addresses_are_accepted() {
+        for (given, expected) in [
+            ("127.0.0.1:5000", Some("http://127.0.0.1:5000/")),
+            ("[::1]:5000", Some("http://[::1]:5000/")),
+            ("node-a:5000", Some("http://node-a:5000/")),
+            ("http://node-a", Some("http://node-a/")),
+            ("http://node-a:5000/", Some("http://node-a:5000/")),
+            ("https://node-a:5000", Some("https://node-a:5000/")),
+            ("127.0.0.1", None),
+            ("127.0.0.1:99999", None),
+            ("a b:1", None),
+            ("", None),
+            ("http://", None),
+            ("ftp://node-a:5000", None),
+            ("http://node-a/v2/?n=1", None),
+        ] {
+            assert_eq!(address(given).as_ref().map(reqwest::Url::as_str), expected, "{given:?}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! `docs/configuration.md`: a row for each key, from the comments and the defaults of the settings structs.
+
+use super::ConfigTables;
+use super::load::{Settings, TABLES};
+use super::report::{SettingsGroup, groups};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::Path;
+
+/// Environment variable; if it is set, the test writes the page instead of comparing it.
+const WRITE: &str = "PORTOLAN_WRITE_DOCS";
+
+const INTRODUCTION: &str = r#"# Configuration
+
+A node reads one TOML file: `portolan serve --config FILE`. `portolan cluster init` and `portolan cluster join` write it.
+[Member list](member-list.md#write-the-configuration) has an example.
+
+- The node checks the whole file before it opens a port, and reports everything that is wrong with it.
+- Times and sizes take a unit (`"20s"`, `"4MiB"`), or are plain numbers in the unit that ends the name of their key.
+- An environment variable overrides each key: `PORTOLAN_PUBLIC_LISTEN` stands for `listen` in `[public]`.
+- A change takes effect after a restart. Renewed certificates need none.
+- `portolan config check` checks a file as a node does at its start. `portolan config show` prints every setting with
+  its value and its origin, and `--changed` leaves out the defaults. For `/etc/portolan/portolan.toml`, both also read
+  the variables of the service, in its systemd unit and in `/etc/default/portolan`.
+- A node that creates or joins its cluster at its first start (`cluster.create`, `cluster.secret_file`) needs only
+  `data_dir`, and the settings for its clients. The settings marked with * are then by default the host name, the region
+  `main`, the host name with the port of `peer.listen`, and files in the data folder.
+"#;
+
+/// The sources of the settings structs. Their comments are the meanings of the keys.
+const SOURCES: [&str; 7] = [
+    include_str!("tables.rs"),
+    include_str!("../../../consensus/src/config.rs"),
+    include_str!("../../../peer/src/config.rs"),
+    include_str!("../../../auth/src/config.rs"),
+    include_str!("../../../store/src/config.rs"),
+    include_str!("../../../registry/base/src/config.rs"),
+    include_str!("../../../replication/src/config.rs"),
+];
+
+/// The sentence below the heading of a table.
+fn about(table: &str) -> &'static str {
+    match table {
+        "node" => "Identity of the node.",
+        "cluster" => "Members, and the timing of consensus.",
+        "public" => "The port for clients.",
+        "peer" => "Traffic between nodes, always with mutual TLS.",
+        "ops" => "Health checks and metrics.",
+        "auth" => "Who may use the registry through this node. All roles are in the cluster.",
+        "storage" => "Disk and memory.",
+        "uploads" => "Pushes.",
+        "limits" => "What clients may ask for, and the time limits of the process.",
+        "reads" => "Freshness of responses.",
+        "deletes" => "Deletions.",
+        "audit" => "The audit log of this node. There is none while the mode of the cluster is `open`.",
+        "replication" => "Copies between nodes and regions.",
+        other => panic!("the table {other} needs a description"),
+    }
+}
+
+/// Defaults that depend on other keys, or that the structs do not contain.
+fn resolved_default(table: &str, key: &str) -> Option<&'static str> {
+    Some(match (table, key) {
+        ("node", "data_dir") => "required",
+        ("node", "name" | "region") | ("peer", "ca" | "cert" | "key") => "required *",
+        ("node", "role") => "`\"full\"`",
+        ("cluster", "profile") => "`\"wan\"`",
+        ("public", "listen") => "`\"127.0.0.1:5000\"`, with `auth.mode` `\"0.0.0.0:5000\"`",
+        ("public", "tls_reload_ms") => "`\"10s\"`",
+        ("peer", "listen") => "`\"0.0.0.0:7000\"`",
+        ("peer", "advertise") => "from `cluster.members` *",
+        ("ops", "listen") => "`\"127.0.0.1:9100\"`",
+        ("storage", "cache_bytes") => "80 % of the disk",
+        _ => return None,
+    })
+}
+
+/// The comments on the fields of a struct.
+fn comments(struct_name: &str) -> BTreeMap<&'static str, String> {
+    let start = format!("struct {struct_name} {{");
+    let body = SOURCES.into_iter().find_map(|source| source.split_once(&start)).expect("a source has the struct").1;
+    let (mut comments, mut comment) = (BTreeMap::new(), String::new());
+    for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
+        if let Some(text) = line.strip_prefix("///") {
+            comment.push_str(text);
+        } else if let Some((name, _)) = line.split_once(':').filter(|_| line.starts_with("pub")) {
+            let name = name.rsplit(' ').next().unwrap_or_default();
+            comments.insert(name, std::mem::take(&mut comment).trim().to_owned());
+        }
+    }
+    comments
+}
+
+fn page() -> (String, BTreeMap<&'static str, Vec<&'static str>>) {
+    let (mut page, mut keys) = (INTRODUCTION.to_owned(), BTreeMap::<_, Vec<_>>::new());
+    for SettingsGroup { table, name, keys: defaults } in groups() {
+        if !keys.contains_key(table) {
+            write!(page, "\n## `[{table}]`\n\n{}\n\n| key | default | meaning |\n|---|---|---|\n", about(table))
+                .expect("writes to a string succeed");
+        }
+        let comments = comments(name);
+        for (key, default) in defaults {
+            let meaning = comments.get(key).filter(|meaning| !meaning.is_empty());
+            let meaning = meaning.unwrap_or_else(|| panic!("{table}.{key} has no comment"));
+            let default = resolved_default(table, key).map_or_else(
+                || default.filter(|text| text != "[]").map_or_else(|| "none".to_owned(), |text| format!("`{text}`")),
+                str::to_owned,
+            );
+            writeln!(page, "| `{key}` | {default} | {meaning} |").expect("writes to a string succeed");
+            keys.entry(table).or_default().push(key);
+        }
+    }
+    (page, keys)
+}
+
+#[test]
+fn the_page_lists_every_key_with_its_default_and_meaning() {
+    let (page, listed) = page();
+    let mut settings = Settings::read("", []);
+    ConfigTables::take(&mut settings);
+    for (table, known) in settings.known() {
+        for key in known {
+            let is_listed = listed.get(table).is_some_and(|keys| keys.contains(key));
+            assert!(is_listed, "{table}.{key} is missing on the page");
+        }
+    }
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    if std::env::var_os(WRITE).is_some() {
+        std::fs::write(&path, &page).expect("the page is writable");
+    }
+    let current = std::fs::read_to_string(&path).unwrap_or_default();
+    assert!(current == page, "docs/configuration.md is out of date: run this test once with {WRITE}=1");
+}
+
+#[test]
+fn the_chart_accepts_settings_of_all_tables_and_no_others() {
+    let mut settings = Settings::read("", []);
+    ConfigTables::take(&mut settings);
+    let tables: Vec<&str> = TABLES.into_iter().filter(|table| !settings.known()[table].is_empty()).collect();
+    let schema: serde_json::Value =
+        serde_json::from_str(include_str!("../../../../deploy/chart/values.schema.json")).expect("the schema is JSON");
+    let pattern = &schema["definitions"]["settings"]["propertyNames"]["pattern"];
+    assert_eq!(*pattern, format!("^({})\\.[a-z_]+$", tables.join("|")));
+}

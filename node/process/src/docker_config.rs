@@ -1,0 +1,309 @@
+//! The logins that docker stores: in its configuration file, or with the credential helper that this file names.
+
+use data_encoding::BASE64;
+use portolan_config::durable_file;
+use serde_json::{Map, Value, json};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::{Output, Stdio};
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+/// Time limit for a credential helper, which may ask the user to unlock a keychain.
+const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
+/// User name with which credential helpers store a token instead of a password.
+const TOKEN_NAME: &str = "<token>";
+/// Begin of the message of a credential helper that has no login for a registry.
+const NOT_FOUND: &str = "credentials not found";
+/// Key of the logins in the file.
+const LOGINS: &str = "auths";
+
+/// A login.
+pub enum DockerLogin {
+    /// A user or robot with its password or secret.
+    Password {
+        /// The name.
+        name: String,
+        /// The password or secret.
+        password: String,
+    },
+    /// A sign-in token.
+    Token(String),
+}
+
+/// Why the logins of docker cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum DockerConfigError {
+    /// The folder of the file is unknown.
+    #[error("cannot find the configuration of docker: set HOME or DOCKER_CONFIG")]
+    NoFolder,
+    /// The file cannot be read or written.
+    #[error("{}: {source}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The credential helper failed.
+    #[error("{program}: {reason}")]
+    Helper {
+        /// The program.
+        program: String,
+        /// Its message, or the reason why it has none.
+        reason: String,
+    },
+}
+
+/// The configuration of docker.
+pub struct DockerConfig {
+    path: PathBuf,
+    content: Map<String, Value>,
+}
+
+impl DockerConfig {
+    /// Reads the file, which may be missing: `config.json` in `$DOCKER_CONFIG`, or in `~/.docker`.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or is not a JSON object.
+    pub fn read() -> Result<Self, DockerConfigError> {
+        let folder = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let folder = folder("DOCKER_CONFIG").or_else(|| Some(folder("HOME")?.join(".docker")));
+        Self::read_from(&folder.ok_or(DockerConfigError::NoFolder)?)
+    }
+
+    fn read_from(folder: &Path) -> Result<Self, DockerConfigError> {
+        let path = folder.join("config.json");
+        let content = match std::fs::read(&path) {
+            Ok(text) => serde_json::from_slice(&text).map_err(io::Error::from),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Map::new()),
+            Err(error) => Err(error),
+        };
+        match content {
+            Ok(content) => Ok(Self { path, content }),
+            Err(source) => Err(DockerConfigError::File { path, source }),
+        }
+    }
+
+    /// The login for a registry, `host` or `host:port`.
+    ///
+    /// # Errors
+    /// Fails if the credential helper does.
+    pub async fn login(&self, registry: &str) -> Result<Option<DockerLogin>, DockerConfigError> {
+        match self.helper(registry) {
+            Some(program) => ask_helper(&program, registry).await,
+            None => Ok(self.stored_login(registry)),
+        }
+    }
+
+    /// Stores a sign-in token for a registry, as `docker login` does.
+    ///
+    /// # Errors
+    /// Fails if the credential helper does, or the file cannot be written.
+    pub async fn store(mut self, registry: &str, name: &str, token: &str) -> Result<(), DockerConfigError> {
+        let login = if let Some(program) = self.helper(registry) {
+            let login = json!({ "ServerURL": registry, "Username": TOKEN_NAME, "Secret": token });
+            let output = run_helper(&program, "store", &login.to_string()).await?;
+            if !output.status.success() {
+                return Err(helper_failure(&program, &output));
+            }
+            // `docker logout` looks for this entry.
+            json!({})
+        } else {
+            json!({ "auth": BASE64.encode(format!("{name}:").as_bytes()), "identitytoken": token })
+        };
+        match self.content.entry(LOGINS).or_insert_with(|| json!({})) {
+            Value::Object(logins) => logins.insert(registry.to_owned(), login),
+            other => Some(std::mem::replace(other, json!({ registry: login }))),
+        };
+        self.write().map_err(|source| DockerConfigError::File { path: self.path.clone(), source })
+    }
+
+    fn write(&self) -> io::Result<()> {
+        if let Some(folder) = self.path.parent() {
+            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        }
+        // The file may be a link into a repository of settings.
+        let path = self.path.canonicalize().unwrap_or_else(|_| self.path.clone());
+        durable_file::replace_json(&path, &self.content)
+    }
+
+    /// The program that has the login for a registry; `None` if the file itself has it.
+    fn helper(&self, registry: &str) -> Option<String> {
+        let of_registry = self.content.get("credHelpers").and_then(|helpers| helpers.get(registry));
+        let name = of_registry.or_else(|| self.content.get("credsStore"))?.as_str()?;
+        (!name.is_empty()).then(|| format!("docker-credential-{name}"))
+    }
+
+    fn stored_login(&self, registry: &str) -> Option<DockerLogin> {
+        let logins = self.content.get(LOGINS)?.as_object()?;
+        let same_host =
+            || logins.iter().find(|(key, _)| host_of(key).eq_ignore_ascii_case(registry)).map(|(_, login)| login);
+        let login = logins.get(registry).or_else(same_host)?;
+        if let Some(token) = login["identitytoken"].as_str().filter(|token| !token.is_empty()) {
+            return Some(DockerLogin::Token(token.to_owned()));
+        }
+        let pair = String::from_utf8(BASE64.decode(login["auth"].as_str()?.as_bytes()).ok()?).ok()?;
+        let (name, password) = pair.split_once(':').filter(|(_, password)| !password.is_empty())?;
+        Some(DockerLogin::Password { name: name.to_owned(), password: password.to_owned() })
+    }
+}
+
+/// The host of a key, which may be a URL.
+fn host_of(key: &str) -> &str {
+    let address = key.split_once("://").map_or(key, |(_, address)| address);
+    address.split('/').next().unwrap_or_default()
+}
+
+async fn ask_helper(program: &str, registry: &str) -> Result<Option<DockerLogin>, DockerConfigError> {
+    let output = run_helper(program, "get", registry).await?;
+    if !output.status.success() {
+        let has_none = String::from_utf8_lossy(&output.stdout).trim_start().starts_with(NOT_FOUND);
+        return if has_none { Ok(None) } else { Err(helper_failure(program, &output)) };
+    }
+    let login: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    Ok(match (login["Username"].as_str(), login["Secret"].as_str()) {
+        (_, None | Some("")) => None,
+        (Some(TOKEN_NAME), Some(token)) => Some(DockerLogin::Token(token.to_owned())),
+        (name, Some(password)) => {
+            Some(DockerLogin::Password { name: name.unwrap_or_default().to_owned(), password: password.to_owned() })
+        }
+    })
+}
+
+async fn run_helper(program: &str, action: &str, input: &str) -> Result<Output, DockerConfigError> {
+    let run = async {
+        let mut command = Command::new(program);
+        command.arg(action).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+        let mut helper = command.spawn()?;
+        if let Some(mut stdin) = helper.stdin.take() {
+            // A helper that does not read its input says why.
+            let _ = stdin.write_all(input.as_bytes()).await;
+        }
+        helper.wait_with_output().await
+    };
+    let failure = |reason| DockerConfigError::Helper { program: program.to_owned(), reason };
+    match tokio::time::timeout(HELPER_TIMEOUT, run).await {
+        Ok(output) => output.map_err(|error| failure(error.to_string())),
+        Err(_) => Err(failure(format!("no answer within {} s", HELPER_TIMEOUT.as_secs()))),
+    }
+}
+
+/// The error of a helper, which prints its message to standard output.
+fn helper_failure(program: &str, output: &Output) -> DockerConfigError {
+    let message = String::from_utf8_lossy(&output.stdout);
+    let reason = message.lines().next().filter(|line| !line.trim().is_empty());
+    let reason = reason.map_or_else(|| output.status.to_string(), str::to_owned);
+    DockerConfigError::Helper { program: program.to_owned(), reason }
+}
+
+/// Names under which docker may have stored a login for a node, the usual one first. The two names of this machine
+/// stand for each other. A default port is in the name only if the user has typed it.
+pub fn registry_names(host: &str, port: u16) -> Vec<String> {
+    let hosts = match host {
+        "localhost" => vec![host.to_owned(), "127.0.0.1".to_owned()],
+        "127.0.0.1" | "::1" => vec![bracketed(host), "localhost".to_owned()],
+        _ => vec![bracketed(host)],
+    };
+    let with_port: Vec<String> = hosts.iter().map(|host| format!("{host}:{port}")).collect();
+    if matches!(port, 80 | 443) { [hosts, with_port].concat() } else { with_port }
+}
+
+fn bracketed(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
+
+    use super::{DockerConfig, DockerLogin, registry_names};
+    use serde_json::{Value, json};
+    use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
+
+    fn config(folder: &Path, content: &Value) -> DockerConfig {
+        std::fs::write(folder.join("config.json"), content.to_string()).unwrap();
+        DockerConfig::read_from(folder).unwrap()
+    }
+
+    /// The login as one text.
+    async fn login(config: &DockerConfig, registry: &str) -> Option<String> {
+        config.login(registry).await.unwrap().map(|login| match login {
+            DockerLogin::Password { name, password } => format!("{name}:{password}"),
+            DockerLogin::Token(token) => token,
+        })
+    }
+
+    #[tokio::test]
+    async fn logins_in_the_file_are_found_by_their_host() {
+        let folder = tempfile::tempdir().unwrap();
+        let content = json!({ "auths": {
+            "eu.example.org": { "auth": "YWxpY2U6czNjcmV0OjE=" },
+            "https://US.example.org/v1/": { "auth": "Ym9iOng=" },
+            "localhost:5001": { "auth": "YWxpY2U6", "identitytoken": "a.b.c" },
+            "empty.example.org": {},
+            "broken.example.org": { "auth": "%" },
+        } });
+        let config = config(folder.path(), &content);
+        for (registry, expected) in [
+            ("eu.example.org", Some("alice:s3cret:1")),
+            ("us.example.org", Some("bob:x")),
+            ("localhost:5001", Some("a.b.c")),
+            ("localhost", None),
+            ("empty.example.org", None),
+            ("broken.example.org", None),
+        ] {
+            assert_eq!(login(&config, registry).await.as_deref(), expected, "{registry}");
+        }
+        let missing = DockerConfig::read_from(&folder.path().join("none")).unwrap();
+        assert_eq!(login(&missing, "eu.example.org").await, None);
+    }
+
+    #[tokio::test]
+    async fn a_stored_token_keeps_the_other_settings_and_is_private() {
+        let folder = tempfile::tempdir().unwrap();
+        let before = json!({ "auths": { "other": { "auth": "Ym9iOng=" } }, "psFormat": "table" });
+        config(folder.path(), &before).store("eu.example.org", "alice", "a.b.c").await.unwrap();
+        let after = DockerConfig::read_from(folder.path()).unwrap();
+        assert_eq!(login(&after, "eu.example.org").await.as_deref(), Some("a.b.c"));
+        assert_eq!(
+            (login(&after, "other").await.as_deref(), &after.content["psFormat"]),
+            (Some("bob:x"), &json!("table"))
+        );
+        let mode = std::fs::metadata(folder.path().join("config.json")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let new = DockerConfig::read_from(&folder.path().join("new")).unwrap();
+        new.store("eu.example.org", "alice", "a.b.c").await.unwrap();
+        assert!(folder.path().join("new/config.json").exists());
+    }
+
+    #[tokio::test]
+    async fn a_missing_helper_is_an_error_that_names_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let content = json!({ "credsStore": "of-nobody", "credHelpers": { "eu.example.org": "of-eu" } });
+        let config = config(folder.path(), &content);
+        for (registry, program) in
+            [("eu.example.org", "docker-credential-of-eu: "), ("us.example.org", "docker-credential-of-nobody: ")]
+        {
+            let error = config.login(registry).await.err().unwrap().to_string();
+            assert!(error.starts_with(program), "{error}");
+        }
+    }
+
+    #[test]
+    fn docker_may_omit_the_default_ports() {
+        for (host, port, expected) in [
+            ("eu.example.org", 443, &["eu.example.org", "eu.example.org:443"][..]),
+            ("eu.example.org", 5000, &["eu.example.org:5000"]),
+            ("127.0.0.1", 5001, &["127.0.0.1:5001", "localhost:5001"]),
+            ("localhost", 80, &["localhost", "127.0.0.1", "localhost:80", "127.0.0.1:80"]),
+            ("2001:db8::1", 5000, &["[2001:db8::1]:5000"]),
+        ] {
+            assert_eq!(registry_names(host, port), expected, "{host}:{port}");
+        }
+    }
+}

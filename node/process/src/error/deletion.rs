@@ -1,0 +1,21 @@
+//! What commands about deletion leave for a later call.
+
+/// The rest of a command about deletion. The exit code tells scripts that there is one.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnfinishedDeletion {
+    /// The garbage collection has not removed everything in time.
+    #[error("not everything is removed yet; `portolan gc status` shows what waits")]
+    Collection,
+    /// A node may still have bytes of a purged image.
+    #[error("a node may still have a part of the image; run the command again")]
+    Purge,
+    /// Some images were not restored.
+    #[error("images that were not restored: {0}")]
+    Restore(usize),
+    /// Some images on the command line are not held, or none of those on standard input.
+    #[error("images that are not held: {0}")]
+    Hold(usize),
+    /// Standard input has no names. The program that should write them may have failed.
+    #[error("standard input has no names of images, so none is held")]
+    NoImages,
+}

@@ -1,0 +1,171 @@
+//! Identity providers.
+
+use super::changes::{ChangeRight, invalid};
+use super::reports::provider_report;
+use super::service::AccessAdmin;
+use crate::access::people::ProviderError;
+use crate::access::report::{LdapSettings, OidcSettings, ProviderSettings, ProvidersReport, SearchSettings};
+use portolan_auth::Identity;
+use portolan_meta::access;
+use portolan_meta::command::AccessChange;
+use portolan_meta::outcome::AccessRefusal;
+use portolan_meta::row::{ExternalId, LdapRow, LdapSearch, OidcRow, ProviderRow, is_principal_name};
+use portolan_registry_base::error::{AccessChangeError, RegistryError};
+
+/// Names with another meaning: robots with a client certificate, and the address to which browsers return.
+const RESERVED_NAMES: [&str; 2] = [ExternalId::CERTIFICATE, "callback"];
+
+impl AccessAdmin {
+    /// The identity providers, without their secrets.
+    ///
+    /// # Errors
+    /// `View`.
+    pub fn providers(&self) -> Result<ProvidersReport, RegistryError> {
+        let providers = self.reader.local().read(access::providers)?;
+        Ok(ProvidersReport { providers: providers.into_iter().map(provider_report).collect() })
+    }
+
+    /// Creates, replaces or removes an identity provider. Without `unchecked`, the node connects to new settings first,
+    /// and in the mode `enforce`, an admin who can sign in has to remain. A secret that the request omits stays,
+    /// unless it would go to another address.
+    ///
+    /// # Errors
+    /// `Denied`; `Access`, also if the settings are invalid, the provider refuses them, or no admin would remain;
+    /// `NoQuorum`, `NotConfirmed`.
+    pub async fn set_provider(
+        &self,
+        by: &Identity,
+        name: &str,
+        wanted: Option<&ProviderSettings>,
+        unchecked: bool,
+    ) -> Result<ProvidersReport, RegistryError> {
+        let right = ChangeRight::admin();
+        // Before the node connects to an address that somebody else has chosen.
+        self.changes.author(by, &right).await?;
+        let row = match wanted {
+            Some(settings) => {
+                if !is_principal_name(name) || RESERVED_NAMES.contains(&name) {
+                    return Err(invalid("name", "letters, digits and . _ - @ +; not certificate or callback").into());
+                }
+                let known = self.reader.linearizable().await?.read(|view| access::provider(view, name))?;
+                let row = provider_row(settings, known);
+                // With an invalid directory, the nodes could not tell whether an unknown user exists.
+                self.people.check_settings(name, &row).map_err(|error| invalid("provider", error.to_string()))?;
+                Some(if unchecked { row } else { self.people.try_provider(name, row).await.map_err(unusable)? })
+            }
+            None => None,
+        };
+        let change = AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: unchecked };
+        self.changes.propose(by, &right, change).await.map_err(|error| match error {
+            RegistryError::Access(AccessChangeError::Refused(AccessRefusal::UnknownProvider(name))) => {
+                AccessChangeError::Unknown { kind: "identity provider", name }.into()
+            }
+            other => other,
+        })?;
+        let unconfirmed = self.changes.unconfirmed().await?;
+        if !unconfirmed.is_empty() {
+            tracing::warn!(provider = name, ?unconfirmed, "nodes may still use the previous settings of a provider");
+        }
+        self.providers()
+    }
+}
+
+/// The provider has refused a test, or did not answer.
+fn unusable(error: ProviderError) -> RegistryError {
+    match error {
+        ProviderError::Registry(error) => *error,
+        error => invalid("provider", format!("{error}; `unchecked` saves the settings nevertheless")).into(),
+    }
+}
+
+/// `known`: the current settings, whose secret stays if the new ones have none.
+fn provider_row(settings: &ProviderSettings, known: Option<ProviderRow>) -> ProviderRow {
+    match settings.clone() {
+        ProviderSettings::Oidc(wanted) => {
+            let OidcSettings { issuer, client_id, client_secret, audience, groups_claim, keys, ca } = wanted;
+            let kept = match known {
+                Some(ProviderRow::Oidc(known)) if known.issuer == issuer && known.client_id == client_id => {
+                    known.client_secret
+                }
+                _ => None,
+            };
+            let (client_secret, are_keys_pinned) = (client_secret.or(kept), keys.is_some());
+            let row = OidcRow { issuer, client_id, client_secret, audience, groups_claim, keys, are_keys_pinned, ca };
+            ProviderRow::Oidc(row)
+        }
+        ProviderSettings::Ldap(wanted) => {
+            let LdapSettings { url, ca, bind_dn, bind_password, users, groups, name_attribute } = wanted;
+            let kept = match known {
+                Some(ProviderRow::Ldap(known)) if known.url == url && known.bind_dn == bind_dn => known.bind_password,
+                _ => None,
+            };
+            let (bind_password, users, groups) = (bind_password.or(kept), search(users), groups.map(search));
+            ProviderRow::Ldap(LdapRow { url, ca, bind_dn, bind_password, users, groups, name_attribute })
+        }
+    }
+}
+
+fn search(SearchSettings { base, filter }: SearchSettings) -> LdapSearch {
+    LdapSearch { base, filter }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::provider_row;
+    use crate::access::admin::reports::provider_report;
+    use crate::access::report::ProviderSettings;
+    use portolan_meta::row::ProviderRow;
+    use serde_json::{Value, json};
+
+    fn secret(row: &ProviderRow) -> Option<&str> {
+        match row {
+            ProviderRow::Oidc(row) => row.client_secret.as_deref(),
+            ProviderRow::Ldap(row) => row.bind_password.as_deref(),
+        }
+    }
+
+    fn row(settings: Value, known: Option<ProviderRow>) -> ProviderRow {
+        provider_row(&serde_json::from_value(settings).unwrap(), known)
+    }
+
+    #[test]
+    fn an_omitted_secret_stays_only_for_the_same_address() {
+        let users = json!({"base": "ou=people", "filter": "(uid={name})"});
+        for (settings, key, secret_key, moved) in [
+            (json!({"issuer": "https://a", "client_id": "x"}), "oidc", "client_secret", json!({"issuer": "https://b"})),
+            (
+                json!({"url": "ldaps://a", "bind_dn": "x", "users": users}),
+                "ldap",
+                "bind_password",
+                json!({"url": "ldaps://b"}),
+            ),
+        ] {
+            let with = |changes: &Value| {
+                let mut settings = settings.clone();
+                settings.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+                json!({ key: settings })
+            };
+            let first = row(with(&json!({ secret_key: "s3cret" })), None);
+            assert_eq!(secret(&first), Some("s3cret"));
+            assert_eq!(secret(&row(with(&json!({})), Some(first.clone()))), Some("s3cret"), "{key}");
+            assert_eq!(secret(&row(with(&moved), Some(first.clone()))), None, "{key}");
+            assert_eq!(secret(&row(with(&json!({ secret_key: "new" })), Some(first.clone()))), Some("new"), "{key}");
+            let report = provider_report(("corp".to_owned(), first.clone()));
+            assert!(!serde_json::to_string(&report).unwrap().contains("s3cret"));
+            assert_eq!(provider_row(&report.settings, Some(first.clone())), first, "a report can be sent back");
+        }
+    }
+
+    #[test]
+    fn keys_in_a_request_are_pinned() {
+        for (settings, is_pinned) in [
+            (json!({"oidc": {"issuer": "https://a", "keys": "{}"}}), true),
+            (json!({"oidc": {"issuer": "https://a"}}), false),
+        ] {
+            let settings: ProviderSettings = serde_json::from_value(settings).unwrap();
+            let ProviderRow::Oidc(row) = provider_row(&settings, None) else { panic!("it is an issuer") };
+            assert_eq!((row.are_keys_pinned, row.keys.is_some()), (is_pinned, is_pinned));
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Secrets of users and robots.
+
+use super::changes::{ChangeRight, KnownPrincipal, invalid};
+use super::reports::principal_report;
+use super::service::AccessAdmin;
+use crate::access::report::{PrincipalChange, SecretRequest};
+use portolan_auth::{Identity, Need, SecretRandom, SecretText};
+use portolan_meta::access;
+use portolan_meta::command::{AccessChange, NewSecret};
+use portolan_meta::outcome::Outcome;
+use portolan_meta::query;
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::tasks::blocking;
+use portolan_store::StoreError;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Time without a leader after which no election explains it, and the node does not wait for one.
+const ELECTION_MS: u64 = 5_000;
+
+impl AccessAdmin {
+    /// Creates a secret. Only this response has its text.
+    ///
+    /// # Errors
+    /// `Denied`; `Access`, also if a user with a secret asks for another one; `NoQuorum`, `NotConfirmed`.
+    pub async fn add_secret(&self, by: &Identity, wanted: &SecretRequest) -> Result<PrincipalChange, RegistryError> {
+        let until_ms = self.changes.ends_ms("ttl_ms", wanted.ttl_ms)?;
+        let known = self.secret_owner(by, wanted.principal.as_deref()).await?;
+        let now_ms = self.changes.control.rows().now_ms();
+        let others_until_ms = wanted.overlap_ms.map(|overlap_ms| now_ms.saturating_add(overlap_ms));
+        let random = SecretRandom::generate();
+        // A secret that replaces others must not work in more places only because the request does not name them.
+        let replaced = known.1.secrets.last().filter(|_| wanted.overlap_ms.is_some());
+        let networks = wanted.networks.clone().or_else(|| replaced.map(|secret| secret.networks.clone()));
+        let (label, networks) = (wanted.label.clone(), networks.unwrap_or_default());
+        let secret = NewSecret { label, hash: random.hash(), until_ms, networks };
+        let change = AccessChange::AddSecret { principal: known.0, secret, others_until_ms };
+        match self.changes.propose(by, &ChangeRight::credentials(&known), change).await? {
+            Outcome::PrincipalChanged { principal, secret: Some(number) } => {
+                let text = SecretText::new(principal, number, &random).to_string();
+                self.changed(&known.1.name, principal, Some(text)).await
+            }
+            _ => Err(RegistryError::Outcome("AddSecret")),
+        }
+    }
+
+    /// Revokes one secret or all, of the client itself without `principal`. Works without a leader too: then this node
+    /// refuses the secrets immediately, and informs the cluster later.
+    ///
+    /// # Errors
+    /// `Denied`, `Access`; `NotConfirmed` if this node does not know the principal.
+    pub async fn revoke_secrets(
+        &self,
+        by: &Identity,
+        principal: Option<&str>,
+        number: Option<u32>,
+    ) -> Result<PrincipalChange, RegistryError> {
+        let known = self.secret_owner(by, principal).await?;
+        let right = ChangeRight { secret: number, ..ChangeRight::credentials(&known) };
+        self.changes.author(by, &right).await?;
+        let control = &self.changes.control;
+        if control.cut_off_ms().is_none_or(|cut_off_ms| cut_off_ms <= ELECTION_MS) {
+            let change = AccessChange::RevokeSecrets { principal: known.0, number };
+            match self.changes.propose(by, &right, change).await {
+                Ok(_) => return self.changed(&known.1.name, known.0, None).await,
+                Err(RegistryError::NoQuorum | RegistryError::NotConfirmed) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.refuse_here(known, number).await
+    }
+
+    async fn refuse_here(
+        &self,
+        (id, row): KnownPrincipal,
+        number: Option<u32>,
+    ) -> Result<PrincipalChange, RegistryError> {
+        let control = Arc::clone(&self.changes.control);
+        let block = move || {
+            let path = PathBuf::from("access/blocked.json");
+            control.block(id, number).map_err(|source| StoreError::Io { action: "writing", path, source })
+        };
+        blocking(block).await?;
+        let (_, own) = self.changes.control.node();
+        let (mut report, nodes) = self.reader.local().read(|view| {
+            let report = principal_report(view, (id, &row), None)?;
+            Ok::<_, RegistryError>((report, query::nodes(view)?))
+        })?;
+        report.secrets.retain(|secret| !self.changes.control.rows().is_blocked(id, secret.number));
+        let unconfirmed = nodes.into_iter().filter(|node| node.id != own).map(|node| node.name).collect();
+        Ok(PrincipalChange { name: row.name, secret: None, unconfirmed, pending: true, principal: report })
+    }
+
+    /// The user or robot with this name, or the client itself.
+    async fn secret_owner(&self, by: &Identity, name: Option<&str>) -> Result<KnownPrincipal, RegistryError> {
+        self.changes.control.permit_need(by, Need::Principal).await?;
+        if let Some(name) = name {
+            return self.changes.find_for(by, None, name).await;
+        }
+        let own =
+            by.principal().ok_or_else(|| invalid("principal", "the admin token has no secrets; name an owner"))?;
+        match self.changes.control.rows().read(|view| access::principal(view, own.id))? {
+            Some(row) => Ok((own.id, row)),
+            None => self.changes.find(None, &own.name).await,
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! [`AccessAdmin`] with the settings of the whole cluster. The other files of this folder add the rest.
+
+use super::changes::{AccessChanges, ChangeRight};
+use super::reports::provider_summary;
+use crate::access::control::AccessControl;
+use crate::access::people::People;
+use crate::access::report::{AccessChanged, AccessReport, AccessSettings};
+use portolan_auth::Identity;
+use portolan_meta::access;
+use portolan_meta::command::AccessChange;
+use portolan_meta::view::{View, ViewError};
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateWriter};
+use std::sync::Arc;
+
+/// Users, robots, groups, their roles, and identity providers.
+pub struct AccessAdmin {
+    pub changes: AccessChanges,
+    pub(crate) people: Arc<People>,
+    pub reader: Arc<StateReader>,
+    pub long_reads: Arc<LongReads>,
+}
+
+impl AccessAdmin {
+    pub fn new(
+        control: &Arc<AccessControl>,
+        people: &Arc<People>,
+        (reader, writer, fence): (&Arc<StateReader>, &StateWriter, &ChangeFence),
+        long_reads: &Arc<LongReads>,
+    ) -> Self {
+        Self {
+            changes: AccessChanges::new(control, writer, fence),
+            people: Arc::clone(people),
+            reader: Arc::clone(reader),
+            long_reads: Arc::clone(long_reads),
+        }
+    }
+
+    /// The settings of the cluster, for everybody.
+    ///
+    /// # Errors
+    /// `View`.
+    pub fn access(&self) -> Result<AccessReport, RegistryError> {
+        let read = |view: &dyn View| Ok::<_, ViewError>((access::settings(view)?, access::providers(view)?));
+        let (settings, providers) = self.reader.local().read(read)?;
+        let control = &self.changes.control;
+        let (node, id) = control.node();
+        Ok(AccessReport {
+            mode: settings.mode.into(),
+            cluster_id: control.cluster_id().to_owned(),
+            node: node.to_owned(),
+            node_id: id.0,
+            cut_off_limit_ms: settings.cut_off_limit_ms,
+            providers: providers.iter().filter_map(provider_summary).collect(),
+        })
+    }
+
+    /// Replaces the settings of the cluster.
+    ///
+    /// # Errors
+    /// `Denied`; `Access` if nobody could change anything afterwards; `NoQuorum`, `NotConfirmed`.
+    pub async fn set_access(&self, by: &Identity, wanted: &AccessSettings) -> Result<AccessChanged, RegistryError> {
+        let AccessSettings { mode, cut_off_limit_ms } = *wanted;
+        self.set(by, AccessChange::SetSettings { mode, cut_off_limit_ms }).await
+    }
+
+    /// Replaces the keys with which the nodes sign tokens. With `now`, all tokens end.
+    ///
+    /// # Errors
+    /// `Denied`, `Access`, `NoQuorum`, `NotConfirmed`.
+    pub async fn rotate_keys(&self, by: &Identity, now: bool) -> Result<AccessChanged, RegistryError> {
+        self.set(by, AccessChange::RotateTokenKeys { now }).await
+    }
+
+    async fn set(&self, by: &Identity, change: AccessChange) -> Result<AccessChanged, RegistryError> {
+        self.changes.propose(by, &ChangeRight::admin(), change).await?;
+        Ok(AccessChanged { unconfirmed: self.changes.unconfirmed().await?, access: self.access()? })
+    }
+}

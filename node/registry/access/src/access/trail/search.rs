@@ -1,0 +1,85 @@
+//! Searches the lines of this node.
+
+use crate::access::report::AuditFilter;
+use portolan_audit::AuditLineReader;
+use portolan_meta::policy::RepoPrefix;
+use portolan_registry_base::timestamp::rfc3339;
+use serde::Deserialize;
+use std::io;
+use std::path::Path;
+
+/// Lines that one search reads at most.
+const SCANNED_LINES: usize = 50_000;
+/// Size of the found lines from which on the search ends.
+const FOUND_BYTES: usize = 8 << 20;
+
+/// A part of the log.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct FoundLines {
+    pub(super) lines: Vec<String>,
+    /// Number of the last line that was read.
+    pub(super) next: u64,
+    /// Number of the oldest line.
+    pub(super) first: u64,
+}
+
+/// The fields that a filter compares.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SearchedFields {
+    time: String,
+    principal: Option<String>,
+    account: Option<String>,
+    repo: Option<String>,
+    decision: Option<String>,
+}
+
+/// Finds lines, from the oldest to the newest.
+pub(super) fn find_lines(folder: &Path, filter: &AuditFilter) -> io::Result<FoundLines> {
+    let since = filter.since_ms.map(rfc3339);
+    let until = filter.until_ms.map(rfc3339);
+    let after = filter.after.unwrap_or_default();
+    let first = AuditLineReader::after(folder, 0)?.next_line()?.map_or(0, |(first, _)| first);
+    let mut reader = match &since {
+        Some(since) if filter.after.is_none() => AuditLineReader::since(folder, since)?,
+        _ => AuditLineReader::after(folder, after)?,
+    };
+    let mut found = FoundLines { lines: Vec::new(), next: after, first };
+    let (mut scanned, mut size) = (0, 0);
+    while found.lines.len() < filter.n && scanned < SCANNED_LINES && size < FOUND_BYTES {
+        let Some((sequence, line)) = reader.next_line()? else { break };
+        // Everything matches a filter without conditions, also a line that somebody has damaged.
+        let is_open = filter.principal.is_none() && filter.repo.is_none() && filter.decision.is_none();
+        let fields = if is_open && since.is_none() && until.is_none() {
+            None
+        } else {
+            Some(serde_json::from_str::<SearchedFields>(&line).unwrap_or_default())
+        };
+        // Times never go back. The next search begins with this line, and finds nothing either.
+        if let (Some(fields), Some(until)) = (&fields, &until)
+            && fields.time >= *until
+        {
+            break;
+        }
+        scanned += 1;
+        found.next = found.next.max(sequence);
+        if fields.is_none_or(|fields| matches(&fields, filter, since.as_deref())) {
+            size += line.len();
+            found.lines.push(line);
+        }
+    }
+    Ok(found)
+}
+
+fn matches(fields: &SearchedFields, filter: &AuditFilter, since: Option<&str>) -> bool {
+    let is_below = |prefix: &RepoPrefix| {
+        let repo = fields.repo.as_deref().and_then(|repo| RepoPrefix::parse(repo).ok());
+        repo.is_some_and(|repo| prefix.contains(&repo))
+    };
+    let concerns =
+        |wanted: &String| [&fields.principal, &fields.account].into_iter().flatten().any(|name| name == wanted);
+    since.is_none_or(|since| fields.time.as_str() >= since)
+        && filter.principal.as_ref().is_none_or(concerns)
+        && filter.repo.as_ref().is_none_or(is_below)
+        && filter.decision.is_none_or(|wanted| fields.decision.as_deref() == Some(wanted.name()))
+}

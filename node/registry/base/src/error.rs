@@ -1,0 +1,395 @@
+//! Errors of the use cases. Each variant tells the caller what it can do. `api` maps each variant to an HTTP status.
+
+mod access;
+mod gc;
+mod members;
+mod settings;
+mod tokens;
+mod trust;
+
+use portolan_auth::AccessDenied;
+use portolan_consensus::{IneligibleReason, UpgradeError};
+use portolan_meta::id::NodeId;
+use portolan_meta::outcome::Refusal;
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::row::AckPolicy;
+use portolan_meta::view::ViewError;
+use portolan_oci::manifest::ManifestError;
+use portolan_oci::{Digest, Reference, RepoName, Tag};
+use portolan_store::StoreError;
+use std::collections::BTreeMap;
+use std::fmt;
+
+pub use access::AccessChangeError;
+pub use gc::DeletionError;
+pub use members::{MemberChangeError, MemberObjection};
+pub(crate) use settings::MAX_BYTES_PER_SECOND;
+pub use settings::{PolicyError, shown_prefix};
+pub use tokens::TokenRequestError;
+pub use trust::TrustChangeError;
+
+/// The body of a request ended early.
+#[derive(Debug, thiserror::Error)]
+#[error("the request body ended early")]
+pub struct BodyError(#[source] pub Box<dyn std::error::Error + Send + Sync>);
+
+/// The reason why a use case failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RegistryError {
+    /// The repository does not exist.
+    #[error("repository {0} not found")]
+    RepoUnknown(RepoName),
+    /// The repository has no such manifest or tag.
+    #[error("manifest {reference} not found in repository {repo}")]
+    ManifestUnknown {
+        /// The repository.
+        repo: RepoName,
+        /// The requested tag or digest.
+        reference: Reference,
+    },
+    /// The repository has never had the tag, not even one that was removed.
+    #[error("repository {repo} has never had a tag {tag}")]
+    TagNeverExisted {
+        /// The repository.
+        repo: RepoName,
+        /// The requested tag.
+        tag: Tag,
+    },
+    /// The repository does not show the blob, or no copy of it is left. In both cases a push of the blob helps.
+    #[error("blob {digest} not found in repository {repo}")]
+    BlobUnknown {
+        /// The repository.
+        repo: RepoName,
+        /// The requested digest.
+        digest: Digest,
+    },
+    /// This node must not store the bytes of the repository, and no node that may store them is up.
+    #[error("cannot reach a node in the regions that may store blobs of repository {0}")]
+    Unplaceable(RepoName),
+    /// The upload session does not exist: it never began, is finished or expired, belongs to another repository, or its
+    /// node has left the cluster.
+    #[error("upload session {0} not found or expired; restart the upload")]
+    UploadUnknown(String),
+    /// The manifest is malformed or violates the specification.
+    #[error("{0}")]
+    ManifestInvalid(#[from] ManifestError),
+    /// The manifest is larger than `limits.manifest_bytes`.
+    #[error("the manifest exceeds the limit of {limit} bytes")]
+    ManifestTooLarge {
+        /// The limit in bytes.
+        limit: u64,
+    },
+    /// The blob is larger than `limits.blob_bytes`.
+    #[error("the blob exceeds the limit of {limit} bytes")]
+    BlobTooLarge {
+        /// The limit in bytes.
+        limit: u64,
+    },
+    /// A push exceeds a limit of the state machine.
+    #[error("too many {what}; the limit is {limit}")]
+    TooMany {
+        /// The limited items, for example tags.
+        what: String,
+        /// The maximum number.
+        limit: usize,
+    },
+    /// A manifest exceeds a limit that applies until all nodes run this version.
+    #[error(
+        "the cluster is being upgraded and accepts at most {limit} {what} until the upgrade is finished; push again \
+         afterwards"
+    )]
+    UpgradeFirst {
+        /// The limited items.
+        what: &'static str,
+        /// The maximum number until then.
+        limit: usize,
+    },
+    /// The condition of the push does not hold for the manifest that the reference currently names.
+    #[error("precondition failed: {}", match .now {
+        Some(digest) => format!("the current manifest is {digest}"),
+        None => "the manifest does not exist".to_owned(),
+    })]
+    ConditionFailed {
+        /// Digest of that manifest; `None` if there is none.
+        now: Option<Digest>,
+    },
+    /// The image, with everything that belongs to it, is too large for a report.
+    #[error(
+        "the image and its referrers have more than {limit} manifests and blobs; give the digest of one of its child \
+         manifests instead"
+    )]
+    ImageTooLarge {
+        /// Maximum number of manifests and blobs.
+        limit: usize,
+    },
+    /// No full node of the cluster is in that region.
+    #[error("unknown region {region:?}; known regions: {}", .known.join(", "))]
+    RegionUnknown {
+        /// The requested region.
+        region: String,
+        /// All regions that can store blobs.
+        known: Vec<String>,
+    },
+    /// A request would wait for copies that never arrive, because the policy places none there.
+    #[error(
+        "repository {repo} is not replicated to {}; its regions: {}; change them with `portolan repo set`",
+        .regions.join(", "), if .wanted.is_empty() { "none".to_owned() } else { .wanted.join(", ") }
+    )]
+    NotWanted {
+        /// The repository.
+        repo: RepoName,
+        /// The requested regions that lack blobs and get no copies.
+        regions: Vec<String>,
+        /// The regions where the policy places copies.
+        wanted: Vec<String>,
+    },
+    /// The settings of a prefix are invalid.
+    #[error("{0}")]
+    Policy(#[from] PolicyError),
+    /// The leadership was not transferred.
+    #[error(transparent)]
+    Leader(#[from] LeaderChangeError),
+    /// The members or the voters were not changed.
+    #[error(transparent)]
+    Members(#[from] MemberChangeError),
+    /// The join token does not exist, or was not created.
+    #[error(transparent)]
+    Tokens(#[from] TokenRequestError),
+    /// The CA of the cluster was not changed.
+    #[error(transparent)]
+    Trust(#[from] TrustChangeError),
+    /// The client may not do this, or has to sign in.
+    #[error(transparent)]
+    Denied(#[from] AccessDenied),
+    /// The principals, their roles or the providers were not changed.
+    #[error(transparent)]
+    Access(#[from] AccessChangeError),
+    /// Content was deleted, or cannot be deleted, restored or replaced.
+    #[error(transparent)]
+    Deletion(#[from] DeletionError),
+    /// A recovery, a drill or a check of the blobs is not possible now. The text says why.
+    #[error("{0}")]
+    Recovery(String),
+    /// The audit log of this node cannot be read.
+    #[error("cannot read the audit log")]
+    Audit(#[source] std::io::Error),
+    /// The upgrade cannot be finished.
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeError),
+    /// The prefix has no settings.
+    #[error("there are no settings for {}", shown_prefix(.0))]
+    PolicyUnknown(RepoPrefix),
+    /// The manifest lists blobs or manifests that the repository does not show.
+    #[error("the repository lacks {} of the manifests and blobs that the manifest lists; push them first", .0.len())]
+    ChildrenUnknown(Vec<Digest>),
+    /// The content does not match the digest. An upload session stays usable.
+    #[error("the content does not match the digest {expected}")]
+    DigestMismatch {
+        /// The digest in the request.
+        expected: Digest,
+    },
+    /// The body does not have the announced length, or the blob is recorded with another size.
+    #[error("size mismatch: expected {expected} bytes, received {found}")]
+    SizeMismatch {
+        /// The announced or recorded size in bytes.
+        expected: u64,
+        /// The received size in bytes.
+        found: u64,
+    },
+    /// The chunk does not begin at the end of the session.
+    #[error("the chunk starts at byte {start}, but the upload session has {length} bytes; continue at byte {length}")]
+    OutOfOrder {
+        /// The first byte of the chunk.
+        start: u64,
+        /// Length of the session in bytes.
+        length: u64,
+    },
+    /// The range is outside the blob.
+    #[error("the range is outside the blob, which has {size} bytes")]
+    RangeUnsatisfiable {
+        /// Size of the blob in bytes.
+        size: u64,
+    },
+    /// The manifest cannot be deleted while these indexes list it.
+    #[error(
+        "indexes of the repository list the manifest, such as {}; delete them first, or wait until their push has \
+         finished",
+        .0.first().map(Digest::to_string).unwrap_or_default()
+    )]
+    ListedByIndex(Vec<Digest>),
+    /// The blob cannot be deleted while these manifests refer to it.
+    #[error(
+        "manifests of the repository refer to the blob, such as {}; delete them first, or wait until their push has \
+         finished",
+        .0.first().map(Digest::to_string).unwrap_or_default()
+    )]
+    ReferredTo(Vec<Digest>),
+    /// The body of a request ended early. An upload session keeps the received bytes.
+    #[error(transparent)]
+    Body(#[from] BodyError),
+    /// The client sent nothing for `uploads.idle_timeout_ms`. An upload session keeps the received bytes.
+    #[error("the client sent no data for {idle_ms} ms")]
+    Idle {
+        /// The time limit in milliseconds.
+        idle_ms: u64,
+    },
+    /// Another request took over the upload session, which keeps the received bytes.
+    #[error("another request took over the upload session")]
+    Superseded,
+    /// The owner of the upload session cannot be reached, or was lost during the request. It keeps the bytes that it
+    /// has stored.
+    #[error("cannot reach node {0}, which owns the upload session")]
+    OwnerUnreachable(NodeId),
+    /// The owner of the upload session failed. Its log has the reason.
+    #[error("node {0}, which owns the upload session, failed; see its log")]
+    OwnerFailed(NodeId),
+    /// This node has the maximum number of open upload sessions.
+    #[error("limit of {limit} open upload sessions reached; retry later")]
+    TooManySessions {
+        /// The maximum number.
+        limit: usize,
+    },
+    /// This node has reached a limit of concurrent work.
+    #[error("too many concurrent {0}; retry later")]
+    Busy(&'static str),
+    /// The blobs do not have the copies that the ack policy requires within the deadline. Repeat the push.
+    #[error("{} blobs of the image do not have enough copies yet; copying continues, push again", .0.len())]
+    AckPending(Vec<PendingBlob>),
+    /// The write found no quorum in time. It may still take effect; repeating it is safe.
+    #[error("the cluster did not confirm the write in time")]
+    NoQuorum,
+    /// The response needs the confirmation of a leader, and none confirmed it in time. The content may exist, so this
+    /// is not an "unknown" error.
+    #[error("no leader confirmed the read in time")]
+    NotConfirmed,
+    /// The blob has recorded copies, but none of their nodes can be reached.
+    #[error("cannot reach a node with a copy of blob {0}")]
+    Unreachable(Digest),
+    /// The free space of the disk is below the reserve. The received bytes of the upload are removed.
+    #[error("the disk is full")]
+    StorageFull,
+    /// The node is stopping.
+    #[error("the node is stopping")]
+    Stopping,
+    /// The disk of this node failed.
+    #[error("the storage of this node failed")]
+    Store(#[source] Box<StoreError>),
+    /// The metadata cannot be read.
+    #[error("cannot read the metadata of this node")]
+    View(#[from] ViewError),
+    /// The state machine refused a command that should be valid: a defect of this program.
+    #[error("the state machine rejected the command: {0}")]
+    Refused(Refusal),
+    /// The state machine returned an outcome of another command: a defect of this program.
+    #[error("unexpected outcome of {0}")]
+    Outcome(&'static str),
+}
+
+/// The reason why the leadership was not transferred.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LeaderChangeError {
+    /// The requested node does not exist.
+    #[error("unknown node {node:?}; known nodes: {}", known.join(", "))]
+    Unknown {
+        /// The requested name or id.
+        node: String,
+        /// Names of all nodes.
+        known: Vec<String>,
+    },
+    /// The requested node cannot be the leader now.
+    #[error("cannot transfer the leadership to {node}: {why}; {}", instead_of(*why))]
+    Unfit {
+        /// Name of the node.
+        node: String,
+        /// The reason.
+        why: IneligibleReason,
+    },
+    /// No other voter can be the leader now.
+    #[error(
+        "cannot transfer the leadership: no other voter answers the leader and is up to date; `portolan cluster \
+         status` shows the nodes to restore"
+    )]
+    NoCandidate,
+    /// The cluster has no leader that could transfer the leadership.
+    #[error(
+        "cannot transfer the leadership: the cluster has no leader; retry when `portolan cluster status` shows one"
+    )]
+    NoLeader,
+    /// The leader gave up the leadership, but no other node took over in time. An election may be running.
+    #[error(
+        "the leadership transfer did not finish in time; check the leader with `portolan cluster status` before you \
+         retry"
+    )]
+    NotTaken,
+    /// The version of the leader does not support leadership transfer. Nothing has changed.
+    #[error("the version of the leader {leader} does not support leadership transfer; upgrade it first")]
+    NotUnderstood {
+        /// Name of the leader.
+        leader: String,
+    },
+}
+
+/// Advice for an operator who requested a node that cannot be the leader.
+const fn instead_of(why: IneligibleReason) -> &'static str {
+    match why {
+        IneligibleReason::NoVote => "choose a voter, or omit the node",
+        IneligibleReason::Silent => "restore it, or choose another node",
+        IneligibleReason::Behind { .. } => "wait until it has caught up, or choose another node",
+    }
+}
+
+/// A blob that a push waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingBlob {
+    pub digest: Digest,
+    /// Names of the nodes whose durable copies count, by region: the nodes are up, and the policy requires copies in
+    /// their region.
+    pub durable_in: BTreeMap<String, Vec<String>>,
+    /// The required number of regions, and of copies in each of them.
+    pub needed: AckPolicy,
+}
+
+/// The message for the client that pushes.
+impl fmt::Display for PendingBlob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nodes: Vec<&str> = self.durable_in.values().flatten().map(String::as_str).collect();
+        let location = if nodes.is_empty() { "no node".to_owned() } else { nodes.join(", ") };
+        let AckPolicy { regions, copies } = self.needed;
+        let (s_nodes, s_regions) = (if copies == 1 { "" } else { "s" }, if regions == 1 { "" } else { "s" });
+        write!(
+            f,
+            "blob {} is on {location}, but the push requires it on {copies} node{s_nodes} in {regions} \
+             region{s_regions}; copying continues, push again",
+            self.digest
+        )
+    }
+}
+
+impl RegistryError {
+    pub fn manifest_unknown(repo: &RepoName, reference: Reference) -> Self {
+        Self::ManifestUnknown { repo: repo.clone(), reference }
+    }
+
+    pub fn tag_unknown(repo: &RepoName, tag: &Tag) -> Self {
+        Self::manifest_unknown(repo, Reference::Tag(tag.clone()))
+    }
+
+    /// The upload session does not exist.
+    pub fn upload_unknown(session: impl fmt::Display) -> Self {
+        Self::UploadUnknown(session.to_string())
+    }
+
+    pub fn blob_unknown(repo: &RepoName, digest: Digest) -> Self {
+        Self::BlobUnknown { repo: repo.clone(), digest }
+    }
+}
+
+/// A full disk has its own error. Every other error of the store is a defect or a failing disk.
+impl From<StoreError> for RegistryError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Full { .. } => Self::StorageFull,
+            other => Self::Store(Box::new(other)),
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! What all use cases of the registry share. Other crates import it through `portolan_registry`.
+//!
+//! - [`config`], [`error`]: limits and errors. [`layers`]: the lower layers. [`tasks`]: work outside the future of a
+//!   request. [`open_enum`]: enum values in reports of other versions. [`timestamp`]: times in reports.
+//! - [`state`]: reads of the required freshness, responses without a leader, and proposals.
+//! - [`image`]: the durability of an image in each region, and requests that wait for it.
+//! - [`settings`]: settings of repositories, and bandwidth limits between regions.
+
+pub mod config;
+pub mod error;
+#[doc(hidden)]
+pub mod fixtures;
+pub mod image;
+pub mod layers;
+pub mod open_enum;
+pub mod settings;
+pub mod state;
+pub mod tasks;
+pub mod telemetry;
+pub mod timestamp;

@@ -1,0 +1,209 @@
+//! Replicated settings: those of repositories, and bandwidth limits between regions.
+//!
+//! `repos`, `bandwidth`: settings in requests and responses. `check`: validates settings of repositories against the
+//! cluster.
+
+mod bandwidth;
+mod check;
+mod repos;
+
+use crate::config::LimitSettings;
+use crate::error::{PolicyError, RegistryError};
+use crate::layers::LowerLayers;
+use crate::state::{ChangeFence, FreshView, LongReads, Staleness, StateReader, StateWriter, refused};
+pub use bandwidth::{BandwidthSetting, BandwidthSettings};
+use check::{ValidationContext, check};
+use portolan_consensus::Consensus;
+use portolan_meta::command::Command;
+use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::placement::Topology;
+use portolan_meta::policies::Policies;
+use portolan_meta::policy::{PolicyRow, RepoPrefix};
+use portolan_meta::query;
+use portolan_meta::row::{BandwidthRow, NodeRow, NodeState};
+use portolan_meta::view::{View, ViewError};
+use portolan_oci::RepoName;
+pub use repos::{
+    AckSetting, PrefixReport, RepoReport, RepoSettings, ReposReport, SettingsChange, SettingsOrigin, TagReadsSetting,
+};
+use repos::{own_settings, prefixes, repo_report};
+use std::sync::Arc;
+
+/// A report, and whether it may be stale.
+#[derive(Clone, Debug)]
+pub struct ReposAnswer {
+    pub report: ReposReport,
+    /// Set if no leader confirmed the report.
+    pub stale: Option<Staleness>,
+}
+
+/// Reads and changes the replicated settings.
+pub struct ReplicatedSettings {
+    consensus: Arc<Consensus>,
+    reader: Arc<StateReader>,
+    long_reads: Arc<LongReads>,
+    writer: StateWriter,
+    fence: ChangeFence,
+    page_entries: usize,
+}
+
+impl ReplicatedSettings {
+    pub fn new(
+        layers: &LowerLayers,
+        reader: &Arc<StateReader>,
+        long_reads: &Arc<LongReads>,
+        (writer, fence): (&StateWriter, &ChangeFence),
+        limits: &LimitSettings,
+    ) -> Self {
+        Self {
+            consensus: Arc::clone(&layers.consensus),
+            reader: Arc::clone(reader),
+            long_reads: Arc::clone(long_reads),
+            writer: writer.clone(),
+            fence: fence.clone(),
+            page_entries: limits.page_entries,
+        }
+    }
+
+    /// All prefixes with settings, and repositories after `last`: at most `n`, and at most `limits.page_entries`, which
+    /// is the default.
+    ///
+    /// # Errors
+    /// `NotConfirmed`.
+    pub async fn repos(&self, n: Option<usize>, last: Option<&RepoName>) -> Result<ReposAnswer, RegistryError> {
+        let FreshView { view, stale, .. } = self.reader.confirmed(None).await?;
+        let max = self.page_entries.max(1);
+        let (limit, last) = (n.map_or(max, |n| n.min(max)), last.cloned());
+        let read = move || {
+            let read = |view: &dyn View| Ok((Policies::read(view)?, query::catalog(view, last.as_ref(), limit + 1)?));
+            let (policies, mut names) = view.read(read)?;
+            let more = limit > 0 && names.len() > limit;
+            names.truncate(limit);
+            let next = names.last().filter(|_| more).map(RepoName::to_string);
+            let repositories = names.into_iter().map(|name| repo_report(&policies, name, true)).collect();
+            Ok::<_, ViewError>(ReposReport { prefixes: prefixes(&policies, |_| true), repositories, next })
+        };
+        Ok(ReposAnswer { report: self.long_reads.run(read).await??, stale })
+    }
+
+    /// The effective settings of a repository, which need not exist yet, and the prefixes that cover it.
+    ///
+    /// # Errors
+    /// `NotConfirmed`.
+    pub async fn repo_settings(&self, name: &RepoName) -> Result<ReposAnswer, RegistryError> {
+        let FreshView { view, stale, .. } = self.reader.confirmed(None).await?;
+        let name = name.clone();
+        let read = move || {
+            let read = |view: &dyn View| Ok((Policies::read(view)?, query::repo(view, &name)?));
+            let (policies, row) = view.read(read)?;
+            let covering = prefixes(&policies, |prefix| prefix.covers(&name));
+            let repositories = vec![repo_report(&policies, name, row.is_some_and(|row| row.ever_held))];
+            Ok::<_, ViewError>(ReposReport { prefixes: covering, repositories, next: None })
+        };
+        Ok(ReposAnswer { report: self.long_reads.run(read).await??, stale })
+    }
+
+    /// The settings of one prefix: one entry, or none. The leader always confirms them, because a client changes some
+    /// settings by replacing all.
+    ///
+    /// # Errors
+    /// `NotConfirmed`.
+    pub async fn prefix_settings(&self, prefix: &RepoPrefix) -> Result<ReposAnswer, RegistryError> {
+        let view = self.reader.linearizable().await?;
+        let policies = self.long_reads.run(move || view.read(|view| Policies::read(view))).await??;
+        let prefixes = prefixes(&policies, |found| found == prefix);
+        let report = ReposReport { prefixes, repositories: Vec::new(), next: None };
+        Ok(ReposAnswer { report, stale: None })
+    }
+
+    /// Replaces the settings of a prefix. Empty settings remove the prefix. Each node decides by its own state how
+    /// fresh a read must be, so this waits until the other nodes have applied the change. The warnings name the nodes
+    /// that have not confirmed it.
+    ///
+    /// # Errors
+    /// `Policy`, `NotConfirmed`, `NoQuorum`.
+    pub async fn set_repos(
+        &self,
+        prefix: &RepoPrefix,
+        settings: RepoSettings,
+    ) -> Result<SettingsChange, RegistryError> {
+        let row = PolicyRow::from(settings.clone());
+        let view = self.reader.linearizable().await?;
+        let status = self.consensus.status();
+        let (before, mut warnings) = view.read(|view| {
+            let topology = Topology::read(view)?;
+            let voters: Vec<NodeRow> =
+                query::nodes(view)?.into_iter().filter(|node| status.voters.contains(&node.id)).collect();
+            let context = ValidationContext { topology: &topology, policies: topology.policies(), voters: &voters };
+            let warnings = check(&context, prefix, &row)?;
+            Ok::<_, RegistryError>((own_settings(topology.policies(), prefix), warnings))
+        })?;
+        let command = Command::SetPolicy { prefix: prefix.clone(), policy: row };
+        match self.writer.propose(command).await? {
+            Outcome::Done => {
+                tracing::info!(%prefix, ?settings, "repository settings changed");
+                let before = before.unwrap_or_default();
+                warnings.extend(self.unconfirmed_warning().await?);
+                Ok(SettingsChange { prefix: prefix.clone(), before, settings, warnings })
+            }
+            Outcome::Refused(Refusal::Policy(reason)) => Err(PolicyError::Refused(reason).into()),
+            Outcome::Refused(Refusal::TooMany { limit, .. }) => Err(PolicyError::Prefixes { limit }.into()),
+            Outcome::Refused(refusal) => Err(refused(refusal)),
+            _ => Err(RegistryError::Outcome("SetPolicy")),
+        }
+    }
+
+    /// A warning with the nodes that may still use older settings: those that did not confirm the change in time, and
+    /// those that are down. The change does not wait for the latter, but they may still serve clients.
+    async fn unconfirmed_warning(&self) -> Result<Option<String>, RegistryError> {
+        let down = self.reader.local().read(query::nodes)?.into_iter();
+        let down = down.filter(|node| matches!(node.state, NodeState::Down | NodeState::Out)).map(|node| node.name);
+        let mut names: Vec<String> = down.chain(self.fence.wait().await?).collect();
+        names.sort();
+        names.dedup();
+        Ok((!names.is_empty()).then(|| {
+            let names = names.join(", ");
+            format!("{names} did not confirm the change; until it arrives there, the previous settings apply")
+        }))
+    }
+
+    /// Removes the settings of a prefix, so that it inherits all of them.
+    ///
+    /// # Errors
+    /// `PolicyUnknown`, and as [`Self::set_repos`]: longer prefixes may depend on the settings.
+    pub async fn clear_repos(&self, prefix: &RepoPrefix) -> Result<SettingsChange, RegistryError> {
+        let policies = self.reader.linearizable().await?.read(|view| Policies::read(view))?;
+        if own_settings(&policies, prefix).is_none() {
+            return Err(RegistryError::PolicyUnknown(prefix.clone()));
+        }
+        self.set_repos(prefix, RepoSettings::default()).await
+    }
+
+    /// The bandwidth limits. The leader always confirms them, whatever the policy says about reads: a client changes
+    /// one limit by replacing all, and would remove those that a stale response lacks.
+    ///
+    /// # Errors
+    /// `NotConfirmed`.
+    pub async fn bandwidth(&self) -> Result<BandwidthSettings, RegistryError> {
+        Ok(self.reader.linearizable().await?.read(query::bandwidth)?.into())
+    }
+
+    /// Replaces all bandwidth limits.
+    ///
+    /// # Errors
+    /// `Policy`, `NotConfirmed`, `NoQuorum`.
+    pub async fn set_bandwidth(&self, bandwidth: BandwidthSettings) -> Result<BandwidthSettings, RegistryError> {
+        let view = self.reader.linearizable().await?;
+        view.read(|view| Ok::<_, RegistryError>(bandwidth.validate(&Topology::read(view)?)?))?;
+        let row = BandwidthRow::from(bandwidth.clone());
+        match self.writer.propose(Command::SetBandwidth(row)).await? {
+            Outcome::Done => {
+                tracing::info!(?bandwidth, "bandwidth limits changed");
+                Ok(bandwidth)
+            }
+            Outcome::Refused(Refusal::Policy(reason)) => Err(PolicyError::Refused(reason).into()),
+            Outcome::Refused(refusal) => Err(refused(refusal)),
+            _ => Err(RegistryError::Outcome("SetBandwidth")),
+        }
+    }
+}

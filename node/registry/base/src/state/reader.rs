@@ -1,0 +1,185 @@
+//! Freshness of reads, and responses without a leader (P2 and P7 in `node/ARCHITECTURE.md`).
+
+use super::staleness::{FreshnessClock, Staleness};
+use crate::config::{ReadSettings, ms};
+use crate::error::RegistryError;
+use crate::telemetry;
+use lru::LruCache;
+use parking_lot::Mutex;
+use portolan_consensus::{BootInstant, Consensus, Freshness, ReadBarrierError, StateView};
+use portolan_meta::policies;
+use portolan_meta::policy::{PartitionContract, Policy, TagReads};
+use portolan_meta::query;
+use portolan_oci::RepoName;
+use portolan_replication::{ObservedStates, observed_states};
+use portolan_store::Stamp;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Number of repositories whose read policy is kept in memory.
+const KEPT_POLICIES: NonZeroUsize = NonZeroUsize::new(1_000).expect("not zero");
+
+/// What a policy says about reads of tags and lists.
+#[derive(Clone, Copy)]
+struct ReadPolicy {
+    tag_reads: TagReads,
+    partition: Option<PartitionContract>,
+}
+
+impl From<Policy> for ReadPolicy {
+    fn from(policy: Policy) -> Self {
+        Self { tag_reads: policy.tag_reads, partition: policy.partition }
+    }
+}
+
+/// A view for a read, with the mark for its response.
+pub struct FreshView {
+    pub view: StateView,
+    /// `None`: the response is not marked as stale.
+    pub stale: Option<Staleness>,
+    /// The leader confirmed the state before this read, within the bound that the policy allows. Later commits may be
+    /// missing.
+    by_bound: bool,
+}
+
+/// Reads the state with the required freshness.
+pub struct StateReader {
+    consensus: Arc<Consensus>,
+    settings: ReadSettings,
+    clock: FreshnessClock,
+    /// The policies of the repositories that were read last.
+    policies: Mutex<LruCache<RepoName, (ReadPolicy, Stamp)>>,
+}
+
+impl StateReader {
+    pub fn new(consensus: Arc<Consensus>, settings: ReadSettings) -> Self {
+        let policies = Mutex::new(LruCache::sparse(KEPT_POLICIES));
+        Self { consensus, settings, clock: FreshnessClock::new(), policies }
+    }
+
+    /// Whether a leader has confirmed the state since the start of this node.
+    pub fn has_been_confirmed(&self) -> bool {
+        self.clock.last().is_some()
+    }
+
+    /// The local state, for reads by digest. Never waits.
+    pub fn local(&self) -> StateView {
+        self.consensus.local()
+    }
+
+    /// The cluster time, in milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        self.consensus.time().at_ms
+    }
+
+    /// The states of nodes that no leader can commit now, for reports about copies.
+    pub fn observed_states(&self) -> Result<ObservedStates, RegistryError> {
+        Ok(observed_states(&self.consensus)?)
+    }
+
+    /// A view that has everything that was committed before this call.
+    pub async fn linearizable(&self) -> Result<StateView, RegistryError> {
+        let sent = BootInstant::now();
+        let deadline = Instant::now() + ms(self.settings.linearizable_timeout_ms);
+        match self.consensus.view(Freshness::Linearizable { deadline }).await {
+            Ok(view) => {
+                self.clock.confirmed(sent);
+                Ok(view)
+            }
+            Err(ReadBarrierError::Unavailable) => Err(RegistryError::NotConfirmed),
+            Err(ReadBarrierError::Busy) => Err(RegistryError::Busy("reads")),
+            Err(ReadBarrierError::Stopped) => Err(RegistryError::Stopping),
+        }
+    }
+
+    /// A view for reads of tags and lists of a repository (`None`: of all repositories). It is as fresh as the policy
+    /// requires, or marked as stale if the partition contract allows that.
+    pub async fn confirmed(&self, repo: Option<&RepoName>) -> Result<FreshView, RegistryError> {
+        let policy = self.read_policy(repo)?;
+        if let TagReads::Bounded { ms: bound } = policy.tag_reads
+            && self.clock.last().is_some_and(|last| last.elapsed() <= ms(bound))
+        {
+            return Ok(FreshView { view: self.local(), stale: None, by_bound: true });
+        }
+        let contract = policy.partition.unwrap_or(self.settings.without_leader);
+        match self.linearizable().await {
+            Ok(view) => Ok(FreshView { view, stale: None, by_bound: false }),
+            Err(RegistryError::NotConfirmed) if contract == PartitionContract::ServeStale => {
+                let view = self.local();
+                let stale = Some(self.stale(&view)?);
+                Ok(FreshView { view, stale, by_bound: false })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Asks the leader to confirm the state, for reports that are sent in any case. Returns the mark for the report if
+    /// no leader does.
+    pub async fn confirm(&self) -> Result<Option<Staleness>, RegistryError> {
+        match self.linearizable().await {
+            Ok(_) => Ok(None),
+            Err(RegistryError::NotConfirmed) => Ok(Some(self.stale(&self.local())?)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn stale(&self, view: &StateView) -> Result<Staleness, RegistryError> {
+        let age = self.age(view)?;
+        telemetry::stale_answers().increment(1);
+        Ok(Staleness { age })
+    }
+
+    /// Reads from a repository with the freshness that its policy requires. `lookup` returns `None` if a view lacks the
+    /// entry. Only a view that the leader confirmed for this read can prove that an entry does not exist: an older
+    /// view, even within the bound of the policy, may lack later commits.
+    ///
+    /// # Errors
+    /// The error of `unknown` if the entry does not exist; `NotConfirmed` if no leader confirms that.
+    pub async fn find<T>(
+        &self,
+        repo: &RepoName,
+        lookup: impl Fn(&StateView) -> Result<Option<T>, RegistryError>,
+        unknown: impl FnOnce(&StateView) -> RegistryError,
+    ) -> Result<(T, Option<Staleness>), RegistryError> {
+        let FreshView { mut view, stale, by_bound } = self.confirmed(Some(repo)).await?;
+        let mut found = lookup(&view)?;
+        if found.is_none() && by_bound {
+            view = self.linearizable().await?;
+            found = lookup(&view)?;
+        }
+        match found {
+            Some(found) => Ok((found, stale)),
+            None if stale.is_some() => Err(RegistryError::NotConfirmed),
+            None => Err(unknown(&view)),
+        }
+    }
+
+    /// The policy for reads of a repository. Reads across all repositories follow the settings of the empty prefix.
+    fn read_policy(&self, repo: Option<&RepoName>) -> Result<ReadPolicy, RegistryError> {
+        let view = self.local();
+        let Some(repo) = repo else {
+            return Ok(view.read(policies::for_all)?.into());
+        };
+        if let Some((policy, stamp)) = self.policies.lock().get(repo)
+            && view.holds(stamp)
+        {
+            return Ok(*policy);
+        }
+        let (policy, stamp) = view.read_stamped(|view| policies::effective(view, repo));
+        let policy = ReadPolicy::from(policy?);
+        self.policies.lock().put(repo.clone(), (policy, stamp));
+        Ok(policy)
+    }
+
+    /// The maximum age of the state: the time since its last confirmation. If this start of the node has seen none, an
+    /// estimate from the committed cluster time.
+    fn age(&self, view: &StateView) -> Result<Duration, RegistryError> {
+        if let Some(last) = self.clock.last() {
+            return Ok(last.elapsed());
+        }
+        let stamp = view.read(query::clock_ms)?;
+        Ok(Duration::from_millis(self.consensus.time().at_ms.saturating_sub(stamp)))
+    }
+}

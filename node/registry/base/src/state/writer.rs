@@ -1,0 +1,60 @@
+//! Proposals with a deadline.
+
+use crate::config::ms;
+use crate::error::RegistryError;
+use portolan_consensus::{Consensus, ProposeError};
+use portolan_meta::command::Command;
+use portolan_meta::limits::LOG_ENTRY_BYTES;
+use portolan_meta::outcome::{Outcome, Refusal};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Changes the state with proposals.
+#[derive(Clone)]
+pub struct StateWriter {
+    consensus: Arc<Consensus>,
+    timeout: Duration,
+}
+
+impl StateWriter {
+    /// `timeout_ms`: time for a write to find a quorum.
+    pub const fn new(consensus: Arc<Consensus>, timeout_ms: u64) -> Self {
+        Self { consensus, timeout: ms(timeout_ms) }
+    }
+
+    /// The deadline for a write that starts now to find a quorum.
+    pub fn deadline(&self) -> Instant {
+        Instant::now() + self.timeout
+    }
+
+    /// Proposes a command and waits until this node has applied it. A refusal is an outcome, not an error.
+    pub async fn propose(&self, command: Command) -> Result<Outcome, RegistryError> {
+        self.propose_until(command, self.deadline()).await
+    }
+
+    /// [`Self::propose`] with a deadline that several proposals share.
+    pub async fn propose_until(&self, command: Command, deadline: Instant) -> Result<Outcome, RegistryError> {
+        match self.consensus.propose(command, deadline).await {
+            Ok(outcome) => Ok(outcome),
+            Err(ProposeError::NoLeader | ProposeError::Deadline) => Err(RegistryError::NoQuorum),
+            Err(ProposeError::Stopped) => Err(RegistryError::Stopping),
+            Err(ProposeError::TooLarge { .. }) => {
+                Err(RegistryError::TooMany { what: "bytes of metadata in a manifest".into(), limit: LOG_ENTRY_BYTES })
+            }
+        }
+    }
+}
+
+/// The error for a refusal that the use case does not handle itself.
+pub fn refused(refusal: Refusal) -> RegistryError {
+    match refusal {
+        Refusal::TooMany { what, limit } => RegistryError::TooMany { what, limit },
+        Refusal::ConditionFailed { now } => RegistryError::ConditionFailed { now },
+        Refusal::ChildrenUnknown(digests) => RegistryError::ChildrenUnknown(digests),
+        Refusal::ListedByIndex(parents) => RegistryError::ListedByIndex(parents),
+        Refusal::ReferredTo(parents) => RegistryError::ReferredTo(parents),
+        Refusal::Deletion(refusal) => RegistryError::Deletion(refusal.into()),
+        other => RegistryError::Refused(other),
+    }
+}

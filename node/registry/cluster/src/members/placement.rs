@@ -1,0 +1,119 @@
+//! Whether the other nodes can take the copies of a node that leaves.
+
+use super::copies;
+use portolan_consensus::StateView;
+use portolan_meta::id::{NodeId, StoreId};
+use portolan_meta::placement::{Topology, placement_status};
+use portolan_meta::policy::Regions;
+use portolan_meta::view::ViewError;
+use portolan_registry_base::error::MemberObjection;
+use std::collections::BTreeMap;
+
+/// Number of copies whose new places are computed. Digests are random, so the first copies of a store are a random
+/// sample of all.
+const SAMPLE: u64 = 20_000;
+
+/// The topologies before and after a node leaves.
+pub(crate) struct TopologyChange {
+    pub(crate) before: Topology,
+    pub(crate) after: Topology,
+    /// Region of the node.
+    pub(crate) region: String,
+}
+
+impl TopologyChange {
+    /// The settings that the cluster can satisfy with the node, but not without it.
+    pub(crate) fn objections(&self) -> Vec<MemberObjection> {
+        let Self { before, after, region } = self;
+        let left = after.full_nodes(region);
+        if left == before.full_nodes(region) {
+            // The node stores no blobs, or drains already.
+            return Vec::new();
+        }
+        if after.regions().next().is_none() {
+            return vec![MemberObjection::LastStore];
+        }
+        let mut objections = Vec::new();
+        for (prefix, row) in after.policies().iter() {
+            let named = row.regions.as_ref().and_then(Regions::named);
+            if left == 0 && named.is_some_and(|named| named.contains(region)) {
+                objections.push(MemberObjection::NoPlace { prefix: prefix.clone(), region: region.clone() });
+            }
+            let policy = after.policies().below(prefix);
+            // A longer prefix that inherits both settings would repeat the objection.
+            let Some(ack) = policy.ack.filter(|_| row.ack.is_some() || row.regions.is_some()) else { continue };
+            let capable = |topology: &Topology| {
+                let can_store = |region: &&str| {
+                    policy.regions.places_copies_in(region) && topology.full_nodes(region) >= ack.copies as usize
+                };
+                topology.regions().filter(can_store).count()
+            };
+            let (needed, remaining) = (ack.regions as usize, capable(after));
+            if remaining < needed && capable(before) >= needed {
+                objections.push(MemberObjection::AckImpossible {
+                    prefix: prefix.clone(),
+                    copies: ack.copies,
+                    regions: ack.regions,
+                    capable: remaining,
+                });
+            }
+        }
+        objections
+    }
+
+    /// Consequences for the region of the node.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let (region, left) = (&self.region, self.after.full_nodes(&self.region));
+        if left == self.before.full_nodes(region) {
+            return None;
+        }
+        match left {
+            0 => Some(format!("no node in {region} will store blobs any more")),
+            1 => {
+                Some(format!("one node that stores blobs is left in {region}: pushes there get only one copy at first"))
+            }
+            _ => None,
+        }
+    }
+
+    /// The nodes that lack space for their copies once the node leaves. `free_bytes` is the space that blobs may use.
+    /// Blocks.
+    pub(crate) fn full_disks(
+        &self,
+        state: &StateView,
+        node: NodeId,
+        free_bytes: &BTreeMap<NodeId, u64>,
+    ) -> Result<Vec<MemberObjection>, ViewError> {
+        let needed = self.needed_bytes(state, node.into())?.into_iter();
+        let objections = needed.filter_map(|(store, needed_bytes)| {
+            let owner = self.after.owner(store)?;
+            let free_bytes = *free_bytes.get(&owner.id)?;
+            let node = owner.name.clone();
+            (needed_bytes > free_bytes).then_some(MemberObjection::NoRoom { node, needed_bytes, free_bytes })
+        });
+        Ok(objections.collect())
+    }
+
+    /// The space that each store needs for copies of the blobs in the store that leaves.
+    fn needed_bytes(&self, state: &StateView, store: StoreId) -> Result<BTreeMap<StoreId, u64>, ViewError> {
+        let (mut needed, mut examined): (BTreeMap<StoreId, u64>, u64) = (BTreeMap::new(), 0);
+        copies::for_each_page(state, store, |view, page| {
+            for copy in page {
+                let Some(status) = placement_status(view, &self.after, &copy.digest)? else { continue };
+                for target in status.missing {
+                    *needed.entry(target).or_default() += status.size;
+                }
+            }
+            examined += page.len() as u64;
+            Ok(examined < SAMPLE)
+        })?;
+        if examined >= SAMPLE {
+            let all = copies::count(state, store)?;
+            for bytes in needed.values_mut() {
+                let scaled = u128::from(*bytes) * u128::from(all) / u128::from(examined);
+                *bytes = u64::try_from(scaled).unwrap_or(u64::MAX);
+            }
+        }
+        Ok(needed)
+    }
+}

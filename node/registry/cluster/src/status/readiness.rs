@@ -1,0 +1,160 @@
+//! Readiness of this node for pulls and for pushes.
+
+use parking_lot::Mutex;
+use portolan_consensus::Consensus;
+use portolan_meta::query;
+use portolan_meta::row::{NodeRole, NodeRow};
+use portolan_registry_base::config::{ReadSettings, ms};
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::state::StateReader;
+use portolan_store::Blobs;
+use serde::Serialize;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// Time limit for the disk check, which lists a folder. A slower disk cannot serve pulls.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Readiness of this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Readiness {
+    /// Reasons why the node is not ready; empty if it is ready.
+    pub reasons: Vec<String>,
+}
+
+impl Readiness {
+    /// Whether the node is ready.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.reasons.is_empty()
+    }
+}
+
+/// Checks whether this node can serve clients.
+pub struct ReadinessCheck {
+    consensus: Arc<Consensus>,
+    blobs: Arc<Blobs>,
+    reader: Arc<StateReader>,
+    settings: ReadSettings,
+    started: Instant,
+    /// Cancelled when the node leaves or stops.
+    leaving: CancellationToken,
+    /// The reason why the last check could not read the disk.
+    unreadable: Mutex<Option<String>>,
+}
+
+impl ReadinessCheck {
+    pub fn new(
+        layers: &LowerLayers,
+        reader: &Arc<StateReader>,
+        settings: ReadSettings,
+        leaving: &CancellationToken,
+    ) -> Self {
+        Self {
+            consensus: Arc::clone(&layers.consensus),
+            blobs: Arc::clone(&layers.blobs),
+            reader: Arc::clone(reader),
+            settings,
+            started: Instant::now(),
+            leaving: leaving.clone(),
+            unreadable: Mutex::default(),
+        }
+    }
+
+    /// See `Registry::pull_readiness`.
+    pub fn for_pulls(&self) -> Result<Readiness, RegistryError> {
+        let mut reasons = Vec::new();
+        if self.leaving.is_cancelled() {
+            reasons.push("the node is stopping".to_owned());
+        }
+        reasons.extend(self.unreadable.lock().clone());
+        reasons.extend(self.state_problems()?);
+        Ok(Readiness { reasons })
+    }
+
+    /// Reasons why the state of this node does not suffice to serve clients: the node has not joined the cluster yet,
+    /// or lags behind. The cluster report uses them too: a leader alone does not mean that this node accepts pushes.
+    pub(crate) fn state_problems(&self) -> Result<Vec<String>, RegistryError> {
+        let mut reasons = Vec::new();
+        let known = self.reader.local().read(|view| query::node(view, self.consensus.node()))?;
+        match known {
+            None => reasons.push("this node has not joined the cluster yet".to_owned()),
+            Some(row) if !self.is_confirmed(&row) => {
+                reasons.push("the cluster has not confirmed the start of this node yet".to_owned());
+            }
+            Some(_) => {}
+        }
+        let status = self.consensus.status();
+        let lag = status.committed.saturating_sub(status.applied);
+        if lag > self.settings.ready_lag_entries {
+            reasons.push(format!("this node is {lag} log entries behind"));
+        }
+        Ok(reasons)
+    }
+
+    /// Whether this node has caught up with the cluster since its start: it has applied the record of this start, or
+    /// passed a read barrier. Before that, its state is as old as its last stop. It does not know how many entries it
+    /// lacks, so a lag of 0 means nothing, and it would return 503 for newer content that other nodes serve.
+    ///
+    /// After `reads.ready_wait_ms` the node is ready anyway, like one that lost its leader while it ran. Without a
+    /// quorum it still serves every digest that it can reach (P7 in `node/ARCHITECTURE.md`), and a region that restarts
+    /// while it is cut off must not lose its pulls.
+    fn is_confirmed(&self, own: &NodeRow) -> bool {
+        own.incarnation >= self.consensus.incarnation()
+            || self.reader.has_been_confirmed()
+            || self.started.elapsed() >= ms(self.settings.ready_wait_ms)
+    }
+
+    pub(super) fn has_refused_for_space(&self) -> bool {
+        self.blobs.has_refused_for_space()
+    }
+
+    /// Checks at an interval whether the disk is readable, for [`Self::for_pulls`], until `stop` is cancelled.
+    /// While a check hangs, no other one starts.
+    pub async fn watch_disk(&self, every: Duration, stop: &CancellationToken) {
+        let mut ticks = interval(every);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut running = None;
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            let blobs = Arc::clone(&self.blobs);
+            let check = running.get_or_insert_with(|| spawn_blocking(move || blobs.check_readable()));
+            let found = timeout(DISK_TIMEOUT, &mut *check).await;
+            if found.is_ok() {
+                running = None;
+            }
+            self.note_disk(match found {
+                Ok(Ok(Ok(()))) => None,
+                Ok(Ok(Err(error))) => Some(format!("the disk cannot be read: {error}")),
+                Ok(Err(error)) => Some(format!("the disk check failed: {error}")),
+                Err(_) => Some("the disk does not respond".to_owned()),
+            });
+        }
+    }
+
+    fn note_disk(&self, reason: Option<String>) {
+        let mut known = self.unreadable.lock();
+        if let Some(reason) = reason.as_ref().filter(|_| known.is_none()) {
+            tracing::error!(reason, "this node cannot serve blobs from its disk");
+        }
+        *known = reason;
+    }
+
+    /// See `Registry::push_readiness`.
+    pub async fn for_pushes(&self) -> Result<Readiness, RegistryError> {
+        let mut readiness = self.for_pulls()?;
+        // The other roles pass uploads on to full nodes.
+        if self.consensus.role() == NodeRole::Full
+            && let Err(error) = self.blobs.check_space()
+        {
+            readiness.reasons.push(error.to_string());
+        }
+        if let Err(error) = self.reader.linearizable().await {
+            readiness.reasons.push(error.to_string());
+        }
+        Ok(readiness)
+    }
+}

@@ -1,0 +1,163 @@
+//! The CA of the cluster, which signs the certificates of its nodes: reports, and the requests of operators to replace
+//! it. The nodes follow the committed phases; `portolan` has their part.
+//!
+//! - `report`: responses.
+//! - `progress`: the members that have not finished the current phase.
+
+mod progress;
+mod report;
+
+use portolan_consensus::{Consensus, ConsensusStatus};
+use portolan_meta::command::{AuthorityCommand, Command};
+use portolan_meta::id::NodeId;
+use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::row::{TrustPhase, TrustRow};
+use portolan_meta::trust::trust;
+use portolan_meta::view::{View, ViewError};
+use portolan_registry_base::error::{RegistryError, TrustChangeError};
+use portolan_registry_base::state::{StateReader, StateWriter, refused};
+use portolan_registry_base::timestamp::rfc3339;
+use portolan_trust::KeyFingerprint;
+pub use progress::trust_blockers;
+pub use report::{AuthorityReport, TrustBlocker, TrustReport, TrustStage};
+use std::sync::Arc;
+
+/// Reports about the CA of the cluster and changes of it, through any node.
+pub struct TrustAdmin {
+    consensus: Arc<Consensus>,
+    reader: Arc<StateReader>,
+    writer: StateWriter,
+}
+
+/// What follows for the CA if the machine of a removed node cannot be trusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TheftEffect {
+    /// The node may have the key of the CA, so the cluster needs a new one.
+    Rotation,
+    /// The removal suffices.
+    Nothing,
+    /// An operator has created the certificates.
+    Manual,
+}
+
+impl TheftEffect {
+    /// The effect, for the operator who removes the node.
+    pub(crate) fn describe(self, node: &str) -> String {
+        match self {
+            Self::Rotation => format!(
+                "{node} may have the key of the cluster's CA, so the cluster gets a new CA as soon as {node} has left; \
+                 `portolan cluster trust status` shows the progress"
+            ),
+            Self::Nothing => format!("{node} did not have the key of the cluster's CA, so its removal suffices"),
+            Self::Manual => format!(
+                "the certificate of {node} was made by hand and remains valid; run `portolan cluster trust adopt`, or \
+                 replace the CA in peer.ca of every node"
+            ),
+        }
+    }
+}
+
+impl TrustAdmin {
+    pub fn new(consensus: &Arc<Consensus>, reader: &Arc<StateReader>, writer: &StateWriter) -> Arc<Self> {
+        Arc::new(Self { consensus: Arc::clone(consensus), reader: Arc::clone(reader), writer: writer.clone() })
+    }
+
+    /// The CA and the progress of its replacement, as this node knows them.
+    ///
+    /// # Errors
+    /// `View`.
+    pub fn report(&self) -> Result<TrustReport, RegistryError> {
+        let status = self.consensus.status();
+        Ok(self.reader.local().read(|view| trust_report(view, &status))?)
+    }
+
+    /// Replaces the CA by a new one, for the identity `by`. Returns once the request is committed. Has no effect while
+    /// the CA is being replaced.
+    ///
+    /// # Errors
+    /// `Trust`, `NoQuorum`.
+    pub async fn rotate(&self, by: &str) -> Result<TrustReport, RegistryError> {
+        self.change(AuthorityCommand::Request { adopts: false, without: None, by: by.to_owned() }, by).await
+    }
+
+    /// Gives a cluster its own CA, whose certificates replace those of an operator. Otherwise like [`Self::rotate`].
+    ///
+    /// # Errors
+    /// `Trust`, `NoQuorum`.
+    pub async fn adopt(&self, by: &str) -> Result<TrustReport, RegistryError> {
+        self.change(AuthorityCommand::Request { adopts: true, without: None, by: by.to_owned() }, by).await
+    }
+
+    /// Cancels the replacement of the CA. The nodes return to the previous certificates.
+    ///
+    /// # Errors
+    /// `Trust` if there is nothing to cancel, or if it is too late; `NoQuorum`.
+    pub async fn cancel(&self, by: &str) -> Result<TrustReport, RegistryError> {
+        self.change(AuthorityCommand::Cancel { by: by.to_owned() }, by).await
+    }
+
+    /// What follows from the theft of a member's machine. If the node has not reported its keys, it counts as one that
+    /// has the key of the CA.
+    pub(crate) fn effect_of_theft(&self, node: NodeId) -> Result<TheftEffect, RegistryError> {
+        // The node may also have the key of the first CA of the cluster, which is about to replace the certificates of
+        // an operator.
+        let has_authority = |row: TrustRow| {
+            let is_adopting = matches!(row.phase, TrustPhase::Distributing | TrustPhase::Issuing);
+            row.authority.is_some() || row.request.is_some() || is_adopting
+        };
+        if !self.reader.local().read(trust)?.is_some_and(has_authority) {
+            return Ok(TheftEffect::Manual);
+        }
+        let status = self.consensus.status();
+        let reported = status.nodes.get(&node).and_then(|progress| progress.trust.as_ref());
+        let may_have_key = status.voters.contains(&node) || reported.is_none_or(|trust| !trust.signers.is_empty());
+        Ok(if may_have_key { TheftEffect::Rotation } else { TheftEffect::Nothing })
+    }
+
+    /// Replaces the CA once a member has left the cluster.
+    pub(crate) async fn rotate_without(&self, node: NodeId, by: &str) -> Result<(), RegistryError> {
+        let adopts = self.reader.local().read(trust)?.is_none_or(|row| row.authority.is_none());
+        let command = AuthorityCommand::Request { adopts, without: Some(node), by: by.to_owned() };
+        self.change(command, by).await.map(drop)
+    }
+
+    async fn change(&self, command: AuthorityCommand, by: &str) -> Result<TrustReport, RegistryError> {
+        let command = Command::Authority(Box::new(command));
+        let name = command.name();
+        match self.writer.propose(command).await? {
+            Outcome::Done => {
+                tracing::info!(command = name, by, "an operator has requested a change of the cluster's CA");
+                self.report()
+            }
+            Outcome::Refused(Refusal::Rotation(refusal)) => Err(TrustChangeError::Refused(refusal).into()),
+            Outcome::Refused(Refusal::LevelTooLow { .. }) => Err(TrustChangeError::UpgradeFirst.into()),
+            Outcome::Refused(refusal) => Err(refused(refusal)),
+            _ => Err(RegistryError::Outcome(name)),
+        }
+    }
+}
+
+/// The CA and the progress of its replacement, as a node with this status knows them.
+pub(crate) fn trust_report(view: &dyn View, status: &ConsensusStatus) -> Result<TrustReport, ViewError> {
+    let Some(row) = trust(view)? else { return Ok(TrustReport::manual()) };
+    let stage = match row.phase {
+        TrustPhase::Settled if row.request.is_some() => TrustStage::Requested,
+        TrustPhase::Settled => TrustStage::Settled,
+        TrustPhase::Distributing => TrustStage::Distributing,
+        TrustPhase::Issuing => TrustStage::Issuing,
+        TrustPhase::Reverting => TrustStage::Reverting,
+        TrustPhase::Retiring => TrustStage::Retiring,
+    };
+    let authorities = row.authorities().map(|authority| AuthorityReport {
+        key: KeyFingerprint(authority.key).to_string(),
+        certificate: authority.certificate.clone(),
+    });
+    let has_changed = !row.changed_by.is_empty();
+    Ok(TrustReport {
+        stage: stage.into(),
+        waiting_for: trust_blockers(view, &row, status)?,
+        authorities: authorities.collect(),
+        changed_by: has_changed.then(|| row.changed_by.clone()),
+        changed_at: has_changed.then(|| rfc3339(row.changed_ms)),
+    })
+}

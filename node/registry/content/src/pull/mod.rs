@@ -1,0 +1,211 @@
+//! Pulls of manifests and blobs, by tag and by digest ("Pull an image" in `node/ARCHITECTURE.md`).
+//!
+//! A pull reads each row of the metadata once, and passes on what it has read. `read_cache` has what clients have
+//! pulled lately, so that most pulls read no row and no file. `parts` opens the bytes of a blob, or several ranges of
+//! them as one stream. `promise` decides which blobs a push may skip. `missing` explains why a manifest does not
+//! exist.
+
+mod missing;
+mod parts;
+mod promise;
+mod read_cache;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+pub use missing::missing_manifest;
+use parts::BlobOpener;
+use portolan_consensus::StateView;
+use portolan_meta::query;
+use portolan_oci::{ByteRanges, Digest, Reference, RepoName};
+use portolan_registry_base::config::{RegistryConfig, ms};
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::state::{Staleness, StateReader};
+use portolan_replication::{
+    BlobOpenError, BlobReadError, BlobRecord, BlobSource, DirectContent, OpenedBlob, Replication,
+};
+use portolan_sabotage::Sabotage;
+use promise::is_promised;
+use read_cache::{ReadCache, StoredManifest};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A manifest with its original bytes.
+#[derive(Clone, Debug)]
+pub struct ManifestAnswer {
+    pub digest: Digest,
+    pub media_type: String,
+    /// Bytes of the manifest, as they were pushed.
+    pub bytes: Bytes,
+    /// Set if no leader confirmed that the tag names this manifest.
+    pub stale: Option<Staleness>,
+}
+
+/// Metadata of a blob.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BlobStat {
+    /// Size in bytes.
+    pub size: u64,
+}
+
+/// Pulls from the repositories of the cluster, through this node.
+pub struct Pulls {
+    reader: Arc<StateReader>,
+    replication: Arc<Replication>,
+    cache: ReadCache,
+    holder_wait: Duration,
+    /// Minimum remaining time of a pin because of which a client may skip the upload of a blob.
+    promise_ms: u64,
+}
+
+impl Pulls {
+    pub fn new(reader: &Arc<StateReader>, replication: &Arc<Replication>, config: &RegistryConfig) -> Self {
+        Self {
+            reader: Arc::clone(reader),
+            replication: Arc::clone(replication),
+            cache: ReadCache::new(config.reads.cache_bytes),
+            holder_wait: ms(config.reads.holder_wait_ms),
+            promise_ms: config.uploads.pin_ms / 4,
+        }
+    }
+
+    /// The manifest with a tag or a digest. A tag is as fresh as the policy requires, or marked as stale. A digest is
+    /// read from the local state, and is unknown only after the leader has confirmed that.
+    ///
+    /// # Errors
+    /// `ManifestUnknown`, `Deletion` (the manifest is in the trash), `NotConfirmed`, or an error of a lower layer.
+    pub async fn manifest(&self, repo: &RepoName, reference: &Reference) -> Result<ManifestAnswer, RegistryError> {
+        let lookup = |view: &StateView| Ok(self.cache.manifest(view, repo, reference)?);
+        let missing = |view: &StateView| view.read(|view| missing_manifest(view, repo, reference));
+        let (StoredManifest { digest, media_type, bytes }, stale) = match reference {
+            Reference::Tag(_) => self.reader.find(repo, lookup, missing).await?,
+            Reference::Digest(_) => {
+                let found = self.find_by_digest(lookup).await?;
+                (found.ok_or_else(|| missing(&self.reader.local()))?, None)
+            }
+        };
+        Ok(ManifestAnswer { digest, media_type, bytes, stale })
+    }
+
+    /// The metadata of a blob on which a push may rely: the repository shows it for long enough, and at least one copy
+    /// is left. Writes nothing.
+    ///
+    /// # Errors
+    /// `BlobUnknown` (also if no copy is left or the pin of the blob ends soon, because a push of the blob helps),
+    /// `NotConfirmed`.
+    pub async fn blob_stat(&self, repo: &RepoName, digest: &Digest) -> Result<BlobStat, RegistryError> {
+        let until_ms = self.replication.now_ms().saturating_add(self.promise_ms);
+        let lookup = |view: &StateView| {
+            // Sabotaged: promises a blob until its collection, although its pin may have ended.
+            if portolan_sabotage::is(Sabotage::PromiseExpiringPins) {
+                let row = view.read(|view| query::blob(view, digest))?;
+                return Ok(row.map(|row| row.size));
+            }
+            let blob = self.cache.blob(view, repo, digest)?;
+            let promised = blob.filter(|blob| is_promised(blob.until_ms, until_ms));
+            Ok(promised.map(|blob| blob.record.size))
+        };
+        let size = self.find_by_digest(lookup).await?;
+        Ok(BlobStat { size: size.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))? })
+    }
+
+    /// Opens a blob that the repository shows, or ranges of it, on this node or another. While no holder can be
+    /// reached, it retries for `reads.holder_wait_ms`.
+    ///
+    /// # Errors
+    /// `BlobUnknown`, `RangeUnsatisfiable`, `Unreachable`, `NotConfirmed`, or an error of a lower layer.
+    pub async fn blob_open(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        ranges: Option<&ByteRanges>,
+    ) -> Result<OpenedBlob, RegistryError> {
+        let lookup = |view: &StateView| Ok(self.cache.blob(view, repo, digest)?);
+        let blob = self.find_by_digest(lookup).await?.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?;
+        let is_small = ranges.is_none() && self.cache.accepts(blob.record.size);
+        if is_small && let Some(bytes) = self.cache.content(digest) {
+            return Ok(self.replication.open_in_memory(bytes));
+        }
+        // In a box, so that pulls from memory do not carry its state.
+        let opened = Box::pin(self.open_recorded(repo, digest, blob.record, ranges)).await?;
+        Ok(if is_small { Box::pin(self.read_small(digest, opened)).await } else { opened })
+    }
+
+    async fn open_recorded(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        record: BlobRecord,
+        ranges: Option<&ByteRanges>,
+    ) -> Result<OpenedBlob, RegistryError> {
+        let size = record.size;
+        let parts = match ranges {
+            Some(ranges) => ranges.resolve(size).map_err(|_| RegistryError::RangeUnsatisfiable { size })?,
+            None => std::iter::once(0..size).collect(),
+        };
+        let opener = BlobOpener {
+            replication: Arc::clone(&self.replication),
+            digest: *digest,
+            has_ranges: ranges.is_some(),
+            holder_wait: self.holder_wait,
+        };
+        opener.open_parts(record, parts).await.map_err(|error| match error {
+            BlobOpenError::NotFound => RegistryError::blob_unknown(repo, *digest),
+            BlobOpenError::Unreachable { asked } => {
+                tracing::warn!(%digest, asked, "cannot reach a node with a copy of the blob");
+                RegistryError::Unreachable(*digest)
+            }
+            BlobOpenError::Busy(what) => RegistryError::Busy(what),
+            BlobOpenError::Range { size, .. } => RegistryError::RangeUnsatisfiable { size },
+            BlobOpenError::Stopped => RegistryError::Stopping,
+            BlobOpenError::View(error) => RegistryError::View(error),
+            BlobOpenError::Store(error) => RegistryError::from(error),
+        })
+    }
+
+    /// Reads a small blob from the disk of this node into memory, and keeps it. Leaves other sources as they are, and
+    /// files that have to be verified now: `storage.verify_reads` may require that for every pull.
+    async fn read_small(&self, digest: &Digest, opened: OpenedBlob) -> OpenedBlob {
+        if opened.source != BlobSource::Local || !matches!(opened.direct, Some(DirectContent::File(_))) {
+            return opened;
+        }
+        let OpenedBlob { size, parts, source, stream, .. } = opened;
+        let content = match stream.try_collect::<Vec<Bytes>>().await.map(|pieces| join(&pieces)) {
+            Ok(bytes) if Digest::of(digest.algorithm(), &bytes) == *digest => {
+                self.cache.keep_content(digest, bytes.clone());
+                Ok(bytes)
+            }
+            Ok(_) => {
+                self.replication.report_damage(digest);
+                Err(BlobReadError::WrongBytes { digest: *digest })
+            }
+            Err(error) => Err(error),
+        };
+        let direct = content.as_ref().ok().cloned().map(DirectContent::Memory);
+        // An error aborts the response, as it does while a larger blob is sent.
+        OpenedBlob { size, parts, source, stream: stream::iter([content]).boxed(), direct }
+    }
+
+    /// Looks for content in the state of this node, which is sufficient because a digest never goes stale. Only a view
+    /// that the leader confirmed can prove that content does not exist.
+    async fn find_by_digest<T>(
+        &self,
+        lookup: impl Fn(&StateView) -> Result<Option<T>, RegistryError>,
+    ) -> Result<Option<T>, RegistryError> {
+        let local = self.reader.local();
+        // Sabotaged: content that is missing in the local state counts as unknown.
+        match lookup(&local)? {
+            None if !portolan_sabotage::is(Sabotage::GuessUnknown) => {
+                lookup(&Box::pin(self.reader.linearizable()).await?)
+            }
+            found => Ok(found),
+        }
+    }
+}
+
+/// The bytes of some pieces. Copies them only if there are several.
+fn join(pieces: &[Bytes]) -> Bytes {
+    match pieces {
+        [bytes] => bytes.clone(),
+        pieces => pieces.concat::<u8>().into(),
+    }
+}

@@ -1,0 +1,113 @@
+//! Waits until the blobs of a push have the copies that the ack policy requires.
+
+use portolan_meta::id::NodeId;
+use portolan_meta::limits::REFUSAL_DIGESTS;
+use portolan_meta::manifest_tree::ManifestWalk;
+use portolan_meta::placement::{Topology, ack_policy, counts_for_acks};
+use portolan_meta::query;
+use portolan_meta::row::{BlobState, Child};
+use portolan_meta::view::View;
+use portolan_oci::{Digest, RepoName};
+use portolan_registry_base::error::{PendingBlob, RegistryError};
+use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::state::StateReader;
+use portolan_registry_base::tasks::outcome;
+use portolan_replication::{DurabilityError, Replication};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Number of manifests and blobs per step of a durability check.
+const STEP: usize = 1 << 14;
+
+pub(crate) struct DurabilityCheck {
+    node: NodeId,
+    reader: Arc<StateReader>,
+    replication: Arc<Replication>,
+}
+
+impl DurabilityCheck {
+    pub(crate) fn new(layers: &LowerLayers, reader: &Arc<StateReader>) -> Self {
+        let (node, replication) = (layers.consensus.node(), Arc::clone(&layers.replication));
+        Self { node, reader: Arc::clone(reader), replication }
+    }
+
+    /// Waits until blobs are as durable as the ack policy of the repository requires.
+    pub(crate) async fn wait_durable(
+        &self,
+        repo: &RepoName,
+        pending: &[Digest],
+        deadline: Instant,
+    ) -> Result<(), RegistryError> {
+        match self.replication.wait_durable(repo, pending, deadline).await {
+            Ok(()) if Instant::now() < deadline => Ok(()),
+            Ok(()) => Err(RegistryError::AckPending(self.pending_blobs(repo, pending)?)),
+            Err(DurabilityError::Pending(pending)) => {
+                Err(RegistryError::AckPending(self.pending_blobs(repo, &pending)?))
+            }
+            Err(DurabilityError::Stopped) => Err(RegistryError::Stopping),
+            Err(DurabilityError::View(error)) => Err(RegistryError::View(error)),
+        }
+    }
+
+    /// Waits until all blobs below these children are that durable. Works in steps, because their number has no limit.
+    pub(crate) async fn wait_durable_below(
+        &self,
+        repo: &RepoName,
+        children: Vec<Child>,
+        deadline: Instant,
+    ) -> Result<(), RegistryError> {
+        let mut walk = ManifestWalk::new(children);
+        loop {
+            let (view, name) = (self.reader.local(), repo.clone());
+            let step = move || view.read(|view| walk.step(view, &name, STEP).map(|blobs| (walk, blobs)));
+            let blobs;
+            (walk, blobs) = outcome(tokio::task::spawn_blocking(step)).await??;
+            for blobs in blobs.chunks(REFUSAL_DIGESTS) {
+                self.wait_durable(repo, blobs, deadline).await?;
+            }
+            if walk.is_done() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The nodes on which the pending blobs of a push are durable, and the copies that the push requires. Omits copies
+    /// that the apply does not count: otherwise the message could list enough copies and still refuse the push.
+    fn pending_blobs(&self, repo: &RepoName, pending: &[Digest]) -> Result<Vec<PendingBlob>, RegistryError> {
+        self.reader.local().read(|view| {
+            let topology = Topology::read(view)?;
+            let policy = topology.policies().of(repo);
+            let needed = ack_policy(&topology, &policy, self.node);
+            pending
+                .iter()
+                .map(|digest| {
+                    let mut durable_in = durable_nodes(view, &topology, digest)?;
+                    durable_in.retain(|region, _| policy.regions.places_copies_in(region));
+                    Ok(PendingBlob { digest: *digest, durable_in, needed })
+                })
+                .collect()
+        })
+    }
+}
+
+/// Names of the nodes on which a blob is durable, by region.
+fn durable_nodes(
+    view: &dyn View,
+    topology: &Topology,
+    digest: &Digest,
+) -> Result<BTreeMap<String, Vec<String>>, RegistryError> {
+    let mut regions: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let Some(row) = query::blob(view, digest)?.filter(|row| row.state == BlobState::Live) else { return Ok(regions) };
+    for copy in query::locations(view, digest)? {
+        let owner = topology.owner(copy.store).filter(|_| copy.generation == row.generation);
+        if let Some(owner) = owner.filter(|owner| counts_for_acks(topology, owner)) {
+            regions.entry(owner.region.clone()).or_default().push(owner.name.clone());
+        }
+    }
+    for names in regions.values_mut() {
+        names.sort();
+        names.dedup();
+    }
+    Ok(regions)
+}

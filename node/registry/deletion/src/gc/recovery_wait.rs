@@ -1,0 +1,17 @@
+//! The wait after a recovery, during which no blobs are collected.
+
+use portolan_meta::membership::members;
+use portolan_meta::recovery::recovery;
+use portolan_meta::view::{View, ViewError};
+use portolan_registry_base::error::DeletionError;
+use portolan_registry_base::timestamp::rfc3339;
+
+/// The refusal that names the end of the wait; `None` if there is no wait.
+pub fn recovery_wait(view: &dyn View, now_ms: u64) -> Result<Option<DeletionError>, ViewError> {
+    let Some(row) = recovery(view)? else { return Ok(None) };
+    if row.awaited.is_empty() {
+        return Ok((row.until_ms > now_ms).then(|| DeletionError::AfterRecovery { until: rfc3339(row.until_ms) }));
+    }
+    let awaited = members(view)?.into_iter().filter(|(id, _)| row.awaited.contains(id)).map(|(_, member)| member.name);
+    Ok(Some(DeletionError::AwaitsMembers { nodes: awaited.collect::<Vec<_>>().join(", ") }))
+}

@@ -1,0 +1,357 @@
+//! Reads and changes the lifecycle settings of prefixes. `verdicts`: what the rules delete; `freed`: the size of that.
+
+mod freed;
+mod verdicts;
+
+use super::report::{LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, RetentionReport};
+use super::rules::{invalid, may_overlap, parse_immutable, parse_rule, rule_text};
+use portolan_meta::command::{Command, DeletionCommand};
+use portolan_meta::level::{DELETION, level};
+use portolan_meta::lifecycle::{Lifecycle, Lifecycles};
+use portolan_meta::limits::{LIFECYCLE_MS, RETENTION_RULES};
+use portolan_meta::outcome::Outcome;
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::row::{LifecycleRow, RetentionRule};
+use portolan_meta::tag_pattern::TagPattern;
+use portolan_meta::view::{View, ViewError};
+use portolan_registry_base::error::{DeletionError, RegistryError};
+use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateWriter, refused};
+use std::sync::Arc;
+use verdicts::report_where;
+pub(crate) use verdicts::{repo_retention, tags_retention};
+
+/// Lifecycle settings of prefixes.
+pub struct LifecycleAdmin {
+    reader: Arc<StateReader>,
+    long_reads: Arc<LongReads>,
+    writer: StateWriter,
+    fence: ChangeFence,
+}
+
+/// The effect of new settings.
+struct SettingsPreview {
+    before: LifecycleRow,
+    plan: Option<RetentionReport>,
+    warnings: Vec<String>,
+}
+
+impl LifecycleAdmin {
+    pub fn new(
+        (reader, long_reads): (&Arc<StateReader>, &Arc<LongReads>),
+        (writer, fence): (&StateWriter, &ChangeFence),
+    ) -> Self {
+        Self {
+            reader: Arc::clone(reader),
+            long_reads: Arc::clone(long_reads),
+            writer: writer.clone(),
+            fence: fence.clone(),
+        }
+    }
+
+    /// Returns the settings of a prefix. The leader always confirms them, because a client changes some settings by
+    /// replacing all.
+    ///
+    /// # Errors
+    /// `NotConfirmed`.
+    pub async fn settings(&self, prefix: &RepoPrefix) -> Result<LifecycleReport, RegistryError> {
+        let lifecycles = self.reader.linearizable().await?.read(|view| Lifecycles::read(view))?;
+        let Lifecycle { retention, immutable, restore_ms, quota } = lifecycles.below(prefix);
+        let quota_bytes = quota.map(|(_, bytes)| bytes);
+        let effective =
+            LifecycleRow { retention: Some(retention), immutable, quota_bytes, restore_ms: Some(restore_ms) };
+        Ok(LifecycleReport {
+            prefix: prefix.clone(),
+            settings: shown_settings(&own_row(&lifecycles, prefix)),
+            effective: shown_settings(&effective),
+            from: origin(&lifecycles, prefix),
+        })
+    }
+
+    /// Replaces the settings of a prefix. New rules are evaluated first. With `is_dry_run`, it changes nothing. With
+    /// `has_all`, it lists all tags.
+    ///
+    /// # Errors
+    /// `Deletion` for invalid settings, and before the end of an upgrade; `NotConfirmed`, `NoQuorum`.
+    pub async fn set(
+        &self,
+        prefix: &RepoPrefix,
+        settings: LifecycleSettings,
+        (is_dry_run, has_all): (bool, bool),
+    ) -> Result<LifecycleChange, RegistryError> {
+        self.change(prefix, None, settings, (is_dry_run, has_all)).await
+    }
+
+    /// The same, unless another client has changed the settings that this one has read.
+    ///
+    /// # Errors
+    /// Those of [`Self::set`]; also `Deletion` for changed settings.
+    pub async fn replace(
+        &self,
+        prefix: &RepoPrefix,
+        expected: &LifecycleSettings,
+        settings: LifecycleSettings,
+        (is_dry_run, has_all): (bool, bool),
+    ) -> Result<LifecycleChange, RegistryError> {
+        self.change(prefix, Some(expected), settings, (is_dry_run, has_all)).await
+    }
+
+    async fn change(
+        &self,
+        prefix: &RepoPrefix,
+        expected: Option<&LifecycleSettings>,
+        settings: LifecycleSettings,
+        (is_dry_run, has_all): (bool, bool),
+    ) -> Result<LifecycleChange, RegistryError> {
+        let row = parsed_settings(&settings)?;
+        let view = self.reader.linearizable().await?;
+        let read = {
+            let (prefix, row) = (prefix.clone(), row.clone());
+            move || view.read(|view| preview(view, &prefix, &row, has_all))
+        };
+        let SettingsPreview { before: own, plan, mut warnings } = self.long_reads.run(read).await??;
+        let has_new_quota = own.quota_bytes != row.quota_bytes;
+        let (before, settings) = (shown_settings(&own), shown_settings(&row));
+        if expected.is_some_and(|expected| *expected != before) {
+            return Err(DeletionError::SettingsChanged.into());
+        }
+        if !is_dry_run {
+            // The evaluation of the rules takes time, in which another client may change the settings.
+            self.propose(prefix, row, expected.map(|_| own)).await?;
+            tracing::info!(%prefix, ?settings, "lifecycle settings changed");
+            if has_new_quota {
+                warnings.extend(self.unconfirmed_warning().await?);
+            }
+        }
+        Ok(LifecycleChange { prefix: prefix.clone(), before, settings, plan, dry_run: is_dry_run, warnings })
+    }
+
+    async fn propose(
+        &self,
+        prefix: &RepoPrefix,
+        row: LifecycleRow,
+        expected: Option<LifecycleRow>,
+    ) -> Result<(), RegistryError> {
+        let command = DeletionCommand::SetLifecycle { prefix: prefix.clone(), row, expected };
+        match self.writer.propose(Command::Deletion(Box::new(command))).await? {
+            Outcome::Done => Ok(()),
+            Outcome::Refused(refusal) => Err(refused(refusal)),
+            _ => Err(RegistryError::Outcome("SetLifecycle")),
+        }
+    }
+
+    /// Each node checks quotas by its own state. All other settings are part of the log, so they apply everywhere.
+    async fn unconfirmed_warning(&self) -> Result<Option<String>, RegistryError> {
+        let names = self.fence.wait_for_all().await?.join(", ");
+        let warning =
+            || format!("{names} did not confirm the change; until it arrives there, the previous quota applies");
+        Ok((!names.is_empty()).then(warning))
+    }
+}
+
+/// Evaluates new settings of a prefix.
+fn preview(
+    view: &dyn View,
+    prefix: &RepoPrefix,
+    row: &LifecycleRow,
+    has_all: bool,
+) -> Result<SettingsPreview, RegistryError> {
+    // The first release cannot decode the command.
+    if level(view)? < DELETION {
+        return Err(DeletionError::NotReady.into());
+    }
+    if level(view)? < row.level() {
+        let advice = "this rule requires a finished upgrade; see `portolan cluster upgrade status`";
+        return Err(invalid("retention", &rule_text(&RetentionRule::WholeImages), advice).into());
+    }
+    let lifecycles = Lifecycles::read(view)?;
+    let before = own_row(&lifecycles, prefix);
+    let after = lifecycles.with(prefix, row);
+    let plan = if before.retention == row.retention { None } else { Some(plan(view, prefix, &after, has_all)?) };
+    let new_patterns = patterns(row).filter(|pattern| !patterns(&before).any(|old| old == *pattern));
+    let warnings = new_patterns.flat_map(TagPattern::mistakes).chain(warnings(&after.below(prefix))).collect();
+    Ok(SettingsPreview { before, plan, warnings })
+}
+
+/// The patterns in the settings of a prefix.
+fn patterns(row: &LifecycleRow) -> impl Iterator<Item = &TagPattern> {
+    let of_rules = row.retention.iter().flatten().filter_map(|rule| match rule {
+        RetentionRule::Expire { tags, .. } | RetentionRule::Keep { tags, .. } => Some(tags),
+        RetentionRule::Untagged { .. } | RetentionRule::WholeImages => None,
+    });
+    of_rules.chain(&row.immutable)
+}
+
+/// The verdicts for the repositories that the rules of a prefix apply to. Longer prefixes may have their own.
+fn plan(
+    view: &dyn View,
+    prefix: &RepoPrefix,
+    lifecycles: &Lifecycles,
+    has_all: bool,
+) -> Result<RetentionReport, ViewError> {
+    let has_own_rules = |(other, row): &(&RepoPrefix, &LifecycleRow)| {
+        *other != prefix && prefix.contains(other) && row.retention.is_some()
+    };
+    let others: Vec<&RepoPrefix> = lifecycles.iter().filter(has_own_rules).map(|(other, _)| other).collect();
+    report_where(view, prefix, lifecycles, has_all, |name| !others.iter().any(|other| other.covers(name)))
+}
+
+fn own_row(lifecycles: &Lifecycles, prefix: &RepoPrefix) -> LifecycleRow {
+    lifecycles.iter().find(|(found, _)| *found == prefix).map(|(_, row)| row.clone()).unwrap_or_default()
+}
+
+/// The prefixes that the effective settings of a prefix come from.
+fn origin(lifecycles: &Lifecycles, prefix: &RepoPrefix) -> LifecycleOrigin {
+    let last = |has_setting: fn(&LifecycleRow) -> bool| {
+        let found = lifecycles.iter().filter(|(above, row)| above.contains(prefix) && has_setting(row));
+        // Those of one name are in the order of their length, and the longest one decides.
+        found.last().map(|(above, _)| above.clone())
+    };
+    LifecycleOrigin {
+        retention: last(|row| row.retention.is_some()),
+        immutable: last(|row| row.immutable.is_some()),
+        quota_bytes: last(|row| row.quota_bytes.is_some()),
+        restore_ms: last(|row| row.restore_ms.is_some()),
+    }
+}
+
+fn shown_settings(row: &LifecycleRow) -> LifecycleSettings {
+    LifecycleSettings {
+        retention: row.retention.as_ref().map(|rules| rules.iter().map(rule_text).collect()),
+        immutable: row.immutable.as_ref().map(ToString::to_string),
+        quota_bytes: row.quota_bytes,
+        restore_ms: row.restore_ms,
+    }
+}
+
+fn parsed_settings(settings: &LifecycleSettings) -> Result<LifecycleRow, DeletionError> {
+    let LifecycleSettings { retention, immutable, quota_bytes, restore_ms } = settings;
+    if let Some(rules) = retention
+        && rules.len() > RETENTION_RULES
+    {
+        let expected = format!("give at most {RETENTION_RULES} rules, and combine patterns such as pr-*,test-*");
+        return Err(invalid("retention", &format!("{} rules", rules.len()), &expected));
+    }
+    if let Some(ms) = restore_ms.filter(|ms| *ms > LIFECYCLE_MS) {
+        return Err(invalid("restore_ms", &ms.to_string(), &format!("give at most {LIFECYCLE_MS}, which is 3650d")));
+    }
+    let rules = |rules: &Vec<String>| rules.iter().map(|rule| parse_rule(rule)).collect::<Result<Vec<_>, _>>();
+    Ok(LifecycleRow {
+        retention: retention.as_ref().map(rules).transpose()?,
+        immutable: immutable.as_deref().map(parse_immutable).transpose()?,
+        quota_bytes: *quota_bytes,
+        restore_ms: *restore_ms,
+    })
+}
+
+/// Consequences that people often do not expect.
+fn warnings(effective: &Lifecycle) -> Vec<String> {
+    let Lifecycle { retention, restore_ms, .. } = effective;
+    let is_expired = |tags| {
+        let mut expired = retention.iter().filter_map(|rule| match rule {
+            RetentionRule::Expire { tags, .. } => Some(tags),
+            _ => None,
+        });
+        expired.any(|expired| may_overlap(expired, tags) || retention.contains(&RetentionRule::WholeImages))
+    };
+    let mut found = Vec::new();
+    for rule in retention {
+        if let RetentionRule::Keep { tags, .. } = rule
+            && !is_expired(tags)
+        {
+            let text = rule_text(rule);
+            found.push(format!("{text:?} has no effect: all these tags stay, because no \"expire\" rule selects them"));
+        }
+    }
+    let deletes = retention.iter().any(|rule| !matches!(rule, RetentionRule::Keep { .. } | RetentionRule::WholeImages));
+    if deletes && *restore_ms == 0 {
+        found.push("the restore window is 0, so images that the rules delete cannot be restored".to_owned());
+    }
+    found
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{
+        LIFECYCLE_MS, Lifecycle, LifecycleOrigin, LifecycleRow, LifecycleSettings, Lifecycles, RETENTION_RULES,
+        RepoPrefix, origin, parsed_settings, shown_settings, warnings,
+    };
+
+    fn texts(rules: &[&str]) -> Vec<String> {
+        rules.iter().map(|rule| (*rule).to_owned()).collect()
+    }
+
+    #[test]
+    fn settings_are_stored_as_they_are_shown() {
+        let all = LifecycleSettings {
+            retention: Some(texts(&["expire pr-* older 14d", "untagged 7d"])),
+            immutable: Some("v*,!v*-rc*".to_owned()),
+            quota_bytes: Some(2_000_000_000_000),
+            restore_ms: Some(0),
+        };
+        let no_rules = LifecycleSettings { retention: Some(Vec::new()), ..LifecycleSettings::default() };
+        for settings in [all, no_rules, LifecycleSettings::default()] {
+            assert_eq!(shown_settings(&parsed_settings(&settings).unwrap()), settings);
+        }
+        assert!(parsed_settings(&LifecycleSettings::default()).unwrap().is_empty());
+    }
+
+    #[test]
+    fn each_setting_comes_from_the_longest_prefix_that_has_it() {
+        let prefix = |text| RepoPrefix::parse(text).unwrap();
+        let row = |quota_bytes, restore_ms| LifecycleRow { quota_bytes, restore_ms, ..LifecycleRow::default() };
+        let lifecycles = Lifecycles::default()
+            .with(&prefix(""), &row(Some(9), Some(9)))
+            .with(&prefix("team"), &row(Some(5), None))
+            .with(&prefix("team/app/test"), &row(Some(1), Some(1)));
+        let expected = LifecycleOrigin {
+            quota_bytes: Some(prefix("team")),
+            restore_ms: Some(prefix("")),
+            ..LifecycleOrigin::default()
+        };
+        assert_eq!(origin(&lifecycles, &prefix("team/app")), expected);
+    }
+
+    #[test]
+    fn invalid_settings_are_refused() {
+        let settings = LifecycleSettings::default;
+        for (settings, expected) in [
+            (
+                LifecycleSettings { retention: Some(texts(&["untagged 1d"; RETENTION_RULES + 1])), ..settings() },
+                "invalid retention: \"65 rules\": give at most 64 rules",
+            ),
+            (
+                LifecycleSettings { retention: Some(texts(&["untagged 1d", "untagged"])), ..settings() },
+                "invalid retention: \"untagged\": ",
+            ),
+            (LifecycleSettings { immutable: Some(String::new()), ..settings() }, "invalid immutable: \"\": "),
+            (
+                LifecycleSettings { restore_ms: Some(LIFECYCLE_MS + 1), ..settings() },
+                "invalid restore_ms: \"315360000001\": give at most",
+            ),
+        ] {
+            let error = parsed_settings(&settings).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn rules_without_effect_and_rules_without_undo_cause_warnings() {
+        for (rules, restore_ms, expected) in [
+            (
+                &["expire pr-* older 14d", "keep main-* newest 10"][..],
+                1,
+                &["\"keep main-* newest 10\" has no effect"][..],
+            ),
+            (&["expire * older 14d", "keep main-* newest 10"][..], 1, &[][..]),
+            (&["keep v* always", "untagged 7d"][..], 0, &["\"keep v* always\" has no", "the restore window is 0"][..]),
+            (&[][..], 0, &[][..]),
+        ] {
+            let settings = LifecycleSettings { retention: Some(texts(rules)), ..LifecycleSettings::default() };
+            let retention = parsed_settings(&settings).unwrap().retention.unwrap();
+            let found = warnings(&Lifecycle { retention, restore_ms, ..Lifecycle::default() });
+            assert_eq!(found.len(), expected.len(), "{found:?}");
+            assert!(found.iter().zip(expected).all(|(found, start)| found.starts_with(start)), "{found:?}");
+        }
+    }
+}

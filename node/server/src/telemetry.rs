@@ -1,0 +1,249 @@
+//! Logs, traces and metrics of a serving node.
+
+use crate::log_lines::{LogLines, LogThread};
+use crate::recorder;
+use metrics_exporter_prometheus::PrometheusHandle;
+use portolan_api::{REQUEST_LOG_TARGET, RequestLog, RequestSpanSubscriber, set_request_log};
+use portolan_process::error::{CommandError, chain};
+use portolan_process::sabotage::version;
+use portolan_trace::Exporter;
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use tracing::Level;
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer};
+
+/// Log levels without `RUST_LOG`: libraries log only problems. openraft warns about each heartbeat to a node that is
+/// down, many times a second, and reports messages that arrive during a stop as errors. `portolan_consensus` logs once
+/// that a node is down.
+const DEFAULT_LEVELS: &str = "info,openraft=error,openraft::raft=off,h2=warn,hyper=warn,tonic=warn,rustls=warn";
+const LEVELS_VARIABLE: &str = "RUST_LOG";
+const LEVEL_NAMES: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+/// Time limit at a stop for the export of the last traces.
+const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Interval at which samples are merged into the histograms, and gauges are updated.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The installed telemetry of a serving node.
+pub struct Telemetry {
+    traces: Option<Exporter>,
+    metrics: PrometheusHandle,
+    terminal: bool,
+    shows_errors: bool,
+    /// Writes the lines of requests. `None` on a terminal, and if the levels hide these lines.
+    request_lines: Option<LogThread>,
+}
+
+/// The levels in `RUST_LOG`. If it is invalid, the default levels and the reason. A misspelt level would count as the
+/// name of a module that does not exist, and silence everything.
+fn levels(value: Option<String>) -> (EnvFilter, Option<String>) {
+    let default = || EnvFilter::new(DEFAULT_LEVELS);
+    let Some(value) = value else { return (default(), None) };
+    let directives = value.split(',').map(str::trim).filter(|directive| !directive.is_empty());
+    let unknown = directives
+        .clone()
+        .find(|directive| !directive.contains(['=', '[', ':']) && !is_level(directive) && !is_module(directive));
+    if directives.count() == 0 {
+        return (default(), Some("is empty".to_owned()));
+    }
+    if let Some(directive) = unknown {
+        return (
+            default(),
+            Some(format!("has the unknown level {directive:?}; known levels: {}", LEVEL_NAMES.join(", "))),
+        );
+    }
+    match EnvFilter::try_new(&value) {
+        Ok(filter) => (filter, None),
+        Err(error) => (default(), Some(format!("is {value:?}: {error}"))),
+    }
+}
+
+fn is_level(word: &str) -> bool {
+    word.parse::<LevelFilter>().is_ok()
+}
+
+/// Whether these levels log the error with which a node exits.
+fn shows_errors(levels: &EnvFilter) -> bool {
+    is_enabled(levels, || tracing::enabled!(Level::ERROR))
+}
+
+/// Whether these levels log the lines of requests.
+fn shows_requests(levels: &EnvFilter) -> bool {
+    is_enabled(levels, || tracing::enabled!(target: REQUEST_LOG_TARGET, Level::INFO))
+}
+
+/// Whether the levels depend on the spans that contain an event, as in `[request{repo=team/app}]=debug`.
+fn selects_spans(levels: &EnvFilter) -> bool {
+    levels.to_string().contains('[')
+}
+
+/// Evaluates the levels alone, because the layer for traces enables more.
+fn is_enabled(levels: &EnvFilter, check: impl FnOnce() -> bool) -> bool {
+    let subscriber = tracing_subscriber::registry().with(EnvFilter::new(levels.to_string()));
+    tracing::subscriber::with_default(subscriber, check)
+}
+
+/// Sends the lines of requests to the log, past `tracing`. Returns the thread that writes them, unless the levels hide
+/// them.
+fn log_requests(lines: Arc<LogLines>, are_shown: bool) -> Result<Option<LogThread>, CommandError> {
+    if !are_shown {
+        set_request_log(RequestLog::Off);
+        return Ok(None);
+    }
+    let thread = LogThread::start(Arc::clone(&lines)).map_err(CommandError::start("starting the thread of the log"))?;
+    set_request_log(RequestLog::Lines(Box::new(move |event: &[u8]| lines.write_request(event))));
+    Ok(Some(thread))
+}
+
+/// Whether a word begins like the name of a module that logs.
+fn is_module(word: &str) -> bool {
+    word.starts_with("portolan") || DEFAULT_LEVELS.split(',').any(|known| known.split('=').next() == Some(word))
+}
+
+impl Telemetry {
+    /// Installs the log, the exporter of spans (if the `OTEL_*` variables request it) and the metrics recorder. Must be
+    /// called inside the runtime.
+    ///
+    /// # Errors
+    /// Fails if a log or a metrics recorder is installed already, or if the thread of the log cannot start.
+    pub fn install(node: &str) -> Result<Self, CommandError> {
+        let (filter, levels_error) =
+            levels(std::env::var_os(LEVELS_VARIABLE).map(|value| value.to_string_lossy().into_owned()));
+        let (terminal, shows_errors) = (io::stderr().is_terminal(), shows_errors(&filter));
+        let shows_requests = shows_requests(&filter);
+        let lines = (!terminal).then(|| LogLines::new(node, io::stderr()));
+        let log_layer = tracing_subscriber::fmt::layer();
+        let log_layer = match &lines {
+            Some(lines) => log_layer.with_writer(Arc::clone(lines)).json().flatten_event(true).boxed(),
+            None => log_layer.with_writer(io::stderr).with_ansi(std::env::var_os("NO_COLOR").is_none()).boxed(),
+        };
+        let (traces, traces_error) = match Exporter::from_environment("portolan", node) {
+            Ok(traces) => (traces, None),
+            Err(error) => (None, Some(error)),
+        };
+        let registry = tracing_subscriber::registry();
+        let installed = match &traces {
+            // The filter needs the span of each request.
+            None if selects_spans(&filter) => registry.with(log_layer.and_then(filter)).try_init(),
+            None => RequestSpanSubscriber::new(registry.with(log_layer.and_then(filter))).try_init(),
+            // Each layer has its own filter, so that a quiet log loses no traces.
+            Some(traces) => registry.with(log_layer.with_filter(filter)).with(traces.layer()).try_init(),
+        };
+        installed.map_err(CommandError::start("installing the log"))?;
+        tracing::info!(version = version(), "portolan");
+        if let Some(reason) = levels_error {
+            tracing::warn!("{LEVELS_VARIABLE} {reason}; using the default, {DEFAULT_LEVELS}");
+        }
+        if let Some(error) = traces_error {
+            tracing::warn!(error = chain(&error), "no traces are exported");
+        }
+        let metrics = recorder::install()?;
+        let request_lines = match lines {
+            Some(lines) => log_requests(lines, shows_requests)?,
+            None => None,
+        };
+        Ok(Self { traces, metrics, terminal, shows_errors, request_lines })
+    }
+
+    /// Returns a handle that renders all metrics in Prometheus format.
+    pub fn renderer(&self) -> PrometheusHandle {
+        self.metrics.clone()
+    }
+
+    /// Merges samples into the histograms, and updates the gauges of the process and those that `gauges` records, until
+    /// `stop` is cancelled.
+    pub(crate) async fn upkeep(metrics: PrometheusHandle, gauges: impl Fn(), stop: CancellationToken) {
+        let process = metrics_process::Collector::default();
+        process.describe();
+        let mut ticks = tokio::time::interval(UPKEEP_INTERVAL);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            metrics.run_upkeep();
+            gauges();
+            process.collect();
+        }
+    }
+
+    /// Whether the log has to contain the reason why the node exits. On a terminal, the message of the command is
+    /// enough.
+    pub fn logs_exit_reason(&self) -> bool {
+        !self.terminal && self.shows_errors
+    }
+
+    /// Exports the remaining traces, with a time limit, and writes the last lines of requests. Only the first call has
+    /// an effect.
+    pub fn flush(&mut self) {
+        if let Some(traces) = self.traces.take()
+            && let Err(error) = traces.shutdown(TRACE_FLUSH_TIMEOUT)
+        {
+            tracing::warn!(%error, "the last traces were not exported");
+        }
+        drop(self.request_lines.take());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DEFAULT_LEVELS, levels, selects_spans, shows_errors, shows_requests};
+    use tracing_subscriber::EnvFilter;
+
+    #[test]
+    fn invalid_log_levels_are_reported_and_replaced_by_the_defaults() {
+        let default = EnvFilter::new(DEFAULT_LEVELS).to_string();
+        for (value, expected) in [
+            ("", "is empty"),
+            (" , ", "is empty"),
+            ("eror", "has the unknown level \"eror\"; known levels: off, error, warn, info, debug, trace"),
+            ("info,portolan_peer=debg", "is \"info,portolan_peer=debg\": "),
+        ] {
+            let (filter, reason) = levels(Some(value.to_owned()));
+            assert_eq!(filter.to_string(), default, "{value:?}");
+            assert!(reason.as_deref().is_some_and(|reason| reason.starts_with(expected)), "{value:?}: {reason:?}");
+        }
+        for value in
+            ["warn", "INFO,portolan_peer=debug", "portolan_api", "off", "info,h2", "warn,portolan::commands=info"]
+        {
+            let (filter, reason) = levels(Some(value.to_owned()));
+            assert!(reason.is_none() && filter.to_string() != default, "{value:?}: {reason:?}");
+        }
+        assert!(levels(None).1.is_none());
+    }
+
+    #[test]
+    fn log_levels_of_other_modules_enable_no_errors_of_the_node() {
+        for (value, expected) in [(DEFAULT_LEVELS, true), ("error", true), ("off", false), ("hyper=debug", false)] {
+            assert_eq!(shows_errors(&EnvFilter::new(value)), expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn levels_by_span_need_the_span_of_each_request() {
+        for (value, expected) in [
+            (DEFAULT_LEVELS, false),
+            ("debug", false),
+            ("info,portolan_api=debug", false),
+            ("[request{repo=team/app}]=debug", true),
+            ("warn,portolan_registry[request]=debug", true),
+            ("info,[{request_id}]=trace", true),
+        ] {
+            assert_eq!(selects_spans(&EnvFilter::new(value)), expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn a_quiet_level_for_requests_hides_their_lines() {
+        for (value, expected) in [
+            (DEFAULT_LEVELS, true),
+            ("portolan_api=debug", true),
+            ("warn", false),
+            ("info,portolan_api::meter=warn", false),
+            ("hyper=debug", false),
+        ] {
+            assert_eq!(shows_requests(&EnvFilter::new(value)), expected, "{value}");
+        }
+    }
+}
