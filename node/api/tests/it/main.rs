@@ -13,6 +13,7 @@ mod access_networks;
 mod access_time;
 mod access_tokens;
 mod admin;
+mod answers;
 mod bad_clients;
 mod bad_days;
 mod bad_input;
