@@ -573,6 +573,16 @@ groups:
 
   - name: portolan-safeguards
     rules:
+      - alert: PortolanWorkerFailing
+        expr: portolan_worker_failing > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The worker {{ $labels.worker }} fails on {{ $labels.instance }}.
+          description: >-
+            The node serves without this background work. `portolan cluster status` shows the last error.
+          runbook: docs/troubleshooting.md#failing-workers
+
       - alert: PortolanAuditFailing
         expr: max(portolan_warnings{warning="audit_failing"}) > 0
         for: 5m

@@ -240,7 +240,7 @@ async fn admit(
     call: &mut AuthorizedRequest,
 ) -> Result<(BytePace, Option<ConcurrencySlot>), ApiError> {
     let ApiState { api: PublicApi { registry, .. }, transfers, rates } = state;
-    if action.access() != Access::Read && registry.config().audit.required && registry.audit.is_failing() {
+    if action.access() != Access::Read && registry.config().audit.required && registry.is_audit_failing() {
         return Err(ApiError::NotAudited);
     }
     let pace = rates.admit(&call.identity, address).await?;

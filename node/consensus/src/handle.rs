@@ -31,10 +31,10 @@ use crate::traces::EntryTraces;
 use crate::unreachable_followers::UnreachableFollowers;
 use crate::upgrade::{IncompatibleNode, StableVersions, UpgradeError, UpgradeResult};
 use crate::workers::ConsensusWorkers;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::EmptyNode;
 use openraft::errors::{InitializeError, RaftError};
-use parking_lot::Mutex;
 use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::automatic::AutomaticChange;
 use portolan_meta::codec;
@@ -47,14 +47,13 @@ use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{DedupeRow, NodeRole};
 use portolan_peer::{ClusterHandler, NodeLoad, PeerTrust, Peers, PingCall, RaftHandler, StateHandler};
 use portolan_store::{RaftLog, StateDatabase};
+use portolan_workers::WorkerSet;
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -77,7 +76,8 @@ pub struct Consensus {
     controller: Arc<MembershipController>,
     source: Arc<StateSource>,
     hasher: StateHasher,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// The background work.
+    pub tasks: WorkerSet,
 }
 
 impl Consensus {
@@ -180,20 +180,21 @@ impl Consensus {
         let rounds = group.config.max_read_rounds;
         let reads =
             read_index::serve(waiting, rounds, move |deadline| read_index::ask(Arc::clone(&read_group), deadline));
-        let tasks = vec![
-            spawn(&group, reads),
-            spawn(&group, Arc::clone(&workers).ping_all()),
-            spawn(&group, Arc::clone(&workers).follow_members()),
-            spawn(&group, Arc::clone(&controller).run()),
-            spawn(&group, Arc::clone(&workers).update_node_states()),
-            spawn(&group, Arc::clone(&workers).run_housekeeping()),
-            spawn(&group, Arc::clone(&workers).refresh_gauges()),
-            spawn(&group, Arc::clone(&group).record_acknowledgements()),
-            spawn(&group, Arc::clone(&group).commit_early()),
-            spawn(&group, Arc::clone(&source).remove_unused_checkpoints()),
-            spawn(&group, Arc::clone(source.eraser()).run()),
-        ];
-        let tasks = Mutex::new(tasks);
+        let tasks = WorkerSet::new(&group.stopping);
+        let spawn = |name, worker: BoxFuture<'static, ()>| {
+            tasks.spawn(name, group.stopping.clone().run_until_cancelled_owned(worker).map(drop));
+        };
+        spawn("read_index", reads.boxed());
+        spawn("pings", Arc::clone(&workers).ping_all().boxed());
+        spawn("peer_list", Arc::clone(&workers).follow_members().boxed());
+        spawn("membership", Arc::clone(&controller).run().boxed());
+        spawn("node_states", Arc::clone(&workers).update_node_states().boxed());
+        spawn("raft_housekeeping", Arc::clone(&workers).run_housekeeping().boxed());
+        spawn("raft_gauges", Arc::clone(&workers).refresh_gauges().boxed());
+        spawn("acknowledgements", Arc::clone(&group).record_acknowledgements().boxed());
+        spawn("early_commits", Arc::clone(&group).commit_early().boxed());
+        spawn("checkpoints", Arc::clone(&source).remove_unused_checkpoints().boxed());
+        spawn("metadata_eraser", Arc::clone(source.eraser()).run().boxed());
         let hasher = StateHasher::default();
         Arc::new(Self {
             local,
@@ -535,22 +536,20 @@ impl Consensus {
         Arc::clone(&self.source) as Arc<dyn StateHandler>
     }
 
-    /// Returns when Raft stops without a request, which only a failing store causes. The node must then be stopped; its
-    /// log shows the cause.
+    /// Returns when Raft stops without a request, which only a failing store causes, or when a worker panics. The node
+    /// must then be stopped; its log shows the cause.
     pub async fn failed(&self) -> ConsensusError {
-        ConsensusError::Raft(self.group.wait_stopped().await)
+        tokio::select! {
+            reason = self.group.wait_stopped() => ConsensusError::Raft(reason),
+            // Without pings or reads, the node would serve wrongly. A restart repairs that.
+            (worker, reason) = self.tasks.failed() => ConsensusError::Raft(format!("worker {worker}: {reason}")),
+        }
     }
 
     /// Stops all tasks and Raft, waits for them, and makes state and log durable. Waiting proposals and reads fail with
     /// `Stopped`. Further calls have no effect.
     pub async fn shutdown(&self) {
-        self.group.stopping.cancel();
-        let tasks = std::mem::take(&mut *self.tasks.lock());
-        for task in tasks {
-            if let Err(error) = task.await {
-                tracing::error!(%error, "a consensus task failed");
-            }
-        }
+        self.tasks.shutdown().await;
         self.group.calls.close();
         self.group.calls.wait().await;
         if let Err(error) = self.group.raft.shutdown().await {
@@ -565,14 +564,6 @@ impl Consensus {
             tracing::error!(%error, "cannot flush the state; the next start restores it from the log");
         }
     }
-}
-
-/// Runs a worker until this node stops.
-fn spawn(group: &RaftGroup, worker: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    let stopping = group.stopping.clone();
-    tokio::spawn(async move {
-        stopping.run_until_cancelled(worker).await;
-    })
 }
 
 /// Starts Raft. This is a plain function with a boxed future, because each crate that awaits an async function compiles

@@ -1,7 +1,6 @@
 //! The use cases of one node, their start and their shutdown.
 
 use crate::catalog::ImageCatalog;
-use parking_lot::Mutex;
 use portolan_consensus::{StateHash, StateHashError};
 use portolan_registry_access::access::{AccessAdmin, AccessControl, AccessSetup, AuditTrail, People};
 use portolan_registry_base::config::RegistryConfig;
@@ -27,11 +26,13 @@ use portolan_registry_content::uploads::Uploads;
 use portolan_registry_deletion::delete::Deletions;
 use portolan_registry_deletion::gc::{GarbageCollection, ImageHolds};
 use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageReports};
+use portolan_workers::WorkerSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+const AUDIT_WORKER: &str = "audit";
 
 /// The registry of one node.
 pub struct Registry {
@@ -93,10 +94,8 @@ pub struct Registry {
     /// Cancelled before the ports close, and with `stop`. From then on the node is not ready, so that load balancers
     /// use other nodes, and requests that wait for an image fail, so that clients ask another node.
     leaving: CancellationToken,
-    /// Expiry of uploads, measurement of the load, maintenance of manifests, progress of drains, warnings, the end of
-    /// this node's maintenance, keys of tokens, confirmations of people, the audit log, the garbage collection, and
-    /// reports of pulls.
-    workers: Mutex<Vec<JoinHandle<()>>>,
+    /// The background work.
+    pub workers: WorkerSet,
 }
 
 impl Registry {
@@ -109,7 +108,7 @@ impl Registry {
     pub fn start(config: RegistryConfig, layers: LowerLayers, access: AccessSetup) -> Arc<Self> {
         telemetry::describe();
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let leaving = stop.child_token();
+        let (leaving, workers) = (stop.child_token(), WorkerSet::new(&stop));
         let LowerLayers { consensus, replication, peers, .. } = &layers;
         let reader = Arc::new(StateReader::new(Arc::clone(consensus), config.reads.clone()));
         let long_reads = Arc::new(LongReads::new(config.limits.reports, tasks.clone()));
@@ -128,19 +127,12 @@ impl Registry {
         let departures = DepartureTracker::new(Arc::clone(consensus));
         let maintenance = NodeMaintenance::new(Arc::clone(consensus));
         let watched = (&departures, &maintenance, &audit);
-        let reports = Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched));
-        let manifests =
-            ManifestMaintenance::new(Arc::clone(consensus), writer.clone(), config.uploads.sweep_interval_ms);
+        let reports = Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers));
+        ManifestMaintenance::new(Arc::clone(consensus), writer.clone(), config.uploads.sweep_interval_ms)
+            .start(&workers);
         let gc = GarbageCollection::new(&layers, (&reader, &long_reads), (&writer, &fence), &config, &leaving);
         let pull_times = PullTimes::new(consensus, &writer);
-        let mut workers = vec![
-            tokio::spawn(Arc::clone(&uploads).sweep_until(stop.clone())),
-            tokio::spawn(manifests.run_until(stop.clone())),
-            tokio::spawn(Arc::clone(&departures).run_until(stop.clone())),
-        ];
-        workers.extend(status_workers(&reports, &maintenance, &stop));
-        workers.extend(access_workers(&access, &people, &audit, &stop));
-        workers.extend(deletion_workers(&gc, &pull_times, &stop));
+        workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
         let trust = TrustAdmin::new(consensus, &reader, &writer);
         Arc::new(Self {
             catalog: ImageCatalog::new(&reader, &long_reads, &pulls),
@@ -164,7 +156,7 @@ impl Registry {
             people,
             audit,
             reports,
-            recovery: RecoveryServices::new(&layers, (&reader, &long_reads), &writer, (&tasks, &stop)),
+            recovery: RecoveryServices::new(&layers, (&reader, &long_reads), &writer, (&workers, &stop)),
             admin: ClusterAdmin::new(Arc::clone(consensus), reader, writer),
             maintenance,
             layers,
@@ -173,8 +165,30 @@ impl Registry {
             tasks,
             stop,
             leaving,
-            workers: Mutex::new(workers),
+            workers,
         })
+        .with_workers()
+    }
+
+    fn with_workers(self: Arc<Self>) -> Arc<Self> {
+        let (workers, stop, reports) = (&self.workers, || self.stop.clone(), Arc::clone(&self.reports));
+        let is_ready = move || reports.readiness.for_pulls().is_ok_and(|readiness| readiness.is_ready());
+        workers.spawn("upload_sweep", Arc::clone(&self.uploads).sweep_until(stop()));
+        workers.spawn("load", Arc::clone(&self.reports).publish_load(stop()));
+        workers.spawn("warnings", Arc::clone(&self.reports).watch_warnings(stop()));
+        workers.spawn("node_maintenance", Arc::clone(&self.maintenance).end_when_ready(is_ready, stop()));
+        workers.spawn("token_keys", Arc::clone(&self.access).run_until(stop()));
+        workers.spawn("people", Arc::clone(&self.people).run_until(stop()));
+        workers.spawn(AUDIT_WORKER, Arc::clone(&self.audit).run_until(Arc::clone(&self.access), stop()));
+        workers.spawn("pull_times", Arc::clone(&self.pull_times).run_until(stop()));
+        Arc::clone(&self.gc).start(workers);
+        self
+    }
+
+    /// Whether a request would be missing in the audit log.
+    #[must_use]
+    pub fn is_audit_failing(&self) -> bool {
+        self.audit.is_failing() || self.workers.failures().contains_key(AUDIT_WORKER)
     }
 
     /// The settings of the registry.
@@ -234,52 +248,8 @@ impl Registry {
 
     /// Stops the workers and the running uploads, whose bytes stay for a resumption, and awaits every task.
     pub async fn shutdown(&self) {
-        self.stop.cancel();
-        let workers = std::mem::take(&mut *self.workers.lock());
-        for worker in workers {
-            if let Err(error) = worker.await {
-                tracing::error!(%error, "a background task of the registry failed");
-            }
-        }
+        self.workers.shutdown().await;
         self.tasks.close();
         self.tasks.wait().await;
     }
-}
-
-/// Starts the workers that measure the load, log warnings, and end the maintenance of this node.
-fn status_workers(
-    reports: &Arc<StatusReports>,
-    maintenance: &Arc<NodeMaintenance>,
-    stop: &CancellationToken,
-) -> [JoinHandle<()>; 3] {
-    let own_reports = Arc::clone(reports);
-    let is_ready = move || own_reports.readiness.for_pulls().is_ok_and(|readiness| readiness.is_ready());
-    [
-        tokio::spawn(Arc::clone(reports).publish_load(stop.clone())),
-        tokio::spawn(Arc::clone(reports).watch_warnings(stop.clone())),
-        tokio::spawn(Arc::clone(maintenance).end_when_ready(is_ready, stop.clone())),
-    ]
-}
-
-/// Starts the workers that remove what is no longer needed, and that report the pulls through this node.
-fn deletion_workers(
-    gc: &Arc<GarbageCollection>,
-    pull_times: &Arc<PullTimes>,
-    stop: &CancellationToken,
-) -> [JoinHandle<()>; 2] {
-    [tokio::spawn(Arc::clone(gc).run_until(stop.clone())), tokio::spawn(Arc::clone(pull_times).run_until(stop.clone()))]
-}
-
-/// Starts the workers that announce keys, confirm people and write the audit log.
-fn access_workers(
-    access: &Arc<AccessControl>,
-    people: &Arc<People>,
-    audit: &Arc<AuditTrail>,
-    stop: &CancellationToken,
-) -> [JoinHandle<()>; 3] {
-    [
-        tokio::spawn(Arc::clone(access).run_until(stop.clone())),
-        tokio::spawn(Arc::clone(people).run_until(stop.clone())),
-        tokio::spawn(Arc::clone(audit).run_until(Arc::clone(access), stop.clone())),
-    ]
 }

@@ -35,6 +35,7 @@ use portolan_meta::placement::Topology;
 use portolan_oci::{Digest, RepoName};
 use portolan_peer::{BlobHandler, PeerError, Peers};
 use portolan_store::{Blobs, ScrubProgress};
+use portolan_workers::WorkerSet;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -60,13 +61,13 @@ fn handle_finished_files(
     config: &ReplicationConfig,
     confirm: &Arc<LocationCommitter>,
     cache: Option<Arc<BlobCache>>,
-    (tasks, stop): (TaskTracker, CancellationToken),
+    (workers, stop): (&WorkerSet, CancellationToken),
 ) {
     for _ in 0..config.confirmations.max(1) {
-        tasks.spawn(Arc::clone(confirm).run(stop.clone()));
+        workers.spawn("locations", Arc::clone(confirm).run(stop.clone()));
     }
     if let Some(cache) = cache {
-        tasks.spawn(cache.run(config.rescan(), stop));
+        workers.spawn("edge_cache", cache.run(config.rescan(), stop));
     }
 }
 
@@ -82,7 +83,8 @@ pub struct Replication {
     inventory: Arc<CopyInventory>,
     scrub: Arc<ScrubWorker>,
     tasks: TaskTracker,
-    stop: CancellationToken,
+    /// The background work.
+    pub workers: WorkerSet,
 }
 
 impl Replication {
@@ -97,15 +99,15 @@ impl Replication {
     ) -> Arc<Self> {
         telemetry::describe(peers.members().iter().map(|member| member.node));
         let (store, own) = (StoreId::from(me.node), me.clone());
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let stop = CancellationToken::new();
+        let (tasks, workers) = (TaskTracker::new(), WorkerSet::new(&stop));
         let owner = || (tasks.clone(), stop.clone());
         let inventory = CopyInventory::new(&config, &me);
         let cache = BlobCache::of_edge(&me.region, &blobs, &consensus);
         let bandwidth = BandwidthLimiter::new(&config, me.region.clone(), Arc::clone(&consensus));
         let holders = Arc::new(Holders::new(&config, me, Arc::clone(&consensus), Arc::clone(&peers)));
         let (state, callers) = (Arc::clone(&consensus), Arc::clone(&peers));
-        let tables = ChunkSumsLookup::new(state, Arc::clone(&holders), callers, config.open_timeout());
-        let tables = Arc::new(tables);
+        let tables = Arc::new(ChunkSumsLookup::new(state, Arc::clone(&holders), callers, config.open_timeout()));
         let sources = Arc::new(SourceClient::new(&config, Arc::clone(&holders), peers, bandwidth));
         let local = LocalFiles::new(&config, store, Arc::clone(&blobs), Arc::clone(&consensus), owner());
         let confirm = LocationCommitter::new(&config, store, Arc::clone(&blobs), Arc::clone(&consensus));
@@ -118,7 +120,7 @@ impl Replication {
             (Arc::clone(&confirm), cache.clone()),
             owner(),
         );
-        handle_finished_files(&config, &confirm, cache, owner());
+        handle_finished_files(&config, &confirm, cache, (&workers, stop.clone()));
         let ranges = RangeReads::new(&config, Arc::clone(&sources), tables, Arc::clone(&fetches), owner());
         let passthrough = Arc::new(PassthroughReads::new(&config, Arc::clone(&sources), stop.clone()));
         let eraser = BlobEraser::new((&blobs, &consensus), (&fetches, &confirm));
@@ -147,12 +149,12 @@ impl Replication {
             confirm: Arc::clone(&confirm),
             stop: stop.clone(),
         };
-        tasks.spawn(reclaim.run(stop.clone()));
-        tasks.spawn(sweep.run(stop.clone()));
-        tasks.spawn(Arc::clone(&scrub).run(stop.clone()));
-        tasks.spawn(Arc::clone(&holders).publish_metrics(stop.clone()));
-        tasks.spawn(Arc::new(worker).run());
-        Arc::new(Self { consensus, holders, opener, serve, fetches, confirm, eraser, inventory, scrub, tasks, stop })
+        workers.spawn("reclaim", reclaim.run(stop.clone()));
+        workers.spawn("file_sweep", sweep.run(stop.clone()));
+        workers.spawn("scrub", Arc::clone(&scrub).run(stop.clone()));
+        workers.spawn("replication_gauges", Arc::clone(&holders).publish_metrics(stop.clone()));
+        workers.spawn("replication", Arc::new(worker).run());
+        Arc::new(Self { consensus, holders, opener, serve, fetches, confirm, eraser, inventory, scrub, tasks, workers })
     }
 
     /// Opens a blob, or the bytes `range` of it (half open, within the blob), on this node or another. Without a range,
@@ -210,7 +212,7 @@ impl Replication {
         let node = self.consensus.node();
         tokio::select! {
             result = durability::wait_durable(&self.consensus, node, repo, digests, deadline) => result,
-            () = self.stop.cancelled() => Err(DurabilityError::Stopped),
+            () = self.workers.stop().cancelled() => Err(DurabilityError::Stopped),
         }
     }
 
@@ -221,7 +223,7 @@ impl Replication {
     /// # Errors
     /// [`PeerError::Stopped`].
     pub async fn erase(&self, digests: Vec<Digest>) -> Result<Vec<Digest>, PeerError> {
-        self.stop.run_until_cancelled(self.eraser.erase(digests)).await.ok_or(PeerError::Stopped)
+        self.workers.stop().run_until_cancelled(self.eraser.erase(digests)).await.ok_or(PeerError::Stopped)
     }
 
     /// Returns this node's estimate of the cluster time, in milliseconds since the Unix epoch. The state's clock may be
@@ -336,7 +338,7 @@ impl Replication {
     /// Stops all transfers, whose partial files remain for a later start, and waits for all tasks. Repeated calls
     /// return immediately.
     pub async fn shutdown(&self) {
-        self.stop.cancel();
+        self.workers.shutdown().await;
         self.tasks.close();
         self.tasks.wait().await;
     }

@@ -63,3 +63,4 @@ mod trust;
 mod upgrade;
 mod upload_property;
 mod uploads;
+mod workers;

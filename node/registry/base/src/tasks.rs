@@ -24,6 +24,17 @@ pub async fn outcome<T>(task: JoinHandle<T>) -> Result<T, RegistryError> {
     }
 }
 
+/// The result of a step of a controller. A missing leader has its own warning, so the step only counts as idle then.
+///
+/// # Errors
+/// All other errors of the step.
+pub fn unless_leaderless<T: Default>(step: Result<T, RegistryError>) -> Result<T, RegistryError> {
+    match step {
+        Err(RegistryError::NoQuorum | RegistryError::NotConfirmed | RegistryError::Stopping) => Ok(T::default()),
+        other => other,
+    }
+}
+
 /// Tasks that continue after their client has disconnected, until the node stops. Shutdown awaits them.
 #[derive(Clone)]
 pub struct RequestTasks {

@@ -17,10 +17,10 @@ use portolan_oci::manifest;
 use portolan_registry_base::config::ms;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{StateWriter, refused};
-use portolan_registry_base::tasks::outcome;
+use portolan_registry_base::tasks::{outcome, unless_leaderless};
+use portolan_workers::WorkerSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// Maximum pause between two checks for work.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -32,6 +32,7 @@ const PAGE: usize = 64;
 const MANIFESTS_PER_COMMIT: usize = 1 << 14;
 
 /// Maintains the manifests while this node is the leader.
+#[derive(Clone)]
 pub struct ManifestMaintenance {
     consensus: Arc<Consensus>,
     writer: StateWriter,
@@ -44,26 +45,14 @@ impl ManifestMaintenance {
         Self { consensus, writer, pause: PAUSE.min(ms(sweep_interval_ms.max(1))) }
     }
 
-    pub async fn run_until(self, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(self.pause);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            stop.run_until_cancelled(self.work()).await;
-        }
+    pub fn start(self, workers: &WorkerSet) {
+        workers.controller("manifests", Duration::ZERO, move || self.clone().work());
     }
 
-    /// Takes steps until there is no work left, or until another node is the leader.
-    async fn work(&self) {
-        while self.consensus.status().is_leader() {
-            match self.step().await {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => {
-                    tracing::warn!(%error, "manifest maintenance failed; the leader will retry");
-                    return;
-                }
-            }
-        }
+    /// Takes a step if this node is the leader. Returns the pause until the next one.
+    async fn work(self) -> Result<Duration, RegistryError> {
+        let had_work = self.consensus.status().is_leader() && unless_leaderless(self.step().await)?;
+        Ok(if had_work { Duration::ZERO } else { self.pause })
     }
 
     /// Returns whether there was work.

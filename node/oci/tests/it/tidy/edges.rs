@@ -50,6 +50,7 @@ const ALL: &[&str] = &[
 
 /// Crates that the use cases may import.
 const BELOW_REGISTRY: &[&str] = &[
+    "workers",
     "units",
     "trust",
     "oci",
@@ -70,6 +71,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/features", "portolan-features", &[]),
     imports("proto", "portolan-proto", &[]),
     imports("node/units", "portolan-units", &[]),
+    imports("node/workers", "portolan-workers", &[]),
     imports("node/pem", "portolan-pem", &[]),
     imports("node/https", "portolan-https", &["pem"]),
     imports("node/trust", "portolan-trust", &["pem"]),
@@ -83,8 +85,12 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/directory", "portolan-directory", &["https", "oci", "meta"]),
     imports("node/audit", "portolan-audit", &["https"]),
     imports("node/backup", "portolan-backup", &["https", "oci"]),
-    imports("node/consensus", "portolan-consensus", &["oci", "meta", "store", "trace", "peer", "sabotage"]),
-    imports("node/replication", "portolan-replication", &["oci", "meta", "store", "peer", "consensus", "sabotage"]),
+    imports("node/consensus", "portolan-consensus", &["workers", "oci", "meta", "store", "trace", "peer", "sabotage"]),
+    imports(
+        "node/replication",
+        "portolan-replication",
+        &["workers", "oci", "meta", "store", "peer", "consensus", "sabotage"],
+    ),
     imports("node/registry/base", "portolan-registry-base", BELOW_REGISTRY),
     imports("node/registry/access", "portolan-registry-access", BELOW_REGISTRY).and(&["registry-base"]),
     imports("node/registry/deletion", "portolan-registry-deletion", BELOW_REGISTRY).and(&["registry-base"]),

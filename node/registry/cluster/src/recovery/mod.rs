@@ -17,11 +17,11 @@ pub use drill::{DrillAdmin, DrillReport, DrillRequest};
 pub use past::{PastTagReport, PastTags, PastTagsReport};
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{LongReads, StateReader, StateWriter};
+use portolan_workers::WorkerSet;
 pub use restart::{NodeRestart, RestartRequests};
 pub use scrub::{ScrubAdmin, ScrubReport};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use writer::RecoveryWriter;
 
 /// The use cases.
@@ -46,14 +46,14 @@ impl RecoveryServices {
         layers: &LowerLayers,
         (reader, long_reads): (&Arc<StateReader>, &Arc<LongReads>),
         writer: &StateWriter,
-        (tasks, stop): (&TaskTracker, &CancellationToken),
+        (workers, stop): (&WorkerSet, &CancellationToken),
     ) -> Self {
         let restarts = Arc::new(RestartRequests::new());
         let drills = DrillAdmin::new(&layers.consensus, writer, &restarts);
         let writer = &RecoveryWriter { reader: Arc::clone(reader), writer: writer.clone() };
         let cluster = ClusterRecovery::new(layers, long_reads, &restarts, writer);
-        tasks.spawn(Arc::clone(&drills).run_until(stop.clone()));
-        tasks.spawn(Arc::clone(&cluster).run_until(stop.clone()));
+        workers.spawn("drills", Arc::clone(&drills).run_until(stop.clone()));
+        workers.spawn("recovery", Arc::clone(&cluster).run_until(stop.clone()));
         Self {
             backup: BackupSource::new(&layers.consensus, writer),
             decisions: DecisionAdmin {

@@ -21,6 +21,7 @@ const CLOCK_OFF_MS: u64 = 5_000;
 /// Names of the failures in pings.
 pub(super) const AUDIT_FAILING: &str = "audit_failing";
 pub(super) const DISK_FULL: &str = "disk_full";
+pub(super) const WORKER_FAILING: &str = "worker_failing";
 
 pub(crate) struct ClusterFacts<'a> {
     /// Committed rows of the nodes.
@@ -64,6 +65,8 @@ pub(crate) fn assess(facts: &ClusterFacts<'_>) -> Vec<Warning> {
         warnings.extend(facts.of_disk(*id, progress));
         let audit = facts.failure(*id, progress, AUDIT_FAILING);
         warnings.extend(audit.map(|reason| Warning::AuditFailing { node: facts.named(*id), reason }));
+        let workers = facts.failure(*id, progress, WORKER_FAILING);
+        warnings.extend(workers.map(|reason| Warning::WorkerFailing { node: facts.named(*id), reason }));
         warnings.extend(facts.of_certificates(*id, progress));
     }
     if facts.status.leader.is_some() {

@@ -26,7 +26,7 @@ pub mod warnings;
 use crate::members::{Departure, DepartureTracker, MemberOverview};
 use crate::node_maintenance::{NodeMaintenance, OngoingMaintenance};
 use crate::trust::{TrustReport, trust_report};
-use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, assess, sort};
+use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, WORKER_FAILING, assess, sort};
 pub use load::LoadMeter;
 use operations::{OperationFacts, UpgradeProgress, current_operations};
 use portolan_consensus::{Consensus, ConsensusStatus};
@@ -44,6 +44,7 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{CachedResult, LongReads, StateReader};
 use portolan_replication::Replication;
+use portolan_workers::WorkerSet;
 pub use readiness::{Readiness, ReadinessCheck};
 pub use report::{
     CertificateReport, ClusterHealth, ClusterReport, HealthReport, HealthState, IssueReport, LagReport, LinkReport,
@@ -83,6 +84,7 @@ pub struct StatusReports {
     departures: Arc<DepartureTracker>,
     maintenance: Arc<NodeMaintenance>,
     audit: Arc<AuditTrail>,
+    workers: WorkerSet,
     secret_ends: SecretEndWatch,
     /// The latest report about losses, shared by concurrent requests.
     losses: CachedResult<Arc<RpoReport>>,
@@ -118,6 +120,7 @@ impl StatusReports {
         long_reads: &Arc<LongReads>,
         (load, readiness): (LoadMeter, ReadinessCheck),
         (departures, maintenance, audit): (&Arc<DepartureTracker>, &Arc<NodeMaintenance>, &Arc<AuditTrail>),
+        workers: &WorkerSet,
     ) -> Self {
         Self {
             consensus: Arc::clone(&layers.consensus),
@@ -130,6 +133,7 @@ impl StatusReports {
             departures: Arc::clone(departures),
             maintenance: Arc::clone(maintenance),
             audit: Arc::clone(audit),
+            workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),
             losses: CachedResult::default(),
         }
@@ -199,7 +203,10 @@ impl StatusReports {
     #[must_use]
     pub fn failures(&self) -> BTreeMap<String, String> {
         let disk = self.readiness.has_refused_for_space().then(String::new);
-        let failures = [(AUDIT_FAILING, self.audit.failure()), (DISK_FULL, disk)].into_iter();
+        let workers = self.workers.failures().into_iter().chain(self.replication.workers.failures());
+        let workers = workers.map(|(name, reason)| format!("{name}: {reason}")).reduce(|all, next| all + "; " + &next);
+        let failures =
+            [(AUDIT_FAILING, self.audit.failure()), (DISK_FULL, disk), (WORKER_FAILING, workers)].into_iter();
         failures.filter_map(|(name, reason)| Some((name.to_owned(), reason?))).collect()
     }
 

@@ -187,6 +187,13 @@ pub enum Warning {
         /// The reason, with the folder or the server.
         reason: String,
     },
+    /// Background work has panicked, or keeps failing.
+    WorkerFailing {
+        /// The node of the workers.
+        node: NamedNode,
+        /// The workers, each with its last error.
+        reason: String,
+    },
     /// A certificate expires soon.
     CertificateEnds(NodeCertificate),
     /// Secrets that were used recently end soon; the first one first.
@@ -353,6 +360,7 @@ kinds! {
     DiskFull "disk_full" Critical,
     CertificateEnded "certificate_ended" Critical,
     AuditFailing "audit_failing" Critical,
+    WorkerFailing "worker_failing" Critical,
     CertificateEnds "certificate_ends" Warning,
     SecretsEnd "secrets_end" Warning,
     OneMoreFailure "one_more_failure" Warning,
@@ -395,6 +403,7 @@ impl Warning {
         match self {
             Self::NotAdmitted { node, .. }
             | Self::AuditFailing { node, .. }
+            | Self::WorkerFailing { node, .. }
             | Self::DiskFull { node, .. }
             | Self::ClockOff { node, .. }
             | Self::ProfileDiffers { node, .. }

@@ -50,7 +50,9 @@ use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{CachedResult, ChangeFence, LongReads, StateReader, StateWriter, refused};
+use portolan_registry_base::tasks::unless_leaderless;
 use portolan_registry_base::telemetry;
+use portolan_workers::WorkerSet;
 use purge::Purges;
 use restore::TrashRestorer;
 use round::{HistoryCursor, Round, RoundProgress};
@@ -136,20 +138,15 @@ impl GarbageCollection {
     }
 
     /// Runs rounds while this node is the leader.
-    pub async fn run_until(self: Arc<Self>, stop: CancellationToken) {
-        let mut pause = self.interval;
-        while stop.run_until_cancelled(sleep(pause)).await.is_some() {
-            pause = self.interval;
-            if self.consensus.status().is_leader() {
-                let round = Box::pin(self.run_as_leader());
-                let Some(read_time) = stop.run_until_cancelled(round).await else { return };
-                pause = pause.max(read_time.saturating_mul(PAUSE_PER_READ));
-            }
-        }
+    pub fn start(self: Arc<Self>, workers: &WorkerSet) {
+        workers.controller("gc", self.interval, move || Box::pin(Arc::clone(&self).run_as_leader()));
     }
 
-    /// Runs a round until it ends or another node leads. Returns the duration of its reads.
-    async fn run_as_leader(&self) -> Duration {
+    /// Runs a round until it ends or another node leads. Returns the pause until the next one.
+    async fn run_as_leader(self: Arc<Self>) -> Result<Duration, RegistryError> {
+        if !self.consensus.status().is_leader() {
+            return Ok(self.interval);
+        }
         let began = Instant::now();
         let (steps, mut progress) = (self.steps.in_background(), RoundProgress::default());
         let result = tokio::select! {
@@ -170,11 +167,10 @@ impl GarbageCollection {
             );
         }
         match result {
-            Ok(()) => {}
             Err(RegistryError::Deletion(reason)) => tracing::info!(%reason, "garbage collection has stopped"),
-            Err(error) => tracing::warn!(%error, "garbage collection failed; the leader will retry"),
+            other => unless_leaderless(other)?,
         }
-        read_time
+        Ok(self.interval.max(read_time.saturating_mul(PAUSE_PER_READ)))
     }
 
     async fn wait_for_other_leader(&self) {

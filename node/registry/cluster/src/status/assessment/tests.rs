@@ -307,7 +307,7 @@ fn full_disks_are_reported_for_nodes_of_all_versions() {
 
 #[test]
 fn the_failures_of_another_node_are_warnings_here() {
-    for name in ["disk_full", "audit_failing"] {
+    for name in ["disk_full", "audit_failing", "worker_failing"] {
         let mut cluster = ClusterFixture::new(3, 3);
         let (progress, failures) = (cluster.progress(3), [(name.to_owned(), "no space".to_owned())].into());
         progress.load = Some(NodeLoad { disk_free_bytes: Some(3), ..NodeLoad::default() });

@@ -4,7 +4,7 @@
 use super::{KINDS, Severity};
 
 /// Warnings whose alert measures the cause itself. The alerts of all others select them in `portolan_warnings`.
-const MEASURED: [(&str, &str); 10] = [
+const MEASURED: [(&str, &str); 11] = [
     ("no_majority", "PortolanNoMajority"),
     ("no_leader", "PortolanNoLeader"),
     ("leader_unreached", "PortolanCutOff"),
@@ -13,6 +13,7 @@ const MEASURED: [(&str, &str); 10] = [
     ("certificate_ended", "PortolanCertificateEndsNow"),
     ("certificate_ends", "PortolanCertificateEndsSoon"),
     ("one_more_failure", "PortolanOneMoreFailureStopsWrites"),
+    ("worker_failing", "PortolanWorkerFailing"),
     ("node_down", "PortolanNodeDown"),
     ("node_out", "PortolanNodeDown"),
 ];

@@ -29,6 +29,7 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::DiskFull { node: node(), free_bytes: Some(1), reserve_bytes: Some(2), stores_blobs: true },
         Warning::CertificateEnded(certificate()),
         Warning::AuditFailing { node: node(), reason: "cannot write /data/audit: disk full".to_owned() },
+        Warning::WorkerFailing { node: node(), reason: "gc: panic: bad row".to_owned() },
         Warning::CertificateEnds(certificate()),
         Warning::SecretsEnd(vec![EndingSecret { owner: "ci".to_owned(), is_of_robot: true, ends_ms: 86_400_000 }]),
         Warning::OneMoreFailure { answering: 2, voters: 3, missing: vec![silent()], joins },

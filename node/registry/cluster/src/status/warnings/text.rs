@@ -74,6 +74,7 @@ fn text(warning: &Warning) -> String {
             "{node} cannot record who does what: {reason}. Solve the problem; no restart is needed. The log of the \
              node has the details, with systemd in `{command}`"
         ),
+        Warning::WorkerFailing { node, reason } => worker_failing(node, reason, &command),
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
         Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
         Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),
@@ -303,4 +304,11 @@ fn certificate_ends(certificate: &NodeCertificate, ends: &str, command: &str) ->
     };
     let date = calendar::date(certificate.ends);
     format!("the {which} certificate of {} {ends} on {date}. {remedy}", certificate.node)
+}
+
+fn worker_failing(node: &NamedNode, reason: &str, command: &str) -> String {
+    format!(
+        "background work fails on {node}: {reason}. Solve the problem; after a panic, restart the node. Its log has \
+         the details, with systemd in `{command}`"
+    )
 }
