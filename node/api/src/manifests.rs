@@ -11,7 +11,7 @@ use portolan_auth::Scope;
 use portolan_oci::media_type::is_unknown_manifest;
 use portolan_oci::{Reference, RepoName, Tag};
 use portolan_registry::config::TAGS_PER_PUSH;
-use portolan_registry::{BodyError, DeletionError, ManifestPush, RegistryError, Role};
+use portolan_registry::{BodyError, DeletionError, ManifestPush, RegistryError, Role, WriteOrigin};
 
 pub(crate) async fn read(
     call: &mut AuthorizedRequest,
@@ -77,7 +77,7 @@ pub(crate) async fn put(
     })?;
     let condition = headers::push_condition(&call.parts.headers);
     let push = ManifestPush { reference: reference.clone(), content_type, bytes, tags: tags.clone(), by, condition };
-    let answer = call.registry.pushes.put_manifest(&repo, push).await?;
+    let answer = call.registry.pushes.put_manifest(WriteOrigin::Client, &repo, push).await?;
     let mut response = headers::empty(StatusCode::CREATED);
     let out = response.headers_mut();
     out.insert(LOCATION, headers::text(format!("/v2/{repo}/manifests/{reference}")));

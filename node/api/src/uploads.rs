@@ -12,7 +12,7 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body::Body as _;
 use portolan_auth::Action;
 use portolan_oci::{Algorithm, ContentRange, Digest, ParseError, RepoName};
-use portolan_registry::{BodyError, ChunkHeaders, RegistryError, UploadBody, UploadId, UploadProgress};
+use portolan_registry::{BodyError, ChunkHeaders, RegistryError, UploadBody, UploadId, UploadProgress, WriteOrigin};
 use portolan_sabotage::Sabotage;
 
 /// `POST`: starts a session, or stores the whole blob if the request has `?digest=` and a body, or the digest of the
@@ -22,13 +22,12 @@ pub(crate) async fn start(call: AuthorizedRequest, repo: RepoName) -> Result<Res
     let digest: Option<Digest> = call.query.get("digest").map(str::parse).transpose()?;
     let has_body = !call.body.is_end_stream();
     let is_whole = move |digest: &Digest| has_body || *digest == Digest::of(digest.algorithm(), b"");
-    call.registry.usage.admit_upload(&repo).await?;
     let Some(digest) = digest.filter(is_whole) else {
-        let progress = call.registry.uploads.start(&repo, algorithm(&call.query)?).await?;
+        let progress = call.registry.uploads.start(WriteOrigin::Client, &repo, algorithm(&call.query)?).await?;
         return Ok(accepted(&repo, &progress, call.external_url().as_deref()));
     };
     let chunk = ChunkHeaders { range: None, length: content_length(&call) };
-    call.registry.uploads.store_blob(&repo, digest, chunk, upload_body(call.body)).await?;
+    call.registry.uploads.store_blob(WriteOrigin::Client, &repo, digest, chunk, upload_body(call.body)).await?;
     call.registry.uploads.wait_for_copies(&repo, &digest).await;
     Ok(headers::blob_created(&repo, &digest))
 }
@@ -63,14 +62,13 @@ pub(crate) async fn mount(
             readable.push(source);
         }
     }
-    if call.registry.uploads.mount(&repo, &readable, &digest).await? {
+    if call.registry.uploads.mount(WriteOrigin::Client, &repo, &readable, &digest).await? {
         return Ok(headers::blob_created(&repo, &digest));
     }
     // An upload starts instead, under the same limits as any other.
     let start = Action::StartUpload { repo: repo.clone() };
     call.transfers.admit(&start, &call.parts.headers, false).await?;
-    call.registry.usage.admit_upload(&repo).await?;
-    let progress = call.registry.uploads.start(&repo, digest.algorithm()).await?;
+    let progress = call.registry.uploads.start(WriteOrigin::Client, &repo, digest.algorithm()).await?;
     Ok(accepted(&repo, &progress, call.external_url().as_deref()))
 }
 

@@ -75,6 +75,7 @@ pub use portolan_registry_cluster::tokens::{CreatedToken, JoinTokens, TokenRepor
 pub use portolan_registry_cluster::trust::{
     AuthorityReport, TrustAdmin, TrustBlocker, TrustReport, TrustStage, trust_blockers,
 };
+pub use portolan_registry_content::admission::WriteOrigin;
 pub use portolan_registry_content::list::{Listing, Lists, Referrer, TagHistory, TagHistoryAnswer, TagMove};
 pub use portolan_registry_content::pull::{BlobStat, ManifestAnswer, Pulls};
 pub use portolan_registry_content::push::{ManifestPush, PushCondition, PushResult, Pushes};

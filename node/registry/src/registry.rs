@@ -18,6 +18,7 @@ use portolan_registry_cluster::recovery::RecoveryServices;
 use portolan_registry_cluster::status::{LoadMeter, Readiness, ReadinessCheck, StatusReports, TrafficCounters};
 use portolan_registry_cluster::tokens::JoinTokens;
 use portolan_registry_cluster::trust::TrustAdmin;
+use portolan_registry_content::admission::WriteAdmission;
 use portolan_registry_content::list::Lists;
 use portolan_registry_content::maintenance::ManifestMaintenance;
 use portolan_registry_content::pull::Pulls;
@@ -120,7 +121,9 @@ impl Registry {
 
         let pulls = Arc::new(Pulls::new(&reader, replication, &config));
         let upload_tasks = RequestTasks::new(tasks.clone(), stop.clone());
-        let uploads = Uploads::open(&config, &layers, &pulls, &writer, &upload_tasks);
+        let usage = UsageReports::new(&reader, &long_reads);
+        let admission = WriteAdmission::new(&usage);
+        let uploads = Uploads::open(&config, &layers, &pulls, &writer, &upload_tasks, admission.clone());
         let traffic = Arc::default();
         let load = LoadMeter::new(&layers, &traffic, &uploads);
         let readiness = ReadinessCheck::new(&layers, &reader, config.reads.clone(), &leaving);
@@ -138,12 +141,12 @@ impl Registry {
             catalog: ImageCatalog::new(&reader, &long_reads, &pulls),
             pulls,
             uploads,
-            pushes: Pushes::new(&config, &layers, &reader, &writer),
+            pushes: Pushes::new(&config, &layers, &reader, &writer, admission),
             deletions: Deletions::new(Arc::clone(&reader), writer.clone(), fence.clone(), &config),
             gc,
             holds: ImageHolds::new(consensus, (&reader, &long_reads), &writer),
             lifecycle: LifecycleAdmin::new((&reader, &long_reads), (&writer, &fence)),
-            usage: UsageReports::new(&reader, &long_reads),
+            usage,
             pull_times,
             lists: Lists::new(Arc::clone(&reader), config.limits.clone()),
             images: Images::new(&layers, &reader, &long_reads, &leaving),

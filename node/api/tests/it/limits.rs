@@ -5,7 +5,7 @@ use crate::support::{Server, assert_error, header, location, random, until_holds
 use futures::StreamExt;
 use portolan_oci::Digest;
 use portolan_registry::config::{LimitSettings, UploadSettings};
-use portolan_registry::{ChunkHeaders, RegistryConfig};
+use portolan_registry::{ChunkHeaders, RegistryConfig, WriteOrigin};
 use portolan_testing::Setup;
 use reqwest::StatusCode;
 use std::time::Duration;
@@ -208,7 +208,11 @@ async fn a_client_with_a_limited_rate_gets_a_blob_in_small_steps() {
     let digest = Digest::sha256_of(&bytes);
     // The limit also applies to pushes over HTTP.
     let (registry, body) = (server.cluster.registry(1), futures::stream::iter([Ok(bytes.into())]).boxed());
-    registry.uploads.store_blob(&"a".parse().unwrap(), digest, ChunkHeaders::default(), body).await.unwrap();
+    registry
+        .uploads
+        .store_blob(WriteOrigin::Client, &"a".parse().unwrap(), digest, ChunkHeaders::default(), body)
+        .await
+        .unwrap();
     drop(registry);
     let mut stream = TcpStream::connect(server.ports(1).public).await.unwrap();
     stream.write_all(&request("GET", &format!("/v2/a/blobs/{digest}"), &[], b"")).await.unwrap();

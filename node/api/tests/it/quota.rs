@@ -1,8 +1,11 @@
 //! The size of repositories, and quotas.
 
 use crate::support::{Client, Server, assert_error, random, until, until_status};
+use futures::{StreamExt, stream};
 use portolan_oci::Digest;
-use portolan_registry::{LifecycleSettings, RepoPrefix, RepoUsage};
+use portolan_registry::{
+    ChunkHeaders, DeletionError, LifecycleSettings, RegistryError, RepoPrefix, RepoUsage, WriteOrigin,
+};
 use reqwest::{Response, StatusCode};
 
 /// Size of the config and the layer of an image of [`Client::push_image`].
@@ -79,6 +82,28 @@ async fn a_full_quota_refuses_uploads_until_images_are_deleted() {
         if sizes == (0, 0, IMAGE_BYTES, Some(IMAGE_BYTES)) { Ok(()) } else { Err(format!("{usage:?}")) }
     })
     .await;
+    drop(registry);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_full_quota_refuses_a_blob_below_http() {
+    let server = Server::start().await;
+    let (registry, repo) = (server.cluster.registry(1), "team/app".parse().unwrap());
+    server.client(1).push_image("team/app", "v1", 1).await;
+    let settings = LifecycleSettings { quota_bytes: Some(IMAGE_BYTES), ..LifecycleSettings::default() };
+    registry.lifecycle.set(&RepoPrefix::parse("team").unwrap(), settings, (false, false)).await.unwrap();
+    let store = |origin| {
+        let body = stream::iter([Ok("more".into())]).boxed();
+        registry.uploads.store_blob(origin, &repo, Digest::sha256_of(b"more"), ChunkHeaders::default(), body)
+    };
+    // Uploads pass until the first measurement is complete.
+    until(async || match store(WriteOrigin::Client).await {
+        Err(RegistryError::Deletion(DeletionError::QuotaFull { .. })) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+    store(WriteOrigin::Rollback).await.unwrap();
     drop(registry);
     server.stop().await;
 }

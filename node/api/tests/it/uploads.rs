@@ -3,8 +3,8 @@
 use crate::support::{Server, assert_error, header, random, until, until_holds};
 use futures::FutureExt;
 use portolan_oci::{Algorithm, Digest};
-use portolan_registry::RegistryConfig;
 use portolan_registry::config::UploadSettings;
+use portolan_registry::{RegistryConfig, WriteOrigin};
 use portolan_testing::Setup;
 use std::fs::{File, read_dir};
 use std::path::{Path, PathBuf};
@@ -280,7 +280,13 @@ async fn disconnected_clients_do_not_exceed_the_session_limit() {
     let (registry, repo) = (server.cluster.registry(1), "a".parse().unwrap());
     for _ in 0..50 {
         // The start is cancelled, as by a client that disconnects.
-        assert!(registry.uploads.start(&repo, Algorithm::Sha256).now_or_never().is_none_or(|refused| refused.is_err()));
+        assert!(
+            registry
+                .uploads
+                .start(WriteOrigin::Client, &repo, Algorithm::Sha256)
+                .now_or_never()
+                .is_none_or(|refused| refused.is_err())
+        );
     }
     let uploads = server.cluster.folder(1).join("uploads");
     drop(registry);

@@ -19,7 +19,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use portolan_oci::{ByteRanges, Digest, RepoName};
-use portolan_registry::{ChunkHeaders, Registry};
+use portolan_registry::{ChunkHeaders, Registry, WriteOrigin};
 use portolan_replication::{DirectContent, SendableFile};
 use portolan_testing::{Cluster, Setup, TIMEOUT};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
@@ -119,7 +119,7 @@ impl FileServer {
         let cluster = Cluster::start(Setup::default()).await;
         let (registry, digest) = (cluster.registry(1), Digest::sha256_of(&bytes));
         let body = futures::stream::iter([Ok(Bytes::copy_from_slice(&bytes))]).boxed();
-        registry.uploads.store_blob(&repo(), digest, ChunkHeaders::default(), body).await.unwrap();
+        registry.uploads.store_blob(WriteOrigin::Client, &repo(), digest, ChunkHeaders::default(), body).await.unwrap();
         let service = FileService { registry, digest };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

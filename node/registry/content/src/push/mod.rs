@@ -11,6 +11,7 @@ mod entries;
 mod facts;
 mod pieces;
 
+use crate::admission::{WriteAdmission, WriteKind, WriteOrigin};
 use bytes::Bytes;
 use durability::DurabilityCheck;
 use entries::{ChildGroups, all_children};
@@ -77,6 +78,7 @@ struct PushContext<'a> {
 
 /// Pushes of manifests through this node.
 pub struct Pushes {
+    admission: WriteAdmission,
     reader: Arc<StateReader>,
     writer: StateWriter,
     durability: DurabilityCheck,
@@ -85,8 +87,15 @@ pub struct Pushes {
 }
 
 impl Pushes {
-    pub fn new(config: &RegistryConfig, layers: &LowerLayers, reader: &Arc<StateReader>, writer: &StateWriter) -> Self {
+    pub fn new(
+        config: &RegistryConfig,
+        layers: &LowerLayers,
+        reader: &Arc<StateReader>,
+        writer: &StateWriter,
+        admission: WriteAdmission,
+    ) -> Self {
         Self {
+            admission,
             reader: Arc::clone(reader),
             writer: writer.clone(),
             durability: DurabilityCheck::new(layers, reader),
@@ -101,7 +110,13 @@ impl Pushes {
     /// # Errors
     /// `ManifestInvalid`, `ManifestTooLarge`, `DigestMismatch`, `ChildrenUnknown`, `TooMany`, `UpgradeFirst`,
     /// `ConditionFailed`, `AckPending` (repeat the push), `NoQuorum`.
-    pub async fn put_manifest(&self, repo: &RepoName, push: ManifestPush) -> Result<PushResult, RegistryError> {
+    pub async fn put_manifest(
+        &self,
+        origin: WriteOrigin,
+        repo: &RepoName,
+        push: ManifestPush,
+    ) -> Result<PushResult, RegistryError> {
+        self.admission.admit(origin, WriteKind::Manifest, repo).await?;
         let limit = self.manifest_bytes.min(MANIFEST_BYTES);
         if push.bytes.len() as u64 > limit {
             return Err(RegistryError::ManifestTooLarge { limit });

@@ -31,6 +31,7 @@ mod small;
 mod sweep;
 mod table;
 
+use crate::admission::{WriteAdmission, WriteKind, WriteOrigin};
 use crate::pull::Pulls;
 use body::BodyWriter;
 pub use body::{ChunkHeaders, UploadBody};
@@ -61,6 +62,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Uploads through this node.
 pub struct Uploads {
+    admission: WriteAdmission,
     node: NodeId,
     layers: LowerLayers,
     local: Arc<LocalUploads>,
@@ -83,6 +85,7 @@ impl Uploads {
         pulls: &Arc<Pulls>,
         writer: &StateWriter,
         tasks: &RequestTasks,
+        admission: WriteAdmission,
     ) -> Arc<Self> {
         let (node, settings) = (layers.consensus.node(), &config.uploads);
         let files = UploadFiles::new(Arc::clone(&layers.blobs));
@@ -98,6 +101,7 @@ impl Uploads {
         let sweep = SessionSweep::new(Arc::clone(&local), settings);
         sweep.resume_all();
         Arc::new(Self {
+            admission,
             node,
             layers: layers.clone(),
             local,
@@ -117,9 +121,15 @@ impl Uploads {
     /// `algorithm` as they arrive. If the final digest uses another algorithm, the node reads them again.
     ///
     /// # Errors
-    /// `TooManySessions`, `StorageFull`, `Busy`. If this node must not store the bytes, also `Unplaceable`,
-    /// `OwnerUnreachable` and `OwnerFailed`.
-    pub async fn start(&self, repo: &RepoName, algorithm: Algorithm) -> Result<UploadProgress, RegistryError> {
+    /// `Deletion` (the quota is full), `TooManySessions`, `StorageFull`, `Busy`. If this node must not store the bytes,
+    /// also `Unplaceable`, `OwnerUnreachable` and `OwnerFailed`.
+    pub async fn start(
+        &self,
+        origin: WriteOrigin,
+        repo: &RepoName,
+        algorithm: Algorithm,
+    ) -> Result<UploadProgress, RegistryError> {
+        self.admission.admit(origin, WriteKind::Upload, repo).await?;
         match residency::nodes_elsewhere(&self.layers, repo)? {
             Some(nodes) => self.owners.begin(repo, &nodes, algorithm).await,
             None => self.local.start(repo, algorithm).await,
@@ -178,7 +188,7 @@ impl Uploads {
         }
         match self.finish_at_owner(repo, id, digest, chunk, body).await? {
             None => Ok(()),
-            Some(body) => self.store_blob(repo, digest, ChunkHeaders::default(), body).await,
+            Some(body) => self.store_admitted(repo, digest, ChunkHeaders::default(), body).await,
         }
     }
 
@@ -187,6 +197,18 @@ impl Uploads {
     /// # Errors
     /// As [`Self::start`] and [`Self::finish`].
     pub async fn store_blob(
+        self: &Arc<Self>,
+        origin: WriteOrigin,
+        repo: &RepoName,
+        digest: Digest,
+        chunk: ChunkHeaders,
+        body: UploadBody,
+    ) -> Result<(), RegistryError> {
+        self.admission.admit(origin, WriteKind::Upload, repo).await?;
+        self.store_admitted(repo, digest, chunk, body).await
+    }
+
+    async fn store_admitted(
         self: &Arc<Self>,
         repo: &RepoName,
         digest: Digest,
@@ -213,7 +235,14 @@ impl Uploads {
     ///
     /// # Errors
     /// `NoQuorum`.
-    pub async fn mount(&self, repo: &RepoName, from: &[RepoName], digest: &Digest) -> Result<bool, RegistryError> {
+    pub async fn mount(
+        &self,
+        origin: WriteOrigin,
+        repo: &RepoName,
+        from: &[RepoName],
+        digest: &Digest,
+    ) -> Result<bool, RegistryError> {
+        self.admission.admit(origin, WriteKind::Mount, repo).await?;
         for from in from {
             let (repo, from, pin_ms) = (repo.clone(), from.clone(), self.pin_ms);
             match self.writer.propose(Command::MountBlob { repo, from, digest: *digest, pin_ms }).await? {

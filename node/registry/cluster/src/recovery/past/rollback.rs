@@ -13,6 +13,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::state::StateReader;
+use portolan_registry_content::admission::WriteOrigin;
 use portolan_registry_content::push::{ManifestPush, PushCondition, Pushes};
 use portolan_registry_deletion::gc::GarbageCollection;
 
@@ -138,7 +139,7 @@ impl TagRestorer<'_> {
             by: self.by.to_owned(),
             condition,
         };
-        Box::pin(self.pushes.put_manifest(self.repo, push)).await?;
+        Box::pin(self.pushes.put_manifest(WriteOrigin::Rollback, self.repo, push)).await?;
         Ok(())
     }
 }
