@@ -1,6 +1,7 @@
 //! The servers for comparison: registries that store files, and nginx with the same content as static files.
 
 use crate::certificate::Certificate;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, process, wait};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -194,7 +195,7 @@ impl Peer {
         let url = format!("http://{}{path}", self.address);
         let process = &mut self.process;
         let ended = wait::until("the server to respond", READY_WITHIN, || {
-            let (status, response) = (process.try_wait(), reqwest::get(url.clone()));
+            let (status, response) = (process.try_wait(), http_client().get(url.clone()).send());
             async move {
                 match status.map_err(|error| error.to_string())? {
                     Some(status) => Ok(Some(status)),

@@ -5,6 +5,7 @@ use portolan_oci::{Algorithm, Digest, Hasher};
 use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::image::{self, Blob};
+use portolan_test_kit::plain_http::http_client;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use reqwest::Body;
@@ -127,7 +128,7 @@ pub async fn push(address: &str, repo: &str, payload: &Payload) -> Result<f64> {
     );
     let manifest = manifest(&config, std::slice::from_ref(payload));
     let started = Instant::now();
-    push_blob(&reqwest::Client::new(), address, repo, payload, PushMethod::Streamed).await?;
+    push_blob(&http_client(), address, repo, payload, PushMethod::Streamed).await?;
     registry.push_blob(repo, &config).await?;
     registry.push_manifest(repo, "v1", image::MANIFEST, &manifest).await?;
     Ok(started.elapsed().as_secs_f64())
@@ -180,7 +181,7 @@ pub async fn push_blob(
 pub async fn pull(address: &str, repo: &str, payload: &Payload) -> Result<f64> {
     let started = Instant::now();
     let url = format!("http://{address}/v2/{repo}/blobs/{}", payload.digest);
-    let mut response = reqwest::Client::new().get(url).send().await?.error_for_status()?;
+    let mut response = http_client().get(url).send().await?.error_for_status()?;
     let mut length = 0_u64;
     while let Some(chunk) = response.chunk().await? {
         length += chunk.len() as u64;
@@ -194,7 +195,7 @@ pub async fn pull(address: &str, repo: &str, payload: &Payload) -> Result<f64> {
 /// Pulls the layer again, and checks its digest.
 pub async fn verify(address: &str, repo: &str, payload: &Payload) -> Result<()> {
     let url = format!("http://{address}/v2/{repo}/blobs/{}", payload.digest);
-    let mut response = reqwest::Client::new().get(url).send().await?.error_for_status()?;
+    let mut response = http_client().get(url).send().await?.error_for_status()?;
     let mut hasher = Hasher::new(Algorithm::Sha256);
     while let Some(chunk) = response.chunk().await? {
         hasher.update(&chunk);

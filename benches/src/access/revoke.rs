@@ -8,6 +8,7 @@ use crate::compare::wan::unavailable;
 use crate::geo::site::TOPOLOGY;
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use reqwest::{Method, StatusCode};
 use std::time::{Duration, Instant};
@@ -71,7 +72,7 @@ pub async fn run(bench: &mut Bench<AccessPlan>) -> Result<()> {
 
 /// Pulls until the node refuses the token, and returns that time.
 async fn pull_until_refused(url: &str, token: &str) -> Result<Instant> {
-    let http = reqwest::Client::new();
+    let http = http_client();
     let get = || http.get(url).bearer_auth(token).send();
     wait::until("the first pull", WITHIN, async || match get().await {
         Ok(response) if response.status().is_success() => Ok(()),

@@ -8,6 +8,7 @@ use super::push::next_seed;
 use super::study::{self, LAYERS};
 use super::target::{Target, Targets, rotated};
 use portolan_test_kit::Result;
+use portolan_test_kit::plain_http::http_client;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,7 +72,7 @@ async fn push_images(
 ) -> Result<()> {
     flush_disks().await?;
     let pusher = |client| ImagePusher {
-        http: reqwest::Client::new(),
+        http: http_client(),
         address: target.address.clone(),
         packages: Arc::clone(packages),
         first: client * each,

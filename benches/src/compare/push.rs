@@ -10,6 +10,7 @@ use super::target::{DISTRIBUTION, PORTOLAN_1, Target, Targets, ZOT, rotated};
 use crate::peer::Program;
 use crate::transfer::{self, Payload, PushMethod};
 use portolan_test_kit::Result;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::text_format::plural;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -177,7 +178,7 @@ async fn push(
     // The page cache of the new files, and buffers of client and server.
     touch_memory(usize::try_from(bytes + bytes / 4)? + (128 << 20)).await?;
     let pusher = |payloads: &Arc<Vec<Payload>>| Pusher {
-        http: reqwest::Client::new(),
+        http: http_client(),
         address: target.address.clone(),
         payloads: Arc::clone(payloads),
         method,

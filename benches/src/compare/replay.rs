@@ -13,6 +13,7 @@ use bytes::Bytes;
 use hyper::Method;
 use portolan_test_kit::Result;
 use portolan_test_kit::image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::stats;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -84,7 +85,7 @@ pub async fn replay(bench: &mut Bench, targets: &Targets) {
     let images = seeds.map(|seed| Package::seeded(seed, &study::layer_sizes(seed, LAYERS)));
     let images = Arc::new(images.collect::<Vec<_>>());
     let prepare = async |target: &Target| -> Result<()> {
-        let http = reqwest::Client::new();
+        let http = http_client();
         for package in images.iter() {
             package.push(&http, &target.address, REPO, &package.tag()).await?;
         }
@@ -127,7 +128,7 @@ async fn replay_once(
         client,
         requests: requests.clone(),
         connection: Connection::new(&target.address),
-        http: reqwest::Client::new(),
+        http: http_client(),
     };
     let usage_at_start = target.start_usage()?;
     let until = Until::Requests { each: bench.plan.replay_requests, within: WITHIN.min(bench.time_limit.remaining()) };

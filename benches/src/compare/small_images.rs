@@ -9,6 +9,7 @@ use super::row::{self, Row};
 use super::target::{DISTRIBUTION, Target, Targets, ZOT};
 use crate::transfer::PushMethod;
 use portolan_test_kit::Result;
+use portolan_test_kit::plain_http::http_client;
 
 const CLIENTS: usize = 8;
 /// Sizes of the layers in bytes.
@@ -48,7 +49,7 @@ pub async fn small_images(bench: &mut Bench, targets: &Targets) {
         let limits = &[Limit::Rate(1.5, ZOT), Limit::Rate(3.0, DISTRIBUTION)];
         let row = Row { scenario: "small-images", title: &title, load: "8 clients", unit: "images/s", note, limits };
         let pusher = |target: &Target| SmallImagePusher {
-            http: reqwest::Client::new(),
+            http: http_client(),
             address: target.address.clone(),
             repo: format!("compare/small-{}", next_seed()),
             method,

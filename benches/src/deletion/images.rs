@@ -8,6 +8,7 @@ use portolan_oci::Digest;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Blob};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Error, Result, wait};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -60,7 +61,7 @@ pub struct PushedImage {
 /// # Errors
 /// A push is not acknowledged, or the copies take too long.
 pub async fn push(cluster: &Cluster, layers: usize, bytes: u64) -> Result<Vec<PushedImage>> {
-    let (http, address) = (reqwest::Client::new(), cluster.nodes()[0].registry.as_str());
+    let (http, address) = (http_client(), cluster.nodes()[0].registry.as_str());
     let images = (0..layers.div_ceil(LAYERS)).map(|_| push_image(&http, address, bytes));
     let images = stream::iter(images).buffer_unordered(CONCURRENT).try_collect().await?;
     cluster.wait_settled(0..cluster.nodes().len(), WITHIN).await?;
@@ -90,7 +91,7 @@ async fn push_image(http: &reqwest::Client, address: &str, bytes: u64) -> Result
 /// # Errors
 /// The node refuses, or the trash does not get empty.
 pub async fn delete(cluster: &Cluster, images: &[PushedImage]) -> Result<()> {
-    let (http, address) = (reqwest::Client::new(), cluster.nodes()[0].registry.as_str());
+    let (http, address) = (http_client(), cluster.nodes()[0].registry.as_str());
     let delete = |image: &PushedImage| {
         let request = http.delete(format!("http://{address}/v2/{REPO}/manifests/{}", image.manifest));
         async move {
@@ -117,7 +118,7 @@ pub async fn delete(cluster: &Cluster, images: &[PushedImage]) -> Result<()> {
 pub async fn request(cluster: &Cluster, method: Method, path: &str, json: Option<&Value>) -> Result<Value> {
     let node = &cluster.nodes()[0];
     let token = std::fs::read_to_string(node.data.join("admin.token"))?;
-    let mut request = reqwest::Client::new().request(method, format!("http://{}/api/v1/{path}", node.registry));
+    let mut request = http_client().request(method, format!("http://{}/api/v1/{path}", node.registry));
     if let Some(json) = json {
         request = request.json(json);
     }

@@ -10,6 +10,7 @@ use crate::compare::outcome::Better;
 use crate::compare::package::Package;
 use crate::compare::push::next_seed;
 use futures::future::{join, try_join_all};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Error, Result};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -108,7 +109,7 @@ async fn measure(site: &Site, repo: &str, mib: u64) -> Result<Durations> {
     let push = async {
         let push = async move || {
             let started = Instant::now();
-            pushed.push(&reqwest::Client::new(), &address, &to, &pushed.tag()).await?;
+            pushed.push(&http_client(), &address, &to, &pushed.tag()).await?;
             Ok((started.elapsed().as_secs_f64(), Instant::now()))
         };
         let (seconds, acknowledged) = site.inside(&site.near, push).await?;

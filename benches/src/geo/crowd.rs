@@ -10,6 +10,7 @@ use crate::compare::outcome::Better;
 use crate::compare::package::Package;
 use crate::compare::push::next_seed;
 use portolan_test_kit::Result;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::stats;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,7 +55,7 @@ pub async fn run(bench: &mut Bench<GeoPlan>, site: &Site) -> Result<()> {
             continue;
         }
         let package = Package::seeded(next_seed(), &layers(plan.crowd_mib));
-        package.push(&reqwest::Client::new(), &site.address(&site.near), REPO, &package.tag()).await?;
+        package.push(&http_client(), &site.address(&site.near), REPO, &package.tag()).await?;
         site.settle().await?;
         let image = Arc::new(ImageRef::of(&package, REPO));
         let idle = idle_rate(site).await?;

@@ -13,6 +13,7 @@ use crate::transfer::{self, Payload, manifest};
 use futures::future::try_join_all;
 use portolan_test_kit::Result;
 use portolan_test_kit::image::{self, Blob};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::plot::{Line, Plot};
 use serde_json::json;
 use std::sync::Arc;
@@ -191,7 +192,7 @@ async fn push_small(site: &Site, count: usize) -> Result<Load> {
     let (address, pushed, to) = (site.address(&site.near), Arc::clone(&payloads), repo.clone());
     let images = count.div_ceil(LAYERS);
     site.inside(&site.near, async move || {
-        let http = reqwest::Client::new();
+        let http = http_client();
         blobs::push_all(&http, &address, &to, &pushed).await?;
         for (number, layers) in pushed.chunks(LAYERS).enumerate() {
             push_manifest(&http, &address, &to, number, layers).await?;

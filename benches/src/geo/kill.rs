@@ -12,6 +12,7 @@ use crate::compare::outcome::Better;
 use crate::compare::push::next_seed;
 use crate::transfer::Payload;
 use futures::future::try_join_all;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::plot::{Line, Plot};
 use portolan_test_kit::report::stats;
 use portolan_test_kit::{Result, wait};
@@ -135,8 +136,7 @@ async fn push(site: &Site, count: usize) -> Result<Arc<Vec<Payload>>> {
     let payloads: Arc<Vec<_>> =
         Arc::new((0..count as u64).map(|at| Payload::of_bytes((seed << 32) + at, SIZE)).collect());
     let (address, pushed) = (site.address(&site.far), Arc::clone(&payloads));
-    site.inside(&site.far, async move || blobs::push_all(&reqwest::Client::new(), &address, REPO, &pushed).await)
-        .await?;
+    site.inside(&site.far, async move || blobs::push_all(&http_client(), &address, REPO, &pushed).await).await?;
     site.settle().await?;
     Ok(payloads)
 }

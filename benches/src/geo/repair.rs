@@ -13,6 +13,7 @@ use crate::compare::push::next_seed;
 use futures::future::try_join_all;
 use portolan_test_kit::Result;
 use portolan_test_kit::metrics::Metrics;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::plot::{Line, Plot};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -165,7 +166,7 @@ async fn fill(bench: &mut Bench<GeoPlan>, site: &Site, plan: &GeoPlan) -> Result
 
 async fn push(site: &Site, package: Package, address: &str, repo: &'static str) -> Result<()> {
     let address = address.to_owned();
-    let push = async move || package.push(&reqwest::Client::new(), &address, repo, &package.tag()).await;
+    let push = async move || package.push(&http_client(), &address, repo, &package.tag()).await;
     site.inside(&site.far, push).await
 }
 

@@ -10,6 +10,7 @@ use crate::geo::blobs;
 use crate::transfer::Payload;
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{Cluster, Machines};
+use portolan_test_kit::plain_http::http_client;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -91,7 +92,7 @@ async fn region(bench: &mut Bench<MembersPlan>) -> Result<(Cluster, String)> {
 
 /// Pushes blobs, and returns the size of all copies that the region should have.
 async fn push(bench: &mut Bench<MembersPlan>, cluster: &Cluster, count: usize) -> Result<u64> {
-    let http = reqwest::Client::new();
+    let http = http_client();
     for first in (0..count).step_by(BATCH) {
         bench.prepare(&format!("blobs, {first} of {count}"));
         let payloads: Vec<_> =

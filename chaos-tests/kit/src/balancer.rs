@@ -2,6 +2,7 @@
 //! no request that a node may have received.
 
 use crate::cluster::Node;
+use crate::plain_http::http_client;
 use crate::wait;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -165,7 +166,7 @@ impl Balancer {
 
     async fn responds(&self) -> Result<(), String> {
         let url = format!("http://{}/v2/", self.address);
-        let response = reqwest::get(url).await.map_err(|error| error.to_string())?;
+        let response = http_client().get(url).send().await.map_err(|error| error.to_string())?;
         // Nodes that enforce access respond with 401.
         let is_up = response.status().is_success() || response.status() == reqwest::StatusCode::UNAUTHORIZED;
         if is_up { Ok(()) } else { Err(response.status().to_string()) }
@@ -178,7 +179,7 @@ impl Balancer {
     pub async fn entries(&self) -> crate::Result<Vec<Entry>> {
         let marker = format!("/v2/?marker={}", rand::random::<u64>());
         // The log is in order: when it has this request, it has all earlier ones. The status does not matter.
-        reqwest::get(format!("http://{}{marker}", self.address)).await?;
+        http_client().get(format!("http://{}{marker}", self.address)).send().await?;
         wait::until("haproxy's log", WITHIN, || async {
             let mut log = self.log.lock();
             log.read_new_lines(&self.path).map_err(|error| error.to_string())?;

@@ -1,6 +1,7 @@
 //! Chromium without a window, for tests of pages. ChromeDriver controls it with the WebDriver protocol, which is JSON
 //! over HTTP.
 
+use crate::plain_http::http_builder;
 use crate::tool::{self, Home};
 use crate::wait;
 use data_encoding::BASE64;
@@ -97,7 +98,7 @@ impl Browser {
         })
         .await?;
         // The driver has limits of its own, which give better reasons.
-        let http = Client::builder().no_proxy().timeout(2 * WITHIN).build()?;
+        let http = http_builder().no_proxy().timeout(2 * WITHIN).build()?;
         let sessions = format!("http://127.0.0.1:{port}/session");
         let begun = send(&http, &sessions, &capabilities(&program)).await?;
         let id = begun["sessionId"].as_str().ok_or("the driver has begun no session")?;

@@ -2,6 +2,7 @@
 
 use crate::image::{self, Blob, Image};
 use crate::login::Login;
+use crate::plain_http::http_builder;
 use portolan_oci::Digest;
 use reqwest::header::{CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
@@ -69,7 +70,7 @@ impl Registry {
     /// When the HTTP client cannot be created, which only a broken installation causes.
     #[must_use]
     pub fn new(address: &str, within: Duration) -> Self {
-        let http = Client::builder()
+        let http = http_builder()
             .timeout(within)
             .connect_timeout(Duration::from_secs(2))
             .build()

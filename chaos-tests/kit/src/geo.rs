@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, Machines, Node, Options};
 use crate::forget::Forgetting;
 use crate::large_blob::{LargeBlob, PullOutcome};
 use crate::metrics::Metrics;
+use crate::plain_http::http_client;
 use crate::wan::{LinkChange, Topology, Wan, WanError, namespace};
 use crate::{Error, Result, wait};
 use std::future::Future;
@@ -222,7 +223,7 @@ impl Geo {
     /// # Errors
     /// After the time limit.
     pub async fn wait_known(&self, at: usize, blob: &LargeBlob, repo: &str, within: Duration) -> Result<()> {
-        let http = reqwest::Client::new();
+        let http = http_client();
         let url = format!("http://{}/v2/{repo}/blobs/{}", self.node(at).registry, blob.digest);
         wait::until(&format!("{} to know the blob", self.node(at).name), within, async || {
             match http.head(&url).send().await.map(|response| response.status().as_u16()) {

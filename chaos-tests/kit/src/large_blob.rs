@@ -3,9 +3,10 @@
 use crate::cluster::Node;
 use crate::content::Blob;
 use crate::data_folder::files_of;
+use crate::plain_http::http_client;
 use futures::stream;
 use portolan_oci::Digest;
-use reqwest::{Body, Client};
+use reqwest::Body;
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -62,7 +63,7 @@ impl LargeBlob {
     /// # Errors
     /// When the push is not acknowledged.
     pub async fn push_across(&self, begin: &Node, node: &Node, repo: &str) -> crate::Result<()> {
-        let (http, Self { content, digest }) = (Client::new(), *self);
+        let (http, Self { content, digest }) = (http_client(), *self);
         let start = format!("http://{}/v2/{repo}/blobs/uploads/", begin.registry);
         let start = http.post(start).send().await?.error_for_status()?;
         let session = start.headers()["location"].to_str()?.to_owned();
@@ -87,7 +88,7 @@ impl LargeBlob {
         mut on_progress: impl AsyncFnMut(u64),
     ) -> crate::Result<PullOutcome> {
         let url = format!("http://{}/v2/{repo}/blobs/{}", node.registry, self.digest);
-        let Ok(mut response) = Client::new().get(url).send().await else { return Ok(PullOutcome::NoResponse) };
+        let Ok(mut response) = http_client().get(url).send().await else { return Ok(PullOutcome::NoResponse) };
         if response.status() != 200 {
             return Ok(PullOutcome::Refused(response.status().as_u16()));
         }

@@ -40,6 +40,7 @@ pub mod layout;
 mod login;
 pub mod metrics;
 pub mod otlp;
+pub mod plain_http;
 pub mod podman;
 pub mod ports;
 pub mod process;

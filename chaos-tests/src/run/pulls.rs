@@ -5,6 +5,7 @@ use crate::invariants::FinalPull;
 use crate::run_content::{Content, RunContent};
 use futures::{StreamExt, stream};
 use portolan_test_kit::cluster::{AdminLogin, Cluster};
+use portolan_test_kit::plain_http::http_builder;
 use reqwest::Client;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ pub(super) async fn pull(
     run_content: &Arc<RunContent>,
     objects: &BTreeSet<(String, String)>,
 ) -> Result<Vec<FinalPull>> {
-    let http = Client::builder().timeout(TIMEOUT).no_proxy().build()?;
+    let http = http_builder().timeout(TIMEOUT).no_proxy().build()?;
     let addresses: Vec<String> = cluster.nodes().iter().map(|node| node.registry.clone()).collect();
     let all: Vec<_> = objects.iter().flat_map(|object| nodes.iter().map(move |node| (object.clone(), *node))).collect();
     let failed_retries = AtomicUsize::new(0);

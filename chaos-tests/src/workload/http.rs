@@ -6,6 +6,7 @@ use super::transport::{Expected, HttpResponse, Load, Request, Transport};
 use crate::history::{Micros, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use portolan_test_kit::plain_http::http_builder;
 use reqwest::header::{AGE, CONTENT_RANGE, HeaderMap, LINK, LOCATION, RANGE, RETRY_AFTER, WARNING};
 use reqwest::{Body, Client, retry};
 use std::path::PathBuf;
@@ -44,7 +45,7 @@ impl Nodes {
         request_timeout: Duration,
         robot: Option<RobotLogin>,
     ) -> crate::Result<Self> {
-        let http = Client::builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().retry(retry::never()).build()?;
+        let http = http_builder().connect_timeout(CONNECT_TIMEOUT).no_proxy().retry(retry::never()).build()?;
         Ok(Self { http, servers, clock, request_timeout, robot })
     }
 

@@ -6,8 +6,9 @@ use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options, fast_changes};
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Error, Result, seed, tool, wait};
-use reqwest::{Client, Method};
+use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ enum Proof<'a> {
 
 /// The status of the response to the robot `ci`.
 async fn status(cluster: &Cluster, node: usize, path: &str, proof: Proof<'_>) -> Result<u16> {
-    let request = Client::new().get(format!("http://{}{path}", cluster.nodes()[node].registry)).timeout(WITHIN);
+    let request = http_client().get(format!("http://{}{path}", cluster.nodes()[node].registry)).timeout(WITHIN);
     let request = match proof {
         Proof::Secret(secret) => request.basic_auth("ci", Some(secret)),
         Proof::Token(token) => request.bearer_auth(token),
@@ -47,7 +48,7 @@ async fn token(cluster: &Cluster, node: usize, secret: &str) -> Result<String> {
     let address = &cluster.nodes()[node].registry;
     let url = format!("http://{address}/v2/token?service=portolan&scope=repository:{REPO}:pull,push");
     wait::until("a token", WITHIN, async || {
-        let response = Client::new().get(&url).basic_auth("ci", Some(secret)).timeout(WITHIN).send().await;
+        let response = http_client().get(&url).basic_auth("ci", Some(secret)).timeout(WITHIN).send().await;
         let response = response.and_then(reqwest::Response::error_for_status).map_err(|error| error.to_string())?;
         let body: Value = response.json().await.map_err(|error| error.to_string())?;
         body["token"].as_str().map(str::to_owned).ok_or_else(|| "the response has no token".to_owned())

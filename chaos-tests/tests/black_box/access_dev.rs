@@ -5,6 +5,7 @@ use portolan_test_kit::binary::binary;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Machines, Options};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::ports::Ports;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -65,7 +66,7 @@ async fn the_external_address_is_in_pull_commands_and_in_the_token_realm() -> Re
     assert!(page.contains("registry.example.org:8443/team/app"), "{page}");
     cluster.add_robot(0, "root", "", "admin").await?;
     cluster.command(0, &["access", "enforce"]).await?;
-    let refused = reqwest::get(format!("http://{}/v2/", cluster.nodes()[0].registry)).await?;
+    let refused = http_client().get(format!("http://{}/v2/", cluster.nodes()[0].registry)).send().await?;
     let challenge = refused.headers()["www-authenticate"].to_str()?;
     assert!(challenge.contains("realm=\"https://registry.example.org:8443/v2/token\""), "{challenge}");
     cluster.stop().await?;

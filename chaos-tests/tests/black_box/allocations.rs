@@ -6,6 +6,7 @@ use portolan_test_kit::allocations::AllocationCounter;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{Blob, Image};
+use portolan_test_kit::plain_http::http_client;
 use reqwest::{Client, Method};
 use std::time::{Duration, Instant};
 
@@ -78,7 +79,7 @@ async fn requests_need_no_more_allocations_than_before() -> Result<()> {
     let (node, registry, image) = (cluster.nodes()[0].clone(), cluster.registry(0), Image::seeded(1, &[4_096]));
     registry.push(REPO, "v1", &image).await?;
     let url = format!("http://{}/v2/{REPO}", node.registry);
-    let mut client = SingleClient { http: Client::new(), registry, url, image, pushed: 0 };
+    let mut client = SingleClient { http: http_client(), registry, url, image, pushed: 0 };
     let (mut counts, mut exceeded) = (Vec::new(), Vec::new());
     for (request, limit) in LIMITS {
         let requests = if matches!(request, CountedRequest::BlobPush) { 90 } else { 600 };

@@ -7,6 +7,7 @@ use portolan_oci::Digest;
 use portolan_test_kit::cluster::{Cluster, Options, PATIENT};
 use portolan_test_kit::faulty_server::UploadFault;
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -250,7 +251,7 @@ async fn images_that_are_deleted_meanwhile_are_in_the_backup_and_purged_ones_are
     };
     remove(&format!("{REPO}:purged")).await?.success_output()?;
     let path = format!("/v2/{REPO}/manifests/{}", deleted.manifest.digest);
-    let response = reqwest::Client::new().delete(format!("http://{}{path}", node.registry)).send().await?;
+    let response = http_client().delete(format!("http://{}{path}", node.registry)).send().await?;
     assert!(response.status().is_success(), "{}", response.status());
 
     let output = tokio::time::timeout(WITHIN, command.wait_with_output()).await??;

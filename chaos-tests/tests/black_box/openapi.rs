@@ -2,6 +2,7 @@
 //! (Python, pinned in `chaos-tests/schemathesis.txt`) sends valid and invalid requests.
 
 use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::plain_http::http_builder;
 use portolan_test_kit::{Result, wait};
 use reqwest::{Client, Method, Response};
 use serde_json::{Value, json};
@@ -81,7 +82,7 @@ impl Api {
     async fn start() -> Result<Self> {
         let cluster = Cluster::start(Options::patient()).await?;
         let base = format!("http://{}", cluster.nodes()[0].registry);
-        let http = Client::builder().timeout(WITHIN).build()?;
+        let http = http_builder().timeout(WITHIN).build()?;
         let response = http.get(format!("{base}{DESCRIPTION}")).send().await?;
         assert_eq!(response.headers()["content-type"], "application/json");
         let description = response.error_for_status()?.json().await?;

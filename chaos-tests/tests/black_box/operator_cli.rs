@@ -5,6 +5,7 @@ use portolan_test_kit::binary::binary;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{Blob, Image};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -409,7 +410,7 @@ async fn the_history_of_a_tag_includes_its_deletion() -> Result<()> {
         assert!(line.starts_with(begin) && line.contains(&digest) && line.ends_with(end), "{text}");
     }
     let manifest = format!("http://{}/v2/team/app/manifests/v1", cluster.nodes()[EU].registry);
-    reqwest::Client::new().delete(manifest).timeout(WITHIN).send().await?.error_for_status()?;
+    http_client().delete(manifest).timeout(WITHIN).send().await?.error_for_status()?;
     let text = at(&cluster, AP, &["tag", "history", "team/app:v1"]).await?.success_output()?;
     assert!(text.starts_with("team/app:v1   deleted") && !text.contains("current"), "{text}");
     let history = at(&cluster, AP, &["tag", "history", "team/app:v1", "--json"]).await?.json()?;

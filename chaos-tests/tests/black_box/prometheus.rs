@@ -2,6 +2,7 @@
 
 use crate::metrics::table::deploy;
 use portolan_test_kit::cluster::Cluster;
+use portolan_test_kit::plain_http::http_builder;
 use portolan_test_kit::{Result, wait};
 use portolan_units::parse;
 use reqwest::{Client, Url};
@@ -49,7 +50,7 @@ impl Prometheus {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .spawn()?;
-        let http = Client::builder().no_proxy().timeout(Duration::from_secs(10)).build()?;
+        let http = http_builder().no_proxy().timeout(Duration::from_secs(10)).build()?;
         let started = Self { server, base: format!("http://{address}/api/v1"), http, _folder: folder };
         let all = cluster.nodes().len();
         started.wait_true(&format!("count(portolan_node_info) == {all}")).await?;

@@ -16,9 +16,10 @@ use description::Surface;
 use fixture::{Fixture, RELEASED};
 use portolan_test_kit::cluster::{Cluster, Options, PATIENT};
 use portolan_test_kit::data_folder::{BlobFile, blob_files};
+use portolan_test_kit::plain_http::http_builder;
 use portolan_test_kit::{Result, state_hash, wait};
 use recording::{RecordedCommand, RecordedResponse};
-use reqwest::{Client, StatusCode};
+use reqwest::StatusCode;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -106,7 +107,7 @@ async fn check_collection(cluster: &Cluster, fixture: &Fixture) -> Result<()> {
 
 /// An upload that started with the released version resumes at its last byte.
 async fn finish_upload(cluster: &Cluster, upload: &OpenUpload) -> Result<()> {
-    let http = Client::builder().timeout(WITHIN).build()?;
+    let http = http_builder().timeout(WITHIN).build()?;
     // Any node accepts the requests of a session.
     let at = |node: usize, path: &str| format!("http://{}{path}", cluster.nodes()[node].registry);
     let status = http.get(at(1, &upload.session)).send().await?;

@@ -3,9 +3,9 @@
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Blob;
 use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use reqwest::Client;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -31,7 +31,7 @@ impl Push {
     /// Sends the next chunk to one node.
     async fn chunk(&mut self, address: &str) -> Result<()> {
         let end = (self.offset + CHUNK).min(self.blob.size());
-        let request = Client::new().patch(format!("http://{address}{}", self.session));
+        let request = http_client().patch(format!("http://{address}{}", self.session));
         let request = request.header("Content-Range", format!("{}-{}", self.offset, end - 1));
         let response = request.body(self.blob.bytes(self.offset..end)).send().await?;
         self.sent += end - self.offset;
@@ -73,7 +73,7 @@ impl Push {
     async fn resume(&mut self, address: &str) -> Result<()> {
         let url = format!("http://{address}{}", self.session);
         let length = wait::until("the length of the session", Duration::from_secs(60), || async {
-            let response = Client::new().get(&url).send().await.map_err(|error| error.to_string())?;
+            let response = http_client().get(&url).send().await.map_err(|error| error.to_string())?;
             if response.status() != 204 {
                 return Err(format!("{}", response.status()));
             }
@@ -96,7 +96,7 @@ async fn a_large_upload_resumes_after_cut_connections_and_a_kill() -> Result<()>
     let mut cluster = Cluster::start(Options::patient()).await?;
     let addresses: Vec<String> = cluster.nodes().iter().map(|node| node.registry.clone()).collect();
     let blob = LargeBlob::new(SEED, SIZE_MIB);
-    let start = Client::new().post(format!("http://{}/v2/{REPO}/blobs/uploads/", addresses[0])).send().await?;
+    let start = http_client().post(format!("http://{}/v2/{REPO}/blobs/uploads/", addresses[0])).send().await?;
     let session = start.error_for_status()?.headers()["location"].to_str()?.to_owned();
     let mut push = Push { blob, session, offset: 0, sent: 0 };
 
@@ -126,7 +126,7 @@ async fn a_large_upload_resumes_after_cut_connections_and_a_kill() -> Result<()>
         }
     }
     let finish = format!("http://{}{}?digest={}", addresses[2], push.session, blob.digest);
-    let response = Client::new().put(finish).send().await?;
+    let response = http_client().put(finish).send().await?;
     assert_eq!(response.status(), 201, "{}", response.text().await?);
 
     let again = push.sent - blob.size();
@@ -145,14 +145,14 @@ async fn a_large_upload_resumes_after_cut_connections_and_a_kill() -> Result<()>
 async fn a_short_upload_resumes_after_a_kill() -> Result<()> {
     let mut cluster = Cluster::start(Options { regions: vec!["solo"], ..Options::default() }).await?;
     let (blob, base) = (Blob::new(vec![7; 300_000]), format!("http://{}", cluster.nodes()[0].registry));
-    let begun = Client::new().post(format!("{base}/v2/{REPO}/blobs/uploads/")).send().await?.error_for_status()?;
+    let begun = http_client().post(format!("{base}/v2/{REPO}/blobs/uploads/")).send().await?.error_for_status()?;
     let session = format!("{base}{}", begun.headers()["location"].to_str()?);
-    let sent = Client::new().patch(&session).body(blob.bytes[..200_000].to_vec()).send().await?;
+    let sent = http_client().patch(&session).body(blob.bytes[..200_000].to_vec()).send().await?;
     assert_eq!(sent.status(), 202);
     cluster.kill(0).await?;
     cluster.restart(0)?;
     cluster.wait_writable(0).await?;
-    let client = Client::new();
+    let client = http_client();
     let status = client.get(&session).send().await?;
     assert_eq!((status.status().as_u16(), status.headers()["range"].to_str()?), (204, "0-199999"));
     let finish = client.put(format!("{session}?digest={}", blob.digest)).header("Content-Range", "200000-299999");

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Node, Options};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::tool::Home;
 use portolan_test_kit::{Result, tool, wait};
 use std::fs::File;
@@ -74,7 +75,7 @@ impl LoadBalancer {
     /// Checks that the nodes see the host for which clients ask. They send clients there for their tokens.
     async fn check_host(&self) -> Result<()> {
         let uploads = format!("http://{}/v2/roll/host/blobs/uploads/", self.address);
-        let begun = reqwest::Client::new().post(uploads).send().await?;
+        let begun = http_client().post(uploads).send().await?;
         let location = begun.headers().get("Docker-Upload-Location").ok_or("no upload has begun")?.to_str()?;
         assert!(location.starts_with(&format!("http://{}/", self.address)), "{}: {location}", self.name);
         Ok(())

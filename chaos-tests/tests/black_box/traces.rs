@@ -6,6 +6,7 @@ use portolan_test_kit::cluster::{Cluster, Options, PATIENT};
 use portolan_test_kit::image::{Image, MANIFEST};
 use portolan_test_kit::large_blob::LargeBlob;
 use portolan_test_kit::otlp::{Collector, Span};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use reqwest::header::CONTENT_TYPE;
 use std::collections::BTreeSet;
@@ -129,7 +130,7 @@ async fn a_streamed_pull_is_one_trace_across_reader_and_holder() -> Result<()> {
         let blob = LargeBlob::new(seed, 3);
         blob.push(&holder, REPO).await?;
         let path = format!("/v2/{REPO}/blobs/{}", blob.digest);
-        let (http, url) = (reqwest::Client::new(), format!("http://{}{path}", reader.registry));
+        let (http, url) = (http_client(), format!("http://{}{path}", reader.registry));
         // After this request the reader knows the blob. Otherwise the trace would include a request to the leader.
         http.head(&url).send().await?.error_for_status()?;
         let response = http.get(&url).send().await?.error_for_status()?;
@@ -179,7 +180,7 @@ async fn client_traces_are_continued_and_exported_only_if_sampled() -> Result<()
     let image = Image::seeded(2, &[10_000]);
     let follower = (cluster.leader().await? + 1) % 3;
     push_blobs(&cluster.registry(follower), &image).await?;
-    let (node, http) = (&cluster.nodes()[follower], reqwest::Client::new());
+    let (node, http) = (&cluster.nodes()[follower], http_client());
     for (trace, flags) in [(UNSAMPLED, "00"), (SAMPLED, "01")] {
         let url = format!("http://{}/v2/{REPO}/manifests/{trace}", node.registry);
         let put =

@@ -4,6 +4,7 @@ use portolan_chaos_tests::fault::Fault;
 use portolan_chaos_tests::faults::{World, clock};
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Image};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, seed, wait};
 use serde_json::json;
 use std::time::Duration;
@@ -52,7 +53,7 @@ async fn a_clock_that_is_years_ahead_deletes_nothing() -> Result<()> {
     registry.push(REPO, "kept", &kept).await?;
     registry.push(REPO, "deleted", &deleted).await?;
     let url = format!("http://{}/v2/{REPO}/manifests/{}", cluster.nodes()[RIGHT].registry, deleted.manifest.digest);
-    reqwest::Client::new().delete(url).timeout(WITHIN).send().await?.error_for_status()?;
+    http_client().delete(url).timeout(WITHIN).send().await?.error_for_status()?;
     for blob in unfinished.blobs() {
         registry.push_blob(REPO, blob).await?;
     }

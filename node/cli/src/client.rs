@@ -310,11 +310,5 @@ impl NodeClient {
     }
 }
 
-/// Creates an HTTP client with `timeout` for the connection and for each read. It uses no proxy, because every server
-/// is the user's own.
-pub fn http_client(timeout: Duration) -> Result<reqwest::Client, reqwest::Error> {
-    reqwest::Client::builder().no_proxy().connect_timeout(timeout).read_timeout(timeout).build()
-}
-
 #[cfg(test)]
 mod tests;

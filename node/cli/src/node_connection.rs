@@ -10,10 +10,10 @@ use portolan_config::own_node::{authorities_of, registry_instead_of};
 use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_oci::ErrorBody;
 use portolan_process::client_error::ClientError;
-use reqwest::Url;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::time::Duration;
+use url::Url;
 
 /// Largest response body, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -359,7 +359,7 @@ mod tests {
             ("ftp://node-a:5000", None),
             ("http://node-a/v2/?n=1", None),
         ] {
-            assert_eq!(address(given).as_ref().map(reqwest::Url::as_str), expected, "{given:?}");
+            assert_eq!(address(given).as_ref().map(url::Url::as_str), expected, "{given:?}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! HTTP requests to a node and their responses, independent of the transport.
 
 use crate::response_warnings::ResponseWarnings;
+use http::Method;
 use parking_lot::Mutex;
 use portolan_https::ResponseBody;
-use reqwest::Method;
 use std::time::Duration;
 
 pub use portolan_api::encode_query as encode;

@@ -1,7 +1,7 @@
 //! Warnings and staleness of a response.
 
+use http::header::{AGE, HeaderMap, WARNING};
 use portolan_api::ReportAge;
-use reqwest::header::{AGE, HeaderMap, WARNING};
 use std::time::Duration;
 
 /// Warning about a stale response that has no warning of its own.
@@ -66,7 +66,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{ResponseWarnings, UNCONFIRMED_WARNING};
-    use reqwest::header::{AGE, HeaderMap, WARNING};
+    use http::header::{AGE, HeaderMap, WARNING};
     use std::time::Duration;
 
     fn headers(warnings: &[&'static str], age: Option<&'static str>) -> HeaderMap {

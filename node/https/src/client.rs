@@ -3,12 +3,8 @@
 use crate::trust::TrustStore;
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::{self, Client, ResponseFuture};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use http_body_util::{BodyExt, Limited};
+use reqwest::{Body, Client, redirect, retry};
 use std::error::Error as StdError;
 use std::time::Duration;
 use thiserror::Error;
@@ -40,6 +36,9 @@ pub enum IdentityError {
     /// The key is unsupported, or does not match the certificate.
     #[error("the client certificate and its key cannot be used")]
     Rustls(#[from] rustls::Error),
+    /// The HTTP library does not accept the TLS settings.
+    #[error("cannot create the HTTP client")]
+    Client(#[from] reqwest::Error),
 }
 
 /// The reason why a request has no response.
@@ -48,10 +47,10 @@ pub enum SendError {
     /// There is no connection, or the certificate of the server is not trusted. The server has not received the
     /// request.
     #[error("cannot connect")]
-    Connect(#[source] legacy::Error),
+    Connect(#[source] reqwest::Error),
     /// The connection failed. The server may have received the request.
     #[error("the connection failed")]
-    Connection(#[source] legacy::Error),
+    Connection(#[source] reqwest::Error),
     /// The response is too large or incomplete.
     #[error("cannot read the response")]
     Body(#[source] Box<dyn StdError + Send + Sync>),
@@ -76,7 +75,7 @@ impl SendError {
 /// follows no redirect.
 #[derive(Clone, Debug)]
 pub struct HttpsClient {
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: Client,
 }
 
 impl HttpsClient {
@@ -92,15 +91,18 @@ impl HttpsClient {
                 tls.with_client_auth_cert(portolan_pem::certificates(certificate)?, portolan_pem::private_key(key)?)?
             }
         };
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
-        let http = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
+        #[expect(clippy::disallowed_methods, reason = "the TLS settings have their provider")]
+        let http = Client::builder()
+            .tls_backend_preconfigured(tls)
+            .http1_only()
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .retry(retry::never())
+            .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .build(connector.wrap_connector(tcp));
+            // The caller limits the time of a request.
+            .tcp_user_timeout(None)
+            .build()?;
         Ok(Self { http })
     }
 
@@ -133,22 +135,23 @@ impl HttpsClient {
     }
 
     async fn respond(&self, request: Request<Bytes>) -> Result<Response<ResponseBody>, SendError> {
-        let failed = |error: legacy::Error| {
-            if error.is_connect() { SendError::Connect(error) } else { SendError::Connection(error) }
+        let failed = |error: reqwest::Error| {
+            // The URL may contain a secret.
+            let error = error.without_url();
+            if error.is_connect() || error.is_builder() {
+                SendError::Connect(error)
+            } else {
+                SendError::Connection(error)
+            }
         };
-        let response = self.request(request).await.map_err(failed)?;
-        Ok(response.map(ResponseBody))
-    }
-
-    /// Not part of an `async fn`: each crate that awaits one compiles its body again, here with the client of hyper.
-    fn request(&self, request: Request<Bytes>) -> ResponseFuture {
-        self.http.request(request.map(Full::new))
+        let response = self.http.execute(request.try_into().map_err(failed)?).await.map_err(failed)?;
+        Ok(Response::<Body>::from(response).map(ResponseBody))
     }
 }
 
 /// The body of a response that is still arriving. Dropping it closes the connection, unless the body is complete.
 #[derive(Debug)]
-pub struct ResponseBody(Incoming);
+pub struct ResponseBody(Body);
 
 impl ResponseBody {
     /// Returns the next bytes; `None` at the end of the body. The connection may be silent for a minute.

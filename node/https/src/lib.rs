@@ -1,8 +1,7 @@
 //! HTTP client with TLS, and the CA certificates that it trusts.
 //!
-//! The command line and the export of traces use it. `reqwest` has no TLS in this workspace, because it would add a
-//! second set of verifiers to each binary. Calls between nodes have their own TLS in `portolan-peer`, which trusts only
-//! the CA of the cluster.
+//! All outgoing HTTP of the product uses it, and no other crate of a node uses reqwest. Calls between nodes have their
+//! own TLS in `portolan-peer`, which trusts only the CA of the cluster.
 //!
 //! In reading order:
 //! - [`TrustStore`]: CA certificates of a file or of the system;

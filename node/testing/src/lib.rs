@@ -1,6 +1,7 @@
 //! A cluster in one process, for the tests of this crate and of those that use it. Everything is real except the
 //! network between the nodes, which is in memory and can be cut, and some timeouts, which are longer.
 
+pub mod plain_http;
 use bytes::Bytes;
 use portolan_auth::{AdminToken, AuthConfig};
 use portolan_consensus::{Consensus, LocalNode, StaticMember};

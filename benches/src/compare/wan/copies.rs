@@ -10,6 +10,7 @@ use futures::future::{join, try_join_all};
 use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::metrics::Metrics;
+use portolan_test_kit::plain_http::http_client;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -74,7 +75,7 @@ async fn measure(site: &Site, sizes: &[u64]) -> Result<Vec<f64>> {
     }
     let (pushed, address) = (Arc::clone(&package), target.address.clone());
     let push = site.inside(site.leader, async move || {
-        pushed.push(&reqwest::Client::new(), &address, REPO, &pushed.tag()).await?;
+        pushed.push(&http_client(), &address, REPO, &pushed.tag()).await?;
         Ok(Instant::now())
     });
     let (acknowledged, copied) = join(push, try_join_all(watches)).await;

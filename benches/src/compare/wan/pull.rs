@@ -11,6 +11,7 @@ use crate::transfer::{self, Payload, PushMethod};
 use hyper::Method;
 use portolan_test_kit::Result;
 use portolan_test_kit::metrics::Metrics;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::wan::probe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,9 +141,8 @@ pub async fn run(bench: &mut Bench, site: &Site) -> Result<()> {
         }
         let (address, pushed) = (site.target(site.leader).address, Arc::clone(&payload));
         let fetched = fetched(&target, site.far).await?;
-        let push = async move || {
-            transfer::push_blob(&reqwest::Client::new(), &address, REPO, &pushed, PushMethod::Streamed).await
-        };
+        let push =
+            async move || transfer::push_blob(&http_client(), &address, REPO, &pushed, PushMethod::Streamed).await;
         site.inside(site.leader, push).await?;
         let early = self::fetched(&target, site.far).await? - fetched;
         let (_, router) = site.measured();

@@ -6,6 +6,7 @@ use super::super::package::Package;
 use super::super::push::next_seed;
 use super::site::Site;
 use portolan_test_kit::Result;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::stats;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,7 +46,7 @@ pub async fn run(bench: &mut Bench, site: &Site) -> Result<()> {
                 let mut times_ms = Vec::new();
                 for package in pushed.iter() {
                     let started = Instant::now();
-                    package.push(&reqwest::Client::new(), &to, REPO, &package.tag()).await?;
+                    package.push(&http_client(), &to, REPO, &package.tag()).await?;
                     times_ms.push(started.elapsed().as_secs_f64() * 1e3);
                 }
                 Ok(times_ms)

@@ -4,6 +4,7 @@ use super::Cluster;
 use super::launch::AdminLogin;
 use super::refused::Refused;
 use crate::client::Registry;
+use crate::plain_http::http_client;
 use crate::{tool, wait};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -96,7 +97,7 @@ impl Cluster {
     ) -> crate::Result<(StatusCode, String)> {
         let node = &self.nodes[at];
         let url = format!("http://{}/api/v1/{path}", node.registry);
-        let request = reqwest::Client::new().request(method, url).timeout(REQUEST_WITHIN);
+        let request = http_client().request(method, url).timeout(REQUEST_WITHIN);
         let request = match &self.admin {
             Some(AdminLogin { name, secret }) => request.basic_auth(name, Some(secret)),
             None => request.bearer_auth(std::fs::read_to_string(node.data.join("admin.token"))?.trim()),

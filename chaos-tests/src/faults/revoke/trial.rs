@@ -8,6 +8,7 @@ use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::content;
 use portolan_test_kit::image::Blob;
+use portolan_test_kit::plain_http::http_builder;
 use reqwest::header::LOCATION;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde_json::{Value, json};
@@ -72,7 +73,7 @@ impl Trial {
         });
         let private = private_blob();
         let blob = Blob::new(private.chunks(0..private.size).flatten().collect());
-        let http = Client::builder().timeout(USE_TIMEOUT).no_proxy().build()?;
+        let http = http_builder().timeout(USE_TIMEOUT).no_proxy().build()?;
         let (nodes, changes, began) = (nodes.collect(), AtomicUsize::default(), Instant::now());
         Ok(Self { nodes, http, blob, number, changes, began, stopped })
     }

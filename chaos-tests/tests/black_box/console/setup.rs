@@ -5,7 +5,8 @@ use portolan_test_kit::browser::Browser;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Blob, CONFIG, INDEX, Image, MANIFEST, descriptor};
-use reqwest::{Client, Method};
+use portolan_test_kit::plain_http::http_client;
+use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -167,7 +168,7 @@ async fn sign(registry: &Registry, image: &Blob) -> Result<()> {
 /// Deletes as a registry client does.
 async fn delete(cluster: &Cluster, path: &str) -> Result<()> {
     let admin = cluster.admin().ok_or("the cluster has no admin")?;
-    let request = Client::new().delete(url(cluster, 0, &format!("/v2/{path}"))).timeout(WITHIN);
+    let request = http_client().delete(url(cluster, 0, &format!("/v2/{path}"))).timeout(WITHIN);
     request.basic_auth(&admin.name, Some(&admin.secret)).send().await?.error_for_status()?;
     Ok(())
 }

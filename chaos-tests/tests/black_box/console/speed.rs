@@ -7,7 +7,8 @@ use portolan_test_kit::browser::{self, Browser, Screen};
 use portolan_test_kit::client::Failure;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{Blob, Image, MANIFEST};
-use reqwest::{Client, Response};
+use portolan_test_kit::plain_http::http_client;
+use reqwest::Response;
 use serde_json::{Value, json};
 
 const TAGS: usize = 10_000;
@@ -36,7 +37,7 @@ const LOADED: &str = r#"
 
 async fn load(cluster: &Cluster, page: &str) -> Result<Response> {
     let admin = cluster.admin().ok_or("the cluster has no admin")?;
-    let request = Client::new().get(url(cluster, 0, page)).basic_auth(&admin.name, Some(&admin.secret));
+    let request = http_client().get(url(cluster, 0, page)).basic_auth(&admin.name, Some(&admin.secret));
     Ok(request.timeout(WITHIN).send().await?.error_for_status()?)
 }
 

@@ -3,8 +3,8 @@
 use super::{WITHIN, seed};
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::image::{Blob, Image};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool, wait};
-use reqwest::Client;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -49,7 +49,7 @@ async fn a_lost_blob_is_reported_until_it_is_pushed_again() -> Result<()> {
         std::fs::remove_file(file)?;
     }
 
-    let http = Client::new();
+    let http = http_client();
     for at in geo.all() {
         let url = format!("http://{}/v2/{REPO}/blobs/{}", geo.node(at).registry, layer.digest);
         wait::until(&format!("a HEAD at {} to be 404", geo.node(at).name), WITHIN, async || {

@@ -4,8 +4,9 @@ use super::{WITHIN, seed};
 use portolan_test_kit::client::{Failure, Registry};
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::image::{Blob, Image};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool, wait};
-use reqwest::{Client, Response};
+use reqwest::Response;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ const LIMIT: Duration = Duration::from_millis(1_000 + 400);
 /// Sends a GET request and returns the response time.
 async fn get(geo: &Geo, at: usize, path: &str) -> Result<(Response, Duration)> {
     let started = Instant::now();
-    let response = Client::new().get(format!("http://{}{path}", geo.node(at).registry)).send().await?;
+    let response = http_client().get(format!("http://{}{path}", geo.node(at).registry)).send().await?;
     Ok((response, started.elapsed()))
 }
 

@@ -5,10 +5,10 @@ use super::{MIB, WITHIN, holders, seed};
 use futures::{StreamExt, TryStreamExt};
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::large_blob::LargeBlob;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use reqwest::Client;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -45,7 +45,7 @@ async fn a_cold_range_needs_few_round_trips_and_little_extra_traffic() -> Result
         let start = rng.random_range(0..blob.size() - MIB);
         let request_started = Instant::now();
         let response =
-            Client::new().get(&url).header("Range", format!("bytes={start}-{}", start + MIB - 1)).send().await?;
+            http_client().get(&url).header("Range", format!("bytes={start}-{}", start + MIB - 1)).send().await?;
         assert_eq!(response.status(), 206);
         assert_eq!(
             response.headers()["content-range"],
@@ -76,7 +76,7 @@ const CLIENTS: usize = 32;
 
 /// Reads a piece like containerd with parallel fetches: it requests everything up to the end, and disconnects early.
 async fn read_piece(url: &str, blob: &LargeBlob, start: u64) -> Result<()> {
-    let mut response = Client::new().get(url).header("Range", format!("bytes={start}-")).send().await?;
+    let mut response = http_client().get(url).header("Range", format!("bytes={start}-")).send().await?;
     if response.status() != 206 {
         return Err(format!("the range from {start} on got {}: {}", response.status(), response.text().await?).into());
     }

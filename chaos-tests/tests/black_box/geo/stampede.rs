@@ -5,8 +5,8 @@ use futures::future::join_all;
 use portolan_test_kit::cluster::Node;
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::large_blob::LargeBlob;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool, wait};
-use reqwest::Client;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ async fn pull_concurrently(
 /// Pulls a blob and compares every byte, which costs less than a digest for each client.
 async fn compare(url: &str, expected: &[u8], received: &AtomicU64) -> std::result::Result<(), String> {
     // Its own connection.
-    let mut response = Client::new().get(url).send().await.map_err(|error| format!("{error:?}"))?;
+    let mut response = http_client().get(url).send().await.map_err(|error| format!("{error:?}"))?;
     if response.status() != 200 {
         return Err(format!("{}: {}", response.status(), response.text().await.unwrap_or_default()));
     }

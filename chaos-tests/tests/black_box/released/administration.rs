@@ -5,7 +5,8 @@ use super::recording::RecordedCommand;
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{AdminLogin, Cluster};
 use portolan_test_kit::image::Image;
-use reqwest::{Client, Method};
+use portolan_test_kit::plain_http::http_client;
+use reqwest::Method;
 use serde_json::{Value, json};
 
 /// Commands that change something, then those that show it. TEAM is a new name in each round, and SECRET a file with
@@ -100,7 +101,7 @@ impl Round {
                 let url =
                     format!("http://{}/v2/{repo}/manifests/{}", cluster.nodes()[at].registry, image.manifest.digest);
                 let AdminLogin { name, secret } = admin();
-                Client::new().delete(url).basic_auth(name, Some(secret)).send().await?.error_for_status()?;
+                http_client().delete(url).basic_auth(name, Some(secret)).send().await?.error_for_status()?;
             }
         }
         let secret = tempfile::NamedTempFile::new()?;

@@ -4,7 +4,8 @@ use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::image::{self, Blob, Image};
-use reqwest::{Client, StatusCode};
+use portolan_test_kit::plain_http::http_client;
+use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -85,7 +86,7 @@ pub(crate) async fn fill(cluster: &Cluster) -> Result<Vec<String>> {
 /// Starts the upload of [`upload`] without finishing it.
 pub(super) async fn begin_upload(cluster: &Cluster) -> Result<OpenUpload> {
     let base = format!("http://{}", cluster.nodes()[0].registry);
-    let http = Client::new();
+    let http = http_client();
     let response = http.post(format!("{base}/v2/{REPO}/blobs/uploads/")).send().await?;
     let location = response.headers()["location"].to_str()?.to_owned();
     let part = http.patch(format!("{base}{location}")).body(upload().bytes[..UPLOADED].to_vec()).send().await?;
@@ -96,7 +97,7 @@ pub(super) async fn begin_upload(cluster: &Cluster) -> Result<OpenUpload> {
 
 async fn delete(cluster: &Cluster, path: &str) -> Result<()> {
     let url = format!("http://{}{path}", cluster.nodes()[0].registry);
-    let status = Client::new().delete(url).send().await?.status();
+    let status = http_client().delete(url).send().await?.status();
     if status == StatusCode::ACCEPTED { Ok(()) } else { Err(format!("DELETE {path}: {status}").into()) }
 }
 

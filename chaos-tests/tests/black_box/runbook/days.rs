@@ -5,6 +5,7 @@ use crate::joining::expire_certificate;
 use portolan_chaos_tests::faults::clock;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::{Result, tool, wait};
 use serde_json::Value;
@@ -103,7 +104,7 @@ pub(super) async fn delete_and_overwrite(section: &str) -> Result<()> {
     registry.push(REPO, "latest", &images[1]).await?;
     let digest = operator.image.manifest.digest;
     let url = format!("http://{}/v2/{REPO}/manifests/{digest}", operator.cluster.nodes()[EU].registry);
-    reqwest::Client::new().delete(url).send().await?.error_for_status()?;
+    http_client().delete(url).send().await?.error_for_status()?;
     assert!(registry.manifest(REPO, "v1").await.is_err(), "the image was deleted");
 
     operator.changes.push(("2026-12-18T09:30Z", pushed_at));
@@ -127,7 +128,7 @@ pub(super) async fn fill_disk(section: &str) -> Result<()> {
     registry.push("old/data", "v1", &old).await?;
     operator.cluster.wait_settled([EU, US, AP], WITHIN).await?;
     let url = format!("http://{}/v2/old/data/manifests/{}", operator.cluster.nodes()[EU].registry, old.manifest.digest);
-    reqwest::Client::new().delete(url).send().await?.error_for_status()?;
+    http_client().delete(url).send().await?.error_for_status()?;
     // The node lacks a part of the reserve, but less than the image needs.
     let ballast = disk.free()?.checked_sub(RESERVE - 30 * MIB).ok_or("the disk is too small")?;
     std::fs::write(disk.path().join("ballast"), vec![1; ballast])?;

@@ -3,6 +3,7 @@
 use super::days::{lose_all, prepare};
 use super::operator::{AP, EU, Operator, REPO, US, WITHIN};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use serde_json::Value;
 
@@ -45,7 +46,7 @@ impl Leak {
     async fn wait_statuses(&self, expected: [u16; 3]) -> Result<()> {
         let cluster = &self.operator.cluster;
         let address = &cluster.nodes()[cluster.running()[0]].registry;
-        let get = |path: &str| reqwest::Client::new().get(format!("http://{address}/v2/team/{path}"));
+        let get = |path: &str| http_client().get(format!("http://{address}/v2/team/{path}"));
         wait::until("the effect of the decisions", WITHIN, async || {
             let mut found = Vec::new();
             for request in [
@@ -160,7 +161,7 @@ async fn the_time_of_an_outage_counts_after_a_recovery() -> Result<()> {
         operator.cluster.kill(node).await?;
     }
     let url = format!("http://{}/v2/{REPO}/manifests/v1", operator.cluster.nodes()[EU].registry);
-    let pull = || reqwest::Client::new().get(&url).basic_auth("ci", robot["secret"].as_str()).send();
+    let pull = || http_client().get(&url).basic_auth("ci", robot["secret"].as_str()).send();
     wait::until("the end of the secret", WITHIN, async || match pull().await {
         Ok(response) if response.status() == 401 => Ok(()),
         other => Err(format!("{other:?}")),

@@ -2,6 +2,7 @@
 
 use super::shared::{WITHIN, begin_push, free_address};
 use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::plain_http::{http_builder, http_client};
 use portolan_test_kit::tool::{self, Home};
 use portolan_test_kit::{Result, wait};
 use reqwest::header::{CONTENT_TYPE, COOKIE, HOST, LOCATION, SET_COOKIE};
@@ -34,7 +35,7 @@ impl Provider {
     async fn wait_ready(&self) -> Result<()> {
         let url = format!("{}/.well-known/openid-configuration", self.issuer);
         wait::until("the provider", WITHIN, || async {
-            let response = reqwest::get(&url).await.map_err(|error| error.to_string())?;
+            let response = http_client().get(&url).send().await.map_err(|error| error.to_string())?;
             if response.status().is_success() { Ok(()) } else { Err(response.status().to_string()) }
         })
         .await
@@ -87,7 +88,7 @@ async fn post(browser: &Client, url: &str, form: &str) -> Result<Response> {
 /// Sends a request to the API as the command line does before it has a login.
 async fn ask(cluster: &Cluster, path: &str, body: &Value) -> Result<(StatusCode, Value)> {
     let url = format!("http://{}/api/v1/login/{path}", cluster.nodes()[2].registry);
-    let response = Client::new().post(url).json(body).timeout(WITHIN).send().await?;
+    let response = http_client().post(url).json(body).timeout(WITHIN).send().await?;
     Ok((response.status(), response.json().await?))
 }
 
@@ -137,7 +138,7 @@ async fn people_sign_in_at_their_provider_and_push() -> Result<()> {
     let mut provider = Provider::start(&first).await?;
     provider.connect(&cluster).await?;
 
-    let browser = Client::builder().redirect(Policy::none()).timeout(WITHIN).build()?;
+    let browser = http_builder().redirect(Policy::none()).timeout(WITHIN).build()?;
     let begun = browser.get(format!("http://{first}/login/corp")).send().await?;
     let header = |name| begun.headers().get(name).and_then(|value| value.to_str().ok()).ok_or("a header is missing");
     let cookie = header(SET_COOKIE)?.split(';').next().unwrap_or_default();

@@ -2,7 +2,8 @@
 
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::Cluster;
-use reqwest::{Client, StatusCode};
+use portolan_test_kit::plain_http::http_client;
+use reqwest::StatusCode;
 use serde_json::Value;
 use std::net::TcpListener;
 use std::time::Duration;
@@ -18,7 +19,7 @@ pub(super) fn free_address() -> Result<String> {
 /// Begins a push to `team/app` as docker does: asks for a token with name and password, and uses it. Returns the status
 /// of the first refused request, or that of the last one.
 pub(super) async fn begin_push(cluster: &Cluster, node: usize, name: &str, password: &str) -> Result<StatusCode> {
-    let (http, base) = (Client::new(), format!("http://{}/v2", cluster.nodes()[node].registry));
+    let (http, base) = (http_client(), format!("http://{}/v2", cluster.nodes()[node].registry));
     let url = format!("{base}/token?service=portolan&scope=repository:team/app:pull,push");
     let response = http.get(url).basic_auth(name, Some(password)).timeout(WITHIN).send().await?;
     if !response.status().is_success() {

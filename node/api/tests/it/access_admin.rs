@@ -2,6 +2,7 @@
 
 use crate::support::{ADMIN_TOKEN, Client, Server, assert_error};
 use portolan_testing::Setup;
+use portolan_testing::plain_http::http_builder;
 use reqwest::Response;
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -71,7 +72,7 @@ async fn each_role_manages_its_own_part_of_the_cluster() {
     }
     let forwarded = admin_token.request("GET", "/api/v1/users").header("X-Forwarded-For", "192.0.2.1");
     assert_error(forwarded.send().await.unwrap(), 401, "UNAUTHORIZED").await;
-    let other_machine = reqwest::Client::builder().local_address(IpAddr::from([127, 0, 0, 2])).build().unwrap();
+    let other_machine = http_builder().local_address(IpAddr::from([127, 0, 0, 2])).build().unwrap();
     let from_afar = other_machine.get(nobody.url("/api/v1/users")).bearer_auth(ADMIN_TOKEN);
     assert_error(from_afar.send().await.unwrap(), 401, "UNAUTHORIZED").await;
 

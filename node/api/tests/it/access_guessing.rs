@@ -5,6 +5,7 @@ use futures::StreamExt;
 use portolan_auth::{SecretRandom, SecretText};
 use portolan_registry::PrincipalId;
 use portolan_testing::Setup;
+use portolan_testing::plain_http::http_builder;
 use reqwest::StatusCode;
 use serde_json::json;
 use std::net::IpAddr;
@@ -61,7 +62,7 @@ async fn only_different_wrong_credentials_are_guesses() {
     assert!((1..=60).contains(&wait_s), "{wait_s}");
     assert_error(refused, 429, "TOOMANYREQUESTS").await;
 
-    let elsewhere = reqwest::Client::builder().local_address(IpAddr::from([127, 0, 0, 2])).build().unwrap();
+    let elsewhere = http_builder().local_address(IpAddr::from([127, 0, 0, 2])).build().unwrap();
     let bob_elsewhere = elsewhere.get(client.url("/v2/")).basic_auth("bob", Some(server.password("bob")));
     for (who, response, status) in [
         ("bob, who has not signed in from here", server.as_user(1, "bob").get("/v2/").await, 429),

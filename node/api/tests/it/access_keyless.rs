@@ -4,6 +4,7 @@
 use crate::support::{ADMIN_TOKEN, Client, Server, assert_error, header, until};
 use data_encoding::BASE64URL_NOPAD;
 use portolan_testing::Setup;
+use portolan_testing::plain_http::http_builder;
 use reqwest::redirect::Policy;
 use reqwest::{Response, Url};
 use ring::rand::SystemRandom;
@@ -229,7 +230,7 @@ async fn a_person_signs_in_at_one_node_and_ends_at_another() {
     root.change("POST", "groups", &json!({"name": "dev", "group": {"provider": "corp", "group": "developers"}})).await;
     root.change("PUT", "roles", &json!({"prefix": "secret", "principal": "dev", "role": "reader"})).await;
 
-    let browser = reqwest::Client::builder().redirect(Policy::none()).build().unwrap();
+    let browser = http_builder().redirect(Policy::none()).build().unwrap();
     // Both nodes are behind one address.
     let open = async |node: usize, target: &str, cookie: &str| {
         let request = browser.get(server.client(node).url(target)).header("Host", "registry.test");

@@ -4,6 +4,7 @@ use crate::support::{Client, Server, random};
 use portolan_registry::RegistryConfig;
 use portolan_registry::config::{LimitSettings, UploadSettings};
 use portolan_testing::Setup;
+use portolan_testing::plain_http::{http_builder, http_client};
 use reqwest::StatusCode;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -82,7 +83,7 @@ async fn idle_connections_are_closed_for_new_ones() {
             stream.write_all([&b""[..], HTTP2_PREFACE, REQUEST][index % 3]).await.unwrap();
             idle.push(stream);
         }
-        let ready = reqwest::get(format!("http://{address}/readyz"));
+        let ready = http_client().get(format!("http://{address}/readyz")).send();
         assert_eq!(timeout(TIMEOUT, ready).await.unwrap().unwrap().status(), 200);
         // The first connection was idle for longest, so the server closed it.
         timeout(TIMEOUT, idle[0].read_to_end(&mut Vec::new())).await.unwrap().unwrap();
@@ -145,8 +146,8 @@ async fn a_client_that_stops_reading_loses_its_slot() {
     // More than the buffers of client and server hold.
     let layer = random(1, 48 << 20);
     let digest = client.push_blob("a", &layer).await;
-    let http2 = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
-    for http in [reqwest::Client::new(), http2] {
+    let http2 = http_builder().http2_prior_knowledge().build().unwrap();
+    for http in [http_client(), http2] {
         wait_for_status(&client, StatusCode::OK).await;
         let target = format!("http://{}/v2/a/blobs/{digest}", server.ports(1).public);
         let stalled = http.get(target).send().await.unwrap();

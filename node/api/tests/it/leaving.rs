@@ -3,6 +3,7 @@
 use crate::support::{Client, Server, until_status};
 use portolan_api::ServerStop;
 use portolan_testing::Setup;
+use portolan_testing::plain_http::http_builder;
 use reqwest::StatusCode;
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -58,7 +59,7 @@ async fn a_leaving_node_serves_its_clients_and_closes_their_connections() {
     let (mut kept, mut late) = (connect(address).await, connect(address).await);
     kept.write_all(REQUEST).await.unwrap();
     assert!(!read_response(&mut kept).await.contains("connection: close"));
-    let http2 = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
+    let http2 = http_builder().http2_prior_knowledge().build().unwrap();
     let over_http2 = || async { http2.get(format!("http://{address}/v2/")).send().await.unwrap().status() };
     assert_eq!(over_http2().await, 200);
 

@@ -3,6 +3,7 @@
 use crate::support::{Server, assert_error, header, until, until_holds};
 use futures::future::join_all;
 use portolan_registry::PushStatus;
+use portolan_testing::plain_http::http_client;
 use portolan_testing::{Cluster, Setup};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -186,7 +187,7 @@ async fn concurrent_state_hash_requests_get_429() {
     server.client(1).push_image("a", "t", 1).await;
     let url = format!("http://{}/statehash", server.ports(1).ops);
     let refused = until(async || {
-        let responses = join_all((0..16).map(|_| reqwest::get(&url))).await;
+        let responses = join_all((0..16).map(|_| http_client().get(&url).send())).await;
         let responses = responses.into_iter().map(|response| response.expect("the port responds"));
         let (served, refused): (Vec<_>, Vec<_>) = responses.partition(|response| response.status() == 200);
         assert!(!served.is_empty(), "at least one request must succeed: {refused:?}");

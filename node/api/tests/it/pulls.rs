@@ -1,6 +1,7 @@
 //! Pulls: ranges, conditions, mirrors.
 
 use crate::support::{IMAGE, Server, assert_error, header, random};
+use portolan_testing::plain_http::http_builder;
 
 #[tokio::test]
 async fn ranges_are_honoured_ignored_or_refused() {
@@ -97,7 +98,7 @@ async fn pulls_work_over_http2_without_tls() {
     let server = Server::start().await;
     let bytes = random(2, 3_000_000);
     let digest = server.client(1).push_blob("a", &bytes).await;
-    let http = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
+    let http = http_builder().http2_prior_knowledge().build().unwrap();
     let response = http.get(format!("http://{}/v2/a/blobs/{digest}", server.ports(1).public)).send().await.unwrap();
     assert_eq!(response.version(), reqwest::Version::HTTP_2);
     assert_eq!(response.bytes().await.unwrap(), bytes);

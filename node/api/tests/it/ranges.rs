@@ -6,6 +6,7 @@ use portolan_oci::Digest;
 use portolan_registry::RegistryConfig;
 use portolan_registry::config::LimitSettings;
 use portolan_testing::Setup;
+use portolan_testing::plain_http::http_builder;
 use reqwest::Response;
 use serde_json::json;
 use std::ops::Range;
@@ -137,7 +138,7 @@ async fn ranges_beyond_the_limit_get_400() {
     let expected: Vec<_> = (0..1024).map(|index| 2 * index..2 * index + 1).collect();
     assert!(parts(get_ranges(&client, &target, &ranges(1024)).await).await == expected_parts(&bytes, &expected));
     assert_error(get_ranges(&client, &target, &ranges(1025)).await, 400, "RANGE_INVALID").await;
-    let http2 = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
+    let http2 = http_builder().http2_prior_knowledge().build().unwrap();
     let request = http2.get(format!("http://{}{target}", server.ports(1).public));
     let response = request.header("Range", format!("bytes={}", ranges(1024))).send().await.unwrap();
     assert_eq!((response.version(), response.status().as_u16()), (reqwest::Version::HTTP_2, 206));

@@ -6,6 +6,7 @@ use portolan_api::{
     serve, tcp_incoming,
 };
 use portolan_oci::{Digest, ErrorBody};
+use portolan_testing::plain_http::http_client;
 use portolan_testing::{Cluster, Setup, TIMEOUT};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
@@ -219,7 +220,7 @@ impl Server {
 
     pub(crate) fn client(&self, node: usize) -> Client {
         let base = format!("http://{}", self.ports(node).public);
-        Client { base, http: reqwest::Client::new(), credentials: None }
+        Client { base, http: http_client(), credentials: None }
     }
 
     /// A client of another public port of a node, to which every client on loopback is a trusted proxy.
@@ -252,7 +253,11 @@ impl Server {
     }
 
     pub(crate) async fn ops(&self, node: usize, path: &str) -> (StatusCode, String) {
-        let response = reqwest::get(format!("http://{}{path}", self.ports(node).ops)).await.expect("the port responds");
+        let response = http_client()
+            .get(format!("http://{}{path}", self.ports(node).ops))
+            .send()
+            .await
+            .expect("the port responds");
         (response.status(), response.text().await.expect("a text"))
     }
 

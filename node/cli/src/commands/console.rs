@@ -12,8 +12,8 @@ use portolan_meta::id::NodeId;
 use portolan_process::admin::{candidate_folders, read_token};
 use portolan_process::error::CommandError;
 use portolan_registry::{AccessReport, rfc3339};
-use reqwest::Url;
 use serde_json::json;
+use url::Url;
 
 /// Where a browser finds the console.
 struct ConsoleAddress {

@@ -146,3 +146,14 @@ fn a_client_certificate_needs_its_matching_key() {
     assert!(matches!(new(&key(other.signing_key.serialize_pem())), Err(IdentityError::Rustls(_))));
     assert!(matches!(new(&key("no key".to_owned())), Err(IdentityError::Pem(_))));
 }
+
+#[tokio::test]
+async fn a_redirect_is_returned_and_not_followed() {
+    let (client, (listener, address)) = (HttpsClient::new(TrustStore::empty(), None).unwrap(), listener().await);
+    let reply = "HTTP/1.1 307 Temporary Redirect\r\nLocation: /other\r\nContent-Length: 0\r\n\r\n";
+    let server = tokio::spawn(async move { respond(listener.accept().await.unwrap().0, reply).await });
+    assert_eq!(get(&client, format!("http://{address}/")).await.unwrap().status(), 307);
+    server.await.unwrap();
+    let error = get(&client, format!("http://{address}/?token=s3cret")).await.unwrap_err();
+    assert!(!format!("{error:?}").contains("s3cret"), "{error:?}");
+}

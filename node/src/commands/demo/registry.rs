@@ -2,14 +2,18 @@
 
 use super::image::{DemoBlob, DemoImage, MANIFEST_TYPE};
 use bytes::Bytes;
-use futures::StreamExt;
-use portolan_oci::{Algorithm, Digest, Hasher};
-use reqwest::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, LOCATION, WARNING};
-use reqwest::{RequestBuilder, Response, StatusCode, Url};
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, LOCATION, WARNING};
+use http::request::Builder;
+use http::{Request, Response, StatusCode};
+use portolan_https::{HttpsClient, IdentityError, SendError, TrustStore};
+use portolan_oci::Digest;
 use std::time::Duration;
+use url::Url;
 
-/// Time limit for the connection and for each read.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit of a request.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// More than any blob of the demo, which has them all in memory.
+const MAX_BYTES: usize = 1 << 30;
 /// Response header with the source of a blob's bytes.
 const SOURCE: &str = "portolan-source";
 
@@ -17,8 +21,11 @@ const SOURCE: &str = "portolan-source";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegistryClientError {
     /// The node did not respond, or the response ended early.
-    #[error("{0}")]
-    Transport(#[from] reqwest::Error),
+    #[error("{0}: {cause}", cause = .0.root_cause())]
+    Transport(#[from] SendError),
+    /// There is no HTTP client.
+    #[error(transparent)]
+    Client(#[from] IdentityError),
     /// The response has an unexpected status.
     #[error("{operation} returned {status}: {body}")]
     Status {
@@ -49,7 +56,7 @@ impl RegistryClientError {
             Self::Status { status, .. } => {
                 matches!(*status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS)
             }
-            Self::DigestMismatch { .. } | Self::NoLocation => false,
+            Self::DigestMismatch { .. } | Self::NoLocation | Self::Client(_) => false,
         }
     }
 }
@@ -69,7 +76,7 @@ pub(crate) struct PullResult {
 /// A client of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct RegistryClient {
-    http: reqwest::Client,
+    http: HttpsClient,
     base: Url,
 }
 
@@ -79,7 +86,7 @@ impl RegistryClient {
     /// # Errors
     /// Fails if the client cannot be created.
     pub(crate) fn new(address: std::net::SocketAddr) -> Result<Self, RegistryClientError> {
-        let http = portolan_cli::client::http_client(TIMEOUT)?;
+        let http = HttpsClient::new(TrustStore::empty(), None)?;
         let base = Url::parse(&format!("http://{address}/v2/")).map_err(|_| RegistryClientError::NoLocation)?;
         Ok(Self { http, base })
     }
@@ -93,23 +100,23 @@ impl RegistryClient {
             self.push_blob(repo, blob).await?;
         }
         let url = self.url(&format!("{repo}/manifests/{tag}"))?;
-        let request = self.http.put(url).header(CONTENT_TYPE, MANIFEST_TYPE).body(image.manifest.bytes.clone());
-        send("pushing the manifest", request, StatusCode::CREATED).await?;
+        let request = Request::put(url).header(CONTENT_TYPE, MANIFEST_TYPE);
+        self.send("pushing the manifest", request, Some(&image.manifest), StatusCode::CREATED).await?;
         Ok(())
     }
 
     async fn push_blob(&self, repo: &str, blob: &DemoBlob) -> Result<(), RegistryClientError> {
-        let existing = self.http.head(self.url(&format!("{repo}/blobs/{}", blob.digest))?).send().await?;
-        if existing.status() == StatusCode::OK {
+        let existing = Request::head(self.url(&format!("{repo}/blobs/{}", blob.digest))?);
+        if self.send("looking for a blob", existing, None, StatusCode::OK).await.is_ok() {
             return Ok(());
         }
-        let begin = self.http.post(self.url(&format!("{repo}/blobs/uploads/"))?).header(CONTENT_LENGTH, 0);
-        let response = send("starting an upload", begin, StatusCode::ACCEPTED).await?;
+        let begin = Request::post(self.url(&format!("{repo}/blobs/uploads/"))?).header(CONTENT_LENGTH, 0);
+        let response = self.send("starting an upload", begin, None, StatusCode::ACCEPTED).await?;
         let location = header_text(response.headers(), LOCATION.as_str()).ok_or(RegistryClientError::NoLocation)?;
-        let mut url = response.url().join(&location).map_err(|_| RegistryClientError::NoLocation)?;
+        let mut url = self.base.join(&location).map_err(|_| RegistryClientError::NoLocation)?;
         url.query_pairs_mut().append_pair("digest", &blob.digest.to_string());
-        let finish = self.http.put(url).header(CONTENT_TYPE, "application/octet-stream").body(blob.bytes.clone());
-        send("finishing an upload", finish, StatusCode::CREATED).await?;
+        let finish = Request::put(url.as_str()).header(CONTENT_TYPE, "application/octet-stream");
+        self.send("finishing an upload", finish, Some(blob), StatusCode::CREATED).await?;
         Ok(())
     }
 
@@ -123,11 +130,11 @@ impl RegistryClient {
         tag: &str,
         expected: &DemoBlob,
     ) -> Result<PullResult, RegistryClientError> {
-        let request = self.http.get(self.url(&format!("{repo}/manifests/{tag}"))?).header(ACCEPT, MANIFEST_TYPE);
-        let response = send("pulling a manifest", request, StatusCode::OK).await?;
+        let request = Request::get(self.url(&format!("{repo}/manifests/{tag}"))?).header(ACCEPT, MANIFEST_TYPE);
+        let response = self.send("pulling a manifest", request, None, StatusCode::OK).await?;
         let (source, warning) =
             (header_text(response.headers(), SOURCE), header_text(response.headers(), WARNING.as_str()));
-        let bytes: Bytes = response.bytes().await?;
+        let bytes: Bytes = response.into_body();
         let actual = Digest::sha256_of(&bytes);
         if actual != expected.digest || bytes != expected.bytes {
             return Err(digest_mismatch(&expected.digest, &actual));
@@ -140,40 +147,40 @@ impl RegistryClient {
     /// # Errors
     /// See [`RegistryClientError`].
     pub(crate) async fn pull_blob(&self, repo: &str, digest: &Digest) -> Result<PullResult, RegistryClientError> {
-        let request = self.http.get(self.url(&format!("{repo}/blobs/{digest}"))?);
-        let response = send("pulling a blob", request, StatusCode::OK).await?;
+        let request = Request::get(self.url(&format!("{repo}/blobs/{digest}"))?);
+        let response = self.send("pulling a blob", request, None, StatusCode::OK).await?;
         let source = header_text(response.headers(), SOURCE);
-        let (mut hasher, mut bytes) = (Hasher::new(Algorithm::Sha256), 0);
-        let mut stream = response.bytes_stream();
-        while let Some(chunk) = stream.next().await {
-            let chunk = chunk?;
-            hasher.update(&chunk);
-            bytes += chunk.len();
-        }
-        let actual = hasher.finish();
+        let (actual, bytes) = (Digest::sha256_of(response.body()), response.body().len());
         if actual != *digest {
             return Err(digest_mismatch(digest, &actual));
         }
         Ok(PullResult { bytes, source, warning: None })
     }
 
-    fn url(&self, path: &str) -> Result<Url, RegistryClientError> {
-        self.base.join(path).map_err(|_| RegistryClientError::NoLocation)
+    async fn send(
+        &self,
+        operation: &str,
+        request: Builder,
+        body: Option<&DemoBlob>,
+        expected: StatusCode,
+    ) -> Result<Response<Bytes>, RegistryClientError> {
+        let body = body.map(|blob| blob.bytes.clone()).unwrap_or_default();
+        let request = request.body(body).map_err(|_| RegistryClientError::NoLocation)?;
+        let response = self.http.send(request, TIMEOUT, MAX_BYTES).await?;
+        if response.status() == expected {
+            return Ok(response);
+        }
+        let body = String::from_utf8_lossy(response.body()).chars().take(300).collect();
+        Err(RegistryClientError::Status { operation: operation.to_owned(), status: response.status(), body })
+    }
+
+    fn url(&self, path: &str) -> Result<String, RegistryClientError> {
+        self.base.join(path).map(String::from).map_err(|_| RegistryClientError::NoLocation)
     }
 }
 
 fn digest_mismatch(expected: &Digest, actual: &Digest) -> RegistryClientError {
     RegistryClientError::DigestMismatch { expected: expected.to_string(), actual: actual.to_string() }
-}
-
-async fn send(operation: &str, request: RequestBuilder, expected: StatusCode) -> Result<Response, RegistryClientError> {
-    let response = request.send().await?;
-    let status = response.status();
-    if status == expected {
-        return Ok(response);
-    }
-    let body = response.text().await.unwrap_or_default().chars().take(300).collect();
-    Err(RegistryClientError::Status { operation: operation.to_owned(), status, body })
 }
 
 fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {

@@ -21,6 +21,7 @@ use hyper_util::server::conn::auto::Builder;
 use portolan_oci::{ByteRanges, Digest, RepoName};
 use portolan_registry::{ChunkHeaders, Registry, WriteOrigin};
 use portolan_replication::{DirectContent, SendableFile};
+use portolan_testing::plain_http::http_builder;
 use portolan_testing::{Cluster, Setup, TIMEOUT};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use rustix::fs::{Advice, fadvise};
@@ -215,7 +216,7 @@ async fn responses_have_the_requested_bytes_in_order() {
     }
     assert!(rest.is_empty(), "{} bytes behind the last response", rest.len());
     // HTTP/2 has frames of its own.
-    let http2 = reqwest::Client::builder().http2_prior_knowledge().build().unwrap();
+    let http2 = http_builder().http2_prior_knowledge().build().unwrap();
     let response = http2.get(format!("http://{}/whole/0-1", server.address)).send().await.unwrap();
     assert_eq!(response.status().as_u16(), 501);
     server.stop().await;

@@ -10,7 +10,7 @@ struct Engine {
     folders: &'static [&'static str],
 }
 
-const ENGINES: [Engine; 9] = [
+const ENGINES: [Engine; 10] = [
     Engine { name: "rocksdb", folders: &["node/store"] },
     Engine { name: "openraft", folders: &["node/consensus"] },
     Engine { name: "axum", folders: &["node/api"] },
@@ -20,6 +20,8 @@ const ENGINES: [Engine; 9] = [
     Engine { name: "tracing-opentelemetry", folders: &["node/trace"] },
     Engine { name: "ldap3", folders: &["node/directory"] },
     Engine { name: "argon2", folders: &["node/auth"] },
+    // Outside `https`, only tests use it.
+    Engine { name: "reqwest", folders: &["node/https", "node/api", "node/testing", "chaos-tests", "benches"] },
     Engine { name: "object-store", folders: &["node/backup"] },
 ];
 
