@@ -250,10 +250,12 @@ async fn report(program: &Path, api: &Api, arguments: &[&str]) -> Result<Value> 
         ["settings.toml", "report.json", "openapi.json"].map(|name| folder.path().join(name));
     std::fs::write(&settings, SETTINGS)?;
     let mut described = api.description.clone();
-    described["components"]["parameters"]["Node"]["schema"] = json!({"enum": ["us-east-2", "us-east-3"]});
     // It also learns the names of the nodes from responses, and would remove the one that it tests.
     let paths = described["paths"].as_object_mut().ok_or("no paths are described")?;
     paths.remove(REMOVE);
+    for (_, item) in paths.iter_mut().filter(|(path, _)| path.starts_with("/api/v1/nodes/")) {
+        item["parameters"][1]["schema"] = json!({"enum": ["us-east-2", "us-east-3"]});
+    }
     // After a change of the mode or of the keys, the other requests would be refused. Recoveries and drills restart
     // nodes. The tests of the API crate send requests about deletion and about tags of the past.
     let is_excluded = |tag: &Value| tag == "access" || tag == "deletion" || tag == "recovery";

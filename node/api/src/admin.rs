@@ -1,154 +1,155 @@
-//! `/api/v1/`: state and settings of the cluster.
+//! `/api/v1/`: finds the endpoint of a request.
 
 use crate::call::AuthorizedRequest;
+use crate::endpoint::{AdminRight, AnyEndpoint, BoundHandler, EndpointSubject, SubjectScope};
 use crate::errors::ApiError;
-use crate::listing::{JSON, json};
-use crate::route::RouteError;
-use crate::{
-    access, audit, backup, bandwidth, catalog, device, drill, gc, history, holds, images, leader, lifecycle, nodes,
-    openapi, past_tags, principals, providers, recovery, repos, roles, scrub, tokens, trust, upgrade, usage,
-};
+use crate::query::{Query, segments};
+use crate::route::{RouteError, is_read};
+use crate::{endpoints, headers};
 use axum::body::Body;
-use futures::FutureExt;
-use http::Response;
-use portolan_auth::AdminResource;
-use portolan_registry::PrincipalKind;
+use http::{Method, Response};
+use portolan_auth::{Action, AdminAudit, Identity, Need, Who};
+use portolan_registry::TrashTarget;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
-pub(crate) async fn read(call: AuthorizedRequest, resource: AdminResource) -> Result<Response<Body>, ApiError> {
-    // The slot is held until the report is complete.
-    let _slot = if is_expensive(resource) { Some(call.transfers.reports.take().await?) } else { None };
-    match resource {
-        AdminResource::Cluster => Ok(json(&call.registry.reports.cluster()?, JSON)),
-        AdminResource::Leader => leader::read(&call),
-        AdminResource::Upgrade => upgrade::read(call).boxed().await,
-        AdminResource::Nodes => nodes::list(&call),
-        AdminResource::Node => nodes::show(&call),
-        AdminResource::NodeChange(_)
-        | AdminResource::TrustChange(_)
-        | AdminResource::RotateKeys
-        | AdminResource::DeviceLogin
-        | AdminResource::DeviceToken
-        | AdminResource::GcRun
-        | AdminResource::GcPause
-        | AdminResource::GcRestore
-        | AdminResource::Purge => Err(RouteError::Method { allow: "POST" }.into()),
-        AdminResource::Voters => nodes::voters(&call),
-        AdminResource::Tokens => tokens::list(&call),
-        AdminResource::Token => tokens::show(&call),
-        AdminResource::Trust => trust::read(&call),
-        AdminResource::Repos => repos::read(call).boxed().await,
-        AdminResource::Replication => images::status(call).boxed().await,
-        AdminResource::Wait => images::wait(call).boxed().await,
-        AdminResource::History => history::read(call).boxed().await,
-        AdminResource::Rpo => Ok(json(&*call.registry.reports.rpo().await?, JSON)),
-        AdminResource::Bandwidth => bandwidth::read(call).boxed().await,
-        AdminResource::OpenApi => Ok(openapi::description()),
-        AdminResource::Access => access::read(&call),
-        AdminResource::Users => principals::list(call, PrincipalKind::User).boxed().await,
-        AdminResource::User => principals::show(call, PrincipalKind::User).boxed().await,
-        AdminResource::Robots => principals::list(call, PrincipalKind::Robot).boxed().await,
-        AdminResource::Robot => principals::show(call, PrincipalKind::Robot).boxed().await,
-        AdminResource::Groups => principals::list(call, PrincipalKind::Group).boxed().await,
-        AdminResource::Group => principals::show(call, PrincipalKind::Group).boxed().await,
-        AdminResource::Secrets => Err(RouteError::Method { allow: principals::SECRETS }.into()),
-        AdminResource::Roles => roles::list(call).boxed().await,
-        AdminResource::Explain => roles::explain(call).boxed().await,
-        AdminResource::Providers => providers::list(&call),
-        AdminResource::Provider => providers::show(&call),
-        AdminResource::Audit => audit::read(call).boxed().await,
-        AdminResource::AuditHeads => audit::heads(&call),
-        AdminResource::Gc => gc::status(call).boxed().await,
-        AdminResource::GcExplain => gc::explain(call).boxed().await,
-        AdminResource::Usage => usage::read(call).boxed().await,
-        AdminResource::Lifecycle => lifecycle::read(call).boxed().await,
-        AdminResource::Holds => holds::list(call).boxed().await,
-        AdminResource::Search => catalog::search(call).boxed().await,
-        AdminResource::Folders => catalog::folders(call).boxed().await,
-        AdminResource::Tags => catalog::tags(call).boxed().await,
-        AdminResource::Images => catalog::details(call).boxed().await,
-        AdminResource::Backup => backup::read(call).boxed().await,
-        AdminResource::Recovery => recovery::read(call).boxed().await,
-        AdminResource::PastTags => past_tags::read(call).boxed().await,
-        AdminResource::Decisions => recovery::read_decisions(call).boxed().await,
-        AdminResource::Scrub => scrub::read(call).boxed().await,
-        AdminResource::Drill => drill::read(&call),
+/// The operations of one path.
+#[derive(Default)]
+pub(crate) struct AdminPath {
+    endpoints: Vec<&'static dyn AnyEndpoint>,
+    /// Value of the `Allow` header.
+    pub(crate) allow: String,
+}
+
+/// All paths by their templates. A fixed segment sorts before a variable one, and thus takes precedence.
+pub(crate) static PATHS: LazyLock<BTreeMap<&str, AdminPath>> = LazyLock::new(|| {
+    let mut paths = BTreeMap::<_, AdminPath>::new();
+    for (_, endpoint) in endpoints::all() {
+        let (path, method) = (paths.entry(endpoint.route().path).or_default(), endpoint.route().method);
+        path.allow += if path.endpoints.is_empty() { "" } else { ", " };
+        path.allow += if is_read(method) { "GET, HEAD" } else { method.as_str() };
+        path.endpoints.push(endpoint);
+    }
+    paths
+});
+
+/// A request with its endpoint and its subject.
+pub(crate) struct AdminRequest {
+    right: AdminRight,
+    scope: SubjectScope,
+    is_secret: bool,
+    /// An unsupported method fails only after the permission check, so that clients without permission do not learn
+    /// which methods a path has.
+    handler: Result<BoundHandler, RouteError>,
+}
+
+/// Routes a request. `rest` is the path after the prefix, still percent-encoded.
+pub(crate) fn route(method: &Method, rest: &str, query: &Query) -> Result<(Action, AdminRequest), RouteError> {
+    let segments = segments(rest);
+    let (_, path) = PATHS.iter().find(|(template, _)| matches(template, &segments)).ok_or(RouteError::NoSuchPath)?;
+    let reads = is_read(method);
+    let mut alike = path.endpoints.iter().filter(|endpoint| is_read(endpoint.route().method) == reads);
+    let endpoint = alike.clone().find(|endpoint| reads || endpoint.route().method == method);
+    let (right, audit) = match endpoint.or(alike.next()) {
+        Some(endpoint) => (endpoint.route().right, endpoint.route().audit),
+        None => {
+            let declared = path.endpoints.iter().find_map(|endpoint| endpoint.route().other_methods);
+            (declared.unwrap_or(if reads { AdminRight::OBSERVERS } else { AdminRight::ADMINS }), AdminAudit::Usual)
+        }
+    };
+    let (mut scope, handler) = match endpoint.map(|endpoint| endpoint.bind(query)) {
+        Some((scope, handler)) => (scope, Ok(handler)),
+        None => {
+            let scope = TrashTarget::of_query(query).map_or(SubjectScope::Invalid, |target| target.scope());
+            (scope, Err(RouteError::Method { allow: &path.allow }))
+        }
+    };
+    // An ambiguous change requires a role in the cluster, although its handler would ignore one of the two.
+    if !reads && query.get("image").is_some() && query.get("prefix").is_some() {
+        scope = SubjectScope::Cluster;
+    }
+    let need = if let AdminRight::Fixed(need) = right { need } else { Need::Handler };
+    let action = if reads { Action::ReadAdmin { need, audit } } else { Action::ChangeAdmin { need, audit } };
+    let is_secret = endpoint.is_some_and(|endpoint| endpoint.route().is_secret);
+    Ok((action, AdminRequest { right, scope, is_secret, handler }))
+}
+
+/// Whether a path has the form of a template. Paths contain no repository names, so an escaped slash matches nothing.
+fn matches(template: &str, segments: &[Cow<'_, str>]) -> bool {
+    let fits = |(word, segment): (&str, &Cow<'_, str>)| {
+        word == segment || (word.starts_with('{') && !segment.is_empty() && !segment.contains('/'))
+    };
+    template.split('/').count() == segments.len() && template.split('/').zip(segments).all(fits)
+}
+
+impl AdminRequest {
+    /// The need that follows from the subject. The admin token has no roles, but may use all repositories here.
+    pub(crate) fn need(&self, identity: &Identity) -> Option<Need<'_>> {
+        let is_checked = matches!(self.right, AdminRight::OnSubject { .. }) && !matches!(identity.who, Who::AdminToken);
+        is_checked.then(|| self.right.need(&self.scope))
+    }
+
+    pub(crate) async fn handle(self, call: AuthorizedRequest) -> Result<Response<Body>, ApiError> {
+        let response = self.handler?(call).await?;
+        Ok(if self.is_secret { headers::unstored(response) } else { response })
     }
 }
 
-/// Whether a report reads so much that only a few may run at the same time. Every client may request these.
-const fn is_expensive(resource: AdminResource) -> bool {
-    matches!(
-        resource,
-        AdminResource::Repos
-            | AdminResource::Replication
-            | AdminResource::Rpo
-            | AdminResource::GcExplain
-            | AdminResource::Usage
-            | AdminResource::Holds
-            | AdminResource::Search
-            | AdminResource::Folders
-            | AdminResource::Tags
-            | AdminResource::Images
-            | AdminResource::PastTags
-    )
-}
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{Method, Query, SubjectScope, route};
+    use crate::endpoints::nodes::DRAIN_NODE;
 
-/// Handles all methods except GET and HEAD. Unsupported ones are refused here, after the permission check.
-pub(crate) async fn change(call: AuthorizedRequest, resource: AdminResource) -> Result<Response<Body>, ApiError> {
-    match resource {
-        AdminResource::Repos => repos::change(call).boxed().await,
-        AdminResource::Bandwidth => bandwidth::change(call).boxed().await,
-        AdminResource::Leader => leader::change(call).boxed().await,
-        AdminResource::Upgrade => upgrade::change(call).boxed().await,
-        AdminResource::NodeChange(action) => nodes::change(call, action).boxed().await,
-        AdminResource::Voters => nodes::set_voters(call).boxed().await,
-        AdminResource::Tokens => tokens::create(call).boxed().await,
-        AdminResource::Token => tokens::remove(call).boxed().await,
-        AdminResource::TrustChange(action) => trust::change(call, action).boxed().await,
-        AdminResource::Access => access::change(call).boxed().await,
-        AdminResource::RotateKeys => access::rotate_keys(call).boxed().await,
-        AdminResource::Users => principals::create(call, PrincipalKind::User).boxed().await,
-        AdminResource::User => principals::change(call, PrincipalKind::User).boxed().await,
-        AdminResource::Robots => principals::create(call, PrincipalKind::Robot).boxed().await,
-        AdminResource::Robot => principals::change(call, PrincipalKind::Robot).boxed().await,
-        AdminResource::Groups => principals::create(call, PrincipalKind::Group).boxed().await,
-        AdminResource::Group => principals::change(call, PrincipalKind::Group).boxed().await,
-        AdminResource::Secrets => principals::secrets(call).boxed().await,
-        AdminResource::Roles => roles::change(call).boxed().await,
-        AdminResource::Provider => providers::change(call).boxed().await,
-        AdminResource::DeviceLogin => device::begin_device(call).boxed().await,
-        AdminResource::DeviceToken => device::poll_device(call).boxed().await,
-        AdminResource::GcRun => gc::run(call).boxed().await,
-        AdminResource::GcPause => gc::pause(call).boxed().await,
-        AdminResource::GcRestore => gc::restore(call).boxed().await,
-        AdminResource::Purge => gc::purge(call).boxed().await,
-        AdminResource::Lifecycle => lifecycle::change(call).boxed().await,
-        AdminResource::Holds => holds::change(call).boxed().await,
-        AdminResource::Recovery => recovery::change(call).boxed().await,
-        AdminResource::PastTags => past_tags::change(call).boxed().await,
-        AdminResource::Decisions => recovery::change_decisions(call).boxed().await,
-        AdminResource::Backup => backup::change(call).boxed().await,
-        AdminResource::Scrub => scrub::change(call).boxed().await,
-        AdminResource::Drill => drill::change(call).boxed().await,
-        AdminResource::Cluster
-        | AdminResource::Nodes
-        | AdminResource::Node
-        | AdminResource::Trust
-        | AdminResource::Replication
-        | AdminResource::Wait
-        | AdminResource::History
-        | AdminResource::Rpo
-        | AdminResource::OpenApi
-        | AdminResource::Explain
-        | AdminResource::Providers
-        | AdminResource::Audit
-        | AdminResource::AuditHeads
-        | AdminResource::Gc
-        | AdminResource::GcExplain
-        | AdminResource::Usage
-        | AdminResource::Search
-        | AdminResource::Folders
-        | AdminResource::Tags
-        | AdminResource::Images => Err(RouteError::Method { allow: "GET, HEAD" }.into()),
+    #[test]
+    fn a_variable_segment_is_one_name() {
+        let exists = |path| route(&Method::GET, path, &Query::default()).is_ok();
+        assert!(exists("nodes/eu-1/drain") && exists("users/alice@example.org"));
+        for path in ["repos/team", "nodes/", "nodes//drain", "nodes/eu-1/", "nodes/eu-1/drain/x", "nodes/a%2Fdrain"] {
+            assert!(!exists(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn the_values_of_a_client_cannot_select_another_operation() {
+        let target = DRAIN_NODE.route.target(&[("with", "{name}&x"), ("name", "a/remove?"), ("dry_run", "true")]);
+        assert_eq!(target, "/api/v1/nodes/a%2Fremove%3F/drain?with=%7Bname%7D%26x&dry_run=true");
+    }
+
+    #[test]
+    fn the_query_names_the_repository_whose_role_is_needed() {
+        for (request, query, expected) in [
+            ("GET repos", "", None),
+            ("GET repos", "name=team/app&prefix=other", Some("team/app")),
+            ("GET repos", "prefix=team%2Fapp%2F", Some("team/app")),
+            ("GET repos", "prefix=", None),
+            ("GET repos", "name=", None),
+            ("GET replication", "image=team/app:v1", Some("team/app")),
+            ("GET replication", "image=TEAM", None),
+            ("GET replication", "name=team/app", None),
+            ("GET lifecycle", "name=team/app&prefix=other", Some("other")),
+            ("GET usage", "name=team/app", None),
+            ("GET holds", "prefix=team&image=secret/x:1", Some("team")),
+            ("GET gc/explain", "image=team/app:v1", Some("team/app")),
+            ("GET gc/explain", "name=team/app", Some("team/app")),
+            ("GET gc/explain", "prefix=team/app", None),
+            ("GET gc/explain", "image=team/app:v1&digest=sha256:00", None),
+            ("GET tags", "image=secret/x:1&repo=team/app&repo=secret/x", Some("team/app")),
+            ("GET tags", "image=team/app:v1", None),
+            ("GET images", "repo=team/app&image=secret/x:1", Some("secret/x")),
+            ("POST purge", "prefix=team", Some("team")),
+            ("POST purge", "prefix=", None),
+            ("POST purge", "image=team/app:v1", Some("team/app")),
+            ("POST purge", "image=team/app:v1&prefix=team/app", None),
+            ("PUT repos", "image=secret/x&prefix=team", None),
+            ("PUT repos", "image=team/app:v1", None),
+            ("PUT repos", "name=team", None),
+        ] {
+            let (method, path) = request.split_once(' ').unwrap();
+            let scope = route(&method.parse().unwrap(), path, &Query::parse(query)).unwrap().1.scope;
+            let repo = if let SubjectScope::Repository(repo) = &scope { Some(repo.as_str()) } else { None };
+            assert_eq!(repo, expected, "{request}?{query}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use crate::query::{Query, segments};
 use crate::route::reference;
 use http::request::Parts;
 use http::{StatusCode, Uri};
-use portolan_auth::{AccessDenied, Action, AdminResource, Identity, Need};
+use portolan_auth::{AccessDenied, Action, AdminAudit, Identity, Need};
 use portolan_registry::{AuditDecision, AuditEvent, DecisionKind, Role};
 use std::fmt::Write;
 use std::sync::{Arc, OnceLock};
@@ -86,17 +86,13 @@ impl<R: Fn(AuditEvent)> PendingEvent<R> {
             Action::Base if is_valid => return None,
             Action::AppendUpload { .. } | Action::ReadUpload { .. } => return None,
             Action::StartUpload { .. } | Action::MountBlob { .. } => RecordedEnds::Created,
-            // Programs read reports all the time. `portolan audit --follow` would even record itself. A backup has all
-            // secrets that the cluster stores.
-            Action::ReadAdmin { resource }
-                if is_valid
-                    && event.decision.kind() == DecisionKind::Allowed
-                    && !matches!(resource, AdminResource::Backup) =>
+            // Programs read reports all the time. `portolan audit --follow` would even record itself.
+            Action::ReadAdmin { audit: AdminAudit::Usual, .. }
+                if is_valid && event.decision.kind() == DecisionKind::Allowed =>
             {
                 RecordedEnds::Denied
             }
-            // Clients ask every few seconds whether the person has signed in.
-            Action::ChangeAdmin { resource: AdminResource::DeviceToken } if is_valid => RecordedEnds::Described,
+            Action::ChangeAdmin { audit: AdminAudit::Described, .. } if is_valid => RecordedEnds::Described,
             _ => RecordedEnds::All,
         };
         Some(Self { event: Some(event), detail: detail.clone(), recorded, record })
@@ -221,12 +217,16 @@ fn needed_role(action: &Action) -> Option<Role> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{AuditDetail, DETAIL_BYTES, PendingEvent, describe};
+    use super::{AuditDetail, DETAIL_BYTES, PendingEvent, Query, describe};
     use crate::client_info::ClientInfo;
     use http::{Request, StatusCode};
-    use portolan_auth::{AccessDenied, Action, AdminResource, Defect, Identity, Permission};
+    use portolan_auth::{AccessDenied, Action, Defect, Identity, Permission};
     use portolan_registry::{AuditDecision, AuditEvent, DecisionKind, Role};
     use std::cell::RefCell;
+
+    fn admin(method: &str, path: &str) -> Action {
+        crate::admin::route(&method.parse().unwrap(), path, &Query::default()).unwrap().0
+    }
 
     fn allowed(action: &Action, target: &str, identity: Identity) -> AuditEvent {
         permitted(action, target, identity, None)
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn reads_of_reports_are_recorded_only_if_they_are_refused() {
-        let action = Action::ReadAdmin { resource: AdminResource::Audit };
+        let action = admin("GET", "audit");
         let forbidden = || AccessDenied::Forbidden { needed: Role::Auditor };
         let valid = Identity::anonymous;
         let wrong = || Identity { defect: Some(Defect::Wrong), ..Identity::anonymous() };
@@ -301,14 +301,14 @@ mod tests {
 
     #[test]
     fn reads_for_backups_are_recorded() {
-        let action = Action::ReadAdmin { resource: AdminResource::Backup };
+        let action = admin("GET", "backup");
         let event = permitted(&action, "/api/v1/backup", Identity::anonymous(), None);
         assert!(recorded(event, &action, &AuditDetail::default(), Some((200, None))).is_some());
     }
 
     #[test]
     fn of_a_sign_in_on_another_device_only_the_end_is_recorded() {
-        let action = Action::ChangeAdmin { resource: AdminResource::DeviceToken };
+        let action = admin("POST", "login/device/token");
         let refused = || AccessDenied::SignIn { scope: None, defect: None };
         for (outcome, end, expected) in [
             (None, Some((200, None)), None),
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn a_change_is_described_by_its_parameters_or_its_body() {
-        let action = Action::ChangeAdmin { resource: AdminResource::Roles };
+        let action = admin("PUT", "roles");
         let target = "/api/v1/roles?prefix=team%2Fapp&principal=ci&token=s3cret";
         let event = || allowed(&action, target, Identity::admin_token());
         assert_eq!((event().repo.as_deref(), event().action), (Some("roles"), "admin.change"));

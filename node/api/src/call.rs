@@ -2,7 +2,6 @@
 
 use crate::audit_event::AuditDetail;
 use crate::concurrency::ConcurrencyLimits;
-use crate::errors::ApiError;
 use crate::external_url::external_url;
 use crate::query::Query;
 use axum::body::Body;
@@ -36,20 +35,6 @@ impl AuthorizedRequest {
     /// `None` if the header is missing or not text.
     pub(crate) fn header(&self, name: &HeaderName) -> Option<&str> {
         self.parts.headers.get(name).and_then(|value| value.to_str().ok())
-    }
-
-    /// A query parameter that is `true` or `false`. Without it, `false` applies.
-    pub(crate) fn flag(&self, key: &'static str) -> Result<bool, ApiError> {
-        match self.query.get(key) {
-            None | Some("false") => Ok(false),
-            Some("true") => Ok(true),
-            Some(_) => Err(ApiError::Query { key, reason: "must be true or false".to_owned() }),
-        }
-    }
-
-    /// A query parameter that the request must have. `advice` says what to give.
-    pub(crate) fn required(&self, key: &'static str, advice: &str) -> Result<&str, ApiError> {
-        self.query.get(key).ok_or_else(|| ApiError::Query { key, reason: format!("is missing; {advice}") })
     }
 
     /// The URL at which the client reaches this registry, such as `https://registry.example.org`, if the host is valid.

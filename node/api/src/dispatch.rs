@@ -1,5 +1,6 @@
 //! Passes a request to its handler: route, identify, permit, handle, record.
 
+use crate::admin::{self, AdminRequest};
 use crate::audit_event::{AuditDetail, PendingEvent, describe};
 use crate::authorize::{identify, permit, refusal};
 use crate::call::AuthorizedRequest;
@@ -12,16 +13,16 @@ use crate::public_api::PublicApi;
 use crate::query::Query;
 use crate::rates::{BytePace, RateLimits};
 use crate::redirect::{redirect, without_extra_slashes};
-use crate::route::{RouteError, admin as admin_route, registry as registry_route};
+use crate::route::{RouteError, registry as registry_route};
 use crate::serve::sendfile::FileLane;
-use crate::{admin, base, blobs, headers, listing, manifests, span, token, uploads};
+use crate::{base, blobs, headers, listing, manifests, span, token, uploads};
 use axum::body::Body;
 use axum::extract::Request;
 use futures::FutureExt;
 use http::request::Parts;
 use http::{Method, Response};
 use http_body::Body as _;
-use portolan_auth::{Access, AccessDenied, Action, AdminResource, Credentials, Identity};
+use portolan_auth::{Access, AccessDenied, Action, AdminAudit, Credentials, Identity};
 use portolan_registry::{AccessChangeError, AccessMode, AuditDecision, ProviderError, RegistryError};
 use std::net::IpAddr;
 use std::pin::pin;
@@ -41,6 +42,9 @@ impl ApiState {
         Self { api, transfers: Arc::new(transfers), rates: Arc::new(rates) }
     }
 }
+
+/// The action of a request, and in the admin API its endpoint.
+type FoundRoute = (Action, Option<Box<AdminRequest>>);
 
 /// Prefix of the distribution API. Some clients append a slash to the paths below it, which are redirected.
 const REGISTRY: &str = "/v2";
@@ -63,14 +67,18 @@ fn answer_unrouted(request: &Request, id: &Arc<str>, path: Option<&str>, error: 
 
 /// Serves the distribution API.
 pub(crate) async fn serve_registry(state: &ApiState, request: Request, context: RequestContext) -> Response<Body> {
-    let mut response = serve(state, request, context, REGISTRY, registry_route).await;
+    let route = |method: &Method, rest: &str, query: &Query| Ok((registry_route(method, rest, query)?, None));
+    let mut response = serve(state, request, context, REGISTRY, route).await;
     response.headers_mut().insert(headers::API_VERSION, http::HeaderValue::from_static("registry/2.0"));
     response
 }
 
 /// Serves the admin API.
 pub(crate) async fn serve_admin(state: &ApiState, request: Request, context: RequestContext) -> Response<Body> {
-    serve(state, request, context, "/api/v1", |method, rest, _| admin_route(method, rest)).await
+    let route = |method: &Method, rest: &str, query: &Query| {
+        admin::route(method, rest, query).map(|(action, admin)| (action, Some(Box::new(admin))))
+    };
+    serve(state, request, context, "/api/v1", route).await
 }
 
 async fn serve(
@@ -78,17 +86,17 @@ async fn serve(
     request: Request,
     context: RequestContext,
     prefix: &str,
-    route: impl Fn(&Method, &str, &Query) -> Result<Action, RouteError>,
+    route: impl Fn(&Method, &str, &Query) -> Result<FoundRoute, RouteError>,
 ) -> Response<Body> {
     let RequestContext { id, client, meter } = context;
-    let (action, query) = match find_action(&request, &id.0, prefix, route) {
+    let ((action, admin), query) = match find_action(&request, &id.0, prefix, route) {
         Ok(found) => found,
         Err(response) => return response,
     };
     let subject = Arc::new(RequestSubject::of(&action));
     let mut span = span::begin(&request, &id.0, Some(&subject));
     let (parts, body) = request.into_parts();
-    let request = RoutedRequest { action, subject, query, parts, body, client, meter };
+    let request = RoutedRequest { action, admin, subject, query, parts, body, client, meter };
     let answering = pin!(Some(answer(state, request, &id.0)));
     let answered = span.run(answering).await;
     let response =
@@ -101,8 +109,8 @@ fn find_action(
     request: &Request,
     id: &Arc<str>,
     prefix: &str,
-    route: impl Fn(&Method, &str, &Query) -> Result<Action, RouteError>,
-) -> Result<(Action, Query), Response<Body>> {
+    route: impl Fn(&Method, &str, &Query) -> Result<FoundRoute, RouteError>,
+) -> Result<(FoundRoute, Query), Response<Body>> {
     let query = Query::of(request.uri());
     let path = request.uri().path();
     let action_at = |path: &str| route(request.method(), below(prefix, path), &query);
@@ -119,6 +127,7 @@ fn find_action(
 /// A request with its action and its client.
 struct RoutedRequest {
     action: Action,
+    admin: Option<Box<AdminRequest>>,
     subject: Arc<RequestSubject>,
     query: Query,
     parts: Parts,
@@ -138,7 +147,7 @@ async fn answer(state: &ApiState, mut request: RoutedRequest, id: &str) -> Resul
     let (action, parts, client) = (&request.action, &request.parts, &*request.client);
     let sender = (parts, client);
     let identity = identify(registry, action, sender, form).await?;
-    let permission = match permit(registry, &identity, action, &request.query).await {
+    let permission = match permit(registry, &identity, action, request.admin.as_deref()).await {
         Ok(permission) => permission,
         Err(RegistryError::Denied(denied)) => {
             // A client without credentials repeats the request with a token.
@@ -156,9 +165,8 @@ async fn answer(state: &ApiState, mut request: RoutedRequest, id: &str) -> Resul
         }
         Err(error) => return Err(error.into()),
     };
-    // The change of the mode itself is recorded as well, whatever the mode was.
     let is_audited = registry.access.mode() != AccessMode::Open
-        || matches!(action, Action::ChangeAdmin { resource: AdminResource::Access });
+        || matches!(action, Action::ChangeAdmin { audit: AdminAudit::InEveryMode, .. });
     let (detail, is_public) = (AuditDetail::default(), permission.is_public);
     let event = if is_audited {
         let event = describe(action, parts, client, id, (&identity, AuditDecision::Allowed(permission)));
@@ -197,7 +205,7 @@ fn handle_permitted(
     is_public: bool,
     detail: AuditDetail,
 ) -> impl Future<Output = Result<Response<Body>, ApiError>> {
-    let RoutedRequest { action, subject, query, parts, body, client, meter } = request;
+    let RoutedRequest { action, admin, subject, query, parts, body, client, meter } = request;
     meter.set_subject(subject);
     let (registry, transfers) = (Arc::clone(&state.api.registry), Arc::clone(&state.transfers));
     let https = state.api.https;
@@ -224,8 +232,10 @@ fn handle_permitted(
             Action::AppendUpload { repo, session } => uploads::append(call, repo, &session).boxed().await,
             Action::FinishUpload { repo, session } => uploads::finish(call, repo, &session).boxed().await,
             Action::CancelUpload { repo, session } => uploads::cancel(call, repo, &session).boxed().await,
-            Action::ReadAdmin { resource } => admin::read(call, resource).boxed().await,
-            Action::ChangeAdmin { resource } => admin::change(call, resource).boxed().await,
+            Action::ReadAdmin { .. } | Action::ChangeAdmin { .. } => {
+                let admin = admin.ok_or(RouteError::NoSuchPath)?;
+                admin.handle(call).boxed().await
+            }
         };
         Ok(response?.map(|body| pace.slow(body)))
     }

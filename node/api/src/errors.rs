@@ -89,6 +89,11 @@ pub enum ApiError {
 }
 
 impl ApiError {
+    /// The error for a missing query parameter. `advice` says what to give.
+    pub(crate) fn missing(key: &'static str, advice: &str) -> Self {
+        Self::Query { key, reason: format!("is missing; {advice}") }
+    }
+
     /// Returns [`Self::NoMajority`] instead of an error that a lost majority has caused.
     pub(crate) fn explained(self, registry: &Registry) -> Self {
         use RegistryError as E;

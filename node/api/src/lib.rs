@@ -1,4 +1,4 @@
-//! The HTTP layer: the registry API, the admin API, the web console and health. No other crate uses axum.
+//! The HTTP layer: the registry API, the admin API and health. Only this crate and the pages in `console` use axum.
 //!
 //! The path of a request:
 //!
@@ -21,9 +21,7 @@
 //!
 //! In reading order: `public_api`, `route`, `query` and `redirect`, `dispatch`, `authorize`, `challenge`,
 //! `external_url`, `rates` and `audit_event`, `call`, the handlers (`base`, `token`, `manifests`, `blobs`, `uploads`,
-//! `listing`, `admin` with `repos`, `images`, `catalog`, `history`, `lifecycle`, `usage`, `gc`, `holds`, `bandwidth`,
-//! `leader`, `upgrade`, `nodes`, `tokens`, `trust`, `access`, `principals`, `roles`, `providers`, `audit`, `backup`,
-//! `past_tags`, `scrub`, `drill`, `recovery`, `json_body` and `openapi`, and `sign_in` with `cookie`), `console`,
+//! `listing`, and `admin` with `endpoint`, `endpoints`, `json_body` and `openapi`), `cookie`,
 //! `request_body`, `errors`, `headers`, `body` and `multipart`, `concurrency`, `middleware` with `client_info`,
 //! `proxy_network`, `meter`, `request_metrics`, `request_log` and `span`, `health`, `service`, `public_service` with
 //! `cors`, `ops`, `starting`, `incoming`, `serve` with `connections`, `activity`, `connection_traffic`, `stall`,
@@ -32,19 +30,14 @@
 // The futures of the use cases are nested deeply.
 #![recursion_limit = "256"]
 
-mod access;
 mod activity;
 mod admin;
-mod audit;
 mod audit_event;
 pub mod authorize;
-mod backup;
-mod bandwidth;
 mod base;
 mod blobs;
 mod body;
 mod call;
-mod catalog;
 mod challenge;
 pub mod client_info;
 pub mod concurrency;
@@ -53,59 +46,42 @@ mod connections;
 pub mod cookie;
 mod cors;
 mod deferred;
-mod device;
 mod dispatch;
-mod drill;
+pub mod endpoint;
+pub mod endpoints;
 pub mod errors;
 pub mod external_url;
 mod forwarded;
-mod gc;
 pub mod headers;
 mod health;
-mod history;
-mod holds;
-mod images;
 mod incoming;
 mod json_body;
-mod leader;
-mod lifecycle;
 mod linger;
 pub mod listing;
 mod manifests;
 mod meter;
 pub mod middleware;
 mod multipart;
-mod nodes;
+#[cfg(test)]
 mod openapi;
 mod ops;
-mod past_tags;
-mod principals;
-mod providers;
 mod proxy_network;
 pub mod public_api;
 mod public_service;
 pub mod query;
 mod rates;
-mod recovery;
 mod redirect;
-mod repos;
 pub mod request_body;
 mod request_log;
 mod request_metrics;
-mod roles;
 mod route;
-mod scrub;
 mod serve;
 mod service;
 mod span;
 mod stall;
 mod starting;
 mod token;
-mod tokens;
-mod trust;
-mod upgrade;
 mod uploads;
-mod usage;
 
 pub use incoming::{AcceptedConnection, ConnectionIo, tcp_incoming};
 pub use listing::ReportAge;

@@ -96,7 +96,7 @@ pub(crate) async fn referrers(
 }
 
 /// Parses the `n` and `last` parameters. `limits.page_entries` is the default and the maximum of `n`.
-pub(crate) fn page(call: &AuthorizedRequest) -> Result<PageRequest, ApiError> {
+fn page(call: &AuthorizedRequest) -> Result<PageRequest, ApiError> {
     let limit = call.registry.config().limits.page_entries.max(1);
     Ok(PageRequest::parse(call.query.get("n"), call.query.get("last"), limit)?)
 }

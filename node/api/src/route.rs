@@ -7,7 +7,7 @@
 
 use crate::query::{Query, segments};
 use http::Method;
-use portolan_auth::{Action, AdminResource};
+use portolan_auth::Action;
 use portolan_oci::{Digest, ParseError, Reference, RepoName};
 
 /// Why a request has no action.
@@ -56,23 +56,11 @@ pub(crate) fn registry(method: &Method, rest: &str, query: &Query) -> Result<Act
     }
 }
 
-/// The action of a request below `/api/v1/`. Paths there contain no repository names, so an escaped slash matches
-/// nothing.
-pub(crate) fn admin(method: &Method, rest: &str) -> Result<Action, RouteError> {
-    let segments = segments(rest);
-    let has_escaped_slash = segments.iter().any(|segment| segment.contains('/'));
-    let resource = AdminResource::by_path(&segments.join("/")).filter(|_| !has_escaped_slash);
-    let resource = resource.ok_or(RouteError::NoSuchPath)?;
-    // The handler refuses unsupported methods, after the permission check: clients without permission do not learn
-    // which methods a resource has.
-    Ok(if is_read(method) { Action::ReadAdmin { resource } } else { Action::ChangeAdmin { resource } })
-}
-
 fn repo(segments: &[&str]) -> Result<RepoName, RouteError> {
     Ok(segments.join("/").parse()?)
 }
 
-fn is_read(method: &Method) -> bool {
+pub(crate) fn is_read(method: &Method) -> bool {
     *method == Method::GET || *method == Method::HEAD
 }
 

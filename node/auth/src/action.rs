@@ -1,5 +1,7 @@
 //! Actions: all requests that the API knows.
 
+use crate::need::Need;
+use portolan_meta::row::Role;
 use portolan_oci::{Digest, Reference, RepoName, Tag};
 
 /// A request to `/v2/` or `/api/v1/`, with the parameters of its path and query. HEAD is the same action as GET.
@@ -108,328 +110,22 @@ pub enum Action {
         session: String,
     },
     /// `GET /api/v1/RESOURCE`.
-    ReadAdmin { resource: AdminResource },
+    ReadAdmin { need: Need<'static>, audit: AdminAudit },
     /// Any other method on `/api/v1/RESOURCE`.
-    ChangeAdmin { resource: AdminResource },
+    ChangeAdmin { need: Need<'static>, audit: AdminAudit },
 }
 
-/// A resource of the admin API.
+/// The permitted requests for an operation of the admin API that the audit log records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AdminResource {
-    /// `cluster`: members, voters, the leader, and the lag of each node.
-    Cluster,
-    /// `cluster/leader`: the leader, and transfers of the leadership.
-    Leader,
-    /// `cluster/upgrade`: progress of an upgrade, and its completion.
-    Upgrade,
-    /// `nodes`: the members, what operators want of them, and the voters.
-    Nodes,
-    /// `nodes/NAME`: one member.
-    Node,
-    /// `nodes/NAME/ACTION`: a change of one member.
-    NodeChange(NodeAction),
-    /// `voters`: the voters, and the settings for their selection.
-    Voters,
-    /// `tokens`: the join tokens.
-    Tokens,
-    /// `tokens/ID`: one join token.
-    Token,
-    /// `trust`: the CA of the cluster, and the progress of its replacement.
-    Trust,
-    /// `trust/ACTION`: a replacement of the CA.
-    TrustChange(TrustAction),
-    /// `repos`: policies by repository prefix.
-    Repos,
-    /// `replication`: the copies of an image, and the missing ones.
-    Replication,
-    /// `wait`: responds when the requested regions have an image.
-    Wait,
-    /// `history`: the moves of a tag.
-    History,
-    /// `rpo`: the blobs that the failure of each region would lose now.
-    Rpo,
-    /// `bandwidth`: bandwidth limits between regions.
-    Bandwidth,
-    /// `openapi.json`: description of the admin API.
-    OpenApi,
-    /// `access`: how the cluster treats requests without the necessary role.
-    Access,
-    /// `access/rotate-keys`: replaces the keys with which the nodes sign tokens.
-    RotateKeys,
-    /// `users`: people.
-    Users,
-    /// `users/NAME`: one person.
-    User,
-    /// `robots`: programs.
-    Robots,
-    /// `robots/NAME`: one program.
-    Robot,
-    /// `groups`: groups of users.
-    Groups,
-    /// `groups/NAME`: one group.
-    Group,
-    /// `secrets`: new and revoked secrets of users and robots.
-    Secrets,
-    /// `roles`: who has which role on which repositories.
-    Roles,
-    /// `roles/explain`: why somebody may do something, or why not.
-    Explain,
-    /// `providers`: the identity providers.
-    Providers,
-    /// `providers/NAME`: one identity provider.
-    Provider,
-    /// `audit`: the audit log of this node.
-    Audit,
-    /// `audit/heads`: the committed heads of the audit logs of all nodes.
-    AuditHeads,
-    /// `login/device`: begins a sign-in on another device.
-    DeviceLogin,
-    /// `login/device/token`: the token of that sign-in, once it is complete.
-    DeviceToken,
-    /// `gc`: the state of the garbage collection, and what waits for it.
-    Gc,
-    /// `gc/run`: removes now what is no longer needed.
-    GcRun,
-    /// `gc/pause`: pauses or resumes the garbage collection.
-    GcPause,
-    /// `gc/explain`: what keeps a blob or an image.
-    GcExplain,
-    /// `gc/restore`: restores images from the trash.
-    GcRestore,
-    /// `purge`: removes images permanently, on all nodes.
-    Purge,
-    /// `usage`: the size of repositories.
-    Usage,
-    /// `lifecycle`: retention, immutable tags, quota and restore window by repository prefix.
-    Lifecycle,
-    /// `holds`: protection of images from deletion.
-    Holds,
-    /// `search`: repositories, tags and images with a text in their name or digest.
-    Search,
-    /// `folders`: the folders of repositories below a prefix.
-    Folders,
-    /// `tags`: the tags of a repository with their images.
-    Tags,
-    /// `images`: the parts of an image.
-    Images,
-    /// `backup`: the state and the log of a node, with the hashes of all secrets.
-    Backup,
-    /// `recovery`: the survivors of a lost majority, and the recovery from this node.
-    Recovery,
-    /// `past-tags`: the tags of a moment in the past.
-    PastTags,
-    /// `scrub`: checks all blobs for damage.
-    Scrub,
-    /// Protective decisions that older data has undone.
-    Decisions,
-    /// `drill`: the rehearsal of the failure of a region.
-    Drill,
-}
-
-/// A change of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeAction {
-    /// Move the copies and the vote of the node to other nodes.
-    Drain,
-    /// Cancel a drain or a removal.
-    Undrain,
-    /// Drain the node, then remove it from the cluster.
-    Remove,
-    /// Give the node a vote.
-    Promote,
-    /// Take the vote from the node.
-    Demote,
-    /// Cancel a promotion or a demotion.
-    ResetVote,
-}
-
-/// A change of the CA of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TrustAction {
-    /// Replace the CA by a new one.
-    Rotate,
-    /// Replace the certificates of an operator by those of a CA of the cluster.
-    Adopt,
-    /// Cancel the replacement.
-    Cancel,
-}
-
-impl AdminResource {
-    /// All resources.
-    pub const ALL: [Self; 61] = [
-        Self::Cluster,
-        Self::Leader,
-        Self::Upgrade,
-        Self::Nodes,
-        Self::Node,
-        Self::NodeChange(NodeAction::Drain),
-        Self::NodeChange(NodeAction::Undrain),
-        Self::NodeChange(NodeAction::Remove),
-        Self::NodeChange(NodeAction::Promote),
-        Self::NodeChange(NodeAction::Demote),
-        Self::NodeChange(NodeAction::ResetVote),
-        Self::Voters,
-        Self::Tokens,
-        Self::Token,
-        Self::Trust,
-        Self::TrustChange(TrustAction::Rotate),
-        Self::TrustChange(TrustAction::Adopt),
-        Self::TrustChange(TrustAction::Cancel),
-        Self::Repos,
-        Self::Replication,
-        Self::Wait,
-        Self::History,
-        Self::Rpo,
-        Self::Bandwidth,
-        Self::OpenApi,
-        Self::Access,
-        Self::RotateKeys,
-        Self::Users,
-        Self::User,
-        Self::Robots,
-        Self::Robot,
-        Self::Groups,
-        Self::Group,
-        Self::Secrets,
-        Self::Roles,
-        Self::Explain,
-        Self::Providers,
-        Self::Provider,
-        Self::Audit,
-        Self::AuditHeads,
-        Self::DeviceLogin,
-        Self::DeviceToken,
-        Self::Gc,
-        Self::GcRun,
-        Self::GcPause,
-        Self::GcExplain,
-        Self::GcRestore,
-        Self::Purge,
-        Self::Usage,
-        Self::Lifecycle,
-        Self::Holds,
-        Self::Search,
-        Self::Folders,
-        Self::Tags,
-        Self::Images,
-        Self::Backup,
-        Self::Recovery,
-        Self::PastTags,
-        Self::Scrub,
-        Self::Decisions,
-        Self::Drill,
-    ];
-
-    /// Returns the path below `/api/v1/`. `{name}` stands for a name, `{id}` for the id of a join token.
-    #[must_use]
-    pub const fn path(self) -> &'static str {
-        match self {
-            Self::Cluster => "cluster",
-            Self::Leader => "cluster/leader",
-            Self::Upgrade => "cluster/upgrade",
-            Self::Nodes => "nodes",
-            Self::Node => "nodes/{name}",
-            Self::NodeChange(NodeAction::Drain) => "nodes/{name}/drain",
-            Self::NodeChange(NodeAction::Undrain) => "nodes/{name}/undrain",
-            Self::NodeChange(NodeAction::Remove) => "nodes/{name}/remove",
-            Self::NodeChange(NodeAction::Promote) => "nodes/{name}/promote",
-            Self::NodeChange(NodeAction::Demote) => "nodes/{name}/demote",
-            Self::NodeChange(NodeAction::ResetVote) => "nodes/{name}/reset-vote",
-            Self::Voters => "voters",
-            Self::Tokens => "tokens",
-            Self::Token => "tokens/{id}",
-            Self::Trust => "trust",
-            Self::TrustChange(TrustAction::Rotate) => "trust/rotate",
-            Self::TrustChange(TrustAction::Adopt) => "trust/adopt",
-            Self::TrustChange(TrustAction::Cancel) => "trust/cancel",
-            Self::Repos => "repos",
-            Self::Replication => "replication",
-            Self::Wait => "wait",
-            Self::History => "history",
-            Self::Rpo => "rpo",
-            Self::Bandwidth => "bandwidth",
-            Self::OpenApi => "openapi.json",
-            Self::Access => "access",
-            Self::RotateKeys => "access/rotate-keys",
-            Self::Users => "users",
-            Self::User => "users/{name}",
-            Self::Robots => "robots",
-            Self::Robot => "robots/{name}",
-            Self::Groups => "groups",
-            Self::Group => "groups/{name}",
-            Self::Secrets => "secrets",
-            Self::Roles => "roles",
-            Self::Explain => "roles/explain",
-            Self::Providers => "providers",
-            Self::Provider => "providers/{name}",
-            Self::Audit => "audit",
-            Self::AuditHeads => "audit/heads",
-            Self::DeviceLogin => "login/device",
-            Self::DeviceToken => "login/device/token",
-            Self::Gc => "gc",
-            Self::GcRun => "gc/run",
-            Self::GcPause => "gc/pause",
-            Self::GcExplain => "gc/explain",
-            Self::GcRestore => "gc/restore",
-            Self::Purge => "purge",
-            Self::Usage => "usage",
-            Self::Lifecycle => "lifecycle",
-            Self::Holds => "holds",
-            Self::Search => "search",
-            Self::Folders => "folders",
-            Self::Tags => "tags",
-            Self::Images => "images",
-            Self::Backup => "backup",
-            Self::Recovery => "recovery",
-            Self::PastTags => "past-tags",
-            Self::Scrub => "scrub",
-            Self::Decisions => "recovery/decisions",
-            Self::Drill => "drill",
-        }
-    }
-
-    /// Returns the resource with this path below `/api/v1/`.
-    #[must_use]
-    pub fn by_path(path: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|resource| matches(resource.path(), path))
-    }
-
-    /// Whether even the mode `open` protects the resource: only the admin token and principals with the necessary role
-    /// may read it.
-    #[must_use]
-    pub const fn is_protected(self) -> bool {
-        matches!(
-            self,
-            Self::Users
-                | Self::User
-                | Self::Robots
-                | Self::Robot
-                | Self::Groups
-                | Self::Group
-                | Self::Secrets
-                | Self::Roles
-                | Self::Explain
-                | Self::Providers
-                | Self::Provider
-                | Self::Audit
-                | Self::AuditHeads
-                | Self::Backup
-                | Self::Decisions
-        )
-    }
-}
-
-/// Whether a path has the form of a template.
-fn matches(template: &str, path: &str) -> bool {
-    let (mut expected, mut segments) = (template.split('/'), path.split('/'));
-    loop {
-        match (expected.next(), segments.next()) {
-            (None, None) => return true,
-            (Some("{name}" | "{id}"), Some(name)) if !name.is_empty() => {}
-            (Some(word), Some(segment)) if word == segment => {}
-            _ => return false,
-        }
-    }
+pub enum AdminAudit {
+    /// Changes, unless the mode is `open`.
+    Usual,
+    /// Reads, too.
+    EveryRead,
+    /// Changes, also in the mode `open`.
+    InEveryMode,
+    /// Only those that the handler describes.
+    Described,
 }
 
 /// The permission that an action requires in the mode `open`. In the other modes, [`Action::need`] decides.
@@ -446,6 +142,31 @@ pub enum Access {
 }
 
 impl Action {
+    /// Returns what the action requires in the modes `rehearse` and `enforce`.
+    #[must_use]
+    pub const fn need(&self) -> Need<'_> {
+        match self {
+            Self::IssueToken => Need::Nothing,
+            Self::Base | Self::ListRepositories => Need::SignIn,
+            Self::ListTags { repo }
+            | Self::ListReferrers { repo, .. }
+            | Self::ReadManifest { repo, .. }
+            | Self::ReadBlob { repo, .. } => Need::Repository { repo, role: Role::Reader },
+            Self::PutManifest { repo, .. }
+            | Self::StartUpload { repo }
+            | Self::MountBlob { repo, .. }
+            | Self::ReadUpload { repo, .. }
+            | Self::AppendUpload { repo, .. }
+            | Self::FinishUpload { repo, .. }
+            | Self::CancelUpload { repo, .. }
+            | Self::DeleteTag { repo, .. } => Need::Repository { repo, role: Role::Writer },
+            Self::DeleteManifest { repo, .. } | Self::DeleteBlob { repo, .. } => {
+                Need::Repository { repo, role: Role::Maintainer }
+            }
+            Self::ReadAdmin { need, .. } | Self::ChangeAdmin { need, .. } => *need,
+        }
+    }
+
     /// Returns the required permission.
     #[must_use]
     pub const fn access(&self) -> Access {
@@ -459,7 +180,7 @@ impl Action {
             | Self::ReadManifest { .. }
             | Self::ReadBlob { .. }
             | Self::ReadAdmin { .. }
-            | Self::ChangeAdmin { resource: AdminResource::DeviceLogin | AdminResource::DeviceToken } => Access::Read,
+            | Self::ChangeAdmin { need: Need::Nothing, .. } => Access::Read,
             Self::PutManifest { .. }
             | Self::StartUpload { .. }
             | Self::MountBlob { .. }
@@ -547,7 +268,7 @@ impl Action {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{Access, Action, AdminResource, NodeAction};
+    use super::{Access, Action, AdminAudit, Need, Role};
     use portolan_oci::{Digest, RepoName};
 
     #[test]
@@ -562,24 +283,43 @@ mod tests {
             (Action::StartUpload { repo: repo.clone() }, Access::Write),
             (mount, Access::Write),
             (Action::DeleteBlob { repo, digest }, Access::Delete),
-            (Action::ReadAdmin { resource: AdminResource::Wait }, Access::Read),
-            (Action::ChangeAdmin { resource: AdminResource::Repos }, Access::Administer),
-            (Action::ChangeAdmin { resource: AdminResource::Access }, Access::Administer),
-            (Action::ChangeAdmin { resource: AdminResource::DeviceLogin }, Access::Read),
+            (Action::ReadAdmin { need: Need::Handler, audit: AdminAudit::Usual }, Access::Read),
+            (Action::ChangeAdmin { need: Need::Handler, audit: AdminAudit::Usual }, Access::Administer),
+            (Action::ChangeAdmin { need: Need::Nothing, audit: AdminAudit::Usual }, Access::Read),
         ] {
             assert_eq!(action.access(), access, "{}", action.name());
         }
     }
 
     #[test]
-    fn admin_resources_resolve_by_path() {
-        for resource in AdminResource::ALL {
-            assert_eq!(AdminResource::by_path(resource.path()), Some(resource));
+    fn content_requires_a_role_on_its_repository() {
+        let name: RepoName = "team/app".parse().unwrap();
+        let (repo, digest, session) = (|| name.clone(), Digest::sha256_of(b""), String::new);
+        for (action, role, is_of_session) in [
+            (Action::ListTags { repo: repo() }, Role::Reader, false),
+            (Action::ListReferrers { repo: repo(), subject: digest }, Role::Reader, false),
+            (Action::ReadManifest { repo: repo(), reference: "v1".parse().unwrap() }, Role::Reader, false),
+            (Action::ReadBlob { repo: repo(), digest }, Role::Reader, false),
+            (Action::PutManifest { repo: repo(), reference: "v1".parse().unwrap() }, Role::Writer, false),
+            (Action::StartUpload { repo: repo() }, Role::Writer, false),
+            (Action::MountBlob { repo: repo(), from: Some("x".parse().unwrap()), digest }, Role::Writer, false),
+            (Action::ReadUpload { repo: repo(), session: session() }, Role::Writer, true),
+            (Action::AppendUpload { repo: repo(), session: session() }, Role::Writer, true),
+            (Action::FinishUpload { repo: repo(), session: session() }, Role::Writer, true),
+            (Action::CancelUpload { repo: repo(), session: session() }, Role::Writer, true),
+            (Action::DeleteTag { repo: repo(), tag: "v1".parse().unwrap() }, Role::Writer, false),
+            (Action::DeleteManifest { repo: repo(), digest }, Role::Maintainer, false),
+            (Action::DeleteBlob { repo: repo(), digest }, Role::Maintainer, false),
+        ] {
+            assert_eq!(action.need(), Need::Repository { repo: &name, role }, "{}", action.name());
+            assert_eq!(action.is_of_session(), is_of_session, "{}", action.name());
         }
-        assert_eq!(AdminResource::by_path("nodes/eu-1/drain"), Some(AdminResource::NodeChange(NodeAction::Drain)));
-        assert_eq!(AdminResource::by_path("users/alice@example.org"), Some(AdminResource::User));
-        for path in ["repos/team", "nodes/", "nodes//drain", "nodes/eu-1/", "nodes/eu-1/reboot", "nodes/eu-1/drain/x"] {
-            assert_eq!(AdminResource::by_path(path), None, "{path}");
+        for (action, need) in [
+            (Action::Base, Need::SignIn),
+            (Action::ListRepositories, Need::SignIn),
+            (Action::IssueToken, Need::Nothing),
+        ] {
+            assert_eq!(action.need(), need, "{}", action.name());
         }
     }
 }

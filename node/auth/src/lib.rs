@@ -35,7 +35,7 @@ mod scope;
 mod secret;
 mod token;
 
-pub use action::{Access, Action, AdminResource, NodeAction, TrustAction};
+pub use action::{Access, Action, AdminAudit};
 pub use config::{AuthConfig, AuthMode};
 pub use credentials::Credentials;
 pub use decide::{Permission, decide};

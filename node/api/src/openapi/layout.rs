@@ -1,4 +1,4 @@
-//! Writes schemas in the style of `openapi.json`: the important parts first, and short ones on one line.
+//! Writes `openapi.json`: the important parts first, and short ones on one line.
 
 use serde_json::{Map, Value};
 
@@ -28,12 +28,17 @@ const KEYWORDS: [&str; 19] = [
     "example",
 ];
 
-/// The JSON text of all schemas. It begins in the column of `components`.
-pub(super) fn layout(schemas: &Map<String, Value>) -> String {
+/// The same for the other objects.
+const SECTIONS: &str = "openapi info servers title name in operationId tags summary description paths security \
+                        parameters get head put post delete requestBody responses";
+
+/// The JSON text of the description.
+pub(super) fn layout(root: &Value) -> String {
+    let schemas = root["components"]["schemas"].as_object().into_iter().flat_map(Map::values);
     let fields =
         |schema: &Value| -> Vec<String> { serde_json::from_value(schema["required"].clone()).unwrap_or_default() };
-    let layout = SchemaLayout { field_orders: schemas.values().map(fields).collect() };
-    layout.object(schemas, &[], 4)
+    let layout = SchemaLayout { field_orders: schemas.map(fields).collect() };
+    layout.value("", root, 0)
 }
 
 struct SchemaLayout {
@@ -51,6 +56,9 @@ impl SchemaLayout {
 
     fn value(&self, name: &str, value: &Value, indent: usize) -> String {
         match value {
+            Value::Object(object) if name != "properties" && is_section(object) => {
+                self.object(object, &SECTIONS.split(' ').collect::<Vec<_>>(), indent)
+            }
             // Names that are no keywords are fields in an example.
             Value::Object(object) if name == "properties" || !object.keys().any(|name| is_keyword(name)) => {
                 let has_all = |order: &&Vec<String>| object.keys().all(|name| order.contains(name));
@@ -65,6 +73,10 @@ impl SchemaLayout {
             plain => plain.to_string(),
         }
     }
+}
+
+fn is_section(object: &Map<String, Value>) -> bool {
+    ["openapi", "license", "parameters", "responses", "in"].iter().any(|name| object.contains_key(*name))
 }
 
 fn is_keyword(name: &str) -> bool {

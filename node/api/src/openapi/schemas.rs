@@ -1,142 +1,48 @@
 //! Generates the schemas of the API description from the types of requests and responses.
 
-use super::DESCRIPTION;
-use super::layout::layout;
-use crate::listing::ReportWithAge;
-use portolan_registry::{
-    AccessChanged, AccessReport, AccessSettings, AuditHeadsReport, AuditPage, BackupNote, BackupTargetsReport,
-    BandwidthSettings, ClusterReport, CreatedToken, DecisionsReport, DecisionsRequest, DeviceProgress, DeviceRequest,
-    DeviceSignIn, DeviceTokenRequest, DrillReport, DrillRequest, ExplainReport, Explanation, FoldersReport,
-    GcPauseRequest, GcReport, GcRunReport, GrantRequest, GrantsChange, GrantsReport, HoldReport, HoldRequest,
-    HoldsReport, ImageDetails, ImageReport, LeaderChange, LeaderChangeRequest, LeaderReport, LifecycleChange,
-    LifecycleReport, LifecycleSettings, MemberChange, MembersReport, PastTagsReport, PrincipalChange, PrincipalReport,
-    PrincipalRequest, PrincipalSettings, PrincipalsReport, ProviderSettings, ProvidersReport, PurgeReport,
-    PurgeRequest, RecoveryReport, RecoveryStarted, RepoSettings, ReposReport, RestoreReport, RestoreRequest, RpoReport,
-    ScrubReport, SearchReport, SecretRequest, SettingsChange, TagHistory, TagsReport, TokenRequest, TokensReport,
-    TrustReport, UpgradeReport, UpgradeRequest, UsageReport, VoterSettings,
-};
+use crate::endpoint::AnyEndpoint;
 use schemars::generate::SchemaSettings;
 use schemars::transform::transform_subschemas;
-use schemars::{JsonSchema, Schema};
+use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-/// Beginning of the schemas in the file. Everything before it is maintained by hand.
-const SCHEMAS: &str = "\n    \"schemas\": ";
-
-/// The types of all responses, except those about deletion, the catalog and recoveries.
-type Responses = (
-    ClusterReport,
-    LeaderReport,
-    LeaderChange,
-    UpgradeReport,
-    MembersReport,
-    MemberChange,
-    TokensReport,
-    CreatedToken,
-    TrustReport,
-    ReportWithAge<'static, ReposReport>,
-    SettingsChange,
-    ReportWithAge<'static, ImageReport>,
-    ReportWithAge<'static, TagHistory>,
-    RpoReport,
-    BandwidthSettings,
-    AccessResponses,
-);
-
-/// Those of access control.
-type AccessResponses = (
-    AccessReport,
-    AccessChanged,
-    PrincipalsReport,
-    PrincipalReport,
-    PrincipalChange,
-    GrantsReport,
-    GrantsChange,
-    Explanation,
-    ProvidersReport,
-    AuditPage,
-    AuditHeadsReport,
-    DeviceSignIn,
-    DeviceProgress,
-);
-
-/// Those of retention, the trash and the garbage collection.
-type DeletionResponses = (
-    GcReport,
-    GcRunReport,
-    ExplainReport,
-    RestoreReport,
-    PurgeReport,
-    HoldReport,
-    HoldsReport,
-    LifecycleReport,
-    LifecycleChange,
-    UsageReport,
-);
-
-/// Those that describe the content of repositories.
-type CatalogResponses = (
-    ReportWithAge<'static, SearchReport>,
-    ReportWithAge<'static, FoldersReport>,
-    ReportWithAge<'static, TagsReport>,
-    ReportWithAge<'static, ImageDetails>,
-);
-
-/// Those of backups, drills and recoveries.
-type RecoveryResponses =
-    (RecoveryReport, RecoveryStarted, PastTagsReport, ScrubReport, DrillReport, DecisionsReport, BackupTargetsReport);
-
-/// The description with the current schemas.
-pub(super) fn description() -> String {
-    let (by_hand, _) = DESCRIPTION.split_once(SCHEMAS).expect("the file ends with the schemas");
-    format!("{by_hand}{SCHEMAS}{}\n  }}\n}}\n", layout(&schemas()))
+/// The schemas of the endpoints so far.
+pub(super) struct ApiSchemas {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+    bodies: Map<String, Value>,
 }
 
-fn schemas() -> Map<String, Value> {
-    let mut responses = SchemaSettings::draft2020_12().for_serialize();
-    responses.definitions_path = "/components/schemas".into();
-    let mut responses = responses.into_generator();
-    Responses::json_schema(&mut responses);
-    DeletionResponses::json_schema(&mut responses);
-    CatalogResponses::json_schema(&mut responses);
-    RecoveryResponses::json_schema(&mut responses);
-    let mut schemas = responses.take_definitions(false);
-    for schema in schemas.values_mut().filter_map(Value::as_object_mut) {
-        // Only requests may not have other fields. The examples are requests, too.
-        schema.remove("additionalProperties");
-        schema.remove("example");
+impl ApiSchemas {
+    pub(super) fn new() -> Self {
+        let mut requests = SchemaSettings::draft2020_12().for_deserialize();
+        requests.inline_subschemas = true;
+        let mut responses = SchemaSettings::draft2020_12().for_serialize();
+        responses.definitions_path = "/components/schemas".into();
+        Self { requests: requests.into_generator(), responses: responses.into_generator(), bodies: Map::new() }
     }
-    let mut requests = SchemaSettings::draft2020_12().for_deserialize();
-    requests.inline_subschemas = true;
-    let mut requests = requests.into_generator();
-    let requests = [
-        ("SettingsWanted", RepoSettings::json_schema(&mut requests)),
-        ("BandwidthWanted", BandwidthSettings::json_schema(&mut requests)),
-        ("LeaderWanted", LeaderChangeRequest::json_schema(&mut requests)),
-        ("UpgradeWanted", UpgradeRequest::json_schema(&mut requests)),
-        ("VotersWanted", VoterSettings::json_schema(&mut requests)),
-        ("TokenWanted", TokenRequest::json_schema(&mut requests)),
-        ("AccessWanted", AccessSettings::json_schema(&mut requests)),
-        ("PrincipalWanted", PrincipalRequest::json_schema(&mut requests)),
-        ("PrincipalChangeWanted", PrincipalSettings::json_schema(&mut requests)),
-        ("SecretWanted", SecretRequest::json_schema(&mut requests)),
-        ("GrantWanted", GrantRequest::json_schema(&mut requests)),
-        ("ProviderWanted", ProviderSettings::json_schema(&mut requests)),
-        ("DeviceWanted", DeviceRequest::json_schema(&mut requests)),
-        ("DeviceTokenWanted", DeviceTokenRequest::json_schema(&mut requests)),
-        ("LifecycleWanted", LifecycleSettings::json_schema(&mut requests)),
-        ("PauseWanted", GcPauseRequest::json_schema(&mut requests)),
-        ("RestoreWanted", RestoreRequest::json_schema(&mut requests)),
-        ("PurgeWanted", PurgeRequest::json_schema(&mut requests)),
-        ("HoldWanted", HoldRequest::json_schema(&mut requests)),
-        ("BackupWanted", BackupNote::json_schema(&mut requests)),
-        ("DecisionsWanted", DecisionsRequest::json_schema(&mut requests)),
-        ("DrillWanted", DrillRequest::json_schema(&mut requests)),
-    ];
-    schemas.extend(requests.map(|(name, schema)| (name.to_owned(), schema.to_value())));
-    schemas.values_mut().filter_map(|schema| <&mut Schema>::try_from(schema).ok()).for_each(simplify);
-    schemas.extend([("Errors".to_owned(), errors()), ("Description".to_owned(), openapi())]);
-    schemas
+
+    /// Adds the types of an endpoint, and returns the headers and the content of its reply.
+    pub(super) fn add<'e>(&mut self, endpoint: &'e dyn AnyEndpoint) -> (&'e [&'e str], Value) {
+        let (body, headers, content) = endpoint.describe([&mut self.requests, &mut self.responses]);
+        if let Some(name) = endpoint.route().body {
+            assert_eq!(*self.bodies.entry(name).or_insert(body.clone()), body, "two bodies have the name {name}");
+        }
+        (headers, content)
+    }
+
+    pub(super) fn finish(mut self) -> Map<String, Value> {
+        let mut schemas = self.responses.take_definitions(false);
+        for schema in schemas.values_mut().filter_map(Value::as_object_mut) {
+            // Only requests may not have other fields. The examples are requests, too.
+            schema.remove("additionalProperties");
+            schema.remove("example");
+        }
+        schemas.extend(self.bodies);
+        schemas.values_mut().filter_map(|schema| <&mut Schema>::try_from(schema).ok()).for_each(simplify);
+        schemas.extend([("Errors".to_owned(), errors()), ("Description".to_owned(), openapi())]);
+        schemas
+    }
 }
 
 /// Removes what describes Rust types rather than JSON.

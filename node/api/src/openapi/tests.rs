@@ -5,11 +5,9 @@ mod access;
 mod catalog;
 mod deletion;
 
-use super::{DESCRIPTION, schemas};
+use super::paths;
+use crate::endpoints::description::DESCRIPTION;
 use crate::listing::{ReportAge, ReportWithAge};
-use crate::route;
-use http::Method;
-use portolan_auth::{Action, AdminResource};
 use portolan_oci::Digest;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
@@ -27,12 +25,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 fn description() -> Value {
-    serde_json::from_str(&schemas::description()).unwrap()
+    serde_json::from_str(&paths::description()).unwrap()
 }
 
 #[test]
-fn the_file_contains_the_current_schemas() {
-    let current = schemas::description();
+fn the_file_contains_the_current_description() {
+    let current = paths::description();
     if std::env::var_os("PORTOLAN_WRITE_OPENAPI").is_some() {
         std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json"), current).unwrap();
         return;
@@ -532,35 +530,19 @@ fn all_health_and_severity_values_are_described() {
 }
 
 #[test]
-fn exactly_the_existing_resources_are_described() {
-    let root = description();
-    let paths = root["paths"].as_object().unwrap();
-    let described: BTreeSet<&str> =
-        paths.keys().map(|path| path.strip_prefix("/api/v1/").expect("below the prefix")).collect();
-    assert_eq!(described, AdminResource::ALL.map(AdminResource::path).into());
-    for (path, item) in paths {
-        let is_metadata = |name: &&String| name.starts_with("x-") || *name == "parameters";
-        let methods: Vec<&String> = item.as_object().unwrap().keys().filter(|name| !is_metadata(name)).collect();
-        let expected: &[&str] = match path.trim_start_matches("/api/v1/") {
-            "repos" | "lifecycle" | "roles" | "users/{name}" | "robots/{name}" | "groups/{name}"
-            | "providers/{name}" => &["delete", "get", "head", "put"],
-            "access" | "bandwidth" | "cluster/leader" | "cluster/upgrade" | "voters" => &["get", "head", "put"],
-            "tokens" | "users" | "robots" | "groups" | "recovery" | "scrub" | "drill" | "past-tags" => {
-                &["get", "head", "post"]
-            }
-            "tokens/{id}" => &["delete", "get", "head"],
-            "secrets" => &["delete", "post"],
-            "holds" | "backup" | "recovery/decisions" => &["delete", "get", "head", "post"],
-            "access/rotate-keys" | "login/device" | "login/device/token" | "gc/run" | "gc/pause" | "gc/restore"
-            | "purge" => &["post"],
-            action if action.starts_with("nodes/{name}/") || action.starts_with("trust/") => &["post"],
-            _ => &["get", "head"],
-        };
-        assert_eq!(methods, expected, "{path}");
-        for method in [Method::GET, Method::HEAD] {
-            let action = route::admin(&method, path.trim_start_matches("/api/v1/")).unwrap();
-            assert!(matches!(action, Action::ReadAdmin { .. }), "{method} {path}");
-        }
+fn operation_ids_are_unique_and_stay_as_released() {
+    let ids = |root: Value| -> Vec<(String, String)> {
+        let items = root["paths"].as_object().unwrap().iter();
+        let operations = items.flat_map(|(path, item)| item.as_object().unwrap().iter().map(move |one| (path, one)));
+        operations
+            .filter_map(|(path, (method, one))| Some((one["operationId"].as_str()?.into(), format!("{method} {path}"))))
+            .collect()
+    };
+    let current = ids(description());
+    assert_eq!(current.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len(), current.len());
+    let released = include_str!("../../../../chaos-tests/released/c9531511/openapi.json");
+    for operation in ids(serde_json::from_str(released).unwrap()) {
+        assert!(current.contains(&operation), "{operation:?}");
     }
 }
 

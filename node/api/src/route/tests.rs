@@ -1,8 +1,9 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-use super::{RouteError, admin, handler_label, registry};
+use super::{RouteError, handler_label, registry};
 use crate::query::Query;
 use http::Method;
+use portolan_auth::Action;
 use portolan_oci::ErrorCode;
 
 const HEX: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
@@ -206,4 +207,8 @@ fn admin_reads_and_changes_are_separate_actions() {
         let action = admin(&method, path).ok();
         assert_eq!(action.as_ref().map(portolan_auth::Action::name), expected, "{method} {path}");
     }
+}
+
+fn admin(method: &Method, rest: &str) -> Result<Action, RouteError> {
+    crate::admin::route(method, rest, &Query::default()).map(|(action, _)| action)
 }

@@ -5,6 +5,7 @@ use crate::cli::QueryArgs;
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::request::{NodeRequest, TIMEOUT};
 use http::Method;
+use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
 use portolan_process::error::CommandError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -78,6 +79,24 @@ impl<'a> ChangeRequest<'a> {
             ..NodeRequest::get(self.target)
         }
     }
+}
+
+/// Calls an operation, and returns its report, parsed and as JSON.
+///
+/// # Errors
+/// Those of [`send_change`].
+pub async fn call<R: EndpointReply<Report: DeserializeOwned>, B: Serialize, S>(
+    client: &NodeClient,
+    AdminEndpoint { route, .. }: &AdminEndpoint<R, B, S>,
+    parameters: &[(&str, &str)],
+    body: &B,
+) -> Result<(R::Report, String), CommandError> {
+    let target = route.target(parameters);
+    if route.method == Method::GET {
+        return Ok(client.read(&target).await?);
+    }
+    let body = route.body.map(|_| serde_json::to_string(body)).transpose().map_err(std::io::Error::other)?;
+    request_change(client, ChangeRequest { body, ..ChangeRequest::new(route.method.clone(), &target) }).await
 }
 
 /// Sends a change, and prints the response as JSON or as the text of `render`.

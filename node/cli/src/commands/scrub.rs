@@ -2,13 +2,14 @@
 
 mod display;
 
-use super::admin_api::{ChangeRequest, request_change};
+use super::admin_api::call;
 use super::formatting::{age, distance, grouped, now_ms};
 use super::terminal::{Colour, align_right, paint, print_line, render_marked_table, table};
 use crate::cli::ScrubArgs;
 use crate::client::{ClientError, NodeClient};
 use display::ScrubDisplay;
 use futures::future::join_all;
+use portolan_api::endpoints::scrub::{READ_SCRUB, REQUEST_SCRUB};
 use portolan_meta::row::NodeRole;
 use portolan_process::error::CommandError;
 use portolan_registry::{AuditFilter, ScrubReport};
@@ -18,8 +19,6 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Path of the check.
-const TARGET: &str = "/api/v1/scrub";
 /// Interval between two requests to the nodes.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which the command does not wait for nodes with unknown progress any more, if all others are done.
@@ -56,7 +55,7 @@ pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
     if !args.now {
         return print(&ScrubOverview::read(&nodes(&client).await?).await?, args.query.json);
     }
-    let (requested, _) = request_change::<ScrubReport>(&client, ChangeRequest::post(TARGET)).await?;
+    let (requested, _) = call(&client, &REQUEST_SCRUB, &[], &()).await?;
     let overview = wait(&nodes(&client).await?, &requested, args.query.json).await?;
     print(&overview, args.query.json)?;
     if overview.unknown.is_empty() {
@@ -107,7 +106,9 @@ impl ScrubOverview {
     async fn read(nodes: &[CheckedNode]) -> Result<Self, ClientError> {
         let requests = nodes.iter().map(|node| async move {
             match &node.client {
-                Some(client) => client.report::<ScrubReport>(TARGET).await.map(|report| Some(report.data)),
+                Some(client) => {
+                    client.report::<ScrubReport>(&READ_SCRUB.route.target(&[])).await.map(|report| Some(report.data))
+                }
                 None => Ok(None),
             }
         });

@@ -11,7 +11,7 @@ use super::state::{ConsoleSection, ConsoleState};
 use super::times::{duration, exact, time};
 use axum::Router;
 use maud::{Markup, html};
-use portolan_auth::AdminResource;
+use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
     ClusterReport, GcReport, IssueReport, NodeReport, OpenEnum, OperationKind, OperationReport, rfc3339,
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) const SECTION: ConsoleSection =
-    ConsoleSection { title: "Activity", address: ACTIVITY, needs: Some(AdminResource::Cluster) };
+    ConsoleSection { title: "Activity", address: ACTIVITY, needs: Some(&READ_CLUSTER.route) };
 
 /// Longest list.
 const ROWS: usize = 50;
@@ -42,7 +42,7 @@ pub(crate) fn routes() -> Router<ConsoleState> {
 
 /// `GET /ui/activity`.
 async fn show(call: Arc<PageCall>) -> PageResult {
-    let cluster: ClusterReport = call.api.read("cluster").await?;
+    let cluster: ClusterReport = call.api.call(&READ_CLUSTER, &[], &()).await?;
     let collection: Result<GcReport, PageRefusal> = call.api.read("gc").await;
     let (now_ms, is_cut_off) = (call.registry.now_ms(), call.registry.access.is_cut_off());
     let interval_ms = (!is_cut_off).then_some(call.registry.config().deletes.gc_interval_ms);

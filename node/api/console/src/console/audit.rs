@@ -14,13 +14,14 @@ use axum::Router;
 use http::StatusCode;
 use line::ShownAuditLine;
 use maud::{Markup, html};
-use portolan_auth::AdminResource;
+use portolan_api::endpoints::audit::READ_AUDIT;
+use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_registry::{AccessMode, AuditHeadsReport, ClusterReport, DecisionKind, NodeReport};
 use search::{AuditSearch, FoundAuditLines, PERIODS};
 use std::sync::Arc;
 
 pub(crate) const SECTION: ConsoleSection =
-    ConsoleSection { title: "Audit", address: AUDIT, needs: Some(AdminResource::Audit) };
+    ConsoleSection { title: "Audit", address: AUDIT, needs: Some(&READ_AUDIT.route) };
 
 /// Number of nodes in the list of logs.
 const LISTED_NODES: usize = 60;
@@ -42,7 +43,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         }
         Err(refusal) => return Err(refusal),
     };
-    let cluster: ClusterReport = call.api.read("cluster").await?;
+    let cluster: ClusterReport = call.api.call(&READ_CLUSTER, &[], &()).await?;
     let heads: AuditHeadsReport = call.api.read("audit/heads").await?;
     let asked = cluster.nodes.iter().find(|node| node.id == cluster.asked);
     let content = html! {

@@ -9,12 +9,13 @@ use super::state::{ConsoleSection, ConsoleState};
 use axum::extract::Request;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, StatusCode};
-use portolan_api::authorize::{identify, may};
+use portolan_api::authorize::{identify, may_call};
 use portolan_api::client_info::ClientInfo;
+use portolan_api::endpoint::AdminRoute;
 use portolan_api::external_url::external_url;
 use portolan_api::query::{Query, decode};
 use portolan_api::request_body::read_small_body;
-use portolan_auth::{Access, Action, AdminResource, Credentials, Defect, Identity};
+use portolan_auth::{Access, Action, AdminAudit, Credentials, Defect, Identity, Need};
 use portolan_registry::Registry;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ impl PageCall {
         // Pages also show and change images, for which the registry API needs the newest roles.
         console.registry.access.catch_up().await;
         // The same way as for a request to the admin API.
-        let action = Action::ReadAdmin { resource: AdminResource::Access };
+        let action = Action::ReadAdmin { need: Need::Nothing, audit: AdminAudit::Usual };
         let identified = identify(&console.registry, &action, (&parts, &*client), Credentials::None).await;
         let mut identity = identified.map_err(|error| invalid(error.to_string()))?;
         // Without a leader or a provider, nobody can tell whether the session has ended. The API explains that.
@@ -121,20 +122,15 @@ impl PageCall {
         !self.identity.is_bare()
     }
 
-    /// Whether the API would permit an action with this query now. Pages offer only what works: without a leader, no
-    /// changes.
-    pub(crate) fn may(&self, action: &Action, query: &str) -> bool {
+    /// Whether the registry API would permit an action now. Pages offer only what works: without a leader, no changes.
+    pub(crate) fn may(&self, action: &Action) -> bool {
         let is_possible = action.access() == Access::Read || !self.registry.access.is_cut_off();
-        is_possible && may(&self.registry, &self.identity, action, &Query::parse(query)).unwrap_or(false)
+        is_possible && self.registry.access.may(&self.identity, action).unwrap_or(false)
     }
 
-    /// [`Self::may`] for a report of the admin API.
-    pub(crate) fn may_read(&self, resource: AdminResource, query: &str) -> bool {
-        self.may(&Action::ReadAdmin { resource }, query)
-    }
-
-    /// [`Self::may`] for a change by the admin API.
-    pub(crate) fn may_change(&self, resource: AdminResource, query: &str) -> bool {
-        self.may(&Action::ChangeAdmin { resource }, query)
+    /// [`Self::may`] for an operation of the admin API.
+    pub(crate) fn may_call(&self, route: &AdminRoute, query: &str) -> bool {
+        let is_possible = route.method == Method::GET || !self.registry.access.is_cut_off();
+        is_possible && may_call(&self.registry, &self.identity, route, &Query::parse(query)).unwrap_or(false)
     }
 }

@@ -11,6 +11,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Stat
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use portolan_api::authorize::ConsoleClient;
+use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
 use portolan_api::headers;
 use portolan_api::listing::JSON;
 use portolan_auth::Identity;
@@ -62,6 +63,17 @@ impl ApiClient {
         let authorization = format!("Basic {}", BASE64.encode(format!("{name}:{password}").as_bytes()));
         client.headers.insert(AUTHORIZATION, headers::text(authorization));
         client
+    }
+
+    /// Calls an operation of the admin API, and returns its report.
+    pub(crate) async fn call<R: EndpointReply<Report: DeserializeOwned>, B: Serialize + Sync, S>(
+        &self,
+        AdminEndpoint { route, .. }: &AdminEndpoint<R, B, S>,
+        parameters: &[(&str, &str)],
+        body: &B,
+    ) -> Result<R::Report, PageRefusal> {
+        let body = if route.body.is_some() { encode(body)? } else { Bytes::new() };
+        parse(&self.send(route.method.clone(), &route.target(parameters), &[(CONTENT_TYPE, JSON)], body).await?)
     }
 
     /// Reads a report of the admin API, such as `cluster` or `usage?prefix=team`.

@@ -149,7 +149,7 @@ fn forms(call: &PageCall, found: &[ImageOutcome<ImageDetails>]) -> Markup {
             images.push(image);
         }
     }
-    let may = |images: &[ImageRef]| !images.is_empty() && images.iter().all(|image| call.may(&action(image), ""));
+    let may = |images: &[ImageRef]| !images.is_empty() && images.iter().all(|image| call.may(&action(image)));
     let (may_remove, may_delete) = (may(&tags), may(&images));
     let (of_tags, of_images) = (tags.len() as u64, images.len() as u64);
     html! {

@@ -11,7 +11,7 @@ use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
 use axum::Router;
 use maud::{Markup, html};
-use portolan_auth::AdminResource;
+use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_registry::{FoldersReport, FoundTag, RepoPrefix, Role, SearchReport};
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ async fn all_repositories(call: &PageCall) -> Result<ConsolePage, PageRefusal> {
         html! {
             (folder_table(&report.folders))
             @if let Some(next) = &report.next { (next_page(&with_query(HOME, &[("after", next)]))) }
-            @if call.may_read(AdminResource::Lifecycle, "prefix=") {
+            @if call.may_call(&READ_LIFECYCLE.route, "prefix=") {
                 p { a href=(settings("")) { "Settings and size of all repositories" } }
             }
         }

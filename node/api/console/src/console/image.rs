@@ -157,7 +157,7 @@ fn changes(call: &PageCall, image: &ImageRef, history: Option<&TagHistory>, list
     let action = Action::PutManifest { repo: image.repo.clone(), reference: image.reference.clone() };
     html! {
         @if let Some(history) = history {
-            (history::changes(history, lists, call.may(&action, ""), call.registry.now_ms()))
+            (history::changes(history, lists, call.may(&action), call.registry.now_ms()))
         }
     }
 }
@@ -173,7 +173,7 @@ fn links(call: &PageCall, image: &ImageRef) -> Markup {
     html! {
         p {
             a href=(settings(image.repo.as_str())) { "Settings of the repository" }
-            @if call.may(&deletion, "") {
+            @if call.may(&deletion) {
                 " · "
                 a href=(with_query(DELETE, &[("image", name.as_str())])) { "Delete the image" }
             }

@@ -18,10 +18,10 @@ use super::serve::{get_page, post_form};
 use super::state::{ConsoleSection, ConsoleState};
 use axum::Router;
 use kinds::{KINDS, REMOVE, REVOKE, list_address};
-use portolan_auth::AdminResource;
+use portolan_api::endpoints::principals::LIST_USERS;
 
 pub(crate) const SECTION: ConsoleSection =
-    ConsoleSection { title: "People", address: USERS, needs: Some(AdminResource::Users) };
+    ConsoleSection { title: "People", address: USERS, needs: Some(&LIST_USERS.route) };
 
 pub(crate) fn routes() -> Router<ConsoleState> {
     KINDS.into_iter().fold(Router::new(), |router, kind| {

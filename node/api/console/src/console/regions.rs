@@ -18,8 +18,9 @@ use axum::Router;
 use losses::{MayOpen, failure, lost_blobs, unreadable};
 use map::{MOST_PLACES, MapLink, MapPlace, map};
 use maud::{Markup, html};
+use portolan_api::endpoints::cluster::READ_CLUSTER;
+use portolan_api::endpoints::images::READ_REPLICATION;
 use portolan_api::query::encode;
-use portolan_auth::AdminResource;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
     ClusterHealth, ClusterReport, HealthState, LagReport, NodeReport, OpenEnum, RegionFailureReport, RpoReport,
@@ -27,7 +28,7 @@ use portolan_registry::{
 use std::sync::Arc;
 
 pub(crate) const SECTION: ConsoleSection =
-    ConsoleSection { title: "Regions", address: REGIONS, needs: Some(AdminResource::Cluster) };
+    ConsoleSection { title: "Regions", address: REGIONS, needs: Some(&READ_CLUSTER.route) };
 
 /// Number of nodes in a card, and of connections in the table.
 const LISTED_NODES: usize = 12;
@@ -39,10 +40,10 @@ pub(crate) fn routes() -> Router<ConsoleState> {
 
 /// `GET /ui/regions`.
 async fn show(call: Arc<PageCall>) -> PageResult {
-    let cluster: ClusterReport = call.api.read("cluster").await?;
+    let cluster: ClusterReport = call.api.call(&READ_CLUSTER, &[], &()).await?;
     // The status has to appear even if the node cannot create the second report now.
     let losses: Result<RpoReport, PageRefusal> = call.api.read("rpo").await;
-    let may_open = |image: &str| call.may_read(AdminResource::Replication, &format!("image={}", encode(image)));
+    let may_open = |image: &str| call.may_call(&READ_REPLICATION.route, &format!("image={}", encode(image)));
     let pairs = region_pairs(&cluster);
     let content = html! {
         (live("status", &status(&cluster)))

@@ -63,7 +63,7 @@ fn folder_contents(folder: &FolderSummary) -> String {
 /// Whether the person may push to a repository now.
 pub(crate) fn may_push(call: &PageCall, name: &str) -> bool {
     let action = |image: ImageRef| Action::PutManifest { repo: image.repo, reference: image.reference };
-    first_image(name).parse::<ImageRef>().is_ok_and(|image| call.may(&action(image), ""))
+    first_image(name).parse::<ImageRef>().is_ok_and(|image| call.may(&action(image)))
 }
 
 fn first_image(repo: &str) -> String {

@@ -15,8 +15,10 @@ use super::times::time;
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
+use portolan_api::endpoints::catalog::READ_TAGS;
+use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_api::query::encode;
-use portolan_auth::{Action, AdminResource};
+use portolan_auth::Action;
 use portolan_oci::{RepoName, Tag};
 use portolan_registry::{CopyState, FoldersReport, OpenEnum, TagRegion, TagSummary, TagsReport};
 use std::sync::Arc;
@@ -75,7 +77,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let list = match &tags {
         Some(report) if report.tags.is_empty() => no_tags(&call, &query),
         Some(report) => tag_list(&query, report, (call.host(), call.registry.now_ms()), may_delete(&call, report)),
-        None if call.may_read(AdminResource::Lifecycle, &format!("prefix={}", encode(query.name))) => {
+        None if call.may_call(&READ_LIFECYCLE.route, &format!("prefix={}", encode(query.name))) => {
             html! { p { a href=(settings(query.name)) { "Settings and size of the repositories below" } } }
         }
         None => html! {},
@@ -95,7 +97,7 @@ fn tags_target(query: &TagListQuery<'_>) -> String {
 
 /// Returns `None` if the name is only a folder, or if the person may only read repositories below it.
 async fn read_tags(call: &PageCall, query: &TagListQuery<'_>) -> Result<Option<TagsReport>, PageRefusal> {
-    if !call.may_read(AdminResource::Tags, &format!("repo={}", encode(query.name))) {
+    if !call.may_call(&READ_TAGS.route, &format!("repo={}", encode(query.name))) {
         return Ok(None);
     }
     if_known(call.api.read(&tags_target(query)).await)
@@ -156,7 +158,7 @@ fn no_tags(call: &PageCall, query: &TagListQuery<'_>) -> Markup {
 fn may_delete(call: &PageCall, report: &TagsReport) -> bool {
     let first: Option<(RepoName, Tag)> =
         report.tags.first().and_then(|first| Some((report.repository.parse().ok()?, first.tag.parse().ok()?)));
-    first.is_some_and(|(repo, tag)| call.may(&Action::DeleteTag { repo, tag }, ""))
+    first.is_some_and(|(repo, tag)| call.may(&Action::DeleteTag { repo, tag }))
 }
 
 fn tag_list(query: &TagListQuery<'_>, report: &TagsReport, (host, now_ms): (&str, u64), may_delete: bool) -> Markup {

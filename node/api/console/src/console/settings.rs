@@ -21,7 +21,8 @@ use fields::LifecycleForm;
 use futures::join;
 use http::StatusCode;
 use maud::{Markup, html};
-use portolan_auth::AdminResource;
+use portolan_api::endpoints::gc::RUN_GC;
+use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
 use portolan_oci::RepoName;
 use portolan_registry::{LifecycleChange, LifecycleReport, RepoPrefix, ReposReport, UsageReport};
 use std::sync::Arc;
@@ -37,7 +38,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let prefix = requested(&call)?;
     let reads = join!(read_lifecycle(&call, &prefix), read_placement(&call, &prefix), read_usage(&call, &prefix));
     let (lifecycle, placement, usage) = reads;
-    let own = lifecycle.as_ref().ok().filter(|_| call.may_change(AdminResource::Lifecycle, &query(&prefix)));
+    let own = lifecycle.as_ref().ok().filter(|_| call.may_call(&SET_LIFECYCLE.route, &query(&prefix)));
     let entered = own.map(|report| LifecycleForm::of_settings(&report.settings, may_set_quota(&call)));
     let now_ms = call.registry.now_ms();
     let size = match usage {
@@ -124,14 +125,14 @@ fn measurement(prefix: &RepoPrefix) -> Markup {
 
 /// Only operators change quotas. They may also start a collection.
 fn may_set_quota(call: &PageCall) -> bool {
-    call.may_change(AdminResource::GcRun, "")
+    call.may_call(&RUN_GC.route, "")
 }
 
 /// The way to this page, and the settings of the prefixes above, from which this one inherits.
 fn path(call: &PageCall, prefix: &RepoPrefix) -> Markup {
     let name = prefix.as_str().parse::<RepoName>().ok();
     let covering = name.map(|name| RepoPrefix::covering(&name)).unwrap_or_default();
-    let is_shown = |other: &&RepoPrefix| *other == prefix || call.may_read(AdminResource::Lifecycle, &query(other));
+    let is_shown = |other: &&RepoPrefix| *other == prefix || call.may_call(&READ_LIFECYCLE.route, &query(other));
     let prefixes: Vec<(&str, String, bool)> =
         covering.iter().filter(is_shown).map(|other| (label(other), address(other), other == prefix)).collect();
     html! {

@@ -2,7 +2,7 @@
 
 use super::copy_queues::CopyQueues;
 use axum::Router;
-use portolan_auth::AdminResource;
+use portolan_api::endpoint::AdminRoute;
 use portolan_registry::Registry;
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ pub(crate) struct ConsoleState {
 }
 
 /// An entry of the navigation.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct ConsoleSection {
     pub(crate) title: &'static str,
     /// Address of its first page. Those of its other pages begin with it.
     pub(crate) address: &'static str,
-    /// Only clients that may read this resource see the entry. `None`: everybody sees it.
-    pub(crate) needs: Option<AdminResource>,
+    /// Only clients that may call this operation see the entry. `None`: everybody sees it.
+    pub(crate) needs: Option<&'static AdminRoute>,
 }

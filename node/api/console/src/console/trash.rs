@@ -12,8 +12,8 @@ use super::times::{exact, time};
 use axum::Router;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
+use portolan_api::endpoints::gc::RESTORE_IMAGES;
 use portolan_api::query::encode;
-use portolan_auth::AdminResource;
 use portolan_oci::Reference;
 use portolan_registry::{ExplainReport, ImageRef, RestoreReport, RestoreRequest, TrashedImage};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ async fn list(call: &PageCall, message: &Markup) -> Result<ConsolePage, PageRefu
     entries.sort_by(|one, other| other.deleted_at.cmp(&one.deleted_at));
     let from: usize = call.query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
     let end = from.saturating_add(ENTRIES);
-    let may_restore = call.may_change(AdminResource::GcRestore, &format!("prefix={}", encode(name)));
+    let may_restore = call.may_call(&RESTORE_IMAGES.route, &format!("prefix={}", encode(name)));
     let now_ms = call.registry.now_ms();
     let shown = entries.iter().skip(from).take(ENTRIES);
     let rows: Vec<_> = shown.map(|entry| entry_row(entry, now_ms, may_restore)).collect();

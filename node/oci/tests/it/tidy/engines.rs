@@ -13,7 +13,7 @@ struct Engine {
 const ENGINES: [Engine; 10] = [
     Engine { name: "rocksdb", folders: &["node/store"] },
     Engine { name: "openraft", folders: &["node/consensus"] },
-    Engine { name: "axum", folders: &["node/api"] },
+    Engine { name: "axum", folders: &["node/api", "node/api/console"] },
     // `proto` contains the code that is generated from the `.proto` files, which uses tonic.
     Engine { name: "tonic", folders: &["node/peer", "proto"] },
     Engine { name: "opentelemetry", folders: &["node/trace"] },
@@ -21,7 +21,10 @@ const ENGINES: [Engine; 10] = [
     Engine { name: "ldap3", folders: &["node/directory"] },
     Engine { name: "argon2", folders: &["node/auth"] },
     // Outside `https`, only tests use it.
-    Engine { name: "reqwest", folders: &["node/https", "node/api", "node/testing", "chaos-tests", "benches"] },
+    Engine {
+        name: "reqwest",
+        folders: &["node/https", "node/api", "node/testing", "chaos-tests", "chaos-tests/kit", "benches"],
+    },
     Engine { name: "object-store", folders: &["node/backup"] },
 ];
 

@@ -17,8 +17,8 @@ use crate::console::times::time;
 use futures::try_join;
 use http::Method;
 use maud::{Markup, html};
+use portolan_api::endpoints::audit::READ_AUDIT;
 use portolan_api::query::encode;
-use portolan_auth::AdminResource;
 use portolan_registry::{GrantsReport, PrincipalChange, PrincipalKind, PrincipalReport, PrincipalSettings};
 use std::sync::Arc;
 
@@ -137,7 +137,7 @@ pub(crate) async fn page(
 
 fn about(call: &PageCall, report: &PrincipalReport, now_ms: u64) -> Markup {
     // Others may not open the pages of their groups.
-    let has_links = call.may_read(AdminResource::Audit, "");
+    let has_links = call.may_call(&READ_AUDIT.route, "");
     let groups = html! {
         @for group in report.groups.iter().take(ROWS) {
             @if has_links { a href=(address(PrincipalKind::Group, group)) { (group) } } @else { (group) } " "

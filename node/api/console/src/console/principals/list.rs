@@ -12,7 +12,7 @@ use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
 use http::Method;
 use maud::{Markup, html};
-use portolan_auth::AdminResource;
+use portolan_api::endpoints::audit::READ_AUDIT;
 use portolan_registry::{
     AccessReport, ExternalGroup, PrincipalChange, PrincipalKind, PrincipalReport, PrincipalRequest, PrincipalsReport,
     SecretSettings,
@@ -89,7 +89,7 @@ pub(crate) async fn page(
     let rows: Vec<Vec<Markup>> = report.principals.iter().map(|principal| row(kind, principal)).collect();
     let content = html! {
         (access_tabs(call, list))
-        @if !call.may_read(AdminResource::Audit, "") {
+        @if !call.may_call(&READ_AUDIT.route, "") {
             p { "You see your own account, and the robots that you manage. Admins and auditors see everything." }
         }
         @if rows.is_empty() { (nobody(kind)) } @else { (table(title(kind), &columns(kind), &rows)) }

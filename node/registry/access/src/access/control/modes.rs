@@ -15,9 +15,9 @@ pub(crate) enum RequestClass {
 }
 
 impl RequestClass {
-    pub(crate) const fn of(action: &Action) -> Self {
+    pub(crate) fn of(action: &Action) -> Self {
         match action {
-            Action::ReadAdmin { resource } if !resource.is_protected() => Self::Report,
+            Action::ReadAdmin { need, .. } if !need.protects_reads() => Self::Report,
             Action::ReadAdmin { .. } | Action::ChangeAdmin { .. } => Self::Protected,
             _ => Self::Content,
         }
@@ -81,7 +81,7 @@ pub(crate) fn refusal(mode: AccessMode, denied: AccessDenied) -> AccessDenied {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{RequestClass, is_open, is_rehearsed, refusal};
-    use portolan_auth::{AccessDenied, Action, AdminResource, Defect, Identity, Need};
+    use portolan_auth::{AccessDenied, Action, AdminAudit, Defect, Identity, Need};
     use portolan_meta::row::{AccessMode, Role};
     use portolan_oci::RepoName;
 
@@ -89,14 +89,14 @@ mod tests {
     fn each_mode_permits_less_without_a_role() {
         let repo: RepoName = "a".parse().unwrap();
         let wrong = Identity { defect: Some(Defect::Wrong), ..Identity::anonymous() };
-        let read = |resource| Action::ReadAdmin { resource };
+        let read = |need| Action::ReadAdmin { need, audit: AdminAudit::Usual };
         for (action, open, rehearse_bare, rehearse_wrong) in [
             (Action::Base, true, false, true),
             (Action::DeleteManifest { repo, digest: portolan_oci::Digest::sha256_of(b"") }, true, false, true),
-            (read(AdminResource::Cluster), true, true, true),
-            (read(AdminResource::Users), false, false, false),
-            (read(AdminResource::Audit), false, false, false),
-            (Action::ChangeAdmin { resource: AdminResource::Repos }, false, false, false),
+            (read(Need::Cluster(&[Role::Auditor, Role::Operator])), true, true, true),
+            (read(Need::Principal), false, false, false),
+            (read(Need::Cluster(&[Role::Auditor])), false, false, false),
+            (Action::ChangeAdmin { need: Need::Handler, audit: AdminAudit::Usual }, false, false, false),
         ] {
             let class = RequestClass::of(&action);
             let rehearsed = |identity| is_rehearsed(AccessMode::Rehearse, class, identity);

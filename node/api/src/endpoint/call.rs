@@ -1,0 +1,67 @@
+//! The input of a handler of the admin API.
+
+use super::route::AdminRoute;
+use crate::audit_event::AuditDetail;
+use crate::call::AuthorizedRequest;
+use crate::concurrency::ConcurrencyLimits;
+use crate::errors::ApiError;
+use crate::query::{Query, segments};
+use axum::body::Body;
+use http::request::Parts;
+use portolan_auth::Identity;
+use portolan_oci::PageSize;
+use portolan_registry::Registry;
+use std::sync::Arc;
+
+/// A permitted request, without its subject and its body.
+pub(crate) struct AdminCall {
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) transfers: Arc<ConcurrencyLimits>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) detail: AuditDetail,
+    pub(crate) parts: Parts,
+    /// Only the declared parameters, so that the description lacks none.
+    pub(crate) query: Query,
+    /// The variable segment of the path; empty without one.
+    pub(crate) name: String,
+}
+
+impl AdminCall {
+    pub(super) fn of(request: AuthorizedRequest, route: &AdminRoute) -> (Self, Body) {
+        let AuthorizedRequest { registry, transfers, identity, detail, parts, body, .. } = request;
+        let mut query = Query::default();
+        query.add(&request.query, &route.parameters.iter().map(|parameter| parameter.name).collect::<Vec<_>>());
+        let mut from_end = route.path.rsplit('/').zip(segments(parts.uri.path()).into_iter().rev());
+        let name = from_end.find(|(word, _)| word.starts_with('{')).unwrap_or_default().1.into_owned();
+        (Self { registry, transfers, identity, detail, parts, query, name }, body)
+    }
+
+    /// The client, as the state records the author of a change.
+    pub(crate) fn by(&self) -> String {
+        self.identity.to_string()
+    }
+
+    /// A query parameter that is `true` or `false`. Without it, `false` applies.
+    pub(crate) fn flag(&self, key: &'static str) -> Result<bool, ApiError> {
+        match self.query.get(key) {
+            None | Some("false") => Ok(false),
+            Some("true") => Ok(true),
+            Some(_) => Err(ApiError::Query { key, reason: "must be true or false".to_owned() }),
+        }
+    }
+
+    /// A query parameter that the request must have. `advice` says what to give.
+    pub(crate) fn required(&self, key: &'static str, advice: &str) -> Result<&str, ApiError> {
+        self.query.get(key).ok_or_else(|| ApiError::missing(key, advice))
+    }
+
+    /// The parameter `n`. `limits.page_entries` is its default and its maximum.
+    pub(crate) fn page_size(&self) -> Result<usize, ApiError> {
+        Ok(PageSize::parse(self.query.get("n"), self.registry.config().limits.page_entries.max(1))?.get())
+    }
+
+    /// The last entry of the previous page.
+    pub(crate) fn after(&self) -> Option<&str> {
+        self.query.get("after").filter(|after| !after.is_empty())
+    }
+}

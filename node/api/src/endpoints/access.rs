@@ -1,0 +1,54 @@
+//! `/api/v1/access`: how the cluster treats requests without the necessary role, and the keys of its tokens.
+
+use super::shared::{ACCESS_KEPT, BAD_ACCESS};
+use crate::endpoint::ParameterKind::Flag;
+use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
+use http::Method;
+use portolan_auth::AdminAudit;
+use portolan_registry::{AccessChanged, AccessReport, AccessSettings};
+
+pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_ACCESS, &SET_ACCESS, &ROTATE_KEYS];
+
+pub const READ_ACCESS: AdminEndpoint<AccessReport> =
+    AdminRoute::new(&Method::GET, "access", "readAccess", AdminRight::EVERYBODY)
+        .summary("Get the mode of access control, and where people can sign in.")
+        .returns(&[(200, "The settings as this node knows them.")])
+        .handled_by(|call, (), ()| Box::pin(async move { Ok(call.registry.principals.access()?) }));
+
+pub const SET_ACCESS: AdminEndpoint<AccessChanged, AccessSettings> =
+    AdminRoute::new(&Method::PUT, "access", "setAccess", AdminRight::ADMINS)
+        .summary("Replace the settings of access control for the whole cluster.")
+        .accepts("AccessWanted")
+        .returns(&[(
+            200,
+            "The settings are committed. `unconfirmed` names the nodes that may still decide by the previous state.",
+        )])
+        .refuses(&[BAD_ACCESS, ACCESS_KEPT])
+        .audited(AdminAudit::InEveryMode)
+        .handled_by(|call, (), wanted| {
+            Box::pin(async move {
+                call.detail.set(&[("mode", wanted.mode.name())]);
+                Ok(call.registry.principals.set_access(&call.identity, &wanted).await?)
+            })
+        });
+
+pub const ROTATE_KEYS: AdminEndpoint<AccessChanged> =
+    AdminRoute::new(&Method::POST, "access/rotate-keys", "rotateKeys", AdminRight::ADMINS)
+        .summary(
+            "Replace the keys with which the nodes sign tokens. Tokens remain valid until they end, unless `now` is \
+             true.",
+        )
+        .takes(&[NOW])
+        .returns(&[(
+            200,
+            "The keys are retired, and each node makes a new one. `unconfirmed` names the nodes that may still \
+             decide by the previous state.",
+        )])
+        .refuses(&[BAD_ACCESS, ACCESS_KEPT])
+        .other_methods(AdminRight::EVERYBODY)
+        .handled_by(|call, (), ()| {
+            Box::pin(async move { Ok(call.registry.principals.rotate_keys(&call.identity, call.flag("now")?).await?) })
+        });
+
+const NOW: ApiParameter =
+    ApiParameter::new("now", Flag, "true: all tokens end immediately, and everybody has to sign in again.");

@@ -1,0 +1,97 @@
+//! `/api/v1/lifecycle`: retention rules, immutable tags, quota and restore window of repositories, by prefix.
+
+use super::shared::{BAD_DELETION, BAD_REQUEST, DELETION_KEPT, DRY_RUN, IF_MATCH, PREFIX, SETTINGS_CHANGED};
+use crate::endpoint::ParameterKind::Flag;
+use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, TaggedReply};
+use crate::errors::ApiError;
+use crate::headers;
+use http::Method;
+use portolan_auth::Need;
+use portolan_registry::{
+    DeletionError, LifecycleChange, LifecycleReport, LifecycleSettings, RegistryError, RepoPrefix, Role,
+};
+
+pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_LIFECYCLE, &SET_LIFECYCLE, &CLEAR_LIFECYCLE];
+
+pub const READ_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleReport>, (), RepoPrefix> =
+    AdminRoute::new(&Method::GET, "lifecycle", "readLifecycle", AdminRight::READERS_OR_OBSERVERS)
+        .summary("Get the retention rules, the immutable tags, the quota and the restore window of a prefix.")
+        .takes(&[PREFIX])
+        .returns(&[(200, "The settings of the prefix, and the effective ones.")])
+        .refuses(&[BAD_REQUEST, DELETION_KEPT])
+        .handled_by(|call, prefix, ()| {
+            Box::pin(async move {
+                let report = call.registry.lifecycle.settings(&prefix).await?;
+                Ok(TaggedReply(report.settings.digest(), report))
+            })
+        });
+
+pub const SET_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleChange>, LifecycleSettings, RepoPrefix> =
+    AdminRoute::new(&Method::PUT, "lifecycle", "setLifecycle", AdminRight::MAINTAINERS_OR_OPERATORS)
+        .summary(
+            "Replace these settings. Settings that are absent or null are inherited. A changed quota requires the \
+             role operator.",
+        )
+        .takes(&[PREFIX, DRY_RUN, SET_LIFECYCLE_ALL, IF_MATCH])
+        .accepts("LifecycleWanted")
+        .returns(&[(200, "The change is committed, unless it was a dry run. `plan` shows what new rules delete.")])
+        .refuses(&[BAD_DELETION, DELETION_KEPT, SETTINGS_CHANGED])
+        .handled_by(|call, prefix, wanted| Box::pin(change(call, prefix, wanted)));
+
+pub const CLEAR_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleChange>, (), RepoPrefix> =
+    AdminRoute::new(&Method::DELETE, "lifecycle", "clearLifecycle", AdminRight::MAINTAINERS_OR_OPERATORS)
+        .summary("Remove these settings from a prefix, which then inherits all of them.")
+        .takes(&[PREFIX, DRY_RUN, SET_LIFECYCLE_ALL, IF_MATCH])
+        .returns(&[(200, "The settings are removed, unless it was a dry run.")])
+        .refuses(&[BAD_DELETION, DELETION_KEPT, SETTINGS_CHANGED])
+        .handled_by(|call, prefix, ()| Box::pin(change(call, prefix, LifecycleSettings::default())));
+
+const SET_LIFECYCLE_ALL: ApiParameter = ApiParameter::new(
+    "all",
+    Flag,
+    "true: the response lists all tags that the rules are about. Otherwise it lists some of each kind.",
+);
+
+/// Who changes quotas. Maintainers change everything else in their repositories.
+const QUOTA_ROLES: &[Role] = &[Role::Operator];
+
+/// Replaces the settings of a prefix, if they are those that `If-Match` names.
+async fn change(
+    call: AdminCall,
+    prefix: RepoPrefix,
+    settings: LifecycleSettings,
+) -> Result<TaggedReply<LifecycleChange>, ApiError> {
+    let options = (call.flag("dry_run")?, call.flag("all")?);
+    let fields = audited_fields(&prefix, &settings, options.0);
+    call.detail.set(&fields.iter().map(|(name, value)| (*name, value.as_str())).collect::<Vec<_>>());
+    let (lifecycle, only_if) = (&call.registry.lifecycle, headers::settings_condition(&call.parts.headers));
+    let before = lifecycle.settings(&prefix).await?.settings;
+    // First, because a client that has read another quota does not mean to change it.
+    if only_if.as_ref().is_some_and(|digests| !digests.contains(&before.digest())) {
+        return Err(RegistryError::from(DeletionError::SettingsChanged).into());
+    }
+    if before.quota_bytes != settings.quota_bytes {
+        call.registry.access.permit_need(&call.identity, Need::Cluster(QUOTA_ROLES)).await?;
+    }
+    // New rules are evaluated for all images below the prefix.
+    let _slot = call.transfers.reports.take().await?;
+    let change = match only_if {
+        Some(_) => lifecycle.replace(&prefix, &before, settings, options).await?,
+        None => lifecycle.set(&prefix, settings, options).await?,
+    };
+    Ok(TaggedReply(if change.dry_run { change.before.digest() } else { change.settings.digest() }, change))
+}
+
+/// What the audit log records about a change. These settings can delete images.
+fn audited_fields(prefix: &RepoPrefix, settings: &LifecycleSettings, is_dry_run: bool) -> Vec<(&'static str, String)> {
+    let LifecycleSettings { retention, immutable, quota_bytes, restore_ms } = settings;
+    let fields = [
+        ("prefix", Some(prefix.to_string())),
+        ("dry_run", is_dry_run.then(|| "true".to_owned())),
+        ("quota_bytes", quota_bytes.map(|bytes| bytes.to_string())),
+        ("restore_ms", restore_ms.map(|time| time.to_string())),
+        ("immutable", immutable.clone()),
+        ("retention", retention.as_ref().map(|rules| rules.join("; "))),
+    ];
+    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}

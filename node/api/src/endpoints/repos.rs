@@ -1,0 +1,114 @@
+//! `/api/v1/repos`: settings of repositories, by prefix.
+
+use super::shared::{BAD_REQUEST, BAD_SETTINGS, NOT_HERE, PREFIX, PREFIX_PATTERN, REPO_PATTERN};
+use crate::endpoint::ParameterKind::{NameMatching, NumberFrom};
+use crate::endpoint::{
+    AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal,
+    EndpointSubject, SubjectScope,
+};
+use crate::errors::ApiError;
+use crate::headers;
+use crate::query::{Query, encode};
+use http::Method;
+use portolan_oci::RepoName;
+use portolan_registry::{RepoPrefix, RepoSettings, ReposReport, SettingsChange};
+
+pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_REPOS, &SET_REPOS, &CLEAR_REPOS];
+
+pub const READ_REPOS: AdminEndpoint<AgedReply<ReposReport>, (), ReposSubject> =
+    AdminRoute::new(&Method::GET, "repos", "readRepos", AdminRight::READERS_OR_OBSERVERS)
+        .summary("List the prefixes with settings, and the repositories with their effective settings.")
+        .takes(&[PAGE_SIZE, LAST, NAME, PREFIX_ASKED])
+        .returns(&[(200, "The page, or the requested repository or prefix.")])
+        .refuses(&[BAD_REQUEST])
+        .expensive()
+        .handled_by(|call, subject, ()| Box::pin(read(call, subject)));
+
+pub const SET_REPOS: AdminEndpoint<SettingsChange, RepoSettings, RepoPrefix> =
+    AdminRoute::new(&Method::PUT, "repos", "setRepos", AdminRight::MAINTAINERS_OR_OPERATORS)
+        .summary("Replace the settings of a prefix. Settings that are absent or null are inherited.")
+        .takes(&[PREFIX])
+        .accepts("SettingsWanted")
+        .returns(&[(
+            200,
+            "The change is committed. It applies on every node that the warnings do not name. A node that lags \
+             behind or is disconnected uses the previous settings until it has received the change.",
+        )])
+        .refuses(&[BAD_SETTINGS, NOT_HERE])
+        .handled_by(|call, prefix, wanted| {
+            Box::pin(async move { Ok(call.registry.settings.set_repos(&prefix, wanted).await?) })
+        });
+
+pub const CLEAR_REPOS: AdminEndpoint<SettingsChange, (), RepoPrefix> =
+    AdminRoute::new(&Method::DELETE, "repos", "clearRepos", AdminRight::MAINTAINERS_OR_OPERATORS)
+        .summary("Remove the settings of a prefix, which then inherits all of them.")
+        .takes(&[PREFIX])
+        .returns(&[(200, "The settings are removed on every node that the warnings do not name.")])
+        .refuses(&[BAD_REQUEST, NO_SETTINGS, NOT_HERE])
+        .handled_by(|call, prefix, ()| Box::pin(async move { Ok(call.registry.settings.clear_repos(&prefix).await?) }));
+
+const PAGE_SIZE: ApiParameter = ApiParameter::new(
+    "n",
+    NumberFrom(0),
+    "Maximum number of repositories in the page. The upper bound is limits.page_entries.",
+);
+const LAST: ApiParameter = ApiParameter::new(
+    "last",
+    NameMatching("^([a-z0-9]+((\\.|_|__|-+)[a-z0-9]+)*(/[a-z0-9]+((\\.|_|__|-+)[a-z0-9]+)*)*)?$"),
+    "Return the repositories after this one. An empty value starts at the beginning.",
+);
+const NAME: ApiParameter = ApiParameter::new(
+    "name",
+    NameMatching(REPO_PATTERN),
+    "Return only this repository and the prefixes that cover it. The repository need not exist.",
+);
+const PREFIX_ASKED: ApiParameter = ApiParameter::new(
+    "prefix",
+    NameMatching(PREFIX_PATTERN),
+    "Return only this prefix. The parameter name takes precedence.",
+);
+
+const NO_SETTINGS: ApiRefusal = ApiRefusal(404, "NoSettings", "The prefix has no settings. The code is NAME_UNKNOWN.");
+
+/// The repositories of a report.
+pub enum ReposSubject {
+    Repository(RepoName),
+    Prefix(RepoPrefix),
+    All,
+}
+
+impl EndpointSubject for ReposSubject {
+    fn of_query(query: &Query) -> Result<Self, ApiError> {
+        Ok(match (query.get("name"), query.get("prefix")) {
+            (Some(name), _) => Self::Repository(name.parse()?),
+            (None, Some(prefix)) => Self::Prefix(RepoPrefix::parse(prefix)?),
+            (None, None) => Self::All,
+        })
+    }
+
+    fn scope(&self) -> SubjectScope {
+        match self {
+            Self::Repository(name) => name.scope(),
+            Self::Prefix(prefix) => prefix.scope(),
+            Self::All => SubjectScope::Cluster,
+        }
+    }
+}
+
+async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedReply<ReposReport>, ApiError> {
+    // Every parameter is validated, even if another one takes precedence.
+    let n = call.page_size()?;
+    let last = call.query.get("last").filter(|last| !last.is_empty()).map(str::parse).transpose()?;
+    call.query.get("prefix").map(RepoPrefix::parse).transpose()?;
+    let answer = match subject {
+        ReposSubject::Repository(name) => call.registry.settings.repo_settings(&name).await?,
+        ReposSubject::Prefix(prefix) => call.registry.settings.prefix_settings(&prefix).await?,
+        ReposSubject::All => call.registry.settings.repos(Some(n), last.as_ref()).await?,
+    };
+    let mut reply = AgedReply::new(&answer.report, answer.stale);
+    if let Some(next) = &answer.report.next {
+        let n = call.query.get("n").map(|n| format!("n={}&", encode(n))).unwrap_or_default();
+        headers::next_page(reply.0.headers_mut(), &format!("/api/v1/repos?{n}last={}", encode(next)));
+    }
+    Ok(reply)
+}
