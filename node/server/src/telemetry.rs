@@ -57,10 +57,26 @@ fn levels(value: Option<String>) -> (EnvFilter, Option<String>) {
             Some(format!("has the unknown level {directive:?}; known levels: {}", LEVEL_NAMES.join(", "))),
         );
     }
-    match EnvFilter::try_new(&value) {
+    match EnvFilter::try_new(with_nested_crates(&value)) {
         Ok(filter) => (filter, None),
         Err(error) => (default(), Some(format!("is {value:?}: {error}"))),
     }
+}
+
+/// Lets a directive such as `portolan_registry::gc=debug` select the module in the parts of that crate, too. Released
+/// configurations name modules in this way.
+fn with_nested_crates(levels: &str) -> String {
+    let nested =
+        levels.split(',').filter_map(|directive| directive.trim().split_once("::")).flat_map(|(name, rest)| {
+            let parts: &[&str] = match name {
+                "portolan" => &["config", "process", "server", "cli"],
+                "portolan_api" => &["console"],
+                "portolan_registry" => &["base", "access", "deletion", "content", "cluster"],
+                _ => &[],
+            };
+            parts.iter().map(move |part| format!(",{name}_{part}::{rest}"))
+        });
+    levels.to_owned() + &nested.collect::<String>()
 }
 
 fn is_level(word: &str) -> bool {
@@ -245,5 +261,13 @@ mod tests {
         ] {
             assert_eq!(shows_requests(&EnvFilter::new(value)), expected, "{value}");
         }
+    }
+
+    #[test]
+    fn a_module_is_also_selected_by_the_name_of_its_outer_crate() {
+        let (filter, _) = levels(Some("warn,portolan_registry::gc=debug".to_owned()));
+        let gc = || tracing::enabled!(target: "portolan_registry_deletion::gc::holds", tracing::Level::DEBUG);
+        let delete = || tracing::enabled!(target: "portolan_registry_deletion::delete", tracing::Level::DEBUG);
+        assert!(super::is_enabled(&filter, gc) && !super::is_enabled(&filter, delete));
     }
 }
