@@ -2,8 +2,8 @@
 # Runs the checks of the project and prints one summary. Installs what it needs on a bare Debian machine.
 #
 #   deploy/test.sh                 the default tier, with the quick build: format lint unit smoke
-#   deploy/test.sh full            also fuzz slow, and with the optimized build: chaos faults upgrade packages clients
-#                                  conformance
+#   deploy/test.sh full            also libraries fuzz slow, and with the optimized build: chaos faults upgrade
+#                                  packages clients conformance
 #   deploy/test.sh format lint     only these steps; there are also demo, and soak for long runs
 #   deploy/test.sh setup           only installs, so that plain cargo and editors share the build of this script
 #
@@ -21,7 +21,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 
 default=(format lint unit smoke)
 optimized=(chaos faults upgrade packages clients conformance)
-full=("${default[@]}" fuzz slow "${optimized[@]}")
+full=("${default[@]}" libraries fuzz slow "${optimized[@]}")
 steps=()
 for name in "$@"; do
     if [ "$name" = full ]; then
@@ -81,6 +81,7 @@ set_up() {
     need_component fmt rustfmt
     need_component clippy clippy
     if wants chaos; then install_schemathesis; install_axe; fi
+    if wants libraries; then install_deny; fi
     if wants clients; then install_helm; fi
     # In a subshell, so that the variables for Go do not reach other builds.
     if wants setup smoke conformance; then (need_go_programs conformance && install_go_programs); fi
@@ -261,6 +262,7 @@ export PORTOLAN_REPORTS="${PORTOLAN_REPORTS:-$CARGO_TARGET_DIR/conformance}" POR
 
 if wants format; then step format cargo fmt --all --check; fi
 if wants lint; then step lint run_lint; fi
+if wants libraries; then step libraries "$tools/deny/bin/cargo-deny" --locked -L error check bans licenses sources; fi
 # The fuzz targets are a workspace of their own, which nothing else compiles.
 if wants fuzz; then step fuzz cargo clippy --locked --manifest-path node/oci/fuzz/Cargo.toml -- -D warnings; fi
 if wants upgrade; then step released build_releases; fi

@@ -286,3 +286,10 @@ build_suite() (
     "$go" "$4" "${options[@]}" -o "$tools/$2" "$suite_module" &&
         echo "$3" >"$tools/$2.pin"
 )
+
+install_deny() {
+    local version=0.19.0
+    if [ "$("$tools/deny/bin/cargo-deny" --version 2>/dev/null)" = "cargo-deny $version" ]; then return 0; fi
+    install_from_conda "$tools/deny" "cargo-deny=$version" ||
+        cargo install --quiet --locked --root "$tools/deny" --version "$version" cargo-deny
+}
