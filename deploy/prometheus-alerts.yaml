@@ -583,6 +583,16 @@ groups:
             The node serves without this background work. `portolan cluster status` shows the last error.
           runbook: docs/troubleshooting.md#failing-workers
 
+      - alert: PortolanUsersMissing
+        expr: max(portolan_warnings{warning="users_missing"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A directory does not find most of its users.
+          description: >-
+            They keep their access, because the search may be wrong. `portolan cluster status` names them.
+          runbook: docs/sign-in.md#people-who-leave
+
       - alert: PortolanAuditFailing
         expr: max(portolan_warnings{warning="audit_failing"}) > 0
         for: 5m

@@ -12,7 +12,7 @@ mod session;
 mod tests;
 
 use crate::error::DirectoryError;
-use crate::person::Person;
+use crate::person::{AccountState, Person};
 use connection::LdapConnector;
 pub use entry::LdapUser;
 use filter::check_searches;
@@ -78,7 +78,7 @@ impl LdapDirectory {
         let password = password.to_owned();
         Box::pin(self.run(SIGN_IN_WITHIN, |mut session| async move {
             session.bind_searcher().await?;
-            let Some(entry) = session.user(&user).await? else { return Ok(None) };
+            let Some(entry) = session.user(&user).await?.filter(|entry| !entry.is_disabled()) else { return Ok(None) };
             if !session.bind_user(entry.dn(), &password).await? {
                 return Ok(None);
             }
@@ -88,22 +88,33 @@ impl LdapDirectory {
         }))
     }
 
-    /// Finds people by their [`Person::subject`], in this order. `None`: the directory does not know the person any
-    /// more, or has disabled the account.
+    /// Finds people by their [`Person::subject`], in this order. `now_ms` decides about end dates.
     ///
     /// # Errors
     /// See [`Self::sign_in`].
-    pub fn find(&self, subjects: Vec<String>) -> LdapCall<'_, Vec<Option<Person>>> {
-        Box::pin(self.run(FIND_WITHIN, |mut session| async move {
+    pub fn find(&self, subjects: Vec<String>, now_ms: u64) -> LdapCall<'_, Vec<AccountState>> {
+        Box::pin(self.run(FIND_WITHIN, move |mut session| async move {
             session.bind_searcher().await?;
             let mut people = Vec::with_capacity(subjects.len());
             for subject in subjects {
                 people.push(match session.user(&LdapUser::Subject(subject)).await? {
-                    Some(entry) => Some(session.person(&entry).await?),
-                    None => None,
+                    Some(entry) if entry.is_disabled() || entry.has_ended(now_ms) => AccountState::Ended,
+                    Some(entry) => AccountState::Active(session.person(&entry).await?),
+                    None => AccountState::NotFound,
                 });
             }
             Ok(people)
+        }))
+    }
+
+    /// The DN of a group as [`Person::groups`] lists it. Only the directory knows which spellings are equal.
+    ///
+    /// # Errors
+    /// See [`Self::sign_in`].
+    pub fn group_name(&self, dn: String) -> LdapCall<'_, Option<String>> {
+        Box::pin(self.run(SIGN_IN_WITHIN, |mut session| async move {
+            session.bind_searcher().await?;
+            session.spelling(&dn).await
         }))
     }
 

@@ -19,4 +19,4 @@ mod test_server;
 pub use error::DirectoryError;
 pub use ldap::{LdapDirectory, LdapUser};
 pub use oidc::{DeviceAuthorization, DevicePoll, OidcIssuer, random_text};
-pub use person::Person;
+pub use person::{AccountState, Person};

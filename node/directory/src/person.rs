@@ -10,3 +10,13 @@ pub struct Person {
     /// Groups of the person, as the provider identifies them.
     pub groups: Vec<String>,
 }
+
+/// The answer of a directory about a known person.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AccountState {
+    Active(Person),
+    /// The entry is disabled, or its end date has passed.
+    Ended,
+    /// The entry was removed, or the settings for the search are wrong.
+    NotFound,
+}

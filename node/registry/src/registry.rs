@@ -130,7 +130,8 @@ impl Registry {
         let departures = DepartureTracker::new(Arc::clone(consensus));
         let maintenance = NodeMaintenance::new(Arc::clone(consensus));
         let watched = (&departures, &maintenance, &audit);
-        let reports = Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers));
+        let reports =
+            Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, &people));
         ManifestMaintenance::new(Arc::clone(consensus), writer.clone(), config.uploads.sweep_interval_ms)
             .start(&workers);
         let gc = GarbageCollection::new(&layers, (&reader, &long_reads), (&writer, &fence), &config, &leaving);

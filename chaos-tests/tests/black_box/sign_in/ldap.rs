@@ -1,9 +1,11 @@
 //! Sign-in with the password of an LDAP directory.
 
 use super::shared::{WITHIN, begin_push, free_address};
+use portolan_chaos_tests::faults::clock;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::tool::{self, Home};
 use portolan_test_kit::{Result, wait};
+use serde_json::json;
 use tokio::process::Child;
 
 const ADMIN: &str = "cn=admin,dc=example,dc=org";
@@ -14,8 +16,10 @@ const CONFIG: &str = "\
 include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/inetorgperson.schema
+attributetype (1.2.840.113556.1.4.159 NAME 'accountExpires' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27)
 modulepath /usr/lib/ldap
 moduleload back_mdb
+moduleload ppolicy
 TLSCertificateFile {folder}/cert.pem
 TLSCertificateKeyFile {folder}/key.pem
 database mdb
@@ -114,6 +118,13 @@ impl Directory {
         Ok(())
     }
 
+    async fn modify(&self, ldif: &str) -> Result<()> {
+        std::fs::write(self.file("change.ldif"), ldif)?;
+        let url = format!("ldap://127.0.0.1:{}", self.port);
+        let arguments = ["-a", "-x", "-e", "relax", "-H", &url, "-D", ADMIN, "-w", PASSWORD, "-f", "change.ldif"];
+        self.home.run("ldapmodify", &arguments).await.map(drop)
+    }
+
     /// Adds the directory to a cluster, with StartTLS.
     async fn connect(&self, cluster: &Cluster) -> Result<()> {
         let (url, ca, password) =
@@ -123,7 +134,8 @@ impl Directory {
         let searcher = ["--bind-dn", ADMIN, "--bind-password-file", &password, "--ca-file", &ca];
         let command = [&["provider", "set", "corp", "--ldap", &url][..], &people, &names, &searcher].concat();
         cluster.portolan(0, &command).await?;
-        let group = "cn=staff,ou=groups,dc=example,dc=org";
+        // Not as the directory spells it.
+        let group = "commonName=Staff, OU=groups, DC=example, DC=org";
         cluster.portolan(0, &["group", "add", "staff", "--provider", "corp", "--group", group]).await?;
         cluster.portolan(0, &["role", "grant", "team", "staff", "writer"]).await?;
         Ok(())
@@ -159,5 +171,47 @@ async fn people_push_with_the_password_of_their_directory() -> Result<()> {
         assert_eq!(begin_push(&cluster, 0, name, "wonder").await?, 202, "this node has checked the password of {name}");
     }
     assert_eq!(begin_push(&cluster, 2, "alice", "wonder").await?, 503, "this node has not");
+    Ok(())
+}
+
+#[tokio::test]
+async fn ended_accounts_are_disabled_and_many_missing_ones_are_reported() -> Result<()> {
+    if !tool::installed_or_skip("slapd", "people who leave a directory") {
+        return Ok(());
+    }
+    let (directory, clocks) = (Directory::start().await?, tempfile::tempdir()?);
+    let environment = clock::environment(clocks.path());
+    let mut cluster =
+        Cluster::start(Options { regions: vec!["eu"], access: true, environment, ..Options::default() }).await?;
+    directory.connect(&cluster).await?;
+    // The first seven accounts end, the next six are removed, and the last one stays.
+    for number in 0..14 {
+        let dn = format!("uid=u{number},ou=people,dc=example,dc=org");
+        directory
+            .modify(&format!("dn: {dn}\nobjectClass: account\nobjectClass: extensibleObject\nuserPassword: pw\n"))
+            .await?;
+        assert_eq!(begin_push(&cluster, 0, &format!("u{number}"), "pw").await?, 403);
+        let (name, past) = [("pwdEndTime", "20200101000000Z"), ("accountExpires", "132223104000000000")][number % 2];
+        match number {
+            0..7 => directory.modify(&format!("dn: {dn}\nchangetype: modify\nadd: {name}\n{name}: {past}\n")).await?,
+            7..13 => directory.remove(&dn).await?,
+            _ => {}
+        }
+    }
+    cluster.stop().await?;
+    for node in cluster.nodes() {
+        std::fs::write(clocks.path().join(format!("{}.clock", node.name)), "+14h")?;
+    }
+    cluster.start_again().await?;
+    wait::until("the warning", 3 * WITHIN, async || {
+        let response = cluster.admin_registry(0, WITHIN).get("/api/v1/cluster").await;
+        let status = response.map_err(|error| error.to_string())?.text().await.unwrap_or_default();
+        if status.contains("corp does not find 6 of its users, among them u7, u8") { Ok(()) } else { Err(status) }
+    })
+    .await?;
+    let report = cluster.portolan(0, &["user", "ls"]).await?;
+    let users = report["principals"].as_array().ok_or("no users")?.iter();
+    let disabled: Vec<_> = users.filter(|user| user["enabled"] == false).map(|user| &user["name"]).collect();
+    assert_eq!(json!(disabled), json!(["u0", "u1", "u2", "u3", "u4", "u5", "u6"]));
     Ok(())
 }

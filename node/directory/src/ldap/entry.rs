@@ -1,5 +1,6 @@
 //! People's entries in a directory.
 
+use chrono::DateTime;
 use data_encoding::HEXLOWER;
 use ldap3::{SearchEntry, ldap_escape};
 
@@ -18,6 +19,11 @@ const STATES: [&str; 3] = ["userAccountControl", "nsAccountLock", "pwdAccountLoc
 const IS_DISABLED: u64 = 2;
 /// The account is locked for ever (draft-behera-ldap-password-policy, section 5.3.3).
 const LOCKED_FOR_EVER: &str = "000001010000Z";
+
+/// Attributes with the end of an account, in Active Directory and in OpenLDAP.
+const ENDS: [&str; 2] = ["accountExpires", "pwdEndTime"];
+/// Milliseconds from 1601, when the time of Active Directory begins, to the Unix epoch.
+const WINDOWS_EPOCH_MS: i64 = 11_644_473_600_000;
 
 /// Whom to look for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +48,7 @@ pub(super) enum SubjectPlace {
 impl UserEntry {
     /// Names of the attributes that a search has to return.
     pub(super) fn attributes(name_attribute: &str) -> Vec<String> {
-        [&IDS[..], &STATES, &[name_attribute]].concat().into_iter().map(str::to_owned).collect()
+        [&IDS[..], &STATES, &ENDS, &[name_attribute]].concat().into_iter().map(str::to_owned).collect()
     }
 
     pub(super) const fn new(entry: SearchEntry) -> Self {
@@ -85,6 +91,22 @@ impl UserEntry {
             || lock.eq_ignore_ascii_case("true")
             || locked_since == LOCKED_FOR_EVER
     }
+
+    /// Whether the end date of the account has passed. The directory then refuses its password, but not its secrets.
+    pub(super) fn has_ended(&self, now_ms: u64) -> bool {
+        let [expires, end_time] = ENDS.map(|attribute| self.text(attribute).unwrap_or_default());
+        // In units of 100 ns; 0 and the largest value mean never (MS-ADA1, section 2.1).
+        let expires = expires.parse::<i64>().ok().filter(|ticks| *ticks > 0);
+        let ends_ms = [expires.map(|ticks| ticks / 10_000 - WINDOWS_EPOCH_MS), generalized_time_ms(end_time)];
+        ends_ms.into_iter().flatten().any(|end_ms| i128::from(end_ms) <= i128::from(now_ms))
+    }
+}
+
+/// Reads a time of RFC 4517, section 3.3.13, without its fraction. Minutes and seconds are optional.
+fn generalized_time_ms(text: &str) -> Option<i64> {
+    let (local, zone) = text.split_at(text.find(['Z', '+', '-'])?);
+    let digits = local.split(['.', ',']).next()?;
+    Some(DateTime::parse_from_str(&format!("{digits:0<14}{zone}"), "%Y%m%d%H%M%S%#z").ok()?.timestamp_millis())
 }
 
 /// Where to find the entry with this [`UserEntry::subject`]. `None`: no entry can have it.
@@ -152,6 +174,24 @@ mod tests {
             ("uid", "alice", false),
         ] {
             assert_eq!(entry(&[(name, value)], &[]).is_disabled(), expected, "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn an_account_ends_at_its_date() {
+        let new_year_2020 = 1_577_836_800_000;
+        for (name, value) in [
+            ("accountExpires", "132223104000000000"),
+            ("pwdEndTime", "20200101000000Z"),
+            ("pwdEndTime", "20200101000000.000Z"),
+            ("pwdEndTime", "202001010530+0530"),
+            ("pwdendtime", "2019123119-05"),
+        ] {
+            let entry = entry(&[(name, value)], &[]);
+            assert_eq!([new_year_2020 - 1, new_year_2020].map(|now| entry.has_ended(now)), [false, true], "{value}");
+        }
+        for never in [("accountExpires", "0"), ("accountExpires", "9223372036854775807"), ("pwdEndTime", "äZ")] {
+            assert!(!entry(&[never], &[]).has_ended(new_year_2020), "{never:?}");
         }
     }
 }

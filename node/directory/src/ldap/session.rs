@@ -87,7 +87,7 @@ impl LdapSession {
         Ok(())
     }
 
-    /// The entry of a person. `None`: there is none, or the account is disabled.
+    /// The entry of a person, whose account may be disabled.
     pub(super) async fn user(&mut self, user: &LdapUser) -> Result<Option<UserEntry>, DirectoryError> {
         let row = Arc::clone(&self.row);
         let users = &row.users;
@@ -108,7 +108,13 @@ impl LdapSession {
             let reason = format!("the filter {:?} finds several users for one name; make it stricter", users.filter);
             return Err(DirectoryError::Refused(reason));
         }
-        Ok(Some(UserEntry::new(entry)).filter(|entry| !entry.is_disabled()))
+        Ok(Some(UserEntry::new(entry)))
+    }
+
+    /// The DN of an entry as the directory spells it, in lower case.
+    pub(super) async fn spelling(&mut self, dn: &str) -> Result<Option<String>, DirectoryError> {
+        let found = self.search(dn, Scope::Base, "(objectClass=*)", 1, vec![NO_ATTRIBUTES.to_owned()]).await?;
+        Ok(found.first().map(|entry| entry.dn.to_lowercase()))
     }
 
     /// The person of an entry, with the groups.

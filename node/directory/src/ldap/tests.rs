@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use super::{DirectoryError, LdapDirectory, LdapUser, Person};
+use crate::AccountState::{Active, NotFound};
 use bytes::BytesMut;
 use ldap3::asn1::{ASNTag, PL, StructureTag, TagClass, parse_tag, write};
 use ldap3::parse_filter;
@@ -198,8 +199,8 @@ async fn groups_in_groups_are_found_once() {
     })
     .await;
     let subjects = ["entryUUID=5-a", "entryUUID=6-b"].map(str::to_owned).to_vec();
-    let people = server.directory().find(subjects).await.unwrap();
-    assert_eq!(people, [Some(alice(&["cn=all,ou=groups", "cn=dev,ou=groups", "cn=ops,ou=groups"])), None]);
+    let people = server.directory().find(subjects, 0).await.unwrap();
+    assert_eq!(people, [Active(alice(&["cn=all,ou=groups", "cn=dev,ou=groups", "cn=ops,ou=groups"])), NotFound]);
 }
 
 #[tokio::test]

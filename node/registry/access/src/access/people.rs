@@ -87,6 +87,23 @@ impl People {
         }
     }
 
+    /// Describes the users that a directory does not find, and that stay enabled because its settings may be wrong.
+    #[must_use]
+    pub fn missing_users(&self) -> Option<String> {
+        self.renewal.missing.lock().clone()
+    }
+
+    /// Spells a group as its directory does. A group that does not exist yet, or cannot be found now, stays as it is.
+    pub(crate) async fn respell(&self, group: &mut ExternalId) {
+        let Ok(ProviderClient::Ldap(directory)) = self.clients.get(&group.provider) else { return };
+        match directory.group_name(group.subject.clone()).await {
+            Ok(Some(name)) => group.subject = name,
+            found => {
+                tracing::warn!(group = group.subject, error = ?found.err(), "cannot find a group in its directory")
+            }
+        }
+    }
+
     /// Checks new settings of a provider, without a connection.
     pub(crate) fn check_settings(&self, name: &str, row: &ProviderRow) -> Result<(), ProviderError> {
         self.clients.create(name, row)?;

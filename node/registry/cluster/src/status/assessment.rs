@@ -21,6 +21,7 @@ const CLOCK_OFF_MS: u64 = 5_000;
 /// Names of the failures in pings.
 pub(super) const AUDIT_FAILING: &str = "audit_failing";
 pub(super) const DISK_FULL: &str = "disk_full";
+pub(super) const USERS_MISSING: &str = "users_missing";
 pub(super) const WORKER_FAILING: &str = "worker_failing";
 
 pub(crate) struct ClusterFacts<'a> {
@@ -69,6 +70,9 @@ pub(crate) fn assess(facts: &ClusterFacts<'_>) -> Vec<Warning> {
         warnings.extend(workers.map(|reason| Warning::WorkerFailing { node: facts.named(*id), reason }));
         warnings.extend(facts.of_certificates(*id, progress));
     }
+    // All nodes ask the same directories.
+    let missing = facts.status.nodes.iter().find_map(|(id, progress)| facts.failure(*id, progress, USERS_MISSING));
+    warnings.extend(missing.map(Warning::UsersMissing));
     if facts.status.leader.is_some() {
         warnings.extend(facts.of_regions());
         warnings.extend(single_copies(facts));

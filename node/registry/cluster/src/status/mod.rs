@@ -26,7 +26,7 @@ pub mod warnings;
 use crate::members::{Departure, DepartureTracker, MemberOverview};
 use crate::node_maintenance::{NodeMaintenance, OngoingMaintenance};
 use crate::trust::{TrustReport, trust_report};
-use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, WORKER_FAILING, assess, sort};
+use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, USERS_MISSING, WORKER_FAILING, assess, sort};
 pub use load::LoadMeter;
 use operations::{OperationFacts, UpgradeProgress, current_operations};
 use portolan_consensus::{Consensus, ConsensusStatus};
@@ -39,7 +39,7 @@ use portolan_meta::row::{BackupRow, DrillRow, NodeRole, NodeRow, RecoveryRow, Re
 use portolan_meta::trust::trust;
 use portolan_meta::view::ViewError;
 use portolan_peer::{PeerHealth, Peers};
-use portolan_registry_access::access::AuditTrail;
+use portolan_registry_access::access::{AuditTrail, People};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{CachedResult, LongReads, StateReader};
@@ -84,6 +84,7 @@ pub struct StatusReports {
     departures: Arc<DepartureTracker>,
     maintenance: Arc<NodeMaintenance>,
     audit: Arc<AuditTrail>,
+    people: Arc<People>,
     workers: WorkerSet,
     secret_ends: SecretEndWatch,
     /// The latest report about losses, shared by concurrent requests.
@@ -121,6 +122,7 @@ impl StatusReports {
         (load, readiness): (LoadMeter, ReadinessCheck),
         (departures, maintenance, audit): (&Arc<DepartureTracker>, &Arc<NodeMaintenance>, &Arc<AuditTrail>),
         workers: &WorkerSet,
+        people: &Arc<People>,
     ) -> Self {
         Self {
             consensus: Arc::clone(&layers.consensus),
@@ -133,6 +135,7 @@ impl StatusReports {
             departures: Arc::clone(departures),
             maintenance: Arc::clone(maintenance),
             audit: Arc::clone(audit),
+            people: Arc::clone(people),
             workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),
             losses: CachedResult::default(),
@@ -205,8 +208,13 @@ impl StatusReports {
         let disk = self.readiness.has_refused_for_space().then(String::new);
         let workers = self.workers.failures().into_iter().chain(self.replication.workers.failures());
         let workers = workers.map(|(name, reason)| format!("{name}: {reason}")).reduce(|all, next| all + "; " + &next);
-        let failures =
-            [(AUDIT_FAILING, self.audit.failure()), (DISK_FULL, disk), (WORKER_FAILING, workers)].into_iter();
+        let failures = [
+            (AUDIT_FAILING, self.audit.failure()),
+            (DISK_FULL, disk),
+            (WORKER_FAILING, workers),
+            (USERS_MISSING, self.people.missing_users()),
+        ]
+        .into_iter();
         failures.filter_map(|(name, reason)| Some((name.to_owned(), reason?))).collect()
     }
 

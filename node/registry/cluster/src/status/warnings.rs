@@ -194,6 +194,8 @@ pub enum Warning {
         /// The workers, each with its last error.
         reason: String,
     },
+    /// A directory does not find most of its users. The text names both.
+    UsersMissing(String),
     /// A certificate expires soon.
     CertificateEnds(NodeCertificate),
     /// Secrets that were used recently end soon; the first one first.
@@ -362,6 +364,7 @@ kinds! {
     AuditFailing "audit_failing" Critical,
     WorkerFailing "worker_failing" Critical,
     CertificateEnds "certificate_ends" Warning,
+    UsersMissing "users_missing" Warning,
     SecretsEnd "secrets_end" Warning,
     OneMoreFailure "one_more_failure" Warning,
     ClockOff "clock_off" Warning,
@@ -422,6 +425,7 @@ impl Warning {
             | Self::BlobsLost(_)
             | Self::BlobsUnreachable(_)
             | Self::SecretsEnd(_)
+            | Self::UsersMissing(_)
             | Self::OneMoreFailure { .. }
             | Self::FewVoters { .. }
             | Self::RecoveryUnsettled { .. }

@@ -103,7 +103,7 @@ impl AccessAdmin {
         let right = ChangeRight::manage(home.as_ref());
         // Before the node hashes a password for somebody else.
         self.changes.author(by, &right).await?;
-        let external = self.reader.local().read(|view| external_id(view, wanted))?;
+        let mut external = self.reader.local().read(|view| external_id(view, wanted))?;
         let random = SecretRandom::generate();
         let settings = wanted.secret.clone().or_else(|| (kind == PrincipalKind::Robot).then(Default::default));
         let secret = match settings {
@@ -118,6 +118,9 @@ impl AccessAdmin {
             (None, Some(old)) => Some(self.imported(old).await?),
             (None, None) => None,
         };
+        if let Some(group) = external.as_mut().filter(|_| kind == PrincipalKind::Group) {
+            self.people.respell(group).await;
+        }
         let change = AccessChange::Create { name: wanted.name.clone(), kind, home, password, external, secret };
         match self.changes.propose(by, &right, change).await? {
             Outcome::PrincipalChanged { principal, secret } => {

@@ -6,7 +6,8 @@
 use super::answer::ProviderError;
 use super::providers::{ProviderClient, ProviderClients};
 use super::records::PersonRecords;
-use portolan_directory::LdapDirectory;
+use parking_lot::Mutex;
+use portolan_directory::{AccountState, LdapDirectory};
 use portolan_meta::access;
 use portolan_meta::command::AccessChange;
 use portolan_meta::id::PrincipalId;
@@ -23,11 +24,11 @@ const CONFIRMED_FOR_MS: u64 = 12 * 60 * 60 * 1_000;
 /// The keys of an issuer are read again when the last read is older.
 const KEYS_READ_FOR: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// Maximum number of users of one directory in one round.
-const USERS_PER_ROUND: usize = 1_000;
+/// Maximum number of users in the sample that shows whether the search still works.
+const SAMPLED_USERS: usize = 1_000;
 /// Number of users that one connection asks about.
 const USERS_PER_CONNECTION: usize = 50;
-/// Number of users of one connection who may have left at the same time, however few users there are.
+/// Number of users who may have left at the same time, however few users there are.
 const MISSING_USERS: usize = 5;
 /// Number of users that one read of the state returns.
 const PAGE: usize = 1_000;
@@ -45,11 +46,18 @@ pub(super) struct ProviderRenewal {
     reader: Arc<StateReader>,
     clients: Arc<ProviderClients>,
     records: Arc<PersonRecords>,
+    /// The users that the last round has neither found nor disabled.
+    pub(super) missing: Mutex<Option<String>>,
 }
 
 impl ProviderRenewal {
     pub(super) fn new(reader: &Arc<StateReader>, clients: &Arc<ProviderClients>, records: &Arc<PersonRecords>) -> Self {
-        Self { reader: Arc::clone(reader), clients: Arc::clone(clients), records: Arc::clone(records) }
+        Self {
+            reader: Arc::clone(reader),
+            clients: Arc::clone(clients),
+            records: Arc::clone(records),
+            missing: Mutex::default(),
+        }
     }
 
     /// Does everything that is due. Failures are logged, and repeated in the next round.
@@ -91,31 +99,82 @@ impl ProviderRenewal {
     }
 
     async fn confirm_users(&self) -> Result<(), ProviderError> {
-        for (provider, users) in self.due_users().await? {
+        let mut warning = None;
+        for (provider, users) in self.due_users(self.records.now_ms()).await? {
             let Ok(ProviderClient::Ldap(directory)) = self.clients.get(&provider) else { continue };
-            for users in users.chunks(USERS_PER_CONNECTION) {
-                if let Err(error) = self.ask(&provider, &directory, users).await {
-                    tracing::warn!(provider, %error, "cannot confirm the users of a directory");
-                    break;
+            let mut missing = Vec::new();
+            if let Err(error) = self.confirm_at(&provider, &directory, &users, &mut missing).await {
+                tracing::warn!(provider, %error, "cannot confirm the users of a directory");
+            }
+            if !missing.is_empty() {
+                let names: Vec<&str> = missing.iter().take(2 * MISSING_USERS).map(|user| user.name.as_str()).collect();
+                warning = Some(format!(
+                    "{provider} does not find {} of its users, among them {}",
+                    missing.len(),
+                    names.join(", ")
+                ));
+            }
+        }
+        *self.missing.lock() = warning;
+        Ok(())
+    }
+
+    /// Confirms or disables users. Leaves those in `missing` that were not found, if the search seems to be wrong.
+    async fn confirm_at(
+        &self,
+        provider: &str,
+        directory: &LdapDirectory,
+        users: &[DueUser],
+        missing: &mut Vec<DueUser>,
+    ) -> Result<(), ProviderError> {
+        for users in users.chunks(USERS_PER_CONNECTION) {
+            // Meanwhile, another node may have asked.
+            let users = self.reader.local().read(|view| still_due(view, users, self.records.now_ms()))?;
+            for (state, user) in self.ask(provider, directory, &users).await?.into_iter().zip(users) {
+                match state {
+                    AccountState::Active(person) => {
+                        self.records.confirm(provider, &person).await?;
+                    }
+                    AccountState::Ended => self.disable(provider, &user).await?,
+                    AccountState::NotFound => missing.push(user),
                 }
+            }
+        }
+        if !missing.is_empty() && self.is_search_working(provider, directory, missing.len()).await? {
+            for user in std::mem::take(missing) {
+                self.disable(provider, &user).await?;
             }
         }
         Ok(())
     }
 
+    /// Wrong settings must not disable everybody. The due users are no sample, because those who have left do not sign
+    /// in, so this asks about the others, too.
+    async fn is_search_working(
+        &self,
+        provider: &str,
+        directory: &LdapDirectory,
+        missing: usize,
+    ) -> Result<bool, ProviderError> {
+        directory.check().await.map_err(|error| ProviderError::of(provider, error))?;
+        if missing <= MISSING_USERS {
+            return Ok(true);
+        }
+        let all = self.due_users(u64::MAX).await?.remove(provider).unwrap_or_default();
+        let sample: Vec<DueUser> = all.iter().step_by(all.len() / SAMPLED_USERS + 1).cloned().collect();
+        let states = self.ask(provider, directory, &sample).await?;
+        Ok(is_plausible(states.iter().filter(|state| **state == AccountState::NotFound).count(), states.len()))
+    }
+
     /// Users whose confirmation is too old, by provider.
-    async fn due_users(&self) -> Result<BTreeMap<String, Vec<DueUser>>, ViewError> {
+    async fn due_users(&self, now_ms: u64) -> Result<BTreeMap<String, Vec<DueUser>>, ViewError> {
         let (mut due, mut after) = (BTreeMap::<String, Vec<DueUser>>::new(), None);
-        let now_ms = self.records.now_ms();
         loop {
             let page = self.reader.local().read(|view| -> Result<_, ViewError> {
                 let page = access::principals(view, Some(PrincipalKind::User), after, PAGE)?;
                 for (id, row) in &page {
                     if let Some((provider, user)) = due_user(view, *id, row, now_ms)? {
-                        let users = due.entry(provider).or_default();
-                        if users.len() < USERS_PER_ROUND {
-                            users.push(user);
-                        }
+                        due.entry(provider).or_default().push(user);
                     }
                 }
                 Ok(page)
@@ -129,40 +188,18 @@ impl ProviderRenewal {
         }
     }
 
-    /// Asks a directory about users, and records the answers.
-    async fn ask(&self, provider: &str, directory: &LdapDirectory, users: &[DueUser]) -> Result<(), ProviderError> {
-        let now_ms = self.records.now_ms();
-        // Meanwhile, another node may have asked.
-        let users = self.reader.local().read(|view| still_due(view, users, now_ms))?;
-        if users.is_empty() {
-            return Ok(());
+    async fn ask(
+        &self,
+        provider: &str,
+        directory: &LdapDirectory,
+        users: &[DueUser],
+    ) -> Result<Vec<AccountState>, ProviderError> {
+        let mut states = Vec::new();
+        for users in users.chunks(USERS_PER_CONNECTION) {
+            let found = directory.find(users.iter().map(|user| user.subject.clone()).collect(), self.records.now_ms());
+            states.extend(found.await.map_err(|error| ProviderError::of(provider, error))?);
         }
-        let failed = |error| ProviderError::of(provider, error);
-        let people = directory.find(users.iter().map(|user| user.subject.clone()).collect()).await.map_err(failed)?;
-        if people.contains(&None) {
-            // Wrong settings must not disable everybody.
-            directory.check().await.map_err(failed)?;
-        }
-        let missing = people.iter().filter(|person| person.is_none()).count();
-        let may_disable = is_plausible(missing, people.len());
-        for (user, person) in users.iter().zip(people) {
-            match person {
-                Some(person) => {
-                    self.records.confirm(provider, &person).await?;
-                }
-                None if may_disable => self.disable(provider, user).await?,
-                None => {}
-            }
-        }
-        if !may_disable {
-            tracing::warn!(
-                provider,
-                missing,
-                "the directory no longer knows most of its users; none is disabled. Check the base and the filter for \
-                 users with `portolan provider ls`"
-            );
-        }
-        Ok(())
+        Ok(states)
     }
 
     async fn disable(&self, provider: &str, user: &DueUser) -> Result<(), RegistryError> {

@@ -48,6 +48,7 @@ impl Warning {
                 // The nodes renew their own certificates, but not that of the CA.
                 if certificate.purpose == "peer_ca" { "portolan cluster trust rotate" } else { SHOW_LOG }
             }
+            Self::UsersMissing(_) => "portolan provider ls --json",
             Self::AuditFailing { .. } | Self::WorkerFailing { .. } => SHOW_LOG,
             Self::SecretsEnd(secrets) => return secrets.first().map(new_secret),
             Self::UnboundCertificates => "portolan cluster trust adopt",

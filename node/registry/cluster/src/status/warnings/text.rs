@@ -75,6 +75,7 @@ fn text(warning: &Warning) -> String {
              node has the details, with systemd in `{command}`"
         ),
         Warning::WorkerFailing { node, reason } => worker_failing(node, reason, &command),
+        Warning::UsersMissing(users) => users_missing(users, &command),
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
         Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
         Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),
@@ -310,5 +311,12 @@ fn worker_failing(node: &NamedNode, reason: &str, command: &str) -> String {
     format!(
         "background work fails on {node}: {reason}. Solve the problem; after a panic, restart the node. Its log has \
          the details, with systemd in `{command}`"
+    )
+}
+
+fn users_missing(users: &str, command: &str) -> String {
+    format!(
+        "the directory {users}. They keep their access, because the search may be wrong: check it with `{command}`. \
+         If they have left, run `portolan user set NAME --disable`"
     )
 }
