@@ -102,6 +102,18 @@ impl IdentityToken {
 }
 
 impl Claims {
+    /// Reads claims that an issuer has sent over a verified connection. `None`: they are no JSON object.
+    #[must_use]
+    pub fn from_json(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok().map(Self)
+    }
+
+    /// Whether a claim exists, even as an empty list.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.find(name).is_some()
+    }
+
     /// The text of a claim that is a text, a number or a truth value. `a.b` is the field `b` in the object `a`, unless
     /// there is a claim `a.b`.
     #[must_use]

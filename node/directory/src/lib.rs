@@ -18,5 +18,5 @@ mod test_server;
 
 pub use error::DirectoryError;
 pub use ldap::{LdapDirectory, LdapUser};
-pub use oidc::{DeviceAuthorization, DevicePoll, OidcIssuer, random_text};
+pub use oidc::{DeviceAuthorization, DevicePoll, IssuerTokens, OidcIssuer, random_text};
 pub use person::{AccountState, Person};

@@ -10,9 +10,10 @@ mod tests;
 
 use crate::address::{is_loopback, parse_url, trusted};
 use crate::error::DirectoryError;
+use bytes::Bytes;
 use client::{IssuerClient, TokenAnswer};
 use data_encoding::BASE64URL_NOPAD;
-pub use device::{DeviceAuthorization, DevicePoll};
+pub use device::{DeviceAuthorization, DevicePoll, IssuerTokens};
 use metadata::IssuerMetadata;
 use portolan_https::TrustStore;
 use portolan_meta::row::OidcRow;
@@ -31,6 +32,8 @@ const METADATA_KEPT: Duration = Duration::from_secs(60 * 60);
 const SCOPES: &str = "openid profile";
 /// Dex, Authelia and others return groups only if a client asks for this scope.
 const GROUPS_SCOPE: &str = "groups";
+/// Google names a person only by the address, and only with this scope.
+const EMAIL_SCOPE: &str = "email";
 
 /// An OpenID Connect issuer.
 pub struct OidcIssuer {
@@ -124,7 +127,12 @@ impl OidcIssuer {
     ///
     /// # Errors
     /// `Unreachable`; `Refused` if the code or the verifier is wrong.
-    pub async fn exchange(&self, code: &str, redirect_uri: &str, verifier: &str) -> Result<String, DirectoryError> {
+    pub async fn exchange(
+        &self,
+        code: &str,
+        redirect_uri: &str,
+        verifier: &str,
+    ) -> Result<IssuerTokens, DirectoryError> {
         let fields = [
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -165,6 +173,16 @@ impl OidcIssuer {
         }
     }
 
+    /// The claims of the UserInfo endpoint as JSON, if the issuer offers them.
+    ///
+    /// # Errors
+    /// `Unreachable`, `Refused`.
+    pub async fn user_info(&self, tokens: &IssuerTokens) -> Result<Option<Bytes>, DirectoryError> {
+        let metadata = self.metadata().await?;
+        let (Some(url), Some(token)) = (&metadata.userinfo_endpoint, &tokens.access) else { return Ok(None) };
+        self.client.user_info(url, token).await.map(Some)
+    }
+
     /// The endpoints. Only one request reads them.
     async fn metadata(&self) -> Result<Arc<IssuerMetadata>, DirectoryError> {
         let mut last = self.metadata.lock().await;
@@ -181,7 +199,8 @@ impl OidcIssuer {
     }
 
     fn scopes(&self, metadata: &IssuerMetadata) -> String {
-        let has_scope = metadata.scopes_supported.iter().any(|scope| scope == GROUPS_SCOPE);
-        if self.has_groups && has_scope { format!("{SCOPES} {GROUPS_SCOPE}") } else { SCOPES.to_owned() }
+        let wanted = [EMAIL_SCOPE].into_iter().chain(self.has_groups.then_some(GROUPS_SCOPE));
+        let supported = wanted.filter(|wanted| metadata.scopes_supported.iter().any(|scope| scope == wanted));
+        supported.fold(SCOPES.to_owned(), |scopes, scope| scopes + " " + scope)
     }
 }

@@ -45,6 +45,9 @@ pub const WHOLE_IMAGES: u32 = 3;
 /// Introduces the record of [`crate::decisions`], and the other commands of level 3 for recoveries and backups.
 pub const DECISIONS: u32 = 3;
 
+/// Claims that people must have. An older node would ignore them, and sign everybody in.
+pub const REQUIRED_CLAIMS: u32 = 3;
+
 impl LifecycleRow {
     /// The committed level that these settings require.
     #[must_use]

@@ -159,7 +159,8 @@ fn compare(root: &Value, schema: &Value, answer: &Value, path: &str, wrong: &mut
                     None => wrong.push(format!("{path}.{name} is not described")),
                 }
             }
-            for name in described.keys() {
+            // Released clients refuse unknown settings of a provider, so this one is absent unless it is used.
+            for name in described.keys().filter(|name| *name != "required_claims") {
                 if !fields.contains_key(name) || !required.contains(name.as_str()) {
                     wrong.push(format!("{path}.{name} is described but missing, or not required"));
                 }

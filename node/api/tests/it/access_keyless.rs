@@ -112,8 +112,10 @@ async fn serve(mut stream: TcpStream, address: SocketAddr, key: &SigningKey) {
             json!({
                 "issuer": base, "jwks_uri": format!("{base}/keys"), "authorization_endpoint": format!("{base}/auth"),
                 "token_endpoint": format!("{base}/token"), "device_authorization_endpoint": format!("{base}/device"),
+                "userinfo_endpoint": format!("{base}/info"),
             }),
         ),
+        "/info" if head.contains("Bearer t\r") => (200, json!({"sub": "thin", "groups": ["developers"]})),
         "/keys" => (200, key.jwks()),
         "/device" => (200, json!({"device_code": "d", "user_code": "AB", "verification_uri": base, "expires_in": 60})),
         "/token" => answer_code(&base, &String::from_utf8(form).unwrap(), key),
@@ -126,10 +128,14 @@ async fn serve(mut stream: TcpStream, address: SocketAddr, key: &SigningKey) {
 }
 
 /// Signs dora in. The code of a sign-in by browser is the nonce. On another device, only the code `d` ends with a
-/// token; others are the errors that they get.
+/// token; a JSON object has the claims of another person, and others are the errors that they get.
 fn answer_code(base: &str, form: &str, key: &SigningKey) -> (u16, Value) {
     let form = Url::parse(&format!("{base}?{form}")).unwrap();
     let fields: BTreeMap<_, _> = form.query_pairs().into_owned().collect();
+    if let Some(mut claims) = fields.get("device_code").and_then(|code| serde_json::from_str::<Value>(code).ok()) {
+        (claims["iss"], claims["aud"]) = (json!(base), json!("registry"));
+        return (200, json!({"id_token": key.sign(&with_times(claims)), "access_token": "t"}));
+    }
     if let Some(error) = fields.get("device_code").filter(|code| *code != "d") {
         return (400, json!({"error": error}));
     }
@@ -345,5 +351,62 @@ async fn the_provider_of_the_last_admin_is_removed_only_on_demand() {
     assert!(refused.errors[0].message.contains("`--unchecked`"), "{refused:?}");
     let left = admin.change("DELETE", "providers/corp?unchecked=true", &Value::Null).await;
     assert_eq!(left["providers"], json!([]));
+    server.stop().await;
+}
+
+/// The response to the sign-in of a person with these claims.
+async fn sign_in_with(server: &Server, claims: &Value) -> Value {
+    let request = server.client(1).request("POST", "/api/v1/login/device/token");
+    let body = json!({"provider": "id", "device_code": claims.to_string()});
+    request.json(&body).send().await.unwrap().json().await.unwrap()
+}
+
+#[tokio::test]
+async fn only_people_of_a_domain_sign_in_and_each_gets_a_name() {
+    let (server, issuer) = (Server::with_access(Setup::default()).await, Issuer::start().await);
+    let settings = json!({"issuer": issuer.url(), "client_id": "registry", "required_claims": {"hd": "a.org"}});
+    server.as_user(1, "root").change("PUT", "providers/id", &json!({"oidc": settings})).await;
+    for stranger in [json!({"sub": "s"}), json!({"sub": "s", "hd": "b.org"})] {
+        assert_eq!(sign_in_with(&server, &stranger).await["errors"][0]["code"], "DENIED", "{stranger}");
+    }
+    for (sub, (is_verified, name)) in
+        [(true, "u@a.org"), (false, "user"), (false, "user@id"), (false, "user-")].into_iter().enumerate()
+    {
+        let claims =
+            json!({"sub": sub, "hd": "a.org", "name": "测试", "email": "u@a.org", "email_verified": is_verified});
+        let answer = sign_in_with(&server, &claims).await;
+        assert!(answer["name"].as_str().is_some_and(|given| given.starts_with(name)), "{answer}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn required_claims_wait_for_the_end_of_an_upgrade() {
+    let (server, issuer) = (Server::with(Setup { level: 2, ..Setup::default() }).await, Issuer::start().await);
+    let settings = json!({"issuer": issuer.url(), "client_id": "registry", "required_claims": {"hd": "a.org"}});
+    let request = server.client(1).with_token(ADMIN_TOKEN).request("PUT", "/api/v1/providers/id");
+    assert_error(request.json(&json!({"oidc": settings})).send().await.unwrap(), 409, "ACCESS_UNFIT").await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn groups_outside_the_id_token_are_read_or_reported() {
+    let server = Server::with_access(Setup::default()).await;
+    let (root, issuer) = (server.as_user(1, "root"), Issuer::start().await);
+    let settings = json!({"issuer": issuer.url(), "client_id": "registry", "groups_claim": "groups"});
+    root.change("PUT", "providers/id", &json!({"oidc": settings})).await;
+    root.change("POST", "groups", &json!({"name": "dev", "group": {"provider": "id", "group": "developers"}})).await;
+    root.change("PUT", "roles", &json!({"prefix": "secret", "principal": "dev", "role": "reader"})).await;
+    let thin = sign_in_with(&server, &json!({"sub": "thin"})).await;
+    let client = server.client(1).with_password("thin", thin["token"].as_str().unwrap());
+    for (claims, part, status) in [
+        (json!({"sub": "other"}), "another person", 200),
+        (json!({"sub": "thin", "_claim_names": {"groups": "src1"}}), "too many groups", 200),
+        (json!({"sub": "thin", "groups": []}), "thin", 403),
+    ] {
+        let answer = sign_in_with(&server, &claims).await;
+        assert!(answer.to_string().contains(part), "{answer}");
+        assert_eq!(client.get("/v2/secret/x/manifests/1").await.status(), status, "{claims}");
+    }
     server.stop().await;
 }

@@ -196,6 +196,9 @@ pub struct ProviderSetArgs {
     /// Claim with the groups of a person [default: groups are not used]
     #[arg(long, value_name = "CLAIM", requires = "oidc", conflicts_with = "ldap")]
     pub(crate) groups_claim: Option<String>,
+    /// Claim that a person must have, such as hd=example.org at Google; repeat it for further claims
+    #[arg(long, value_name = "CLAIM=VALUE", value_parser = claim, requires = "client_id", conflicts_with = "ldap")]
+    pub(crate) require: Vec<(String, String)>,
     /// File with the keys of the issuer (JWKS) [default: the nodes fetch them]
     #[arg(long, value_name = "FILE", requires = "oidc", conflicts_with = "ldap")]
     pub(crate) keys: Option<PathBuf>,
@@ -256,4 +259,10 @@ fn cut_off_limit(text: &str) -> Result<CutOffLimit, String> {
 fn action(text: &str) -> Result<RepoAction, String> {
     RepoAction::by_name(text)
         .ok_or_else(|| format!("expected one of {}", RepoAction::ALL.map(RepoAction::name).join(", ")))
+}
+
+fn claim(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(name, value)| !name.is_empty() && !value.is_empty());
+    pair.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .ok_or("give a claim and its value, as in hd=example.org")
 }

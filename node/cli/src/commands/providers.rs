@@ -16,6 +16,8 @@ const TARGET: &str = "/api/v1/providers";
 const TRIAL_FACTOR: u32 = 6;
 /// Attribute with the name of a person, if the filter does not say it.
 const NAME_ATTRIBUTE: &str = "uid";
+/// The one issuer of all Google accounts.
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// Adds, changes, removes or lists identity providers.
 ///
@@ -31,6 +33,12 @@ pub async fn run(command: &ProviderCommand) -> Result<(), CommandError> {
 
 async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
     let wanted = settings(args)?;
+    if args.oidc.as_deref() == Some(GOOGLE)
+        && args.client_id.is_some()
+        && !args.require.iter().any(|(name, _)| name == "hd")
+    {
+        eprintln!("warning: every Google account may be able to sign in; limit that with --require hd=YOUR-DOMAIN");
+    }
     let target = target(&args.name, args.unchecked);
     let request = ChangeRequest::put(&target, &wanted)?.with_timeout(TIMEOUT.saturating_mul(TRIAL_FACTOR));
     let checked = if args.unchecked { "saved without a check" } else { "saved; this node can use it" };
@@ -65,6 +73,7 @@ fn settings(args: &ProviderSetArgs) -> Result<ProviderSettings, CommandError> {
             client_secret: read_secret(args.client_secret_file.as_deref())?,
             audience: args.audience.clone(),
             groups_claim: args.groups_claim.clone(),
+            required_claims: args.require.iter().cloned().collect(),
             keys: read(args.keys.as_deref())?,
             ca,
         }));

@@ -1,6 +1,6 @@
 //! Requests to an issuer.
 
-use super::device::DeviceAuthorization;
+use super::device::{DeviceAuthorization, IssuerTokens};
 use super::metadata::IssuerMetadata;
 use crate::address::{describe_cause, parse_url};
 use crate::error::DirectoryError;
@@ -38,7 +38,7 @@ pub(super) struct IssuerClient {
 /// The response of the token endpoint.
 pub(super) enum TokenAnswer {
     /// An ID token.
-    Issued(String),
+    Issued(IssuerTokens),
     /// None.
     Refused {
         /// The code, such as `invalid_grant` (RFC 6749, section 5.2).
@@ -52,6 +52,7 @@ pub(super) enum TokenAnswer {
 #[serde(default)]
 struct TokenReply {
     id_token: Option<String>,
+    access_token: Option<String>,
     error: Option<String>,
     error_description: Option<String>,
 }
@@ -120,7 +121,9 @@ impl IssuerClient {
         let status = response.status();
         let reply: TokenReply = serde_json::from_slice(response.body()).unwrap_or_default();
         match reply.id_token {
-            Some(token) if status.is_success() => Ok(TokenAnswer::Issued(token)),
+            Some(token) if status.is_success() => {
+                Ok(TokenAnswer::Issued(IssuerTokens { id: token, access: reply.access_token }))
+            }
             _ if status.is_success() => {
                 Err(DirectoryError::Refused(format!("{url} returns no ID token; permit the scope openid")))
             }
@@ -148,6 +151,16 @@ impl IssuerClient {
         let reply: TokenReply = serde_json::from_slice(response.body()).unwrap_or_default();
         let (error, description) = (reply.error.as_deref(), reply.error_description.as_deref());
         Err(DirectoryError::Refused(reason(&url, response.status(), error, description)))
+    }
+
+    pub(super) async fn user_info(&self, url: &str, token: &str) -> Result<Bytes, DirectoryError> {
+        let url = self.endpoint(Some(url), "UserInfo")?;
+        let request = Request::get(url.as_str()).header(AUTHORIZATION, format!("Bearer {token}"));
+        let response = self.send(request, String::new()).await?;
+        match response.status() {
+            StatusCode::OK => Ok(response.into_body()),
+            status => Err(DirectoryError::Refused(reason(&url, status, None, None))),
+        }
     }
 
     async fn get(&self, url: &str) -> Result<Bytes, DirectoryError> {

@@ -37,6 +37,22 @@ impl fmt::Debug for DeviceAuthorization {
     }
 }
 
+/// The result of a sign-in, on any device.
+#[derive(Clone, PartialEq, Eq)]
+pub struct IssuerTokens {
+    /// The ID token, which is not verified yet.
+    pub id: String,
+    /// The token for the UserInfo endpoint.
+    pub access: Option<String>,
+}
+
+/// Hides the tokens.
+impl fmt::Debug for IssuerTokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IssuerTokens").finish_non_exhaustive()
+    }
+}
+
 /// Whether a sign-in on another device is complete.
 #[derive(Clone, PartialEq, Eq)]
 pub enum DevicePoll {
@@ -44,8 +60,8 @@ pub enum DevicePoll {
     Pending,
     /// Not yet, and the client asks too often.
     SlowDown,
-    /// Complete, with the ID token.
-    Done(String),
+    /// Complete, with the tokens.
+    Done(IssuerTokens),
     /// Nobody has signed in in time.
     Expired,
 }

@@ -14,6 +14,8 @@ pub(super) struct IssuerMetadata {
     #[serde(default)]
     pub(super) device_authorization_endpoint: Option<String>,
     #[serde(default)]
+    pub(super) userinfo_endpoint: Option<String>,
+    #[serde(default)]
     pub(super) scopes_supported: Vec<String>,
     /// Absent: `client_secret_basic`.
     #[serde(default)]

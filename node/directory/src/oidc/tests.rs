@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use super::{DevicePoll, DirectoryError, OidcIssuer, random_text};
+use crate::IssuerTokens;
 use crate::test_server::TestServer;
 use portolan_meta::row::OidcRow;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ const DOCUMENT: &str = r#"{
     "issuer": "http://{address}", "jwks_uri": "http://{address}/keys",
     "authorization_endpoint": "http://{address}/auth?tenant=1",
     "token_endpoint": "http://{address}/token", "device_authorization_endpoint": "http://{address}/device",
-    "scopes_supported": ["openid", "groups"]
+    "scopes_supported": ["openid", "groups", "email"]
 }"#;
 
 fn row(issuer: &str) -> OidcRow {
@@ -21,6 +22,7 @@ fn row(issuer: &str) -> OidcRow {
         client_secret: Some("s3cret:+".to_owned()),
         audience: "portolan".to_owned(),
         groups_claim: Some("groups".to_owned()),
+        required_claims: [].into(),
         keys: None,
         are_keys_pinned: false,
         ca: None,
@@ -95,7 +97,7 @@ async fn a_browser_signs_in_with_pkce() {
         ("response_type", "code"),
         ("client_id", "portolan"),
         ("redirect_uri", "https://eu.reg/login/callback"),
-        ("scope", "openid profile groups"),
+        ("scope", "openid profile email groups"),
         ("state", "st"),
         ("nonce", "no"),
         ("code_challenge", "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM"),
@@ -103,7 +105,7 @@ async fn a_browser_signs_in_with_pkce() {
     ] {
         assert_eq!(query.get(key).map(String::as_str), Some(value), "{key}");
     }
-    assert_eq!(issuer.exchange("code", "https://eu.reg/login/callback", verifier).await.unwrap(), "a.b.c");
+    assert_eq!(issuer.exchange("code", "https://eu.reg/login/callback", verifier).await.unwrap().id, "a.b.c");
     let again = issuer.exchange("code", "https://eu.reg/login/callback", verifier).await;
     assert_eq!(again, Err(DirectoryError::Refused("invalid_grant".to_owned())));
     let requests = server.requests();
@@ -131,14 +133,15 @@ async fn a_sign_in_on_another_device_is_polled() {
     for expected in [
         Ok(DevicePoll::Pending),
         Ok(DevicePoll::SlowDown),
-        Ok(DevicePoll::Done("a.b.c".to_owned())),
+        Ok(DevicePoll::Done(IssuerTokens { id: "a.b.c".to_owned(), access: None })),
         Err(DirectoryError::Refused("access_denied: no".to_owned())),
         Ok(DevicePoll::Expired),
     ] {
         assert_eq!(issuer.poll_device("d").await, expected);
     }
     assert!(
-        server.requests()[1].ends_with("client_id=portolan&scope=openid+profile+groups&client_secret=s3cret%3A%2B")
+        server.requests()[1]
+            .ends_with("client_id=portolan&scope=openid+profile+email+groups&client_secret=s3cret%3A%2B")
     );
 }
 

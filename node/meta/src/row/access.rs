@@ -342,6 +342,9 @@ pub struct OidcRow {
     pub audience: String,
     /// Claim with the groups of a person.
     pub groups_claim: Option<String>,
+    /// Claims with the values that the ID token of a person must have, such as `hd` at Google. Since level 3.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub required_claims: BTreeMap<String, String>,
     /// JWKS of the issuer.
     pub keys: Option<String>,
     /// Whether an admin has set the keys. Nodes do not replace them.
@@ -358,6 +361,7 @@ impl fmt::Debug for OidcRow {
             .field("client_id", &self.client_id)
             .field("audience", &self.audience)
             .field("groups_claim", &self.groups_claim)
+            .field("required_claims", &self.required_claims)
             .field("keys", &self.keys)
             .field("are_keys_pinned", &self.are_keys_pinned)
             .field("ca", &self.ca)
@@ -542,6 +546,7 @@ mod tests {
                 client_secret: Some("s3cret".to_owned()),
                 audience: "portolan".to_owned(),
                 groups_claim: None,
+                required_claims: [].into(),
                 keys: None,
                 are_keys_pinned: false,
                 ca: None,

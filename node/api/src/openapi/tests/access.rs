@@ -88,6 +88,7 @@ fn provider(full: bool) -> ProviderSettings {
             client_secret: None,
             audience: "portolan".to_owned(),
             groups_claim: None,
+            required_claims: [].into(),
             keys: None,
             ca: None,
         })

@@ -111,6 +111,7 @@ pub(super) fn oidc(keys: Option<&str>, are_keys_pinned: bool) -> ProviderRow {
         client_secret: None,
         audience: "portolan".to_owned(),
         groups_claim: None,
+        required_claims: [].into(),
         keys: keys.map(str::to_owned),
         are_keys_pinned,
         ca: None,

@@ -20,7 +20,7 @@ pub use answer::{BrowserSignIn, DeviceAnswer, ProviderError, SignedIn};
 use issuer::TrustedIssuer;
 use portolan_auth::{IdentityToken, KeySet};
 use portolan_consensus::Consensus;
-use portolan_directory::{DevicePoll, LdapDirectory, LdapUser, random_text};
+use portolan_directory::{DevicePoll, IssuerTokens, LdapDirectory, LdapUser, random_text};
 use portolan_meta::row::{ExternalId, OidcRow, PrincipalRow, ProviderRow};
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateReader, StateWriter};
@@ -99,7 +99,7 @@ impl People {
         match directory.group_name(group.subject.clone()).await {
             Ok(Some(name)) => group.subject = name,
             found => {
-                tracing::warn!(group = group.subject, error = ?found.err(), "cannot find a group in its directory")
+                tracing::warn!(group = group.subject, error = ?found.err(), "cannot find a group in its directory");
             }
         }
     }
@@ -314,16 +314,19 @@ impl People {
         &self,
         provider: &str,
         issuer: &TrustedIssuer,
-        token: &str,
+        tokens: &IssuerTokens,
         nonce: Option<&str>,
     ) -> Result<SignedIn, ProviderError> {
-        let token = IdentityToken::parse(token).ok_or_else(|| issuer.refused("the ID token is malformed"))?;
+        let token = IdentityToken::parse(&tokens.id).ok_or_else(|| issuer.refused("the ID token is malformed"))?;
         let audience = issuer.row.client_id.as_deref().unwrap_or_default();
         let claims = issuer.verify(&token, audience, self.wall_ms()).await?;
         if nonce.is_some() && claims.get("nonce").as_deref() != nonce {
             return Err(issuer.refused("the ID token belongs to another sign-in; begin again"));
         }
-        let person = claims::person(&claims, issuer.row.groups_claim.as_deref());
+        if let Some(difference) = claims::differences(&issuer.row.required_claims, |name| claims.get(name)).next() {
+            return Err(issuer.wrong_claims(format!("this account may not sign in here, because {difference}")));
+        }
+        let person = claims::person(&claims, issuer.groups(&claims, tokens).await?);
         let person = person.ok_or_else(|| issuer.refused("the ID token names nobody"))?;
         let signed_in = self.records.sign_in(provider, &person).await?;
         self.records.check_enabled(&signed_in)?;

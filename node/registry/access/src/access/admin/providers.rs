@@ -6,10 +6,10 @@ use super::service::AccessAdmin;
 use crate::access::people::ProviderError;
 use crate::access::report::{LdapSettings, OidcSettings, ProviderSettings, ProvidersReport, SearchSettings};
 use portolan_auth::Identity;
-use portolan_meta::access;
 use portolan_meta::command::AccessChange;
 use portolan_meta::outcome::AccessRefusal;
 use portolan_meta::row::{ExternalId, LdapRow, LdapSearch, OidcRow, ProviderRow, is_principal_name};
+use portolan_meta::{access, level};
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
 
 /// Names with another meaning: robots with a client certificate, and the address to which browsers return.
@@ -49,6 +49,11 @@ impl AccessAdmin {
                 }
                 let known = self.reader.linearizable().await?.read(|view| access::provider(view, name))?;
                 let row = provider_row(settings, known);
+                if matches!(&row, ProviderRow::Oidc(row) if !row.required_claims.is_empty())
+                    && self.reader.local().read(level::level)? < level::REQUIRED_CLAIMS
+                {
+                    return Err(AccessChangeError::UpgradeFirst.into());
+                }
                 // With an invalid directory, the nodes could not tell whether an unknown user exists.
                 self.people.check_settings(name, &row).map_err(|error| invalid("provider", error.to_string()))?;
                 Some(if unchecked { row } else { self.people.try_provider(name, row).await.map_err(unusable)? })
@@ -82,7 +87,8 @@ fn unusable(error: ProviderError) -> RegistryError {
 fn provider_row(settings: &ProviderSettings, known: Option<ProviderRow>) -> ProviderRow {
     match settings.clone() {
         ProviderSettings::Oidc(wanted) => {
-            let OidcSettings { issuer, client_id, client_secret, audience, groups_claim, keys, ca } = wanted;
+            let OidcSettings { issuer, client_id, client_secret, audience, groups_claim, required_claims, keys, ca } =
+                wanted;
             let kept = match known {
                 Some(ProviderRow::Oidc(known)) if known.issuer == issuer && known.client_id == client_id => {
                     known.client_secret
@@ -90,7 +96,17 @@ fn provider_row(settings: &ProviderSettings, known: Option<ProviderRow>) -> Prov
                 _ => None,
             };
             let (client_secret, are_keys_pinned) = (client_secret.or(kept), keys.is_some());
-            let row = OidcRow { issuer, client_id, client_secret, audience, groups_claim, keys, are_keys_pinned, ca };
+            let row = OidcRow {
+                issuer,
+                client_id,
+                client_secret,
+                audience,
+                groups_claim,
+                required_claims,
+                keys,
+                are_keys_pinned,
+                ca,
+            };
             ProviderRow::Oidc(row)
         }
         ProviderSettings::Ldap(wanted) => {

@@ -93,7 +93,17 @@ pub(crate) fn provider_summary((name, row): &(String, ProviderRow)) -> Option<Pr
 /// The settings of a provider, as a client would send them, without the secrets.
 pub(crate) fn provider_report((name, row): (String, ProviderRow)) -> ProviderReport {
     let settings = match row {
-        ProviderRow::Oidc(OidcRow { issuer, client_id, audience, groups_claim, keys, are_keys_pinned, ca, .. }) => {
+        ProviderRow::Oidc(OidcRow {
+            issuer,
+            client_id,
+            audience,
+            groups_claim,
+            required_claims,
+            keys,
+            are_keys_pinned,
+            ca,
+            ..
+        }) => {
             // Keys that the nodes have fetched are no setting.
             let keys = keys.filter(|_| are_keys_pinned);
             ProviderSettings::Oidc(OidcSettings {
@@ -102,6 +112,7 @@ pub(crate) fn provider_report((name, row): (String, ProviderRow)) -> ProviderRep
                 client_secret: None,
                 audience,
                 groups_claim,
+                required_claims,
                 keys,
                 ca,
             })

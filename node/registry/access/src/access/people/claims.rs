@@ -6,15 +6,17 @@ use portolan_meta::row::ExternalId;
 use std::collections::BTreeMap;
 
 /// Claims with the name of a person, the best one first. The last one always exists.
-const NAMES: [&str; 3] = ["preferred_username", "name", "sub"];
+const NAMES: [&str; 4] = ["preferred_username", "email", "name", "sub"];
 /// Length of a value in a message.
 const SHOWN_CHARACTERS: usize = 64;
 
 /// The person of an ID token. `None`: the token has no subject.
-pub(super) fn person(claims: &Claims, groups_claim: Option<&str>) -> Option<Person> {
+pub(super) fn person(claims: &Claims, groups: Vec<String>) -> Option<Person> {
     let text = |name: &str| claims.get(name).filter(|value| !value.is_empty());
-    let (issuer, subject, name) = (text("iss")?, text("sub")?, NAMES.into_iter().find_map(text)?);
-    let groups = groups_claim.map(|claim| claims.list(claim)).unwrap_or_default();
+    // Anybody can enter an address that the issuer has not verified.
+    let mut names =
+        NAMES.into_iter().filter(|name| *name != "email" || text("email_verified").as_deref() == Some("true"));
+    let (issuer, subject, name) = (text("iss")?, text("sub")?, names.find_map(text)?);
     Some(Person { subject: ExternalId::subject_at(&issuer, &subject), name, groups })
 }
 

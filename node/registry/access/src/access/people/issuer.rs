@@ -3,7 +3,7 @@
 use super::answer::ProviderError;
 use parking_lot::Mutex;
 use portolan_auth::{Claims, IdentityToken, IdentityTokenError, KeySet};
-use portolan_directory::{DirectoryError, OidcIssuer};
+use portolan_directory::{DirectoryError, IssuerTokens, OidcIssuer};
 use portolan_meta::row::OidcRow;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -79,6 +79,30 @@ impl TrustedIssuer {
                 self.wrong_claims(error)
             }
         })
+    }
+
+    /// The groups of a person with these verified claims. Okta may list them only at its UserInfo endpoint.
+    pub(super) async fn groups(&self, claims: &Claims, tokens: &IssuerTokens) -> Result<Vec<String>, ProviderError> {
+        let Some(claim) = &self.row.groups_claim else { return Ok(Vec::new()) };
+        if claims.has(claim) {
+            return Ok(claims.list(claim));
+        }
+        // Entra ID refers to another service above 200 groups. An empty list would remove the person from all groups.
+        if claims.has(&format!("_claim_names.{claim}")) {
+            return Err(self.wrong_claims(
+                "the person has too many groups for an ID token; let the provider emit only the groups of this \
+                 application, or use app roles with `--groups-claim roles`",
+            ));
+        }
+        // Many issuers omit the claim for people without groups, who must be able to sign in without this endpoint.
+        let info = self.client.user_info(tokens).await.unwrap_or_else(|error| {
+            tracing::warn!(provider = self.name, %error, "cannot read UserInfo; the person gets no groups");
+            None
+        });
+        match info.and_then(|json| Claims::from_json(&json)) {
+            Some(info) if info.get("sub") != claims.get("sub") => Err(self.refused("UserInfo is about another person")),
+            info => Ok(info.map(|info| info.list(claim)).unwrap_or_default()),
+        }
     }
 
     /// Reads the keys from the issuer, unless the last read is younger than `max_age`. Returns whether it has read

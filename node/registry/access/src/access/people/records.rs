@@ -7,9 +7,10 @@ use portolan_meta::access;
 use portolan_meta::command::{AccessChange, AccessCommand, Author, Command};
 use portolan_meta::id::PrincipalId;
 use portolan_meta::limits::{ACCESS_TEXT_BYTES, GROUPS_PER_USER};
-use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::outcome::{AccessRefusal, Outcome, Refusal};
 use portolan_meta::row::{ExternalId, PrincipalKind, PrincipalRow, is_principal_name};
 use portolan_meta::view::{View, ViewError};
+use portolan_oci::Digest;
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
 use portolan_registry_base::state::{StateReader, StateWriter, refused};
 use std::collections::BTreeSet;
@@ -95,12 +96,18 @@ impl PersonRecords {
     /// Creates or confirms the user of a person.
     pub(super) async fn confirm(&self, provider: &str, person: &Person) -> Result<PrincipalId, RegistryError> {
         let groups = self.reader.local().read(|view| groups_to_send(view, provider, &person.groups))?;
-        let change = AccessChange::ConfirmPerson {
+        let name = valid_name(&person.name, provider);
+        let change = |name| AccessChange::ConfirmPerson {
             external: external(provider, &person.subject),
-            name: valid_name(&person.name, provider),
-            groups,
+            name,
+            groups: groups.clone(),
         };
-        match self.propose(provider, change).await? {
+        let mut outcome = self.propose(provider, change(name.clone())).await;
+        if let Err(RegistryError::Access(AccessChangeError::Refused(AccessRefusal::NameTaken(_)))) = outcome {
+            let suffix = data_encoding::HEXLOWER.encode(&Digest::sha256_of(person.subject.as_bytes()).raw()[..4]);
+            outcome = self.propose(provider, change(format!("{name:.100}-{suffix}"))).await;
+        }
+        match outcome? {
             Outcome::PrincipalChanged { principal, .. } => Ok(principal),
             _ => Err(RegistryError::Outcome("ConfirmPerson")),
         }

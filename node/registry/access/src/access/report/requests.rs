@@ -198,6 +198,10 @@ pub struct OidcSettings {
     /// Claim with the groups of a person.
     #[serde(default)]
     pub groups_claim: Option<String>,
+    /// Claims with the values that the ID token of a person must have, such as `hd` at Google. Absent if there are
+    /// none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub required_claims: BTreeMap<String, String>,
     /// JWKS of the issuer. Absent or `null`: the nodes fetch it.
     #[serde(default)]
     pub keys: Option<String>,
@@ -218,6 +222,7 @@ impl fmt::Debug for OidcSettings {
             .field("client_id", &self.client_id)
             .field("audience", &self.audience)
             .field("groups_claim", &self.groups_claim)
+            .field("required_claims", &self.required_claims)
             .field("keys", &self.keys)
             .field("ca", &self.ca)
             .finish_non_exhaustive()
@@ -431,6 +436,7 @@ mod tests {
                     client_secret: secret(),
                     audience: String::new(),
                     groups_claim: None,
+                    required_claims: [].into(),
                     keys: None,
                     ca: None,
                 }
