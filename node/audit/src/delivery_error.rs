@@ -2,6 +2,7 @@
 
 use portolan_https::{IdentityError, SendError, TrustStoreError};
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Debug, thiserror::Error)]
@@ -17,14 +18,15 @@ pub(crate) enum DeliveryError {
     /// The URL in the configuration is invalid.
     #[error("invalid URL: {0}")]
     Url(#[from] http::Error),
-    #[error("cannot use TLS: {0}")]
-    Tls(#[from] rustls::Error),
+    /// The client certificate or its key cannot be read.
+    #[error("cannot read {}: {source}", path.display())]
+    Identity { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Client(#[from] IdentityError),
     /// The connection cannot be opened, or has failed.
     #[error("{0}")]
     Connection(#[source] io::Error),
-    #[error("the server has closed the connection")]
+    #[error("the server has closed the connection; if it demands a client certificate, set audit.cert and audit.key")]
     Closed,
     #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),

@@ -10,12 +10,12 @@ use crate::syslog::SyslogConnection;
 use crate::telemetry::{TARGETS, export_lag};
 use http::Uri;
 use parking_lot::Mutex;
-use portolan_https::TrustStore;
-use std::collections::VecDeque;
+use portolan_https::{ClientIdentity, HttpsClient, TrustStore, tls_config};
 use std::convert::Infallible;
 use std::fmt::{self, Display};
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,14 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Age of a line that the server lacks from which on the export counts as failing.
 const LONGEST_LAG: Duration = Duration::from_secs(600);
+/// A connection to a syslog server ends after this time, or when it is idle, because only its end confirms the lines.
+const SYSLOG_LIFETIME: Duration = Duration::from_secs(60);
+const SYSLOG_IDLE: Duration = Duration::from_secs(5);
+/// Time for which a skipped line counts as a failure.
+const SKIP_REPORTED: Duration = Duration::from_secs(60 * 60);
+
+/// Lines with their numbers.
+type LineBatch = Vec<(u64, String)>;
 
 /// The server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,14 +52,6 @@ impl ExportTarget {
         match self {
             Self::Syslog(_) => TARGETS[0],
             Self::Otlp(_) => TARGETS[1],
-        }
-    }
-
-    /// Time after which sent lines count as received, if the connection still works. Syslog has no acknowledgement.
-    const fn confirm_after(&self) -> Duration {
-        match self {
-            Self::Syslog(_) => Duration::from_secs(2),
-            Self::Otlp(_) => Duration::ZERO,
         }
     }
 }
@@ -75,6 +75,8 @@ pub struct ExportOptions {
     pub target: ExportTarget,
     /// PEM file with the CA certificates of the server. `None`: those of the system.
     pub ca: Option<PathBuf>,
+    /// PEM files with the client certificate and its key. They are read again after a failure.
+    pub identity: Option<(PathBuf, PathBuf)>,
     /// Folder of the log.
     pub folder: PathBuf,
     /// Name of this node.
@@ -92,34 +94,15 @@ pub struct AuditExporter {
     waiting_since_ms: AtomicU64,
     /// Why the last attempt failed.
     error: Mutex<Option<String>>,
-}
-
-enum ServerConnection {
-    Syslog(Box<SyslogConnection>),
-    Otlp(Box<OtlpClient>),
-}
-
-impl ServerConnection {
-    async fn send(&mut self, lines: &[(u64, String)]) -> Result<(), DeliveryError> {
-        match self {
-            Self::Syslog(connection) => connection.send(lines).await,
-            Self::Otlp(client) => client.send(lines).await,
-        }
-    }
-
-    async fn check(&mut self) -> Result<(), DeliveryError> {
-        match self {
-            Self::Syslog(connection) => connection.check().await,
-            Self::Otlp(_) => Ok(()),
-        }
-    }
+    /// The last line that the server has refused permanently.
+    skipped: Mutex<Option<(Instant, String)>>,
 }
 
 impl AuditExporter {
     /// Creates an exporter. [`Self::run_until`] starts it.
     #[must_use]
     pub const fn new(options: ExportOptions) -> Self {
-        Self { options, waiting_since_ms: AtomicU64::new(0), error: Mutex::new(None) }
+        Self { options, waiting_since_ms: AtomicU64::new(0), error: Mutex::new(None), skipped: Mutex::new(None) }
     }
 
     /// Sends new lines until the node stops. Retries after failures.
@@ -127,12 +110,13 @@ impl AuditExporter {
         stop.run_until_cancelled(self.run()).await;
     }
 
-    /// The reason why the server lacks lines that are older than ten minutes.
+    /// The reason why the server lacks lines that are older than ten minutes, or has refused one.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         let lag = self.lag();
         if lag <= LONGEST_LAG {
-            return None;
+            let (_, line) = self.skipped.lock().clone().filter(|(at, _)| at.elapsed() < SKIP_REPORTED)?;
+            return Some(format!("{} has refused {line}", self.options.target));
         }
         let reason = self.error.lock().clone().unwrap_or_else(|| "it accepts them too slowly".to_owned());
         Some(format!("{} lacks the lines of the last {} min: {reason}", self.options.target, lag.as_secs() / 60))
@@ -161,57 +145,76 @@ impl AuditExporter {
 
     /// Sends lines until an error occurs. Resets the pause after a success.
     async fn export(&self, pause: &mut Duration) -> Result<Infallible, DeliveryError> {
-        let mut reader = self.open().await?;
-        let (mut connection, mut unconfirmed) = (None, VecDeque::new());
+        let (reader, mut collector) = (Arc::new(Mutex::new(self.open().await?)), None);
         loop {
-            let (next, batch) = blocking(move || {
-                let batch = read_batch(&mut reader)?;
-                Ok((reader, batch))
-            })
-            .await?;
-            reader = next;
+            let batch = next_batch(&reader).await?;
             self.note_waiting(batch.first());
-            if batch.is_empty() {
+            let Some((mut last, _)) = batch.last().cloned() else {
                 tokio::time::sleep(POLL).await;
-            } else if connection.is_none() {
-                connection = Some(self.connect().await?);
-            }
-            let Some(open) = &mut connection else { continue };
-            match batch.last() {
-                None => open.check().await?,
-                Some((last, _)) => {
-                    open.send(&batch).await?;
-                    unconfirmed.push_back((Instant::now(), *last));
+                continue;
+            };
+            match &self.options.target {
+                ExportTarget::Syslog(address) => last = self.send_to_syslog(address, batch, &reader).await?,
+                ExportTarget::Otlp(url) => {
+                    let client = collector.take().map_or_else(|| self.collector(url), Ok)?;
+                    if let Some(line) = collector.insert(client).send(&batch).await? {
+                        *self.skipped.lock() = Some((Instant::now(), line));
+                    }
                 }
             }
+            self.save(last).await?;
             *pause = FIRST_PAUSE;
             if self.error.lock().take().is_some() {
                 tracing::info!("{} gets the audit log again", self.options.target);
             }
-            let confirm_after = self.options.target.confirm_after();
-            let confirmed = unconfirmed.iter().take_while(|(sent, _)| sent.elapsed() >= confirm_after).count();
-            let newest = unconfirmed.drain(..confirmed).next_back();
-            if let Some((_, last)) = newest {
-                self.save(last).await?;
-            }
         }
     }
 
-    async fn connect(&self) -> Result<ServerConnection, DeliveryError> {
-        let ExportOptions { target, ca, node, region, .. } = &self.options;
-        let trust = match (target, ca) {
-            (ExportTarget::Otlp(url), _) if url.starts_with("http://") => TrustStore::empty(),
-            (_, Some(file)) => TrustStore::from_file(file)?,
-            (_, None) => TrustStore::from_system()?,
+    /// Sends these lines and later ones over one connection. Returns the number of the last one, once it is confirmed.
+    async fn send_to_syslog(
+        &self,
+        address: &str,
+        mut batch: LineBatch,
+        reader: &Arc<Mutex<AuditLineReader>>,
+    ) -> Result<u64, DeliveryError> {
+        let tls = tls_config(self.trust()?, self.identity()?.as_ref())?;
+        let mut connection = SyslogConnection::open(address, tls, &self.options.node).await?;
+        let (opened, mut sent, mut last) = (Instant::now(), Instant::now(), 0);
+        loop {
+            if let Some((number, _)) = batch.last() {
+                connection.send(&batch).await?;
+                (sent, last) = (Instant::now(), *number);
+            }
+            export_lag(self.options.target.kind()).set(self.lag().as_secs_f64());
+            let is_due = opened.elapsed() >= SYSLOG_LIFETIME || sent.elapsed() >= SYSLOG_IDLE;
+            // Also before the end, so that a close that has crossed the last lines does not confirm them.
+            if batch.is_empty() || is_due {
+                tokio::time::sleep(POLL).await;
+                connection.check().await?;
+            }
+            if is_due {
+                return connection.close().await.map(|()| last);
+            }
+            batch = next_batch(reader).await?;
+        }
+    }
+
+    fn collector(&self, url: &str) -> Result<OtlpClient, DeliveryError> {
+        let trust = if url.starts_with("http://") { TrustStore::empty() } else { self.trust()? };
+        let http = HttpsClient::new(trust, self.identity()?.as_ref())?;
+        Ok(OtlpClient::new(url, http, (&self.options.node, &self.options.region)))
+    }
+
+    fn trust(&self) -> Result<TrustStore, DeliveryError> {
+        Ok(self.options.ca.as_deref().map_or_else(TrustStore::from_system, TrustStore::from_file)?)
+    }
+
+    fn identity(&self) -> Result<Option<ClientIdentity>, DeliveryError> {
+        let Some((certificate, key)) = &self.options.identity else { return Ok(None) };
+        let read = |path: &PathBuf| {
+            std::fs::read(path).map_err(|source| DeliveryError::Identity { path: path.clone(), source })
         };
-        Ok(match target {
-            ExportTarget::Syslog(address) => {
-                ServerConnection::Syslog(Box::new(SyslogConnection::open(address, trust, node).await?))
-            }
-            ExportTarget::Otlp(url) => {
-                ServerConnection::Otlp(Box::new(OtlpClient::new(url, trust, (node.as_str(), region.as_str()))?))
-            }
-        })
+        Ok(Some(ClientIdentity { certificate: read(certificate)?, key: read(key)? }))
     }
 
     /// Opens the log after the stored position.
@@ -251,7 +254,12 @@ impl AuditExporter {
     }
 }
 
-fn read_batch(reader: &mut AuditLineReader) -> io::Result<Vec<(u64, String)>> {
+async fn next_batch(reader: &Arc<Mutex<AuditLineReader>>) -> Result<LineBatch, DeliveryError> {
+    let reader = Arc::clone(reader);
+    blocking(move || read_batch(&mut reader.lock())).await
+}
+
+fn read_batch(reader: &mut AuditLineReader) -> io::Result<LineBatch> {
     let mut batch = Vec::new();
     while batch.len() < BATCH
         && let Some(line) = reader.next_line()?

@@ -5,7 +5,7 @@ use crate::delivery_error::DeliveryError;
 use bytes::Bytes;
 use http::Request;
 use http::header::CONTENT_TYPE;
-use portolan_https::{HttpsClient, TrustStore};
+use portolan_https::HttpsClient;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -39,14 +39,35 @@ struct PartialSuccess {
 }
 
 impl OtlpClient {
-    pub(crate) fn new(url: &str, trust: TrustStore, (node, region): (&str, &str)) -> Result<Self, DeliveryError> {
+    pub(crate) fn new(url: &str, http: HttpsClient, (node, region): (&str, &str)) -> Self {
         let attributes = [("service.name", "portolan"), ("service.instance.id", node), ("cloud.region", region)];
         let resource = json!({"attributes": attributes.map(|(key, value)| attribute(key, value))});
-        Ok(Self { http: HttpsClient::new(trust, None)?, url: url.to_owned(), resource })
+        Self { http, url: url.to_owned(), resource }
     }
 
-    /// Sends lines, and waits until the collector has accepted them.
-    pub(crate) async fn send(&self, lines: &[(u64, String)]) -> Result<(), DeliveryError> {
+    /// Sends lines, and waits until the collector has accepted them. A refused batch is halved, because repeating it
+    /// would block all later lines. Describes the last single line that the collector has refused, if any.
+    pub(crate) async fn send(&self, lines: &[(u64, String)]) -> Result<Option<String>, DeliveryError> {
+        let (mut batches, mut skipped) = (vec![lines], None);
+        while let Some(batch) = batches.pop() {
+            match (self.post(batch).await, batch) {
+                (Err(error @ DeliveryError::Status { status: 400 | 413, .. }), [(seq, _)]) => {
+                    // A wrong address refuses everything, and then no line may be skipped.
+                    self.post(&[]).await?;
+                    tracing::error!(seq, %error, "the collector refuses a line of the audit log; skipping it");
+                    skipped = Some(format!("line {seq}: {error}"));
+                }
+                (Err(DeliveryError::Status { status: 400 | 413, .. }), [_, _, ..]) => {
+                    let (first, second) = batch.split_at(batch.len() / 2);
+                    batches.extend([second, first]);
+                }
+                (result, _) => result?,
+            }
+        }
+        Ok(skipped)
+    }
+
+    async fn post(&self, lines: &[(u64, String)]) -> Result<(), DeliveryError> {
         let records: Vec<Value> = lines.iter().map(|(_, line)| record(line)).collect();
         let scope = json!({"scope": {"name": "portolan.audit"}, "logRecords": records});
         let body = json!({"resourceLogs": [{"resource": self.resource, "scopeLogs": [scope]}]}).to_string();

@@ -2,7 +2,7 @@
 
 use crate::chain::LineFields;
 use crate::delivery_error::DeliveryError;
-use portolan_https::TrustStore;
+use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use std::io;
 use std::sync::Arc;
@@ -28,11 +28,10 @@ pub(crate) struct SyslogConnection {
 
 impl SyslogConnection {
     /// Connects to `host:port`.
-    pub(crate) async fn open(address: &str, trust: TrustStore, node: &str) -> Result<Self, DeliveryError> {
+    pub(crate) async fn open(address: &str, config: ClientConfig, node: &str) -> Result<Self, DeliveryError> {
         let (host, port) = address.rsplit_once(':').ok_or(DeliveryError::Address)?;
         let (host, port) = (host.trim_matches(['[', ']']), port.parse::<u16>().map_err(|_| DeliveryError::Address)?);
         let name = ServerName::try_from(host.to_owned()).map_err(|_| DeliveryError::Address)?;
-        let config = trust.into_tls()?.with_no_client_auth();
         let connecting = async {
             let tcp = TcpStream::connect((host, port)).await?;
             TlsConnector::from(Arc::new(config)).connect(name, tcp).await
@@ -40,7 +39,7 @@ impl SyslogConnection {
         Ok(Self { stream: within(connecting).await?, node: node.to_owned() })
     }
 
-    /// Sends lines. The protocol has no acknowledgement; see [`Self::check`].
+    /// Sends lines. The protocol has no acknowledgement; see [`Self::close`].
     pub(crate) async fn send(&mut self, lines: &[(u64, String)]) -> Result<(), DeliveryError> {
         let frames: String = lines.iter().map(|(_, line)| frame(&self.node, line)).collect();
         let sending = async {
@@ -51,10 +50,27 @@ impl SyslogConnection {
         self.check().await
     }
 
+    /// Closes the connection, and waits until the server does so, too (RFC 5425, section 4.4). That is the only
+    /// evidence that it has read all lines: the kernel acknowledges them even for a process that hangs, and resets
+    /// the connection if the process ends without reading them.
+    pub(crate) async fn close(mut self) -> Result<(), DeliveryError> {
+        self.check().await?;
+        within(async {
+            self.stream.shutdown().await?;
+            match tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await {
+                // rsyslog closes the connection without an alert of TLS.
+                Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+                _ => Ok(()),
+            }
+        })
+        .await
+    }
+
     /// Checks that the server has not closed the connection. The server normally sends nothing.
     pub(crate) async fn check(&mut self) -> Result<(), DeliveryError> {
         match timeout(Duration::ZERO, self.stream.read(&mut [0; 256])).await {
             Ok(Ok(0)) => Err(DeliveryError::Closed),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Err(DeliveryError::Closed),
             Ok(Err(error)) => Err(DeliveryError::Connection(error)),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }

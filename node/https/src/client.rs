@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Limited};
 use reqwest::{Body, Client, redirect, retry};
+use rustls::ClientConfig;
 use std::error::Error as StdError;
 use std::time::Duration;
 use thiserror::Error;
@@ -84,13 +85,7 @@ impl HttpsClient {
     /// # Errors
     /// `identity` cannot be used.
     pub fn new(trust: TrustStore, identity: Option<&ClientIdentity>) -> Result<Self, IdentityError> {
-        let tls = trust.into_tls()?;
-        let tls = match identity {
-            None => tls.with_no_client_auth(),
-            Some(ClientIdentity { certificate, key }) => {
-                tls.with_client_auth_cert(portolan_pem::certificates(certificate)?, portolan_pem::private_key(key)?)?
-            }
-        };
+        let tls = tls_config(trust, identity)?;
         #[expect(clippy::disallowed_methods, reason = "the TLS settings have their provider")]
         let http = Client::builder()
             .tls_backend_preconfigured(tls)
@@ -147,6 +142,21 @@ impl HttpsClient {
         let response = self.http.execute(request.try_into().map_err(failed)?).await.map_err(failed)?;
         Ok(Response::<Body>::from(response).map(ResponseBody))
     }
+}
+
+/// The TLS settings of a client that trusts these CA certificates, and authenticates itself with `identity`.
+///
+/// # Errors
+/// `identity` cannot be used.
+pub fn tls_config(trust: TrustStore, identity: Option<&ClientIdentity>) -> Result<ClientConfig, IdentityError> {
+    let tls = trust.into_tls()?;
+    let tls = match identity {
+        None => tls.with_no_client_auth(),
+        Some(ClientIdentity { certificate, key }) => {
+            tls.with_client_auth_cert(portolan_pem::certificates(certificate)?, portolan_pem::private_key(key)?)?
+        }
+    };
+    Ok(tls)
 }
 
 /// The body of a response that is still arriving. Dropping it closes the connection, unless the body is complete.

@@ -11,5 +11,5 @@ mod client;
 mod trust;
 mod verifier;
 
-pub use client::{ClientIdentity, HttpsClient, IdentityError, ResponseBody, SendError};
+pub use client::{ClientIdentity, HttpsClient, IdentityError, ResponseBody, SendError, tls_config};
 pub use trust::{TrustStore, TrustStoreError};

@@ -3,14 +3,16 @@
 use super::{AuditExporter, ExportOptions, ExportTarget};
 use crate::chain::ChainHead;
 use crate::log::{AuditLog, AuditOptions};
-use rustls::ServerConfig;
+use futures::FutureExt;
 use rustls::crypto::ring;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Interest};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
@@ -21,15 +23,19 @@ const WITHIN: Duration = Duration::from_secs(30);
 /// Time of the lines in the tests, `1970-01-01T00:16:40.000Z`.
 const LINE_MS: u64 = 1_000_000;
 
-/// A server with TLS on loopback, and the file with its certificate.
+/// A server with TLS on loopback, and the file with its certificate. It demands the same one of its clients.
 async fn listen(folder: &Path) -> (TcpListener, TlsAcceptor, PathBuf) {
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let ca = folder.join("ca.pem");
     std::fs::write(&ca, own.cert.pem()).unwrap();
+    std::fs::write(folder.join("key.pem"), own.signing_key.serialize_pem()).unwrap();
+    let mut roots = RootCertStore::empty();
+    roots.add(own.cert.der().clone()).unwrap();
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), ring::default_provider().into());
     let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
-        .with_no_client_auth()
+        .with_client_cert_verifier(clients.build().unwrap())
         .with_single_cert(vec![own.cert.der().clone()], own.signing_key.into())
         .unwrap();
     (TcpListener::bind("127.0.0.1:0").await.unwrap(), TlsAcceptor::from(Arc::new(tls)), ca)
@@ -48,9 +54,18 @@ fn append(log: &mut AuditLog, count: usize) {
 }
 
 fn exporter(target: ExportTarget, ca: Option<PathBuf>, folder: &Path, age_ms: u64) -> Arc<AuditExporter> {
+    let identity = ca.as_ref().map(|ca| (ca.clone(), ca.with_file_name("key.pem")));
     let now_ms = Box::new(move || LINE_MS + age_ms);
     let (node, region) = ("eu-1".to_owned(), "eu".to_owned());
-    Arc::new(AuditExporter::new(ExportOptions { target, ca, folder: folder.to_owned(), node, region, now_ms }))
+    Arc::new(AuditExporter::new(ExportOptions {
+        target,
+        ca,
+        identity,
+        folder: folder.to_owned(),
+        node,
+        region,
+        now_ms,
+    }))
 }
 
 /// Runs an exporter until the end of the test.
@@ -98,7 +113,7 @@ async fn a_syslog_server_that_restarts_gets_every_line() {
     let (sender, mut received) = unbounded_channel();
     tokio::spawn(async move {
         // Closes the first connections within a batch.
-        for limit in [3, 700, usize::MAX] {
+        for limit in [3, 700].into_iter().chain(std::iter::repeat(usize::MAX)) {
             let stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
             receive(stream, limit, &sender).await;
         }
@@ -124,18 +139,7 @@ async fn a_collector_gets_the_lines_once_it_accepts_them() {
     tokio::spawn(async move {
         for status in ["503 Service Unavailable", "200 OK"] {
             let stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
-            let mut stream = BufReader::new(stream);
-            let (mut head, mut length) = (String::new(), 0);
-            while stream.read_line(&mut head).await.unwrap() > 2 {
-                let last = head.lines().last().unwrap_or_default().to_ascii_lowercase();
-                length = last.strip_prefix("content-length: ").map_or(length, |value| value.parse().unwrap());
-            }
-            let mut body = vec![0; length];
-            stream.read_exact(&mut body).await.unwrap();
-            let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-            stream.get_mut().write_all(response.as_bytes()).await.unwrap();
-            let _ = stream.get_mut().shutdown().await;
-            sender.send((head, serde_json::from_slice::<Value>(&body).unwrap())).unwrap();
+            sender.send(collect(stream, |_| status).await).unwrap();
         }
     });
     append(&mut open(folder.path()), 2);
@@ -161,15 +165,94 @@ async fn a_server_that_is_down_for_long_is_reported_without_keys() {
         let target = ExportTarget::Otlp(format!("http://{closed}/v1/logs?key=s3cret"));
         let exporter = exporter(target, None, folder.path(), age_ms);
         let stop = run(&exporter);
-        let failed = async {
-            while exporter.error.lock().is_none() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        timeout(WITHIN, failed).await.unwrap();
+        until(|| exporter.error.lock().is_some()).await;
         stop.cancel();
         let failure = exporter.failure().unwrap_or_default();
         assert_eq!(failure.contains("lacks the lines of the last 11 min"), is_reported, "{failure}");
         assert!(!failure.contains("s3cret"), "{failure}");
     }
+}
+
+/// Answers one request with the status for its lines. Returns its head and its body.
+async fn collect(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    status: impl FnOnce(Vec<u64>) -> &'static str,
+) -> (String, Value) {
+    let mut stream = BufReader::new(stream);
+    let (mut head, mut length) = (String::new(), 0);
+    while stream.read_line(&mut head).await.unwrap() > 2 {
+        let last = head.lines().last().unwrap_or_default().to_ascii_lowercase();
+        length = last.strip_prefix("content-length: ").map_or(length, |value| value.parse().unwrap());
+    }
+    let mut body = vec![0; length];
+    stream.read_exact(&mut body).await.unwrap();
+    let body: Value = serde_json::from_slice(&body).unwrap();
+    let records = body["resourceLogs"][0]["scopeLogs"][0]["logRecords"].as_array().unwrap().iter();
+    let lines = records.map(|record| serde_json::from_str::<Value>(record["body"]["stringValue"].as_str().unwrap()));
+    let status = status(lines.map(|line| line.unwrap()["seq"].as_u64().unwrap()).collect());
+    let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    stream.get_mut().write_all(response.as_bytes()).await.unwrap();
+    let _ = stream.get_mut().shutdown().await;
+    (head, body)
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let holds = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(WITHIN, holds).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_collector_with_limits_gets_every_line_that_it_accepts() {
+    let (folder, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    append(&mut open(folder.path()), 20);
+    let target = ExportTarget::Otlp(format!("http://{}", listener.local_addr().unwrap()));
+    let exporter = exporter(target, None, folder.path(), 0);
+    let (stop, mut received) = (run(&exporter), Vec::new());
+    while received.last() != Some(&20) {
+        let stream = timeout(WITHIN, listener.accept()).await.unwrap().unwrap().0;
+        // At first it refuses everything, as a wrong address does.
+        let is_wrong = exporter.error.lock().is_none();
+        collect(stream, |lines| {
+            if lines.len() > 4 {
+                return "413 Too Large";
+            }
+            if is_wrong || lines.contains(&7) {
+                return "400 Bad Request";
+            }
+            received.extend(lines);
+            "200 OK"
+        })
+        .await;
+    }
+    assert_eq!(received, (1..=20).filter(|line| *line != 7).collect::<Vec<_>>());
+    until(|| exporter.failure().is_some_and(|failure| failure.contains("has refused line 7"))).await;
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn lines_count_as_received_only_after_the_syslog_server_has_read_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let ((listener, acceptor, ca), (sender, mut received)) = (listen(folder.path()).await, unbounded_channel());
+    append(&mut open(folder.path()), 100);
+    let target = ExportTarget::Syslog(listener.local_addr().unwrap().to_string());
+    let exporter = exporter(target, Some(ca), folder.path(), 7_000);
+    let stop = run(&exporter);
+    let accept = async || acceptor.accept(timeout(WITHIN, listener.accept()).await.unwrap().unwrap().0).await.unwrap();
+
+    // The server hangs until the node has closed its side, and is killed then.
+    let hanging = accept().await;
+    let readiness = || hanging.get_ref().0.ready(Interest::READABLE).now_or_never();
+    until(|| readiness().is_some_and(|ready| ready.unwrap().is_read_closed())).await;
+    assert_eq!(exporter.lag().as_secs(), 7);
+    drop(hanging);
+
+    receive(accept().await, usize::MAX, &sender).await;
+    expect_lines(1..=100, &mut received).await;
+    until(|| exporter.lag().is_zero()).await;
+    assert_eq!(std::fs::read_to_string(exporter.position()).unwrap(), "100\n");
+    stop.cancel();
 }

@@ -225,6 +225,15 @@ pub(crate) fn audit(settings: &mut Settings, registry: &portolan_registry::Regis
     if let Some(ca) = &table.ca {
         certificates(settings, "audit.ca", ca);
     }
+    match (&table.cert, &table.key) {
+        (Some(cert), Some(key)) => {
+            certificates(settings, "audit.cert", cert);
+            private_key(settings, "audit.key", key);
+        }
+        (Some(_), None) => settings.add_problem("audit.cert", "requires audit.key"),
+        (None, Some(_)) => settings.add_problem("audit.key", "requires audit.cert"),
+        (None, None) => {}
+    }
 }
 
 /// Checks `[peer]`. The files in `own` need not exist yet.

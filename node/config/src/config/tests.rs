@@ -207,6 +207,7 @@ fn settings_of_access_and_of_the_audit_log_are_validated() {
         ),
         ("[auth]", "[audit]\nsyslog = \"siem\"\n[auth]", &["audit.syslog = \"siem\": must be a host and a port"]),
         ("[auth]", "[audit]\notlp = \"collector:4318\"\n[auth]", &["audit.otlp = \"collector:4318\": must be a URL"]),
+        ("[auth]", "[audit]\nkey = \"CERTS/node.key\"\n[auth]", &["requires audit.cert"]),
         ("[auth]", "[audit]\nca = \"CERTS/node.key\"\n[auth]", &["audit.ca = "]),
     ];
     for (from, to, expected) in table {

@@ -20,7 +20,7 @@ pub(crate) fn allowed(table: &str, key: &str) -> Option<&'static str> {
         ("audit", "otlp") => "a URL such as \"https://collector.example.org:4318/v1/logs\"",
         ("storage", "verify_reads") => "\"always\", \"interval\" or \"never\"",
         ("node", _) | ("cluster", "name") => "a string",
-        ("public", "tls_cert" | "tls_key" | "client_ca") | ("peer", "ca" | "cert" | "key") | ("audit", "ca") => {
+        ("public", "tls_cert" | "tls_key" | "client_ca") | ("peer" | "audit", "ca" | "cert" | "key") => {
             "the path of a PEM file"
         }
         ("public", "tls_names") => {

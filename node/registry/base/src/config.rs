@@ -212,11 +212,24 @@ pub struct AuditSettings {
     pub otlp: Option<String>,
     /// CA certificates of both, in a PEM file. Without it, those of the system.
     pub ca: Option<PathBuf>,
+    /// Client certificate for both, in a PEM file.
+    pub cert: Option<PathBuf>,
+    /// Private key of the client certificate, in a PEM file.
+    pub key: Option<PathBuf>,
 }
 
 impl Default for AuditSettings {
     fn default() -> Self {
-        Self { keep_bytes: 1 << 30, pulls_percent: 100, required: false, syslog: None, otlp: None, ca: None }
+        Self {
+            keep_bytes: 1 << 30,
+            pulls_percent: 100,
+            required: false,
+            syslog: None,
+            otlp: None,
+            ca: None,
+            cert: None,
+            key: None,
+        }
     }
 }
 

@@ -101,6 +101,7 @@ impl AuditTrail {
             AuditExporter::new(ExportOptions {
                 target,
                 ca: settings.ca.clone(),
+                identity: settings.cert.clone().zip(settings.key.clone()),
                 folder: folder.clone(),
                 node: setup.node.clone(),
                 region: setup.region.clone(),
