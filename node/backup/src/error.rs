@@ -32,7 +32,7 @@ pub enum BackupTargetError {
     /// There are no credentials for the bucket.
     #[error(
         "no credentials for the bucket; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and for servers other than \
-         Amazon's also AWS_ENDPOINT_URL"
+         Amazon's also AWS_ENDPOINT_URL; or use the role of this machine with --machine-credentials"
     )]
     NoCredentials,
     /// There are no CA certificates for the connection to the bucket.

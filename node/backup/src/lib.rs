@@ -34,5 +34,6 @@ pub use record::{
     BackupFile, BackupRecord, FORMAT, LogRecord, MissingBlob, RunRecord, StoredBlob, TARGET_FILE, TargetRecord,
     backup_folder, backup_format, backup_record_path, blob_path, digest_in, indexes_in, log_path, run_path,
 };
+pub use s3::BucketAccess;
 pub use stored::{StoredBackups, StoredLog, stored_backups, stored_log};
 pub use target::{BackupTarget, TargetWriter};

@@ -90,7 +90,7 @@ mod tests {
     #[tokio::test]
     async fn a_file_is_read_completely_or_its_damage_is_named() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let large = usize::try_from(PART_BYTES).unwrap() + 3;
         for size in [0, 5, large] {
             let content = vec![7; size];

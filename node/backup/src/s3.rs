@@ -6,6 +6,7 @@
 use crate::error::BackupTargetError;
 use async_trait::async_trait;
 use bytes::Bytes;
+use http::StatusCode;
 use http_body_util::BodyExt;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
@@ -21,9 +22,10 @@ use std::time::Duration;
 
 /// Time limit of a request with its response: for 16 MiB, it permits 0.5 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// Time limit for the repetitions of a failed request. A backup continues where the last one ended, so an operator
-/// should soon learn about the failure.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time from the first attempt of a request until its last one may begin. It permits several attempts that time out,
+/// and is less than the 15 minutes for which their signature is valid. Quick failures end sooner, after ten retries.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(14 * 60);
+const _: () = assert!(RETRY_TIMEOUT.as_secs() > 2 * REQUEST_TIMEOUT.as_secs());
 /// Longest response. Lists and ranges are shorter.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// Variables that have the credentials. Without them, `object_store` would ask services of cloud providers at fixed
@@ -33,29 +35,50 @@ const CREDENTIALS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 /// Variables with the address of the server. One without TLS needs no CA certificates.
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT"];
 
+/// How to reach a bucket.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BucketAccess<'a> {
+    /// CA certificates of the server, instead of those of the system.
+    pub ca: Option<&'a Path>,
+    /// Without keys in the environment, ask the cloud for those of this machine or pod.
+    pub machine_credentials: bool,
+}
+
 /// Opens a bucket. `location` is `BUCKET/PREFIX`. The variables `AWS_*` have the credentials, the region and the
 /// address of the server.
-pub(crate) fn open(place: &str, location: &str, ca: Option<&Path>) -> Result<Arc<dyn ObjectStore>, BackupTargetError> {
+pub(crate) fn open(
+    place: &str,
+    location: &str,
+    access: BucketAccess<'_>,
+) -> Result<Arc<dyn ObjectStore>, BackupTargetError> {
     let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
     if bucket.is_empty() {
         return Err(BackupTargetError::Invalid(place.to_owned()));
     }
-    if CREDENTIALS.iter().any(|name| env::var_os(name).is_none_or(|value| value.is_empty())) {
+    if !access.machine_credentials
+        && CREDENTIALS.iter().any(|name| env::var_os(name).is_none_or(|value| value.is_empty()))
+    {
         return Err(BackupTargetError::NoCredentials);
     }
-    let trust = match ca {
+    let trust = match access.ca {
         Some(ca) => TrustStore::from_file(ca)?,
-        None if ENDPOINTS.iter().any(|name| env::var(name).is_ok_and(|url| url.starts_with("http://"))) => {
+        None if !access.machine_credentials
+            && ENDPOINTS.iter().any(|name| env::var(name).is_ok_and(|url| url.starts_with("http://"))) =>
+        {
             TrustStore::empty()
         }
         None => TrustStore::from_system()?,
     };
     let connector = S3Connector(HttpsClient::new(trust, None)?);
-    let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
-    let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
-    let bucket = builder.with_http_connector(connector).build();
+    let bucket = connected(AmazonS3Builder::from_env().with_bucket_name(bucket), connector).build();
     let bucket = bucket.map_err(|source| BackupTargetError::Store { place: place.to_owned(), source })?;
     Ok(Arc::new(PrefixStore::new(bucket, prefix)))
+}
+
+fn connected(builder: AmazonS3Builder, connector: S3Connector) -> AmazonS3Builder {
+    builder
+        .with_retry(RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() })
+        .with_http_connector(connector)
 }
 
 /// Gives `object_store` the HTTP client of this workspace.
@@ -77,8 +100,14 @@ impl HttpService for S3Connection {
         let (head, body) = request.into_parts();
         let body: Bytes = body.collect().await?.to_bytes();
         let request = http::Request::from_parts(head, body);
-        let response = self.0.send(request, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES).await;
-        Ok(response.map_err(failed)?.map(HttpResponseBody::from))
+        let mut response = self.0.send(request, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES).await.map_err(failed)?;
+        // S3 reports a stalled upload with 400, which `object_store` never repeats.
+        if response.status() == StatusCode::BAD_REQUEST
+            && String::from_utf8_lossy(response.body()).contains("<Code>RequestTimeout<")
+        {
+            *response.status_mut() = StatusCode::REQUEST_TIMEOUT;
+        }
+        Ok(response.map(HttpResponseBody::from))
     }
 }
 
@@ -90,4 +119,34 @@ fn failed(error: SendError) -> HttpError {
         SendError::Timeout(_) => HttpErrorKind::Timeout,
     };
     HttpError::new(kind, error)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{AmazonS3Builder, HttpsClient, S3Connector, TrustStore, connected};
+    use object_store::{ObjectStoreExt, PutPayload};
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn of_the_errors_with_status_400_only_a_timeout_is_retried() {
+        for (code, is_retried) in [("RequestTimeout", true), ("BadDigest", false)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let builder = AmazonS3Builder::new().with_endpoint(format!("http://{}", listener.local_addr().unwrap()));
+            let builder = builder.with_bucket_name("b").with_access_key_id("a").with_secret_access_key("s");
+            let bucket = connected(builder, S3Connector(HttpsClient::new(TrustStore::empty(), None).unwrap())).build();
+            let server = tokio::spawn(async move {
+                for status in [400, 200] {
+                    let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                    while stream.read_line(&mut String::new()).await.unwrap() > 2 {}
+                    let reply = format!("HTTP/1.1 {status} X\r\nETag: 1\r\n\r\n<Code>{code}</Code>");
+                    stream.write_all(reply.as_bytes()).await.unwrap();
+                }
+            });
+            let put = bucket.unwrap().put(&"file".into(), PutPayload::new()).await;
+            assert_eq!(put.is_ok(), is_retried, "{put:?}");
+            server.abort();
+        }
+    }
 }

@@ -130,7 +130,7 @@ mod tests {
     #[tokio::test]
     async fn backups_are_found_latest_first_and_damaged_ones_are_named() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         assert!(stored_backups(&target).await.unwrap().complete.is_empty());
         for (id, at_ms) in [("b", 3), ("a", 5), ("c", 4)] {
             target.write_json(&backup_record_path(id), &backup(id, at_ms)).await.unwrap();
@@ -158,7 +158,7 @@ mod tests {
     #[tokio::test]
     async fn the_log_continues_a_backup_without_a_gap() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let log = |epoch, after, until| LogRecord {
             format: FORMAT,
             epoch,
@@ -194,7 +194,7 @@ mod tests {
     #[tokio::test]
     async fn a_backup_after_a_recovery_is_the_latest_whatever_its_time() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         for (id, epoch, index, at_ms) in [("lost", 0, 90, 9), ("first", 2, 50, 2), ("latest", 2, 51, 1)] {
             target
                 .write_json(&backup_record_path(id), &BackupRecord { epoch, index, ..backup(id, at_ms) })

@@ -2,7 +2,8 @@
 
 use crate::error::BackupTargetError;
 use crate::record::{TARGET_FILE, TargetRecord};
-use crate::{s3, unfinished};
+use crate::s3::{self, BucketAccess};
+use crate::unfinished;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::local::LocalFileSystem;
@@ -15,8 +16,10 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Size of the parts in which a large file is uploaded. A bucket accepts 10,000 parts of a file.
+/// Size of the parts in which a large file is uploaded.
 const PART_BYTES: usize = 16 << 20;
+/// Number of parts that a bucket accepts for a file.
+const MAX_PARTS: u64 = 10_000;
 /// Size of the parts of a file that arrives from elsewhere meanwhile: the minimum of buckets.
 const SMALL_PART_BYTES: usize = 5 << 20;
 /// Parts of one file that are uploaded at the same time. Each one is in memory, and so is the next one.
@@ -32,15 +35,14 @@ pub struct BackupTarget {
 }
 
 impl BackupTarget {
-    /// Opens a folder, which has to exist, or `s3://BUCKET/PREFIX`. `ca` has the CA certificates for the server of the
-    /// bucket, instead of those of the system. Sends no request.
+    /// Opens a folder, which has to exist, or `s3://BUCKET/PREFIX`. Sends no request.
     ///
     /// # Errors
     /// See [`BackupTargetError`].
-    pub fn open(place: &str, ca: Option<&Path>) -> Result<Self, BackupTargetError> {
+    pub fn open(place: &str, access: BucketAccess<'_>) -> Result<Self, BackupTargetError> {
         let failed = |source| BackupTargetError::Store { place: place.to_owned(), source };
         let store: Arc<dyn ObjectStore> = match place.split_once("://") {
-            Some(("s3", location)) => s3::open(place, location, ca)?,
+            Some(("s3", location)) => s3::open(place, location, access)?,
             Some(_) => return Err(BackupTargetError::Invalid(place.to_owned())),
             None => Arc::new(LocalFileSystem::new_with_prefix(place).map_err(failed)?.with_fsync(true)),
         };
@@ -247,13 +249,21 @@ impl TargetWriter {
         Self { part_bytes: SMALL_PART_BYTES, ..self }
     }
 
+    /// Enlarges the parts if a file of this size would have too many.
+    #[must_use]
+    pub fn for_size(self, bytes: u64) -> Self {
+        let needed = usize::try_from(bytes.div_ceil(MAX_PARTS)).unwrap_or(usize::MAX);
+        Self { part_bytes: self.part_bytes.max(needed), ..self }
+    }
+
     /// Appends a piece. Waits while too many parts are on their way.
     ///
     /// # Errors
     /// The target failed. Use [`Self::abort`] then.
     pub async fn write(&mut self, piece: Bytes) -> Result<(), BackupTargetError> {
         if let Some(upload) = &mut self.upload {
-            upload.wait_for_capacity(PARTS_IN_FLIGHT).await.map_err(|error| self.target.failed(error))?;
+            let in_flight = if self.part_bytes > PART_BYTES { 1 } else { PARTS_IN_FLIGHT };
+            upload.wait_for_capacity(in_flight).await.map_err(|error| self.target.failed(error))?;
             upload.put(piece);
             return Ok(());
         }
@@ -317,7 +327,7 @@ mod tests {
     #[tokio::test]
     async fn a_folder_has_each_file_only_when_it_is_complete() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         for length in [0, 3, PART_BYTES + 1] {
             let content = Bytes::from(vec![7; length]);
             let mut writer = target.writer("blobs/a");
@@ -343,7 +353,7 @@ mod tests {
     #[tokio::test]
     async fn descriptions_are_read_as_they_were_written() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         assert_eq!(target.read_json::<TargetRecord>(TARGET_FILE).await.unwrap(), None);
         let record = TargetRecord { format: FORMAT, cluster_id: "c".to_owned() };
         target.write_json(TARGET_FILE, &record).await.unwrap();
@@ -461,8 +471,22 @@ mod tests {
     fn a_missing_folder_and_an_unknown_scheme_are_refused() {
         let folder = tempfile::tempdir().unwrap();
         let missing = folder.path().join("missing");
-        assert!(matches!(BackupTarget::open(missing.to_str().unwrap(), None), Err(BackupTargetError::Store { .. })));
-        assert!(matches!(BackupTarget::open("gs://bucket", None), Err(BackupTargetError::Invalid(_))));
-        assert!(matches!(BackupTarget::open("s3:///prefix", None), Err(BackupTargetError::Invalid(_))));
+        assert!(matches!(
+            BackupTarget::open(missing.to_str().unwrap(), Default::default()),
+            Err(BackupTargetError::Store { .. })
+        ));
+        assert!(matches!(BackupTarget::open("gs://bucket", Default::default()), Err(BackupTargetError::Invalid(_))));
+        assert!(matches!(BackupTarget::open("s3:///prefix", Default::default()), Err(BackupTargetError::Invalid(_))));
+    }
+
+    #[test]
+    fn no_file_needs_more_than_ten_thousand_parts() {
+        let folder = tempfile::tempdir().unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
+        for (bytes, part_bytes) in
+            [(0, 16 << 20), (160_000 << 20, 16 << 20), ((160_000 << 20) + 1, (16 << 20) + 1), (1 << 40, 109_951_163)]
+        {
+            assert_eq!(target.writer("file").for_size(bytes).part_bytes, part_bytes, "{bytes}");
+        }
     }
 }

@@ -60,7 +60,7 @@ mod tests {
     #[tokio::test]
     async fn only_abandoned_files_are_removed() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         remove(folder.path()).unwrap();
         // The name is that of `object_store`, which hides such files.
         let mut writer = target.writer("blobs/sha256/aa/aabb");

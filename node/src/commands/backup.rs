@@ -75,7 +75,7 @@ pub(crate) async fn run(args: &BackupArgs) -> Result<(), CommandError> {
         .await;
     }
     let data = own_data_dir().filter(|_| !args.same_disk);
-    let target = open_target(&args.target.target, args.target.target_ca.as_deref(), data)?;
+    let target = open_target(&args.target.target, args.target.access(), data)?;
     let signal = StopSignal::watch(false)?;
     let stop = signal.token();
     let notice = async {
@@ -274,7 +274,7 @@ async fn verify_latest(args: &BackupArgs, target: &BackupTarget, silence: Client
 }
 
 async fn try_latest(args: &BackupArgs) -> Result<TrialResult, BackupError> {
-    try_restore(&args.target.target, args.target.target_ca.as_deref(), TRIAL_IMAGES).await
+    try_restore(&args.target.target, args.target.access(), TRIAL_IMAGES).await
 }
 
 fn print_output(text: &str) -> Result<(), BackupError> {

@@ -3,6 +3,7 @@
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, region};
 use super::joining::NewNodeArgs;
 use clap::{Args, Subcommand};
+use portolan_backup::BucketAccess;
 use portolan_meta::limits::DRILL_MS;
 use portolan_registry::parse_moment;
 use std::path::PathBuf;
@@ -22,6 +23,17 @@ pub struct BackupTargetArgs {
     /// CA certificates for the server of the bucket (PEM) [default: system store]
     #[arg(long, value_name = "FILE")]
     pub target_ca: Option<PathBuf>,
+    /// Without keys in the environment, ask the cloud for those of this machine or pod
+    #[arg(long)]
+    pub machine_credentials: bool,
+}
+
+impl BackupTargetArgs {
+    /// The options for a bucket.
+    #[must_use]
+    pub fn access(&self) -> BucketAccess<'_> {
+        BucketAccess { ca: self.target_ca.as_deref(), machine_credentials: self.machine_credentials }
+    }
 }
 
 /// Arguments of `portolan backup`.

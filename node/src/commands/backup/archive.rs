@@ -233,7 +233,7 @@ mod tests {
     #[tokio::test]
     async fn an_archive_is_read_as_it_was_written_and_damage_is_named() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let frames = frames(12_000);
         let written = write_archive(&target, "a.gz".to_owned(), async |archive: &mut ArchiveWriter| {
             for piece in encoded(&frames).chunks(100_000) {
@@ -261,7 +261,7 @@ mod tests {
     #[tokio::test]
     async fn a_failed_write_leaves_no_file() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let written = write_archive(&target, "a.gz".to_owned(), async |archive: &mut ArchiveWriter| {
             archive.write(b"begin").await?;
             Err::<(), BackupError>(BackupError::Truncated)
@@ -273,7 +273,7 @@ mod tests {
     #[tokio::test]
     async fn a_list_of_blobs_keeps_sizes_and_algorithms() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let digests = Algorithm::ALL.map(|algorithm| Digest::of(algorithm, b"x"));
         let blobs = digests.map(|digest| StoredBlob { digest, size: 1 << 40 });
         let file = write_blob_list(&target, "blobs.gz".to_owned(), &blobs).await.unwrap();

@@ -89,7 +89,7 @@ impl BlobCopier {
                 expected: blob.size,
                 received: 0,
                 hasher: Hasher::new(blob.digest.algorithm()),
-                writer: self.target.writer(&blob_path(&blob.digest)),
+                writer: self.target.writer(&blob_path(&blob.digest)).for_size(blob.size),
             };
             let result = self.transfer(&mut transfer, (&others, first), &blob.repos).await;
             let is_complete = matches!(result, Ok(BlobCopy::Stored(_)));
@@ -206,7 +206,7 @@ mod tests {
     #[tokio::test]
     async fn a_blob_is_stored_once_a_repository_shows_the_right_bytes() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let digest = Digest::sha256_of(b"layer");
         let path = move |repo: &str| format!("GET /v2/{repo}/blobs/{digest}");
         let address = serve(move |request| match &request.line {
@@ -250,7 +250,7 @@ mod tests {
     #[tokio::test]
     async fn a_copy_continues_as_long_as_it_makes_progress() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let digest = Digest::sha256_of(b"a layer");
         let copier = BlobCopier::new(&target, &NodeClient::new(&serve_single_bytes(b"a layer")).unwrap());
         let blob = WantedBlob { digest, size: 7, repos: vec!["app".parse().unwrap()] };
@@ -261,7 +261,7 @@ mod tests {
     #[tokio::test]
     async fn another_node_replaces_the_damaged_copy_of_the_given_one() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let digest = Digest::sha256_of(b"layer");
         let [damaged, intact] = ["laXer", "layer"].map(|content| serve(move |_| (200, content.to_owned())));
         let node = |id: u64, registry: &str| {

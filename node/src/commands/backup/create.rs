@@ -186,7 +186,7 @@ mod tests {
     async fn damage_in_the_log_does_not_prevent_the_next_backup() {
         let address = serve(|_| (200, r#"{"cluster_id":"c","epoch":0,"term":1,"leader":1,"nodes":[]}"#.to_owned()));
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let client = NodeClient::new(&address).unwrap();
         let session = BackupSession::open(client, target.clone(), false, CancellationToken::new()).await.unwrap();
         let (contents, id) = (StateContents::default(), "a".to_owned());

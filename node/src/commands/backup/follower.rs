@@ -217,7 +217,7 @@ mod tests {
         let proposal = encode_proposal(&Proposal { key, at_ms: 7, command });
         for is_metadata_only in [false, true] {
             let folder = tempfile::tempdir().unwrap();
-            let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+            let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
             let client = NodeClient::new(&address).unwrap();
             let opened = BackupSession::open(client, target.clone(), is_metadata_only, CancellationToken::new()).await;
             let session = opened.unwrap();

@@ -43,7 +43,7 @@ impl From<BackupRecord> for ListedBackup {
 /// # Errors
 /// The target failed, or a description is damaged.
 pub(super) async fn print_backups(args: &BackupTargetArgs, json: bool) -> Result<(), BackupError> {
-    let target = BackupTarget::open(&args.target, args.target_ca.as_deref())?;
+    let target = BackupTarget::open(&args.target, args.access())?;
     let listing = read(&target).await?;
     let text = if json {
         serde_json::to_string(&listing).map_err(|error| BackupError::Output(error.into()))?

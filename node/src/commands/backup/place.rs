@@ -1,7 +1,7 @@
 //! The folder or bucket of a backup.
 
 use super::error::BackupError;
-use portolan_backup::{BackupTarget, TARGET_FILE};
+use portolan_backup::{BackupTarget, BucketAccess, TARGET_FILE};
 use portolan_store::FolderIdentity;
 use std::fs::DirBuilder;
 use std::io;
@@ -16,11 +16,15 @@ const PRIVATE: [&str; 3] = ["backups", "blobs", "logs"];
 ///
 /// # Errors
 /// The target cannot be used.
-pub(super) fn open_target(place: &str, ca: Option<&Path>, data: Option<&Path>) -> Result<BackupTarget, BackupError> {
+pub(super) fn open_target(
+    place: &str,
+    access: BucketAccess<'_>,
+    data: Option<&Path>,
+) -> Result<BackupTarget, BackupError> {
     if !place.contains("://") {
         create_folder(Path::new(place), data)?;
     }
-    Ok(BackupTarget::open(place, ca)?)
+    Ok(BackupTarget::open(place, access)?)
 }
 
 fn create_folder(folder: &Path, data: Option<&Path>) -> Result<(), BackupError> {

@@ -176,7 +176,7 @@ mod tests {
     #[tokio::test]
     async fn the_blobs_of_entries_stay_although_a_later_backup_does_not_list_them() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let [listed, late] =
             [&b"a"[..], b"b"].map(|content| StoredBlob { digest: Digest::sha256_of(content), size: 1 });
         let list = write_blob_list(&target, "blobs.gz".to_owned(), &[listed]).await.unwrap();

@@ -147,7 +147,7 @@ mod tests {
     #[tokio::test]
     async fn nobody_removes_files_while_others_write() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         target.write_json(&run_path("killed"), &RunRecord { at_ms: now_ms(), is_removing: true }).await.unwrap();
         let killed = File::options().write(true).open(folder.path().join(run_path("killed"))).unwrap();
         // A second more, because the times of files are less exact than the clock.
@@ -169,7 +169,7 @@ mod tests {
     #[tokio::test]
     async fn a_removal_stays_visible_however_long_it_takes() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let lease = RunLease::begin(&target).await.unwrap();
         assert!(lease.begin_removal().await.unwrap());
         target.remove(&lease.path).await.unwrap();

@@ -204,7 +204,7 @@ mod tests {
     #[tokio::test]
     async fn damaged_descriptions_of_other_backups_are_named() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         target.write_json(&backup_record_path("a"), &backup(Vec::new())).await.unwrap();
         let current = BackupRecord { format: backup_format(NEWEST), ..backup(Vec::new()) };
         target.write_json(&backup_record_path("c"), &current).await.unwrap();

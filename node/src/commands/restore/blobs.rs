@@ -214,7 +214,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (source, data) = (folder.path().join("backup"), folder.path().join("data"));
         std::fs::create_dir(&source).unwrap();
-        let target = BackupTarget::open(source.to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(source.to_str().unwrap(), Default::default()).unwrap();
         let large = usize::try_from(LARGE_BYTES).unwrap();
         let contents = [Vec::new(), b"small".to_vec(), vec![1; large], b"damaged".to_vec(), vec![2; large + 1]];
         let mut needed = Vec::new();
@@ -247,7 +247,7 @@ mod tests {
     #[tokio::test]
     async fn a_restoration_waits_for_a_target_that_does_not_respond() {
         let folder = tempfile::tempdir().unwrap();
-        let target = BackupTarget::open(folder.path().to_str().unwrap(), None).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let mut reader = PatientReader::new(&target);
         reader.patience = [Duration::ZERO, Duration::from_millis(1)];
         assert!(reader.read("blob", 0..7).await.is_err(), "the disk is not mounted");

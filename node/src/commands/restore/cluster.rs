@@ -32,7 +32,7 @@ pub(super) async fn restore_cluster<'a>(
     let peer_address = node.peer_address(None)?;
     node.check_ports(&peer_address)?;
     node.check_client_certificate(&args.region, &peer_address)?;
-    let target = BackupTarget::open(&args.target.target, args.target.target_ca.as_deref());
+    let target = BackupTarget::open(&args.target.target, args.target.access());
     let target = target.map_err(BackupError::from)?;
     let plan = choose(&target, args.backup.as_deref(), args.at).await?;
     let id = ulid::Ulid::new().to_string();

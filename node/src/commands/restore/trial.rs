@@ -6,6 +6,7 @@ use crate::commands::backup::error::BackupError;
 use crate::commands::local_cluster::log_tail;
 use crate::commands::new_node::NewNode;
 use clap::Parser;
+use portolan_backup::BucketAccess;
 use portolan_cli::cli::RestoreArgs;
 use portolan_cli::client::NodeClient;
 use portolan_oci::{Digest, Hasher};
@@ -50,13 +51,17 @@ pub(crate) struct TrialResult {
 ///
 /// # Errors
 /// The restoration failed, or the restored node does not start.
-pub(crate) async fn try_restore(place: &str, ca: Option<&Path>, sample: usize) -> Result<TrialResult, BackupError> {
-    Box::pin(run_trial(place, ca, sample)).await.map_err(|error| BackupError::Trial(Box::new(error)))
+pub(crate) async fn try_restore(
+    place: &str,
+    access: BucketAccess<'_>,
+    sample: usize,
+) -> Result<TrialResult, BackupError> {
+    Box::pin(run_trial(place, access, sample)).await.map_err(|error| BackupError::Trial(Box::new(error)))
 }
 
-async fn run_trial(place: &str, ca: Option<&Path>, sample: usize) -> Result<TrialResult, CommandError> {
+async fn run_trial(place: &str, access: BucketAccess<'_>, sample: usize) -> Result<TrialResult, CommandError> {
     let folder = TrialFolder::create()?;
-    let args = arguments(place, ca, &folder.0).map_err(CommandError::file(&folder.0))?;
+    let args = arguments(place, access, &folder.0).map_err(CommandError::file(&folder.0))?;
     let node = NewNode::prepare(&args.node, true)?;
     let data = restore_cluster(&args, &node, Some(sample)).await?.data;
     // The process of the node locks the folder.
@@ -109,7 +114,7 @@ struct TrialCommand {
 }
 
 /// What an operator would give for a node on free ports of this machine.
-fn arguments(place: &str, ca: Option<&Path>, folder: &Path) -> io::Result<RestoreArgs> {
+fn arguments(place: &str, access: BucketAccess<'_>, folder: &Path) -> io::Result<RestoreArgs> {
     let listeners = (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
     let mut line: Vec<OsString> =
         ["restore", place, "--no-service", "--name", "trial", "--dir"].map(OsString::from).into();
@@ -118,7 +123,8 @@ fn arguments(place: &str, ca: Option<&Path>, folder: &Path) -> io::Result<Restor
         line.push(option.into());
         line.push(listener.local_addr()?.to_string().into());
     }
-    if let Some(ca) = ca {
+    line.extend(access.machine_credentials.then(|| "--machine-credentials".into()));
+    if let Some(ca) = access.ca {
         line.push("--target-ca".into());
         line.push(ca.into());
     }
@@ -186,7 +192,13 @@ mod tests {
 
     #[test]
     fn a_trial_has_addresses_and_files_of_its_own() {
-        let args = arguments("s3://b/p", Some(Path::new("/ca.pem")), Path::new("/tmp/trial")).unwrap();
+        let args = arguments(
+            "s3://b/p",
+            super::BucketAccess { ca: Some(Path::new("/ca.pem")), machine_credentials: true },
+            Path::new("/tmp/trial"),
+        )
+        .unwrap();
+        assert!(args.target.machine_credentials);
         assert_eq!((args.target.target.as_str(), args.target.target_ca), ("s3://b/p", Some("/ca.pem".into())));
         assert_eq!(args.node.data_dir(), Path::new("/tmp/trial"));
         assert!(args.node.public.ip().is_loopback() && args.node.ops.ip().is_loopback() && args.node.no_service);
