@@ -35,6 +35,7 @@ mod memory;
 mod metrics;
 mod openapi;
 mod operator_cli;
+mod outgoing_proxy;
 mod packages;
 mod pages;
 mod past_tags;

@@ -6,6 +6,7 @@ use crate::response_warnings::ResponseWarnings;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use portolan_config::own_address::is_own_address;
 use portolan_config::own_node::{authorities_of, registry_instead_of};
 use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_oci::ErrorBody;
@@ -30,6 +31,8 @@ const NOT_TLS: &str = "InvalidContentType";
 #[derive(Clone)]
 pub struct NodeConnection {
     http: HttpsClient,
+    /// `http`, without a proxy if the node is on this machine.
+    routed: HttpsClient,
     base: Url,
     server: String,
     /// Origin of the trusted CA certificates, if the connection uses TLS.
@@ -54,7 +57,8 @@ impl NodeConnection {
         };
         let trust = trust.map_err(|source| ClientError::Authorities { server: server.clone(), source })?;
         let origin = is_secure.then(|| trust.to_string());
-        Ok(Self { http: HttpsClient::new(trust, None)?, base, server, trust: origin })
+        let http = HttpsClient::new(trust, None)?;
+        Ok(Self { routed: client_for(&http, &server), http, base, server, trust: origin })
     }
 
     /// Prepares requests to another node that trusts the same CA certificates.
@@ -64,7 +68,13 @@ impl NodeConnection {
     pub(crate) fn to_server(&self, server: &str) -> Result<Self, ClientError> {
         let server = server.to_owned();
         match address(&server).filter(|base| base.scheme() == self.base.scheme()) {
-            Some(base) => Ok(Self { http: self.http.clone(), base, server, trust: self.trust.clone() }),
+            Some(base) => Ok(Self {
+                routed: client_for(&self.http, &server),
+                http: self.http.clone(),
+                base,
+                server,
+                trust: self.trust.clone(),
+            }),
             None => Err(ClientError::Address { server }),
         }
     }
@@ -112,7 +122,7 @@ impl NodeConnection {
                 builder.body(request.body.clone().unwrap_or_default().into()).map_err(|_| self.invalid_address())?;
             let response = match request.download {
                 Some(slot) => self.download(http_request, slot, request.timeout).await,
-                None => self.http.send(http_request, request.timeout, MAX_RESPONSE_BYTES).await,
+                None => self.routed.send(http_request, request.timeout, MAX_RESPONSE_BYTES).await,
             };
             let response = response.map_err(|source| self.connection_error(source))?;
             match redirect(request, &url, response.status(), response.headers()) {
@@ -137,7 +147,7 @@ impl NodeConnection {
         within: Duration,
     ) -> Result<Response<Bytes>, ClientError> {
         let request = request.header(header::USER_AGENT, USER_AGENT).body(body).map_err(|_| self.invalid_address())?;
-        self.http.send(request, within, MAX_RESPONSE_BYTES).await.map_err(|source| self.connection_error(source))
+        self.routed.send(request, within, MAX_RESPONSE_BYTES).await.map_err(|source| self.connection_error(source))
     }
 
     /// Returns the URL of a path on the node.
@@ -160,7 +170,7 @@ impl NodeConnection {
         slot: &DownloadSlot,
         within: Duration,
     ) -> Result<Response<Bytes>, SendError> {
-        let (head, mut body) = self.http.open(request, within).await?.into_parts();
+        let (head, mut body) = self.routed.open(request, within).await?.into_parts();
         // A server that ignores the range would send the beginning again.
         let expected = if slot.offset > 0 { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
         if head.status == expected {
@@ -253,6 +263,19 @@ fn redirect(request: &NodeRequest<'_>, url: &Url, status: StatusCode, headers: &
     let next = url.join(headers.get(header::LOCATION)?.to_str().ok()?).ok()?;
     let is_read = request.method == Method::GET && request.authorization.is_none();
     (is_read && status.is_redirection() && next.scheme() == url.scheme()).then_some(next)
+}
+
+/// The client for a node. Requests to this machine use no proxy, under any of its names.
+#[must_use]
+pub fn client_for(http: &HttpsClient, server: &str) -> HttpsClient {
+    // Without a proxy, no name is resolved here.
+    let has_proxy = std::env::vars_os().any(|(name, _)| name.to_string_lossy().to_lowercase().ends_with("_proxy"));
+    let addresses = address(server).filter(|_| has_proxy).and_then(|url| url.socket_addrs(|| None).ok());
+    if addresses.into_iter().flatten().any(|address| is_own_address(address.ip())) {
+        http.without_proxy()
+    } else {
+        http.clone()
+    }
 }
 
 #[cfg(test)]

@@ -2,11 +2,12 @@
 
 use crate::trust::TrustStore;
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Limited};
 use reqwest::{Body, Client, redirect, retry};
 use rustls::ClientConfig;
 use std::error::Error as StdError;
+use std::net::IpAddr;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::time::timeout;
@@ -72,11 +73,13 @@ impl SendError {
     }
 }
 
-/// Sends requests over HTTP/1.1, with TLS to `https://` URLs. Clones share their connections. It uses no proxy and
-/// follows no redirect.
+/// Sends requests over HTTP/1.1, with TLS to `https://` URLs. Clones share their connections. It follows no redirect,
+/// and obeys `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 #[derive(Clone, Debug)]
 pub struct HttpsClient {
     http: Client,
+    /// The same without a proxy.
+    direct: Client,
 }
 
 impl HttpsClient {
@@ -87,18 +90,24 @@ impl HttpsClient {
     pub fn new(trust: TrustStore, identity: Option<&ClientIdentity>) -> Result<Self, IdentityError> {
         let tls = tls_config(trust, identity)?;
         #[expect(clippy::disallowed_methods, reason = "the TLS settings have their provider")]
-        let http = Client::builder()
-            .tls_backend_preconfigured(tls)
-            .http1_only()
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .retry(retry::never())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            // The caller limits the time of a request.
-            .tcp_user_timeout(None)
-            .build()?;
-        Ok(Self { http })
+        let builder = || {
+            Client::builder()
+                .tls_backend_preconfigured(tls.clone())
+                .http1_only()
+                .redirect(redirect::Policy::none())
+                .retry(retry::never())
+                .connect_timeout(CONNECT_TIMEOUT)
+                .pool_idle_timeout(IDLE_TIMEOUT)
+                // The caller limits the time of a request.
+                .tcp_user_timeout(None)
+        };
+        Ok(Self { http: builder().build()?, direct: builder().no_proxy().build()? })
+    }
+
+    /// The same client for a server on this machine, which a proxy cannot reach.
+    #[must_use]
+    pub fn without_proxy(&self) -> Self {
+        Self { http: self.direct.clone(), direct: self.direct.clone() }
     }
 
     /// Sends a request and returns the response, whatever its status. Must be called in a tokio runtime. `within`
@@ -139,9 +148,23 @@ impl HttpsClient {
                 SendError::Connection(error)
             }
         };
-        let response = self.http.execute(request.try_into().map_err(failed)?).await.map_err(failed)?;
+        let http = if is_plain_and_local(request.uri()) { &self.direct } else { &self.http };
+        let response = http.execute(request.try_into().map_err(failed)?).await.map_err(failed)?;
         Ok(Response::<Body>::from(response).map(ResponseBody))
     }
+}
+
+/// Whether a request goes without TLS to this machine, or to the credentials service of its cloud. A proxy would read
+/// its secrets, and ask its own machine.
+fn is_plain_and_local(uri: &Uri) -> bool {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    uri.scheme_str() == Some("http")
+        && match host.parse() {
+            Ok(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
+            // Amazon has these services in fd00:ec2::/32.
+            Ok(IpAddr::V6(address)) => address.is_loopback() || address.segments().starts_with(&[0xfd00, 0xec2]),
+            Err(_) => host.eq_ignore_ascii_case("localhost"),
+        }
 }
 
 /// The TLS settings of a client that trusts these CA certificates, and authenticates itself with `identity`.

@@ -157,3 +157,13 @@ async fn a_redirect_is_returned_and_not_followed() {
     let error = get(&client, format!("http://{address}/?token=s3cret")).await.unwrap_err();
     assert!(!format!("{error:?}").contains("s3cret"), "{error:?}");
 }
+
+#[test]
+fn only_plain_requests_to_local_addresses_bypass_a_proxy() {
+    for host in ["127.0.0.2:80", "LOCALHOST", "[::1]", "169.254.0.1", "[fd00:ec2::1]"] {
+        let found =
+            ["http", "https"].map(|scheme| super::is_plain_and_local(&format!("{scheme}://{host}").parse().unwrap()));
+        assert_eq!(found, [true, false], "{host}");
+    }
+    assert!(!super::is_plain_and_local(&"http://localhost.example".parse().unwrap()));
+}

@@ -86,7 +86,7 @@ impl RegistryClient {
     /// # Errors
     /// Fails if the client cannot be created.
     pub(crate) fn new(address: std::net::SocketAddr) -> Result<Self, RegistryClientError> {
-        let http = HttpsClient::new(TrustStore::empty(), None)?;
+        let http = HttpsClient::new(TrustStore::empty(), None)?.without_proxy();
         let base = Url::parse(&format!("http://{address}/v2/")).map_err(|_| RegistryClientError::NoLocation)?;
         Ok(Self { http, base })
     }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header};
 use portolan_cli::client::{ClientError, NodeClient};
+use portolan_cli::node_connection::client_for;
 use portolan_cli::request::encode;
 use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_oci::media_type::{OCI_CONFIG, OCI_MANIFEST};
@@ -215,7 +216,7 @@ impl ProbeClient {
             None => None,
         };
         let http = HttpsClient::new(self.trust.clone(), None).map_err(ClientError::from)?;
-        Ok(ProbeConnection { http, server: &self.server, authorization })
+        Ok(ProbeConnection { http: client_for(&http, &self.server), server: &self.server, authorization })
     }
 }
 
