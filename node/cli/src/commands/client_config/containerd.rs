@@ -7,6 +7,9 @@ use std::fmt::Write;
 const NOTE: &str =
     "containerd needs config_path = \"/etc/containerd/certs.d\" in the registry settings of its CRI plugin.";
 
+/// Without the time limit, each object of a pull waits 30 s for a node that has dropped off the network.
+const HOST: &str = "capabilities = [\"pull\", \"resolve\", \"push\"]\ndial_timeout = \"2s\"\n";
+
 /// The files of containerd.
 pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
     ToolConfig { note: NOTE, files: files(registry, "containerd") }
@@ -33,7 +36,7 @@ fn hosts(registry: &ClientRegistry) -> String {
     );
     for address in registry.sources() {
         let (url, ca) = (address.url(), ca_setting(address));
-        let _ = write!(text, "\n[host.\"{url}\"]\ncapabilities = [\"pull\", \"resolve\", \"push\"]\n{ca}");
+        let _ = write!(text, "\n[host.\"{url}\"]\n{HOST}{ca}");
         if let Some(login) = &registry.login {
             let _ = write!(text, "\n[host.\"{url}\".header]\nAuthorization = \"{login}\"\n");
         }

@@ -30,6 +30,7 @@ ca = "ca.crt"
 
 [host."https://10.0.1.10:5000"]
 capabilities = ["pull", "resolve", "push"]
+dial_timeout = "2s"
 ca = "ca.crt"
 
 [host."https://10.0.1.10:5000".header]
@@ -37,6 +38,7 @@ Authorization = "Basic Y2k6czNjcmV0"
 
 [host."https://10.0.2.10"]
 capabilities = ["pull", "resolve", "push"]
+dial_timeout = "2s"
 ca = "ca.crt"
 
 [host."https://10.0.2.10".header]
@@ -54,7 +56,8 @@ Authorization = "Basic Y2k6czNjcmV0"
 fn a_registry_without_mirrors_is_its_own_source() {
     let plain = ClientRegistry { name: address(false, "eu1:5000"), mirrors: Vec::new(), ca: None, login: None };
     let hosts = "# Written by `portolan client-config`.\nserver = \"http://eu1:5000\"\n\n\
-                 [host.\"http://eu1:5000\"]\ncapabilities = [\"pull\", \"resolve\", \"push\"]\n";
+                 [host.\"http://eu1:5000\"]\ncapabilities = [\"pull\", \"resolve\", \"push\"]\n\
+                 dial_timeout = \"2s\"\n";
     let path = "containerd/certs.d/eu1:5000/hosts.toml".to_owned();
     assert_eq!(files(ContainerTool::Containerd, &plain), [(path, hosts.to_owned())]);
     let conf = "# Written by `portolan client-config`.\n[[registry]]\nlocation = \"eu1:5000\"\ninsecure = true\n";
