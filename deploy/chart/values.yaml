@@ -46,6 +46,31 @@ settings: {}
 
 # Variables for other parts of the program, such as `RUST_LOG: debug` and `OTEL_EXPORTER_OTLP_ENDPOINT`.
 environment: {}
+# Further variables as Kubernetes lists them, for example with `valueFrom`.
+extraEnv: []
+
+serviceAccount:
+  create: false
+  # That of the release if the chart creates it, and else the default account.
+  name: ""
+  # Such as the cloud role for `portolan backup --machine-credentials`.
+  annotations: {}
+
+# For all objects and pods.
+commonLabels: {}
+
+# The values from here to `initContainers` also apply to the pod that checks the settings before an upgrade.
+podLabels: {}
+podAnnotations: {}
+priorityClassName: ""
+# Their keys replace those of the chart, which meets the standard `restricted` as user 65532. `null` removes a key, such
+# as `runAsUser`, `runAsGroup` and `fsGroup` on OpenShift.
+podSecurityContext: {}
+securityContext: {}
+# For files such as `audit.ca`.
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
 
 resources:
   requests:
@@ -65,7 +90,7 @@ ingress:
   host: ""
   # Name of a Secret with the certificate of the host.
   tlsSecret: ""
-  # For ingress-nginx. The chart adds its `backend-protocol` and `service-upstream`.
+  # For ingress-nginx. The chart adds its `backend-protocol`, `service-upstream` and `proxy-request-buffering`.
   annotations:
     nginx.ingress.kubernetes.io/proxy-body-size: "0"
 

@@ -13,6 +13,33 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | replace "+" "_" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{/* The service account of the nodes; empty for the default one. */}}
+{{- define "portolan.account" -}}
+{{- with .Values.serviceAccount }}{{ if .name }}{{ .name }}{{ else if .create }}{{ include "portolan.fullname" $ }}{{ end }}{{ end }}
+{{- end }}
+
+{{/* The first map with the keys of the second one, as YAML. `null` removes a key, and `false` counts, unlike with `merge`. */}}
+{{- define "portolan.override" -}}
+{{- $map := first . }}
+{{- range $key, $value := last . }}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $map $key }}{{ else }}{{ $_ := set $map $key $value }}{{ end }}
+{{- end }}
+{{- toYaml $map }}
+{{- end }}
+
+{{/* The metadata of a pod with these labels of the chart, as YAML. */}}
+{{- define "portolan.pod-metadata" -}}
+labels:
+  {{- merge .labels (.root.Values.podLabels | default dict) (.root.Values.commonLabels | default dict) | toYaml | nindent 2 }}
+{{- with .root.Values.podAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{- define "portolan.secret" -}}
@@ -98,13 +125,16 @@ automountServiceAccountToken: false
 # Their variables would look like settings of the node.
 enableServiceLinks: false
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+  {{- $context := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532
+      "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+  {{- include "portolan.override" (list $context .root.Values.podSecurityContext) | nindent 2 }}
+{{- with .root.Values.priorityClassName }}
+priorityClassName: {{ . | quote }}
+{{- end }}
+{{- with .root.Values.initContainers }}
+initContainers:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- with .root.Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -132,6 +162,9 @@ volumes:
       defaultMode: 0440
   {{- end }}
   {{- end }}
+  {{- with .root.Values.extraVolumes }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 {{- end }}
 
 {{/* The same for their containers. */}}
@@ -147,11 +180,12 @@ env:
       fieldRef:
         fieldPath: metadata.name
   {{- include "portolan.environment" . | trim | nindent 2 }}
+  {{- with .root.Values.extraEnv }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+  {{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+  {{- include "portolan.override" (list $context .root.Values.securityContext) | nindent 2 }}
 {{- end }}
 
 {{/* The files of these containers. */}}
@@ -163,5 +197,8 @@ securityContext:
 - name: tls
   mountPath: /etc/portolan/tls
   readOnly: true
+{{- end }}
+{{- with .Values.extraVolumeMounts }}
+{{ toYaml . }}
 {{- end }}
 {{- end }}

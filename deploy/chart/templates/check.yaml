@@ -20,11 +20,20 @@ spec:
   # Less than the time limit of Helm. An image that does not exist never starts.
   activeDeadlineSeconds: 240
   template:
-    # Without labels, so that no Service uses the pod.
+    # Without the labels of the nodes, so that no Service uses the pod.
+    metadata:
+      {{- include "portolan.pod-metadata" (dict "root" $ "labels" dict) | nindent 6 }}
     spec:
+      {{- /* This upgrade may be the one that creates the account. */}}
+      {{- $account := include "portolan.account" $ }}
+      {{- if and $account (or (not $.Values.serviceAccount.create) (lookup "v1" "ServiceAccount" $.Release.Namespace $account)) }}
+      serviceAccountName: {{ $account | quote }}
+      {{- end }}
       restartPolicy: Never
       {{- $pod := dict "root" $ "region" . "set" $set }}
       {{- include "portolan.pod" $pod | nindent 6 }}
+        # For init containers that mount the volume of a node.
+        - {name: data, emptyDir: {}}
       {{- with (.affinity | default dict).nodeAffinity }}
       affinity:
         nodeAffinity:
@@ -35,7 +44,8 @@ spec:
           args: [config, check]
           resources:
             requests: {cpu: 10m, memory: 64Mi}
-            limits: {memory: 256Mi}
+            # A quota of the namespace may demand both.
+            limits: {cpu: 500m, memory: 256Mi}
           volumeMounts:
             {{- include "portolan.files" $ | nindent 12 }}
 {{- end }}

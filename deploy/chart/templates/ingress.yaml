@@ -14,6 +14,8 @@ metadata:
     {{- $nginx := dict "nginx.ingress.kubernetes.io/backend-protocol" $protocol }}
     {{- /* Without it, ingress-nginx refuses requests while all pods wait for their restart. */}}
     {{- $_ := set $nginx "nginx.ingress.kubernetes.io/service-upstream" "true" }}
+    {{- /* Without it, each layer is written to the disk of the controller first. */}}
+    {{- $_ := set $nginx "nginx.ingress.kubernetes.io/proxy-request-buffering" "off" }}
     {{- merge dict (.annotations | default dict) $nginx | toYaml | nindent 4 }}
 spec:
   {{- with .className }}

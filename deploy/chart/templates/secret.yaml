@@ -3,8 +3,8 @@
 {{- if .Values.peers.seeds }}
 {{- fail "several Kubernetes clusters need the same secret: create it in each, and set secret.existing to its name" }}
 {{- end }}
-{{- /* Without a connection to Kubernetes, Helm knows only the versions of the API, and `lookup` finds nothing. */}}
-{{- if not (.Capabilities.APIVersions.Has "v1/Secret") }}
+{{- /* With a connection, `lookup` returns a list even if it is empty. Argo CD passes the API versions, but has none. */}}
+{{- if not (lookup "v1" "Secret" .Release.Namespace "") }}
 {{- fail (list "only `helm install` and `helm upgrade` can create a secret that stays the same:"
     "run `portolan cluster secret --file secret` and `kubectl create secret generic NAME --from-file=secret`,"
     "and set secret.existing to NAME" | join " ") }}

@@ -9,6 +9,8 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
+  # The alert rules select the job `portolan`.
+  jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:
       {{- include "portolan.selector" . | nindent 6 }}

@@ -31,10 +31,12 @@ spec:
       portolan/region: {{ .name | quote }}
   template:
     metadata:
-      labels:
-        {{- include "portolan.selector" $ | nindent 8 }}
-        portolan/region: {{ .name | quote }}
+      {{- $labels := set (include "portolan.selector" $ | fromYaml) "portolan/region" .name }}
+      {{- include "portolan.pod-metadata" (dict "root" $ "labels" $labels) | nindent 6 }}
     spec:
+      {{- with include "portolan.account" $ }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       # A node that stops may wait until those of other regions have restarted.
       terminationGracePeriodSeconds: 600
       {{- include "portolan.pod" $pod | nindent 6 }}

@@ -9,7 +9,7 @@ use std::time::Duration;
 const WITHIN: Duration = Duration::from_secs(30);
 
 /// Every option of the chart. Without quotes, YAML takes `no` for a truth value, and `*` for a reference.
-const ALL: [&str; 10] = [
+const ALL: [&str; 16] = [
     "regions[0].name=no,regions[0].replicas=1",
     "secret.existing=portolan",
     "tls.existingSecret=registry",
@@ -20,6 +20,28 @@ const ALL: [&str; 10] = [
     "peers.seeds={eu.example.org:7000},peers.address=$(POD_NAME).eu.example.org:7000",
     "settings.storage\\.reserve_bytes=10GiB",
     "environment.RUST_LOG=debug",
+    "serviceAccount.create=true,serviceAccount.annotations.role=backup,priorityClassName=high",
+    "commonLabels.team=platform,podLabels.tier=registry,podAnnotations.note=text",
+    "podSecurityContext.runAsUser=null,securityContext.readOnlyRootFilesystem=false",
+    "extraVolumes[0].name=ca,extraVolumes[0].secret.secretName=ca,extraEnv[0].name=EXTRA,extraEnv[0].value=x",
+    "extraVolumeMounts[0].name=ca,extraVolumeMounts[0].mountPath=/etc/ca",
+    "initContainers[0].name=prepare,initContainers[0].image=tool",
+];
+
+/// Texts in the objects for these options, and their number. Pods are those of a node and of the Job.
+const RENDERED: [(&str, usize); 12] = [
+    ("jobLabel: app.kubernetes.io/name", 1),
+    ("limits: {cpu:", 1),
+    ("proxy-request-buffering: \"off\"", 1),
+    ("serviceAccountName:", 1),
+    ("priorityClassName:", 2),
+    ("tier: registry", 2),
+    ("note: text", 2),
+    ("runAsUser", 0),
+    ("readOnlyRootFilesystem: false", 2),
+    ("name: EXTRA", 2),
+    ("mountPath: /etc/ca", 2),
+    ("name: prepare", 2),
 ];
 
 /// Values that the chart refuses, with a part of the message.
@@ -55,7 +77,14 @@ pub(super) async fn check(kubernetes: &Kubernetes) -> Result<()> {
         .await?;
     let options = ALL.iter().flat_map(|&option| ["--set", option]);
     let template: Vec<&str> = ["template", "portolan", CHART].into_iter().chain(options).collect();
-    std::fs::write(kubernetes.home().path().join("chart.yaml"), kubernetes.helm(&template).await?)?;
+    let objects = kubernetes.helm(&template).await?;
+    for (text, count) in RENDERED {
+        assert_eq!(objects.matches(text).count(), count, "{text} in {objects}");
+    }
+    std::fs::write(kubernetes.home().path().join("chart.yaml"), objects)?;
+    // As Argo CD renders it: each time, the secret would be another one.
+    let offline = kubernetes.helm(&["template", "portolan", CHART, "--api-versions", "v1/Secret"]).await;
+    assert!(offline.is_err_and(|error| error.to_string().contains("set secret.existing")));
     // The server needs a moment to learn the new type.
     wait::until("valid objects", WITHIN, async || {
         let apply = ["apply", "--dry-run=server", "--validate=strict", "--filename", "chart.yaml"];
