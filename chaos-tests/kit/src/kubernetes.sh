@@ -47,6 +47,9 @@ users: [{name: admin, user: {token: "$token"}}]
 contexts: [{name: test, context: {cluster: test, user: admin}}]
 current-context: test
 END
+# The kubelet has only the rights of a node, as in real clusters.
+echo "node-$token,system:node:node,2,system:nodes" >>tokens.csv
+sed "s/$token/node-$token/" kubeconfig >kubelet.kubeconfig
 export KUBECONFIG="$PWD/kubeconfig"
 
 start etcd etcd --data-dir etcd --unsafe-no-fsync \
@@ -54,7 +57,7 @@ start etcd etcd --data-dir etcd --unsafe-no-fsync \
     --listen-peer-urls http://127.0.0.1:2380
 start apiserver kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certificates \
     --bind-address "$address" --advertise-address "$address" --service-cluster-ip-range 10.96.0.0/16 \
-    --token-auth-file tokens.csv --authorization-mode Node,RBAC --allow-privileged \
+    --token-auth-file tokens.csv --authorization-mode Node,RBAC --allow-privileged --enable-admission-plugins NodeRestriction \
     --kubelet-preferred-address-types InternalIP \
     --service-account-issuer https://kubernetes.default.svc \
     --service-account-key-file certificates/accounts.pub \
@@ -109,7 +112,7 @@ failSwapOn: false
 localStorageCapacityIsolation: false
 volumePluginDir: "$PWD/plugins"
 END
-start kubelet kubelet --config kubelet.yaml --kubeconfig kubeconfig --root-dir "$PWD/kubelet" \
+start kubelet kubelet --config kubelet.yaml --kubeconfig kubelet.kubeconfig --root-dir "$PWD/kubelet" \
     --hostname-override node --node-ip "$address"
 
 cat >Corefile <<END

@@ -2,6 +2,7 @@
 
 mod installation;
 mod operator;
+mod pod_tokens;
 mod valid;
 
 use installation::{Installation, start_cluster};
@@ -22,6 +23,7 @@ async fn the_chart_runs_a_registry_in_three_regions() -> Result<()> {
     eprintln!("chart: first push after {:.1} s, 2 commands", started.elapsed().as_secs_f32());
     installation.pull(IMAGE).await?;
     operator::run_pod(&installation, IMAGE).await?;
+    pod_tokens::check(&installation.kubernetes).await?;
     operator::check_mirror_objects(&installation).await?;
     operator::change_settings(&installation, IMAGE).await?;
     operator::replace_lost_volume(&installation).await?;

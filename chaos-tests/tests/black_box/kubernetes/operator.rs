@@ -26,6 +26,7 @@ pub(super) async fn run_pod(installation: &Installation, name: &str) -> Result<(
             "metadata": {"name": "app"},
             "spec": {
                 "automountServiceAccountToken": false,
+                "serviceAccountName": "default",
                 "terminationGracePeriodSeconds": 0,
                 "imagePullSecrets": [{"name": "portolan"}],
                 "containers": [{"name": "app", "image": format!("{}/{name}", registry())}],
