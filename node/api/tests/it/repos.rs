@@ -275,7 +275,7 @@ async fn prefixes_beyond_the_limit_are_refused() {
         let client = client.clone();
         async move { put(&client, &format!("p{index}"), &json!({"copies": 1})).await.status() }
     });
-    let filled: Vec<_> = stream::iter(filled).buffer_unordered(64).collect().await;
+    let filled: Vec<_> = stream::iter(filled).buffer_unordered(8).collect().await;
     assert!(filled.iter().all(|status| *status == 200), "{filled:?}");
     let body = assert_error(put(&client, "more", &json!({"copies": 1})).await, 409, "POLICY_INVALID").await;
     assert!(body.errors[0].message.contains("1024 prefixes"), "{body:?}");
