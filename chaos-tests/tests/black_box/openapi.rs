@@ -318,7 +318,8 @@ async fn schemathesis_finds_no_difference_from_the_description() -> Result<()> {
         "admin",
         &["examples", "coverage", "fuzzing"],
         reads + changes,
-        2 * (CHANGES - of_nodes) as u64,
+        // Without credentials, with a wrong token, and with a wrong password.
+        3 * (CHANGES - of_nodes) as u64,
     );
     check_report(&reports.1, "anonymous", &["examples", "coverage"], changes, 0);
     api.cluster.stop().await?;
