@@ -19,8 +19,11 @@ fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
 
 /// The configuration on the page about member lists, with files that exist.
 fn documented_file(folder: &Path) -> Result<String> {
-    for (name, label) in [("ca.pem", "CERTIFICATE"), ("node.pem", "CERTIFICATE"), ("node.key", "PRIVATE KEY")] {
-        std::fs::write(folder.join(name), format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n"))?;
+    let own = rcgen::generate_simple_self_signed(["portolan-peer".to_owned()])?;
+    for (name, pem) in
+        [("ca.pem", own.cert.pem()), ("node.pem", own.cert.pem()), ("node.key", own.signing_key.serialize_pem())]
+    {
+        std::fs::write(folder.join(name), pem)?;
     }
     let text = example("docs/member-list.md", "toml", "members")?;
     replace_required(&text, "/etc/portolan", &folder.display().to_string())

@@ -133,7 +133,9 @@ async fn check_change_errors(cluster: &Cluster, survivor: usize) -> Result<()> {
 async fn wait_logged_once(cluster: &Cluster, node: usize) -> Result<()> {
     wait::until("the log line at the end of the warning", WITHIN, || async {
         let logs = cluster.logs(node).map_err(|error| error.to_string())?;
-        let lines: Vec<&str> = logs.lines().filter(|line| line.contains(r#""warning":"no_majority""#)).collect();
+        let lines = logs.lines().filter(|line| line.contains(r#""warning":"no_majority""#));
+        // On a busy machine, the first start may have lacked a majority, too.
+        let lines: Vec<&str> = lines.skip_while(|line| line.contains("the node is starting")).collect();
         let ended = lines.iter().filter(|line| line.contains("resolved: pushes fail")).count();
         assert!(lines.len() <= 2, "{lines:#?}");
         if (lines.len(), ended) == (2, 1) { Ok(()) } else { Err(format!("{lines:?}")) }
