@@ -7,6 +7,7 @@ use crate::message::{
     AppendCall, HelloCall, HelloReply, PingCall, PingReply, ProposeCall, ProposeReply, ReadBlobCall, ReadVote,
     RemoteBlob, SnapshotFrame, TransferState,
 };
+use crate::question::QuestionHandlers;
 use crate::state::{DescribeStateCall, ReadCheckpointCall, RemoteCheckpoint, StateDescription};
 use crate::trust::{CertifyCall, CertifyReply, JoinCall, JoinReply, SharedAuthority, TrustCaller};
 use crate::upload::{UploadCall, UploadReply, WaitingBody};
@@ -174,4 +175,6 @@ pub struct Handlers {
     pub state: Arc<dyn StateHandler>,
     /// Handler of new nodes and of certificates.
     pub trust: Arc<dyn TrustHandler>,
+    /// Handlers of the questions of use cases.
+    pub questions: QuestionHandlers,
 }

@@ -30,6 +30,7 @@ mod link;
 pub mod memory;
 pub mod message;
 pub mod peers;
+mod question;
 pub mod rejection;
 mod rejection_log;
 pub mod server;
@@ -68,6 +69,7 @@ pub use message::{
     SnapshotFrame, SnapshotHeader, StateLoadProgress, TransferState,
 };
 pub use peers::Peers;
+pub use question::{PeerQuestion, QuestionHandlers};
 pub use rejection::{CallSide, Rejection, RejectionKind};
 pub use server::PeerServer;
 pub use state::{DescribeStateCall, ReadCheckpointCall, RemoteCheckpoint, StateDescription};

@@ -221,6 +221,7 @@ impl Cluster {
             CountingHandler { inner: consensus.cluster_handler(), reads: Arc::clone(&read_index_requests) };
         let transfers = FaultyTransferHandler::new(consensus.raft_handler());
         transport.set_handlers(Handlers {
+            questions: portolan_peer::QuestionHandlers::default(),
             raft: Arc::clone(&transfers) as Arc<dyn RaftHandler>,
             cluster: Arc::new(counting_handler),
             blobs: Arc::new(NoBlobs),

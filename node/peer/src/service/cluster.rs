@@ -1,6 +1,7 @@
 //! gRPC service for `hello`, pings, proposals and read-index requests.
 
 use super::common::{HandlersCell, caller, ready};
+use super::trust::trust_caller;
 use crate::convert::{
     hello_from_wire, hello_reply_to_wire, ping_call_from_wire, ping_to_wire, propose_reply_to_wire, read_vote_from_wire,
 };
@@ -9,7 +10,8 @@ use crate::message::ProposeCall;
 use crate::status::to_status;
 use portolan_proto::v1::cluster_server::Cluster;
 use portolan_proto::v1::{
-    HelloReply, HelloRequest, PingReply, PingRequest, ProposeReply, ProposeRequest, ReadIndexReply, ReadIndexRequest,
+    AskReply, AskRequest, HelloReply, HelloRequest, PingReply, PingRequest, ProposeReply, ProposeRequest,
+    ReadIndexReply, ReadIndexRequest,
 };
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -45,5 +47,12 @@ impl Cluster for ClusterService {
         let vote = request.into_inner().vote.map(read_vote_from_wire);
         let reply = ready(&self.handlers)?.cluster.read_index(from, vote).await;
         reply.map(|index| Response::new(ReadIndexReply { index })).map_err(|error| to_status(&error))
+    }
+
+    async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskReply>, Status> {
+        let from = trust_caller(request.extensions())?;
+        let AskRequest { topic, question } = request.into_inner();
+        let answer = ready(&self.handlers)?.questions.answer(from, &topic, question).await;
+        answer.map(|answer| Response::new(AskReply { answer })).map_err(|error| to_status(&error))
     }
 }

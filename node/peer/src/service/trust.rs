@@ -29,7 +29,7 @@ impl TrustService {
     }
 }
 
-fn trust_caller(extensions: &Extensions) -> Result<TrustCaller, Status> {
+pub(super) fn trust_caller(extensions: &Extensions) -> Result<TrustCaller, Status> {
     let peer = extensions.get::<PeerConnectInfo>().map(|connection| &*connection.peer);
     let is_certified = matches!(peer, Some(ConnectedPeer::Member(Some(_))));
     Ok(TrustCaller { identity: caller(extensions)?, is_certified })

@@ -333,6 +333,7 @@ impl TestServer {
     pub(crate) fn set_handlers(&self) {
         let echo = &self.echo;
         let handlers = Handlers {
+            questions: portolan_peer::QuestionHandlers::default(),
             raft: echo.clone(),
             cluster: echo.clone(),
             blobs: echo.clone(),
