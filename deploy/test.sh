@@ -68,6 +68,8 @@ set_up() {
         need nginx nginx
         need prometheus prometheus
         need slapd slapd
+        need "/usr/lib/$(uname -m)-linux-gnu/rsyslog/lmnsd_gtls.so" rsyslog-gnutls
+        need jq jq
         need ldapadd ldap-utils
         need htpasswd apache2-utils
         need chromium-headless-shell chromium-headless-shell

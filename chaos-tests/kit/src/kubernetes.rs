@@ -56,14 +56,25 @@ pub fn sleeping_image(content: &str) -> Result<Image> {
     Ok(Image::with_command(&[archive.into_inner()?], "amd64", &["/sleep", "1000000"]))
 }
 
+/// The program from which the kubelet gets credentials for registries.
+pub struct CredentialPlugin {
+    pub name: &'static str,
+    pub script: &'static str,
+    /// A `CredentialProviderConfig`.
+    pub config: String,
+}
+
 impl Kubernetes {
     /// Starts a cluster. `programs` is the folder of [`kubernetes_or_skip`].
     ///
     /// # Errors
     /// With the log of the script, when the cluster is not ready within the time limit.
-    pub async fn start(programs: &Path) -> Result<Self> {
+    pub async fn start(programs: &Path, plugin: &CredentialPlugin) -> Result<Self> {
         let (home, programs) = (Home::new()?, programs.join("bin"));
         fs::write(home.path().join("kubernetes.sh"), SCRIPT)?;
+        fs::write(home.path().join("providers.yaml"), &plugin.config)?;
+        fs::write(home.path().join(plugin.name), plugin.script)?;
+        home.run("chmod", &["+x", plugin.name]).await?;
         // Every pod has a process of this image.
         layout::write_image(&home.path().join("pause"), &sleeping_image("")?, "1")?;
         home.run("tar", &["-C", "pause", "-cf", "pause.tar", "."]).await?;
@@ -107,6 +118,15 @@ impl Kubernetes {
     /// When the command fails.
     pub async fn helm(&self, arguments: &[&str]) -> Result<String> {
         self.run("helm", arguments).await
+    }
+
+    /// Runs a script that may call `kubectl`.
+    ///
+    /// # Errors
+    /// One of its commands fails.
+    pub async fn shell(&self, script: &str) -> Result<String> {
+        let script = format!("export KUBECONFIG=kubeconfig PATH={}:$PATH\n{script}", self.programs.display());
+        self.home.run("sh", &["-ec", &script]).await
     }
 
     async fn run(&self, program: &str, arguments: &[&str]) -> Result<String> {

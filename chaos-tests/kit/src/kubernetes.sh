@@ -113,7 +113,8 @@ localStorageCapacityIsolation: false
 volumePluginDir: "$PWD/plugins"
 END
 start kubelet kubelet --config kubelet.yaml --kubeconfig kubelet.kubeconfig --root-dir "$PWD/kubelet" \
-    --hostname-override node --node-ip "$address"
+    --hostname-override node --node-ip "$address" \
+    --image-credential-provider-bin-dir "$PWD" --image-credential-provider-config "$PWD/providers.yaml"
 
 cat >Corefile <<END
 cluster.local:53 {

@@ -148,3 +148,49 @@ async fn the_audit_log_is_exported_evaluated_and_verified() -> Result<()> {
     cluster.stop().await?;
     Ok(())
 }
+
+const RSYSLOG: &str = r#"
+global(defaultNetstreamDriverCAFile="HOME/ca.pem" defaultNetstreamDriverCertFile="HOME/ca.pem"
+  defaultNetstreamDriverKeyFile="HOME/key.pem")
+module(load="imtcp" streamDriver.name="gtls" streamDriver.mode="1" streamDriver.authMode="anon")
+input(type="imtcp" address="127.0.0.1" port="PORT")
+action(type="omfile" file="HOME/received")
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rsyslog_gets_the_lines_from_the_time_in_which_it_hung() -> Result<()> {
+    if !tool::installed_or_skip("rsyslogd", "a syslog server that hangs") {
+        return Ok(());
+    }
+    let (home, own) = (tool::Home::new()?, rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?);
+    let (folder, port) =
+        (home.path().display().to_string(), std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
+    let config = RSYSLOG.replace("PORT", &port.to_string()).replace("HOME", &folder);
+    for (name, text) in [("ca.pem", own.cert.pem()), ("key.pem", own.signing_key.serialize_pem()), ("conf", config)] {
+        std::fs::write(home.path().join(name), text)?;
+    }
+    let start = || home.start("log", "rsyslogd", &["-n", "-iNONE", "-f", &format!("{folder}/conf")]);
+    let environment =
+        vec![("PORTOLAN_AUDIT_SYSLOG", format!("127.0.0.1:{port}")), ("PORTOLAN_AUDIT_CA", format!("{folder}/ca.pem"))];
+    let mut server = start()?;
+    let cluster =
+        Cluster::start(Options { regions: vec!["solo"], access: true, environment, ..Options::default() }).await?;
+    let arrived = async |texts: &[String]| {
+        let received = std::fs::read_to_string(home.path().join("received")).unwrap_or_default();
+        texts.iter().find(|text| !received.contains(*text)).cloned().map_or(Ok(()), Err)
+    };
+    wait::until("the first line", WITHIN, async || arrived(&["\"seq\":1,".to_owned()]).await).await?;
+    home.run("kill", &["-STOP", &server.id().ok_or("rsyslog has ended")?.to_string()]).await?;
+    let tags: Vec<String> = (10..60).map(|number| format!("during-{number}")).collect();
+    for tag in &tags {
+        cluster.admin_registry(0, WITHIN).get(&format!("/v2/{REPO}/manifests/{tag}")).await?;
+    }
+    let unread = format!("ss -Htn sport = :{port} | awk '$2 > 0' | grep .");
+    wait::until("unread bytes", WITHIN, async || {
+        home.run("sh", &["-c", &unread]).await.map_err(|error| error.to_string())
+    })
+    .await?;
+    server.kill().await?;
+    let _restarted = start()?;
+    wait::until("all lines", WITHIN, || arrived(&tags)).await
+}

@@ -24,6 +24,7 @@ async fn the_chart_runs_a_registry_in_three_regions() -> Result<()> {
     installation.pull(IMAGE).await?;
     operator::run_pod(&installation, IMAGE).await?;
     pod_tokens::check(&installation.kubernetes).await?;
+    pod_tokens::pull(&installation.kubernetes, &format!("{}/{IMAGE}", installation::registry())).await?;
     operator::check_mirror_objects(&installation).await?;
     operator::change_settings(&installation, IMAGE).await?;
     operator::replace_lost_volume(&installation).await?;

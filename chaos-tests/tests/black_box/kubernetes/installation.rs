@@ -1,5 +1,6 @@
 //! The chart in a Kubernetes cluster, with an admin and clients.
 
+use super::pod_tokens::plugin;
 use crate::packages::image_archive;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::installed::packages_or_skip;
@@ -22,7 +23,7 @@ pub(super) async fn start_cluster(test: &str) -> Result<Option<Kubernetes>> {
         return Ok(None);
     }
     let Some((packages, programs)) = packages_or_skip(test).zip(kubernetes_or_skip(test)) else { return Ok(None) };
-    let kubernetes = Kubernetes::start(&programs).await?;
+    let kubernetes = Kubernetes::start(&programs, &plugin(&registry())?).await?;
     kubernetes.import(&packages.join(image_archive())).await?;
     Ok(Some(kubernetes))
 }

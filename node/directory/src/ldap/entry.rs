@@ -194,4 +194,15 @@ mod tests {
             assert!(!entry(&[never], &[]).has_ended(new_year_2020), "{never:?}");
         }
     }
+
+    #[test]
+    fn no_short_text_after_a_part_of_a_date_panics_or_changes_its_year() {
+        let signs = ["", "0", "9", "Z", "+", "-", ".", "ä"];
+        for (length, number) in (0..=14).flat_map(|length| (0..4_096_usize).map(move |number| (length, number))) {
+            let text = "20200615120000"[..length].to_owned()
+                + &[0, 3, 6, 9].map(|shift| signs[(number >> shift) % 8]).concat();
+            let time = super::generalized_time_ms(&text).filter(|_| length >= 8);
+            assert!(time.is_none_or(|ms| (1_577_836_800_000..1_609_459_200_000).contains(&ms)), "{text}");
+        }
+    }
 }
