@@ -583,6 +583,16 @@ groups:
             The node serves without this background work. `portolan cluster status` shows the last error.
           runbook: docs/troubleshooting.md#failing-workers
 
+      - alert: PortolanCredentialsUnreadable
+        expr: max(portolan_warnings{warning="credentials_unreadable"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The key of a credential is missing.
+          description: >-
+            Its uses fail with 503. `portolan cluster encryption status` names it.
+          runbook: docs/encryption.md#lost-keys
+
       - alert: PortolanUsersMissing
         expr: max(portolan_warnings{warning="users_missing"}) > 0
         for: 5m

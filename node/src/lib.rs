@@ -121,6 +121,7 @@ fn manage_cluster(command: &ClusterCommand) -> CommandFuture<'_> {
         ClusterCommand::Promote(args) => clients::members::promote(args).boxed_local(),
         ClusterCommand::Demote(args) => clients::members::demote(args).boxed_local(),
         ClusterCommand::Voters(args) => clients::voters::run(args).boxed_local(),
+        ClusterCommand::Encryption(command) => clients::encryption::run(command).boxed_local(),
         ClusterCommand::Trust(command) => clients::trust::run(command).boxed_local(),
         ClusterCommand::Upgrade(UpgradeCommand::Status(args)) => clients::upgrade::status(args).boxed_local(),
         ClusterCommand::Upgrade(UpgradeCommand::Finish(args)) => clients::upgrade::finish(args).boxed_local(),

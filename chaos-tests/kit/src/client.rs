@@ -4,7 +4,7 @@ use crate::image::{self, Blob, Image};
 use crate::login::Login;
 use crate::plain_http::http_builder;
 use portolan_oci::Digest;
-use reqwest::header::{CONTENT_TYPE, LOCATION, RETRY_AFTER};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
 use std::sync::Arc;
@@ -163,7 +163,9 @@ impl Registry {
     /// # Errors
     /// When the status is not 200, or the content does not match the digest.
     pub async fn manifest(&self, repo: &str, reference: &str) -> Result<PulledManifest, Failure> {
-        let response = expect(self.get(&format!("/v2/{repo}/manifests/{reference}")).await?, StatusCode::OK).await?;
+        let request = self.http.get(format!("{}/v2/{repo}/manifests/{reference}", self.base));
+        let request = request.header(ACCEPT, format!("{}, {}, */*", image::MANIFEST, image::INDEX));
+        let response = expect(self.send(request).await?, StatusCode::OK).await?;
         let digest = header(&response, "docker-content-digest").unwrap_or_default();
         let warning = header(&response, "warning");
         let bytes = response.bytes().await?.to_vec();

@@ -43,7 +43,7 @@ enum Version {
 }
 
 /// The binary of a release. If it is missing, prints that the test is skipped.
-fn binary_or_skip(commit: &str) -> Option<PathBuf> {
+pub(crate) fn binary_or_skip(commit: &str) -> Option<PathBuf> {
     let path = std::env::var_os(BINARIES).map(|folder| Path::new(&folder).join(commit).join("portolan"));
     let path = path.filter(|path| path.is_file());
     if path.is_none() {

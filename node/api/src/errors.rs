@@ -11,8 +11,8 @@ use portolan_auth::AccessDenied;
 use portolan_consensus::{IncompatibleNode, UpgradeError};
 use portolan_oci::{ErrorBody, ErrorCode, ErrorEntry, ParseError};
 use portolan_registry::{
-    AccessChangeError, DeletionError, LeaderChangeError, MemberChangeError, MemberObjection, PendingBlob, PolicyError,
-    ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError,
+    AccessChangeError, CredentialError, DeletionError, LeaderChangeError, MemberChangeError, MemberObjection,
+    PendingBlob, PolicyError, ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError,
 };
 use serde_json::{Value, json};
 
@@ -223,6 +223,16 @@ fn access(error: &AccessChangeError) -> ErrorResponse {
     }
 }
 
+fn credential(error: &CredentialError) -> ErrorResponse {
+    match error {
+        CredentialError::TooLong { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
+        CredentialError::NoKey | CredentialError::Unreadable(_) => {
+            ErrorResponse::unavailable(ErrorCode::Unavailable, RETRY_SOON)
+        }
+        CredentialError::File(_) => ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Unknown),
+    }
+}
+
 fn provider(error: &ProviderError) -> ErrorResponse {
     match error {
         ProviderError::Unknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::AccessUnfit),
@@ -298,12 +308,13 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::Tokens(error) => tokens(error),
         E::Access(error) => access(error),
         E::Deletion(error) => deletion(error),
+        E::Credential(error) => credential(error),
         E::Denied(denied) => refused(denied, None),
         // All refusals conflict with the current state of the cluster.
         E::Trust(TrustChangeError::UpgradeFirst | TrustChangeError::Refused(_)) => {
             ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::TrustUnfit)
         }
-        E::Upgrade(UpgradeError::Blocked(_)) | E::Recovery(_) => {
+        E::Upgrade(UpgradeError::Blocked(_)) | E::Recovery(_) | E::LevelTooLow(_) => {
             ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::NodeUnfit)
         }
         E::StorageFull => ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, ErrorCode::StorageFull),
@@ -544,7 +555,7 @@ fn is_public(error: &ApiError) -> bool {
         ApiError::NoMajority { .. }
             | ApiError::NotAudited
             | ApiError::Denied { .. }
-            | ApiError::Registry(RegistryError::Denied(_))
+            | ApiError::Registry(RegistryError::Denied(_) | RegistryError::Credential(CredentialError::NoKey))
     )
 }
 

@@ -8,6 +8,7 @@
 //! backups/ID/backup.json    describes the backup; written last, so a backup without this file is incomplete
 //! logs/AFTER-UNTIL.gz       the log entries after an index up to another one, in the same format as the state
 //! logs/AFTER-UNTIL.json     describes them; written last
+//! keys/ID                   a data key as a JSON string; written before the first description that needs it
 //! running/ID.json           a running command that writes here; removed at its end
 //! ```
 //!

@@ -8,6 +8,7 @@ mod client_config;
 mod cluster;
 mod deletion;
 mod dev;
+mod encryption;
 mod image;
 mod joining;
 mod login;
@@ -41,6 +42,7 @@ pub use deletion::{
     UsageArgs,
 };
 pub use dev::DevArgs;
+pub use encryption::EncryptionCommand;
 pub(crate) use image::RefQueryArgs;
 pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs};
 pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, NewNodeArgs, ReplaceArgs, TokenArgs};

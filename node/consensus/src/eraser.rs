@@ -1,4 +1,4 @@
-//! Removes the bytes of purged manifests from the files of this node.
+//! Removes the bytes of purged manifests and of plain credentials from the files of this node.
 //!
 //! A deleted row is gone for every reader, but not from the disk: RocksDB keeps it until it merges the tables, the
 //! snapshot shares these tables, and the Raft log has the command that wrote the row. All of this disappears with time.
@@ -13,7 +13,9 @@ use crate::snapshot::SnapshotTransfers;
 use crate::types::index_of;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
+use portolan_meta::key::access::provider;
 use portolan_meta::key::deletion::manifest_contents;
 use portolan_store::RaftLog;
 use std::collections::BTreeMap;
@@ -30,29 +32,45 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 /// Number of repositories whose requests are remembered.
 const MAX_REPOS: usize = 1_024;
 
+/// Rows whose earlier values have to disappear.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ErasedRows {
+    Manifests(RepoId),
+    Providers,
+}
+
+impl ErasedRows {
+    fn prefixes(self) -> Vec<(Family, Vec<u8>)> {
+        match self {
+            Self::Manifests(repo) => manifest_contents(repo).into(),
+            Self::Providers => vec![(Family::Sys, provider(""))],
+        }
+    }
+}
+
 /// The log index up to which the deleted manifests of each repository have to disappear, or have disappeared.
 #[derive(Default)]
 struct ErasedManifests {
-    wanted: BTreeMap<RepoId, u64>,
-    done: BTreeMap<RepoId, u64>,
+    wanted: BTreeMap<ErasedRows, u64>,
+    done: BTreeMap<ErasedRows, u64>,
 }
 
 impl ErasedManifests {
     /// Returns whether a request is done. Otherwise adds it.
-    fn request(&mut self, repo: RepoId, index: u64) -> bool {
-        if self.done.get(&repo).is_some_and(|done| *done >= index) {
+    fn request(&mut self, rows: ErasedRows, index: u64) -> bool {
+        if self.done.get(&rows).is_some_and(|done| *done >= index) {
             return true;
         }
-        if self.wanted.len() < MAX_REPOS || self.wanted.contains_key(&repo) {
-            let wanted = self.wanted.entry(repo).or_default();
+        if self.wanted.len() < MAX_REPOS || self.wanted.contains_key(&rows) {
+            let wanted = self.wanted.entry(rows).or_default();
             *wanted = index.max(*wanted);
         }
         false
     }
 
-    fn finish(&mut self, requests: BTreeMap<RepoId, u64>) {
+    fn finish(&mut self, requests: BTreeMap<ErasedRows, u64>) {
         // The callers have repeated them meanwhile.
-        self.wanted.retain(|repo, index| requests.get(repo).is_none_or(|done| *done < *index));
+        self.wanted.retain(|rows, index| requests.get(rows).is_none_or(|done| *done < *index));
         if self.done.len() + requests.len() > MAX_REPOS {
             self.done.clear();
         }
@@ -81,8 +99,8 @@ impl MetadataEraser {
     }
 
     /// See [`crate::Consensus::erase_metadata`].
-    pub(crate) fn erase(&self, repo: RepoId, index: u64) -> bool {
-        let is_done = self.manifests.lock().request(repo, index);
+    pub(crate) fn erase(&self, rows: ErasedRows, index: u64) -> bool {
+        let is_done = self.manifests.lock().request(rows, index);
         if !is_done {
             self.requested.notify_one();
         }
@@ -102,23 +120,23 @@ impl MetadataEraser {
             let Some(index) = requests.values().max().copied() else { continue };
             match self.erase_all(requests.keys().copied().collect(), index).await {
                 Ok(()) => {
-                    tracing::info!(index, "removed purged manifests from the log, the tables and the snapshot");
+                    tracing::info!(index, "removed purged metadata from the log, the tables and the snapshot");
                     self.manifests.lock().finish(requests);
                 }
                 // The next request of a caller begins again.
-                Err(error) => tracing::warn!(%error, index, "cannot remove purged manifests from the disk yet"),
+                Err(error) => tracing::warn!(%error, index, "cannot remove purged metadata from the disk yet"),
             }
         }
     }
 
-    async fn erase_all(&self, repos: Vec<RepoId>, index: u64) -> io::Result<()> {
+    async fn erase_all(&self, parts: Vec<ErasedRows>, index: u64) -> io::Result<()> {
         if !self.group.wait_applied(index, Instant::now() + APPLIED_WITHIN).await {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "this node lags behind the purge"));
         }
         self.wait_for_older_reads().await;
         let state = Arc::clone(&self.group.state);
         let rewriting =
-            move || Ok(state.erase_deleted(&repos.into_iter().flat_map(manifest_contents).collect::<Vec<_>>()));
+            move || Ok(state.erase_deleted(&parts.into_iter().flat_map(ErasedRows::prefixes).collect::<Vec<_>>()));
         let outdated = blocking(rewriting).await?;
         // Nothing happens while Raft makes a snapshot already.
         while self.snapshot() == outdated {
@@ -170,34 +188,38 @@ fn stopped(error: impl std::fmt::Display) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::{BTreeMap, ErasedManifests, MAX_REPOS, RepoId};
+    use super::{BTreeMap, ErasedManifests, ErasedRows, MAX_REPOS, RepoId};
+
+    const fn manifests_of(repo: u64) -> ErasedRows {
+        ErasedRows::Manifests(RepoId(repo))
+    }
 
     #[test]
     fn a_request_is_done_once_its_log_index_is() {
         let mut manifests = ErasedManifests::default();
-        assert!(!manifests.request(RepoId(1), 10));
+        assert!(!manifests.request(manifests_of(1), 10));
         let requests = manifests.wanted.clone();
         // Another purge of the repository, and repeated requests.
         for (repo, index) in [(1, 10), (1, 20), (2, 5)] {
-            assert!(!manifests.request(RepoId(repo), index));
+            assert!(!manifests.request(manifests_of(repo), index));
         }
         manifests.finish(requests);
-        assert_eq!(manifests.wanted, BTreeMap::from([(RepoId(1), 20), (RepoId(2), 5)]));
-        assert!(manifests.request(RepoId(1), 10) && !manifests.request(RepoId(1), 11));
+        assert_eq!(manifests.wanted, BTreeMap::from([(manifests_of(1), 20), (manifests_of(2), 5)]));
+        assert!(manifests.request(manifests_of(1), 10) && !manifests.request(manifests_of(1), 11));
         manifests.finish(manifests.wanted.clone());
-        assert!(manifests.wanted.is_empty() && manifests.request(RepoId(2), 5));
+        assert!(manifests.wanted.is_empty() && manifests.request(manifests_of(2), 5));
     }
 
     #[test]
     fn the_number_of_remembered_requests_is_limited() {
         let mut manifests = ErasedManifests::default();
         for repo in 0..=MAX_REPOS as u64 {
-            assert!(!manifests.request(RepoId(repo), 1));
+            assert!(!manifests.request(manifests_of(repo), 1));
         }
         assert_eq!(manifests.wanted.len(), MAX_REPOS);
         manifests.finish(manifests.wanted.clone());
         assert_eq!(manifests.done.len(), MAX_REPOS);
-        manifests.finish(BTreeMap::from([(RepoId(u64::MAX), 1)]));
-        assert!(manifests.done.len() <= MAX_REPOS && manifests.request(RepoId(u64::MAX), 1));
+        manifests.finish(BTreeMap::from([(manifests_of(u64::MAX), 1)]));
+        assert!(manifests.done.len() <= MAX_REPOS && manifests.request(manifests_of(u64::MAX), 1));
     }
 }

@@ -4,6 +4,7 @@ use crate::change::AppliedChange;
 use crate::clock::{ClusterClock, ClusterTime, counted_clocks};
 use crate::config::ConsensusConfig;
 use crate::early_commit::SyncedLog;
+use crate::eraser::ErasedRows;
 use crate::error::{ConsensusError, LeadershipTransferError, ProposeError, ReadBarrierError, StateHashError};
 use crate::export;
 use crate::group::{Raft, RaftGroup};
@@ -332,7 +333,13 @@ impl Consensus {
     /// Otherwise begins to remove them from the log, the tables and the snapshot; repeat the call then.
     #[must_use]
     pub fn erase_metadata(&self, repo: RepoId, index: u64) -> bool {
-        self.source.eraser().erase(repo, index)
+        self.source.eraser().erase(ErasedRows::Manifests(repo), index)
+    }
+
+    /// Like [`Self::erase_metadata`], for the replaced settings of identity providers.
+    #[must_use]
+    pub fn erase_providers(&self, index: u64) -> bool {
+        self.source.eraser().erase(ErasedRows::Providers, index)
     }
 
     /// Subscribes to the changes that this node applies from now on. A receiver that lags behind has to rescan the

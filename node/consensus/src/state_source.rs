@@ -2,7 +2,7 @@
 //! [`crate::eraser`].
 
 use crate::disk::blocking;
-use crate::eraser::MetadataEraser;
+use crate::eraser::{ErasedRows, MetadataEraser};
 use crate::group::RaftGroup;
 use crate::markers;
 use crate::metrics;
@@ -284,7 +284,7 @@ impl StateHandler for StateSource {
     }
 
     fn erase_metadata(&self, _from: PeerIdentity, repo: RepoId, index: u64) -> HandlerFuture<'_, bool> {
-        async move { Ok(self.eraser.erase(repo, index)) }.boxed()
+        async move { Ok(self.eraser.erase(ErasedRows::Manifests(repo), index)) }.boxed()
     }
 }
 

@@ -13,6 +13,7 @@ use crate::family::Family;
 use crate::id::{NodeId, PrincipalId};
 use crate::key;
 use crate::key::deletion::split_trash;
+use crate::keyring::{KEYRING, KeyringCommand, KeyringRow};
 use crate::policy::RepoPrefix;
 use crate::query::repo_name;
 use crate::row::{PrincipalKind, PrincipalRow, RemovedNodeRow, TrustPhase, TrustRow};
@@ -78,6 +79,11 @@ pub fn automatic_changes(
         {
             let row: Option<TrustRow> = written(writes, key::TRUST)?;
             row.map(|row| AutomaticChange::of_cluster("ca.rotate", format!("phase={}", phase(row.phase))))
+        }
+        Command::Keyring(KeyringCommand::ActivateKey(id)) => {
+            // The first key is no change.
+            let row = written::<KeyringRow>(writes, KEYRING)?.filter(|row| row.keys.len() > 1);
+            row.map(|_| AutomaticChange::of_cluster("data_key.rotate", format!("key={}", id.0)))
         }
         Command::RaiseLevel { .. } => {
             let level: Option<u32> = written(writes, key::LEVEL)?;

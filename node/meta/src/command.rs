@@ -1,6 +1,7 @@
 //! Commands: all changes of the state. They carry parsed facts, because an apply parses nothing.
 
 use crate::id::{FileId, NodeId, StoreId};
+use crate::keyring::KeyringCommand;
 use crate::policy::{PolicyRow, RepoPrefix};
 use crate::row::{
     BandwidthRow, Child, EdgeRepairRow, ManifestPlace, MemberIntent, NodeRole, NodeState, VotePreference,
@@ -213,6 +214,8 @@ pub enum Command {
     Deletion(Box<DeletionCommand>),
     /// Begins a drill, or requests a scrub. Requires level 2.
     Recovery(RecoveryCommand),
+    /// Changes the keys of credentials. Requires level 3.
+    Keyring(KeyringCommand),
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -261,6 +264,7 @@ impl Command {
             Self::Access(command) => command.change.name(),
             Self::Deletion(command) => command.name(),
             Self::Recovery(command) => command.name(),
+            Self::Keyring(_) => "Keyring",
         }
     }
 }

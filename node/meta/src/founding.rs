@@ -7,6 +7,7 @@ use crate::codec::{corrupt, encode, read};
 use crate::family::Family;
 use crate::id::{FileId, NodeId, StoreId};
 use crate::key;
+use crate::keyring::{KEYRING, KeyringRow, keyring};
 use crate::level::{RECOVERY, level};
 use crate::limits;
 use crate::membership::{members, tokens};
@@ -83,6 +84,7 @@ pub fn recovered(view: &dyn View, node: NodeId, epoch: u64, since_ms: u64) -> Re
     changes.put(Family::Sys, key::RECOVERY.to_vec(), encode(&row));
     changes.delete(Family::Sys, key::MAINTENANCE.to_vec());
     changes.delete(Family::Sys, key::DRILL.to_vec());
+    request_rotation(&mut changes, keyring(view)?);
     for (id, _) in tokens(view)? {
         changes.delete(Family::Sys, key::token(&id));
     }
@@ -105,6 +107,7 @@ pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> 
             changes.delete(Family::Sys, key.to_vec());
         }
     }
+    request_rotation(&mut changes, KeyringRow { compromised: [].into(), ..keyring(view)? });
     let row = ClusterRow { cluster_id: cluster_id.to_owned(), epoch: 0 };
     changes.put(Family::Sys, key::CLUSTER.to_vec(), encode(&row));
     Ok(changes.into_writes())
@@ -124,4 +127,11 @@ pub fn restored_copies(view: &dyn View, copies: &[(Digest, FileId)]) -> Result<W
         changes.put(Family::LocByStore, key::location_by_store(FIRST_STORE, digest, *file), row);
     }
     Ok(changes.into_writes())
+}
+
+/// The lost changes may include a rotation, and nodes outside the new cluster have the active key.
+fn request_rotation(changes: &mut Overlay<'_>, row: KeyringRow) {
+    if row.listed().next().is_some() {
+        changes.put(Family::Sys, KEYRING.to_vec(), encode(&KeyringRow { is_rotation_requested: true, ..row }));
+    }
 }

@@ -77,7 +77,7 @@
 //! Numbers are big-endian, so that keys sort by number. A digest is one byte for the algorithm, which determines the
 //! length, and the raw bytes. A name or tag is at the end of the key or followed by a zero byte, which sorts before
 //! every byte of a name: so keys sort in the order of the names. Consensus also stores rows in `sys`; their keys do not
-//! begin with `meta.`.
+//! begin with `meta.`. The modules of level 3, such as [`mod@crate::keyring`], show their keys themselves.
 
 use crate::id::{FileId, NodeId, RepoId, StoreId};
 use crate::policy::RepoPrefix;

@@ -26,6 +26,7 @@
 //! | 2 | drills, and the scrub: [`crate::command::RecoveryCommand`] |
 //! | 3 | retention rules that judge whole images: [`crate::row::RetentionRule::WholeImages`] |
 //! | 3 | the record of [`crate::decisions`] and of backups; purges during the wait after a recovery, and its early end |
+//! | 3 | encrypted credentials: [`mod@crate::keyring`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -47,6 +48,8 @@ pub const DECISIONS: u32 = 3;
 
 /// Claims that people must have. An older node would ignore them, and sign everybody in.
 pub const REQUIRED_CLAIMS: u32 = 3;
+/// Introduces encrypted credentials.
+pub const KEYRING: u32 = 3;
 
 impl LifecycleRow {
     /// The committed level that these settings require.

@@ -22,7 +22,7 @@
 //! - what older data must not undo: [`decisions`];
 //! - members, their admission, and voters: [`membership`]; the CAs of the cluster: [`mod@trust`];
 //! - recoveries, drills, and the scrub: [`mod@recovery`]; clusters that begin with a state: [`founding`];
-//! - users, robots, groups and their roles: [`access`], [`source_network`];
+//! - users, robots, groups and their roles: [`access`], [`source_network`]; credentials: [`mod@keyring`];
 //! - changes without a client, for the audit log: [`automatic`].
 
 pub mod access;
@@ -40,6 +40,7 @@ mod hash_bytes;
 pub mod id;
 pub mod image;
 pub mod key;
+pub mod keyring;
 pub mod level;
 pub mod lifecycle;
 pub mod limits;

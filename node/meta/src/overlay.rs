@@ -221,7 +221,11 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::Deletion(command) => {
             keys.extend(command.blobs().iter().map(|digest| (Family::Blobs, key::blob(digest))));
         }
-        Command::RaiseLevel { .. } | Command::SetBandwidth(_) | Command::Membership(_) | Command::Join(_) => {}
+        Command::RaiseLevel { .. }
+        | Command::SetBandwidth(_)
+        | Command::Membership(_)
+        | Command::Join(_)
+        | Command::Keyring(_) => {}
         Command::MountBlob { repo, from, digest, .. } => {
             keys.push((Family::Repos, key::repo(repo)));
             keys.push((Family::Repos, key::repo(from)));

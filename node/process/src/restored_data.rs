@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The folders that a restoration prepares.
-pub const RESTORED: [&str; 3] = ["state", "raft", "blobs"];
+pub const RESTORED: [&str; 4] = ["state", "raft", "blobs", "keyring"];
 
 /// Returns the folder in which a restoration prepares the data.
 pub fn restoring(data_dir: &Path) -> PathBuf {
@@ -25,10 +25,10 @@ pub fn remove_remains(data_dir: &Path, is_complete: bool) -> io::Result<()> {
     }
     if !is_complete {
         for name in RESTORED {
-            remove_folder(&data_dir.join(name))?;
+            remove(&data_dir.join(name))?;
         }
     }
-    remove_folder(&restoring)
+    remove(&restoring)
 }
 
 /// Does the same before a node starts. A node with an identity has complete data. The remains only take space, so the
@@ -45,8 +45,8 @@ pub fn remove_before_start(data_dir: &Path, has_identity: bool) {
     }
 }
 
-fn remove_folder(folder: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(folder) {
+fn remove(path: &Path) -> io::Result<()> {
+    match if path.is_file() { std::fs::remove_file(path) } else { std::fs::remove_dir_all(path) } {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }

@@ -37,9 +37,10 @@ pub use portolan_registry_access::access::{
     Readable, RepoAction, SearchSettings, SecretReport, SecretRequest, SecretSettings, SignedIn, WorkloadIdentity,
 };
 pub use portolan_registry_base::config::RegistryConfig;
+pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
 pub use portolan_registry_base::error::{
-    AccessChangeError, BodyError, DeletionError, LeaderChangeError, MemberChangeError, MemberObjection, PendingBlob,
-    PolicyError, RegistryError, TokenRequestError, TrustChangeError,
+    AccessChangeError, BodyError, CredentialError, DeletionError, LeaderChangeError, MemberChangeError,
+    MemberObjection, PendingBlob, PolicyError, RegistryError, TokenRequestError, TrustChangeError,
 };
 pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, ImageReport, Images};
 pub use portolan_registry_base::layers::LowerLayers;

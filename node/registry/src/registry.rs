@@ -2,8 +2,10 @@
 
 use crate::catalog::ImageCatalog;
 use portolan_consensus::{StateHash, StateHashError};
+use portolan_peer::QuestionHandlers;
 use portolan_registry_access::access::{AccessAdmin, AccessControl, AccessSetup, AuditTrail, People};
 use portolan_registry_base::config::RegistryConfig;
+use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::Images;
 use portolan_registry_base::layers::LowerLayers;
@@ -15,7 +17,9 @@ use portolan_registry_cluster::admin::ClusterAdmin;
 use portolan_registry_cluster::members::{DepartureTracker, Members};
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
-use portolan_registry_cluster::status::{LoadMeter, Readiness, ReadinessCheck, StatusReports, TrafficCounters};
+use portolan_registry_cluster::status::{
+    FailureProbe, LoadMeter, Readiness, ReadinessCheck, StatusReports, TrafficCounters,
+};
 use portolan_registry_cluster::tokens::JoinTokens;
 use portolan_registry_cluster::trust::TrustAdmin;
 use portolan_registry_content::admission::WriteAdmission;
@@ -75,6 +79,8 @@ pub struct Registry {
     pub principals: AccessAdmin,
     /// Sign-in at identity providers.
     pub people: Arc<People>,
+    /// Encrypted credentials and their keys.
+    pub credentials: Arc<CredentialStore>,
     /// The audit log of this node.
     pub audit: Arc<AuditTrail>,
     /// Reports about the cluster.
@@ -116,7 +122,8 @@ impl Registry {
         let writer = StateWriter::new(Arc::clone(consensus), config.uploads.commit_timeout_ms);
         let fence = ChangeFence::new(Arc::clone(consensus), Arc::clone(peers), config.deletes.fence_timeout_ms);
         let audit = AuditTrail::new(&config.audit, &access, &layers, &writer);
-        let people = People::new(&layers, &reader, &writer);
+        let credentials = CredentialStore::start(&layers, &access.data_dir, (&reader, &writer), &workers);
+        let people = People::new(&layers, &reader, &writer, &credentials);
         let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
 
         let pulls = Arc::new(Pulls::new(&reader, replication, &config));
@@ -130,8 +137,12 @@ impl Registry {
         let departures = DepartureTracker::new(Arc::clone(consensus));
         let maintenance = NodeMaintenance::new(Arc::clone(consensus));
         let watched = (&departures, &maintenance, &audit);
+        let probes = vec![
+            FailureProbe::new("users_missing", &people, People::missing_users),
+            FailureProbe::new("credentials_unreadable", &credentials, CredentialStore::failure),
+        ];
         let reports =
-            Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, &people));
+            Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, probes));
         ManifestMaintenance::new(Arc::clone(consensus), writer.clone(), config.uploads.sweep_interval_ms)
             .start(&workers);
         let gc = GarbageCollection::new(&layers, (&reader, &long_reads), (&writer, &fence), &config, &leaving);
@@ -152,12 +163,13 @@ impl Registry {
             lists: Lists::new(Arc::clone(&reader), config.limits.clone()),
             images: Images::new(&layers, &reader, &long_reads, &leaving),
             settings: ReplicatedSettings::new(&layers, &reader, &long_reads, (&writer, &fence), &config.limits),
-            members: Members::new(&layers, (&reader, &long_reads, &writer), &departures, &trust),
+            members: Members::new(&layers, (&reader, &long_reads, &writer), &departures, &trust, &credentials),
             tokens: JoinTokens::new(&layers, &reader, &writer),
             trust,
-            principals: AccessAdmin::new(&access, &people, (&reader, &writer, &fence), &long_reads),
+            principals: AccessAdmin::new(&access, &people, &credentials, (&reader, &writer, &fence), &long_reads),
             access,
             people,
+            credentials,
             audit,
             reports,
             recovery: RecoveryServices::new(&layers, (&reader, &long_reads), &writer, (&workers, &stop)),
@@ -187,6 +199,14 @@ impl Registry {
         workers.spawn("pull_times", Arc::clone(&self.pull_times).run_until(stop()));
         Arc::clone(&self.gc).start(workers);
         self
+    }
+
+    /// The handlers of the questions of other nodes, for the peer server.
+    #[must_use]
+    pub fn question_handlers(&self) -> QuestionHandlers {
+        let mut handlers = QuestionHandlers::default();
+        self.credentials.answer(&mut handlers);
+        handlers
     }
 
     /// Whether a request would be missing in the audit log.

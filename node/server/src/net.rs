@@ -104,6 +104,7 @@ impl PeerNetwork {
             cluster: layers.consensus.cluster_handler(),
             blobs: layers.replication.blob_handler(),
             uploads: registry.uploads.handler(),
+            questions: registry.question_handlers(),
             state: layers.consensus.state_handler(),
             trust: self.trust.handler(&layers.consensus, &self.peers),
         };

@@ -11,6 +11,7 @@ mod create;
 pub(crate) mod error;
 mod follower;
 mod images;
+pub(crate) mod keys;
 mod listing;
 mod place;
 pub(crate) mod progress;
@@ -125,7 +126,9 @@ async fn open_session(
 ) -> Result<BackupSession, BackupError> {
     let mut pause = PAUSES[0];
     loop {
-        let opened = BackupSession::open(client.clone(), target.clone(), args.metadata_only, stop.clone()).await;
+        let opened =
+            BackupSession::open(client.clone(), target.clone(), (args.metadata_only, !args.without_keys), stop.clone())
+                .await;
         let error = match opened {
             Err(error) if args.every.is_some() && error.is_temporary() => error,
             opened => return opened,

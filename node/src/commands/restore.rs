@@ -15,6 +15,7 @@ use super::new_node::{NewNode, wait_for_service};
 use cluster::{RestoredCluster, restore_cluster};
 use portolan_cli::cli::RestoreArgs;
 use portolan_cli::commands::decisions::{describe_loss, render_decisions};
+use portolan_cli::commands::encryption::render_unreadable;
 use portolan_cli::commands::formatting::{bytes, counted};
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_process::error::CommandError;
@@ -38,6 +39,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         summary["backup"] = restored.plan.backup.id.as_str().into();
         summary["images"] = restored.data.tags.into();
         summary["missing"] = restored.data.incomplete.as_slice().into();
+        summary["unreadable"] = restored.data.unreadable.as_slice().into();
         summary["access_mode"] = restored.data.mode.name().into();
         summary["decisions"] = serde_json::json!(restored.data.later.decisions);
         summary["not_examined"] = restored.data.later.not_examined.as_slice().into();
@@ -71,6 +73,9 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
             0 => text.push_str("\n  and others"),
             more => text.push_str(&format!("\n  and {more} more")),
         }
+    }
+    if !data.unreadable.is_empty() {
+        text.push_str(&format!("\n\n{}", render_unreadable(&data.unreadable)));
     }
     let (kept, undone): (Vec<_>, Vec<_>) = data.later.decisions.iter().partition(|decision| decision.repeated);
     for (heading, decisions) in [

@@ -431,6 +431,7 @@ impl Cluster {
             cluster: layers.consensus.cluster_handler(),
             blobs: layers.replication.blob_handler(),
             uploads: registry.uploads.handler(),
+            questions: registry.question_handlers(),
             state: layers.consensus.state_handler(),
             trust: Arc::new(ManualTrust),
         });

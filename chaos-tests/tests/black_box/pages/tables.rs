@@ -30,6 +30,7 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
         "docs/audit.md",
         "docs/deletion.md",
         "docs/console.md",
+        "docs/encryption.md",
         "docs/access.md",
     ],
     machines: &[""],

@@ -9,7 +9,8 @@ use serde_json::json;
 use tokio::process::Child;
 
 const ADMIN: &str = "cn=admin,dc=example,dc=org";
-const PASSWORD: &str = "s3cret";
+/// Has no repetitions, so that compression does not hide it in a file.
+pub(super) const PASSWORD: &str = "Zq8vK3wXj5TfB9mR";
 
 /// `{folder}` is the home folder of the server.
 const CONFIG: &str = "\
@@ -26,7 +27,7 @@ database mdb
 maxsize 10485760
 suffix dc=example,dc=org
 rootdn cn=admin,dc=example,dc=org
-rootpw s3cret
+rootpw Zq8vK3wXj5TfB9mR
 directory {folder}/db
 ";
 
@@ -73,14 +74,14 @@ member: cn=developers,ou=groups,dc=example,dc=org
 ";
 
 /// OpenLDAP on loopback. Dropping it kills the server.
-struct Directory {
+pub(super) struct Directory {
     server: Child,
     home: Home,
     port: String,
 }
 
 impl Directory {
-    async fn start() -> Result<Self> {
+    pub(super) async fn start() -> Result<Self> {
         let home = Home::new()?;
         let folder = home.path().to_string_lossy().into_owned();
         let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
@@ -118,7 +119,7 @@ impl Directory {
         Ok(())
     }
 
-    async fn modify(&self, ldif: &str) -> Result<()> {
+    pub(super) async fn modify(&self, ldif: &str) -> Result<()> {
         std::fs::write(self.file("change.ldif"), ldif)?;
         let url = format!("ldap://127.0.0.1:{}", self.port);
         let arguments = ["-a", "-x", "-e", "relax", "-H", &url, "-D", ADMIN, "-w", PASSWORD, "-f", "change.ldif"];
@@ -126,7 +127,15 @@ impl Directory {
     }
 
     /// Adds the directory to a cluster, with StartTLS.
-    async fn connect(&self, cluster: &Cluster) -> Result<()> {
+    pub(super) async fn connect(&self, cluster: &Cluster) -> Result<()> {
+        self.set_provider(cluster).await?;
+        let group = "commonName=Staff, OU=groups, DC=example, DC=org";
+        cluster.portolan(0, &["group", "add", "staff", "--provider", "corp", "--group", group]).await?;
+        cluster.portolan(0, &["role", "grant", "team", "staff", "writer"]).await?;
+        Ok(())
+    }
+
+    pub(super) async fn set_provider(&self, cluster: &Cluster) -> Result<()> {
         let (url, ca, password) =
             (format!("ldap://localhost:{}", self.port), self.file("cert.pem"), self.file("password"));
         let people = ["--users", "ou=people,dc=example,dc=org", "--groups", "ou=groups,dc=example,dc=org"];
@@ -135,9 +144,6 @@ impl Directory {
         let command = [&["provider", "set", "corp", "--ldap", &url][..], &people, &names, &searcher].concat();
         cluster.portolan(0, &command).await?;
         // Not as the directory spells it.
-        let group = "commonName=Staff, OU=groups, DC=example, DC=org";
-        cluster.portolan(0, &["group", "add", "staff", "--provider", "corp", "--group", group]).await?;
-        cluster.portolan(0, &["role", "grant", "team", "staff", "writer"]).await?;
         Ok(())
     }
 }

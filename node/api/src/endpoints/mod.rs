@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod description;
 pub mod device;
 pub mod drill;
+pub mod encryption;
 pub mod gc;
 pub mod history;
 pub mod holds;
@@ -54,12 +55,13 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
     ),
     (
         "access",
-        "Users, robots and groups, their roles, identity providers, and the audit log.",
+        "Users, robots and groups, their roles, identity providers, the keys of credentials, and the audit log.",
         &[
             access::ENDPOINTS,
             principals::ENDPOINTS,
             roles::ENDPOINTS,
             providers::ENDPOINTS,
+            encryption::ENDPOINTS,
             audit::ENDPOINTS,
             device::ENDPOINTS,
         ],

@@ -74,6 +74,8 @@ pub(super) const NODE_KEPT: ApiRefusal = ApiRefusal(
     "The change would lose something, or something is missing. `detail.reasons` lists all reasons with their \
      remedies. Nothing changed. The code is NODE_UNFIT.",
 );
+pub(super) const UPGRADE_FIRST: ApiRefusal =
+    ApiRefusal(409, "UpgradeFirst", "The upgrade of the cluster is not finished. The code is NODE_UNFIT.");
 pub(super) const SETTINGS_CHANGED: ApiRefusal = ApiRefusal(
     412,
     "SettingsChanged",

@@ -1,6 +1,7 @@
 //! Arguments of the commands about the nodes of a cluster.
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, interval, node, region};
+use super::encryption::EncryptionCommand;
 use super::joining::{ClusterSecretArgs, InitArgs, JoinArgs, ReplaceArgs, TokenArgs};
 use super::recovery::RecoverArgs;
 use super::trust::TrustCommand;
@@ -60,6 +61,9 @@ pub enum ClusterCommand {
     /// Show or replace the CA that signs the certificates of the nodes
     #[command(subcommand)]
     Trust(TrustCommand),
+    /// Show or replace the key that encrypts stored credentials
+    #[command(subcommand)]
+    Encryption(EncryptionCommand),
     /// Show the state of an upgrade, or finish it
     #[command(subcommand)]
     Upgrade(UpgradeCommand),

@@ -51,6 +51,9 @@ pub struct BackupArgs {
     /// Leave out the blobs; a restored cluster then needs them from elsewhere
     #[arg(long)]
     pub metadata_only: bool,
+    /// Omit the keys of credentials, which then have to be set again after a restore
+    #[arg(long)]
+    pub without_keys: bool,
     /// Permit a new folder on the disk with the data of the node; this protects against mistakes, but not the disk
     #[arg(long)]
     pub same_disk: bool,

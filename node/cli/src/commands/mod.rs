@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod cluster_secret;
 pub mod console;
 pub mod decisions;
+pub mod encryption;
 pub mod formatting;
 pub mod gc;
 pub mod health;

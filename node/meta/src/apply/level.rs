@@ -2,11 +2,11 @@
 
 use super::deletion::settings;
 use super::tx::{ApplyTransaction, refused};
-use super::{member, recovery};
+use super::{keyring, member, recovery};
 use crate::codec::corrupt;
 use crate::family::Family;
 use crate::key;
-use crate::level::{DELETION, MEMBERS, NEWEST, RECOVERY, level};
+use crate::level::{DELETION, KEYRING, MEMBERS, NEWEST, RECOVERY, level};
 use crate::outcome::{Outcome, Refusal};
 use crate::view::ViewError;
 
@@ -37,6 +37,20 @@ pub(super) fn raise(tx: &mut ApplyTransaction<'_>, to: u32) -> Result<Outcome, V
     if to == RECOVERY {
         recovery::record_earlier(tx)?;
     }
+    if to == KEYRING {
+        // Also without providers: the log may have the secret of a removed one.
+        keyring::erase_plain(tx)?;
+    }
     tx.topology_changed();
     Ok(Outcome::Done)
+}
+
+/// Applies a command that requires a level.
+pub(super) fn from(
+    tx: &mut ApplyTransaction<'_>,
+    required: u32,
+    apply: impl FnOnce(&mut ApplyTransaction<'_>) -> Result<Outcome, ViewError>,
+) -> Result<Outcome, ViewError> {
+    let now = level(tx.view())?;
+    if now < required { refused(Refusal::LevelTooLow { required, now }) } else { apply(tx) }
 }

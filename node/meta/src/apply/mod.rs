@@ -29,6 +29,7 @@ mod dedupe;
 mod delete;
 mod deletion;
 mod join;
+mod keyring;
 mod level;
 mod location;
 mod maintenance;
@@ -48,6 +49,7 @@ mod trust;
 mod tx;
 
 use crate::command::{Command, Proposal};
+use crate::level::KEYRING;
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -120,5 +122,6 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Access(command) => access::change(tx, command),
         Command::Deletion(command) => deletion::change(tx, command),
         Command::Recovery(command) => recovery::change(tx, command, dispatch),
+        Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }
 }

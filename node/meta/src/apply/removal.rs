@@ -1,5 +1,6 @@
 //! Removal of a node that leaves the cluster, and of the copies that are lost with it.
 
+use super::keyring::note_removal;
 use super::tx::{ApplyTransaction, refused, too_many};
 use super::{maintenance, recovery};
 use crate::family::Family;
@@ -81,6 +82,7 @@ fn remove_member(tx: &mut ApplyTransaction<'_>, id: NodeId, row: MemberRow) -> R
     let by = if row.intent.is_removal() { row.changed_by } else { REMOVED_BY_LEADER.to_owned() };
     let removed = RemovedNodeRow { name: row.name, storage_uuid, by, at_ms: tx.now_ms };
     tx.put(Family::Sys, key::removed(id), &removed);
+    note_removal(tx, id)?;
     tx.delete(Family::Sys, key::member(id));
     tx.delete(Family::Sys, key::start(id));
     tx.delete(Family::Sys, key::node_key(id));

@@ -1,6 +1,7 @@
 //! Commands that change who may do what.
 
 use crate::id::PrincipalId;
+use crate::keyring::Sealed;
 use crate::policy::RepoPrefix;
 use crate::row::{AccessMode, ExternalId, GrantPlace, PrincipalKind, ProviderRow, Role, WorkloadRow};
 use crate::source_network::SourceNetwork;
@@ -138,6 +139,9 @@ pub enum AccessChange {
         row: Option<ProviderRow>,
         /// Whether the change is made in the mode `enforce` even if no admin can sign in afterwards.
         may_lock_out: bool,
+        /// From level 3 on, this replaces the secret in the row.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        secret: Option<Sealed>,
     },
     /// Replaces the keys with which the nodes sign tokens. Requires `admin`.
     RotateTokenKeys {

@@ -48,6 +48,8 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
             | RecoveryCommand::RepeatDecision(_)
             | RecoveryCommand::DismissDecisions,
         )
+        // Each recovery and each restore rotates the key.
+        | Command::Keyring(_)
         | Command::InitCluster { .. }
         | Command::RaiseLevel { .. }
         | Command::NodeBoot(_)

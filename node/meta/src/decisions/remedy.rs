@@ -60,7 +60,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
             of_role(view, (*principal, prefix, *role), *until_ms)?
         }
         Decision::Provider { name, is_removed: true } => provider(view, name)?.map(|_| {
-            let change = AccessChange::SetProvider { name: name.clone(), row: None, may_lock_out: true };
+            let change = AccessChange::SetProvider { name: name.clone(), row: None, may_lock_out: true, secret: None };
             (format!("remove the provider {name}"), access(change))
         }),
         Decision::Provider { name, .. } => {

@@ -74,6 +74,9 @@ pub enum AccessRefusal {
         /// What it cannot have.
         what: String,
     },
+    /// The proposer did not encrypt a secret, because it had read an earlier level.
+    #[error("the upgrade of the cluster was finished during the request; repeat it")]
+    PlainSecret,
 }
 
 fn shown(prefix: &RepoPrefix) -> &str {

@@ -1,6 +1,7 @@
 //! Errors of the use cases. Each variant tells the caller what it can do. `api` maps each variant to an HTTP status.
 
 mod access;
+mod credentials;
 mod gc;
 mod members;
 mod settings;
@@ -16,11 +17,13 @@ use portolan_meta::row::AckPolicy;
 use portolan_meta::view::ViewError;
 use portolan_oci::manifest::ManifestError;
 use portolan_oci::{Digest, Reference, RepoName, Tag};
+use portolan_peer::PeerError;
 use portolan_store::StoreError;
 use std::collections::BTreeMap;
 use std::fmt;
 
 pub use access::AccessChangeError;
+pub use credentials::CredentialError;
 pub use gc::DeletionError;
 pub use members::{MemberChangeError, MemberObjection};
 pub(crate) use settings::MAX_BYTES_PER_SECOND;
@@ -167,6 +170,12 @@ pub enum RegistryError {
     /// Content was deleted, or cannot be deleted, restored or replaced.
     #[error(transparent)]
     Deletion(#[from] DeletionError),
+    /// A credential cannot be stored or used.
+    #[error(transparent)]
+    Credential(#[from] CredentialError),
+    /// The committed level lacks a feature, which is named in the plural.
+    #[error("{0} require a finished upgrade; upgrade all nodes, then run `portolan cluster upgrade finish`")]
+    LevelTooLow(&'static str),
     /// A recovery, a drill or a check of the blobs is not possible now. The text says why.
     #[error("{0}")]
     Recovery(String),
@@ -381,6 +390,11 @@ impl RegistryError {
 
     pub fn blob_unknown(repo: &RepoName, digest: Digest) -> Self {
         Self::BlobUnknown { repo: repo.clone(), digest }
+    }
+
+    /// The error for the node that has asked a question.
+    pub fn for_peer(error: impl Into<Self>) -> PeerError {
+        PeerError::Remote(error.into().to_string())
     }
 }
 

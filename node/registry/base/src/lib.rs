@@ -5,8 +5,10 @@
 //! - [`state`]: reads of the required freshness, responses without a leader, and proposals.
 //! - [`image`]: the durability of an image in each region, and requests that wait for it.
 //! - [`settings`]: settings of repositories, and bandwidth limits between regions.
+//! - [`credentials`]: encrypted credentials, and the distribution and rotation of their keys.
 
 pub mod config;
+pub mod credentials;
 pub mod error;
 #[doc(hidden)]
 pub mod fixtures;

@@ -6,6 +6,7 @@ use super::copier::BlobCopy;
 use super::error::BackupError;
 use super::follower::{LogFollower, LogMoment};
 use super::images::name_images;
+use super::keys::store_keys;
 use super::progress::progress_bar;
 use super::session::BackupSession;
 use portolan_backup::{
@@ -14,6 +15,7 @@ use portolan_backup::{
 };
 use portolan_cli::commands::formatting::now_ms;
 use portolan_meta::archive::ArchiveDecoder;
+use portolan_meta::level::KEYRING;
 use portolan_oci::Digest;
 use portolan_registry::rfc3339;
 use std::collections::BTreeMap;
@@ -63,6 +65,9 @@ pub(super) async fn create_backup(
     if cluster.cluster_id != session.cluster_id {
         let (place, found) = (session.target.place().to_owned(), session.cluster_id.clone());
         return Err(BackupError::OtherCluster { place, found, cluster: cluster.cluster_id.clone() });
+    }
+    if session.has_keys && contents.level >= KEYRING {
+        store_keys(&session.client, &session.target).await?;
     }
     let moment = LogMoment { epoch: cluster.epoch, index, at_ms: contents.clock_ms };
     log.begin(moment);
@@ -188,7 +193,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let client = NodeClient::new(&address).unwrap();
-        let session = BackupSession::open(client, target.clone(), false, CancellationToken::new()).await.unwrap();
+        let session =
+            BackupSession::open(client, target.clone(), (false, false), CancellationToken::new()).await.unwrap();
         let (contents, id) = (StateContents::default(), "a".to_owned());
         let list = store_list(&session, &id, &contents).await.unwrap();
         let previous = BackupRecord {

@@ -3,6 +3,7 @@
 use super::archive::{ArchiveWriter, write_archive};
 use super::copier::{BlobCopy, WantedBlob};
 use super::error::BackupError;
+use super::keys::store_keys;
 use super::session::BackupSession;
 use bytes::Bytes;
 use indicatif::ProgressBar;
@@ -119,15 +120,17 @@ struct LogEntries {
     encoded: Vec<u8>,
     /// The blobs that the entries refer to, and a repository of each.
     blobs: BTreeMap<Digest, WantedBlob>,
+    changes_keys: bool,
 }
 
 impl LogEntries {
     const fn new(after: LogMoment) -> Self {
-        Self { after: after.index, end: after, encoded: Vec::new(), blobs: BTreeMap::new() }
+        Self { after: after.index, end: after, encoded: Vec::new(), blobs: BTreeMap::new(), changes_keys: false }
     }
 
     fn add(&mut self, index: u64, proposal: Bytes) -> Result<(), BackupError> {
         let decoded = decode_proposal(&proposal)?;
+        self.changes_keys |= matches!(decoded.command, Command::Keyring(_));
         if let Some((repo, blobs)) = referenced_blobs(&decoded.command) {
             for StoredBlob { digest, size } in blobs {
                 let wanted = self.blobs.entry(digest).or_insert_with(|| WantedBlob { digest, size, repos: Vec::new() });
@@ -143,6 +146,9 @@ impl LogEntries {
 
     /// Stores the blobs, the entries and their description, in this order. Returns the new end.
     async fn store(mut self, session: &BackupSession) -> Result<LogMoment, BackupError> {
+        if session.has_keys && self.changes_keys {
+            store_keys(&session.client, &session.target).await?;
+        }
         let digests: Vec<Digest> = self.blobs.keys().copied().collect();
         let is_wanted = |blob: &WantedBlob| !session.is_metadata_only && session.present_size(&blob.digest).is_none();
         let missing = self.blobs.into_values().filter(is_wanted);
@@ -219,7 +225,8 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
             let client = NodeClient::new(&address).unwrap();
-            let opened = BackupSession::open(client, target.clone(), is_metadata_only, CancellationToken::new()).await;
+            let opened =
+                BackupSession::open(client, target.clone(), (is_metadata_only, false), CancellationToken::new()).await;
             let session = opened.unwrap();
             let mut entries = LogEntries::new(LogMoment { epoch: 0, index: 4, at_ms: 6 });
             entries.add(5, proposal.clone().into()).unwrap();

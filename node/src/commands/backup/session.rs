@@ -24,6 +24,8 @@ pub(super) struct BackupSession {
     pub(super) lease: RunLease,
     /// Whether the command leaves out the blobs.
     pub(super) is_metadata_only: bool,
+    /// Whether the backups contain the data keys.
+    pub(super) has_keys: bool,
     /// Cancelled when the command has to stop.
     pub(super) stop: CancellationToken,
     /// The blobs in the target, with their sizes.
@@ -38,7 +40,7 @@ impl BackupSession {
     pub(super) async fn open(
         client: NodeClient,
         target: BackupTarget,
-        is_metadata_only: bool,
+        (is_metadata_only, has_keys): (bool, bool),
         stop: CancellationToken,
     ) -> Result<Self, BackupError> {
         let cluster_id = client.cluster().await?.0.cluster_id;
@@ -62,7 +64,17 @@ impl BackupSession {
             eprintln!("portolan: cannot remove what an interrupted command has left in {place}: {error}");
         }
         let copier = BlobCopier::new(&target, &client);
-        Ok(Self { client, target, cluster_id, copier, lease, is_metadata_only, stop, present: Mutex::default() })
+        Ok(Self {
+            client,
+            target,
+            cluster_id,
+            copier,
+            lease,
+            is_metadata_only,
+            has_keys,
+            stop,
+            present: Mutex::default(),
+        })
     }
 
     /// Reads which blobs the target has.

@@ -9,10 +9,13 @@ use super::metadata::{
 use super::plan::{RestorePlan, choose};
 use crate::commands::backup::archive::read_archive;
 use crate::commands::backup::error::BackupError;
+use crate::commands::backup::keys::stored_keys;
 use portolan_backup::{BackupTarget, StoredBlob};
 use portolan_cli::cli::RestoreArgs;
 use portolan_consensus::{ReplayEnd, found_restored};
+use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::access::settings;
+use portolan_meta::keyring::all_sealed;
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::row::AccessMode;
 use portolan_registry::{DecisionReport, forbidden_prefixes};
@@ -39,6 +42,8 @@ pub(super) struct RestoredData {
     pub(super) took: Duration,
     pub(super) mode: AccessMode,
     pub(super) later: LaterDecisions,
+    /// Credentials whose keys the backup lacks.
+    pub(super) unreadable: Vec<String>,
 }
 
 /// The protective decisions after the restored moment.
@@ -72,6 +77,9 @@ pub(super) async fn restore_data(
         check_region(&state, args)?;
     }
     let mode = state.read(settings)?.mode;
+    // A trial must not sign in anywhere.
+    let keys = if sample.is_none() { stored_keys(target).await? } else { Vec::new() };
+    let unreadable = install_keys(keys, folder, &state).await?;
     let evaluated = Arc::clone(&state);
     let (tags, images, needed) = spawn_blocking(move || evaluate(&evaluated, sample)).await??;
     let restored = restore_blobs(target, folder, needed).await?;
@@ -96,6 +104,7 @@ pub(super) async fn restore_data(
         took: began.elapsed(),
         mode,
         later,
+        unreadable,
     })
 }
 
@@ -186,4 +195,16 @@ fn evaluate(
     let needed = state.read(|view| blobs_of(view, &images))?;
     open_to_everybody(state)?;
     Ok((tags, images, needed))
+}
+
+/// Returns the names of the credentials that these keys do not decrypt.
+async fn install_keys(keys: Vec<DataKey>, folder: &Path, state: &StateDatabase) -> Result<Vec<String>, BackupError> {
+    let (folder, mut values) = (folder.to_owned(), state.read(all_sealed)?);
+    let installing = move || {
+        let keyring = Keyring::open(&folder);
+        keyring.add(keys).map_err(BackupError::Replay)?;
+        values.retain(|(name, value)| keyring.decrypt(name, value).is_none());
+        Ok(values.into_iter().map(|(name, _)| name).collect())
+    };
+    spawn_blocking(installing).await?
 }

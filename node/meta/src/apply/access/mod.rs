@@ -122,7 +122,9 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &AccessCommand) -> Result<Ou
         AccessChange::SetSettings { mode, cut_off_limit_ms } => {
             providers::set_settings(tx, by, *mode, *cut_off_limit_ms)
         }
-        AccessChange::SetProvider { name, row, .. } => providers::set_provider(tx, name, row.as_ref()),
+        AccessChange::SetProvider { name, row, secret, .. } => {
+            providers::set_provider(tx, name, row.as_ref(), secret.as_ref())
+        }
         AccessChange::StoreProviderKeys { provider, keys } => providers::store_keys(tx, provider, keys),
         AccessChange::ConfirmPerson { external, name, groups } => people::confirm(tx, by, external, name, groups),
         AccessChange::RecordUses { uses } => nodes::record_uses(tx, uses),

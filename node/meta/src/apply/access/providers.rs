@@ -2,10 +2,13 @@
 
 use super::rows::refused_access;
 use crate::access::{has_admin, provider, providers};
+use crate::apply::keyring::{erase_plain, set_sealed};
 use crate::apply::tx::{ApplyTransaction, refused, too_many};
 use crate::codec::encode;
 use crate::family::Family;
 use crate::key::access as key;
+use crate::keyring::Sealed;
+use crate::level::{KEYRING, level};
 use crate::limits;
 use crate::outcome::{AccessRefusal, Outcome};
 use crate::row::{AccessMode, AccessRow, ExternalId, OidcRow, ProviderRow};
@@ -30,8 +33,24 @@ pub(super) fn set_provider(
     tx: &mut ApplyTransaction<'_>,
     name: &str,
     row: Option<&ProviderRow>,
+    secret: Option<&Sealed>,
 ) -> Result<Outcome, ViewError> {
-    let is_known = provider(tx.view(), name)?.is_some();
+    let known = provider(tx.view(), name)?;
+    let is_known = known.is_some();
+    if level(tx.view())? >= KEYRING {
+        if let Some(mut known) = known {
+            set_sealed(tx, &known.secret_name(name), None);
+            if known.secret_mut().is_some() {
+                erase_plain(tx)?;
+            }
+        }
+        if let Some(mut row) = row.cloned() {
+            if row.secret_mut().is_some() {
+                return refused_access(AccessRefusal::PlainSecret);
+            }
+            set_sealed(tx, &row.secret_name(name), secret);
+        }
+    }
     match row {
         Some(_) if name == ExternalId::CERTIFICATE => {
             let (principal, allowed) = (name.to_owned(), "the provider of client certificates".to_owned());

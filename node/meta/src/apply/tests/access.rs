@@ -119,7 +119,7 @@ pub(super) fn oidc(keys: Option<&str>, are_keys_pinned: bool) -> ProviderRow {
 }
 
 pub(super) fn set_provider(name: &str, row: Option<ProviderRow>) -> AccessChange {
-    AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: false }
+    AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: false, secret: None }
 }
 
 #[test]

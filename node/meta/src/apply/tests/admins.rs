@@ -84,7 +84,8 @@ fn the_mode_enforce_keeps_the_provider_of_the_last_admin() {
     done(&mut world, AccessChange::SetWorkloads { principal: robot, workloads });
     done(&mut world, grant(robot, "", Role::Admin));
     assert_eq!(as_admin(&mut world, set_provider("corp", None)), Outcome::Done, "the robot is left");
-    let remove = |may_lock_out| AccessChange::SetProvider { name: "github".to_owned(), row: None, may_lock_out };
+    let remove =
+        |may_lock_out| AccessChange::SetProvider { name: "github".to_owned(), row: None, may_lock_out, secret: None };
     assert_eq!(run_as(&mut world, Author::AdminToken, remove(false)), locked_out("github"));
     assert_eq!(run_as(&mut world, Author::AdminToken, remove(true)), Outcome::Done);
 

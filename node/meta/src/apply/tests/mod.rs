@@ -14,6 +14,7 @@ mod deletion;
 mod founding;
 mod invariants;
 mod join;
+mod keyring;
 mod level;
 mod location;
 mod maintenance;

@@ -179,6 +179,12 @@ impl World {
         outcome
     }
 
+    pub(super) fn at_level_3() -> Self {
+        let mut world = Self::ready();
+        assert_eq!(world.run(1, Command::RaiseLevel { level: 3 }), Outcome::Done);
+        world
+    }
+
     pub(super) fn check(&self) {
         invariants::check(&self.state);
     }

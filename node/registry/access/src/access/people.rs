@@ -22,8 +22,10 @@ use portolan_auth::{IdentityToken, KeySet};
 use portolan_consensus::Consensus;
 use portolan_directory::{DevicePoll, IssuerTokens, LdapDirectory, LdapUser, random_text};
 use portolan_meta::row::{ExternalId, OidcRow, PrincipalRow, ProviderRow};
+use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateReader, StateWriter};
+pub(crate) use providers::with_secret;
 use providers::{ProviderClient, ProviderClients};
 use records::PersonRecords;
 use renewal::ProviderRenewal;
@@ -58,8 +60,13 @@ pub struct People {
 }
 
 impl People {
-    pub fn new(layers: &LowerLayers, reader: &Arc<StateReader>, writer: &StateWriter) -> Arc<Self> {
-        let clients = Arc::new(ProviderClients::new(reader));
+    pub fn new(
+        layers: &LowerLayers,
+        reader: &Arc<StateReader>,
+        writer: &StateWriter,
+        credentials: &Arc<CredentialStore>,
+    ) -> Arc<Self> {
+        let clients = Arc::new(ProviderClients::new(reader, credentials));
         let records = Arc::new(PersonRecords::new(&layers.consensus, reader, writer));
         let renewal = ProviderRenewal::new(reader, &clients, &records);
         let (consensus, checks) = (Arc::clone(&layers.consensus), Semaphore::new(CHECKS));

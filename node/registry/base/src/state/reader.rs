@@ -7,6 +7,7 @@ use crate::telemetry;
 use lru::LruCache;
 use parking_lot::Mutex;
 use portolan_consensus::{BootInstant, Consensus, Freshness, ReadBarrierError, StateView};
+use portolan_meta::level::level;
 use portolan_meta::policies;
 use portolan_meta::policy::{PartitionContract, Policy, TagReads};
 use portolan_meta::query;
@@ -181,5 +182,12 @@ impl StateReader {
         }
         let stamp = view.read(query::clock_ms)?;
         Ok(Duration::from_millis(self.consensus.time().at_ms.saturating_sub(stamp)))
+    }
+
+    /// Returns a linearizable view, if the cluster has the level of a feature. Below it, nodes of earlier versions could
+    /// not decode its commands.
+    pub async fn at_level(&self, required: u32, feature: &'static str) -> Result<StateView, RegistryError> {
+        let state = self.linearizable().await?;
+        if state.read(level)? < required { Err(RegistryError::LevelTooLow(feature)) } else { Ok(state) }
     }
 }

@@ -44,6 +44,14 @@ impl StateWriter {
             }
         }
     }
+
+    /// [`Self::propose`] for a command whose outcome only says whether it was refused.
+    pub async fn commit(&self, command: Command) -> Result<(), RegistryError> {
+        match self.propose(command).await? {
+            Outcome::Refused(refusal) => Err(refused(refusal)),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The error for a refusal that the use case does not handle itself.

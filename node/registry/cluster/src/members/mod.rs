@@ -31,6 +31,7 @@ use portolan_meta::limits::POLICY_REGIONS;
 use portolan_meta::outcome::{MembershipRefusal, Outcome, Refusal};
 use portolan_meta::row::VoterSettingsRow;
 use portolan_oci::Digest;
+use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::{MemberChangeError, RegistryError};
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{LongReads, StateReader, StateWriter, refused};
@@ -52,6 +53,7 @@ pub struct Members {
     writer: StateWriter,
     departures: Arc<DepartureTracker>,
     trust: Arc<TrustAdmin>,
+    credentials: Arc<CredentialStore>,
 }
 
 /// How to change a member.
@@ -73,6 +75,7 @@ impl Members {
         (reader, long_reads, writer): (&Arc<StateReader>, &Arc<LongReads>, &StateWriter),
         departures: &Arc<DepartureTracker>,
         trust: &Arc<TrustAdmin>,
+        credentials: &Arc<CredentialStore>,
     ) -> Self {
         Self {
             consensus: Arc::clone(&layers.consensus),
@@ -82,6 +85,7 @@ impl Members {
             writer: writer.clone(),
             departures: Arc::clone(departures),
             trust: Arc::clone(trust),
+            credentials: Arc::clone(credentials),
         }
     }
 
@@ -147,6 +151,10 @@ impl Members {
             let node = NodeId(change.node.id);
             let effect = self.trust.effect_of_theft(node)?;
             change.warnings.push(effect.describe(&change.node.name));
+            let known = self.credentials.rotate_after_removal(node, dry_run).await?.join(", ");
+            if !known.is_empty() {
+                change.warnings.push(format!("after the removal, change these credentials at their issuers: {known}"));
+            }
             // First, so that a failure between the two commands does not leave a removal without a new CA.
             if effect == TheftEffect::Rotation && !dry_run {
                 self.trust.rotate_without(node, by).await?;

@@ -1,5 +1,6 @@
 //! Derives warnings from the facts that this node knows about the cluster. Pure.
 
+use super::probe::PROBED;
 use super::warnings::{JoinMethod, NamedNode, NodeCertificate, NodeDeparture, SilentNode, Warning};
 use crate::members::Departure;
 use crate::node_maintenance::OngoingMaintenance;
@@ -21,7 +22,6 @@ const CLOCK_OFF_MS: u64 = 5_000;
 /// Names of the failures in pings.
 pub(super) const AUDIT_FAILING: &str = "audit_failing";
 pub(super) const DISK_FULL: &str = "disk_full";
-pub(super) const USERS_MISSING: &str = "users_missing";
 pub(super) const WORKER_FAILING: &str = "worker_failing";
 
 pub(crate) struct ClusterFacts<'a> {
@@ -70,9 +70,12 @@ pub(crate) fn assess(facts: &ClusterFacts<'_>) -> Vec<Warning> {
         warnings.extend(workers.map(|reason| Warning::WorkerFailing { node: facts.named(*id), reason }));
         warnings.extend(facts.of_certificates(*id, progress));
     }
-    // All nodes ask the same directories.
-    let missing = facts.status.nodes.iter().find_map(|(id, progress)| facts.failure(*id, progress, USERS_MISSING));
-    warnings.extend(missing.map(Warning::UsersMissing));
+    for warning in PROBED {
+        let name = warning(String::new()).kind().0;
+        warnings.extend(
+            facts.status.nodes.iter().find_map(|(id, progress)| facts.failure(*id, progress, name)).map(warning),
+        );
+    }
     if facts.status.leader.is_some() {
         warnings.extend(facts.of_regions());
         warnings.extend(single_copies(facts));

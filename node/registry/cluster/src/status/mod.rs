@@ -12,6 +12,7 @@ mod gauges;
 mod load;
 mod losses;
 mod operations;
+mod probe;
 mod readiness;
 mod report;
 mod rpo_report;
@@ -26,7 +27,7 @@ pub mod warnings;
 use crate::members::{Departure, DepartureTracker, MemberOverview};
 use crate::node_maintenance::{NodeMaintenance, OngoingMaintenance};
 use crate::trust::{TrustReport, trust_report};
-use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, USERS_MISSING, WORKER_FAILING, assess, sort};
+use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, WORKER_FAILING, assess, sort};
 pub use load::LoadMeter;
 use operations::{OperationFacts, UpgradeProgress, current_operations};
 use portolan_consensus::{Consensus, ConsensusStatus};
@@ -39,12 +40,13 @@ use portolan_meta::row::{BackupRow, DrillRow, NodeRole, NodeRow, RecoveryRow, Re
 use portolan_meta::trust::trust;
 use portolan_meta::view::ViewError;
 use portolan_peer::{PeerHealth, Peers};
-use portolan_registry_access::access::{AuditTrail, People};
+use portolan_registry_access::access::AuditTrail;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{CachedResult, LongReads, StateReader};
 use portolan_replication::Replication;
 use portolan_workers::WorkerSet;
+pub use probe::FailureProbe;
 pub use readiness::{Readiness, ReadinessCheck};
 pub use report::{
     CertificateReport, ClusterHealth, ClusterReport, HealthReport, HealthState, IssueReport, LagReport, LinkReport,
@@ -84,7 +86,7 @@ pub struct StatusReports {
     departures: Arc<DepartureTracker>,
     maintenance: Arc<NodeMaintenance>,
     audit: Arc<AuditTrail>,
-    people: Arc<People>,
+    probes: Vec<FailureProbe>,
     workers: WorkerSet,
     secret_ends: SecretEndWatch,
     /// The latest report about losses, shared by concurrent requests.
@@ -122,7 +124,7 @@ impl StatusReports {
         (load, readiness): (LoadMeter, ReadinessCheck),
         (departures, maintenance, audit): (&Arc<DepartureTracker>, &Arc<NodeMaintenance>, &Arc<AuditTrail>),
         workers: &WorkerSet,
-        people: &Arc<People>,
+        probes: Vec<FailureProbe>,
     ) -> Self {
         Self {
             consensus: Arc::clone(&layers.consensus),
@@ -135,7 +137,7 @@ impl StatusReports {
             departures: Arc::clone(departures),
             maintenance: Arc::clone(maintenance),
             audit: Arc::clone(audit),
-            people: Arc::clone(people),
+            probes,
             workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),
             losses: CachedResult::default(),
@@ -208,13 +210,9 @@ impl StatusReports {
         let disk = self.readiness.has_refused_for_space().then(String::new);
         let workers = self.workers.failures().into_iter().chain(self.replication.workers.failures());
         let workers = workers.map(|(name, reason)| format!("{name}: {reason}")).reduce(|all, next| all + "; " + &next);
-        let failures = [
-            (AUDIT_FAILING, self.audit.failure()),
-            (DISK_FULL, disk),
-            (WORKER_FAILING, workers),
-            (USERS_MISSING, self.people.missing_users()),
-        ]
-        .into_iter();
+        let failures = [(AUDIT_FAILING, self.audit.failure()), (DISK_FULL, disk), (WORKER_FAILING, workers)]
+            .into_iter()
+            .chain(self.probes.iter().map(|probe| (probe.name, (probe.failure)())));
         failures.filter_map(|(name, reason)| Some((name.to_owned(), reason?))).collect()
     }
 

@@ -196,6 +196,8 @@ pub enum Warning {
     },
     /// A directory does not find most of its users. The text names both.
     UsersMissing(String),
+    /// No node that answers has the keys of these credentials.
+    CredentialsUnreadable(String),
     /// A certificate expires soon.
     CertificateEnds(NodeCertificate),
     /// Secrets that were used recently end soon; the first one first.
@@ -365,6 +367,7 @@ kinds! {
     WorkerFailing "worker_failing" Critical,
     CertificateEnds "certificate_ends" Warning,
     UsersMissing "users_missing" Warning,
+    CredentialsUnreadable "credentials_unreadable" Warning,
     SecretsEnd "secrets_end" Warning,
     OneMoreFailure "one_more_failure" Warning,
     ClockOff "clock_off" Warning,
@@ -426,6 +429,7 @@ impl Warning {
             | Self::BlobsUnreachable(_)
             | Self::SecretsEnd(_)
             | Self::UsersMissing(_)
+            | Self::CredentialsUnreadable(_)
             | Self::OneMoreFailure { .. }
             | Self::FewVoters { .. }
             | Self::RecoveryUnsettled { .. }

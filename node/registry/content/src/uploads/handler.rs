@@ -105,6 +105,8 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::Access(_)
         | E::Deletion(_)
         | E::Recovery(_)
+        | E::Credential(_)
+        | E::LevelTooLow(_)
         | E::Audit(_)
         | E::Upgrade(_)
         | E::PolicyUnknown(_)

@@ -3,7 +3,7 @@
 use super::changes::{ChangeRight, invalid};
 use super::reports::provider_report;
 use super::service::AccessAdmin;
-use crate::access::people::ProviderError;
+use crate::access::people::{ProviderError, with_secret};
 use crate::access::report::{LdapSettings, OidcSettings, ProviderSettings, ProvidersReport, SearchSettings};
 use portolan_auth::Identity;
 use portolan_meta::command::AccessChange;
@@ -42,13 +42,16 @@ impl AccessAdmin {
         let right = ChangeRight::admin();
         // Before the node connects to an address that somebody else has chosen.
         self.changes.author(by, &right).await?;
-        let row = match wanted {
+        let mut row = match wanted {
             Some(settings) => {
                 if !is_principal_name(name) || RESERVED_NAMES.contains(&name) {
                     return Err(invalid("name", "letters, digits and . _ - @ +; not certificate or callback").into());
                 }
-                let known = self.reader.linearizable().await?.read(|view| access::provider(view, name))?;
-                let row = provider_row(settings, known);
+                let (state, mut row) = (self.reader.linearizable().await?, provider_row(settings, None));
+                // A new secret also replaces one whose key is lost.
+                if row.secret_mut().is_none() {
+                    row = provider_row(settings, state.read(|view| with_secret(view, &self.credentials, name))?);
+                }
                 if matches!(&row, ProviderRow::Oidc(row) if !row.required_claims.is_empty())
                     && self.reader.local().read(level::level)? < level::REQUIRED_CLAIMS
                 {
@@ -60,7 +63,14 @@ impl AccessAdmin {
             }
             None => None,
         };
-        let change = AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: unchecked };
+        let mut secret = None;
+        if let Some(row) = &mut row
+            && self.reader.local().read(level::level)? >= level::KEYRING
+            && let Some(plain) = row.secret_mut().take()
+        {
+            secret = Some(self.credentials.encrypt(&row.secret_name(name), plain.as_bytes()).await?);
+        }
+        let change = AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: unchecked, secret };
         self.changes.propose(by, &right, change).await.map_err(|error| match error {
             RegistryError::Access(AccessChangeError::Refused(AccessRefusal::UnknownProvider(name))) => {
                 AccessChangeError::Unknown { kind: "identity provider", name }.into()

@@ -9,6 +9,7 @@ use portolan_auth::Identity;
 use portolan_meta::access;
 use portolan_meta::command::AccessChange;
 use portolan_meta::view::{View, ViewError};
+use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateWriter};
 use std::sync::Arc;
@@ -19,18 +20,21 @@ pub struct AccessAdmin {
     pub(crate) people: Arc<People>,
     pub reader: Arc<StateReader>,
     pub long_reads: Arc<LongReads>,
+    pub(super) credentials: Arc<CredentialStore>,
 }
 
 impl AccessAdmin {
     pub fn new(
         control: &Arc<AccessControl>,
         people: &Arc<People>,
+        credentials: &Arc<CredentialStore>,
         (reader, writer, fence): (&Arc<StateReader>, &StateWriter, &ChangeFence),
         long_reads: &Arc<LongReads>,
     ) -> Self {
         Self {
             changes: AccessChanges::new(control, writer, fence),
             people: Arc::clone(people),
+            credentials: Arc::clone(credentials),
             reader: Arc::clone(reader),
             long_reads: Arc::clone(long_reads),
         }

@@ -6,6 +6,9 @@ use parking_lot::Mutex;
 use portolan_directory::LdapDirectory;
 use portolan_meta::access;
 use portolan_meta::row::ProviderRow;
+use portolan_meta::view::View;
+use portolan_registry_base::credentials::CredentialStore;
+use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::StateReader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ pub(super) enum ProviderClient {
 /// The clients, which are kept until the settings of their provider change.
 pub(super) struct ProviderClients {
     reader: Arc<StateReader>,
+    credentials: Arc<CredentialStore>,
     known: Mutex<BTreeMap<String, KnownProvider>>,
     /// See [`TrustedIssuer::new_keys`].
     pub(super) has_new_keys: Arc<Notify>,
@@ -31,8 +35,13 @@ struct KnownProvider {
 }
 
 impl ProviderClients {
-    pub(super) fn new(reader: &Arc<StateReader>) -> Self {
-        Self { reader: Arc::clone(reader), known: Mutex::default(), has_new_keys: Arc::default() }
+    pub(super) fn new(reader: &Arc<StateReader>, credentials: &Arc<CredentialStore>) -> Self {
+        Self {
+            reader: Arc::clone(reader),
+            credentials: Arc::clone(credentials),
+            known: Mutex::default(),
+            has_new_keys: Arc::default(),
+        }
     }
 
     /// The providers, by name.
@@ -41,7 +50,7 @@ impl ProviderClients {
     }
 
     pub(super) fn get(&self, name: &str) -> Result<ProviderClient, ProviderError> {
-        let row = self.reader.local().read(|view| access::provider(view, name))?;
+        let row = self.reader.local().read(|view| with_secret(view, &self.credentials, name))?;
         let mut known = self.known.lock();
         let Some(row) = row else {
             known.remove(name);
@@ -78,4 +87,17 @@ impl ProviderClients {
             }
         }
     }
+}
+
+/// Reads a provider, and decrypts its secret.
+pub(crate) fn with_secret(
+    view: &dyn View,
+    credentials: &CredentialStore,
+    name: &str,
+) -> Result<Option<ProviderRow>, RegistryError> {
+    let Some(mut row) = access::provider(view, name)? else { return Ok(None) };
+    if let Some(secret) = credentials.decrypt(view, &row.secret_name(name))? {
+        *row.secret_mut() = Some(String::from_utf8_lossy(secret.expose()).into_owned());
+    }
+    Ok(Some(row))
 }

@@ -76,6 +76,7 @@ fn text(warning: &Warning) -> String {
         ),
         Warning::WorkerFailing { node, reason } => worker_failing(node, reason, &command),
         Warning::UsersMissing(users) => users_missing(users, &command),
+        Warning::CredentialsUnreadable(text) => format!("no key for {text}; `{command}` shows the remedy"),
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
         Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
         Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),

@@ -1,0 +1,12 @@
+//! The data keys of a node, and the encryption of credentials with them. `registry/base` distributes the keys.
+//!
+//! Reading order: `key`, `file`.
+
+mod file;
+mod key;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests;
+
+pub use file::Keyring;
+pub use key::{DataKey, PlainText};
