@@ -7,3 +7,5 @@
 pub mod v1 {
     tonic::include_proto!("portolan.v1");
 }
+
+pub use prost::Message;

@@ -108,6 +108,8 @@ pub struct ConsensusConfig {
     /// Time limit of a ping. It is far above any round trip, because each abandoned ping makes it harder to tell a slow
     /// node from a dead one.
     pub ping_timeout_ms: u64,
+    /// Nodes of other regions that a node without a vote pings, besides the voters. A voter reports on the rest.
+    pub remote_peers: usize,
     /// Threshold of the phi accrual failure detector: at 8, a healthy node is suspected by mistake once in a hundred
     /// million times. Suspect nodes are tried last.
     pub suspect_phi: f64,
@@ -167,6 +169,7 @@ impl Default for ConsensusConfig {
             housekeeping_interval_ms: 1_000,
             ping_interval_ms: 500,
             ping_timeout_ms: 2_000,
+            remote_peers: 8,
             suspect_phi: 8.0,
             down_after_ms: 10_000,
             out_after_ms: 15 * 60 * 1_000,

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
 use portolan_peer::Peers;
 use portolan_sabotage::Sabotage;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +65,7 @@ pub(crate) struct SyncedLog(Arc<SyncedLogState>);
 struct SyncedLogState {
     newest: watch::Sender<Option<LogId>>,
     announced: Mutex<Option<LogId>>,
-    /// The voters as of the last metrics of Raft. They only decide whether an announcement is worth its message.
+    /// The voters as of the last metrics of Raft. They only decide which messages are worth sending.
     voters: Mutex<Vec<BTreeSet<u64>>>,
 }
 
@@ -95,6 +96,10 @@ impl SyncedLog {
         *self.0.announced.lock()
     }
 
+    pub(crate) fn voters(&self) -> Vec<BTreeSet<u64>> {
+        self.0.voters.lock().clone()
+    }
+
     pub(crate) fn set_voters(&self, voters: &[BTreeSet<u64>]) {
         let mut known = self.0.voters.lock();
         if *known != voters {
@@ -109,9 +114,9 @@ impl SyncedLog {
 }
 
 /// A log entry that a leader has appended, and that both the leader and this node have fsynced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SharedEntry {
-    leader: Vote,
+    pub(crate) leader: Vote,
     pub(crate) entry: LogId,
 }
 

@@ -12,10 +12,10 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
-use portolan_meta::codec;
 use portolan_meta::command::Proposal;
 use portolan_meta::id::NodeId;
 use portolan_meta::outcome::Outcome;
+use portolan_meta::{codec, level};
 use portolan_peer::{LogPosition, PeerClock, Peers, ReadVote};
 use portolan_sabotage::Sabotage;
 use portolan_store::StateDatabase;
@@ -48,6 +48,8 @@ pub(crate) struct RaftGroup {
     pub(crate) synced: SyncedLog,
     /// On a follower, the newest entry that the leader has fsynced too, as far as it has announced that.
     pub(crate) shared_entry: watch::Sender<Option<SharedEntry>>,
+    /// On a voter, the newest entry that it has committed early. On another node, the newest that a voter has passed on.
+    pub(crate) early_entry: watch::Sender<Option<SharedEntry>>,
     pub(crate) clock: ClusterClock,
     /// Calls that continue after their result has become useless.
     pub(crate) calls: TaskTracker,
@@ -114,6 +116,11 @@ impl RaftGroup {
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.raft.server_metrics().borrow_watched().current_leader.map(NodeId)
+    }
+
+    /// Whether all members know the calls of [`level::GEO_READS`].
+    pub(crate) fn has_geo_reads(&self) -> bool {
+        level::level(&self.state.latest()).is_ok_and(|level| level >= level::GEO_READS)
     }
 
     pub(crate) fn leads(&self) -> bool {
@@ -259,6 +266,7 @@ impl RaftGroup {
             if !check.await.is_ok_and(|is_committed| is_committed) {
                 continue;
             }
+            self.early_entry.send_replace(Some(shared));
             if let Err(error) = self.raft.append_entries(shared.commit_request()).await {
                 // This fails only if Raft stopped, which `Consensus::failed` reports.
                 tracing::debug!(%error, "cannot commit an entry that the leader has fsynced");

@@ -1,5 +1,7 @@
 //! [`Consensus`], the handle through which other crates use Raft.
 
+mod handlers;
+
 use crate::change::AppliedChange;
 use crate::clock::{ClusterClock, ClusterTime, counted_clocks};
 use crate::config::ConsensusConfig;
@@ -15,7 +17,9 @@ use crate::members::{self, LocalNode, StaticMember};
 use crate::membership::MembershipController;
 use crate::metrics;
 use crate::network::RaftTransport;
+use crate::passed_commit;
 use crate::ping_reports::{NodeCondition, PingReports};
+use crate::pings::PeerPings;
 use crate::propose::Proposer;
 use crate::read_index::{self, ReadBarrier};
 use crate::server::ConsensusHandler;
@@ -46,7 +50,7 @@ use portolan_meta::key;
 use portolan_meta::membership::VoterPlan;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{DedupeRow, NodeRole};
-use portolan_peer::{ClusterHandler, NodeLoad, PeerTrust, Peers, PingCall, RaftHandler, StateHandler};
+use portolan_peer::{NodeLoad, PeerTrust, Peers, PingCall};
 use portolan_store::{RaftLog, StateDatabase};
 use portolan_workers::WorkerSet;
 use std::collections::BTreeMap;
@@ -138,6 +142,7 @@ impl Consensus {
             contacts,
             synced,
             shared_entry: watch::Sender::default(),
+            early_entry: watch::Sender::default(),
             clock: ClusterClock::new(clocks),
             calls: TaskTracker::new(),
             stopping: CancellationToken::new(),
@@ -168,6 +173,7 @@ impl Consensus {
             log: Arc::clone(&log),
             proposer: Arc::clone(&proposer),
             reports: Arc::clone(&reports),
+            pings: PeerPings::new(&group, &list, &reports),
             members: list,
             transfers,
             cluster_id: local.cluster_id.clone(),
@@ -186,7 +192,8 @@ impl Consensus {
             tasks.spawn(name, group.stopping.clone().run_until_cancelled_owned(worker).map(drop));
         };
         spawn("read_index", reads.boxed());
-        spawn("pings", Arc::clone(&workers).ping_all().boxed());
+        spawn("pings", Arc::clone(&workers.pings).run().boxed());
+        spawn("passed_commits", passed_commit::run(Arc::clone(&group), Arc::clone(&workers.members)).boxed());
         spawn("peer_list", Arc::clone(&workers).follow_members().boxed());
         spawn("membership", Arc::clone(&controller).run().boxed());
         spawn("node_states", Arc::clone(&workers).update_node_states().boxed());
@@ -416,6 +423,17 @@ impl Consensus {
         self.controller.plan()
     }
 
+    /// Returns the other members in the region of this node.
+    #[must_use]
+    pub fn neighbours(&self) -> Vec<NodeId> {
+        self.workers.members.neighbours()
+    }
+
+    /// Waits until this node has applied an index. Returns false if it has not before the deadline.
+    pub async fn wait_applied(&self, index: u64, deadline: Instant) -> bool {
+        self.group.wait_applied(index, deadline).await
+    }
+
     /// Returns this node's id.
     #[must_use]
     pub fn node(&self) -> NodeId {
@@ -523,24 +541,6 @@ impl Consensus {
             () = self.group.stopping.cancelled() => Err(LeadershipTransferError::Stopped),
             done = leadership_transfer::transfer_leadership(&self.group, to, deadline) => done,
         }
-    }
-
-    /// Returns the handler of Raft messages, for the peer server.
-    #[must_use]
-    pub fn raft_handler(&self) -> Arc<dyn RaftHandler> {
-        Arc::clone(&self.server) as Arc<dyn RaftHandler>
-    }
-
-    /// Returns the handler of pings, forwarded proposals and read-index requests, for the peer server.
-    #[must_use]
-    pub fn cluster_handler(&self) -> Arc<dyn ClusterHandler> {
-        Arc::clone(&self.server) as Arc<dyn ClusterHandler>
-    }
-
-    /// Returns the handler that shares the state with new nodes, for the peer server.
-    #[must_use]
-    pub fn state_handler(&self) -> Arc<dyn StateHandler> {
-        Arc::clone(&self.source) as Arc<dyn StateHandler>
     }
 
     /// Returns when Raft stops without a request, which only a failing store causes, or when a worker panics. The node

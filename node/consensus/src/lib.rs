@@ -23,6 +23,7 @@
 //! `log_store` with `traces`; `state_machine` with `markers`, `snapshot` and `state_hash`; `network` with `pipeline` and
 //! `match_search`; `server`; `early_commit` with `announcer` (writes in distant regions); `preload` with `state_source`
 //! and `pace` (new nodes); `eraser` (purges); `leadership_transfer`; `upgrade`; `membership` with `member_list`;
+//! `read_quorum` with `vote_survey`, and `passed_commit` (one round trip at any node); `pings` with `ping_plan`;
 //! `workers` with `ping_reports`, `node_state` and `divergence` (background tasks).
 
 mod announcer;
@@ -54,11 +55,15 @@ mod metrics;
 mod network;
 mod node_state;
 mod pace;
+mod passed_commit;
+mod ping_plan;
 mod ping_reports;
+mod pings;
 mod pipeline;
 mod preload;
 mod propose;
 mod read_index;
+mod read_quorum;
 mod read_vote;
 mod reason;
 mod sequencer;
@@ -78,6 +83,7 @@ mod traces;
 mod types;
 mod unreachable_followers;
 mod upgrade;
+mod vote_survey;
 mod workers;
 
 pub use boot_time::BootInstant;

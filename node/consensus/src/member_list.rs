@@ -127,6 +127,17 @@ impl MemberList {
             is_changed
         }))
     }
+
+    /// The other members in the region of this node.
+    pub(crate) fn neighbours(&self) -> Vec<NodeId> {
+        let members = self.current();
+        let region = members.iter().find(|member| member.node == self.own).map(|own| &own.region);
+        members
+            .iter()
+            .filter(|member| member.node != self.own && Some(&member.region) == region)
+            .map(|member| member.node)
+            .collect()
+    }
 }
 
 fn as_peer(member: &StaticMember) -> Member {

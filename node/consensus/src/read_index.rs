@@ -4,14 +4,15 @@
 //! read. The next request serves all reads that arrived meanwhile. It does not wait for the answer to the previous one:
 //! with a distant leader, a read that arrives a moment too late would take twice as long.
 //!
-//! The leader asks a majority of the voters, unless the request of the follower makes this unnecessary (`read_vote`). A
-//! single node has nobody to ask (`sole_replica`).
+//! The reading node collects a majority of the votes (`read_quorum`). Below level 3 the leader does, unless the request
+//! of the follower makes this unnecessary (`read_vote`). A single node has nobody to ask (`sole_replica`).
 
 use crate::early_commit::read_index;
 use crate::error::ReadBarrierError;
 use crate::group::RaftGroup;
 use crate::metrics;
 use crate::read_vote::LeaderPosition;
+use crate::vote_survey;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::LinearizerOption;
@@ -135,9 +136,12 @@ pub(crate) async fn ask(group: Arc<RaftGroup>, deadline: Instant) -> Option<u64>
             index = ask_leader(&group, leader, round) => index,
             () = group.wait_leader_gone(leader) => None,
         };
-        if index.is_some() {
+        if let Some(index) = index {
+            if leader == group.node {
+                group.sole_replica.record_confirmed(index);
+            }
             metrics::read_confirmed(start.elapsed());
-            return index;
+            return Some(index);
         }
         let pause = Duration::from_millis(group.config.retry_pause_ms);
         if Instant::now() + pause >= deadline {
@@ -147,11 +151,12 @@ pub(crate) async fn ask(group: Arc<RaftGroup>, deadline: Instant) -> Option<u64>
     }
 }
 
-async fn ask_leader(group: &RaftGroup, leader: NodeId, round: Duration) -> Option<u64> {
+async fn ask_leader(group: &Arc<RaftGroup>, leader: NodeId, round: Duration) -> Option<u64> {
+    if group.has_geo_reads() {
+        return timeout(round, vote_survey::confirm(group, leader, round)).await.ok().flatten();
+    }
     if leader == group.node {
-        let index = confirm(group, round).await?;
-        group.sole_replica.record_confirmed(index);
-        return Some(index);
+        return confirm(group, round).await;
     }
     // `read_vote` requires the vote at a time when all reads of this request have begun.
     let vote = group.newest_vote(VOTE_WITHIN).await;

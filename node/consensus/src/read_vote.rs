@@ -17,6 +17,7 @@
 //! - **Restarts**: a vote is on the disk before the candidate gets it.
 
 use crate::early_commit::{are_majority, read_index};
+use crate::read_quorum::{OfferedIndex, ReportedVote};
 use crate::types::{LogId, RaftTypes, Vote};
 use openraft::RaftState;
 use portolan_meta::id::NodeId;
@@ -47,12 +48,20 @@ impl<'s> LeaderPosition<'s> {
 
     /// Returns a read index if this node leads and needs no other vote than that of `asker`.
     pub(crate) fn index_confirmed_by(&self, asker: NodeId, vote: ReadVote) -> Option<u64> {
-        let own_vote = to_read_vote(self.vote);
-        if !self.vote.committed || own_vote.node != self.node || vote > own_vote {
-            return None;
-        }
+        self.index().filter(|_| vote <= to_read_vote(self.vote) && are_majority(self.voters, [self.node, asker]))
+    }
+
+    /// The answer to a node that collects the votes itself.
+    pub(crate) fn report(&self) -> ReportedVote {
+        let offer = self.index().map(|index| OfferedIndex { index, voters: self.voters.to_vec() });
+        ReportedVote { vote: to_read_vote(self.vote), offer }
+    }
+
+    /// The read index, if this node leads and has committed an entry of its own.
+    fn index(&self) -> Option<u64> {
         let committed = self.committed.filter(|committed| committed.leader_id == self.vote.leader_id)?;
-        are_majority(self.voters, [self.node, asker]).then(|| read_index(*committed, self.announced))
+        (self.vote.committed && self.vote.leader_id.node_id == self.node.0)
+            .then(|| read_index(*committed, self.announced))
     }
 }
 

@@ -5,6 +5,7 @@ use crate::early_commit::SharedEntry;
 use crate::group::{ProposalResult, RaftGroup};
 use crate::leadership_transfer;
 use crate::member_list::MemberList;
+use crate::ping_plan::listed_round_trips;
 use crate::ping_reports::PingReports;
 use crate::read_index;
 use crate::snapshot::{SnapshotData, announced_file};
@@ -244,7 +245,10 @@ impl ClusterHandler for ConsensusHandler {
             ready: condition.ready && status.lag() <= self.group.config.ready_lag_entries,
             version: self.version.clone(),
             load: self.reports.load(),
-            round_trips: self.group.peers.health().round_trips(self.group.config.silent_after()),
+            round_trips: listed_round_trips(
+                self.group.peers.health().round_trips(self.group.config.silent_after()),
+                &self.members.current(),
+            ),
             quorum: status.quorum,
             disk_reserve_bytes: condition.disk_reserve_bytes,
             failures: condition.failures,

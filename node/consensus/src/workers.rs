@@ -11,13 +11,12 @@ use crate::member_list::MemberList;
 use crate::metrics;
 use crate::node_state::next_state;
 use crate::ping_reports::{LastPingReply, NodeCondition, PingReports};
+use crate::pings::{PeerPings, ticks};
 use crate::propose::Proposer;
 use crate::reason::reason;
 use crate::snapshot::SnapshotTransfers;
 use crate::status::{ConsensusStatus, NodeProgress};
 use crate::upgrade::{StableVersions, Upgrader};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
@@ -25,14 +24,14 @@ use portolan_meta::membership::maintenance;
 use portolan_meta::query;
 use portolan_meta::row::NodeState;
 use portolan_meta::view::ViewError;
-use portolan_peer::{Member, PingReply};
+use portolan_peer::Member;
 use portolan_store::RaftLog;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 use tokio::sync::broadcast::error::RecvError;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 pub(crate) struct ConsensusWorkers {
     pub(crate) group: Arc<RaftGroup>,
@@ -40,6 +39,7 @@ pub(crate) struct ConsensusWorkers {
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) reports: Arc<PingReports>,
     pub(crate) members: Arc<MemberList>,
+    pub(crate) pings: Arc<PeerPings>,
     pub(crate) transfers: SnapshotTransfers,
     pub(crate) cluster_id: String,
     pub(crate) epoch: u64,
@@ -48,53 +48,6 @@ pub(crate) struct ConsensusWorkers {
 }
 
 impl ConsensusWorkers {
-    /// Pings each other member in a loop of its own, so that a silent node does not delay the pings of others and make
-    /// them look silent. There is one ping per node at a time.
-    pub(crate) async fn ping_all(self: Arc<Self>) {
-        let mut members = self.members.subscribe();
-        let (mut pinged, mut loops) = (BTreeSet::new(), FuturesUnordered::new());
-        loop {
-            for member in self.members.others() {
-                if pinged.insert(member.node) {
-                    loops.push(self.ping_one(member.node));
-                }
-            }
-            tokio::select! {
-                // Its sender is part of this worker.
-                _ = members.changed() => {}
-                Some(removed) = loops.next() => {
-                    pinged.remove(&removed);
-                }
-            }
-        }
-    }
-
-    /// Pings a node until it is no longer a member, and returns its id.
-    async fn ping_one(&self, id: NodeId) -> NodeId {
-        let limit = Duration::from_millis(self.group.config.ping_timeout_ms.max(1));
-        let mut ticks = ticks(self.group.config.ping_interval_ms);
-        loop {
-            ticks.tick().await;
-            if !self.members.contains(id) {
-                return id;
-            }
-            let sent = Instant::now();
-            match self.group.peers.ping(id, limit).await {
-                Ok(reply) => {
-                    self.record_observations(id, &reply, sent.elapsed());
-                    self.reports.record_reply(id, reply);
-                    if self.group.has_vote() {
-                        self.group.peers.open_raft_connections(id, limit);
-                    }
-                }
-                Err(error) => {
-                    tracing::debug!(%error, peer = %id, "a ping failed");
-                    self.group.peers.health().missed_ping(id, &error);
-                }
-            }
-        }
-    }
-
     /// Passes each change of the members to the peer client and the cluster clock.
     pub(crate) async fn follow_members(self: Arc<Self>) {
         let mut changes = self.group.notifier.changes.subscribe();
@@ -116,7 +69,7 @@ impl ConsensusWorkers {
                 Ok(false) => {}
                 Err(error) => tracing::error!(%error, "cannot read the members from the state"),
             }
-            self.group.count_clocks(self.members.current().len());
+            self.group.count_clocks(self.pings.compared().len());
         }
     }
 
@@ -134,22 +87,9 @@ impl ConsensusWorkers {
         }
     }
 
-    /// Records the clocks, the durable log position and the state digest of a node.
-    fn record_observations(&self, id: NodeId, reply: &PingReply, took: Duration) {
-        if let Some(clock) = reply.clock {
-            self.group.clock.record_peer(id, clock, took);
-        }
-        if let Some(position) = reply.durable_position {
-            self.group.peers.acknowledged(id, position);
-        }
-        if let Some(replica) = reply.replica {
-            self.group.notifier.replicas.record_peer(id, replica);
-        }
-    }
-
     /// Ends this node if a majority agrees on another state than its own.
     fn compare_states(&self) {
-        let Some(found) = self.group.notifier.replicas.divergence(&self.members.ids()) else { return };
+        let Some(found) = self.group.notifier.replicas.divergence(&self.pings.compared()) else { return };
         if found.odd_one_out {
             let members = self.members.current();
             let names = members.iter().filter(|member| found.nodes.contains(&member.node));
@@ -329,7 +269,7 @@ impl ConsensusWorkers {
             nodes: nodes.collect::<BTreeMap<_, _>>(),
             unlisted: self.reports.unlisted(),
             time: self.group.time(),
-            divergence: self.group.notifier.replicas.divergence(&self.members.ids()),
+            divergence: self.group.notifier.replicas.divergence(&self.pings.compared()),
         }
     }
 
@@ -401,13 +341,6 @@ impl ConsensusWorkers {
             ..base
         }
     }
-}
-
-/// After a slow tick the next one waits for a whole interval, so that ticks do not pile up.
-fn ticks(interval_ms: u64) -> Interval {
-    let mut ticks = interval(Duration::from_millis(interval_ms.max(1)));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
 }
 
 /// Next step to keep the log within its limit.

@@ -40,6 +40,8 @@ pub struct PeerConfig {
     pub max_handshakes: usize,
     /// Accepted connections that may be open.
     pub max_connections: usize,
+    /// Time without a call after which a connection to another node closes.
+    pub idle_timeout_ms: u64,
     /// Concurrent calls on one accepted connection.
     pub max_streams_per_connection: u32,
     /// Data that a sender may have in flight on one stream.
@@ -75,7 +77,8 @@ impl Default for PeerConfig {
             bulk_keepalive_timeout_ms: 20_000,
             handshake_timeout_ms: 5_000,
             max_handshakes: 64,
-            max_connections: 1_024,
+            max_connections: 4_096,
+            idle_timeout_ms: 60_000,
             max_streams_per_connection: 1_024,
             stream_window_bytes: 16 << 20,
             connection_window_bytes: 64 << 20,

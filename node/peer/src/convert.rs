@@ -10,6 +10,7 @@ use crate::message::{
 use bytes::Bytes;
 use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
+use portolan_proto::Message;
 use portolan_proto::v1;
 use portolan_trace::{EncodedTraceContext, TraceContext};
 use portolan_trust::KeyFingerprint;
@@ -318,6 +319,19 @@ pub(crate) fn file_from_wire(file: v1::SnapshotFile) -> Result<SnapshotFile, Pee
     Ok(SnapshotFile { name: file.name, size: file.size, sha256 })
 }
 
+impl PingReply {
+    /// Encodes the reply for a node that does not ping its sender.
+    #[must_use]
+    pub fn encode(self) -> bytes::Bytes {
+        ping_to_wire(self).encode_to_vec().into()
+    }
+
+    /// Reads the result of [`Self::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        Message::decode(bytes).ok().map(ping_from_wire)
+    }
+}
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic fails the test")]

@@ -127,6 +127,11 @@ impl FailureDetector {
         recent.filter_map(|(node, contact)| Some((node, contact.rtt?))).collect()
     }
 
+    /// Records what another node reports about one that this node does not ping. `rtt`: the round trip to its region.
+    pub fn reported(&self, node: NodeId, answers: bool, rtt: Option<Duration>) {
+        self.ping_record(node).reported(answers, rtt);
+    }
+
     pub(crate) fn config(&self) -> FailureDetectorConfig {
         self.config.get().copied().unwrap_or_default()
     }

@@ -1,5 +1,5 @@
 //! Connections to one peer: one for each class, and several for bulk data. They are opened on first use, and again
-//! after they break.
+//! after they break. They close after `peer.idle_timeout_ms` without a call.
 
 use crate::config::PeerConfig;
 use crate::identity::LocalIdentity;
@@ -7,6 +7,7 @@ use crate::io::{Connector, PeerConnection};
 use crate::message::ConnectionClass;
 use crate::rejection_log::Throttle;
 use crate::stub::{CallContext, CallTarget, Stub};
+use crate::telemetry;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
@@ -14,8 +15,8 @@ use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
 use portolan_trust::CertifiedNode;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -57,24 +58,45 @@ impl BlobConnections {
 /// A connection that can be opened before it is needed, so that no call has to wait for the round trips of a new one.
 #[derive(Default)]
 struct PreparedConnection {
-    channel: OnceLock<Channel>,
-    state: Arc<ConnectionState>,
+    current: Mutex<Option<UsedChannel>>,
     /// The call that opens the connection.
     opening: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
+struct UsedChannel {
+    channel: Channel,
+    state: Arc<ConnectionState>,
+    used: Instant,
+}
+
 impl PreparedConnection {
+    fn is_open(&self) -> bool {
+        self.current.lock().as_ref().is_some_and(|current| current.state.is_open.load(Ordering::Acquire))
+    }
+
+    fn ends(&self) -> u64 {
+        self.current.lock().as_ref().map_or(0, |current| current.state.ends.load(Ordering::Acquire))
+    }
+
     /// Opens the connection with a `call` if it is not open. It does not wait itself: a pending call is kept, and
     /// polled again the next time.
-    fn open(&self, call: impl FnOnce() -> BoxFuture<'static, ()>) {
+    fn open(&self, stub: Stub, call: impl FnOnce(Stub) -> BoxFuture<'static, ()>) {
         let mut opening = self.opening.lock();
-        if opening.is_none() && !self.state.is_open.load(Ordering::Acquire) {
-            *opening = Some(call());
+        if opening.is_none() && !self.is_open() {
+            *opening = Some(call(stub));
         }
         if let Some(call) = opening.as_mut()
             && call.now_or_never().is_some()
         {
             *opening = None;
+        }
+    }
+
+    /// Running calls keep the connection until they end.
+    fn close_if_idle(&self, limit: Duration) {
+        let is_closed = self.current.lock().take_if(|current| current.used.elapsed() >= limit).is_some();
+        if is_closed {
+            *self.opening.lock() = None;
         }
     }
 }
@@ -93,6 +115,7 @@ struct ConnectedGuard(Arc<ConnectionState>);
 impl ConnectedGuard {
     fn new(state: &Arc<ConnectionState>) -> Self {
         state.is_open.store(true, Ordering::Release);
+        telemetry::connections().increment(1);
         Self(Arc::clone(state))
     }
 }
@@ -101,6 +124,7 @@ impl Drop for ConnectedGuard {
     fn drop(&mut self) {
         self.0.is_open.store(false, Ordering::Release);
         self.0.ends.fetch_add(1, Ordering::Release);
+        telemetry::connections().decrement(1);
     }
 }
 
@@ -120,14 +144,15 @@ impl PeerLink {
         }
     }
 
-    pub(crate) fn stub(&self, class: ConnectionClass) -> Stub {
+    /// `open` makes a call that only opens a connection.
+    pub(crate) fn stub(&self, class: ConnectionClass, open: impl Fn(Stub) -> BoxFuture<'static, ()>) -> Stub {
         let next = |counter: &AtomicUsize| counter.fetch_add(1, Ordering::Relaxed);
         let among = |all: &[PreparedConnection], number: usize| self.stub_over(class, &all[number % all.len()]);
         match class {
             ConnectionClass::Raft => self.stub_over(class, &self.raft),
             ConnectionClass::Heartbeat => self.stub_over(class, &self.heartbeat),
             ConnectionClass::Control => self.stub_over(class, &self.control),
-            ConnectionClass::Bulk => among(&self.blob_connections().bulk, next(&self.next_bulk)),
+            ConnectionClass::Bulk => self.bulk_stub(open),
             ConnectionClass::Pinned(number) => among(&self.blob_connections().bulk, number),
             ConnectionClass::Paced => among(&self.blob_connections().paced, next(&self.next_paced)),
         }
@@ -137,10 +162,15 @@ impl PeerLink {
         let make = || {
             let dialer = Dialer::new(&self.shared.config, class, &self.target.address, &self.connector);
             let expected = Some((Arc::clone(&self.shared.local), self.target.node));
-            let state = Some(Arc::clone(&connection.state));
-            channel(&self.shared.config, class, Dialer { expected, state, ..dialer })
+            let state = Arc::default();
+            let channel =
+                channel(&self.shared.config, class, Dialer { expected, state: Some(Arc::clone(&state)), ..dialer });
+            UsedChannel { channel, state, used: Instant::now() }
         };
-        let channel = connection.channel.get_or_init(make).clone();
+        let mut current = connection.current.lock();
+        let current = current.get_or_insert_with(make);
+        current.used = Instant::now();
+        let channel = current.channel.clone();
         Stub { channel, target: Some(Arc::clone(&self.target)), shared: Arc::clone(&self.shared) }
     }
 
@@ -149,17 +179,38 @@ impl PeerLink {
     /// ones closes after its running calls.
     fn blob_connections(&self) -> Arc<BlobConnections> {
         let mut blobs = self.blobs.lock();
-        let control_ends = self.control.state.ends.load(Ordering::Acquire);
+        let control_ends = self.control.ends();
         if blobs.control_ends != control_ends {
             *blobs = BlobConnections::new(&self.shared.config, control_ends);
         }
         Arc::clone(&blobs)
     }
 
-    /// Opens the missing connections for bulk data, each with a `call`.
-    pub(crate) fn open_bulk_connections(&self, call: impl Fn(Stub) -> BoxFuture<'static, ()>) {
-        for connection in &self.blob_connections().bulk {
-            connection.open(|| call(self.stub_over(ConnectionClass::Bulk, connection)));
+    /// The connection whose turn it is, or the first one while only that is open. So no call waits for a handshake
+    /// that it can avoid. The others open meanwhile, each with a `call`.
+    fn bulk_stub(&self, call: impl Fn(Stub) -> BoxFuture<'static, ()>) -> Stub {
+        let all = &self.blob_connections().bulk;
+        let next = &all[self.next_bulk.fetch_add(1, Ordering::Relaxed) % all.len()];
+        let stub = self.stub_over(ConnectionClass::Bulk, next);
+        if next.is_open() || !all[0].is_open() {
+            return stub;
+        }
+        next.open(stub, call);
+        self.stub_over(ConnectionClass::Bulk, &all[0])
+    }
+
+    /// Keeps the first connection for bulk data open.
+    pub(crate) fn open_bulk_connection(&self, call: impl Fn(Stub) -> BoxFuture<'static, ()>) {
+        let first = &self.blob_connections().bulk[0];
+        first.open(self.stub_over(ConnectionClass::Bulk, first), call);
+    }
+
+    pub(crate) fn close_idle(&self) {
+        let blobs = self.blob_connections();
+        for connection in
+            [&self.raft, &self.heartbeat, &self.control].into_iter().chain(&blobs.bulk).chain(&blobs.paced)
+        {
+            connection.close_if_idle(Duration::from_millis(self.shared.config.idle_timeout_ms));
         }
     }
 
@@ -167,7 +218,7 @@ impl PeerLink {
     pub(crate) fn open_raft_connections(&self, call: impl Fn(Stub) -> BoxFuture<'static, ()>) {
         for (class, connection) in [(ConnectionClass::Raft, &self.raft), (ConnectionClass::Heartbeat, &self.heartbeat)]
         {
-            connection.open(|| call(self.stub(class)));
+            connection.open(self.stub_over(class, connection), &call);
         }
     }
 }

@@ -8,6 +8,7 @@ use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
 use portolan_trace::TraceContext;
 use portolan_trust::KeyFingerprint;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -105,7 +106,7 @@ pub struct ProposeCall {
 }
 
 /// A vote in an election. The leader needs no answer of a follower whose newest vote is for no newer leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReadVote {
     pub term: u64,
     /// The node that it is for. One term can have several leaders, and the highest id is the newest.

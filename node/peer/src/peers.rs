@@ -206,7 +206,7 @@ impl Peers {
         if self.shared.local.get().is_none() {
             return Err(PeerError::NoIdentity);
         }
-        Ok(link.stub(class))
+        Ok(link.stub(class, |stub| self.open_connection(stub, self.shared.config.open_timeout())))
     }
 
     fn raft(&self, target: NodeId, class: ConnectionClass) -> Result<RaftClient<Stub>, PeerError> {
@@ -358,8 +358,7 @@ impl Peers {
         Ok(bounded("read_index", timeout, client.read_index(request)).await?.index)
     }
 
-    /// Asks a node for its state. The result and the round trip are evidence for [`Self::health`]. If the node answers,
-    /// its missing connections for blobs are opened.
+    /// Asks a node for its state. The result and the round trip are evidence for [`Self::health`].
     ///
     /// # Errors
     /// See [`PeerError`].
@@ -373,14 +372,19 @@ impl Peers {
         let reply = answer.inspect_err(|error| peer.health.failed(error))?;
         let took = sent.elapsed();
         peer.health.answered(took, reply.ready, self.health.config());
-        self.open_bulk_connections(target, timeout);
         telemetry::round_trip(target, took);
         Ok(ping_from_wire(reply))
     }
 
-    fn open_bulk_connections(&self, target: NodeId, timeout: Duration) {
+    /// Closes the connections without a recent call. Call this regularly.
+    pub fn close_idle_connections(&self) {
+        self.members.read().known.values().for_each(|(_, link)| link.close_idle());
+    }
+
+    /// Keeps one connection for blobs open, so that a pull from a distant member needs no handshake.
+    pub fn open_bulk_connection(&self, target: NodeId, timeout: Duration) {
         if let Some((_, link)) = self.members.read().known.get(&target) {
-            link.open_bulk_connections(|stub| self.open_connection(stub, timeout));
+            link.open_bulk_connection(|stub| self.open_connection(stub, timeout));
         }
     }
 

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A question to another node. It is part of the protocol: keep its names, and give new fields a default.
 pub trait PeerQuestion: Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -26,7 +27,7 @@ pub struct QuestionHandlers(BTreeMap<&'static str, Arc<EncodedHandler>>);
 
 impl QuestionHandlers {
     /// Lets a method of `owner` answer one type of question. Its future is dropped if the caller gives up.
-    pub fn add<T, Q, F>(&mut self, owner: &Arc<T>, method: fn(Arc<T>, TrustCaller, Q) -> F)
+    pub fn add<T, Q, F>(&mut self, owner: &Arc<T>, method: impl Fn(Arc<T>, TrustCaller, Q) -> F + Send + Sync + 'static)
     where
         T: Send + Sync + 'static,
         Q: PeerQuestion,
@@ -43,6 +44,19 @@ impl QuestionHandlers {
     pub(crate) async fn answer(&self, caller: TrustCaller, topic: &str, question: Bytes) -> Result<Bytes, PeerError> {
         let handler = self.0.get(topic).ok_or_else(|| PeerError::Malformed(format!("unknown topic {topic:.64}")))?;
         handler(caller, question).await
+    }
+
+    /// Counts the questions of a topic, for tests of round trips.
+    #[must_use]
+    pub fn counting(mut self, topic: &str, count: Arc<AtomicU64>) -> Self {
+        if let Some(handler) = self.0.get_mut(topic) {
+            let inner = Arc::clone(handler);
+            *handler = Arc::new(move |caller, question| {
+                count.fetch_add(1, Ordering::SeqCst);
+                inner(caller, question)
+            });
+        }
+        self
     }
 }
 

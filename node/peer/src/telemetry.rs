@@ -2,7 +2,9 @@
 
 use crate::error::PeerError;
 use crate::rejection::{CallSide, RejectionKind};
-use metrics::{Counter, Histogram, Unit, counter, describe_counter, describe_histogram, histogram};
+use metrics::{
+    Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+};
 use portolan_meta::id::NodeId;
 use std::time::Duration;
 
@@ -47,6 +49,8 @@ pub(crate) fn describe() {
         Unit::Seconds,
         "Round-trip time of successful pings to a peer."
     );
+    describe_gauge!("portolan_peer_connections", "Number of open connections that this node has made to other nodes.");
+    connections().increment(0);
     for call in CALLS {
         calls(call, None).increment(0);
     }
@@ -100,4 +104,8 @@ fn outcome(error: Option<&PeerError>) -> &'static str {
         PeerError::Remote(_) => "remote",
         PeerError::Stopped => "stopped",
     }
+}
+
+pub(crate) fn connections() -> Gauge {
+    gauge!("portolan_peer_connections")
 }

@@ -221,7 +221,7 @@ impl Cluster {
             CountingHandler { inner: consensus.cluster_handler(), reads: Arc::clone(&read_index_requests) };
         let transfers = FaultyTransferHandler::new(consensus.raft_handler());
         transport.set_handlers(Handlers {
-            questions: portolan_peer::QuestionHandlers::default(),
+            questions: consensus.question_handlers().counting("read_index", Arc::clone(&read_index_requests)),
             raft: Arc::clone(&transfers) as Arc<dyn RaftHandler>,
             cluster: Arc::new(counting_handler),
             blobs: Arc::new(NoBlobs),
@@ -291,8 +291,13 @@ impl Cluster {
             let first = leaders[0].map(|leader| leader.0).filter(|leader| ids.contains(leader));
             first.filter(|first| leaders.iter().all(|leader| *leader == Some(NodeId(*first))))
         };
-        eventually("a leader", || async move { agreed().is_some() }).await;
-        agreed().expect("the nodes disagree about the leader again")
+        loop {
+            eventually("a leader", || async move { agreed().is_some() }).await;
+            // A transfer may begin between the two looks.
+            if let Some(leader) = agreed() {
+                return leader;
+            }
+        }
     }
 
     pub(crate) async fn leader(&self) -> u64 {

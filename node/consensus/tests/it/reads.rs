@@ -27,10 +27,10 @@ async fn concurrent_reads_at_a_follower_share_round_trips() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_sends_no_read_index_requests() {
+async fn the_leader_does_not_call_itself_for_a_read() {
     let cluster = Cluster::start(3, 0, fast_config()).await;
     let leader = cluster.leader().await;
-    let counts = || cluster.ids().map(|id| cluster.node(id).read_index_requests.load(Ordering::SeqCst)).sum::<u64>();
+    let counts = || cluster.node(leader).read_index_requests.load(Ordering::SeqCst);
     let before = counts();
     let fresh = Freshness::Linearizable { deadline: deadline() };
     assert!(cluster.node(leader).consensus.view(fresh).await.is_ok());

@@ -125,6 +125,19 @@ impl PingRecord {
     fn lock(&self) -> MutexGuard<'_, PingState> {
         self.0.lock()
     }
+
+    pub(crate) fn reported(&self, answers: bool, rtt: Option<Duration>) {
+        let (mut state, now) = (self.lock(), Instant::now());
+        if answers {
+            // Without pings, no suspicion accrues.
+            (state.was_pinged, state.since, state.refusals, state.error, state.problem) = (false, now, 0, None, None);
+            state.contact = Some(PeerContact { last_seen: now, rtt });
+        } else {
+            // Pings that begin later continue this silence.
+            (state.was_pinged, state.refusals) = (true, REFUSALS);
+            state.mark_unhealthy(HealthProblem::Unreachable, now);
+        }
+    }
 }
 
 /// Why a peer is not healthy. Silence is not among the reasons, because it is computed from the last answer.

@@ -14,7 +14,6 @@ use portolan_trust::CertifiedNode;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use tokio::time::timeout;
 
 const PEER: NodeId = NodeId(2);
@@ -51,33 +50,30 @@ async fn paused_readers_block_neither_each_other_nor_transfers() {
 }
 
 #[tokio::test]
-async fn a_ping_opens_missing_connections_for_blobs() {
-    let config = PeerConfig { bulk_connections: 3, reconnect_min_ms: 1, reconnect_max_ms: 1, ..PeerConfig::default() };
-    let network = MemoryNetwork::new();
-    let dialed = Arc::new(AtomicU64::new(0));
-    let start = || {
-        let table = IdentityTable::new(LocalIdentity::known(identity(2)));
-        TestServer::start(config.clone(), identity(2), table, network.listen(&address(2)))
-    };
-    let server = start();
+async fn one_connection_for_blobs_opens_ahead_and_a_running_read_outlives_the_idle_timeout() {
+    let config =
+        PeerConfig { bulk_connections: 3, idle_timeout_ms: 0, stream_window_bytes: 1 << 20, ..PeerConfig::default() };
+    let (network, dialed) = (MemoryNetwork::new(), Arc::new(AtomicU64::new(0)));
+    let table = IdentityTable::new(LocalIdentity::known(identity(2)));
+    let server = TestServer::start(config.clone(), identity(2), table, network.listen(&address(2)));
     let connector = CountingConnector { inner: network.connector(&address(1)), dialed: Arc::clone(&dialed) };
-    let (peers, _) = client(config.clone(), 1, Arc::new(connector));
-    assert_eq!(dialed.load(Ordering::SeqCst), 0);
-    let ping = async || peers.ping(PEER, Duration::from_secs(5)).await.is_ok();
-    assert!(ping().await);
-    // One connection for pings and three for blobs. Open ones are not opened again.
-    eventually("all connections", async || dialed.load(Ordering::SeqCst) == 4).await;
-    for _ in 0..10 {
-        assert!(ping().await);
-    }
+    let (peers, _) = client(config, 1, Arc::new(connector));
+    (0..10).for_each(|_| peers.open_bulk_connection(PEER, TIMEOUT));
+    eventually("a connection", async || dialed.load(Ordering::SeqCst) == 1).await;
+
+    let digest = Digest::sha256_of(b"any");
+    server.echo.blobs.lock().insert(digest, vec![7; 8 << 20].into());
+    let read = async || {
+        peers.read_blob(PEER, ReadBlobCall { digest, offset: 0, limit: None, relay: RelayMode::Never }).await.unwrap()
+    };
+    let first = read().await;
+    assert_eq!(dialed.load(Ordering::SeqCst), 1);
+    drop((read().await, read().await));
+    eventually("the other connections", async || dialed.load(Ordering::SeqCst) == 3).await;
+    peers.close_idle_connections();
+    drop(read().await);
     assert_eq!(dialed.load(Ordering::SeqCst), 4);
-    server.crash();
-    let server = start();
-    eventually("all connections again", async || {
-        ping().await;
-        dialed.load(Ordering::SeqCst) >= 8
-    })
-    .await;
+    assert_eq!(first.stream.map(Result::unwrap).collect::<Vec<_>>().await.concat().len(), 8 << 20);
     server.stop().await;
 }
 

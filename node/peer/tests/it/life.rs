@@ -198,6 +198,7 @@ async fn connected_client(network: &Arc<MemoryNetwork>) -> (Arc<Peers>, Arc<Free
     let connector = connector(network);
     let (peers, _) = client(config, 1, connector.clone());
     peers.ping(PEER, TIMEOUT).await.unwrap();
+    peers.open_bulk_connection(PEER, TIMEOUT);
     eventually("both connections", async || connector.connections() == 2).await;
     (peers, connector)
 }
@@ -240,6 +241,7 @@ async fn a_replaced_connection_closes_only_after_its_running_read() {
     let running = peers.read_blob(PEER, read).await.unwrap();
     connector.freeze(1);
     eventually("the reconnection", async || peers.ping(PEER, TIMEOUT).await.is_ok()).await;
+    peers.open_bulk_connection(PEER, TIMEOUT);
     eventually("a new connection for blobs", async || connector.connections() >= 4).await;
     assert!(!connector.is_closed(1));
     let pieces: Vec<_> = running.stream.map(Result::unwrap).collect().await;
