@@ -593,6 +593,16 @@ groups:
             Its uses fail with 503. `portolan cluster encryption status` names it.
           runbook: docs/encryption.md#lost-keys
 
+      - alert: PortolanIntentsExpiring
+        expr: max(portolan_warnings{warning="intents_expiring"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Changes of leased tags wait for slow nodes.
+          description: >-
+            Each one takes 4.4 s longer. `portolan cluster status` names the nodes.
+          runbook: docs/reads.md#local-reads
+
       - alert: PortolanUsersMissing
         expr: max(portolan_warnings{warning="users_missing"}) > 0
         for: 5m

@@ -24,7 +24,7 @@ pub(crate) async fn read(
         call.registry.pulls.blob_stat(repo, digest).await?;
         headers::empty(StatusCode::NOT_MODIFIED)
     } else if call.is_head() {
-        let stat = call.registry.pulls.blob_stat(repo, digest).await?;
+        let stat = call.registry.pulls.blob_check(repo, digest).await?;
         blob_response(call, Body::empty(), stat.size)
     } else {
         open(call, repo, digest).await?

@@ -22,16 +22,21 @@ struct HealthEndpoint {
     writable: Mutex<Option<(Instant, bool)>>,
 }
 
-/// `/readyz` (the node serves pulls) and `/readyz/write` (it accepts pushes): 200 or 503.
+/// `/readyz` (the node serves pulls), `/readyz/fresh` (with current tags) and `/readyz/write` (it accepts pushes).
 pub(crate) fn health_router(registry: Arc<Registry>) -> Router {
     Router::new()
         .route("/readyz", get(ready))
+        .route("/readyz/fresh", get(fresh))
         .route("/readyz/write", get(ready_to_write))
         .with_state(Arc::new(HealthEndpoint { registry, writable: Mutex::default() }))
 }
 
 async fn ready(State(health): State<Arc<HealthEndpoint>>) -> Response<Body> {
     status_response(is_ready(&health.registry.pull_readiness()))
+}
+
+async fn fresh(State(health): State<Arc<HealthEndpoint>>) -> Response<Body> {
+    status_response(is_ready(&health.registry.fresh_readiness()))
 }
 
 async fn ready_to_write(State(health): State<Arc<HealthEndpoint>>) -> Response<Body> {

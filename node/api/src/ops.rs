@@ -29,12 +29,13 @@ pub struct OpsApi {
 }
 
 /// Builds the router of the ops port: `/metrics`, `/healthz` (the process responds), `/readyz` (the node serves pulls),
-/// `/readyz/write` (it accepts pushes) and `/statehash` (hash of the replicated state).
+/// `/readyz/fresh` (with current tags), `/readyz/write` (it accepts pushes) and `/statehash` (hash of the state).
 pub fn ops_router(api: OpsApi) -> Router {
     Router::new()
         .route("/metrics", get(metrics))
         .route("/healthz", get(|| async { text(StatusCode::OK, "ok\n".to_owned()) }))
         .route("/readyz", get(ready))
+        .route("/readyz/fresh", get(fresh))
         .route("/readyz/write", get(ready_to_write))
         .route("/statehash", get(state_hash))
         .fallback(|| async { empty(StatusCode::NOT_FOUND) })
@@ -53,6 +54,10 @@ async fn ready(State(api): State<OpsApi>) -> Response<Body> {
         Some(registry) => readiness(registry.pull_readiness(), registry.maintenance.awaited_node()),
         None => starting(&api.start),
     }
+}
+
+async fn fresh(State(api): State<OpsApi>) -> Response<Body> {
+    api.registry.get().map_or_else(|| starting(&api.start), |registry| readiness(registry.fresh_readiness(), None))
 }
 
 async fn ready_to_write(State(api): State<OpsApi>) -> Response<Body> {

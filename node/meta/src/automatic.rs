@@ -60,7 +60,7 @@ pub fn automatic_changes(
     proposal: &Proposal,
     writes: &Writes,
 ) -> Result<Vec<AutomaticChange>, ViewError> {
-    let change = match &proposal.command {
+    let change = match proposal.command.split_intent().0 {
         Command::Deletion(command) => return trash_changes(view, command, writes),
         Command::Access(command) if command.author == Author::Node => {
             access_change(view, (index, proposal.key.node), command, writes)?

@@ -5,7 +5,7 @@ use crate::keyring::KeyringCommand;
 use crate::policy::{PolicyRow, RepoPrefix};
 use crate::row::{
     BandwidthRow, Child, EdgeRepairRow, ManifestPlace, MemberIntent, NodeRole, NodeState, VotePreference,
-    VoterSettingsRow,
+    VoterSettingsRow, WriteIntent,
 };
 use bytes::Bytes;
 use portolan_oci::{Digest, RepoName, Tag};
@@ -216,6 +216,10 @@ pub enum Command {
     Recovery(RecoveryCommand),
     /// Changes the keys of credentials. Requires level 3.
     Keyring(KeyringCommand),
+    /// Repeats a command that has opened a write intent, and removes the intent. Requires level 3.
+    WithIntent { intent: WriteIntent, command: Box<Command> },
+    /// Removes the write intents whose proposers have not returned. Requires level 3.
+    RemoveAbandonedIntents,
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -265,6 +269,17 @@ impl Command {
             Self::Deletion(command) => command.name(),
             Self::Recovery(command) => command.name(),
             Self::Keyring(_) => "Keyring",
+            Self::WithIntent { command, .. } => command.name(),
+            Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
+        }
+    }
+
+    /// Separates a command from its write intent.
+    #[must_use]
+    pub fn split_intent(&self) -> (&Self, Option<&WriteIntent>) {
+        match self {
+            Self::WithIntent { intent, command } => (command, Some(intent)),
+            command => (command, None),
         }
     }
 }

@@ -27,10 +27,12 @@
 //! | 3 | retention rules that judge whole images: [`crate::row::RetentionRule::WholeImages`] |
 //! | 3 | the record of [`crate::decisions`] and of backups; purges during the wait after a recovery, and its early end |
 //! | 3 | encrypted credentials: [`mod@crate::keyring`] |
+//! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
 use crate::key;
+use crate::policy::{PolicyRow, TagReads};
 use crate::row::{LifecycleRow, RetentionRule};
 use crate::view::{View, ViewError};
 
@@ -50,6 +52,16 @@ pub const DECISIONS: u32 = 3;
 pub const REQUIRED_CLAIMS: u32 = 3;
 /// Introduces encrypted credentials.
 pub const KEYRING: u32 = 3;
+/// Introduces read leases, regional blob checks, and the calls with which any node reads in one round trip.
+pub const GEO_READS: u32 = 3;
+
+impl PolicyRow {
+    /// The committed level that these settings require.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        if self.tag_reads == Some(TagReads::Local) || self.blob_checks.is_some() { GEO_READS } else { RELEASED }
+    }
+}
 
 impl LifecycleRow {
     /// The committed level that these settings require.

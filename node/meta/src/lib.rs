@@ -18,6 +18,7 @@
 //! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests; backups of it: [`archive`];
 //! - the effect of each command: [`mod@apply`];
 //! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`], [`image`];
+//! - reads without a round trip: [`lease`];
 //! - deletion: [`mod@deletion`], [`lifecycle`], [`retention`], [`tag_pattern`];
 //! - what older data must not undo: [`decisions`];
 //! - members, their admission, and voters: [`membership`]; the CAs of the cluster: [`mod@trust`];
@@ -41,6 +42,7 @@ pub mod id;
 pub mod image;
 pub mod key;
 pub mod keyring;
+pub mod lease;
 pub mod level;
 pub mod lifecycle;
 pub mod limits;

@@ -3,6 +3,7 @@
 
 use crate::id::{FileId, NodeId, PrincipalId, RepoId};
 use crate::row::NodeRole;
+use crate::row::WriteIntent;
 use portolan_oci::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +60,8 @@ pub enum Outcome {
     Deletion(DeletionProgress),
     /// The command was refused and changed nothing.
     Refused(Refusal),
+    /// The command changes leased tags, and has not been applied yet; see [`crate::lease`].
+    IntentOpened(WriteIntent),
 }
 
 /// Reason why a command was refused.
@@ -204,6 +207,9 @@ pub enum Refusal {
         /// The maximum.
         limit: usize,
     },
+    /// A repository has the maximum number of write intents.
+    #[error("too many changes of leased tags are in progress")]
+    TooManyIntents,
 }
 
 /// Reason why a change of a member was refused.

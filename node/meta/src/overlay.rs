@@ -186,14 +186,7 @@ impl Overlay<'_> {
 /// of a repository.
 #[must_use]
 pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
-    let proposal_key = &proposal.key;
-    let mut keys = vec![
-        (Family::Sys, key::CLOCK.to_vec()),
-        (Family::Sys, key::LEVEL.to_vec()),
-        (Family::Sys, key::REPLICA_DIGEST.to_vec()),
-        (Family::Dedupe, key::dedupe_window(proposal_key.node)),
-        (Family::Dedupe, key::dedupe_outcome(proposal_key.node, proposal_key.incarnation, proposal_key.sequence)),
-    ];
+    let mut keys = common_keys(proposal);
     match &proposal.command {
         Command::InitCluster { .. } => keys.push((Family::Sys, key::CLUSTER.to_vec())),
         Command::NodeBoot(boot) => keys.push((Family::Nodes, key::node(boot.id))),
@@ -225,7 +218,9 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::SetBandwidth(_)
         | Command::Membership(_)
         | Command::Join(_)
-        | Command::Keyring(_) => {}
+        | Command::Keyring(_)
+        | Command::WithIntent { .. }
+        | Command::RemoveAbandonedIntents => {}
         Command::MountBlob { repo, from, digest, .. } => {
             keys.push((Family::Repos, key::repo(repo)));
             keys.push((Family::Repos, key::repo(from)));
@@ -258,6 +253,17 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
     keys
 }
 
+/// The rows that the apply of any command reads.
+fn common_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
+    let proposal_key = &proposal.key;
+    vec![
+        (Family::Sys, key::CLOCK.to_vec()),
+        (Family::Sys, key::LEVEL.to_vec()),
+        (Family::Sys, key::REPLICA_DIGEST.to_vec()),
+        (Family::Dedupe, key::dedupe_window(proposal_key.node)),
+        (Family::Dedupe, key::dedupe_outcome(proposal_key.node, proposal_key.incarnation, proposal_key.sequence)),
+    ]
+}
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {

@@ -55,6 +55,7 @@ impl Policies {
             policy.ack = row.ack.or(policy.ack);
             policy.tag_reads = row.tag_reads.unwrap_or(policy.tag_reads);
             policy.partition = row.partition.or(policy.partition);
+            policy.blob_checks = row.blob_checks.or(policy.blob_checks);
         }
         policy
     }

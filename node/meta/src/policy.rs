@@ -147,6 +147,8 @@ pub enum TagReads {
         /// Maximum staleness in milliseconds.
         ms: u64,
     },
+    /// Linearizable, and existing tags are read under a [lease](crate::lease). Requires level 3.
+    Local,
 }
 
 /// Response to tag reads while there is no leader.
@@ -158,6 +160,16 @@ pub enum PartitionContract {
     ServeStale,
     /// Status 503.
     Fail,
+}
+
+/// Which nodes a `HEAD` request consults before it reports a blob as missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BlobChecks {
+    /// A majority of the voters.
+    Linearizable,
+    /// The nodes of its region.
+    Regional,
 }
 
 /// Policy of one prefix. A field without a value is inherited.
@@ -174,6 +186,9 @@ pub struct PolicyRow {
     pub tag_reads: Option<TagReads>,
     /// Response to tag reads without a leader.
     pub partition: Option<PartitionContract>,
+    /// Freshness of checks for blobs. Requires level 3, at which no version runs that would drop the field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blob_checks: Option<BlobChecks>,
 }
 
 impl PolicyRow {
@@ -197,6 +212,8 @@ pub struct Policy {
     pub tag_reads: TagReads,
     /// Response to tag reads without a leader. `None` means the setting of the node that gets the request.
     pub partition: Option<PartitionContract>,
+    /// Freshness of checks for blobs. `None` means linearizable.
+    pub blob_checks: Option<BlobChecks>,
 }
 
 impl Default for Policy {
@@ -207,6 +224,7 @@ impl Default for Policy {
             ack: None,
             tag_reads: TagReads::Linearizable,
             partition: None,
+            blob_checks: None,
         }
     }
 }

@@ -513,3 +513,11 @@ pub struct Location {
 
 /// A tag with its row.
 pub type TagEntry = (Tag, TagRow);
+
+/// Announces a change of [leased](crate::lease) tags.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteIntent {
+    /// The log entry that has opened it.
+    pub index: u64,
+    pub repos: Vec<RepoId>,
+}

@@ -24,7 +24,7 @@ pub use catalog::{
 };
 pub use portolan_meta::command::ManifestMatch;
 pub use portolan_meta::id::PrincipalId;
-pub use portolan_meta::policy::RepoPrefix;
+pub use portolan_meta::policy::{BlobChecks, RepoPrefix};
 pub use portolan_meta::row::{AccessMode, PrincipalKind, Role, UnknownRole};
 pub use portolan_meta::source_network::SourceNetwork;
 pub use portolan_registry_access::access::{

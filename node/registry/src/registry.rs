@@ -10,7 +10,7 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::Images;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::settings::ReplicatedSettings;
-use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateWriter};
+use portolan_registry_base::state::{ChangeFence, IntentWaits, RegionalChecks, StateServices};
 use portolan_registry_base::tasks::RequestTasks;
 use portolan_registry_base::telemetry;
 use portolan_registry_cluster::admin::ClusterAdmin;
@@ -94,6 +94,7 @@ pub struct Registry {
     pub(crate) layers: LowerLayers,
     config: RegistryConfig,
     traffic: Arc<TrafficCounters>,
+    regional: Arc<RegionalChecks>,
     /// Writers of uploads and long reads. They continue after the client has disconnected, so that received bytes are
     /// kept.
     tasks: TaskTracker,
@@ -116,17 +117,15 @@ impl Registry {
         telemetry::describe();
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let (leaving, workers) = (stop.child_token(), WorkerSet::new(&stop));
-        let LowerLayers { consensus, replication, peers, .. } = &layers;
-        let reader = Arc::new(StateReader::new(Arc::clone(consensus), config.reads.clone()));
-        let long_reads = Arc::new(LongReads::new(config.limits.reports, tasks.clone()));
-        let writer = StateWriter::new(Arc::clone(consensus), config.uploads.commit_timeout_ms);
-        let fence = ChangeFence::new(Arc::clone(consensus), Arc::clone(peers), config.deletes.fence_timeout_ms);
+        let LowerLayers { consensus, replication, .. } = &layers;
+        let StateServices { reader, long_reads, regional, writer, fence, intents } =
+            StateServices::start(&config, &layers, &tasks, &workers);
         let audit = AuditTrail::new(&config.audit, &access, &layers, &writer);
         let credentials = CredentialStore::start(&layers, &access.data_dir, (&reader, &writer), &workers);
         let people = People::new(&layers, &reader, &writer, &credentials);
         let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
 
-        let pulls = Arc::new(Pulls::new(&reader, replication, &config));
+        let pulls = Arc::new(Pulls::new((&reader, &regional), replication, &config));
         let upload_tasks = RequestTasks::new(tasks.clone(), stop.clone());
         let usage = UsageReports::new(&reader, &long_reads);
         let admission = WriteAdmission::new(&usage);
@@ -140,6 +139,7 @@ impl Registry {
         let probes = vec![
             FailureProbe::new("users_missing", &people, People::missing_users),
             FailureProbe::new("credentials_unreadable", &credentials, CredentialStore::failure),
+            FailureProbe::new("intents_expiring", &intents, IntentWaits::failure),
         ];
         let reports =
             Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, probes));
@@ -178,6 +178,7 @@ impl Registry {
             layers,
             config,
             traffic,
+            regional,
             tasks,
             stop,
             leaving,
@@ -204,7 +205,9 @@ impl Registry {
     /// The handlers of the questions of other nodes, for the peer server.
     #[must_use]
     pub fn question_handlers(&self) -> QuestionHandlers {
-        let mut handlers = QuestionHandlers::default();
+        let mut handlers = self.layers.consensus.question_handlers();
+        ChangeFence::answer(&self.layers.consensus, &mut handlers);
+        self.regional.answer(&mut handlers);
         self.credentials.answer(&mut handlers);
         handlers
     }
@@ -250,6 +253,14 @@ impl Registry {
     /// `View`.
     pub fn pull_readiness(&self) -> Result<Readiness, RegistryError> {
         self.reports.readiness.for_pulls()
+    }
+
+    /// Whether this node can serve pulls, and is not cut off from the majority. Makes no call.
+    ///
+    /// # Errors
+    /// `View`.
+    pub fn fresh_readiness(&self) -> Result<Readiness, RegistryError> {
+        self.reports.readiness.for_current_tags()
     }
 
     /// Whether this node can accept pushes: it can serve pulls, its disk has space, and a leader answers.

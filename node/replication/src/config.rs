@@ -61,8 +61,10 @@ pub struct ReplicationConfig {
     /// Bandwidth that traffic between regions with lower priority keeps while traffic with higher priority is active.
     /// Pulls have priority over new pushes, and these over repairs.
     pub yield_bytes_per_second: u64,
-    /// Time for which a node keeps a copy that a pull brought and no policy requires.
+    /// Time for which a node keeps a copy that no policy requires and no client pulls.
     pub surplus_keep_ms: u64,
+    /// Time for which a node keeps such a copy after its last pull, within `storage.cache_bytes`.
+    pub pulled_keep_ms: u64,
     /// Interval at which surplus copies and deleted files are removed.
     pub reclaim_ms: u64,
     /// Most copies in one commit.
@@ -123,6 +125,7 @@ impl Default for ReplicationConfig {
             recent_ms: 600_000,
             yield_bytes_per_second: 16 << 20,
             surplus_keep_ms: 600_000,
+            pulled_keep_ms: 7 * 24 * 3_600_000,
             reclaim_ms: 5_000,
             confirm_batch: 1_024,
             confirmations: 4,

@@ -231,6 +231,11 @@ impl Holders {
         let latency = balance::latency(reads, self.rtt(node.id));
         SourceScore { node: node.id, last: false, unhealthy, tier, latency, in_flight }
     }
+
+    /// Whether another node is in the region of this one.
+    pub(crate) fn is_neighbour(&self, node: NodeId) -> bool {
+        self.consensus.neighbours().contains(&node)
+    }
 }
 
 /// Returns the shortest round trip to a node that any node of a region reported; zero if the node is in the region

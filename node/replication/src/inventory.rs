@@ -5,6 +5,7 @@ use crate::exposure::ExposureTracker;
 use crate::lag::lags;
 use crate::locality::NodeLocality;
 use crate::plan::{MissingCopies, ReplicationPlan, SizeClassLimits};
+use crate::pulled::PulledCopies;
 use crate::status::{Exposure, RegionLag, RegionMissing};
 use crate::surplus::Surplus;
 use parking_lot::{Mutex, MutexGuard};
@@ -13,6 +14,7 @@ use portolan_meta::placement::{PlacementStatus, Topology, serving_nodes};
 use portolan_oci::Digest;
 use portolan_peer::MAX_BATCH_BLOB_BYTES;
 use portolan_sabotage::Sabotage;
+use portolan_store::Blobs;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -22,13 +24,14 @@ pub(crate) struct CopyInventory {
     plan: Mutex<ReplicationPlan>,
     exposed: Mutex<ExposureTracker>,
     surplus: Mutex<Surplus>,
+    pub(crate) pulled: PulledCopies,
     scanning: Mutex<bool>,
     /// The nodes whose copies could be read when the latest complete scan began.
     serving: Mutex<BTreeSet<NodeId>>,
 }
 
 impl CopyInventory {
-    pub(crate) fn new(config: &ReplicationConfig, me: &NodeLocality) -> Arc<Self> {
+    pub(crate) fn new(config: &ReplicationConfig, me: &NodeLocality, blobs: &Arc<Blobs>) -> Arc<Self> {
         let own = StoreId::from(me.node);
         let sizes =
             SizeClassLimits { tiny: config.batch_blob_bytes.min(MAX_BATCH_BLOB_BYTES), large: config.large_bytes };
@@ -38,6 +41,7 @@ impl CopyInventory {
             plan: Mutex::new(plan),
             exposed: Mutex::new(ExposureTracker::new(config.max_planned)),
             surplus: Mutex::new(surplus),
+            pulled: PulledCopies::open(config, blobs),
             scanning: Mutex::new(true),
             serving: Mutex::default(),
         })

@@ -68,6 +68,7 @@ mod outcome;
 mod parts;
 mod passthrough;
 mod plan;
+mod pulled;
 mod ranged;
 mod reads;
 mod reclaim;

@@ -4,6 +4,7 @@
 use crate::config::ReplicationConfig;
 use crate::confirm::LocationCommitter;
 use crate::inventory::CopyInventory;
+use crate::parts::blocking;
 use crate::telemetry;
 use crate::unneeded::UnneededFiles;
 use futures::StreamExt;
@@ -108,6 +109,9 @@ impl ReclaimWorker {
             };
             delete_at = None;
             let round = async {
+                if is_full_round {
+                    self.judge_pulled().await;
+                }
                 // A node that drains has many.
                 while is_full_round && self.drop_surplus().await {
                     self.unneeded.delete_listed().await;
@@ -193,6 +197,14 @@ impl ReclaimWorker {
                 debug!(%digest, %error, "cannot drop a surplus copy yet");
                 false
             }
+        }
+    }
+
+    async fn judge_pulled(&self) {
+        let (inventory, sizes) = (Arc::clone(&self.inventory), self.inventory.surplus().sizes());
+        match blocking(move || inventory.pulled.judge(sizes)).await {
+            Ok(pulled) => self.inventory.surplus().pulled = pulled,
+            Err(error) => error!(%error, "cannot read the free space for pulled copies"),
         }
     }
 }

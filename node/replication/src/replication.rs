@@ -46,13 +46,21 @@ use tracing::{error, warn};
 /// Creates the parts that read blobs for clients and for other nodes.
 fn readers(
     (holders, fetches): (&Arc<Holders>, &Arc<Fetches>),
-    (local, eraser): (&Arc<LocalFiles>, &Arc<BlobEraser>),
+    (local, eraser, inventory): (&Arc<LocalFiles>, &Arc<BlobEraser>, &Arc<CopyInventory>),
     (passthrough, ranges): (Arc<PassthroughReads>, RangeReads),
     max_served: usize,
 ) -> (Arc<Opener>, Arc<BlobReadHandler>) {
     let opener = Opener::new(Arc::clone(holders), Arc::clone(local), Arc::clone(fetches), passthrough, ranges);
     let (holders, local, fetches) = (Arc::clone(holders), Arc::clone(local), Arc::clone(fetches));
-    let serve = BlobReadHandler::new(Arc::clone(&opener), holders, local, fetches, Arc::clone(eraser), max_served);
+    let serve = BlobReadHandler::new(
+        Arc::clone(&opener),
+        holders,
+        local,
+        fetches,
+        Arc::clone(eraser),
+        Arc::clone(inventory),
+        max_served,
+    );
     (opener, serve)
 }
 
@@ -102,7 +110,7 @@ impl Replication {
         let stop = CancellationToken::new();
         let (tasks, workers) = (TaskTracker::new(), WorkerSet::new(&stop));
         let owner = || (tasks.clone(), stop.clone());
-        let inventory = CopyInventory::new(&config, &me);
+        let inventory = CopyInventory::new(&config, &me, &blobs);
         let cache = BlobCache::of_edge(&me.region, &blobs, &consensus);
         let bandwidth = BandwidthLimiter::new(&config, me.region.clone(), Arc::clone(&consensus));
         let holders = Arc::new(Holders::new(&config, me, Arc::clone(&consensus), Arc::clone(&peers)));
@@ -125,7 +133,7 @@ impl Replication {
         let passthrough = Arc::new(PassthroughReads::new(&config, Arc::clone(&sources), stop.clone()));
         let eraser = BlobEraser::new((&blobs, &consensus), (&fetches, &confirm));
         let (opener, serve) =
-            readers((&holders, &fetches), (&local, &eraser), (passthrough, ranges), config.max_served);
+            readers((&holders, &fetches), (&local, &eraser, &inventory), (passthrough, ranges), config.max_served);
         let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm), (&blobs, &consensus));
         let batches = BatchFetcher::new(
             store,
@@ -341,5 +349,10 @@ impl Replication {
         self.workers.shutdown().await;
         self.tasks.close();
         self.tasks.wait().await;
+    }
+
+    /// Records that a client pulls a blob, which keeps a surplus copy on this node.
+    pub fn note_pull(&self, digest: &Digest) {
+        self.inventory.pulled.note(digest);
     }
 }

@@ -5,6 +5,7 @@ use crate::erase::BlobEraser;
 use crate::error::{BlobOpenError, BlobReadError};
 use crate::fetch::Fetches;
 use crate::holders::Holders;
+use crate::inventory::CopyInventory;
 use crate::local::{BlobTooLarge, LocalFiles};
 use crate::open::Opener;
 use crate::status::FetchStatus;
@@ -31,6 +32,7 @@ pub(crate) struct BlobReadHandler {
     local: Arc<LocalFiles>,
     fetches: Arc<Fetches>,
     eraser: Arc<BlobEraser>,
+    inventory: Arc<CopyInventory>,
     permits: Arc<Semaphore>,
 }
 
@@ -46,9 +48,18 @@ impl BlobReadHandler {
         local: Arc<LocalFiles>,
         fetches: Arc<Fetches>,
         eraser: Arc<BlobEraser>,
+        inventory: Arc<CopyInventory>,
         max_served: usize,
     ) -> Arc<Self> {
-        Arc::new(Self { opener, holders, local, fetches, eraser, permits: Arc::new(Semaphore::new(max_served)) })
+        Arc::new(Self {
+            opener,
+            holders,
+            local,
+            fetches,
+            eraser,
+            inventory,
+            permits: Arc::new(Semaphore::new(max_served)),
+        })
     }
 
     /// Sends small blobs to a peer, and reads some of them ahead.
@@ -88,6 +99,10 @@ impl BlobReadHandler {
 
     async fn read(&self, from: PeerIdentity, read: ReadBlobCall) -> Result<RemoteBlob, PeerError> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| PeerError::Busy)?;
+        // A copy is not listed as surplus while a target lacks the blob, so this is no repair.
+        if self.inventory.surplus().contains(&read.digest) && self.holders.is_neighbour(from.node) {
+            self.inventory.pulled.note(&read.digest);
+        }
         let body = match self.recorded(&read).await? {
             Some(body) => body,
             // The peer may have applied a log entry that this node has not: the one that records this very file. The

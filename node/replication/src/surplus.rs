@@ -24,6 +24,8 @@ pub(crate) struct Surplus {
     copies: HashMap<Digest, SurplusCopy>,
     /// Whether there was no room for a copy.
     overflowed: bool,
+    /// The copies that clients pull, and whether there is room for each.
+    pub(crate) pulled: HashMap<Digest, bool>,
 }
 
 #[derive(Debug)]
@@ -35,13 +37,23 @@ struct SurplusCopy {
     is_barred: bool,
     /// Whether a drop was made or refused. Another one makes sense only after a change of the blob, a node or a policy.
     is_decided: bool,
+    size: u64,
 }
 
 impl Surplus {
     /// `own` and `region` are those of this node. At most `limit` copies are remembered, and the next scan finds the
     /// others.
     pub(crate) fn new(own: StoreId, region: String, keep: Duration, limit: usize) -> Self {
-        Self { own, region, keep, limit, is_leaving: false, copies: HashMap::new(), overflowed: false }
+        Self {
+            own,
+            region,
+            keep,
+            limit,
+            is_leaving: false,
+            copies: HashMap::new(),
+            overflowed: false,
+            pulled: HashMap::new(),
+        }
     }
 
     /// Sets whether an operator drains or removes this node. Call this before the copies are recorded: a node that
@@ -73,7 +85,7 @@ impl Surplus {
         let (since, is_decided) = known.map_or((now, false), |copy| (copy.since, copy.is_decided));
         if known.is_some() || self.copies.len() < self.limit {
             let is_barred = status.forbidden_regions.contains(&self.region);
-            self.copies.insert(digest, SurplusCopy { file, since, is_barred, is_decided });
+            self.copies.insert(digest, SurplusCopy { file, since, is_barred, is_decided, size: status.size });
         } else {
             self.overflowed = true;
         }
@@ -81,10 +93,11 @@ impl Surplus {
 
     /// Returns up to `limit` copies that may be dropped now.
     pub(crate) fn due(&self, now: Instant, limit: usize) -> Vec<(Digest, FileId)> {
-        let is_due = |copy: &SurplusCopy| {
-            !copy.is_decided && (self.is_leaving || copy.is_barred || copy.since + self.keep <= now)
+        let is_due = |digest: &Digest, copy: &SurplusCopy| {
+            let is_kept = self.pulled.get(digest).copied().unwrap_or(now < copy.since + self.keep);
+            !copy.is_decided && (self.is_leaving || copy.is_barred || !is_kept)
         };
-        let due = self.copies.iter().filter(|(_, copy)| is_due(copy));
+        let due = self.copies.iter().filter(|(digest, copy)| is_due(digest, copy));
         due.map(|(digest, copy)| (*digest, copy.file)).take(limit).collect()
     }
 
@@ -122,6 +135,14 @@ impl Surplus {
     /// Returns the digests of all entries, to check them again.
     pub(crate) fn digests(&self) -> Vec<Digest> {
         self.copies.keys().copied().collect()
+    }
+
+    pub(crate) fn contains(&self, digest: &Digest) -> bool {
+        self.copies.contains_key(digest)
+    }
+
+    pub(crate) fn sizes(&self) -> Vec<(Digest, u64)> {
+        self.copies.iter().map(|(digest, copy)| (*digest, copy.size)).collect()
     }
 }
 

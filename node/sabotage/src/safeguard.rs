@@ -216,11 +216,31 @@ pub enum Sabotage {
     /// Exposed without a fault, with short pins and intervals: `portolan gc restore` succeeds within the restore
     /// window, but GET of a layer of the image returns `404`.
     TrashWithoutEdges,
+    /// A leased tag moves without a wait for the other nodes.
+    ///
+    /// Exposed by a cut-off reader, which returns the old tag until its lease ends.
+    MoveWithoutWait,
+    /// A leased read ignores write intents.
+    ///
+    /// Exposed by a slow link to a reader, which has the intent but not the move.
+    ReadIgnoresIntent,
+    /// A lease counts from the end of its barrier.
+    ///
+    /// Exposed by a reader that is paused during a barrier, and cut off before it continues.
+    LeaseFromReply,
+    /// `--tag-reads local` ends without a write intent.
+    ///
+    /// Exposed by a cut-off reader, which does not learn of the change.
+    SettingWithoutIntent,
+    /// A read barrier trusts the leader without the votes of a majority.
+    ///
+    /// Exposed by a leader that is cut off.
+    BarrierWithoutVotes,
 }
 
 impl Sabotage {
     /// All variants.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 40] = [
         Self::AckBeforeQuorum,
         Self::AckBeforeCopies,
         Self::SkipFsync,
@@ -256,6 +276,11 @@ impl Sabotage {
         Self::SkipReclaims,
         Self::ExpireMovedTags,
         Self::TrashWithoutEdges,
+        Self::MoveWithoutWait,
+        Self::ReadIgnoresIntent,
+        Self::LeaseFromReply,
+        Self::SettingWithoutIntent,
+        Self::BarrierWithoutVotes,
     ];
 
     /// Returns the name for the environment variable and for the version.
@@ -297,6 +322,11 @@ impl Sabotage {
             Self::SkipReclaims => "skip-reclaims",
             Self::ExpireMovedTags => "expire-moved-tags",
             Self::TrashWithoutEdges => "trash-without-edges",
+            Self::MoveWithoutWait => "move-without-wait",
+            Self::ReadIgnoresIntent => "read-ignores-intent",
+            Self::LeaseFromReply => "lease-from-reply",
+            Self::SettingWithoutIntent => "setting-without-intent",
+            Self::BarrierWithoutVotes => "barrier-without-votes",
         }
     }
 }

@@ -27,6 +27,7 @@ mod part_folder;
 mod parts;
 mod progress;
 mod protection;
+mod pulled;
 mod quarantine;
 mod reader;
 mod removal;

@@ -16,6 +16,7 @@
 //! uploads/<id>/ fetches/<id>/         parts: growing files with the data to resume them
 //! spare/                              folders of finished parts, for further ones
 //! quarantine/                         damaged files, for a while
+//! pulled.json                         last pulls of surplus copies
 //! scrub.json                          progress of the check of all blobs
 //! ```
 //!

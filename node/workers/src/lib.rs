@@ -108,6 +108,22 @@ impl WorkerSet {
         wake
     }
 
+    /// A [`Self::controller`] that begins immediately, and passes `owner` to each step.
+    pub fn controller_of<T, F, E>(
+        &self,
+        name: &'static str,
+        owner: &Arc<T>,
+        step: impl Fn(Arc<T>) -> F + Send + 'static,
+    ) -> Arc<Notify>
+    where
+        T: Send + Sync + 'static,
+        F: Future<Output = Result<Duration, E>> + Send,
+        E: Display,
+    {
+        let owner = Arc::clone(owner);
+        self.controller(name, Duration::ZERO, move || step(Arc::clone(&owner)))
+    }
+
     fn record_failure(&self, name: &'static str, reason: &str, is_failing: bool) {
         counter!(FAILURES, "worker" => name).increment(1);
         if is_failing {

@@ -159,8 +159,8 @@ fn compare(root: &Value, schema: &Value, answer: &Value, path: &str, wrong: &mut
                     None => wrong.push(format!("{path}.{name} is not described")),
                 }
             }
-            // Released clients refuse unknown settings of a provider, so this one is absent unless it is used.
-            for name in described.keys().filter(|name| *name != "required_claims") {
+            // Released clients refuse unknown settings, so these are absent unless they are used.
+            for name in described.keys().filter(|name| !["required_claims", "blob_checks"].contains(&name.as_str())) {
                 if !fields.contains_key(name) || !required.contains(name.as_str()) {
                     wrong.push(format!("{path}.{name} is described but missing, or not required"));
                 }
@@ -232,8 +232,14 @@ fn settings(full: bool, other: bool) -> RepoSettings {
 
 fn repos(full: bool, other: bool) -> ReposReport {
     let prefix = || full.then(|| "team".to_owned().try_into().unwrap());
-    let from =
-        SettingsOrigin { regions: prefix(), copies: prefix(), ack: prefix(), tag_reads: prefix(), partition: prefix() };
+    let from = SettingsOrigin {
+        blob_checks: None,
+        regions: prefix(),
+        copies: prefix(),
+        ack: prefix(),
+        tag_reads: prefix(),
+        partition: prefix(),
+    };
     let settings = || settings(full, other);
     ReposReport {
         prefixes: vec![PrefixReport { prefix: String::new().try_into().unwrap(), settings: settings() }],
@@ -439,7 +445,9 @@ fn every_response_field_is_described() {
 fn request_schemas_match_the_request_types() {
     let root = description();
     let wanted = &root["components"]["schemas"]["SettingsWanted"];
-    let defaults = serde_json::to_value(RepoSettings::default()).unwrap();
+    let defaults =
+        serde_json::to_value(serde_json::from_value::<RepoSettings>(json!({"blob_checks": "regional"})).unwrap())
+            .unwrap();
     let names = |value: &Value| value.as_object().unwrap().keys().cloned().collect::<BTreeSet<_>>();
     assert_eq!(names(&wanted["properties"]), names(&defaults));
     assert!(serde_json::from_value::<RepoSettings>(wanted["example"].clone()).is_ok());

@@ -3,7 +3,7 @@
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, region};
 use super::deletion::{LifecycleArgs, UsageArgs};
 use clap::{Args, Subcommand, ValueEnum};
-use portolan_meta::policy::{PartitionContract, Regions};
+use portolan_meta::policy::{BlobChecks, PartitionContract, Regions};
 use portolan_registry::TagReadsSetting;
 use portolan_units::parse;
 
@@ -52,9 +52,12 @@ pub struct RepoSetArgs {
     /// Number of copies that each of these regions must have by then
     #[arg(long, value_name = "N")]
     pub(crate) ack_copies: Option<u32>,
-    /// Consistency of tags and lists: linearizable, or bounded:2s for up to 2 s of staleness
+    /// Consistency of tags and lists: linearizable, local (the same without a round trip), or bounded:2s
     #[arg(long, value_name = "HOW", value_parser = tag_reads)]
     pub(crate) tag_reads: Option<TagReadsSetting>,
+    /// Nodes that confirm a missing blob during a push [default: linearizable]
+    #[arg(long, value_name = "linearizable|regional", value_parser = blob_checks)]
+    pub(crate) blob_checks: Option<BlobChecks>,
     /// Response to tag reads without a leader: the last known tag, or an error
     #[arg(long, value_name = "serve-stale|fail", value_parser = partition)]
     pub(crate) without_leader: Option<PartitionContract>,
@@ -80,6 +83,8 @@ pub(crate) enum InheritableSetting {
     TagReads,
     /// Response to tag reads without a leader.
     WithoutLeader,
+    /// Nodes that confirm a missing blob.
+    BlobChecks,
     /// Retention rules.
     Retention,
     /// Tags that can never point to another image.
@@ -111,9 +116,10 @@ fn prefix(text: &str) -> Result<String, String> {
 
 /// Parses the consistency of tag reads.
 fn tag_reads(text: &str) -> Result<TagReadsSetting, String> {
-    let error = || "expected linearizable, or bounded with a duration, such as bounded:2s".to_owned();
+    let error = || "expected linearizable, local, or bounded with a duration, such as bounded:2s".to_owned();
     match text.split_once(':') {
         None if text == "linearizable" => Ok(TagReadsSetting::Linearizable),
+        None if text == "local" => Ok(TagReadsSetting::Local),
         Some(("bounded", bound)) => Ok(TagReadsSetting::BoundedMs(parse::milliseconds(bound).map_err(|_| error())?)),
         _ => Err(error()),
     }
@@ -127,6 +133,13 @@ fn partition(text: &str) -> Result<PartitionContract, String> {
     }
 }
 
+fn blob_checks(text: &str) -> Result<BlobChecks, String> {
+    match text {
+        "linearizable" => Ok(BlobChecks::Linearizable),
+        "regional" => Ok(BlobChecks::Regional),
+        _ => Err("expected linearizable or regional".to_owned()),
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::{TagReadsSetting, tag_reads};

@@ -91,10 +91,10 @@ fn unchanged(prefix: &str, json: bool) -> String {
 
 /// Renders prefixes and repositories as two tables.
 fn render_all(report: &ReposReport) -> String {
-    let heads = ["REGIONS", "COPIES", "ACK", "TAG READS", "WITHOUT LEADER"];
+    let heads = ["REGIONS", "COPIES", "ACK", "TAG READS", "WITHOUT LEADER", "BLOB CHECKS"];
     let mut text = String::new();
     if !report.prefixes.is_empty() {
-        let mut rows = table(&["PREFIX", heads[0], heads[1], heads[2], heads[3], heads[4]]);
+        let mut rows = table(&["PREFIX", heads[0], heads[1], heads[2], heads[3], heads[4], heads[5]]);
         for prefix in &report.prefixes {
             let cells = FIELDS.map(|field| render_setting(&prefix.settings, field).unwrap_or_else(|| "-".to_owned()));
             rows.add_row(std::iter::once(prefix_label(prefix.prefix.as_str()).to_owned()).chain(cells));
@@ -106,7 +106,7 @@ fn render_all(report: &ReposReport) -> String {
         text.push_str("no repositories");
         return text;
     }
-    let mut rows = table(&["REPOSITORY", heads[0], heads[1], heads[2], heads[3], heads[4]]);
+    let mut rows = table(&["REPOSITORY", heads[0], heads[1], heads[2], heads[3], heads[4], heads[5]]);
     for repo in &report.repositories {
         let cells =
             FIELDS.map(|field| render_setting(&repo.settings, field).unwrap_or_else(|| default_text(field).to_owned()));
@@ -125,7 +125,14 @@ fn render_settings_table(mut rows: Table) -> String {
 /// Renders the settings that apply to one repository, with the prefix that defines each.
 fn render_one(report: &ReposReport, lifecycle: Option<&LifecycleReport>) -> String {
     let Some(repo) = report.repositories.first() else { return "unknown repository".to_owned() };
-    let from = [&repo.from.regions, &repo.from.copies, &repo.from.ack, &repo.from.tag_reads, &repo.from.partition];
+    let from = [
+        &repo.from.regions,
+        &repo.from.copies,
+        &repo.from.ack,
+        &repo.from.tag_reads,
+        &repo.from.partition,
+        &repo.from.blob_checks,
+    ];
     let mut rows = table(&["SETTING", "VALUE", "FROM"]);
     for (field, from) in FIELDS.into_iter().zip(from) {
         rows.add_row([

@@ -52,7 +52,8 @@ const LONGEST_MS: i64 = 366 * 24 * 3600 * 1000;
 const LARGEST_BYTES: i64 = 1 << 50;
 
 /// Keys for which 0 is valid and means "none" or "immediately".
-const ZERO_ALLOWED: [(&str, &str); 13] = [
+const ZERO_ALLOWED: [(&str, &str); 14] = [
+    ("cluster", "remote_peers"),
     ("cluster", "early_commit_rtt_ms"),
     ("replication", "scrub_bytes_per_second"),
     ("reads", "cache_bytes"),

@@ -30,6 +30,7 @@ mod delete;
 mod deletion;
 mod join;
 mod keyring;
+mod lease;
 mod level;
 mod location;
 mod maintenance;
@@ -49,7 +50,7 @@ mod trust;
 mod tx;
 
 use crate::command::{Command, Proposal};
-use crate::level::KEYRING;
+use crate::level::{GEO_READS, KEYRING};
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -77,14 +78,23 @@ pub fn apply(view: &dyn View, index: u64, proposal: &Proposal) -> Result<(Writes
     let now_ms = query::clock_ms(view)?.max(proposal.at_ms);
     let begin = || ApplyTransaction::begin(view, index, now_ms, proposal.key.node);
     let mut tx = begin()?;
-    let outcome = dispatch(&mut tx, &proposal.command)?;
+    let (command, intent) = proposal.command.split_intent();
+    let mut outcome = dispatch(&mut tx, command)?;
+    let lacking = lease::lacking(&tx, view, intent)?;
     if matches!(outcome, Outcome::Refused(_)) {
         tx = begin()?;
+    } else if lacking.is_empty() {
+        decisions::record(&mut tx, view, command)?;
     } else {
-        decisions::record(&mut tx, view, &proposal.command)?;
+        tx = begin()?;
+        outcome = lease::open(&mut tx, lacking)?;
+    }
+    if let Some(intent) = intent {
+        lease::close(&mut tx, intent)?;
     }
     dedupe::store_outcome(&mut tx, window, &proposal.key, &outcome)?;
     let mut writes = tx.into_writes();
+    lease::note_departure(view, index, &mut writes)?;
     replica::extend(view, index, &mut writes)?;
     Ok((writes, outcome))
 }
@@ -102,7 +112,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::AddLocations { store, found } => location::add(tx, *store, found),
         Command::DropLocation { digest, store, file, reason } => location::drop(tx, digest, *store, *file, *reason),
         Command::Unlinked { store, files } => location::unlinked(tx, *store, files),
-        Command::SetPolicy { prefix, policy } => policy::set(tx, prefix, policy),
+        Command::SetPolicy { prefix, policy } => level::from(tx, policy.level(), |tx| policy::set(tx, prefix, policy)),
         Command::SetBandwidth(row) => policy::set_bandwidth(tx, row),
         Command::MountBlob { repo, from, digest, pin_ms } => blob::mount(tx, repo, from, digest, *pin_ms),
         Command::PutManifestPart { repo, digest, part, bytes } => parts::put(tx, repo, digest, *part, bytes),
@@ -122,6 +132,8 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Access(command) => access::change(tx, command),
         Command::Deletion(command) => deletion::change(tx, command),
         Command::Recovery(command) => recovery::change(tx, command, dispatch),
+        Command::WithIntent { command, .. } => dispatch(tx, command),
+        Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }
 }

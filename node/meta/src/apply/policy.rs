@@ -3,12 +3,14 @@
 use super::tx::{ApplyTransaction, refused};
 use crate::family::Family;
 use crate::key;
+use crate::lease::ALL_REPOS;
 use crate::limits;
 use crate::outcome::{Outcome, Refusal};
 use crate::policies::Policies;
 use crate::policy::{PolicyRow, Regions, RepoPrefix, TagReads};
 use crate::row::BandwidthRow;
 use crate::view::ViewError;
+use portolan_sabotage::Sabotage;
 use std::collections::BTreeSet;
 
 /// Replaces the policy of a prefix. The proposer has checked that the policy makes sense for this cluster. This
@@ -21,12 +23,20 @@ pub(super) fn set(
     if let Some(reason) = invalid_reason(policy) {
         return refused(Refusal::Policy(reason));
     }
+    let before = Policies::read(tx.view())?;
+    // A node that misses the end of `local` would also miss the moves that follow, because these have no intents.
+    if before.iter().find(|(known, _)| *known == prefix).and_then(|(_, row)| row.tag_reads) != policy.tag_reads
+        && before.iter().any(|(_, row)| row.tag_reads == Some(TagReads::Local))
+        && !portolan_sabotage::is(Sabotage::SettingWithoutIntent)
+    {
+        tx.moved_tags.insert(ALL_REPOS);
+    }
     let key = key::policy(prefix);
     if policy.is_empty() {
         tx.delete(Family::Repos, key);
     } else {
         let known = tx.view().get(Family::Repos, &key)?.is_some();
-        if !known && Policies::read(tx.view())?.iter().count() >= limits::POLICIES {
+        if !known && before.iter().count() >= limits::POLICIES {
             return refused(Refusal::TooMany { what: "prefixes with settings".to_owned(), limit: limits::POLICIES });
         }
         tx.put(Family::Repos, key, policy);

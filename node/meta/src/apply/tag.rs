@@ -35,6 +35,7 @@ pub(super) fn point(
     };
     let revision = last + 1;
     if let Some(row) = &known {
+        tx.moved_tags.insert(repo);
         tx.delete(Family::TagsByManifest, key::tag_of_manifest(repo, &row.digest, tag));
         if level(tx.view())? >= DELETION {
             let now_ms = tx.now_ms;

@@ -12,6 +12,7 @@ use crate::row::{LocationRow, ManifestPlace, ManifestUseRow, PinRow, RepoRow, St
 use crate::view::{View, ViewError, Writes};
 use portolan_oci::{Digest, RepoName};
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 pub(super) fn refused(refusal: Refusal) -> Result<Outcome, ViewError> {
     Ok(Outcome::Refused(refusal))
@@ -29,6 +30,8 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) now_ms: u64,
     /// The proposing node.
     pub(super) proposer: NodeId,
+    /// Repositories in which existing tags have changed. If these are leased, the change needs a write intent.
+    pub(super) moved_tags: BTreeSet<RepoId>,
 }
 
 impl<'a> ApplyTransaction<'a> {
@@ -38,7 +41,7 @@ impl<'a> ApplyTransaction<'a> {
         if query::clock_ms(view)? < now_ms {
             overlay.put(Family::Sys, key::CLOCK.to_vec(), now_ms.to_be_bytes().to_vec());
         }
-        Ok(Self { overlay, index, now_ms, proposer })
+        Ok(Self { overlay, index, now_ms, proposer, moved_tags: BTreeSet::new() })
     }
 
     /// The state with the changes of this apply.

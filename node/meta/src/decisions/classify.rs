@@ -29,6 +29,7 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         Command::Access(command) => of_access(&command.change, before, after),
         Command::Deletion(command) => of_deletion(command, before, after),
         Command::SetPolicy { prefix, .. } => changed(before, after, |view| residency(view, prefix)),
+        Command::WithIntent { command, .. } => decisions_of(command, before, after),
         Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
         // A recovery and a restore end all join tokens.
@@ -50,6 +51,7 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         )
         // Each recovery and each restore rotates the key.
         | Command::Keyring(_)
+        | Command::RemoveAbandonedIntents
         | Command::InitCluster { .. }
         | Command::RaiseLevel { .. }
         | Command::NodeBoot(_)

@@ -21,6 +21,7 @@ mod voters;
 
 pub use ack::{ack_policy, counts_for_acks, default_ack, durability, durable};
 pub use desired::{DesiredPlacement, desired_placement, may_cache, may_store, targets};
+pub use rendezvous::rendezvous_rank;
 pub use search::RepoBlobSearch;
 pub use status::{PlacementStatus, is_surplus, placement_status, serving_nodes};
 pub use topology::{DISK_WEIGHT, Topology};

@@ -5,7 +5,7 @@
 //! are selected. So the probability of a store is proportional to its weight, and a new or removed store moves only its
 //! own copies.
 
-use crate::id::StoreId;
+use crate::id::{NodeId, StoreId};
 use portolan_oci::Digest;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Ordering;
@@ -54,6 +54,11 @@ fn minus_log2(draw: u64) -> u64 {
     (64_u64 << FRACTION_BITS) - log
 }
 
+/// Orders nodes for a named task: the same on all nodes, and stable when others join or leave.
+#[must_use]
+pub fn rendezvous_rank(name: &str, node: NodeId) -> u64 {
+    draw(&Digest::sha256_of(name.as_bytes()), node.into())
+}
 #[cfg(test)]
 mod tests {
     use super::{FRACTION_BITS, minus_log2};

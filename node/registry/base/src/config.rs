@@ -158,6 +158,9 @@ pub struct ReadSettings {
     pub ready_lag_entries: u64,
     /// Time for which `/readyz` waits for the cluster after a start. Then a node without a quorum serves pulls.
     pub ready_wait_ms: u64,
+    /// Whether this node reads tags with `--tag-reads local` under a lease. Turn it off where a hypervisor may freeze
+    /// the machine together with its clock.
+    pub leases: bool,
     /// Memory for manifests and small blobs that clients have pulled lately. Deleted and purged content may remain
     /// there until other content replaces it, but no client gets it. `0`: the node always reads them from its disk.
     pub cache_bytes: u64,
@@ -170,6 +173,7 @@ impl Default for ReadSettings {
             without_leader: PartitionContract::default(),
             ready_lag_entries: 10_000,
             ready_wait_ms: 10_000,
+            leases: true,
             holder_wait_ms: 5_000,
             cache_bytes: 32 << 20,
         }

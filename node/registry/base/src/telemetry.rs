@@ -60,6 +60,7 @@ pub fn describe() {
     upload_sessions().set(0.0);
     upload_bytes().increment(0);
     stale_answers().increment(0);
+    describe_leases();
 }
 
 pub fn upload_sessions() -> Gauge {
@@ -102,4 +103,23 @@ pub fn collected_bytes() -> Counter {
 
 pub fn gc_round() -> Gauge {
     gauge!("portolan_gc_round_seconds")
+}
+
+fn describe_leases() {
+    describe_counter!("portolan_tag_reads_total", "Number of reads of tags, by what has confirmed them.");
+    describe_counter!(
+        "portolan_intent_waits_total",
+        "Number of changes of leased tags, by how the wait for other nodes ended."
+    );
+    for end in ["confirmed", "expired"] {
+        intent_waits(end).increment(0);
+    }
+}
+
+pub(crate) fn tag_reads(path: &'static str) -> Counter {
+    counter!("portolan_tag_reads_total", "path" => path)
+}
+
+pub(crate) fn intent_waits(end: &'static str) -> Counter {
+    counter!("portolan_intent_waits_total", "end" => end)
 }

@@ -232,7 +232,7 @@ impl Cluster {
         tamper.wrap(replication.blob_handler());
         let handlers = Arc::new(OnceLock::new());
         let set = handlers.set(Handlers {
-            questions: portolan_peer::QuestionHandlers::default(),
+            questions: consensus.question_handlers(),
             raft: consensus.raft_handler(),
             cluster: consensus.cluster_handler(),
             blobs: Arc::new(Gate(Arc::clone(&tamper))),

@@ -117,7 +117,7 @@ fn the_remains_of_an_interrupted_restoration_are_removed() {
     let args = args(folder.path(), &[]);
     let state = args.data_dir().join("state");
     let node = NewNode::prepare(&args, true).unwrap();
-    for name in ["state", "raft", "blobs"] {
+    for name in ["state", "raft", "blobs", "keyring"] {
         std::fs::create_dir_all(node.restoring().join(name)).unwrap();
     }
     node.adopt_restored().unwrap();

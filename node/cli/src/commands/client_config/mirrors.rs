@@ -2,6 +2,8 @@
 
 use portolan_config::config::is_name;
 use portolan_config::own_address::is_loopback;
+use portolan_meta::id::NodeId;
+use portolan_meta::placement::rendezvous_rank;
 use portolan_meta::row::{MemberIntent, NodeRole};
 use portolan_process::error::UsageError;
 use portolan_registry::{ClusterReport, NodeReport};
@@ -67,7 +69,12 @@ impl ClientRegistry {
 ///
 /// # Errors
 /// Fails if no node is in the region, or if all nodes serve only their own machines.
-pub(super) fn select(report: &ClusterReport, region: &str) -> Result<Vec<RegistryAddress>, UsageError> {
+/// The name of a `machine` orders the nodes within a region, so that the machines spread over them.
+pub(super) fn select(
+    report: &ClusterReport,
+    region: &str,
+    machine: Option<&str>,
+) -> Result<Vec<RegistryAddress>, UsageError> {
     let known = regions(report);
     if !known.contains(region) {
         let known = known.into_iter().map(str::to_owned).collect();
@@ -75,9 +82,10 @@ pub(super) fn select(report: &ClusterReport, region: &str) -> Result<Vec<Registr
     }
     let nearest = regions_by_distance(report, region);
     let distance = |node: &NodeReport| nearest.iter().position(|near| *near == node.region);
+    let rank = |node: &NodeReport| machine.map_or(node.id, |name| rendezvous_rank(name, NodeId(node.id)));
     let address = |node| Some((node, client_address(node)?));
     let mut nodes: Vec<(&NodeReport, RegistryAddress)> = report.nodes.iter().filter_map(address).collect();
-    nodes.sort_by_key(|(node, _)| (!node.answers, distance(node), node.role != NodeRole::Full, node.id));
+    nodes.sort_by_key(|(node, _)| (!node.answers, distance(node), node.role != NodeRole::Full, rank(node)));
     let elsewhere = nodes.iter().position(|(node, _)| node.region != nodes[0].0.region);
     if let Some(elsewhere) = elsewhere.filter(|position| *position >= MAX_MIRRORS) {
         nodes.swap(MAX_MIRRORS - 1, elsewhere);
@@ -144,7 +152,7 @@ mod tests {
             "orders": [{"region": "e", "nodes": order}],
             "region_links": [{"from": "a", "to": "u", "rtt_ms": 9.0}, {"from": "a", "to": "e", "rtt_ms": 5.0}]});
         let report: ClusterReport = serde_json::from_value(report).unwrap();
-        let mirrors = select(&report, region)?;
+        let mirrors = select(&report, region, None)?;
         Ok(mirrors.iter().map(|mirror| mirror.host.replace("10.0.0.", "").replace(":5000", "")).collect())
     }
 

@@ -118,7 +118,9 @@ impl<'a> RegistrySource<'a> {
     async fn read(&mut self) -> Result<ClientRegistry, CommandError> {
         let Some(region) = &self.args.region else { return self.registry(Vec::new()) };
         let report = self.client.ask().await?.report;
-        self.registry(select(&report, region).map_err(CommandError::Usage)?)
+        // A script may be meant for other machines.
+        let machine = self.args.output.as_ref().map(|_| portolan_config::own_address::host_name());
+        self.registry(select(&report, region, machine.as_deref()).map_err(CommandError::Usage)?)
     }
 
     fn registry(&self, mirrors: Vec<RegistryAddress>) -> Result<ClientRegistry, CommandError> {
@@ -157,7 +159,7 @@ impl<'a> RegistrySource<'a> {
         let report = self.client.ask().await?.report;
         let wanted = self.args.region.as_deref();
         let machines = |region| {
-            let nearest = select(&report, region)?.into_iter().next().map(|nearest| nearest.url());
+            let nearest = select(&report, region, None)?.into_iter().next().map(|nearest| nearest.url());
             let given = Some(self.args.server.server.clone()).filter(|server| !is_loopback(server));
             Ok::<_, UsageError>(RegionMachines { region, server: given.or(nearest).unwrap_or_default() })
         };

@@ -135,6 +135,7 @@ fn check(args: &RepoSetArgs) -> Result<(), UsageError> {
         || args.ack_regions.is_some()
         || args.ack_copies.is_some()
         || args.tag_reads.is_some()
+        || args.blob_checks.is_some()
         || args.without_leader.is_some();
     if sets_copies || args.inherit.iter().any(|field| !FIELDS.contains(field)) {
         return Err(UsageError::MixedSettings);

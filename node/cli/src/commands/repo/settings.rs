@@ -1,17 +1,18 @@
 //! Renders the settings for copies and tag reads of a prefix, and applies the arguments of a command to them. Pure.
 
 use crate::cli::{InheritableSetting, RepoSetArgs};
-use portolan_meta::policy::{PartitionContract, Regions};
+use portolan_meta::policy::{BlobChecks, PartitionContract, Regions};
 use portolan_process::error::UsageError;
 use portolan_registry::{AckSetting, RepoSettings, TagReadsSetting};
 
 /// These settings, in the order in which they are shown.
-pub(super) const FIELDS: [InheritableSetting; 5] = [
+pub(super) const FIELDS: [InheritableSetting; 6] = [
     InheritableSetting::Regions,
     InheritableSetting::Copies,
     InheritableSetting::Ack,
     InheritableSetting::TagReads,
     InheritableSetting::WithoutLeader,
+    InheritableSetting::BlobChecks,
 ];
 
 impl InheritableSetting {
@@ -23,6 +24,7 @@ impl InheritableSetting {
             Self::Ack => "ack",
             Self::TagReads => "tag-reads",
             Self::WithoutLeader => "without-leader",
+            Self::BlobChecks => "blob-checks",
             Self::Retention => "retention",
             Self::Immutable => "immutable",
             Self::Quota => "quota",
@@ -47,8 +49,13 @@ pub(super) fn render_setting(settings: &RepoSettings, field: InheritableSetting)
         }),
         InheritableSetting::TagReads => settings.tag_reads.map(|reads| match reads {
             TagReadsSetting::Linearizable => "linearizable".to_owned(),
+            TagReadsSetting::Local => "local".to_owned(),
             TagReadsSetting::BoundedMs(ms) if ms.is_multiple_of(1_000) => format!("bounded:{}s", ms / 1_000),
             TagReadsSetting::BoundedMs(ms) => format!("bounded:{ms}ms"),
+        }),
+        InheritableSetting::BlobChecks => settings.blob_checks.map(|checks| match checks {
+            BlobChecks::Linearizable => "linearizable".to_owned(),
+            BlobChecks::Regional => "regional".to_owned(),
         }),
         InheritableSetting::WithoutLeader => settings.partition.map(|contract| {
             match contract {
@@ -69,6 +76,7 @@ pub(super) const fn default_text(field: InheritableSetting) -> &'static str {
     match field {
         InheritableSetting::Ack => "2 copies, or 1 while one node is up",
         InheritableSetting::WithoutLeader => "default of the node",
+        InheritableSetting::BlobChecks => "linearizable",
         _ => "-",
     }
 }
@@ -86,6 +94,7 @@ pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Resu
             InheritableSetting::Ack => after.ack = None,
             InheritableSetting::TagReads => after.tag_reads = None,
             InheritableSetting::WithoutLeader => after.partition = None,
+            InheritableSetting::BlobChecks => after.blob_checks = None,
             // A command that names one of these changes no others; see `lifecycle`.
             InheritableSetting::Retention
             | InheritableSetting::Immutable
@@ -102,6 +111,7 @@ pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Resu
         (InheritableSetting::Ack, ack.is_some()),
         (InheritableSetting::TagReads, args.tag_reads.is_some()),
         (InheritableSetting::WithoutLeader, args.without_leader.is_some()),
+        (InheritableSetting::BlobChecks, args.blob_checks.is_some()),
     ];
     if let Some((field, _)) = set.iter().find(|(field, set)| *set && args.inherit.contains(field)) {
         return Err(UsageError::SetAndInherited(field.name()));
@@ -114,6 +124,7 @@ pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Resu
     after.ack = ack.or(after.ack);
     after.tag_reads = args.tag_reads.or(after.tag_reads);
     after.partition = args.without_leader.or(after.partition);
+    after.blob_checks = args.blob_checks.or(after.blob_checks);
     Ok(after)
 }
 

@@ -84,12 +84,12 @@ fn prefixes_and_repositories_are_two_tables() {
         "next": null,
     }))
     .unwrap();
-    let want = " PREFIX     REGIONS  COPIES  ACK                          TAG READS  WITHOUT LEADER
- (all)      -             1  -                            -          -
- team/prod  eu,us         -  1 copy in each of 2 regions  -          -
+    let want = " PREFIX     REGIONS  COPIES  ACK                          TAG READS  WITHOUT LEADER  BLOB CHECKS
+ (all)      -             1  -                            -          -               -
+ team/prod  eu,us         -  1 copy in each of 2 regions  -          -               -
 
- REPOSITORY     REGIONS  COPIES  ACK                          TAG READS     WITHOUT LEADER
- team/prod/app  eu,us         1  1 copy in each of 2 regions  linearizable  default of the node";
+ REPOSITORY     REGIONS  COPIES  ACK                          TAG READS     WITHOUT LEADER       BLOB CHECKS
+ team/prod/app  eu,us         1  1 copy in each of 2 regions  linearizable  default of the node  linearizable";
     assert_eq!(trimmed(&render_all(&report)), want);
     let want = "\
 team/prod/app
@@ -99,7 +99,8 @@ team/prod/app
  copies          1                            (all)
  ack             1 copy in each of 2 regions  team/prod
  tag-reads       linearizable                 default
- without-leader  default of the node          default";
+ without-leader  default of the node          default
+ blob-checks     linearizable                 default";
     assert_eq!(trimmed(&render_one(&report, None)), want);
     let lifecycle = serde_json::from_value(json!({
         "prefix": "team/prod/app",

@@ -15,6 +15,7 @@ mod founding;
 mod invariants;
 mod join;
 mod keyring;
+mod lease;
 mod level;
 mod location;
 mod maintenance;

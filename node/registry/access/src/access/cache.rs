@@ -115,7 +115,7 @@ impl AccessRows {
     }
 
     async fn wait_for_newest(&self) {
-        let confirmed = async { while matches!(self.confirm().await, Err(RegistryError::NotConfirmed)) {} };
+        let confirmed = async { while matches!(self.reader.barrier().await, Err(RegistryError::NotConfirmed)) {} };
         if timeout(CATCH_UP, confirmed).await.is_err() {
             tracing::info!(
                 "no leader confirms the state of this node; it decides by the users and roles that it knows"

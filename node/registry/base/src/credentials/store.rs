@@ -51,13 +51,9 @@ impl CredentialStore {
             writer: writer.clone(),
             unreadable: Mutex::default(),
         });
-        let controlled = Arc::clone(&upkeep);
-        workers.controller("data_keys", Duration::ZERO, move || {
-            let upkeep = Arc::clone(&controlled);
-            async move {
-                unless_leaderless(upkeep.step().await)
-                    .map(|has_changed| if has_changed { Duration::ZERO } else { IDLE_PAUSE })
-            }
+        workers.controller_of("data_keys", &upkeep, async |upkeep| {
+            unless_leaderless(upkeep.step().await)
+                .map(|has_changed| if has_changed { Duration::ZERO } else { IDLE_PAUSE })
         });
         Arc::new(Self { reader: Arc::clone(reader), writer: writer.clone(), exchange, upkeep })
     }

@@ -51,6 +51,7 @@ fn changed(before: &PolicyRow, row: &PolicyRow) -> PolicyRow {
         ack: if_changed(&before.ack, &row.ack),
         tag_reads: if_changed(&before.tag_reads, &row.tag_reads),
         partition: if_changed(&before.partition, &row.partition),
+        blob_checks: if_changed(&before.blob_checks, &row.blob_checks),
     }
 }
 

@@ -128,7 +128,7 @@ impl ReplicatedSettings {
         settings: RepoSettings,
     ) -> Result<SettingsChange, RegistryError> {
         let row = PolicyRow::from(settings.clone());
-        let view = self.reader.linearizable().await?;
+        let view = self.reader.at_level(row.level(), "local tag reads and regional blob checks").await?;
         let status = self.consensus.status();
         let (before, mut warnings) = view.read(|view| {
             let topology = Topology::read(view)?;

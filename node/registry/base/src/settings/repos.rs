@@ -3,7 +3,7 @@
 use crate::open_enum::OpenEnum;
 use portolan_meta::limits::{POLICY_BOUND_MS, POLICY_COPIES, POLICY_REGIONS};
 use portolan_meta::policies::Policies;
-use portolan_meta::policy::{self, PartitionContract, PolicyRow, Regions, RepoPrefix};
+use portolan_meta::policy::{self, BlobChecks, PartitionContract, PolicyRow, Regions, RepoPrefix};
 use portolan_meta::row::AckPolicy;
 use portolan_oci::RepoName;
 use schemars::JsonSchema;
@@ -34,6 +34,11 @@ pub struct RepoSettings {
     /// `fail`: 503.
     #[schemars(with = "Option<OpenEnum<PartitionContract>>")]
     pub partition: Option<PartitionContract>,
+    /// `regional`: a HEAD request may miss a blob that another region has acknowledged in the last 4 s, and pushes
+    /// need fewer round trips. Absent means `linearizable`, unless it is inherited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<BlobChecksSchema>")]
+    pub blob_checks: Option<BlobChecks>,
 }
 
 // The schema of `Regions`, whose crate has no schemas.
@@ -73,6 +78,8 @@ pub enum TagReadsSetting {
     Linearizable,
     /// The leader confirmed the state at most this many milliseconds before the read.
     BoundedMs(#[schemars(range(min = 1, max = POLICY_BOUND_MS))] u64),
+    /// Linearizable without a round trip. Moving or deleting a tag takes two more.
+    Local,
 }
 
 /// The prefix that each setting of a repository comes from; `null` if the default applies. The empty prefix covers all
@@ -95,6 +102,10 @@ pub struct SettingsOrigin {
     /// Prefix of the setting `partition`.
     #[schemars(with = "Option<String>")]
     pub partition: Option<RepoPrefix>,
+    /// Prefix of the setting `blob_checks`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub blob_checks: Option<RepoPrefix>,
 }
 
 /// Prefixes with settings, and repositories.
@@ -177,6 +188,7 @@ pub(crate) fn repo_report(policies: &Policies, name: RepoName, known: bool) -> R
         set(row.ack.is_some(), &mut from.ack);
         set(row.tag_reads.is_some(), &mut from.tag_reads);
         set(row.partition.is_some(), &mut from.partition);
+        set(row.blob_checks.is_some(), &mut from.blob_checks);
     }
     let settings = RepoSettings {
         regions: Some(policy.regions),
@@ -184,6 +196,7 @@ pub(crate) fn repo_report(policies: &Policies, name: RepoName, known: bool) -> R
         ack: policy.ack.map(AckSetting::from),
         tag_reads: Some(policy.tag_reads.into()),
         partition: policy.partition,
+        blob_checks: policy.blob_checks,
     };
     RepoReport { name, known, settings, from }
 }
@@ -205,6 +218,7 @@ impl From<policy::TagReads> for TagReadsSetting {
         match reads {
             policy::TagReads::Linearizable => Self::Linearizable,
             policy::TagReads::Bounded { ms } => Self::BoundedMs(ms),
+            policy::TagReads::Local => Self::Local,
         }
     }
 }
@@ -214,26 +228,44 @@ impl From<TagReadsSetting> for policy::TagReads {
         match reads {
             TagReadsSetting::Linearizable => Self::Linearizable,
             TagReadsSetting::BoundedMs(ms) => Self::Bounded { ms },
+            TagReadsSetting::Local => Self::Local,
         }
     }
 }
 
 impl From<PolicyRow> for RepoSettings {
     fn from(row: PolicyRow) -> Self {
-        let PolicyRow { regions, copies, ack, tag_reads, partition } = row;
+        let PolicyRow { regions, copies, ack, tag_reads, partition, blob_checks } = row;
         Self {
             regions,
             copies,
             ack: ack.map(AckSetting::from),
             tag_reads: tag_reads.map(TagReadsSetting::from),
             partition,
+            blob_checks,
         }
     }
 }
 
 impl From<RepoSettings> for PolicyRow {
     fn from(settings: RepoSettings) -> Self {
-        let RepoSettings { regions, copies, ack, tag_reads, partition } = settings;
-        Self { regions, copies, ack: ack.map(AckPolicy::from), tag_reads: tag_reads.map(Into::into), partition }
+        let RepoSettings { regions, copies, ack, tag_reads, partition, blob_checks } = settings;
+        Self {
+            regions,
+            copies,
+            ack: ack.map(AckPolicy::from),
+            tag_reads: tag_reads.map(Into::into),
+            partition,
+            blob_checks,
+        }
     }
+}
+
+/// Which nodes confirm that a blob is missing.
+#[derive(JsonSchema)]
+#[schemars(rename = "BlobChecks", rename_all = "snake_case")]
+#[expect(dead_code, reason = "only the schema is used")]
+enum BlobChecksSchema {
+    Linearizable,
+    Regional,
 }

@@ -7,16 +7,30 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use portolan_consensus::Consensus;
 use portolan_meta::id::NodeId;
-use portolan_meta::query;
+use portolan_meta::lease::is_reader;
 use portolan_meta::row::{NodeRow, NodeState};
-use portolan_peer::Peers;
+use portolan_meta::{level, query};
+use portolan_peer::{PeerQuestion, Peers, QuestionHandlers};
 use portolan_sabotage::Sabotage;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Pause between two pings to a node that has not applied the change yet.
 const FENCE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Longest time for which a node delays its answer to a fence.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// Asks whether a node has applied a log index. It answers as soon as it has.
+#[derive(Serialize, Deserialize)]
+struct AwaitApplied(u64);
+
+impl PeerQuestion for AwaitApplied {
+    const TOPIC: &'static str = "await_applied";
+    type Answer = bool;
+}
 
 #[derive(Clone)]
 pub struct ChangeFence {
@@ -29,6 +43,13 @@ impl ChangeFence {
     /// `timeout_ms`: time for the other nodes to confirm a change.
     pub const fn new(consensus: Arc<Consensus>, peers: Arc<Peers>, timeout_ms: u64) -> Self {
         Self { consensus, peers, timeout: ms(timeout_ms) }
+    }
+
+    /// Lets this node answer the fences of others.
+    pub fn answer(consensus: &Arc<Consensus>, handlers: &mut QuestionHandlers) {
+        handlers.add(consensus, async |own, _, AwaitApplied(index)| {
+            Ok(own.wait_applied(index, Instant::now() + ANSWER_WITHIN).await)
+        });
     }
 
     /// Waits until every other node that is up or draining has applied the current state of this node. Returns the
@@ -54,11 +75,16 @@ impl ChangeFence {
 
     /// The nodes among those that are up or draining that do not confirm the current state in time.
     async fn silent_among(&self, nodes: Vec<NodeRow>) -> Vec<String> {
-        let (own, index) = (self.consensus.node(), *self.consensus.applied().borrow());
-        let deadline = Instant::now() + self.timeout;
+        let index = *self.consensus.applied().borrow();
+        self.silent_until(nodes, index, Instant::now() + self.timeout).await
+    }
+
+    /// The same for a given log index. If it returns a name, the deadline has passed.
+    pub(super) async fn silent_until(&self, nodes: Vec<NodeRow>, index: u64, deadline: Instant) -> Vec<String> {
+        let own = self.consensus.node();
         let mut waiting: FuturesUnordered<_> = nodes
             .into_iter()
-            .filter(|node| node.id != own && matches!(node.state, NodeState::Up | NodeState::Draining))
+            .filter(|node| node.id != own && is_reader(node))
             .map(|node| async move { (self.applied_by(node.id, index, deadline).await, node.name) })
             .collect();
         let mut silent = Vec::new();
@@ -75,14 +101,18 @@ impl ChangeFence {
     }
 
     async fn applied_by(&self, node: NodeId, index: u64, deadline: Instant) -> bool {
+        let can_wait = self.consensus.local().read(level::level).is_ok_and(|level| level >= level::GEO_READS);
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             if remaining.is_zero() {
                 return false;
             }
-            if let Ok(pong) = self.peers.ping(node, remaining).await
-                && pong.applied >= index
-            {
+            let has_applied = if can_wait {
+                self.peers.ask(node, &AwaitApplied(index), remaining).await
+            } else {
+                self.peers.ping(node, remaining).await.map(|reply| reply.applied >= index)
+            };
+            if has_applied == Ok(true) {
                 return true;
             }
             tokio::time::sleep(FENCE_PAUSE.min(remaining)).await;

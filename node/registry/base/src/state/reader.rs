@@ -5,15 +5,20 @@ use crate::config::{ReadSettings, ms};
 use crate::error::RegistryError;
 use crate::telemetry;
 use lru::LruCache;
+use metrics::Counter;
 use parking_lot::Mutex;
 use portolan_consensus::{BootInstant, Consensus, Freshness, ReadBarrierError, StateView};
+use portolan_meta::lease;
 use portolan_meta::level::level;
 use portolan_meta::policies;
-use portolan_meta::policy::{PartitionContract, Policy, TagReads};
+use portolan_meta::policy::{BlobChecks, PartitionContract, Policy, TagReads};
 use portolan_meta::query;
+use portolan_meta::view::ViewError;
 use portolan_oci::RepoName;
 use portolan_replication::{ObservedStates, observed_states};
+use portolan_sabotage::Sabotage;
 use portolan_store::Stamp;
+use portolan_workers::WorkerSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +27,28 @@ use tokio::time::Instant;
 /// Number of repositories whose read policy is kept in memory.
 const KEPT_POLICIES: NonZeroUsize = NonZeroUsize::new(1_000).expect("not zero");
 
+/// Interval between the read barriers of an idle node, and the pause after a failed one.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const REFRESH_RETRY: Duration = Duration::from_millis(50);
+
 /// What a policy says about reads of tags and lists.
 #[derive(Clone, Copy)]
 struct ReadPolicy {
     tag_reads: TagReads,
     partition: Option<PartitionContract>,
+    blob_checks: Option<BlobChecks>,
+    /// Whether the tags are leased, and the state permits this node to use its lease.
+    is_leased: bool,
 }
 
 impl From<Policy> for ReadPolicy {
     fn from(policy: Policy) -> Self {
-        Self { tag_reads: policy.tag_reads, partition: policy.partition }
+        Self {
+            tag_reads: policy.tag_reads,
+            partition: policy.partition,
+            blob_checks: policy.blob_checks,
+            is_leased: false,
+        }
     }
 }
 
@@ -49,7 +66,9 @@ pub struct FreshView {
 pub struct StateReader {
     consensus: Arc<Consensus>,
     settings: ReadSettings,
-    clock: FreshnessClock,
+    pub(super) clock: FreshnessClock,
+    /// Reads of tags under a lease, within a bound, after a barrier, and marked as stale.
+    tag_reads: [Counter; 4],
     /// The policies of the repositories that were read last.
     policies: Mutex<LruCache<RepoName, (ReadPolicy, Stamp)>>,
 }
@@ -57,7 +76,8 @@ pub struct StateReader {
 impl StateReader {
     pub fn new(consensus: Arc<Consensus>, settings: ReadSettings) -> Self {
         let policies = Mutex::new(LruCache::sparse(KEPT_POLICIES));
-        Self { consensus, settings, clock: FreshnessClock::new(), policies }
+        let tag_reads = ["lease", "bounded", "barrier", "stale"].map(telemetry::tag_reads);
+        Self { consensus, settings, clock: FreshnessClock::default(), tag_reads, policies }
     }
 
     /// Whether a leader has confirmed the state since the start of this node.
@@ -80,16 +100,61 @@ impl StateReader {
         Ok(observed_states(&self.consensus)?)
     }
 
-    /// A view that has everything that was committed before this call.
+    /// Takes a read barrier each second. It renews the lease, and shows whether this node is cut off.
+    pub fn keep_fresh(self: &Arc<Self>, workers: &WorkerSet) {
+        let started = Instant::now();
+        workers.controller_of("freshness", self, move |reader| async move {
+            // A confirmation makes the node ready, which should follow the record of its start.
+            let own = reader.local().read(|view| query::node(view, reader.consensus.node()))?;
+            if own.is_none_or(|own| own.incarnation < reader.consensus.incarnation())
+                && started.elapsed() < ms(reader.settings.ready_wait_ms)
+            {
+                return Ok::<_, ViewError>(REFRESH_RETRY);
+            }
+            let due_in = || reader.clock.last().and_then(|last| REFRESH_INTERVAL.checked_sub(last.elapsed()));
+            if due_in().is_none() {
+                // The clock records the result.
+                let _ = reader.barrier().await;
+            }
+            Ok(due_in().unwrap_or(REFRESH_RETRY))
+        });
+    }
+
+    /// Whether no majority has confirmed the state lately, although this node has asked.
+    pub fn is_cut_off(&self) -> bool {
+        self.clock.cut_off_at().is_some() || !self.has_been_confirmed()
+    }
+
+    pub(super) fn applied(&self) -> u64 {
+        *self.consensus.applied().borrow()
+    }
+
+    /// A view that has everything that was committed before this call. At a node that is cut off, this fails without a
+    /// wait, unless a new entry suggests that the partition has ended.
     pub async fn linearizable(&self) -> Result<StateView, RegistryError> {
+        if self.clock.cut_off_at().is_some_and(|index| index == self.applied()) {
+            return Err(RegistryError::NotConfirmed);
+        }
+        self.barrier().await
+    }
+
+    /// Also waits at a node that is cut off, so a caller may repeat it without a pause.
+    pub async fn barrier(&self) -> Result<StateView, RegistryError> {
         let sent = BootInstant::now();
         let deadline = Instant::now() + ms(self.settings.linearizable_timeout_ms);
         match self.consensus.view(Freshness::Linearizable { deadline }).await {
             Ok(view) => {
-                self.clock.confirmed(sent);
+                self.clock.confirmed(if portolan_sabotage::is(Sabotage::LeaseFromReply) {
+                    BootInstant::now()
+                } else {
+                    sent
+                });
                 Ok(view)
             }
-            Err(ReadBarrierError::Unavailable) => Err(RegistryError::NotConfirmed),
+            Err(ReadBarrierError::Unavailable) => {
+                self.clock.failed(self.applied());
+                Err(RegistryError::NotConfirmed)
+            }
             Err(ReadBarrierError::Busy) => Err(RegistryError::Busy("reads")),
             Err(ReadBarrierError::Stopped) => Err(RegistryError::Stopping),
         }
@@ -98,7 +163,10 @@ impl StateReader {
     /// A view for reads of tags and lists of a repository (`None`: of all repositories). It is as fresh as the policy
     /// requires, or marked as stale if the partition contract allows that.
     pub async fn confirmed(&self, repo: Option<&RepoName>) -> Result<FreshView, RegistryError> {
-        let policy = self.read_policy(repo)?;
+        self.confirmed_by(self.read_policy(repo)?).await
+    }
+
+    async fn confirmed_by(&self, policy: ReadPolicy) -> Result<FreshView, RegistryError> {
         if let TagReads::Bounded { ms: bound } = policy.tag_reads
             && self.clock.last().is_some_and(|last| last.elapsed() <= ms(bound))
         {
@@ -144,7 +212,43 @@ impl StateReader {
         lookup: impl Fn(&StateView) -> Result<Option<T>, RegistryError>,
         unknown: impl FnOnce(&StateView) -> RegistryError,
     ) -> Result<(T, Option<Staleness>), RegistryError> {
-        let FreshView { mut view, stale, by_bound } = self.confirmed(Some(repo)).await?;
+        self.find_in(self.confirmed(Some(repo)).await?, lookup, unknown).await
+    }
+
+    /// [`Self::find`] for one tag, which a lease may cover.
+    pub async fn find_tag<T>(
+        &self,
+        repo: &RepoName,
+        lookup: impl Fn(&StateView) -> Result<Option<T>, RegistryError>,
+        unknown: impl FnOnce(&StateView) -> RegistryError,
+    ) -> Result<(T, Option<Staleness>), RegistryError> {
+        let [leased, bounded, barrier, stale] = &self.tag_reads;
+        // In this order: the state without an intent must include the barrier that gave the lease.
+        let has_lease = self.settings.leases && self.clock.is_fresh();
+        let policy = self.read_policy(Some(repo))?;
+        if has_lease
+            && policy.is_leased
+            && let Some(found) = lookup(&self.local())?
+        {
+            leased.increment(1);
+            return Ok((found, None));
+        }
+        let fresh = self.confirmed_by(policy).await?;
+        let path = if fresh.by_bound { bounded } else { fresh.stale.map_or(barrier, |_| stale) };
+        path.increment(1);
+        self.find_in(fresh, lookup, unknown).await
+    }
+
+    pub(super) fn has_regional_checks(&self, repo: &RepoName) -> Result<bool, RegistryError> {
+        Ok(self.read_policy(Some(repo))?.blob_checks == Some(BlobChecks::Regional))
+    }
+
+    async fn find_in<T>(
+        &self,
+        FreshView { mut view, stale, by_bound }: FreshView,
+        lookup: impl Fn(&StateView) -> Result<Option<T>, RegistryError>,
+        unknown: impl FnOnce(&StateView) -> RegistryError,
+    ) -> Result<(T, Option<Staleness>), RegistryError> {
         let mut found = lookup(&view)?;
         if found.is_none() && by_bound {
             view = self.linearizable().await?;
@@ -168,8 +272,12 @@ impl StateReader {
         {
             return Ok(*policy);
         }
-        let (policy, stamp) = view.read_stamped(|view| policies::effective(view, repo));
-        let policy = ReadPolicy::from(policy?);
+        let (policy, stamp) = view.read_stamped(|view| {
+            let policy = ReadPolicy::from(policies::effective(view, repo)?);
+            let is_leased = policy.tag_reads == TagReads::Local && lease::may_read(view, self.consensus.node(), repo)?;
+            Ok::<_, ViewError>(ReadPolicy { is_leased, ..policy })
+        });
+        let policy = policy?;
         self.policies.lock().put(repo.clone(), (policy, stamp));
         Ok(policy)
     }

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use portolan_consensus::BootInstant;
+use portolan_meta::lease::LEASE;
 use std::time::Duration;
 
 /// Marks a response that no leader confirmed.
@@ -11,23 +12,40 @@ pub struct Staleness {
     pub age: Duration,
 }
 
-pub(crate) struct FreshnessClock(Mutex<Option<BootInstant>>);
+#[derive(Default)]
+pub(crate) struct FreshnessClock(Mutex<LastBarriers>);
+
+#[derive(Default)]
+struct LastBarriers {
+    confirmed: Option<BootInstant>,
+    /// The applied index at the last barrier, if that has failed.
+    failed_at: Option<u64>,
+}
 
 impl FreshnessClock {
-    pub(crate) const fn new() -> Self {
-        Self(Mutex::new(None))
-    }
-
     /// Records a confirmation that was requested at `sent`. The state is fresh as of the request, because the response
     /// may miss later commits.
     pub(crate) fn confirmed(&self, sent: BootInstant) {
         let mut last = self.0.lock();
-        if last.is_none_or(|known| known < sent) {
-            *last = Some(sent);
-        }
+        *last = LastBarriers { confirmed: last.confirmed.max(Some(sent)), failed_at: None };
+    }
+
+    pub(crate) fn failed(&self, applied: u64) {
+        self.0.lock().failed_at = Some(applied);
     }
 
     pub(crate) fn last(&self) -> Option<BootInstant> {
-        *self.0.lock()
+        self.0.lock().confirmed
+    }
+
+    /// Whether the node holds a lease.
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.last().is_some_and(|last| last.elapsed() < LEASE)
+    }
+
+    /// If the node is not fresh and its last barrier has failed, returns what it had applied then.
+    pub(crate) fn cut_off_at(&self) -> Option<u64> {
+        let failed_at = self.0.lock().failed_at;
+        failed_at.filter(|_| !self.is_fresh())
     }
 }

@@ -1,11 +1,15 @@
 //! Proposals with a deadline.
 
+use super::intents::IntentWaits;
 use crate::config::ms;
 use crate::error::RegistryError;
+use crate::tasks::RequestTasks;
+use futures::future::BoxFuture;
 use portolan_consensus::{Consensus, ProposeError};
 use portolan_meta::command::Command;
 use portolan_meta::limits::LOG_ENTRY_BYTES;
 use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::row::WriteIntent;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,12 +19,19 @@ use tokio::time::Instant;
 pub struct StateWriter {
     consensus: Arc<Consensus>,
     timeout: Duration,
+    intents: Arc<IntentWaits>,
+    tasks: RequestTasks,
 }
 
 impl StateWriter {
     /// `timeout_ms`: time for a write to find a quorum.
-    pub const fn new(consensus: Arc<Consensus>, timeout_ms: u64) -> Self {
-        Self { consensus, timeout: ms(timeout_ms) }
+    pub const fn new(
+        consensus: Arc<Consensus>,
+        intents: Arc<IntentWaits>,
+        tasks: RequestTasks,
+        timeout_ms: u64,
+    ) -> Self {
+        Self { consensus, timeout: ms(timeout_ms), intents, tasks }
     }
 
     /// The deadline for a write that starts now to find a quorum.
@@ -35,7 +46,45 @@ impl StateWriter {
 
     /// [`Self::propose`] with a deadline that several proposals share.
     pub async fn propose_until(&self, command: Command, deadline: Instant) -> Result<Outcome, RegistryError> {
+        match self.propose_once(command.clone(), deadline).await? {
+            Outcome::IntentOpened(intent) => self.finish_intent(intent, command, deadline).await,
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// Continues if the client leaves, because readers take barriers while the intent is open. The first wait does not
+    /// count towards the deadline.
+    fn finish_intent(
+        &self,
+        mut intent: WriteIntent,
+        command: Command,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Outcome, RegistryError>> {
+        let (writer, remaining) = (self.clone(), deadline.saturating_duration_since(Instant::now()));
+        Box::pin(self.tasks.run(async move {
+            let mut deadline = None;
+            loop {
+                writer
+                    .tasks
+                    .stop()
+                    .run_until_cancelled(writer.intents.wait(intent.index))
+                    .await
+                    .ok_or(RegistryError::Stopping)??;
+                let deadline = *deadline.get_or_insert_with(|| Instant::now() + remaining);
+                match writer
+                    .propose_once(Command::WithIntent { intent, command: Box::new(command.clone()) }, deadline)
+                    .await?
+                {
+                    Outcome::IntentOpened(next) => intent = next,
+                    outcome => return Ok(outcome),
+                }
+            }
+        }))
+    }
+
+    async fn propose_once(&self, command: Command, deadline: Instant) -> Result<Outcome, RegistryError> {
         match self.consensus.propose(command, deadline).await {
+            Ok(Outcome::Refused(Refusal::TooManyIntents)) => Err(RegistryError::Busy("changes of leased tags")),
             Ok(outcome) => Ok(outcome),
             Err(ProposeError::NoLeader | ProposeError::Deadline) => Err(RegistryError::NoQuorum),
             Err(ProposeError::Stopped) => Err(RegistryError::Stopping),

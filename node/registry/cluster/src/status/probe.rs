@@ -4,7 +4,8 @@ use super::warnings::Warning;
 use std::sync::Arc;
 
 /// The warnings that have a probe.
-pub(super) const PROBED: &[fn(String) -> Warning] = &[Warning::UsersMissing, Warning::CredentialsUnreadable];
+pub(super) const PROBED: &[fn(String) -> Warning] =
+    &[Warning::UsersMissing, Warning::CredentialsUnreadable, Warning::IntentsExpiring];
 
 /// Asks a use case whether it fails. It runs several times a second, so it only reads memory.
 pub struct FailureProbe {

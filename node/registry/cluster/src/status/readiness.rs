@@ -157,4 +157,13 @@ impl ReadinessCheck {
         }
         Ok(readiness)
     }
+
+    /// Whether the node serves pulls, and its tags are current.
+    pub fn for_current_tags(&self) -> Result<Readiness, RegistryError> {
+        let mut readiness = self.for_pulls()?;
+        readiness.reasons.extend(
+            self.reader.is_cut_off().then(|| "this node is cut off from the majority of the voters".to_owned()),
+        );
+        Ok(readiness)
+    }
 }

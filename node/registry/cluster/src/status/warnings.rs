@@ -196,6 +196,8 @@ pub enum Warning {
     },
     /// A directory does not find most of its users. The text names both.
     UsersMissing(String),
+    /// These nodes are up, but do not confirm write intents in time.
+    IntentsExpiring(String),
     /// No node that answers has the keys of these credentials.
     CredentialsUnreadable(String),
     /// A certificate expires soon.
@@ -367,6 +369,7 @@ kinds! {
     WorkerFailing "worker_failing" Critical,
     CertificateEnds "certificate_ends" Warning,
     UsersMissing "users_missing" Warning,
+    IntentsExpiring "intents_expiring" Warning,
     CredentialsUnreadable "credentials_unreadable" Warning,
     SecretsEnd "secrets_end" Warning,
     OneMoreFailure "one_more_failure" Warning,
@@ -429,6 +432,7 @@ impl Warning {
             | Self::BlobsUnreachable(_)
             | Self::SecretsEnd(_)
             | Self::UsersMissing(_)
+            | Self::IntentsExpiring(_)
             | Self::CredentialsUnreadable(_)
             | Self::OneMoreFailure { .. }
             | Self::FewVoters { .. }

@@ -19,7 +19,7 @@ use portolan_meta::query;
 use portolan_oci::{ByteRanges, Digest, Reference, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{Staleness, StateReader};
+use portolan_registry_base::state::{RegionalChecks, Staleness, StateReader};
 use portolan_replication::{
     BlobOpenError, BlobReadError, BlobRecord, BlobSource, DirectContent, OpenedBlob, Replication,
 };
@@ -55,12 +55,18 @@ pub struct Pulls {
     holder_wait: Duration,
     /// Minimum remaining time of a pin because of which a client may skip the upload of a blob.
     promise_ms: u64,
+    pub(crate) regional: Arc<RegionalChecks>,
 }
 
 impl Pulls {
-    pub fn new(reader: &Arc<StateReader>, replication: &Arc<Replication>, config: &RegistryConfig) -> Self {
+    pub fn new(
+        (reader, regional): (&Arc<StateReader>, &Arc<RegionalChecks>),
+        replication: &Arc<Replication>,
+        config: &RegistryConfig,
+    ) -> Self {
         Self {
             reader: Arc::clone(reader),
+            regional: Arc::clone(regional),
             replication: Arc::clone(replication),
             cache: ReadCache::new(config.reads.cache_bytes),
             holder_wait: ms(config.reads.holder_wait_ms),
@@ -77,9 +83,9 @@ impl Pulls {
         let lookup = |view: &StateView| Ok(self.cache.manifest(view, repo, reference)?);
         let missing = |view: &StateView| view.read(|view| missing_manifest(view, repo, reference));
         let (StoredManifest { digest, media_type, bytes }, stale) = match reference {
-            Reference::Tag(_) => self.reader.find(repo, lookup, missing).await?,
+            Reference::Tag(_) => self.reader.find_tag(repo, lookup, missing).await?,
             Reference::Digest(_) => {
-                let found = self.find_by_digest(lookup).await?;
+                let found = self.find_by_digest(lookup, || self.reader.linearizable()).await?;
                 (found.ok_or_else(|| missing(&self.reader.local()))?, None)
             }
         };
@@ -93,6 +99,23 @@ impl Pulls {
     /// `BlobUnknown` (also if no copy is left or the pin of the blob ends soon, because a push of the blob helps),
     /// `NotConfirmed`.
     pub async fn blob_stat(&self, repo: &RepoName, digest: &Digest) -> Result<BlobStat, RegistryError> {
+        self.stat(repo, digest, || self.reader.linearizable()).await
+    }
+
+    /// [`Self::blob_stat`] for the `HEAD` request of a client, which follows the blob checks of the repository.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn blob_check(&self, repo: &RepoName, digest: &Digest) -> Result<BlobStat, RegistryError> {
+        self.stat(repo, digest, || self.regional.view(repo)).await
+    }
+
+    async fn stat<F: Future<Output = Result<StateView, RegistryError>>>(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        confirm: impl FnOnce() -> F,
+    ) -> Result<BlobStat, RegistryError> {
         let until_ms = self.replication.now_ms().saturating_add(self.promise_ms);
         let lookup = |view: &StateView| {
             // Sabotaged: promises a blob until its collection, although its pin may have ended.
@@ -104,7 +127,7 @@ impl Pulls {
             let promised = blob.filter(|blob| is_promised(blob.until_ms, until_ms));
             Ok(promised.map(|blob| blob.record.size))
         };
-        let size = self.find_by_digest(lookup).await?;
+        let size = self.find_by_digest(lookup, confirm).await?;
         Ok(BlobStat { size: size.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))? })
     }
 
@@ -120,7 +143,11 @@ impl Pulls {
         ranges: Option<&ByteRanges>,
     ) -> Result<OpenedBlob, RegistryError> {
         let lookup = |view: &StateView| Ok(self.cache.blob(view, repo, digest)?);
-        let blob = self.find_by_digest(lookup).await?.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?;
+        let blob = self
+            .find_by_digest(lookup, || self.reader.linearizable())
+            .await?
+            .ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?;
+        self.replication.note_pull(digest);
         let is_small = ranges.is_none() && self.cache.accepts(blob.record.size);
         if is_small && let Some(bytes) = self.cache.content(digest) {
             return Ok(self.replication.open_in_memory(bytes));
@@ -187,16 +214,15 @@ impl Pulls {
 
     /// Looks for content in the state of this node, which is sufficient because a digest never goes stale. Only a view
     /// that the leader confirmed can prove that content does not exist.
-    async fn find_by_digest<T>(
+    async fn find_by_digest<T, F: Future<Output = Result<StateView, RegistryError>>>(
         &self,
         lookup: impl Fn(&StateView) -> Result<Option<T>, RegistryError>,
+        confirm: impl FnOnce() -> F,
     ) -> Result<Option<T>, RegistryError> {
         let local = self.reader.local();
         // Sabotaged: content that is missing in the local state counts as unknown.
         match lookup(&local)? {
-            None if !portolan_sabotage::is(Sabotage::GuessUnknown) => {
-                lookup(&Box::pin(self.reader.linearizable()).await?)
-            }
+            None if !portolan_sabotage::is(Sabotage::GuessUnknown) => lookup(&Box::pin(confirm()).await?),
             found => Ok(found),
         }
     }

@@ -333,6 +333,7 @@ impl Uploads {
     ) -> Result<Option<UploadBody>, RegistryError> {
         let body = ReplayableBody::new(body, self.replay_bytes);
         let result = self.owners.forward(repo, id, UploadAction::Finish { digest, chunk }, &body).await.map(|_| ());
+        self.pulls.regional.note_forwarded(id.node);
         match self.unless_shown(repo, digest, result).await {
             Err(error @ RegistryError::UploadUnknown(_)) => body.whole_blob().await.map(Some).ok_or(error),
             other => other.map(|()| None),

@@ -4,8 +4,8 @@ use crate::console::address::SETTINGS;
 use crate::console::parts::table;
 use maud::{Markup, html};
 use portolan_registry::{
-    AckSetting, LifecycleOrigin, LifecycleReport, LifecycleSettings, OpenEnum, RepoPrefix, RepoSettings, ReposReport,
-    SettingsOrigin, TagReadsSetting,
+    AckSetting, BlobChecks, LifecycleOrigin, LifecycleReport, LifecycleSettings, OpenEnum, RepoPrefix, RepoSettings,
+    ReposReport, SettingsOrigin, TagReadsSetting,
 };
 use portolan_units::{exact, parse, rounded};
 
@@ -63,7 +63,9 @@ pub(super) fn placement(report: &ReposReport, prefix: &RepoPrefix) -> Markup {
         // All repositories together have only these.
         None => own.map(|own| (own.clone(), all_from(own, prefix))).unwrap_or_default(),
     };
-    let SettingsOrigin { regions, copies, ack, tag_reads, partition } = &from;
+    let SettingsOrigin { regions, copies, ack, tag_reads, partition, blob_checks } = &from;
+    let checks =
+        if settings.blob_checks == Some(BlobChecks::Regional) { "within the region" } else { "always current" };
     let values = [
         ("Regions with copies", regions_text(&settings), regions),
         (
@@ -74,6 +76,7 @@ pub(super) fn placement(report: &ReposReport, prefix: &RepoPrefix) -> Markup {
         ("A push waits for", ack_text(settings.ack), ack),
         ("Reads of tags", reads_text(settings.tag_reads), tag_reads),
         ("Without a leader", contract_text(&settings), partition),
+        ("Checks for blobs", checks.to_owned(), blob_checks),
     ];
     let rows =
         values.map(|(name, value, from)| vec![html! { (name) }, html! { (value) }, origin(from.as_ref(), prefix)]);
@@ -89,6 +92,7 @@ fn all_from(settings: &RepoSettings, prefix: &RepoPrefix) -> SettingsOrigin {
         ack: from(settings.ack.is_some()),
         tag_reads: from(settings.tag_reads.is_some()),
         partition: from(settings.partition.is_some()),
+        blob_checks: from(settings.blob_checks.is_some()),
     }
 }
 
@@ -122,6 +126,7 @@ fn ack_text(ack: Option<AckSetting>) -> String {
 fn reads_text(reads: Option<TagReadsSetting>) -> String {
     match reads {
         None | Some(TagReadsSetting::Linearizable) => "always current".to_owned(),
+        Some(TagReadsSetting::Local) => "always current, without a round trip".to_owned(),
         Some(TagReadsSetting::BoundedMs(age)) => format!("up to {} old", exact::milliseconds(age)),
     }
 }
@@ -189,6 +194,6 @@ mod tests {
         }
         let none: ReposReport =
             serde_json::from_value(json!({"prefixes": [], "repositories": [], "next": null})).unwrap();
-        assert_eq!(placement(&none, &prefix("")).into_string().matches(">default<").count(), 6);
+        assert_eq!(placement(&none, &prefix("")).into_string().matches(">default<").count(), 7);
     }
 }

@@ -157,7 +157,7 @@ impl RecoveryRisks {
 }
 
 fn changed_tags(command: &Command) -> Vec<String> {
-    match command {
+    match command.split_intent().0 {
         Command::PutManifest(put) => put.tags.iter().map(|tag| format!("{}:{tag}", put.repo)).collect(),
         Command::DeleteTag { repo, tag, .. } => vec![format!("{repo}:{tag}")],
         _ => Vec::new(),

@@ -70,27 +70,40 @@ fn text(warning: &Warning) -> String {
         Warning::DiskFull { node, free_bytes, reserve_bytes, .. } => {
             disk_full(node, *free_bytes, *reserve_bytes, &command)
         }
-        Warning::AuditFailing { node, reason } => format!(
-            "{node} cannot record who does what: {reason}. Solve the problem; no restart is needed. The log of the \
-             node has the details, with systemd in `{command}`"
-        ),
+        Warning::AuditFailing { node, reason } => audit_failing(node, reason, &command),
         Warning::WorkerFailing { node, reason } => worker_failing(node, reason, &command),
         Warning::UsersMissing(users) => users_missing(users, &command),
+        Warning::IntentsExpiring(text) => format!("moves of local tags wait 4.4 s for {text}; check with `{command}`"),
         Warning::CredentialsUnreadable(text) => format!("no key for {text}; `{command}` shows the remedy"),
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
         Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
         Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),
         Warning::BlobsLost(text) | Warning::BlobsUnreachable(text) => text.clone(),
         Warning::OneFullNode { regions, .. } => one_full_node(regions, &command),
-        Warning::UnboundCertificates => format!(
-            "the certificates of the nodes are not bound to them, so a machine with one of them can speak for every \
-             node; `{command}` replaces them"
-        ),
-        Warning::OneFullNodeLeft(regions) => format!(
-            "only one full node is up in {}: a push there is acknowledged with one copy until another full node is up",
-            regions.join(", ")
-        ),
+        Warning::UnboundCertificates => unbound_certificates(&command),
+        Warning::OneFullNodeLeft(regions) => one_full_node_left(regions),
     }
+}
+
+fn unbound_certificates(command: &str) -> String {
+    format!(
+        "the certificates of the nodes are not bound to them, so a machine with one of them can speak for every \
+         node; `{command}` replaces them"
+    )
+}
+
+fn one_full_node_left(regions: &[String]) -> String {
+    format!(
+        "only one full node is up in {}: a push there is acknowledged with one copy until another full node is up",
+        regions.join(", ")
+    )
+}
+
+fn audit_failing(node: &NamedNode, reason: &str, command: &str) -> String {
+    format!(
+        "{node} cannot record who does what: {reason}. Solve the problem; no restart is needed. The log of the \
+         node has the details, with systemd in `{command}`"
+    )
 }
 
 /// For example `1 of 3 voters answers`.
