@@ -11,6 +11,7 @@
 //! must not be lost, `processes` restarts nodes, and `members` changes members and votes.
 
 pub mod arguments;
+mod end_leases;
 pub mod kind;
 pub mod world;
 
@@ -62,12 +63,13 @@ pub use kind::Kind;
 pub use world::{World, sides};
 
 /// All kinds of faults, in the order of the documentation.
-pub static ALL: [Kind; 33] = [
+pub static ALL: [Kind; 34] = [
     Kind::of::<kill::Kill>(),
     Kind::of::<kill_all::KillAll>(),
     Kind::of::<pause::Pause>(),
     Kind::of::<restart::Restart>(),
     Kind::of::<move_leader::MoveLeader>(),
+    Kind::of::<end_leases::EndLeases>(),
     Kind::of::<hang_leader::HangLeader>(),
     Kind::of::<memory::Memory>(),
     Kind::of::<clock::Clock>(),

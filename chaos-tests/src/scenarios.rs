@@ -10,7 +10,7 @@ use std::time::Duration;
 pub const CONTINENTS: &str = include_str!("../topologies/three-continents.toml");
 
 /// Names and seeds of the runs in CI, in order. With its seed, a run has every fault of its pool at least once.
-pub const CI: [(&str, u64); 8] = [
+pub const CI: [(&str, u64); 9] = [
     ("processes", 20_262_321),
     ("links", 20_292_043),
     ("disks", 20_262_321),
@@ -19,10 +19,11 @@ pub const CI: [(&str, u64); 8] = [
     ("membership", 20_262_336),
     ("access", 20_262_321),
     ("deletion", 20_262_321),
+    ("leases", 20_262_321),
 ];
 
 /// Names of the runs that a soak test repeats.
-pub const SOAK: [&str; 3] = ["forgetful", "crowded", "wan-deletion"];
+pub const SOAK: [&str; 4] = ["forgetful", "crowded", "wan-deletion", "wan-leases"];
 
 /// Name of the run for the DR numbers.
 pub const DR: &str = "dr";
@@ -43,7 +44,17 @@ const RESUME_OVER_WAN: Duration = Duration::from_secs(40);
 /// When the text form of a fault is invalid, which is an error in this file.
 pub fn all() -> crate::Result<Vec<Scenario>> {
     let loopback = vec![kills()?, processes()?, disks()?, rot()?, access()?, deletion()?];
-    let wan = vec![links()?, wipe()?, membership()?, forgetful()?, crowded()?, wan_deletion()?, dr()?];
+    let wan = vec![
+        links()?,
+        wipe()?,
+        membership()?,
+        forgetful()?,
+        crowded()?,
+        wan_deletion()?,
+        leases()?,
+        wan_leases()?,
+        dr()?,
+    ];
     Ok([loopback, wan, crate::sabotage::scenarios()?].concat())
 }
 
@@ -380,6 +391,32 @@ fn dr() -> crate::Result<Scenario> {
     Ok(scenario)
 }
 
+/// Nine nodes, of which those without a vote ping only one further node of the other regions.
+fn with_leases(mut scenario: Scenario) -> Scenario {
+    scenario.nodes_per_region = 3;
+    scenario.set("PORTOLAN_CLUSTER_REMOTE_PEERS", "1".to_owned());
+    (scenario.plan.repos, scenario.plan.leased_repos, scenario.plan.regional_repos) = (12, 5, 2);
+    (scenario.plan.stale_repos, scenario.plan.ack_repos) = (1, 1);
+    scenario
+}
+
+fn leases() -> crate::Result<Scenario> {
+    let mut scenario = wan("leases", "local tag reads and regional blob checks on nine nodes");
+    (scenario.plan.mix, scenario.plan.pause) = (Mix::study(), Duration::from_millis(100));
+    scenario.faults = Faults::listed(&[
+        (5, 13, "isolate ap-south"),
+        (6, 15, "end-leases"),
+        (19, 25, "pause us-east-2"),
+        (21, 22, "move-leader"),
+        (27, 31, "kill eu-west-3"),
+    ])?;
+    Ok(with_leases(scenario))
+}
+
+fn wan_leases() -> crate::Result<Scenario> {
+    let scenario = wan("wan-leases", "local tag reads and regional blob checks on nine nodes, with all faults");
+    Ok(with_leases(soak(scenario, &["end-leases", "end-leases", "isolate *", "pause *"])?))
+}
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]

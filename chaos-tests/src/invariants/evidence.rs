@@ -199,6 +199,12 @@ pub struct Bounds {
     /// Repositories with retention rules, and what the rules keep. Other invariants do not check their content.
     #[serde(default)]
     pub ruled_repos: BTreeMap<String, KeptTags>,
+    /// Repositories whose tags a cut-off node may read for the time of a lease.
+    #[serde(default)]
+    pub leased_repos: BTreeSet<String>,
+    /// Repositories in which `HEAD` may miss the blobs of other regions for the time of a lease.
+    #[serde(default)]
+    pub regional_repos: BTreeSet<String>,
 }
 
 /// The tags that the retention rules of a repository keep.
@@ -274,3 +280,6 @@ mod histories {
         Ok(Vec::<((String, String), Vec<Option<String>>)>::deserialize(deserializer)?.into_iter().collect())
     }
 }
+
+/// The time of a read lease.
+pub(super) const LEASE_MICROS: u64 = 4_000_000;

@@ -100,14 +100,19 @@ impl<'a> Facts<'a> {
 
     /// A push that proves the presence of a blob during the whole interval: that of a manifest which refers to it, or
     /// its own upload during the lifetime of a blob without a manifest.
-    pub(super) fn blob(&self, (repo, digest): Key, from: Micros, to: Micros) -> Option<&'a Record> {
+    pub(super) fn blob(&self, key: Key, from: Micros, to: Micros) -> Option<&'a Record> {
+        self.blob_pushes(key, from, to).first().copied()
+    }
+
+    /// All pushes that [`Self::blob`] could return.
+    pub(super) fn blob_pushes(&self, (repo, digest): Key, from: Micros, to: Micros) -> Vec<&'a Record> {
         let referencing = self.referenced_by.get(digest).into_iter().flatten();
-        let named = referencing.filter_map(|manifest| self.manifest((repo, manifest), from, to)).next();
+        let named = referencing.filter_map(|manifest| self.manifest((repo, manifest), from, to));
         let lifetime = self.evidence.bounds.unreferenced_lifetime;
-        named.or_else(|| {
-            let mut uploads = self.blobs.get(&(repo, digest))?.iter().copied();
-            uploads.find(|upload| upload.end < from && to.0 < upload.start.0.saturating_add(lifetime))
-        })
+        let uploads = self.blobs.get(&(repo, digest)).into_iter().flatten().copied();
+        named
+            .chain(uploads.filter(|upload| upload.end < from && to.0 < upload.start.0.saturating_add(lifetime)))
+            .collect()
     }
 
     /// The end of the final pulls.

@@ -2,7 +2,7 @@
 //! and could not be deleted before its end. This applies even to tags with bounded staleness, because a node always
 //! confirms that an object does not exist.
 
-use super::evidence::{Evidence, Invariant, Violation};
+use super::evidence::{Evidence, Invariant, LEASE_MICROS, Violation};
 use super::facts::Facts;
 use super::losses;
 use super::tags::tags;
@@ -38,7 +38,10 @@ impl Invariant for NoFalse404 {
                 }
                 // A client uploads the blob after a 404, which repairs a blob without copies.
                 Call::HeadBlob { repo, digest } => {
-                    let push = facts.blob((repo, digest), record.start, record.end);
+                    let push = facts
+                        .blob_pushes((repo, digest), record.start, record.end)
+                        .into_iter()
+                        .find(|push| !may_miss(evidence, repo, record, push));
                     let push = push.filter(|push| losses::copy_survives(evidence, push.end, 1));
                     (push, format!("{repo}@{digest}"))
                 }
@@ -58,6 +61,13 @@ impl Invariant for NoFalse404 {
     }
 }
 
+/// The price of regional blob checks: another region has acknowledged the push within the time of a lease.
+fn may_miss(evidence: &Evidence, repo: &str, head: &Record, push: &Record) -> bool {
+    let region = |record: &Record| evidence.nodes.get(record.node).map(|node| &node.region);
+    evidence.bounds.regional_repos.contains(repo)
+        && region(head) != region(push)
+        && head.start.0 < push.end.0 + LEASE_MICROS
+}
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::{

@@ -1,7 +1,7 @@
 //! The cases of sabotage, each with the load and the faults that reveal it, and the invariants that must detect it.
 
 use crate::Result;
-use crate::scenario::{Disk, Faults, Scenario, bounds};
+use crate::scenario::{Disk, Faults, Network, Scenario, bounds};
 use crate::schedule::Schedule;
 use crate::workload::{Kind, LatePushes, Mix};
 use portolan_test_kit::cluster::fast_changes;
@@ -22,8 +22,17 @@ pub struct SabotageCase {
 /// # Errors
 /// When the text form of a fault is invalid.
 pub fn cases() -> Result<Vec<SabotageCase>> {
-    let all =
-        [consistency()?, early_commits()?, durability()?, bytes()?, cleanup()?, members()?, access()?, deletion()?];
+    let all = [
+        consistency()?,
+        early_commits()?,
+        leases()?,
+        durability()?,
+        bytes()?,
+        cleanup()?,
+        members()?,
+        access()?,
+        deletion()?,
+    ];
     Ok(all.into_iter().flatten().collect())
 }
 
@@ -350,5 +359,57 @@ fn deletion() -> Result<Vec<SabotageCase>> {
         SabotageCase { name: "skip-reclaims", scenario: reclaims, detected_by: &["garbage_is_collected"] },
         SabotageCase { name: "expire-moved-tags", scenario: moved, detected_by: &["kept_is_pullable"] },
         SabotageCase { name: "trash-without-edges", scenario: trash, detected_by: &["restored_is_complete"] },
+    ])
+}
+
+/// The leader begins in eu-west. Writers pause, so that most repositories have no intent when a node is cut off.
+fn leases() -> Result<Vec<SabotageCase>> {
+    let case = |name, scenario, about, faults: &[(u64, u64, &str)]| -> Result<SabotageCase> {
+        let mix = Mix { read_back: 0, races: 0, ..read_backs(0) };
+        let mut scenario = short(scenario, about, mix, faults)?;
+        scenario.network = Network::Wan(include_str!("../../topologies/three-continents.toml"));
+        scenario.set("PORTOLAN_CLUSTER_PROFILE", "wan".to_owned());
+        (scenario.plan.repos, scenario.plan.leased_repos, scenario.plan.ack_repos, scenario.plan.tags_per_repo) =
+            (8, 5, 0, 1);
+        (scenario.plan.clients_per_region, scenario.plan.watchers_per_region) = (13, 8);
+        (scenario.plan.pause, scenario.plan.request_timeout) = (Duration::from_secs(2), Duration::from_secs(20));
+        (scenario.bounds, scenario.settle_timeout) = (bounds(Duration::from_secs(40)), Duration::from_secs(60));
+        Ok(SabotageCase { name, scenario, detected_by: &["tags_linearizable"] })
+    };
+    let cut = (10, 16, "isolate ap-south");
+    let paused = [(10, 21, "pause ap-south-1"), (11, 26, "isolate ap-south")];
+    let mut late = case("lease-from-reply", "sabotage-lease", "a late answer gives a new lease", &paused)?;
+    for timeout in [
+        "PORTOLAN_READS_LINEARIZABLE_TIMEOUT_MS",
+        "PORTOLAN_CLUSTER_READ_ROUND_MS",
+        "PORTOLAN_PEER_KEEPALIVE_TIMEOUT_MS",
+    ] {
+        late.scenario.set(timeout, "30000".to_owned());
+    }
+    let mut votes = case(
+        "barrier-without-votes",
+        "sabotage-read-votes",
+        "a deposed leader confirms reads",
+        &[(10, 24, "isolate-leader")],
+    )?;
+    votes.scenario.plan.leased_repos = 0;
+    // An entry that others might commit early would keep the old leader from reading.
+    votes.scenario.set("PORTOLAN_CLUSTER_EARLY_COMMIT_RTT_MS", "10000".to_owned());
+    Ok(vec![
+        case("move-without-wait", "sabotage-move", "leased tags move immediately", &[cut])?,
+        case(
+            "read-ignores-intent",
+            "sabotage-intent",
+            "leases cover tags that move",
+            &[(8, 20, "slow eu-west ap-south 600ms")],
+        )?,
+        case(
+            "setting-without-intent",
+            "sabotage-setting",
+            "leases outlast their setting",
+            &[cut, (10, 16, "end-leases")],
+        )?,
+        late,
+        votes,
     ])
 }

@@ -209,4 +209,11 @@ impl<D: Transport> Client<D> {
         let start = self.rng.random_range(0..length);
         start..self.rng.random_range(start + 1..=length)
     }
+
+    /// If this client is a watcher, its node and its repository.
+    pub(super) fn watched(&self) -> Option<(usize, String)> {
+        let place = self.id % self.shared.plan.clients_per_region;
+        let repo = self.shared.repos.get(place as usize).filter(|_| place < self.shared.plan.watchers_per_region)?;
+        Some((*self.near.first()?, repo.clone()))
+    }
 }

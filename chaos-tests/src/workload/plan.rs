@@ -67,6 +67,12 @@ pub struct Plan {
     pub ruled_repos: usize,
     /// Number of repositories with immutable tags.
     pub fixed_repos: usize,
+    /// Number of repositories with `--tag-reads local`.
+    pub leased_repos: usize,
+    /// Number of repositories with `--blob-checks regional`.
+    pub regional_repos: usize,
+    /// Number of the clients of each region that only read one tag, so that no blocked write keeps them from it.
+    pub watchers_per_region: u32,
     /// Average pause of a client between two turns, ten times as long after a failure. All records stay in memory, with
     /// almost a kilobyte each. A run of several hours on loopback therefore needs a pause of at least 100 ms.
     pub pause: Duration,
@@ -94,6 +100,9 @@ impl Default for Plan {
             ack_repos: 0,
             ruled_repos: 0,
             fixed_repos: 0,
+            leased_repos: 0,
+            regional_repos: 0,
+            watchers_per_region: 0,
             pause: Duration::from_millis(10),
             late_pushes: LatePushes::default(),
             request_timeout: Duration::from_secs(15),
@@ -123,6 +132,8 @@ impl Plan {
             ("stale", self.stale_repos),
             ("ruled", self.ruled_repos),
             ("fixed", self.fixed_repos),
+            ("leased", self.leased_repos),
+            ("regional", self.regional_repos),
         ];
         let plain = self.repos.saturating_sub(special.iter().map(|(_, count)| count).sum());
         let mut remaining: Vec<_> = [("plain", plain)].into_iter().chain(special).collect();
@@ -144,6 +155,12 @@ impl Plan {
         let mut settings = Vec::new();
         if self.stale_repos > 0 {
             settings.push(("stale", json!({"tag_reads": {"bounded_ms": STALE_SECONDS * 1000}})));
+        }
+        if self.leased_repos > 0 {
+            settings.push(("leased", json!({"tag_reads": "local"})));
+        }
+        if self.regional_repos > 0 {
+            settings.push(("regional", json!({"blob_checks": "regional"})));
         }
         if self.ack_repos > 0 {
             settings.push(("acked", json!({"ack": {"regions": ACK_REGIONS, "copies": 1}})));
@@ -179,6 +196,10 @@ impl Plan {
                 bounds.ruled_repos.insert(name, KeptTags { always, after_push: EXPIRY_SECONDS * 1_000_000 / 2 });
             } else if name.starts_with("fixed/") {
                 bounds.immutable_repos.insert(name);
+            } else if name.starts_with("leased/") {
+                bounds.leased_repos.insert(name);
+            } else if name.starts_with("regional/") {
+                bounds.regional_repos.insert(name);
             }
         }
     }

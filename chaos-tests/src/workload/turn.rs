@@ -6,9 +6,17 @@ use super::transport::Transport;
 use super::{
     chunk_uploader, deleter, late_pusher, lister, puller, pusher, range_reader, referrers, renewer, restorer, tagger,
 };
+use std::time::Duration;
+
+const WATCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until the end of the run, or for a number of turns.
 pub(super) async fn run<D: Transport>(client: &mut Client<D>, turns: Option<usize>) {
+    while let Some((node, repo)) = client.watched().filter(|_| !client.is_stopped()) {
+        let tag = client.tag();
+        client.get_tag(node, &repo, &tag).await;
+        client.wait(WATCH_PAUSE).await;
+    }
     let mut taken = 0;
     while !client.is_stopped() && turns.is_none_or(|turns| taken < turns) {
         // At the start there is nothing to pull.

@@ -1,4 +1,4 @@
-//! Restarts the nodes one by one behind the load balancers in `docs/operating.md`, with their default settings, during
+//! Restarts the nodes one by one behind the load balancers in `docs/routing.md`, with their default settings, during
 //! pushes and pulls: no request fails.
 
 use crate::pages::markdown::{example, replace_required};
@@ -17,23 +17,23 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 
-const OPERATING_PAGE: &str = "docs/operating.md";
+const ROUTING_PAGE: &str = "docs/routing.md";
 const WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for a response, from the perspective of a user.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 
 /// A load balancer in front of all nodes. Dropping it kills it.
-struct LoadBalancer {
+pub(crate) struct LoadBalancer {
     name: &'static str,
-    address: String,
+    pub(crate) address: String,
     _process: Child,
 }
 
 impl LoadBalancer {
-    /// Starts haproxy or nginx with the configuration in `docs/operating.md` and the addresses of this cluster.
-    async fn start(name: &'static str, nodes: &[Node], folder: &Path) -> Result<Self> {
+    /// Starts haproxy or nginx with the configuration in `docs/routing.md` and the addresses of this cluster.
+    pub(crate) async fn start(name: &'static str, nodes: &[Node], folder: &Path) -> Result<Self> {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let mut config = example(OPERATING_PAGE, name, "")?;
+        let mut config = example(ROUTING_PAGE, name, "")?;
         for (node, address) in nodes.iter().zip(["10.0.1.10:5000", "10.0.2.10:5000", "10.0.3.10:5000"]) {
             config = replace_required(&config, address, &node.registry)?;
         }

@@ -32,6 +32,11 @@ async fn scenario(name: &str) -> Result<()> {
 }
 
 async fn detects_sabotage(case: &str) -> Result<()> {
+    if portolan_chaos_tests::sabotage::cases()?.iter().any(|known| known.name == case && known.scenario.requires_root())
+        && !tool::root_or_skip(case)
+    {
+        return Ok(());
+    }
     chaos(&["sabotage", case]).await
 }
 
@@ -64,6 +69,7 @@ mod holds {
         membership "membership",
         access "access",
         deletion "deletion",
+        leases "leases",
     ]);
 }
 
@@ -80,6 +86,11 @@ mod detects {
         stale_unmarked "stale-unmarked",
         snapshot_without_applied "snapshot-without-applied",
         read_index_without_announced "read-index-without-announced",
+        move_without_wait "move-without-wait",
+        read_ignores_intent "read-ignores-intent",
+        setting_without_intent "setting-without-intent",
+        lease_from_reply "lease-from-reply",
+        barrier_without_votes "barrier-without-votes",
         skip_fsync "skip-fsync",
         ack_before_copies "ack-before-copies",
         forget_edges "forget-edges",

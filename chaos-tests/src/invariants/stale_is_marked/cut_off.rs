@@ -1,7 +1,7 @@
 //! A node that certainly reaches no majority cannot confirm anything: it must mark or refuse all reads of tags and
 //! lists. This holds even if no tag can change meanwhile, so that the response happens to be correct.
 
-use super::super::evidence::{Event, Evidence};
+use super::super::evidence::{Event, Evidence, LEASE_MICROS};
 use crate::history::{Call, Micros, Record};
 
 /// Faults that are fully active from their injection to the start of their end. Other faults may stop nodes only for a
@@ -21,8 +21,11 @@ struct Window<'a> {
 pub(super) fn unconfirmed(evidence: &Evidence) -> impl Iterator<Item = (&Record, &Event)> {
     let windows: Vec<Window> = evidence.events.iter().flat_map(|event| windows(evidence, event)).collect();
     evidence.history.0.iter().filter_map(move |read| {
-        let is_within =
-            |window: &&Window| window.node == read.node && window.from <= read.start && read.end <= window.to;
+        let is_leased = matches!(&read.call, Call::GetTag { repo, .. } if evidence.bounds.leased_repos.contains(repo));
+        let lease = if is_leased { LEASE_MICROS } else { 0 };
+        let is_within = |window: &&Window| {
+            window.node == read.node && window.from.0 + lease <= read.start.0 && read.end <= window.to
+        };
         let is_unmarked = is_linearizable(evidence, read) && read.is_ok() && !read.is_marked();
         Some((read, windows.iter().find(is_within).filter(|_| is_unmarked)?.event))
     })

@@ -12,6 +12,7 @@ mod losses;
 mod members;
 mod partition;
 mod ranges;
+mod reads;
 mod repair;
 mod residency;
 mod roles;

@@ -43,7 +43,7 @@ pub(super) async fn pull(kubernetes: &Kubernetes, image: &str) -> Result<()> {
         kubectl -n shop wait --for=create --timeout=60s serviceaccount/default
         {commands}
         kubectl -n shop run app --image={image} --image-pull-policy=Always \
-            --overrides='{{\"spec\": {{\"automountServiceAccountToken\": false}}}}'
+            --overrides='{{\"spec\": {{\"serviceAccountName\": \"default\", \"automountServiceAccountToken\": false}}}}'
         kubectl -n shop wait --for=condition=Ready --timeout=90s pod/app || ! kubectl -n shop describe pod/app >&2"
     );
     kubernetes.shell(&script).await.map(drop)

@@ -26,6 +26,8 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
     pages: &[
         "README.md",
         "docs/placement.md",
+        "docs/reads.md",
+        "docs/routing.md",
         "docs/metrics.md",
         "docs/audit.md",
         "docs/deletion.md",
