@@ -9,6 +9,7 @@
 
 pub mod acks;
 pub mod blobs;
+pub mod costs;
 pub mod cpu_meter;
 pub mod crowd;
 pub mod fill;
@@ -17,6 +18,7 @@ pub mod kill;
 pub mod pace;
 pub mod plan;
 pub mod repair;
+pub mod round_trips;
 pub mod site;
 pub mod wire;
 
@@ -35,6 +37,8 @@ pub async fn scenarios(bench: &mut Bench<GeoPlan>) {
     if let Err(error) = on_one_cluster(bench).await {
         bench.skip(format!("remaining measurements of wan-crowd and wan-acks: {error}"));
     }
+    bench.run("wan-trips", round_trips::run).await;
+    bench.run("wan-costs", costs::run).await;
     bench.run("wan-fill", fill::run).await;
     bench.run("wan-kill", kill::run).await;
     bench.run("wan-repair", repair::run).await;

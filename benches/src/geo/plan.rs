@@ -34,6 +34,8 @@ impl TopicPlan for GeoPlan {
     const SCENARIOS: &'static Scenarios = &[
         ("wan-crowd", "concurrent pulls of one image in a remote region, first without a copy there, then with one"),
         ("wan-acks", "push that waits for one or two regions, and time from its 201 until all regions have copies"),
+        ("wan-trips", "round trips of tag reads, and of pushes with skopeo, crane and oras"),
+        ("wan-costs", "CPU time of a leased read, idle connections, and calls and bytes of copies"),
         ("wan-fill", "link utilization of background copies to a remote region: one large blob, and many small ones"),
         ("wan-kill", "pulls through the other nodes while a node hangs, and while it is killed"),
         ("wan-repair", "time until the copies of a lost node exist again, and pulls meanwhile"),
