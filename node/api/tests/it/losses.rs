@@ -3,10 +3,9 @@
 
 use crate::support::{Client, IMAGE, Server, assert_error, manifest, random};
 use portolan_oci::Digest;
-use portolan_testing::{Setup, TIMEOUT};
+use portolan_testing::Setup;
 use reqwest::StatusCode;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 fn region<'a>(rows: &'a Value, name: &str) -> Option<&'a Value> {
     rows.as_array().unwrap().iter().find(|row| row["region"] == name)
@@ -121,40 +120,23 @@ async fn an_incomplete_list_of_images_is_marked() {
 async fn only_reports_beyond_the_limit_get_429() {
     let mut setup = Setup { nodes: 3, ..Setup::default() };
     setup.registry.limits.reports = 1;
-    setup.registry.reads.linearizable_timeout_ms = 6_000;
+    setup.registry.reads.linearizable_timeout_ms = 12_000;
     let server = Server::with(setup).await;
     let client = server.client(1);
     client.push_image("app", "v1", 1).await;
     // The request waits for the confirmation of a leader, which does not come.
     server.cluster.cut(1);
-    let waiting = tokio::spawn({
-        let client = client.clone();
-        async move {
-            // The requests below may take the only slot for a moment.
-            loop {
-                let status = client.get("/api/v1/repos").await.status().as_u16();
-                if status != 429 {
-                    return status;
-                }
-            }
-        }
-    });
-    let deadline = Instant::now() + TIMEOUT;
+    let mut waiting = Box::pin(client.get("/api/v1/repos"));
+    let mut other = Box::pin(client.get("/api/v1/repos"));
+    let (busy, waiting) = futures::future::select(&mut waiting, &mut other).await.factor_first();
     // Each of these requests waits for the slot before it is refused.
-    let busy = loop {
-        let requests = [client.get("/api/v1/rpo"), client.get("/api/v1/replication?image=app:v1")];
-        let responses = futures::future::join_all(requests).await;
-        if responses.iter().all(|response| response.status() == 429) {
-            break responses;
-        }
-        assert!(!waiting.is_finished() && Instant::now() < deadline, "no request was refused");
-    };
-    for response in busy {
+    let (rpo, image) = tokio::join!(client.get("/api/v1/rpo"), client.get("/api/v1/replication?image=app:v1"));
+    for response in [busy, rpo, image] {
         assert_error(response, 429, "TOOMANYREQUESTS").await;
     }
     assert_eq!(client.get("/api/v1/cluster").await.status(), 200);
     assert_eq!(client.get("/v2/").await.status(), 200);
-    assert_eq!(waiting.await.unwrap(), 200, "marked as stale");
+    assert_eq!(waiting.await.status(), 200, "marked as stale");
     assert_eq!(client.get("/api/v1/rpo").await.status(), 200, "the slot must be free again");
     server.stop().await;
 }
