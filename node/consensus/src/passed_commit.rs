@@ -43,7 +43,7 @@ pub(crate) async fn run(group: Arc<RaftGroup>, members: Arc<MemberList>) {
     }
 }
 
-/// Commits an entry once the log has it, if this node still follows its leader.
+/// Commits an entry once it is in the log, if this node still follows its leader.
 async fn commit(group: &RaftGroup, shared: SharedEntry) {
     let mut synced = group.synced.subscribe();
     // Raft would answer the commit of an entry that it lacks by truncating its log.

@@ -127,7 +127,7 @@ impl PeerPings {
         Duration::from_millis(self.group.config.ping_timeout_ms.max(1))
     }
 
-    /// Pings a node while the plan has it.
+    /// Pings a node while it is in the plan.
     async fn ping_one(&self, id: NodeId) -> NodeId {
         let mut ticks = ticks(self.group.config.ping_interval_ms);
         loop {

@@ -149,7 +149,7 @@ async fn an_upgrade_erases_the_plain_password() -> Result<()> {
         assert_eq!(sign_in(&directory, &cluster, node).await?, 202);
     }
     let places = places_of_password(&cluster).await?;
-    assert!(places.len() >= 12, "each node has it in its log and its state: {places:?}");
+    assert!(places.len() >= 12, "the log and the state of each node contain it: {places:?}");
     let (status, text) = cluster.request(0, Method::POST, "encryption/rotate", None).await?;
     assert!(status == 409 && text.contains("upgrade finish"), "{text}");
     let finish =
