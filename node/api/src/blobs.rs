@@ -24,7 +24,10 @@ pub(crate) async fn read(
         call.registry.pulls.blob_stat(repo, digest).await?;
         headers::empty(StatusCode::NOT_MODIFIED)
     } else if call.is_head() {
-        let stat = call.registry.pulls.blob_check(repo, digest).await?;
+        let stat = match call.registry.upstreams.of(repo)? {
+            Some(upstream) => upstream.blob_check(repo, digest).await?,
+            None => call.registry.pulls.blob_check(repo, digest).await?,
+        };
         blob_response(call, Body::empty(), stat.size)
     } else {
         open(call, repo, digest).await?
@@ -38,7 +41,10 @@ async fn open(call: &mut AuthorizedRequest, repo: &RepoName, digest: &Digest) ->
     let ranges = requested_ranges(call, digest)?;
     let lane = call.parts.extensions.get::<FileLane>().cloned();
     let slot = call.transfers.downloads.take().await?;
-    let opened = call.registry.pulls.blob_open(repo, digest, ranges.as_ref()).await?;
+    let opened = match call.registry.upstreams.of(repo)? {
+        Some(upstream) => upstream.blob_open(repo, digest, ranges.as_ref()).await?,
+        None => call.registry.pulls.blob_open(repo, digest, ranges.as_ref()).await?,
+    };
     let OpenedBlob { size, parts, source, stream, direct } = opened;
     tracing::debug!(%repo, %digest, source = source.label(), parts = parts.len(), "blob opened");
     let mut response = match parts.as_slice() {

@@ -15,7 +15,7 @@ use crate::rates::{BytePace, RateLimits};
 use crate::redirect::{redirect, without_extra_slashes};
 use crate::route::{RouteError, registry as registry_route};
 use crate::serve::sendfile::FileLane;
-use crate::{base, blobs, headers, listing, manifests, span, token, uploads};
+use crate::{base, blobs, headers, listing, manifests, mirror, span, token, uploads};
 use axum::body::Body;
 use axum::extract::Request;
 use futures::FutureExt;
@@ -89,10 +89,11 @@ async fn serve(
     route: impl Fn(&Method, &str, &Query) -> Result<FoundRoute, RouteError>,
 ) -> Response<Body> {
     let RequestContext { id, client, meter } = context;
-    let ((action, admin), query) = match find_action(&request, &id.0, prefix, route) {
+    let ((mut action, admin), query) = match find_action(&request, &id.0, prefix, route) {
         Ok(found) => found,
         Err(response) => return response,
     };
+    mirror::rename(&state.api.registry.upstreams, &mut action, &request, &query);
     let subject = Arc::new(RequestSubject::of(&action));
     let mut span = span::begin(&request, &id.0, Some(&subject));
     let (parts, body) = request.into_parts();
@@ -139,6 +140,7 @@ struct RoutedRequest {
 /// Identifies the client, and handles the request if the client may send it. The audit log records both.
 async fn answer(state: &ApiState, mut request: RoutedRequest, id: &str) -> Result<Response<Body>, ApiError> {
     let (registry, https) = (&state.api.registry, state.api.https);
+    mirror::refuse_loop(&registry.upstreams, &request.parts.headers)?;
     let mut form = Credentials::None;
     if matches!(request.action, Action::IssueToken) && request.parts.method == Method::POST {
         let (body, idle_ms) = (std::mem::take(&mut request.body), registry.config().uploads.idle_timeout_ms);

@@ -85,7 +85,10 @@ where
             // The slot is held until the report is complete.
             let _slot = if self.route.is_expensive { Some(call.transfers.reports.take().await?) } else { None };
             let body = match self.route.body {
-                Some(_) => json_body::parse(body, call.registry.config().uploads.idle_timeout_ms).await?,
+                Some(_) => {
+                    json_body::parse(body, self.route.body_bytes, call.registry.config().uploads.idle_timeout_ms)
+                        .await?
+                }
                 None => serde_json::from_value(Value::Null)?,
             };
             Ok((self.handler)(call, subject, body).await?.into_response())

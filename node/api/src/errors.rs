@@ -13,6 +13,7 @@ use portolan_oci::{ErrorBody, ErrorCode, ErrorEntry, ParseError};
 use portolan_registry::{
     AccessChangeError, CredentialError, DeletionError, LeaderChangeError, MemberChangeError, MemberObjection,
     PendingBlob, PolicyError, ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError,
+    UpstreamError,
 };
 use serde_json::{Value, json};
 
@@ -233,6 +234,20 @@ fn credential(error: &CredentialError) -> ErrorResponse {
     }
 }
 
+fn upstream(error: &UpstreamError) -> ErrorResponse {
+    use UpstreamError as E;
+    match error {
+        E::NotFound | E::Hidden => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::ManifestUnknown),
+        E::RateLimited { retry_s } => ErrorResponse::too_many().with(RETRY_AFTER, HeaderValue::from(*retry_s)),
+        E::Down(_) | E::Failed(_) => ErrorResponse::unavailable(ErrorCode::Unavailable, RETRY_SOON),
+        E::Denied(_) => ErrorResponse::new(StatusCode::FORBIDDEN, ErrorCode::Denied),
+        E::Invalid { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
+        E::Conflict(_) => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::UpstreamUnfit),
+        E::Unknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::UpstreamUnfit),
+        E::Loop => ErrorResponse::new(StatusCode::LOOP_DETECTED, ErrorCode::UpstreamUnfit),
+    }
+}
+
 fn provider(error: &ProviderError) -> ErrorResponse {
     match error {
         ProviderError::Unknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::AccessUnfit),
@@ -309,6 +324,7 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::Access(error) => access(error),
         E::Deletion(error) => deletion(error),
         E::Credential(error) => credential(error),
+        E::Upstream(error) => upstream(error),
         E::Denied(denied) => refused(denied, None),
         // All refusals conflict with the current state of the cluster.
         E::Trust(TrustChangeError::UpgradeFirst | TrustChangeError::Refused(_)) => {
@@ -554,6 +570,7 @@ fn is_public(error: &ApiError) -> bool {
         error,
         ApiError::NoMajority { .. }
             | ApiError::NotAudited
+            | ApiError::Registry(RegistryError::Upstream(_))
             | ApiError::Denied { .. }
             | ApiError::Registry(RegistryError::Denied(_) | RegistryError::Credential(CredentialError::NoKey))
     )

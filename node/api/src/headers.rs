@@ -122,8 +122,8 @@ pub(crate) fn immutable(headers: &mut HeaderMap, is_public: bool) {
 /// Marks a response that no leader has confirmed, with `Warning` and `Age`.
 pub(crate) fn stale(headers: &mut HeaderMap, stale: Option<Staleness>) {
     // Sabotage: the response is not marked.
-    if let Some(Staleness { age }) = stale.filter(|_| !portolan_sabotage::is(Sabotage::StaleUnmarked)) {
-        warn(headers, "the cluster's leader cannot be reached; this answer may be out of date");
+    if let Some(Staleness { age, cause }) = stale.filter(|_| !portolan_sabotage::is(Sabotage::StaleUnmarked)) {
+        warn(headers, &format!("{cause}; this answer may be out of date"));
         headers.insert(AGE, text(age.as_secs().to_string()));
     }
 }

@@ -1,7 +1,7 @@
 //! The JSON body of a change request: limited in size, and parsed as strictly as the API description says.
 
 use crate::errors::ApiError;
-use crate::request_body::read_small_body;
+use crate::request_body::read_body_up_to;
 use axum::body::Body;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error};
@@ -11,8 +11,12 @@ use serde_json::Value;
 const EXACT: f64 = 9_007_199_254_740_992.0;
 
 /// Reads and parses a body. Fails if the client sends nothing for `idle_ms`.
-pub(crate) async fn parse<T: DeserializeOwned + Serialize>(body: Body, idle_ms: u64) -> Result<T, ApiError> {
-    read(&read_small_body(body, idle_ms).await?)
+pub(crate) async fn parse<T: DeserializeOwned + Serialize>(
+    body: Body,
+    limit: usize,
+    idle_ms: u64,
+) -> Result<T, ApiError> {
+    read(&read_body_up_to(body, limit, idle_ms).await?)
 }
 
 /// Parses JSON. `T` has to serialise to the form that it is parsed from. Structs must be objects: serde would also

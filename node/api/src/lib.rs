@@ -61,6 +61,7 @@ pub mod listing;
 mod manifests;
 mod meter;
 pub mod middleware;
+mod mirror;
 mod multipart;
 #[cfg(test)]
 mod openapi;

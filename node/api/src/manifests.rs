@@ -18,7 +18,10 @@ pub(crate) async fn read(
     repo: &RepoName,
     reference: &Reference,
 ) -> Result<Response<Body>, ApiError> {
-    let found = call.registry.pulls.manifest(repo, reference).await;
+    let found = match call.registry.upstreams.of(repo)? {
+        Some(upstream) => upstream.manifest(repo, reference).await,
+        None => call.registry.pulls.manifest(repo, reference).await,
+    };
     let used = match &found {
         Ok(manifest) => Some(&manifest.digest),
         // Somebody still uses the image, which can be restored.
@@ -77,6 +80,9 @@ pub(crate) async fn put(
     })?;
     let condition = headers::push_condition(&call.parts.headers);
     let push = ManifestPush { reference: reference.clone(), content_type, bytes, tags: tags.clone(), by, condition };
+    if let Some(upstream) = call.registry.upstreams.of(&repo)? {
+        upstream.before_push(&repo, &push).await?;
+    }
     let answer = call.registry.pushes.put_manifest(WriteOrigin::Client, &repo, push).await?;
     let mut response = headers::empty(StatusCode::CREATED);
     let out = response.headers_mut();
@@ -97,6 +103,9 @@ pub(crate) async fn delete(
     repo: RepoName,
     reference: Reference,
 ) -> Result<Response<Body>, ApiError> {
+    if let Some(upstream) = call.registry.upstreams.of(&repo)? {
+        upstream.before_delete(&repo, &reference).await?;
+    }
     let deleted = call.registry.deletions.delete_manifest(&repo, &reference, &call.identity.to_string()).await?;
     Ok(deleted_response(&deleted.silent))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Largest JSON and largest form, in bytes. Both take a few lines.
-const SMALL_BODY_BYTES: usize = 64 * 1024;
+pub(crate) const SMALL_BODY_BYTES: usize = 64 * 1024;
 
 /// Why a request body could not be read.
 pub(crate) enum RequestBodyError {
@@ -46,8 +46,12 @@ pub(crate) async fn read_request_body(body: Body, limit: u64, idle_ms: u64) -> R
 
 /// Reads JSON or a form. Fails if the client sends nothing for `idle_ms`.
 pub async fn read_small_body(body: Body, idle_ms: u64) -> Result<Bytes, ApiError> {
-    read_request_body(body, SMALL_BODY_BYTES as u64, idle_ms).await.map_err(|error| match error {
-        RequestBodyError::TooLong => ApiError::BodyTooLong { limit: SMALL_BODY_BYTES },
+    read_body_up_to(body, SMALL_BODY_BYTES, idle_ms).await
+}
+
+pub(crate) async fn read_body_up_to(body: Body, limit: usize, idle_ms: u64) -> Result<Bytes, ApiError> {
+    read_request_body(body, limit as u64, idle_ms).await.map_err(|error| match error {
+        RequestBodyError::TooLong => ApiError::BodyTooLong { limit },
         RequestBodyError::Idle => ApiError::BodySilent { idle_ms },
         RequestBodyError::Broken(error) => ApiError::BodyBroken(error),
     })

@@ -117,6 +117,7 @@ fn failed(error: SendError) -> HttpError {
         SendError::Connect(_) => HttpErrorKind::Connect,
         SendError::Connection(_) | SendError::Body(_) => HttpErrorKind::Interrupted,
         SendError::Timeout(_) => HttpErrorKind::Timeout,
+        SendError::Refused(_) => HttpErrorKind::Unknown,
     };
     HttpError::new(kind, error)
 }

@@ -17,6 +17,7 @@ mod principals;
 mod recovery;
 mod repo;
 mod trust;
+mod upstream;
 
 pub use access::{
     AccessArgs, ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, RoleApplyArgs, RoleCommand, RoleExplainArgs,
@@ -69,6 +70,7 @@ pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs};
 use std::path::PathBuf;
 use std::time::Duration;
 pub use trust::{TrustChangeArgs, TrustCommand};
+pub use upstream::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 
 /// A geo-replicated container registry.
 #[derive(Debug, Parser)]
@@ -99,6 +101,9 @@ pub enum CliCommand {
     /// List tags, show their history, and roll them back
     #[command(subcommand)]
     Tag(TagCommand),
+    /// Cache other registries, or migrate from one
+    #[command(subcommand)]
+    Upstream(UpstreamCommand),
     /// Restore deleted images, and manage the garbage collection
     #[command(subcommand)]
     Gc(GcCommand),

@@ -434,6 +434,12 @@ impl Consensus {
         self.group.wait_applied(index, deadline).await
     }
 
+    /// Returns the id of the cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        &self.local.cluster_id
+    }
+
     /// Returns this node's id.
     #[must_use]
     pub fn node(&self) -> NodeId {

@@ -1,6 +1,7 @@
 //! The client, and its errors.
 
-use crate::trust::TrustStore;
+use crate::guard::{NetworkReach, RefusedAddress};
+use crate::trust::{TrustStore, TrustStoreError};
 use bytes::Bytes;
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Limited};
@@ -41,6 +42,9 @@ pub enum IdentityError {
     /// The HTTP library does not accept the TLS settings.
     #[error("cannot create the HTTP client")]
     Client(#[from] reqwest::Error),
+    /// The CA certificates are invalid.
+    #[error(transparent)]
+    Trust(#[from] TrustStoreError),
 }
 
 /// The reason why a request has no response.
@@ -59,6 +63,9 @@ pub enum SendError {
     /// The response did not arrive in time.
     #[error("no response within {} s", .0.as_secs_f32())]
     Timeout(Duration),
+    /// The URL is out of reach.
+    #[error("cannot connect")]
+    Refused(#[from] RefusedAddress),
 }
 
 impl SendError {
@@ -80,6 +87,7 @@ pub struct HttpsClient {
     http: Client,
     /// The same without a proxy.
     direct: Client,
+    reach: Option<NetworkReach>,
 }
 
 impl HttpsClient {
@@ -88,10 +96,28 @@ impl HttpsClient {
     /// # Errors
     /// `identity` cannot be used.
     pub fn new(trust: TrustStore, identity: Option<&ClientIdentity>) -> Result<Self, IdentityError> {
-        let tls = tls_config(trust, identity)?;
+        Self::build(&tls_config(trust, identity)?, None)
+    }
+
+    /// Creates a client that connects only within `reach`, and trusts the CAs in `ca` (PEM), or else those of the system.
+    ///
+    /// # Errors
+    /// The certificates cannot be used.
+    pub fn guarded(ca: Option<&str>, reach: NetworkReach) -> Result<Self, IdentityError> {
+        let trust = match ca {
+            Some(pem) => TrustStore::from_pem(pem.as_bytes(), "the field `ca`")?,
+            // Plain HTTP also works on a system without certificates.
+            None => TrustStore::from_system().unwrap_or_else(|_| TrustStore::empty()),
+        };
+        Self::build(&tls_config(trust, None)?, Some(reach))
+    }
+
+    fn build(tls: &ClientConfig, reach: Option<NetworkReach>) -> Result<Self, IdentityError> {
         #[expect(clippy::disallowed_methods, reason = "the TLS settings have their provider")]
         let builder = || {
-            Client::builder()
+            reach
+                .into_iter()
+                .fold(Client::builder(), reqwest::ClientBuilder::dns_resolver)
                 .tls_backend_preconfigured(tls.clone())
                 .http1_only()
                 .redirect(redirect::Policy::none())
@@ -101,13 +127,13 @@ impl HttpsClient {
                 // The caller limits the time of a request.
                 .tcp_user_timeout(None)
         };
-        Ok(Self { http: builder().build()?, direct: builder().no_proxy().build()? })
+        Ok(Self { http: builder().build()?, direct: builder().no_proxy().build()?, reach })
     }
 
     /// The same client for a server on this machine, which a proxy cannot reach.
     #[must_use]
     pub fn without_proxy(&self) -> Self {
-        Self { http: self.direct.clone(), direct: self.direct.clone() }
+        Self { http: self.direct.clone(), ..self.clone() }
     }
 
     /// Sends a request and returns the response, whatever its status. Must be called in a tokio runtime. `within`
@@ -149,7 +175,9 @@ impl HttpsClient {
             }
         };
         let http = if is_plain_and_local(request.uri()) { &self.direct } else { &self.http };
-        let response = http.execute(request.try_into().map_err(failed)?).await.map_err(failed)?;
+        let request: reqwest::Request = request.try_into().map_err(failed)?;
+        self.reach.map_or(Ok(()), |reach| reach.check(request.url()))?;
+        let response = http.execute(request).await.map_err(failed)?;
         Ok(Response::<Body>::from(response).map(ResponseBody))
     }
 }

@@ -8,8 +8,10 @@
 //! - [`HttpsClient`]: sends requests to `https://` and `http://` URLs.
 
 mod client;
+mod guard;
 mod trust;
 mod verifier;
 
 pub use client::{ClientIdentity, HttpsClient, IdentityError, ResponseBody, SendError, tls_config};
+pub use guard::{NetworkReach, RefusedAddress};
 pub use trust::{TrustStore, TrustStoreError};

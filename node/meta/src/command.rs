@@ -7,6 +7,7 @@ use crate::row::{
     BandwidthRow, Child, EdgeRepairRow, ManifestPlace, MemberIntent, NodeRole, NodeState, VotePreference,
     VoterSettingsRow, WriteIntent,
 };
+use crate::upstream::UpstreamChange;
 use bytes::Bytes;
 use portolan_oci::{Digest, RepoName, Tag};
 use serde::{Deserialize, Serialize};
@@ -220,6 +221,10 @@ pub enum Command {
     WithIntent { intent: WriteIntent, command: Box<Command> },
     /// Removes the write intents whose proposers have not returned. Requires level 3.
     RemoveAbandonedIntents,
+    /// Changes the upstream of a prefix. Requires level 3.
+    Upstream { prefix: RepoPrefix, change: Box<UpstreamChange> },
+    /// Puts a manifest of an upstream, whose children need not exist yet. Requires level 3.
+    PutFetched(Box<PutManifest>),
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -269,6 +274,8 @@ impl Command {
             Self::Deletion(command) => command.name(),
             Self::Recovery(command) => command.name(),
             Self::Keyring(_) => "Keyring",
+            Self::Upstream { .. } => "Upstream",
+            Self::PutFetched(_) => "PutFetched",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

@@ -102,7 +102,8 @@ pub fn recovered(view: &dyn View, node: NodeId, epoch: u64, since_ms: u64) -> Re
 /// See [`recovered`].
 pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> {
     let mut changes = Overlay::new(view);
-    for prefix in NODE_ROWS {
+    // A restored cluster imports nothing until an operator asks for it.
+    for prefix in NODE_ROWS.into_iter().chain([crate::upstream::IMPORTS]) {
         for (key, _) in view.scan(Family::Sys, prefix, None, usize::MAX)? {
             changes.delete(Family::Sys, key.to_vec());
         }

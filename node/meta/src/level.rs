@@ -27,6 +27,7 @@
 //! | 3 | retention rules that judge whole images: [`crate::row::RetentionRule::WholeImages`] |
 //! | 3 | the record of [`crate::decisions`] and of backups; purges during the wait after a recovery, and its early end |
 //! | 3 | encrypted credentials: [`mod@crate::keyring`] |
+//! | 3 | caches and migrations: [`crate::upstream`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 
 use crate::command::RecoveryCommand;
@@ -52,6 +53,8 @@ pub const DECISIONS: u32 = 3;
 pub const REQUIRED_CLAIMS: u32 = 3;
 /// Introduces encrypted credentials.
 pub const KEYRING: u32 = 3;
+/// Introduces caches of other registries, and migrations from them.
+pub const UPSTREAMS: u32 = 3;
 /// Introduces read leases, regional blob checks, and the calls with which any node reads in one round trip.
 pub const GEO_READS: u32 = 3;
 

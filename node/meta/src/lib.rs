@@ -18,7 +18,7 @@
 //! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests; backups of it: [`archive`];
 //! - the effect of each command: [`mod@apply`];
 //! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`], [`image`];
-//! - reads without a round trip: [`lease`];
+//! - reads without a round trip: [`lease`]; other registries: [`upstream`];
 //! - deletion: [`mod@deletion`], [`lifecycle`], [`retention`], [`tag_pattern`];
 //! - what older data must not undo: [`decisions`];
 //! - members, their admission, and voters: [`membership`]; the CAs of the cluster: [`mod@trust`];
@@ -61,6 +61,7 @@ pub mod row;
 pub mod source_network;
 pub mod tag_pattern;
 pub mod trust;
+pub mod upstream;
 pub mod view;
 
 #[cfg(test)]

@@ -6,8 +6,9 @@ use crate::family::Family;
 use crate::key;
 use crate::limits;
 use crate::policy::RepoPrefix;
-use crate::row::{LifecycleRow, RetentionRule};
+use crate::row::{LifecycleRow, RetentionAge, RetentionRule};
 use crate::tag_pattern::TagPattern;
+use crate::upstream::{UpstreamRow, upstream_of, upstreams};
 use crate::view::{View, ViewError};
 use portolan_oci::RepoName;
 
@@ -91,6 +92,36 @@ impl Lifecycles {
         rows.sort_by(|(one, _), (other, _)| one.cmp(other));
         Self(rows)
     }
+
+    /// [`Self::read`], with the rules of upstreams in place of those that operators have set.
+    ///
+    /// # Errors
+    /// See [`ViewError`].
+    pub fn with_upstreams(view: &dyn View) -> Result<Self, ViewError> {
+        Ok(upstreams(view)?.iter().fold(Self::read(view)?, Self::with_upstream))
+    }
+
+    /// Eviction is retention without a restore window. In a migration, and while the upstream fails, nothing expires.
+    fn with_upstream(mut self, upstream: &UpstreamRow) -> Self {
+        let mut own =
+            self.iter().find(|(prefix, _)| **prefix == upstream.prefix).map(|(_, row)| row.clone()).unwrap_or_default();
+        self.0
+            .iter_mut()
+            .filter(|(prefix, _)| upstream.prefix.contains(prefix))
+            .for_each(|(_, row)| row.retention = None);
+        let rules = own.retention.insert(Vec::new());
+        if !upstream.migrates && !upstream.is_ending && upstream.trouble.is_none() {
+            let ms = upstream.keep_ms;
+            rules.extend(TagPattern::parse("*").map(|tags| RetentionRule::Expire {
+                tags,
+                after: RetentionAge::Unused,
+                ms,
+            }));
+            rules.push(RetentionRule::Untagged { ms });
+            own.restore_ms = Some(0);
+        }
+        self.with(&upstream.prefix, &own)
+    }
 }
 
 /// Returns the effective settings of a repository. Reads only the prefixes that cover it, in one batch.
@@ -106,7 +137,7 @@ pub fn effective(view: &dyn View, name: &RepoName) -> Result<Lifecycle, ViewErro
             found.push((prefix, decode(Family::Repos, key, &value)?));
         }
     }
-    Ok(Lifecycles(found).of(name))
+    Ok(upstream_of(view, name)?.iter().fold(Lifecycles(found), Lifecycles::with_upstream).of(name))
 }
 
 #[cfg(test)]

@@ -62,6 +62,8 @@ pub enum Outcome {
     Refused(Refusal),
     /// The command changes leased tags, and has not been applied yet; see [`crate::lease`].
     IntentOpened(WriteIntent),
+    /// The changed row has this revision now.
+    Revised(u64),
 }
 
 /// Reason why a command was refused.
@@ -210,6 +212,9 @@ pub enum Refusal {
     /// A repository has the maximum number of write intents.
     #[error("too many changes of leased tags are in progress")]
     TooManyIntents,
+    /// A change conflicts with the upstreams.
+    #[error("{0}")]
+    Upstream(String),
 }
 
 /// Reason why a change of a member was refused.

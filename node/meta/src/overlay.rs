@@ -219,6 +219,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::Membership(_)
         | Command::Join(_)
         | Command::Keyring(_)
+        | Command::Upstream { .. }
         | Command::WithIntent { .. }
         | Command::RemoveAbandonedIntents => {}
         Command::MountBlob { repo, from, digest, .. } => {
@@ -226,7 +227,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
             keys.push((Family::Repos, key::repo(from)));
             keys.push((Family::Blobs, key::blob(digest)));
         }
-        Command::PutManifest(put) => {
+        Command::PutManifest(put) | Command::PutFetched(put) => {
             keys.push((Family::Repos, key::repo(&put.repo)));
             keys.extend(put.children.iter().map(|child| (Family::Blobs, key::blob(&child.digest))));
         }

@@ -86,6 +86,8 @@ error_codes! {
     TrustUnfit = "TRUST_UNFIT",
     /// The selected user, robot, group, grant or provider does not exist, or the cluster refuses to change it.
     AccessUnfit = "ACCESS_UNFIT",
+    /// The selected upstream does not exist, or the cluster refuses to change it.
+    UpstreamUnfit = "UPSTREAM_UNFIT",
     /// The condition of the request does not hold.
     PreconditionFailed = "PRECONDITION_FAILED",
     /// The disk has no space for the upload.

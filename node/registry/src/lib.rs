@@ -13,6 +13,7 @@
 //! - `deletion`: deletions, the trash, the garbage collection, retention and quotas.
 //! - `content`: pulls, uploads, pushes and lists.
 //! - `cluster`: members, status and recovery.
+//! - `upstreams`: caches of other registries, and migrations.
 //! - `catalog`, in this crate: search, folders of repositories, pages of tags, and the parts of an image.
 
 mod catalog;
@@ -40,7 +41,7 @@ pub use portolan_registry_base::config::RegistryConfig;
 pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
 pub use portolan_registry_base::error::{
     AccessChangeError, BodyError, CredentialError, DeletionError, LeaderChangeError, MemberChangeError,
-    MemberObjection, PendingBlob, PolicyError, RegistryError, TokenRequestError, TrustChangeError,
+    MemberObjection, PendingBlob, PolicyError, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
 };
 pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, ImageReport, Images};
 pub use portolan_registry_base::layers::LowerLayers;
@@ -93,5 +94,9 @@ pub use portolan_registry_deletion::gc::{
 pub use portolan_registry_deletion::lifecycle::{
     ImportedRules, LifecycleAdmin, LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, PullTimes,
     RepoUsage, RetentionReport, TagRetention, UsageReport, UsageReports, import_rules, parse_rule, rule_text,
+};
+pub use portolan_registry_upstreams::{
+    ImportFailure, ImportReport, ImportRequest, Upstream, UpstreamReport, UpstreamSettings, UpstreamState, Upstreams,
+    UpstreamsReport,
 };
 pub use registry::Registry;

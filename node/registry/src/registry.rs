@@ -31,6 +31,7 @@ use portolan_registry_content::uploads::Uploads;
 use portolan_registry_deletion::delete::Deletions;
 use portolan_registry_deletion::gc::{GarbageCollection, ImageHolds};
 use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageReports};
+use portolan_registry_upstreams::{UpstreamServices, Upstreams};
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,8 @@ pub struct Registry {
     pub uploads: Arc<Uploads>,
     /// Pushes of manifests.
     pub pushes: Pushes,
+    /// Caches of other registries, and migrations.
+    pub upstreams: Arc<Upstreams>,
     /// Deletions of tags, manifests and blobs.
     pub deletions: Deletions,
     /// The garbage collection, the trash and purges.
@@ -117,42 +120,34 @@ impl Registry {
         telemetry::describe();
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let (leaving, workers) = (stop.child_token(), WorkerSet::new(&stop));
-        let LowerLayers { consensus, replication, .. } = &layers;
-        let StateServices { reader, long_reads, regional, writer, fence, intents } =
-            StateServices::start(&config, &layers, &tasks, &workers);
+        let (consensus, state) = (&layers.consensus, StateServices::start(&config, &layers, &tasks, &workers));
+        let StateServices { reader, long_reads, regional, writer, fence, intents } = state.clone();
         let audit = AuditTrail::new(&config.audit, &access, &layers, &writer);
         let credentials = CredentialStore::start(&layers, &access.data_dir, (&reader, &writer), &workers);
         let people = People::new(&layers, &reader, &writer, &credentials);
         let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
-
-        let pulls = Arc::new(Pulls::new((&reader, &regional), replication, &config));
-        let upload_tasks = RequestTasks::new(tasks.clone(), stop.clone());
-        let usage = UsageReports::new(&reader, &long_reads);
-        let admission = WriteAdmission::new(&usage);
-        let uploads = Uploads::open(&config, &layers, &pulls, &writer, &upload_tasks, admission.clone());
+        let content = open_content(&config, &layers, state, (&tasks, &stop), &credentials);
+        let UpstreamServices { admission, pulls, uploads, usage, pull_times, .. } = content.clone();
+        let upstreams = Upstreams::start(content, &workers);
         let traffic = Arc::default();
         let load = LoadMeter::new(&layers, &traffic, &uploads);
         let readiness = ReadinessCheck::new(&layers, &reader, config.reads.clone(), &leaving);
         let departures = DepartureTracker::new(Arc::clone(consensus));
         let maintenance = NodeMaintenance::new(Arc::clone(consensus));
         let watched = (&departures, &maintenance, &audit);
-        let probes = vec![
-            FailureProbe::new("users_missing", &people, People::missing_users),
-            FailureProbe::new("credentials_unreadable", &credentials, CredentialStore::failure),
-            FailureProbe::new("intents_expiring", &intents, IntentWaits::failure),
-        ];
+        let probes = failure_probes(&people, &credentials, &intents, &upstreams);
         let reports =
             Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, probes));
         ManifestMaintenance::new(Arc::clone(consensus), writer.clone(), config.uploads.sweep_interval_ms)
             .start(&workers);
         let gc = GarbageCollection::new(&layers, (&reader, &long_reads), (&writer, &fence), &config, &leaving);
-        let pull_times = PullTimes::new(consensus, &writer);
         workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
         let trust = TrustAdmin::new(consensus, &reader, &writer);
         Arc::new(Self {
             catalog: ImageCatalog::new(&reader, &long_reads, &pulls),
             pulls,
             uploads,
+            upstreams,
             pushes: Pushes::new(&config, &layers, &reader, &writer, admission),
             deletions: Deletions::new(Arc::clone(&reader), writer.clone(), fence.clone(), &config),
             gc,
@@ -209,6 +204,7 @@ impl Registry {
         ChangeFence::answer(&self.layers.consensus, &mut handlers);
         self.regional.answer(&mut handlers);
         self.credentials.answer(&mut handlers);
+        self.upstreams.answer(&mut handlers);
         handlers
     }
 
@@ -287,4 +283,36 @@ impl Registry {
         self.tasks.close();
         self.tasks.wait().await;
     }
+}
+
+/// Creates the services of blobs and manifests, which clients and upstreams share.
+fn open_content(
+    config: &RegistryConfig,
+    layers: &LowerLayers,
+    state: StateServices,
+    (tasks, stop): (&TaskTracker, &CancellationToken),
+    credentials: &Arc<CredentialStore>,
+) -> UpstreamServices {
+    let tasks = RequestTasks::new(tasks.clone(), stop.clone());
+    let pulls = Arc::new(Pulls::new((&state.reader, &state.regional), &layers.replication, config));
+    let usage = UsageReports::new(&state.reader, &state.long_reads);
+    let admission = WriteAdmission::new(&state.reader, &usage);
+    let uploads = Uploads::open(config, layers, &pulls, &state.writer, &tasks, admission.clone());
+    let pull_times = PullTimes::new(&layers.consensus, &state.writer);
+    let (config, layers, credentials) = (config.clone(), layers.clone(), Arc::clone(credentials));
+    UpstreamServices { config, layers, state, tasks, credentials, admission, pulls, uploads, usage, pull_times }
+}
+
+fn failure_probes(
+    people: &Arc<People>,
+    credentials: &Arc<CredentialStore>,
+    intents: &Arc<IntentWaits>,
+    upstreams: &Arc<Upstreams>,
+) -> Vec<FailureProbe> {
+    vec![
+        FailureProbe::new("users_missing", people, People::missing_users),
+        FailureProbe::new("credentials_unreadable", credentials, CredentialStore::failure),
+        FailureProbe::new("intents_expiring", intents, IntentWaits::failure),
+        FailureProbe::new("upstream_failing", upstreams, Upstreams::failure),
+    ]
 }

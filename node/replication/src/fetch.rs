@@ -1,5 +1,6 @@
 //! The transfers of this node: at most one per digest, however many readers it has.
 
+use crate::arrival::ArrivingBlobs;
 use crate::cache::BlobCache;
 use crate::chunk_sums::ChunkSumsLookup;
 use crate::config::ReplicationConfig;
@@ -75,6 +76,7 @@ pub(crate) struct Fetches {
     cache: Option<Arc<BlobCache>>,
     tasks: TaskTracker,
     stop: CancellationToken,
+    pub(crate) arriving: Arc<ArrivingBlobs>,
 }
 
 impl Fetches {
@@ -90,6 +92,7 @@ impl Fetches {
         let filler = PartFiller::new(config, Arc::clone(&sources), tables, tasks.clone());
         Arc::new(Self {
             running: Mutex::default(),
+            arriving: Arc::default(),
             freed: Notify::new(),
             max_fetches: config.max_fetches,
             max_restarts: config.max_restarts,
@@ -280,6 +283,11 @@ impl Fetches {
 
     /// Fetches a blob. An edge node reserves the space in its cache before, and adds the file to the cache afterwards.
     async fn transfer(&self, fetch: &Fetch) -> TransferOutcome {
+        if self.arriving.wait(&fetch.digest).await
+            && matches!(self.holders.local_copies(&fetch.digest), Ok(Some(copies)) if !copies.own.is_empty())
+        {
+            return TransferOutcome::Redundant;
+        }
         let reservation = match &self.cache {
             None => None,
             Some(cache) => match cache.reserve(fetch.size).await {

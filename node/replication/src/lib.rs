@@ -38,6 +38,7 @@
 //! - [`replication`]: the handle that owns all of this.
 
 mod adopt;
+mod arrival;
 mod balance;
 mod bandwidth;
 mod batch;
@@ -93,6 +94,7 @@ mod unneeded;
 mod unrecorded;
 mod worker;
 
+pub use arrival::{ArrivingBlob, ArrivingBlobs};
 pub use body::{BlobSource, DirectContent, OpenedBlob};
 pub use config::ReplicationConfig;
 pub use error::{BlobOpenError, BlobReadError, DurabilityError};

@@ -90,6 +90,6 @@ pub(crate) async fn blocking<T: Send + 'static>(
     }
 }
 
-fn part_id(digest: &Digest) -> String {
+pub(crate) fn part_id(digest: &Digest) -> String {
     format!("{}-{}", digest.algorithm(), digest.hex())
 }

@@ -1,5 +1,6 @@
 //! The handle for the crates above, which owns all tasks of this one.
 
+use crate::arrival::ArrivingBlobs;
 use crate::bandwidth::BandwidthLimiter;
 use crate::batch::BatchFetcher;
 use crate::body::OpenedBlob;
@@ -354,5 +355,11 @@ impl Replication {
     /// Records that a client pulls a blob, which keeps a surplus copy on this node.
     pub fn note_pull(&self, digest: &Digest) {
         self.inventory.pulled.note(digest);
+    }
+
+    /// The blobs that arrive from outside the cluster.
+    #[must_use]
+    pub fn arriving(&self) -> &Arc<ArrivingBlobs> {
+        &self.fetches.arriving
     }
 }

@@ -127,6 +127,9 @@ impl BlobReadHandler {
 
     /// Opens the blob if the state records a copy on this node, or if this node may fetch it for the peer.
     async fn recorded(&self, read: &ReadBlobCall) -> Result<Option<OpenedBlob>, PeerError> {
+        if let Some(arriving) = self.fetches.arriving.open(&read.digest, read.offset) {
+            return Ok(Some(arriving));
+        }
         let copies = self.holders.local_copies(&read.digest).map_err(|error| PeerError::Remote(error.to_string()))?;
         let Some(copies) = copies else { return Ok(None) };
         let range = range_of(read, copies.size)?;

@@ -3,6 +3,7 @@
 use super::parameter::ApiParameter;
 use super::subject::SubjectScope;
 use crate::query::encode;
+use crate::request_body::SMALL_BODY_BYTES;
 use http::Method;
 use portolan_auth::{AdminAudit, Need};
 use portolan_registry::Role;
@@ -68,6 +69,8 @@ pub struct AdminRoute {
     pub summary: &'static str,
     pub parameters: &'static [ApiParameter],
     pub body: Option<&'static str>,
+    /// Maximum size of the request body.
+    pub body_bytes: usize,
     pub replies: &'static [(u16, &'static str)],
     pub refusals: &'static [ApiRefusal],
 }
@@ -88,6 +91,7 @@ impl AdminRoute {
             summary: "",
             parameters: &[],
             body: None,
+            body_bytes: SMALL_BODY_BYTES,
             replies: &[],
             refusals: &[],
         }
@@ -105,6 +109,10 @@ impl AdminRoute {
     /// The request has a JSON body, whose schema gets this name.
     pub(crate) const fn accepts(self, schema: &'static str) -> Self {
         Self { body: Some(schema), ..self }
+    }
+
+    pub(crate) const fn up_to(self, body_bytes: usize) -> Self {
+        Self { body_bytes, ..self }
     }
 
     /// The statuses that come with the reply, and their descriptions.

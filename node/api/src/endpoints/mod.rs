@@ -27,6 +27,7 @@ pub mod scrub;
 mod shared;
 pub mod tokens;
 pub mod trust;
+pub mod upstreams;
 pub mod usage;
 
 use crate::endpoint::AnyEndpoint;
@@ -46,6 +47,7 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
     ("images", "Locations of images, including their child manifests, signatures and SBOMs.", &[images::ENDPOINTS]),
     ("catalog", "Search, folders of repositories, pages of tags, and the parts of an image.", &[catalog::ENDPOINTS]),
     ("tags", "History of tags.", &[history::ENDPOINTS]),
+    ("upstreams", "Caches of other registries, imports and migrations.", &[upstreams::ENDPOINTS]),
     ("bandwidth", "Bandwidth limits between regions.", &[bandwidth::ENDPOINTS]),
     ("rpo", "Data that the loss of a region would destroy now.", &[rpo::ENDPOINTS]),
     (

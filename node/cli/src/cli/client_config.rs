@@ -1,6 +1,6 @@
 //! Arguments of `portolan client-config`.
 
-use super::arguments::{ServerArgs, duration, region};
+use super::arguments::{ServerArgs, duration, region, repo_prefix};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,6 +30,9 @@ pub struct ClientConfigArgs {
     /// Address in the names of images [default: that of --server]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = registry)]
     pub(crate) name: Option<String>,
+    /// Pull the images of another registry through its cache, which needs `upstream set --mirror-of HOST`
+    #[arg(long, value_name = "HOST=PREFIX", value_parser = cache)]
+    pub(crate) mirror: Vec<(String, String)>,
     /// Also write the credentials of this command, so that the tool can pull private images
     #[arg(long)]
     pub(crate) with_login: bool,
@@ -82,6 +85,10 @@ fn interval(text: &str) -> Result<Duration, String> {
     if interval >= SHORTEST_INTERVAL { Ok(interval) } else { Err("expected at least 1s".to_owned()) }
 }
 
+fn cache(text: &str) -> Result<(String, String), String> {
+    let (host, prefix) = text.split_once('=').ok_or("expected HOST=PREFIX, such as docker.io=hub")?;
+    Ok((registry(host)?, repo_prefix(prefix)?.as_str().to_owned()))
+}
 #[cfg(test)]
 mod tests {
     use super::{interval, registry};

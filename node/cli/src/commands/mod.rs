@@ -41,5 +41,6 @@ pub mod token;
 pub mod top;
 pub mod trust;
 pub mod upgrade;
+pub mod upstream;
 pub mod usage;
 pub mod voters;

@@ -21,7 +21,7 @@ use crate::limits;
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::row::{AwaitedRow, Child, ChildKind, ManifestPlace, ManifestRow, PartialManifestRow, TrashRow};
-use crate::view::ViewError;
+use crate::view::{Row, ViewError};
 use portolan_oci::{Digest, RepoName};
 use std::collections::BTreeSet;
 
@@ -317,7 +317,23 @@ pub(super) fn add_awaited_edges(tx: &mut ApplyTransaction<'_>, repo: RepoId, dig
     }
     let size = query::blob(tx.view(), digest)?.map_or(0, |row| row.size);
     let child = Child { digest: *digest, size, kind: ChildKind::Blob };
-    for (key, value) in awaiting.iter().take(limits::AWAITED_AT_ONCE) {
+    end_waits(tx, repo, &child, &awaiting[..awaiting.len().min(limits::AWAITED_AT_ONCE)])
+}
+
+/// Adds the edges from the fetched indexes that await a manifest.
+pub(super) fn add_awaited_manifest(
+    tx: &mut ApplyTransaction<'_>,
+    repo: RepoId,
+    child: &Child,
+) -> Result<(), ViewError> {
+    let awaiting =
+        tx.view().scan(Family::Edges, &key::awaited_in(&child.digest, repo), None, limits::AWAITED_AT_ONCE)?;
+    end_waits(tx, repo, child, &awaiting)
+}
+
+fn end_waits(tx: &mut ApplyTransaction<'_>, repo: RepoId, child: &Child, awaiting: &[Row]) -> Result<(), ViewError> {
+    let (digest, prefix) = (&child.digest, key::awaited_in(&child.digest, repo));
+    for (key, value) in awaiting {
         let AwaitedRow { group } = decode(Family::Edges, key, value)?;
         let Some((parent, _)) = key::split_digest(&key[prefix.len()..]) else {
             return Err(corrupt(Family::Edges, key, "the key does not end in a digest"));
@@ -332,7 +348,7 @@ pub(super) fn add_awaited_edges(tx: &mut ApplyTransaction<'_>, repo: RepoId, dig
         } else {
             tx.put(Family::Manifests, list, &remaining);
         }
-        add_to_any(tx, &place, group, std::slice::from_ref(&child))?;
+        add_to_any(tx, &place, group, std::slice::from_ref(child))?;
     }
     Ok(())
 }

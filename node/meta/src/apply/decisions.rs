@@ -9,7 +9,7 @@ use crate::key;
 use crate::level::{DECISIONS, level};
 use crate::limits::DECISIONS_PER_DISMISSAL;
 use crate::outcome::Outcome;
-use crate::row::DecisionRow;
+use crate::row::{Decision, DecisionRow};
 use crate::view::{View, ViewError};
 
 /// Applies another command in the same transaction.
@@ -39,6 +39,9 @@ pub(super) fn record(tx: &mut ApplyTransaction<'_>, before: &dyn View, command: 
 }
 
 fn put(tx: &mut ApplyTransaction<'_>, row: &DecisionRow) -> Result<(), ViewError> {
+    if let Decision::Purge { repo, digest } = &row.decision {
+        tx.bar_from_upstream(repo, digest, true)?;
+    }
     tx.put(Family::Sys, row.decision.key(key::DECISIONS), row);
     let key = row.decision.key(key::UNDONE);
     if let Some(undone) = read(tx.view(), Family::Sys, &key)?

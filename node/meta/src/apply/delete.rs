@@ -91,6 +91,7 @@ pub(super) fn manifest(
         Some(deleted) => trash::trash_manifest(tx, &place, &row, deleted)?,
         None => remove(tx, &place, &row, grace_ms)?,
     }
+    tx.bar_from_upstream(name, digest, false)?;
     Ok(Outcome::ManifestDeleted { tags: u32::try_from(tags.len()).unwrap_or(u32::MAX) })
 }
 

@@ -48,9 +48,10 @@ mod tag;
 mod tests;
 mod trust;
 mod tx;
+mod upstream;
 
 use crate::command::{Command, Proposal};
-use crate::level::{GEO_READS, KEYRING};
+use crate::level::{GEO_READS, KEYRING, UPSTREAMS};
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -116,7 +117,9 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::SetBandwidth(row) => policy::set_bandwidth(tx, row),
         Command::MountBlob { repo, from, digest, pin_ms } => blob::mount(tx, repo, from, digest, *pin_ms),
         Command::PutManifestPart { repo, digest, part, bytes } => parts::put(tx, repo, digest, *part, bytes),
-        Command::PutManifest(put) => manifest::put(tx, put),
+        Command::PutManifest(put) => upstream::put_pushed(tx, put),
+        Command::PutFetched(put) => upstream::put_fetched(tx, put),
+        Command::Upstream { prefix, change } => level::from(tx, UPSTREAMS, |tx| upstream::change(tx, prefix, change)),
         Command::PutManifestChildren { repo, digest, group, children, absent } => {
             children::put_group(tx, repo, digest, *group, children, absent)
         }

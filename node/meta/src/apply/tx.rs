@@ -9,6 +9,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::overlay::Overlay;
 use crate::query;
 use crate::row::{LocationRow, ManifestPlace, ManifestUseRow, PinRow, RepoRow, StoreRow};
+use crate::upstream::{deleted_key, upstream_of};
 use crate::view::{View, ViewError, Writes};
 use portolan_oci::{Digest, RepoName};
 use serde::Serialize;
@@ -78,6 +79,30 @@ impl<'a> ApplyTransaction<'a> {
 
     pub(super) fn delete(&mut self, family: Family, key: Vec<u8>) {
         self.overlay.delete(family, key);
+    }
+
+    /// Deletes up to `limit` rows of `sys` whose keys have a prefix, and returns their number.
+    pub(super) fn delete_below(&mut self, prefix: &[u8], limit: usize) -> Result<usize, ViewError> {
+        let rows = self.view().scan(Family::Sys, prefix, None, limit)?;
+        for (key, _) in &rows {
+            self.delete(Family::Sys, key.to_vec());
+        }
+        Ok(rows.len())
+    }
+
+    /// Keeps an upstream from bringing a manifest back: after a purge, and after any deletion during a migration.
+    pub(super) fn bar_from_upstream(
+        &mut self,
+        name: &RepoName,
+        digest: &Digest,
+        is_purge: bool,
+    ) -> Result<(), ViewError> {
+        if let Some(row) = upstream_of(self.view(), name)?.filter(|row| is_purge || row.migrates)
+            && let Some(repo) = query::repo(self.view(), name)?
+        {
+            self.put(Family::Sys, deleted_key(repo.id, digest), &row.id);
+        }
+        Ok(())
     }
 
     pub(super) fn blob_changed(&mut self, digest: &Digest) {

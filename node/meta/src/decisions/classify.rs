@@ -64,6 +64,8 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         | Command::Unlinked { .. }
         | Command::PutManifestPart { .. }
         | Command::PutManifest(_)
+        | Command::PutFetched(_)
+        | Command::Upstream { .. }
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }
         | Command::RepairEdges { .. }

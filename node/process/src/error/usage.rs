@@ -92,6 +92,12 @@ pub enum UsageError {
     /// A purge needs a confirmation, and standard input is not a terminal.
     #[error("nobody can undo a purge; without a terminal, confirm it with --yes")]
     UnconfirmedPurge,
+    /// A change needs a confirmation, and standard input is not a terminal.
+    #[error("without a terminal, confirm this with --yes")]
+    NeedsYes,
+    /// `client-config --mirror` has no effect for the tool.
+    #[error("--mirror is for containerd and podman; docker needs registry-mirrors in its daemon.json")]
+    DockerMirror,
     /// A prefix of repository names is invalid.
     #[error("invalid prefix {prefix:?}: {reason}")]
     Prefix {

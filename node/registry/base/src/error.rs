@@ -7,6 +7,7 @@ mod members;
 mod settings;
 mod tokens;
 mod trust;
+mod upstream;
 
 use portolan_auth::AccessDenied;
 use portolan_consensus::{IneligibleReason, UpgradeError};
@@ -30,6 +31,7 @@ pub(crate) use settings::MAX_BYTES_PER_SECOND;
 pub use settings::{PolicyError, shown_prefix};
 pub use tokens::TokenRequestError;
 pub use trust::TrustChangeError;
+pub use upstream::UpstreamError;
 
 /// The body of a request ended early.
 #[derive(Debug, thiserror::Error)]
@@ -173,6 +175,9 @@ pub enum RegistryError {
     /// A credential cannot be stored or used.
     #[error(transparent)]
     Credential(#[from] CredentialError),
+    /// A fetch from another registry failed, or a change of an upstream.
+    #[error(transparent)]
+    Upstream(#[from] UpstreamError),
     /// The committed level lacks a feature, which is named in the plural.
     #[error("{0} require a finished upgrade; upgrade all nodes, then run `portolan cluster upgrade finish`")]
     LevelTooLow(&'static str),
@@ -404,6 +409,16 @@ impl From<StoreError> for RegistryError {
         match error {
             StoreError::Full { .. } => Self::StorageFull,
             other => Self::Store(Box::new(other)),
+        }
+    }
+}
+
+impl From<RegistryError> for UpstreamError {
+    fn from(error: RegistryError) -> Self {
+        match error {
+            RegistryError::Upstream(error) => error,
+            RegistryError::Deletion(error @ DeletionError::QuotaFull { .. }) => Self::Denied(error.to_string()),
+            other => Self::failed(other),
         }
     }
 }

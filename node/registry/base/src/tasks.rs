@@ -62,4 +62,9 @@ impl RequestTasks {
     pub const fn stop(&self) -> &CancellationToken {
         &self.stop
     }
+
+    /// Starts a task that the stop of the node cancels at any point.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.tracker.spawn(self.stop.clone().run_until_cancelled_owned(work));
+    }
 }

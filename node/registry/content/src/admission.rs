@@ -1,8 +1,10 @@
 //! The one check before each write of content, at the node that took the request. Rules that must survive a race, such
 //! as immutable tags, belong to the apply instead. A restore from the trash only undoes a deletion, and is not checked.
 
+use portolan_meta::upstream::upstream_of;
 use portolan_oci::RepoName;
-use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::state::StateReader;
 use portolan_registry_deletion::lifecycle::UsageReports;
 use std::sync::Arc;
 
@@ -13,11 +15,13 @@ pub enum WriteOrigin {
     Client,
     /// The return of a tag to an earlier manifest.
     Rollback,
+    /// A cache or a migration fetches from another registry.
+    Upstream,
 }
 
 /// The content of a write.
 #[derive(Clone, Copy)]
-pub(crate) enum WriteKind {
+pub enum WriteKind {
     Upload,
     Mount,
     Manifest,
@@ -27,23 +31,29 @@ pub(crate) enum WriteKind {
 #[derive(Clone)]
 pub struct WriteAdmission {
     usage: Arc<UsageReports>,
+    reader: Arc<StateReader>,
 }
 
 impl WriteAdmission {
     #[must_use]
-    pub fn new(usage: &Arc<UsageReports>) -> Self {
-        Self { usage: Arc::clone(usage) }
+    pub fn new(reader: &Arc<StateReader>, usage: &Arc<UsageReports>) -> Self {
+        Self { usage: Arc::clone(usage), reader: Arc::clone(reader) }
     }
 
     /// The match has no wildcard, so that a new origin or kind does not compile without a decision.
-    pub(crate) async fn admit(
-        &self,
-        origin: WriteOrigin,
-        kind: WriteKind,
-        repo: &RepoName,
-    ) -> Result<(), RegistryError> {
+    pub async fn admit(&self, origin: WriteOrigin, kind: WriteKind, repo: &RepoName) -> Result<(), RegistryError> {
+        if origin != WriteOrigin::Upstream
+            && self.reader.local().read(|view| upstream_of(view, repo))?.is_some_and(|row| !row.migrates)
+        {
+            return Err(UpstreamError::Denied(format!(
+                "{repo} is a cache of another registry; push to another repository"
+            ))
+            .into());
+        }
         match (origin, kind) {
-            (WriteOrigin::Client, WriteKind::Upload) => self.usage.admit_upload(repo).await,
+            (WriteOrigin::Client, WriteKind::Upload) | (WriteOrigin::Upstream, _) => {
+                self.usage.admit_upload(repo).await
+            }
             // These store no new blobs, and a full quota must not prevent a rollback.
             (WriteOrigin::Client, WriteKind::Mount | WriteKind::Manifest)
             | (WriteOrigin::Rollback, WriteKind::Upload | WriteKind::Mount | WriteKind::Manifest) => Ok(()),

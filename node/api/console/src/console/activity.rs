@@ -12,9 +12,10 @@ use super::times::{duration, exact, time};
 use axum::Router;
 use maud::{Markup, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
+use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
-    ClusterReport, GcReport, IssueReport, NodeReport, OpenEnum, OperationKind, OperationReport, rfc3339,
+    ClusterReport, GcReport, IssueReport, NodeReport, OpenEnum, OperationKind, OperationReport, UpstreamReport, rfc3339,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,11 +51,13 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         Ok(report) => garbage_collection(report, now_ms, interval_ms),
         Err(refusal) => notice(Tone::Warning, &reasons(refusal)),
     };
+    let sources = call.api.call(&LIST_UPSTREAMS, &[], &()).await?.upstreams;
     let copied_in = call.copy_queues.time_left(&cluster.nodes);
     let content = html! {
         (live("operations", &section("In progress", &operations(&cluster.operations, now_ms, is_cut_off))))
         (live("issues", &section("Warnings and notices", &issues(&cluster.issues, is_cut_off))))
         (live("queues", &section("Queues of the nodes", &queues(&cluster.nodes, &copied_in, now_ms))))
+        @if !sources.is_empty() { (live("upstreams", &section("Upstreams", &upstreams(&sources, now_ms)))) }
         (live("collection", &section("Garbage collection", &collection)))
     };
     Ok(ConsolePage::new("Activity", content).into())
@@ -91,6 +94,24 @@ fn operations(operations: &[OperationReport], now_ms: u64, is_cut_off: bool) -> 
         (table("Changes in progress", &["Change", "Progress", "Ends", "Command"], &rows))
         (rest(operations.len(), "portolan cluster status"))
     }
+}
+
+fn upstreams(upstreams: &[UpstreamReport], now_ms: u64) -> Markup {
+    let row = |upstream: &UpstreamReport| {
+        let import = upstream.import.as_ref();
+        vec![
+            html! { @if upstream.prefix.is_empty() { "all repositories" } @else { (upstream.prefix) } },
+            html! { @if upstream.migrate { "migration from " } @else { "cache of " } (upstream.url) },
+            html! { @if let Some(error) = &upstream.error { (mark(Tone::Warning, error)) } @else { "ok" } },
+            html! { (import.map_or_else(|| "–".to_owned(), ToString::to_string)) },
+            import.map_or_else(|| html! { "–" }, |import| end(import.ends_at.as_deref(), now_ms)),
+        ]
+    };
+    table(
+        "Upstreams",
+        &["Prefix", "Registry", "State", "Import", "Ends"],
+        &upstreams.iter().map(row).collect::<Vec<_>>(),
+    )
 }
 
 /// The time at which something ends.

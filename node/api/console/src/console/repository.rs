@@ -82,8 +82,11 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         }
         None => html! {},
     };
+    let repo = query.name.parse().ok().filter(|_| tags.is_some());
+    let source = repo.and_then(|repo| Some(call.registry.upstreams.of(&repo).ok()??.source_of(&repo)));
     let content = html! {
         (path(query.name, None))
+        @if let Some(source) = source { p { "Upstream: " code { (source) } } }
         @if tags.is_some() { (views(query.name, REPOS)) }
         (list)
         @if let Some(folders) = folders { (folder_list(query.name, folders, tags.is_some())) }

@@ -1,7 +1,7 @@
 //! `hosts.toml` of containerd, which docker reads as well.
 
 use super::files::{ToolConfig, ToolFile};
-use super::mirrors::ClientRegistry;
+use super::mirrors::{ClientRegistry, RegistryAddress};
 use std::fmt::Write;
 
 const NOTE: &str =
@@ -9,34 +9,52 @@ const NOTE: &str =
 
 /// Without the time limit, each object of a pull waits 30 s for a node that has dropped off the network.
 const HOST: &str = "capabilities = [\"pull\", \"resolve\", \"push\"]\ndial_timeout = \"2s\"\n";
+const MIRROR: &str = "capabilities = [\"pull\", \"resolve\"]\ndial_timeout = \"2s\"\n";
 
 /// The files of containerd.
 pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
-    ToolConfig { note: NOTE, files: files(registry, "containerd") }
+    let mut files = files(registry, "containerd");
+    // Without `server`, containerd turns to the other registry if no node answers.
+    for (host, _) in &registry.caches {
+        let text = format!("# Written by `portolan client-config`.\n{}", host_entries(registry, MIRROR));
+        files.extend(folder_with(registry, &format!("containerd/certs.d/{host}"), text));
+    }
+    ToolConfig { note: NOTE, files }
 }
 
 /// The files of a tool that reads `hosts.toml`.
 pub(super) fn files(registry: &ClientRegistry, tool: &str) -> Vec<ToolFile> {
-    let folder = format!("{tool}/certs.d/{}", registry.name.host);
+    folder_with(registry, &format!("{tool}/certs.d/{}", registry.name.host), hosts(registry))
+}
+
+fn folder_with(registry: &ClientRegistry, folder: &str, hosts: String) -> Vec<ToolFile> {
     // `hosts.toml` refers to this file, so it comes first.
     let has_tls = registry.sources().iter().chain([&registry.name]).any(|address| address.is_secure);
     let ca = registry.ca.clone().filter(|_| has_tls);
     let ca = ca.map(|ca| ToolFile::new(format!("{folder}/ca.crt"), ca, false));
-    let hosts = ToolFile::new(format!("{folder}/hosts.toml"), hosts(registry), registry.login.is_some());
+    let hosts = ToolFile::new(format!("{folder}/hosts.toml"), hosts, registry.login.is_some());
     ca.into_iter().chain([hosts]).collect()
 }
 
 /// The addresses in the order of the attempts. The registry itself is the last one.
 fn hosts(registry: &ClientRegistry) -> String {
-    let ca_setting = |address| registry.ca_for(address).map_or("", |_| "ca = \"ca.crt\"\n");
-    let mut text = format!(
+    let text = format!(
         "# Written by `portolan client-config`.\nserver = \"{}\"\n{}",
         registry.name.url(),
-        ca_setting(&registry.name)
+        ca_setting(registry, &registry.name)
     );
+    text + &host_entries(registry, HOST)
+}
+
+fn ca_setting(registry: &ClientRegistry, address: &RegistryAddress) -> &'static str {
+    registry.ca_for(address).map_or("", |_| "ca = \"ca.crt\"\n")
+}
+
+fn host_entries(registry: &ClientRegistry, settings: &str) -> String {
+    let mut text = String::new();
     for address in registry.sources() {
-        let (url, ca) = (address.url(), ca_setting(address));
-        let _ = write!(text, "\n[host.\"{url}\"]\n{HOST}{ca}");
+        let (url, ca) = (address.url(), ca_setting(registry, address));
+        let _ = write!(text, "\n[host.\"{url}\"]\n{settings}{ca}");
         if let Some(login) = &registry.login {
             let _ = write!(text, "\n[host.\"{url}\".header]\nAuthorization = \"{login}\"\n");
         }

@@ -35,6 +35,13 @@ fn registries(registry: &ClientRegistry) -> String {
     for mirror in &registry.mirrors {
         let _ = write!(text, "\n[[registry.mirror]]\n{}", entry(mirror));
     }
+    for (host, prefix) in &registry.caches {
+        let _ = write!(text, "\n[[registry]]\nlocation = \"{host}\"\n");
+        for source in registry.sources() {
+            let host = format!("{}/{prefix}", source.host).trim_end_matches('/').to_owned();
+            let _ = write!(text, "\n[[registry.mirror]]\n{}", entry(&RegistryAddress { host, ..*source }));
+        }
+    }
     text
 }
 

@@ -43,7 +43,7 @@ spec:
         - --region=<region>
         - --name=<name>
         - --output=/host/etc/containerd/certs.d
-        - --every=5m
+        - --every=5m<caches>
         env:
         - name: PORTOLAN_SERVER
           value: <server>
@@ -113,8 +113,11 @@ fn daemon_set(registry: &ClientRegistry, machines: &RegionMachines<'_>, image: &
     let ca = |text| if registry.ca.is_some() { text } else { "" };
     let login = if registry.login.is_some() { LOGIN_VARIABLES } else { "" };
     let settings = format!("{}{login}", ca(CA_VARIABLE));
+    let caches: Vec<String> =
+        registry.caches.iter().map(|(host, prefix)| format!("\n        - --mirror={host}={prefix}")).collect();
     let replacements = [
         ("<settings>", settings.as_str()),
+        ("<caches>", &caches.concat()),
         ("<mounts>", ca(CA_MOUNT)),
         ("<volumes>", ca(CA_VOLUME)),
         ("<region>", machines.region),

@@ -50,6 +50,8 @@ pub(super) struct ClientRegistry {
     pub(super) ca: Option<String>,
     /// `Authorization` header for the pulls.
     pub(super) login: Option<String>,
+    /// Other registries, each with the prefix that caches it.
+    pub(super) caches: Vec<(String, String)>,
 }
 
 impl ClientRegistry {

@@ -33,6 +33,9 @@ use std::time::Duration;
 /// # Errors
 /// Fails if the arguments are invalid, the CA cannot be read, no node answers, or a file cannot be written.
 pub async fn run(args: &ClientConfigArgs) -> Result<(), CommandError> {
+    if args.tool == ContainerTool::Docker && !args.mirror.is_empty() {
+        return Err(CommandError::Usage(UsageError::DockerMirror));
+    }
     let mut source = RegistrySource::new(args)?;
     if args.tool == ContainerTool::Kubernetes {
         return source.print_for_kubernetes().await;
@@ -127,7 +130,7 @@ impl<'a> RegistrySource<'a> {
         let is_secure = mirrors.first().map_or(self.name.is_secure, |nearest| nearest.is_secure);
         let name = RegistryAddress { is_secure, host: self.name.host.clone() };
         let ca = self.ca.map(read_authorities).transpose()?;
-        Ok(ClientRegistry { name, mirrors, ca, login: self.login.clone() })
+        Ok(ClientRegistry { name, mirrors, ca, login: self.login.clone(), caches: self.args.mirror.clone() })
     }
 
     /// Updates the files for ever. While no node answers, they stay as they are.

@@ -10,6 +10,7 @@ fn address(is_secure: bool, host: &str) -> RegistryAddress {
 /// A registry with two regions, HTTPS and a login.
 fn registry() -> ClientRegistry {
     ClientRegistry {
+        caches: Vec::new(),
         name: address(true, "registry.example"),
         mirrors: vec![address(true, "10.0.1.10:5000"), address(true, "10.0.2.10")],
         ca: Some(CA.to_owned()),
@@ -54,7 +55,8 @@ Authorization = "Basic Y2k6czNjcmV0"
 
 #[test]
 fn a_registry_without_mirrors_is_its_own_source() {
-    let plain = ClientRegistry { name: address(false, "eu1:5000"), mirrors: Vec::new(), ca: None, login: None };
+    let plain =
+        ClientRegistry { name: address(false, "eu1:5000"), mirrors: Vec::new(), ca: None, login: None, ..registry() };
     let hosts = "# Written by `portolan client-config`.\nserver = \"http://eu1:5000\"\n\n\
                  [host.\"http://eu1:5000\"]\ncapabilities = [\"pull\", \"resolve\", \"push\"]\n\
                  dial_timeout = \"2s\"\n";

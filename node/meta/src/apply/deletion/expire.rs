@@ -121,7 +121,8 @@ fn unmoved_tags(tx: &ApplyTransaction<'_>, place: &ManifestPlace, tags: &[(Tag, 
             Some(image) => stored_manifest(tx.view(), &ManifestPlace { digest: image, ..*place })?.is_some(),
             None => false,
         };
-        if is_unmoved && !is_attached {
+        // A cache may have the last copy of a tag that is gone.
+        if is_unmoved && !is_attached && !crate::upstream::is_gone(tx.view(), place.repo, tag, *revision)? {
             unmoved.push(tag.clone());
         }
     }

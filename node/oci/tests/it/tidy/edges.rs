@@ -108,12 +108,19 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-deletion",
         "registry-content",
     ]),
+    imports("node/registry/upstreams", "portolan-registry-upstreams", BELOW_REGISTRY).and(&[
+        "https",
+        "registry-base",
+        "registry-deletion",
+        "registry-content",
+    ]),
     imports("node/registry", "portolan-registry", BELOW_REGISTRY).and(&[
         "registry-base",
         "registry-access",
         "registry-deletion",
         "registry-content",
         "registry-cluster",
+        "registry-upstreams",
     ]),
     imports(
         "node/testing",

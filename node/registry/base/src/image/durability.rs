@@ -6,7 +6,8 @@ use portolan_meta::placement::{self, Topology};
 use portolan_meta::policies;
 use portolan_meta::policy::Policy;
 use portolan_meta::query;
-use portolan_meta::row::BlobState;
+use portolan_meta::row::{BlobState, ChildKind};
+use portolan_meta::upstream::{missing_children, upstream_of};
 use portolan_meta::view::View;
 use portolan_oci::{Digest, RepoName};
 use portolan_replication::ObservedStates;
@@ -84,6 +85,7 @@ impl ImageState {
                 durable: placement::durability(view, &topology, &digest)?,
             });
         }
+        blobs.extend(awaited_blobs(view, repo, &contents.manifests)?);
         let regions = needed.into_iter().map(|(name, copies, needed)| region(name, copies, needed, &blobs)).collect();
         Ok(Some(Self { manifests: contents.manifests.len() as u64, blobs, regions }))
     }
@@ -168,6 +170,20 @@ fn region(name: String, copies: u32, needed: u32, blobs: &[ImageBlob]) -> Region
     state
 }
 
+/// The blobs of these manifests that have yet to arrive from an upstream.
+fn awaited_blobs(view: &dyn View, repo: &RepoName, manifests: &[Digest]) -> Result<Vec<ImageBlob>, RegistryError> {
+    let Some(upstream) = upstream_of(view, repo)? else { return Ok(Vec::new()) };
+    let mut sizes = BTreeMap::new();
+    for manifest in manifests {
+        let missing = missing_children(view, &upstream.prefix, repo, manifest)?.into_iter();
+        sizes.extend(missing.filter(|child| child.kind == ChildKind::Blob).map(|blob| (blob.digest, blob.size)));
+    }
+    // A foreign manifest can state any size, and the report adds them up.
+    Ok(sizes
+        .into_iter()
+        .map(|(digest, size)| ImageBlob { digest, size: size.min(1 << 40), lost: false, durable: BTreeMap::new() })
+        .collect())
+}
 #[cfg(test)]
 mod tests {
     use super::{ImageBlob, region};

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use portolan_consensus::{BootInstant, Consensus, Freshness, ReadBarrierError, StateView};
 use portolan_meta::lease;
 use portolan_meta::level::level;
+use portolan_meta::placement::Topology;
 use portolan_meta::policies;
 use portolan_meta::policy::{BlobChecks, PartitionContract, Policy, TagReads};
 use portolan_meta::query;
@@ -197,7 +198,7 @@ impl StateReader {
     fn stale(&self, view: &StateView) -> Result<Staleness, RegistryError> {
         let age = self.age(view)?;
         telemetry::stale_answers().increment(1);
-        Ok(Staleness { age })
+        Ok(Staleness { age, cause: "the cluster's leader cannot be reached" })
     }
 
     /// Reads from a repository with the freshness that its policy requires. `lookup` returns `None` if a view lacks the
@@ -297,5 +298,14 @@ impl StateReader {
     pub async fn at_level(&self, required: u32, feature: &'static str) -> Result<StateView, RegistryError> {
         let state = self.linearizable().await?;
         if state.read(level)? < required { Err(RegistryError::LevelTooLow(feature)) } else { Ok(state) }
+    }
+
+    /// Checks that each of these regions has a node that stores blobs.
+    pub fn check_regions(&self, regions: &[String]) -> Result<(), RegistryError> {
+        let known: Vec<String> = self.local().read(Topology::read)?.all_regions().map(str::to_owned).collect();
+        regions
+            .iter()
+            .find(|region| !known.contains(region))
+            .map_or(Ok(()), |region| Err(RegistryError::RegionUnknown { region: region.clone(), known: known.clone() }))
     }
 }

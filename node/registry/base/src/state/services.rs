@@ -14,6 +14,7 @@ use std::sync::Arc;
 use tokio_util::task::TaskTracker;
 
 /// Each use case takes those that it needs.
+#[derive(Clone)]
 pub struct StateServices {
     pub reader: Arc<StateReader>,
     pub long_reads: Arc<LongReads>,

@@ -5,11 +5,13 @@ use portolan_consensus::BootInstant;
 use portolan_meta::lease::LEASE;
 use std::time::Duration;
 
-/// Marks a response that no leader confirmed.
+/// Marks a response that may be out of date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Staleness {
     /// Maximum age of the state behind the response.
     pub age: Duration,
+    /// Why nobody has confirmed it.
+    pub cause: &'static str,
 }
 
 #[derive(Default)]

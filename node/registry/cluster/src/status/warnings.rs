@@ -196,6 +196,8 @@ pub enum Warning {
     },
     /// A directory does not find most of its users. The text names both.
     UsersMissing(String),
+    /// An upstream has failed for 15 minutes, or its import has failures.
+    UpstreamFailing(String),
     /// These nodes are up, but do not confirm write intents in time.
     IntentsExpiring(String),
     /// No node that answers has the keys of these credentials.
@@ -369,6 +371,7 @@ kinds! {
     WorkerFailing "worker_failing" Critical,
     CertificateEnds "certificate_ends" Warning,
     UsersMissing "users_missing" Warning,
+    UpstreamFailing "upstream_failing" Warning,
     IntentsExpiring "intents_expiring" Warning,
     CredentialsUnreadable "credentials_unreadable" Warning,
     SecretsEnd "secrets_end" Warning,
@@ -432,6 +435,7 @@ impl Warning {
             | Self::BlobsUnreachable(_)
             | Self::SecretsEnd(_)
             | Self::UsersMissing(_)
+            | Self::UpstreamFailing(_)
             | Self::IntentsExpiring(_)
             | Self::CredentialsUnreadable(_)
             | Self::OneMoreFailure { .. }

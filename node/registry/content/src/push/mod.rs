@@ -9,6 +9,7 @@
 mod durability;
 mod entries;
 mod facts;
+mod fetched;
 mod pieces;
 
 use crate::admission::{WriteAdmission, WriteKind, WriteOrigin};
@@ -17,6 +18,7 @@ use durability::DurabilityCheck;
 use entries::{ChildGroups, all_children};
 pub(crate) use entries::{ManifestEntries, accepts_large_manifests};
 pub(crate) use facts::annotation_bytes;
+pub use fetched::put_fetched;
 use portolan_meta::command::{Command, DeletionCommand, ManifestBytes, ManifestMatch, PutCondition, PutManifest};
 use portolan_meta::deletion;
 use portolan_meta::limits::{ACK_CLOSURE, MANIFEST_BYTES, MANIFEST_CHILDREN, MANIFEST_INLINE_BYTES};

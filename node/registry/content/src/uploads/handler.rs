@@ -106,6 +106,7 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::Deletion(_)
         | E::Recovery(_)
         | E::Credential(_)
+        | E::Upstream(_)
         | E::LevelTooLow(_)
         | E::Audit(_)
         | E::Upgrade(_)

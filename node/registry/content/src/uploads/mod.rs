@@ -52,6 +52,7 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateWriter, refused};
 use portolan_registry_base::tasks::RequestTasks;
+use portolan_store::StoredFile;
 use replay::ReplayableBody;
 pub use session::{InvalidUploadId, UploadId, UploadProgress};
 use small::SmallUploads;
@@ -372,5 +373,10 @@ impl Uploads {
             }
             Err(_) => Err(error),
         }
+    }
+
+    /// Commits a sealed file that this node has fetched from an upstream.
+    pub async fn commit_fetched(&self, repo: &RepoName, stored: &StoredFile) -> Result<(), RegistryError> {
+        self.local.commits.commit(repo, stored).await
     }
 }

@@ -234,7 +234,7 @@ impl PullTimes {
 
 /// The shortest time in the rules about pulls, in milliseconds.
 fn shortest_rule(view: &dyn View) -> Result<Option<u64>, ViewError> {
-    let lifecycles = Lifecycles::read(view)?;
+    let lifecycles = Lifecycles::with_upstreams(view)?;
     let rules = lifecycles.iter().flat_map(|(_, row)| row.retention.iter().flatten());
     let times = rules.filter_map(|rule| match rule {
         RetentionRule::Expire { after: RetentionAge::Unused, ms, .. } | RetentionRule::Untagged { ms } => Some(*ms),

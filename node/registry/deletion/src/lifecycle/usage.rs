@@ -81,4 +81,9 @@ impl UsageReports {
             _ => Ok(()),
         }
     }
+
+    /// The last measured size of a prefix with a quota, in bytes.
+    pub async fn used_of_quota(&self, prefix: &RepoPrefix, quota_bytes: u64) -> Option<u64> {
+        self.quotas.used_bytes(prefix, quota_bytes).await
+    }
 }

@@ -100,7 +100,7 @@ impl<'a> Round<'a> {
 
     /// Moves the tags and images that the retention rules select to the trash.
     async fn expire(&mut self) -> Result<(), RegistryError> {
-        let lifecycles = self.read(Lifecycles::read).await?;
+        let lifecycles = self.read(Lifecycles::with_upstreams).await?;
         for ruled in RuledPrefix::all(&lifecycles) {
             let mut after: Option<RepoName> = None;
             loop {

@@ -36,7 +36,7 @@ const NO_RULE: usize = 4;
 
 /// Returns the verdicts of the rules for one repository. It lists 20 tags of each kind.
 pub(crate) fn repo_retention(view: &dyn View, name: &RepoName) -> Result<RetentionReport, ViewError> {
-    report_where(view, &RepoPrefix::from(name), &Lifecycles::read(view)?, false, |found| found == name)
+    report_where(view, &RepoPrefix::from(name), &Lifecycles::with_upstreams(view)?, false, |found| found == name)
 }
 
 /// Returns the verdicts of the rules for some tags of a repository.

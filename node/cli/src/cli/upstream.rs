@@ -1,0 +1,106 @@
+//! Arguments of `portolan upstream`.
+
+use super::arguments::{QueryArgs, duration, region, repo_prefix};
+use clap::{Args, Subcommand};
+use portolan_registry::RepoPrefix;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The subcommands of `portolan upstream`.
+#[derive(Debug, Subcommand)]
+pub enum UpstreamCommand {
+    /// Make a prefix a cache of another registry, or begin a migration from it
+    Set(Box<UpstreamSetArgs>),
+    /// List the upstreams; exit with 1 unless all are ok
+    Ls(QueryArgs),
+    /// Copy the images of an upstream in the background
+    Import(UpstreamImportArgs),
+    /// End a migration with a last import, or a cache by moving its images to the trash
+    Rm(UpstreamRemoveArgs),
+}
+
+/// Arguments of `portolan upstream set`.
+#[derive(Debug, Args)]
+#[command(after_help = "Options that are left out return to their defaults; only the credentials stay.
+
+Examples:
+  portolan upstream set hub --url https://docker.io --mirror-of docker.io
+  portolan upstream set old --url https://old.example.org --credentials-file login --migrate")]
+pub struct UpstreamSetArgs {
+    /// Prefix of repository names, or '' for all
+    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    pub(crate) prefix: RepoPrefix,
+    /// Address of the registry; a namespace replaces the prefix in the names there
+    #[arg(long, value_name = "URL[/NAMESPACE]")]
+    pub(crate) url: String,
+    /// File with USER:PASSWORD; an empty one removes the credentials
+    #[arg(long, value_name = "FILE")]
+    pub(crate) credentials_file: Option<PathBuf>,
+    /// CA certificates of the registry [default: those of the system]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca_file: Option<PathBuf>,
+    /// A private or plain HTTP server to which the registry refers for tokens or blobs
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) allow_host: Vec<String>,
+    /// Interval at which a pulled tag is checked [default: 5m]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) check: Option<Duration>,
+    /// Time after its last pull at which an image is evicted [default: 30d]
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "migrate")]
+    pub(crate) keep: Option<Duration>,
+    /// Accept pushes and keep all images
+    #[arg(long)]
+    pub(crate) migrate: bool,
+    /// Regions whose nodes connect to the registry [default: all]
+    #[arg(long, value_name = "REGIONS", value_delimiter = ',', value_parser = region)]
+    pub(crate) via: Vec<String>,
+    /// Names below the prefix that are fetched [default: all]
+    #[arg(long, value_name = "GLOBS", value_delimiter = ',')]
+    pub(crate) only: Vec<String>,
+    /// Name of the registry in the mirror requests of containerd
+    #[arg(long, value_name = "HOST")]
+    pub(crate) mirror_of: Option<String>,
+    /// A second name of the cluster, for registry-mirrors of docker
+    #[arg(long, value_name = "HOST")]
+    pub(crate) mirror_host: Option<String>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan upstream import`.
+#[derive(Debug, Args)]
+pub struct UpstreamImportArgs {
+    /// Prefix of repository names, or '' for all
+    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    pub(crate) prefix: RepoPrefix,
+    /// File with lines REPO, REPO:GLOB or REPO@DIGEST, named as at the upstream [default: its catalog]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from: Option<PathBuf>,
+    /// Repeat the import at this interval
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) every: Option<Duration>,
+    /// Show the progress until the end; exit with 1 if an image has failed
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Cancel the import
+    #[arg(long, conflicts_with_all = ["from", "every", "wait"])]
+    pub(crate) cancel: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan upstream rm`.
+#[derive(Debug, Args)]
+pub struct UpstreamRemoveArgs {
+    /// Prefix of repository names, or '' for all
+    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    pub(crate) prefix: RepoPrefix,
+    /// Remove it immediately, and leave its images as they are, also incomplete ones
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Do not ask for a confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}

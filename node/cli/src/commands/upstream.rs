@@ -1,0 +1,220 @@
+//! `portolan upstream`: caches of other registries, imports and migrations.
+
+use super::admin_api::call;
+use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
+use super::terminal::{confirm, print_line, render_table, table};
+use crate::cli::{QueryArgs, UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
+use crate::client::NodeClient;
+use portolan_api::endpoints::upstreams::{CANCEL_IMPORT, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT};
+use portolan_config::text_file::read_text;
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::{ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamsReport};
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for which the node may be away during a wait.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
+const MIGRATION_LIMITS: &str = "\
+Registries cannot list images without a tag: import the digests that are in use with --from first.
+Imported images count as pushed now, and retention rules apply again after the removal.
+The old registry lacks everything that was pushed here.";
+
+/// A report with its JSON.
+type ListedUpstreams = (UpstreamsReport, String);
+
+/// Runs a subcommand.
+///
+/// # Errors
+/// Fails if the node refuses the request or does not answer, or if an upstream or an import fails.
+pub async fn run(command: &UpstreamCommand) -> Result<(), CommandError> {
+    match command {
+        UpstreamCommand::Set(args) => set(args).await,
+        UpstreamCommand::Import(args) => import(args).await,
+        UpstreamCommand::Rm(args) => remove(args).await,
+        UpstreamCommand::Ls(query) => {
+            let (report, json) = call(&NodeClient::from_args(&query.server)?, &LIST_UPSTREAMS, &[], &()).await?;
+            finish(query, &json, &render(&report), report.upstreams.iter().all(|upstream| upstream.error.is_none()))
+        }
+    }
+}
+
+fn finish(query: &QueryArgs, json: &str, lines: &[String], is_ok: bool) -> Result<(), CommandError> {
+    print_line(&if query.json { json.trim_end().to_owned() } else { lines.join("\n") })?;
+    if is_ok { Ok(()) } else { Err(CommandError::NeedsAttention) }
+}
+
+fn read_file(path: Option<&Path>) -> Result<Option<String>, CommandError> {
+    path.map(|path| read_text(path).map_err(CommandError::file(path))).transpose()
+}
+
+fn find<'r>(report: &'r UpstreamsReport, prefix: &str) -> Option<&'r UpstreamReport> {
+    report.upstreams.iter().find(|upstream| upstream.prefix == prefix)
+}
+
+async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
+    let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
+    let wanted = UpstreamSettings {
+        url: args.url.clone(),
+        credentials: read_file(args.credentials_file.as_deref())?.map(|login| login.trim().to_owned()),
+        ca: read_file(args.ca_file.as_deref())?,
+        allow_hosts: args.allow_host.clone(),
+        check_ms: args.check.map(milliseconds),
+        keep_ms: args.keep.map(milliseconds),
+        migrate: args.migrate,
+        via: args.via.clone(),
+        only: args.only.clone(),
+        mirror_of: args.mirror_of.clone(),
+        mirror_host: args.mirror_host.clone(),
+    };
+    let (report, json) = call(&client, &SET_UPSTREAM, &[("prefix", prefix)], &wanted).await?;
+    let mut lines = vec![format!(
+        "{}: {} {}",
+        prefix_label(prefix),
+        if args.migrate { "migration from" } else { "cache of" },
+        args.url
+    )];
+    lines.extend(
+        find(&report, prefix).and_then(|upstream| Some(format!("token service: {}", upstream.realm.as_ref()?))),
+    );
+    if wanted.credentials.is_some_and(|login| !login.is_empty()) {
+        lines
+            .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
+    }
+    finish(&args.query, &json, &lines, true)
+}
+
+async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
+    let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
+    if args.cancel {
+        let (_, json) = call(&client, &CANCEL_IMPORT, &[("prefix", prefix)], &()).await?;
+        return finish(&args.query, &json, &["the import is cancelled; the copied images stay".to_owned()], true);
+    }
+    let list = read_file(args.from.as_deref())?.unwrap_or_default();
+    let lines = list.split(['\n', '\r']).filter_map(|line| line.split('#').next()).map(str::trim);
+    let from: Vec<String> = lines.filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    if let Some(path) = args.from.as_deref().filter(|_| from.is_empty()) {
+        return Err(CommandError::file(path)(io::Error::other("it lists no image")));
+    }
+    let started = call(
+        &client,
+        &START_IMPORT,
+        &[("prefix", prefix)],
+        &ImportRequest { from, every_ms: args.every.map(milliseconds) },
+    )
+    .await?;
+    if !args.wait {
+        return finish(
+            &args.query,
+            &started.1,
+            &["the import runs; `portolan upstream ls` shows its progress".to_owned()],
+            true,
+        );
+    }
+    let (report, json) =
+        follow(&client, prefix, started, |upstream| upstream.import.as_ref().is_none_or(is_done)).await?;
+    match find(&report, prefix).and_then(|upstream| upstream.import.as_ref()) {
+        Some(pass) => finish(&args.query, &json, &describe(pass), pass.failed.is_empty()),
+        None => finish(&args.query, &json, &["the import has been cancelled".to_owned()], false),
+    }
+}
+
+async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
+    let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
+    if let Some(known) = find(&call(&client, &LIST_UPSTREAMS, &[], &()).await?.0, prefix) {
+        if known.migrate || !args.force {
+            eprintln!(
+                "{}",
+                if known.migrate {
+                    MIGRATION_LIMITS
+                } else {
+                    "The cached images go to the trash, except for held ones."
+                }
+            );
+        }
+        if !args.yes && !io::stdin().is_terminal() {
+            return Err(CommandError::Usage(UsageError::NeedsYes));
+        }
+        if !args.yes && !confirm(&format!("Remove the upstream {}?", known.url))? {
+            return Err(CommandError::NotApproved);
+        }
+    }
+    let started =
+        call(&client, &REMOVE_UPSTREAM, &[("prefix", prefix), ("force", &args.force.to_string())], &()).await?;
+    let is_blocked = |upstream: &UpstreamReport| {
+        let has_failed = upstream.import.as_ref().is_some_and(|pass| is_done(pass) && !pass.failed.is_empty());
+        !upstream.ending || has_failed || upstream.migrate && upstream.error.is_some()
+    };
+    let (report, json) = follow(&client, prefix, started, is_blocked).await?;
+    let Some(left) = find(&report, prefix) else {
+        let mut lines = vec!["the upstream is removed".to_owned()];
+        lines.extend(report.incomplete.iter().map(|image| format!("incomplete: {image}")));
+        return finish(&args.query, &json, &lines, true);
+    };
+    let mut lines: Vec<String> = left.import.iter().flat_map(describe).chain(left.error.clone()).collect();
+    lines.push("the upstream stays until a last pass succeeds; repair that and repeat, or use --force".to_owned());
+    finish(&args.query, &json, &lines, false)
+}
+
+/// Shows the progress of an upstream until it is gone or `has_ended`.
+async fn follow(
+    client: &NodeClient,
+    prefix: &str,
+    mut listed: ListedUpstreams,
+    has_ended: fn(&UpstreamReport) -> bool,
+) -> Result<ListedUpstreams, CommandError> {
+    let (mut shown, mut answered) = (Instant::now(), Instant::now());
+    while let Some(upstream) = find(&listed.0, prefix).filter(|upstream| !has_ended(upstream)) {
+        if shown.elapsed() >= PROGRESS_INTERVAL {
+            let line = upstream.error.clone().or_else(|| upstream.import.as_ref().map(progress));
+            eprintln!("portolan: {}", line.as_deref().unwrap_or("deleting the cached images"));
+            shown = Instant::now();
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match call(client, &LIST_UPSTREAMS, &[], &()).await {
+            Err(CommandError::Client(error)) if error.is_temporary() && answered.elapsed() < OUTAGE_LIMIT => {}
+            result => (listed, answered) = (result?, Instant::now()),
+        }
+    }
+    Ok(listed)
+}
+
+fn is_done(pass: &ImportReport) -> bool {
+    pass.state == "done"
+}
+
+fn progress(pass: &ImportReport) -> String {
+    let end = pass.ends_at.as_ref().filter(|_| !is_done(pass)).map(|at| format!("; ends {}", distance(at, now_ms())));
+    format!("import {pass}; {} fetched{}", bytes(pass.bytes as f64), end.unwrap_or_default())
+}
+
+/// Names and errors come from another registry, so they must not control the terminal.
+fn describe(pass: &ImportReport) -> Vec<String> {
+    let failed = pass.failed.iter().map(|failure| format!("  failed: {}: {}", failure.reference, failure.error));
+    let conflicts = pass.conflicts.iter().map(|image| format!("  changed or deleted here, and left so: {image}"));
+    std::iter::once(progress(pass))
+        .chain(failed)
+        .chain(conflicts)
+        .map(|line| line.replace(char::is_control, " "))
+        .collect()
+}
+
+fn render(report: &UpstreamsReport) -> Vec<String> {
+    if report.upstreams.is_empty() {
+        return vec!["no upstreams; `portolan upstream set` adds one".to_owned()];
+    }
+    let (mut rows, mut lines) = (table(&["PREFIX", "URL", "KIND", "STATE", "PULLS LEFT", "LAST MISS"]), Vec::new());
+    for upstream in &report.upstreams {
+        let (prefix, state) = (prefix_label(&upstream.prefix), serde_json::json!(upstream.state));
+        let pulls = upstream.pulls_left.map(|pulls| pulls.to_string());
+        let miss = upstream.last_miss_at.as_ref().map(|at| distance(at, now_ms()));
+        let [state, pulls, miss] = [state.as_str(), pulls.as_deref(), miss.as_deref()].map(|cell| cell.unwrap_or("-"));
+        rows.add_row([prefix, &upstream.url, if upstream.migrate { "migration" } else { "cache" }, state, pulls, miss]);
+        lines.extend(upstream.error.iter().map(|error| format!("\n{prefix}: {error}")));
+        lines.extend(upstream.import.iter().map(|pass| format!("\n{prefix}: {}", describe(pass).join("\n"))));
+    }
+    lines.insert(0, render_table(&rows));
+    lines
+}

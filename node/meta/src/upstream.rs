@@ -1,0 +1,275 @@
+//! Prefixes whose images come from another registry: caches and migrations.
+//!
+//! ```text
+//! sys   "meta.upstream.revision"                          log index of the last change of an UpstreamRow
+//!       "meta.upstream.settings" prefix                   UpstreamRow
+//!       "meta.upstream.pending" prefix 0 repo '@' digest  PendingManifest
+//!       "meta.upstream.gone" repo:8 tag                   revision of the tag that the upstream no longer has
+//!       "meta.upstream.deleted" repo:8 'r' digest         id of the migration in which a client deleted it
+//!       "meta.upstream.import.pass" prefix                ImportRow
+//!       "meta.upstream.import.list" prefix 0 part:1       lines of `--from`
+//! ```
+//!
+//! A fetched manifest is stored unchanged before its children. It awaits them as a pushed one awaits a foreign layer.
+
+mod rows;
+
+pub use rows::{ImportProgress, ImportRow, PendingManifest, UpstreamChange, UpstreamRow};
+
+use crate::codec::{decode, read};
+use crate::family::Family;
+use crate::glob::matches_glob;
+use crate::id::RepoId;
+use crate::key;
+use crate::policy::RepoPrefix;
+use crate::query;
+use crate::row::{Child, ChildKind, ManifestRow};
+use crate::view::{View, ViewError};
+use portolan_oci::{Digest, RepoName, Tag};
+
+/// The author of fetched tags. No principal has a colon in its name.
+pub const UPSTREAM_AUTHOR: &str = "upstream:";
+/// Maximum number of upstreams.
+pub const MAX_UPSTREAMS: usize = 64;
+
+pub(crate) const REVISION: &[u8] = b"meta.upstream.revision";
+pub(crate) const SETTINGS: &[u8] = b"meta.upstream.settings";
+pub(crate) const IMPORTS: &[u8] = b"meta.upstream.import.";
+
+pub(crate) fn settings_key(prefix: &RepoPrefix) -> Vec<u8> {
+    [SETTINGS, prefix.as_str().as_bytes()].concat()
+}
+
+pub(crate) fn pending_keys(prefix: &RepoPrefix) -> Vec<u8> {
+    format!("meta.upstream.pending{}\0", prefix.as_str()).into()
+}
+
+pub(crate) fn pending_key(prefix: &RepoPrefix, repo: &RepoName, digest: &Digest) -> Vec<u8> {
+    [pending_keys(prefix), format!("{repo}@{digest}").into()].concat()
+}
+
+pub(crate) fn gone_key(repo: RepoId, tag: &Tag) -> Vec<u8> {
+    [b"meta.upstream.gone".into(), key::tag(repo, tag)].concat()
+}
+
+pub(crate) fn deleted_key(repo: RepoId, digest: &Digest) -> Vec<u8> {
+    [b"meta.upstream.deleted".into(), key::manifest(repo, digest)].concat()
+}
+
+pub(crate) fn import_key(prefix: &RepoPrefix) -> Vec<u8> {
+    [IMPORTS, b"pass", prefix.as_str().as_bytes()].concat()
+}
+
+pub(crate) fn list_keys(prefix: &RepoPrefix) -> Vec<u8> {
+    [IMPORTS, b"list", prefix.as_str().as_bytes(), &[0]].concat()
+}
+
+/// The name of the encrypted `USER:PASSWORD`.
+#[must_use]
+pub fn credential_name(prefix: &RepoPrefix) -> String {
+    format!("upstream/{}", prefix.as_str())
+}
+
+fn joined(above: &str, below: &str) -> String {
+    format!("{above}/{below}").trim_matches('/').to_owned()
+}
+
+fn below<'n>(above: &str, name: &'n str) -> Option<&'n str> {
+    let rest = name.strip_prefix(above)?;
+    if above.is_empty() || rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
+}
+
+impl UpstreamRow {
+    /// The name of a repository at the upstream, if it is to be fetched.
+    #[must_use]
+    pub fn remote_name(&self, repo: &RepoName) -> Option<String> {
+        let rest = below(self.prefix.as_str(), repo.as_str())?;
+        let is_official = self.mirror_of.as_deref() == Some("docker.io")
+            && self.namespace.is_empty()
+            && !rest.is_empty()
+            && !rest.contains('/');
+        let rest = joined(if is_official { "library" } else { "" }, rest);
+        let is_wanted = self.only.is_empty() || self.only.iter().any(|glob| matches_glob(&rest, glob));
+        Some(joined(&self.namespace, &rest)).filter(|name| is_wanted && !name.is_empty())
+    }
+
+    /// The name here of a repository of the upstream, if it is in the namespace. The result may be no valid name.
+    #[must_use]
+    pub fn local_name(&self, remote: &str) -> Option<String> {
+        Some(joined(self.prefix.as_str(), below(&self.namespace, remote)?))
+    }
+}
+
+/// Changes with each [`UpstreamRow`], so that one read shows whether a copy of all of them is current.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn revision(view: &dyn View) -> Result<Option<u64>, ViewError> {
+    read(view, Family::Sys, REVISION)
+}
+
+/// Returns all upstreams. A prefix precedes the longer ones that it contains.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn upstreams(view: &dyn View) -> Result<Vec<UpstreamRow>, ViewError> {
+    query::list(view, Family::Sys, SETTINGS, None, MAX_UPSTREAMS, |_, row| Some(row))
+}
+
+/// Returns the upstream with the longest prefix of a repository.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn upstream_of(view: &dyn View, repo: &RepoName) -> Result<Option<UpstreamRow>, ViewError> {
+    if revision(view)?.is_none() {
+        return Ok(None);
+    }
+    let keys: Vec<Vec<u8>> = RepoPrefix::covering(repo).iter().map(settings_key).collect();
+    view.multi_get(Family::Sys, &keys)?
+        .into_iter()
+        .flatten()
+        .next_back()
+        .map(|row| decode(Family::Sys, SETTINGS, &row))
+        .transpose()
+}
+
+/// A tag, as far as an upstream is concerned.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FollowedTag {
+    pub digest: Option<Digest>,
+    /// Number of its last change; 0 if there was none.
+    pub revision: u64,
+    /// Whether a client has set or deleted it during a migration. Then the upstream cannot move it.
+    pub is_local: bool,
+    pub is_gone: bool,
+}
+
+/// Returns the state of a tag, which need not exist.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn followed_tag(view: &dyn View, row: &UpstreamRow, repo: &RepoName, tag: &Tag) -> Result<FollowedTag, ViewError> {
+    let Some(repo) = query::repo(view, repo)? else { return Ok(FollowedTag::default()) };
+    let Some((revision, last)) = query::tag_moves(view, repo.id, tag, 1)?.pop() else {
+        return Ok(FollowedTag::default());
+    };
+    let is_local = row.migrates && last.by != UPSTREAM_AUTHOR;
+    Ok(FollowedTag { digest: last.digest, revision, is_local, is_gone: is_gone(view, repo.id, tag, revision)? })
+}
+
+pub(crate) fn is_gone(view: &dyn View, repo: RepoId, tag: &Tag, revision: u64) -> Result<bool, ViewError> {
+    Ok(read(view, Family::Sys, &gone_key(repo, tag))? == Some(revision))
+}
+
+/// Whether a manifest was purged, or deleted during this migration, and so must not be fetched again.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn is_deleted(view: &dyn View, row: &UpstreamRow, repo: &RepoName, digest: &Digest) -> Result<bool, ViewError> {
+    let Some(repo) = query::repo(view, repo)? else { return Ok(false) };
+    Ok(read(view, Family::Sys, &deleted_key(repo.id, digest))? == Some(row.id)
+        && query::manifest_row(view, repo.id, digest)?.is_none())
+}
+
+/// Whether a repository has a manifest, or shows a blob.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn is_stored(view: &dyn View, repo: &RepoName, kind: ChildKind, digest: &Digest) -> Result<bool, ViewError> {
+    let Some(repo) = query::repo(view, repo)? else { return Ok(false) };
+    Ok(match kind {
+        ChildKind::Blob => query::visible_blob_in(view, repo.id, digest)?.is_some(),
+        ChildKind::Manifest => view.get(Family::Manifests, &key::manifest(repo.id, digest))?.is_some(),
+    })
+}
+
+/// Returns the next incomplete manifests of an upstream.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn pending(
+    view: &dyn View,
+    prefix: &RepoPrefix,
+    after: Option<&PendingManifest>,
+    limit: usize,
+) -> Result<Vec<PendingManifest>, ViewError> {
+    let after = after.map(|last| pending_key(prefix, &last.repo, &last.digest));
+    query::list(view, Family::Sys, &pending_keys(prefix), after.as_deref(), limit, |_, row| Some(row))
+}
+
+/// Returns the children that a fetched manifest still needs.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn missing_children(
+    view: &dyn View,
+    prefix: &RepoPrefix,
+    repo: &RepoName,
+    digest: &Digest,
+) -> Result<Vec<Child>, ViewError> {
+    let row: Option<PendingManifest> = read(view, Family::Sys, &pending_key(prefix, repo, digest))?;
+    let mut missing = Vec::new();
+    if let Some(row) = row
+        && is_stored(view, repo, ChildKind::Manifest, digest)?
+    {
+        for child in row.children {
+            // An entry of an index with an unknown media type may turn out to be a blob.
+            if !is_stored(view, repo, child.kind, &child.digest)?
+                && !is_stored(view, repo, ChildKind::Blob, &child.digest)?
+            {
+                missing.push(child);
+            }
+        }
+    }
+    Ok(missing)
+}
+
+/// Returns a manifest of the repository that awaits this child.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn awaiting_manifest(
+    view: &dyn View,
+    repo: &RepoName,
+    child: &Digest,
+) -> Result<Option<query::Manifest>, ViewError> {
+    let Some(repo) = query::repo(view, repo)? else { return Ok(None) };
+    let prefix = key::awaited_in(child, repo.id);
+    let rows = view.scan(Family::Edges, &prefix, None, 64)?;
+    rows.iter()
+        .find_map(|(key, _)| query::manifest_in(view, repo.id, &key::split_digest(&key[prefix.len()..])?.0).transpose())
+        .transpose()
+}
+
+/// Returns the last import of an upstream.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn import(view: &dyn View, prefix: &RepoPrefix) -> Result<Option<ImportRow>, ViewError> {
+    read(view, Family::Sys, &import_key(prefix))
+}
+
+/// Returns the lines that replace the catalog in imports.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn import_list(view: &dyn View, prefix: &RepoPrefix) -> Result<Vec<String>, ViewError> {
+    Ok(query::list(view, Family::Sys, &list_keys(prefix), None, usize::MAX, |_, part: Vec<String>| Some(part))?
+        .concat())
+}
+
+/// Returns the next manifest of a repository.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn next_manifest(
+    view: &dyn View,
+    repo: RepoId,
+    after: Option<Digest>,
+) -> Result<Option<(Digest, ManifestRow)>, ViewError> {
+    let after = after.map(|digest| key::manifest(repo, &digest));
+    Ok(query::list(view, Family::Manifests, &key::manifests(repo), after.as_deref(), 1, |key, row| {
+        Some((key::split_digest(key)?.0, row))
+    })?
+    .pop())
+}

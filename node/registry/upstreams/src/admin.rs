@@ -1,0 +1,253 @@
+//! Sets, lists and removes upstreams, and starts imports.
+
+use crate::client::{UpstreamClient, host_and_port};
+use crate::import::parse_list;
+use crate::questions::{HealthQuestion, ResolverHealth, SignInQuestion};
+use crate::report::{
+    ImportFailure, ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
+};
+use crate::table::Upstreams;
+use crate::upstream::{Upstream, UpstreamServices, within};
+use futures::future::{BoxFuture, try_join_all};
+use portolan_meta::level::UPSTREAMS;
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::open_enum::OpenEnum;
+use portolan_registry_base::timestamp::rfc3339;
+use std::sync::Arc;
+use std::time::Duration;
+use url::Url;
+
+const DAY_MS: u64 = 24 * 3_600_000;
+const HEALTH_WITHIN: Duration = Duration::from_secs(3);
+const MAX_SETTINGS_BYTES: usize = 64 << 10;
+const MAX_LINES: usize = 10_000;
+const MAX_LINE_BYTES: usize = 1_000;
+const LINES_PER_PART: usize = 200;
+
+type UpstreamsAnswer<'a> = BoxFuture<'a, Result<UpstreamsReport, RegistryError>>;
+
+impl Upstreams {
+    /// Lists the upstreams, each as its resolver sees it.
+    pub fn report(&self) -> UpstreamsAnswer<'_> {
+        Box::pin(async move {
+            let upstreams = try_join_all(self.with_all(<[_]>::to_vec)?.into_iter().map(Upstream::report)).await?;
+            Ok(UpstreamsReport { upstreams, incomplete: Vec::new() })
+        })
+    }
+
+    /// Signs in at a registry, and makes it the upstream of a prefix.
+    pub fn set(&self, prefix: RepoPrefix, mut wanted: UpstreamSettings) -> UpstreamsAnswer<'_> {
+        Box::pin(async move {
+            let (node, name) = (&self.node, upstream::credential_name(&prefix));
+            let given = wanted.credentials.take();
+            if given.as_ref().is_some_and(|login| !login.is_empty() && !login.contains(':')) {
+                return Err(UpstreamError::invalid("credentials", "expected USER:PASSWORD").into());
+            }
+            let mut row = checked_row(prefix, wanted)?;
+            let state = node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
+            node.state.reader.check_regions(&row.via)?;
+            let kept = state.read(|view| {
+                let known = upstream::upstreams(view)?
+                    .into_iter()
+                    .find(|known| known.prefix == row.prefix && known.origin == row.origin);
+                let Some(known) = known.filter(|_| given.is_none()) else { return Ok(None) };
+                row.realm = known.realm;
+                node.credentials.decrypt(view, &name)
+            })?;
+            let login = given
+                .filter(|login| !login.is_empty())
+                .map(String::into_bytes)
+                .or_else(|| Some(kept.as_ref()?.expose().to_vec()));
+            let trial = Upstream::new(row.clone(), node);
+            let question = SignInQuestion { row: row.clone(), credentials: login.clone(), are_kept: kept.is_some() };
+            let tried = trial
+                .ask(&trial.resolvers()?, question, |own, question| async move { own.node.sign_in(question).await })
+                .await;
+            row.realm = tried.map_err(|error| UpstreamError::invalid("upstream", error))?.1;
+            let credentials = match login {
+                Some(login) => Some(node.credentials.encrypt(&name, &login).await?),
+                None => None,
+            };
+            trial.change(UpstreamChange::Set { row: Box::new(row), credentials }).await?;
+            node.state.fence.wait().await?;
+            self.report().await
+        })
+    }
+
+    async fn current(&self, prefix: &RepoPrefix) -> Result<Arc<Upstream>, RegistryError> {
+        self.node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
+        self.at(prefix)
+    }
+
+    /// Replaces the import of an upstream, or cancels it.
+    pub fn import(&self, prefix: RepoPrefix, wanted: Option<ImportRequest>) -> UpstreamsAnswer<'_> {
+        Box::pin(async move {
+            let upstream = self.current(&prefix).await?;
+            wanted.iter().try_for_each(|wanted| check_import(&upstream.row, wanted))?;
+            upstream.change(UpstreamChange::CancelImport).await?;
+            if let Some(ImportRequest { from, every_ms }) = wanted {
+                let parts = (0..).zip(from.chunks(LINES_PER_PART));
+                try_join_all(parts.map(|(part, lines)| {
+                    upstream.change(UpstreamChange::SetImportList { part, lines: lines.to_vec() })
+                }))
+                .await?;
+                upstream.change(UpstreamChange::BeginPass { revision: 0, every_ms }).await?;
+            }
+            self.report().await
+        })
+    }
+
+    /// Begins the end of an upstream. With `force`, removes it immediately and leaves its images as they are.
+    pub fn remove(&self, prefix: RepoPrefix, force: bool) -> UpstreamsAnswer<'_> {
+        Box::pin(async move {
+            let (own, mut incomplete) = (self.current(&prefix).await?, Vec::new());
+            if force {
+                for row in own.read(|view| upstream::pending(view, &prefix, None, 1_000))? {
+                    if !own.read(|view| upstream::missing_children(view, &prefix, &row.repo, &row.digest))?.is_empty() {
+                        incomplete.push(format!("{}@{}", row.repo, row.digest));
+                    }
+                }
+                own.remove(true).await?;
+            } else {
+                own.change(UpstreamChange::End).await?;
+            }
+            Ok(UpstreamsReport { incomplete, ..self.report().await? })
+        })
+    }
+}
+
+impl UpstreamServices {
+    pub(crate) async fn sign_in(
+        &self,
+        SignInQuestion { mut row, credentials, are_kept }: SignInQuestion,
+    ) -> Result<Option<String>, RegistryError> {
+        let client =
+            |row: &UpstreamRow| UpstreamClient::new(row, credentials.as_deref(), self.layers.consensus.cluster_id());
+        let recorded = realm_origin(&row);
+        row.realm = client(&row)?.find_realm().await?.map(String::from);
+        if let Some(origin) = realm_origin(&row).filter(|origin| are_kept && Some(origin) != recorded.as_ref()) {
+            return Err(UpstreamError::Conflict(format!(
+                "its token service is now {origin}; to send the credentials there, give them again"
+            ))
+            .into());
+        }
+        client(&row)?.sign_in().await?;
+        Ok(row.realm)
+    }
+}
+
+impl Upstream {
+    /// The origin, and the name that a repository has there.
+    pub fn source_of(&self, repo: &portolan_oci::RepoName) -> String {
+        format!("{}/{}", self.row.origin, self.row.remote_name(repo).unwrap_or_default())
+    }
+
+    async fn report(self: Arc<Self>) -> Result<UpstreamReport, RegistryError> {
+        let (row, asked) = (
+            &self.row,
+            within(HEALTH_WITHIN, self.ask(&self.resolvers()?, HealthQuestion {}, Self::health_here)).await,
+        );
+        let health = asked.map_or_else(
+            |error| ResolverHealth { trouble: Some(error.into()), ..ResolverHealth::default() },
+            |(_, health)| health,
+        );
+        let pass = self.read(|view| upstream::import(view, &row.prefix))?;
+        Ok(UpstreamReport {
+            prefix: row.prefix.as_str().to_owned(),
+            url: format!("{}/{}", row.origin, row.namespace).trim_end_matches('/').to_owned(),
+            realm: realm_origin(row),
+            migrate: row.migrates,
+            ending: row.is_ending || pass.as_ref().is_some_and(|pass| pass.is_last),
+            state: OpenEnum::Known(match health.trouble {
+                None => UpstreamState::Ok,
+                Some(UpstreamError::RateLimited { .. }) => UpstreamState::RateLimited,
+                Some(_) => UpstreamState::Failing,
+            }),
+            error: health.trouble.map(|error| error.to_string()),
+            pulls_left: health.pulls_left,
+            last_miss_at: health.last_miss_ms.map(rfc3339),
+            import: pass.map(|pass| import_report(pass, self.node.state.reader.now_ms())),
+        })
+    }
+}
+
+fn import_report(ImportRow { began_ms, ended_ms, progress, .. }: ImportRow, now_ms: u64) -> ImportReport {
+    let total_ms = (now_ms.saturating_sub(began_ms) * 1_000).checked_div(progress.permille);
+    ImportReport {
+        state: if ended_ms.is_some() { "done" } else { "running" }.to_owned(),
+        percent: progress.permille / 10,
+        ends_at: ended_ms.or(total_ms.map(|total_ms| began_ms + total_ms)).map(rfc3339),
+        repositories: progress.repositories,
+        tags: progress.tags,
+        bytes: progress.bytes,
+        failed: progress.failed.into_iter().map(|(reference, error)| ImportFailure { reference, error }).collect(),
+        conflicts: progress.conflicts,
+    }
+}
+
+fn realm_origin(row: &UpstreamRow) -> Option<String> {
+    Some(Url::parse(row.realm.as_ref()?).ok()?.origin().ascii_serialization())
+}
+
+fn check_import(row: &UpstreamRow, ImportRequest { from, every_ms }: &ImportRequest) -> Result<(), UpstreamError> {
+    if from.len() > MAX_LINES || from.iter().any(|line| line.len() > MAX_LINE_BYTES) {
+        return Err(UpstreamError::invalid(
+            "from",
+            format_args!("the limit is {MAX_LINES} lines of {MAX_LINE_BYTES} bytes"),
+        ));
+    }
+    if from.is_empty() && !row.migrates {
+        return Err(UpstreamError::invalid("from", "a cache imports only listed images; give --from FILE"));
+    }
+    if every_ms.is_some_and(|ms| ms < 1_000) {
+        return Err(UpstreamError::invalid("every_ms", "the minimum is 1 s"));
+    }
+    parse_list(row, from).map(drop)
+}
+
+fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamRow, UpstreamError> {
+    let is_plain = |url: &Url| {
+        ["https", "http"].contains(&url.scheme()) && !url.authority().contains('@') && url.query().is_none()
+    };
+    let url = Url::parse(&wanted.url).ok().filter(is_plain);
+    let mut url =
+        url.ok_or_else(|| UpstreamError::invalid("url", "expected https://HOST[/NAMESPACE], without a login"))?;
+    // The name under which everybody knows Docker Hub leads to its web site.
+    if url.host_str() == Some("docker.io") {
+        url.set_host(Some("registry-1.docker.io")).map_err(UpstreamError::failed)?;
+    }
+    let namespace =
+        RepoPrefix::parse(url.path().trim_matches('/')).map_err(|error| UpstreamError::invalid("url", error))?;
+    let host = |text: &String| {
+        let url = Url::parse(&format!("https://{text}")).ok().filter(|url| url.path() == "/");
+        url.as_ref()
+            .map(host_and_port)
+            .ok_or_else(|| UpstreamError::invalid("allow_hosts", format_args!("{text:?} is not HOST:PORT")))
+    };
+    let time = |field, value: Option<u64>, default| {
+        Some(value.unwrap_or(default))
+            .filter(|ms| (1..=3_650 * DAY_MS).contains(ms))
+            .ok_or_else(|| UpstreamError::invalid(field, "expected 1 ms to 10 years"))
+    };
+    let row = UpstreamRow {
+        prefix,
+        origin: url.origin().ascii_serialization(),
+        namespace: namespace.as_str().to_owned(),
+        allow_hosts: wanted.allow_hosts.iter().map(host).collect::<Result<_, _>>()?,
+        check_ms: time("check_ms", wanted.check_ms, 300_000)?,
+        keep_ms: time("keep_ms", wanted.keep_ms, 30 * DAY_MS)?,
+        migrates: wanted.migrate,
+        ca: wanted.ca,
+        via: wanted.via,
+        only: wanted.only,
+        mirror_of: wanted.mirror_of,
+        mirror_host: wanted.mirror_host,
+        ..UpstreamRow::default()
+    };
+    if portolan_meta::codec::encode(&row).len() > MAX_SETTINGS_BYTES {
+        return Err(UpstreamError::invalid("settings", "they exceed 64 KiB; give only the CAs that are needed"));
+    }
+    Ok(row)
+}

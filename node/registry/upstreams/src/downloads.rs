@@ -1,0 +1,211 @@
+//! Downloads of blobs. One fetcher reads a blob from the upstream, and one relay of each other region with readers
+//! reads it from the fetcher. Each of them verifies and commits its copy like an upload.
+
+use crate::feed::BlobFeed;
+use crate::questions::{BlobQuestion, DownloadState, ForeignBlob};
+use crate::upstream::{RunningDownload, Upstream};
+use futures::future::BoxFuture;
+use http::Method;
+use portolan_meta::id::NodeId;
+use portolan_meta::row::{ChildKind, NodeRow};
+use portolan_meta::upstream::upstream_of;
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_content::admission::{WriteKind, WriteOrigin};
+use portolan_replication::ArrivingBlob;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// Longest delay of an answer about a download. The caller asks again.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// Time for which a blob that has failed is not requested again.
+pub(crate) const BLOB_BACKOFF: Duration = Duration::from_secs(3);
+const MAX_QUEUED: usize = 1_024;
+
+type StateSender = watch::Sender<Result<DownloadState, UpstreamError>>;
+
+impl Upstream {
+    pub(crate) fn fetchers(&self, blob: &ForeignBlob) -> Result<Vec<NodeRow>, RegistryError> {
+        self.connectors(&blob.digest.to_string(), Some(&blob.repo))
+    }
+
+    /// Returns the node from which this one reads a blob.
+    pub(crate) async fn start_download(
+        self: &Arc<Self>,
+        blob: &ForeignBlob,
+        may_relay: bool,
+    ) -> Result<(NodeId, DownloadState), RegistryError> {
+        let (fetchers, consensus) = (self.fetchers(blob)?, &self.node.layers.consensus);
+        let neighbours = consensus.neighbours();
+        let is_near = |node: &NodeRow| node.id == consensus.node() || neighbours.contains(&node.id);
+        let mut relays = self.ranked(&blob.digest.to_string(), Some(&blob.repo))?;
+        relays.retain(|node| may_relay && is_near(node) && !fetchers.first().is_some_and(is_near));
+        let question = BlobQuestion { blob: blob.clone(), is_fetcher: relays.is_empty(), waits: false };
+        self.ask(if relays.is_empty() { &fetchers } else { &relays }, question, Self::download_here).await
+    }
+
+    /// Waits until the repository shows a blob. Returns its size, or 0 if it did so already.
+    pub(crate) async fn store_blob(self: &Arc<Self>, blob: ForeignBlob) -> Result<u64, RegistryError> {
+        if self.has(&blob.repo, ChildKind::Blob, &blob.digest)? {
+            return Ok(0);
+        }
+        let _slot = self.background_slots.acquire().await;
+        loop {
+            let question = BlobQuestion { blob: blob.clone(), is_fetcher: true, waits: true };
+            if let (_, DownloadState::Stored(index)) =
+                self.ask(&self.fetchers(&blob)?, question, Self::download_here).await?
+            {
+                return self.catch_up(index).await.map(|()| blob.size);
+            }
+        }
+    }
+
+    pub(crate) fn download_here(
+        self: Arc<Self>,
+        BlobQuestion { blob, is_fetcher, waits }: BlobQuestion,
+    ) -> BoxFuture<'static, Result<DownloadState, RegistryError>> {
+        Box::pin(async move {
+            let mut download = self.join_download(&blob, is_fetcher)?;
+            let is_news = |state: &Result<DownloadState, _>| match state {
+                Ok(DownloadState::Queued) => false,
+                Ok(DownloadState::Arriving(_)) => !waits,
+                Ok(DownloadState::Stored(_)) | Err(_) => true,
+            };
+            let Ok(state) =
+                timeout(ANSWER_WITHIN, async { download.state.wait_for(is_news).await.map(|state| state.clone()) })
+                    .await
+            else {
+                return Ok(DownloadState::Queued);
+            };
+            match state.map_err(|_| RegistryError::Stopping)? {
+                state if download.repo == blob.repo => Ok(state?),
+                // The download is for another repository, so the upstream has to confirm that this one has the blob.
+                Ok(state @ DownloadState::Arriving(_)) if is_fetcher => self.confirm_blob(&blob).await.map(|()| state),
+                Ok(state @ DownloadState::Arriving(_))
+                    if self.start_download(&blob, false).await?.1 != DownloadState::Queued =>
+                {
+                    Ok(state)
+                }
+                _ => Ok(DownloadState::Queued),
+            }
+        })
+    }
+
+    fn join_download(self: &Arc<Self>, blob: &ForeignBlob, is_fetcher: bool) -> Result<RunningDownload, RegistryError> {
+        let (mut running, name) = (self.downloads.lock(), format!("blob {}@{}", blob.repo, blob.digest));
+        if let Some(download) = running.get(&blob.digest).filter(|download| download.state.has_changed().is_ok()) {
+            download.is_fetcher.fetch_or(is_fetcher, Ordering::Relaxed);
+            return Ok(download.clone());
+        }
+        if let Some((error, _)) = self.failed.get(&name) {
+            return Err(error.into());
+        }
+        if running.len() >= MAX_QUEUED {
+            return Err(RegistryError::Busy("downloads"));
+        }
+        let (state, is_fetcher) =
+            (watch::Sender::new(Ok(DownloadState::Queued)), Arc::new(AtomicBool::new(is_fetcher)));
+        let download =
+            RunningDownload { repo: blob.repo.clone(), is_fetcher: Arc::clone(&is_fetcher), state: state.subscribe() };
+        running.insert(blob.digest, download.clone());
+        let (own, blob) = (Arc::clone(self), blob.clone());
+        self.node.tasks.spawn(async move {
+            let result = Box::pin(own.download(&blob, is_fetcher, &state)).await.map_err(UpstreamError::from);
+            if let Err(error) = &result {
+                tracing::warn!(%error, repo = %blob.repo, digest = %blob.digest, "a download from an upstream failed");
+                own.failed.put(name, error.clone(), BLOB_BACKOFF);
+            }
+            own.downloads.lock().remove(&blob.digest);
+            state.send_modify(|state| *state = result.map(|()| DownloadState::Stored(own.applied())));
+        });
+        Ok(download)
+    }
+
+    async fn download(
+        self: &Arc<Self>,
+        blob: &ForeignBlob,
+        is_fetcher: Arc<AtomicBool>,
+        state: &StateSender,
+    ) -> Result<(), RegistryError> {
+        let (node, limit) = (&self.node, self.node.config.limits.blob_bytes);
+        let is_stored = || self.has(&blob.repo, ChildKind::Blob, &blob.digest);
+        if blob.size > limit {
+            return Err(RegistryError::BlobTooLarge { limit });
+        }
+        if is_stored()? {
+            return Ok(());
+        }
+        // Relays need no slot, because the slots of the fetchers bound their number.
+        let mut _slot = None;
+        if is_fetcher.load(Ordering::Relaxed) {
+            _slot = self.download_slots.acquire().await.ok();
+            node.state.reader.linearizable().await?;
+            node.admission.admit(WriteOrigin::Upstream, WriteKind::Upload, &blob.repo).await?;
+            if is_stored()? || self.mount(blob).await? {
+                return Ok(());
+            }
+        }
+        let feed = BlobFeed::open(self, blob, Some(is_fetcher)).await?;
+        if is_stored()? {
+            return Ok(());
+        }
+        let mut file = node
+            .layers
+            .replication
+            .arriving()
+            .begin(&node.layers.blobs, (blob.digest, blob.size), !feed.reads_upstream())
+            .await?;
+        state.send_modify(|state| *state = Ok(DownloadState::Arriving(file.key)));
+        let result = self.receive(blob, feed, &mut file).await;
+        if result.is_err() {
+            file.discard().await;
+        }
+        result
+    }
+
+    async fn receive(
+        &self,
+        blob: &ForeignBlob,
+        mut feed: BlobFeed,
+        file: &mut ArrivingBlob,
+    ) -> Result<(), RegistryError> {
+        while let Some(bytes) = feed.next().await? {
+            file.write(bytes).await?;
+        }
+        let sealed = file.seal(blob.digest).await.map_err(|error| match error {
+            portolan_store::StoreError::DigestMismatch { .. } => {
+                RegistryError::DigestMismatch { expected: blob.digest }
+            }
+            other => other.into(),
+        })?;
+        self.node.uploads.commit_fetched(&blob.repo, &sealed.stored).await
+    }
+
+    /// Takes a blob from another repository of the same upstream. In a migration, that one may also have pushed
+    /// blobs, so the upstream has to have it in both. For a blob of any other repository, it has to send the bytes.
+    async fn mount(&self, blob: &ForeignBlob) -> Result<bool, RegistryError> {
+        let mut sources = Vec::new();
+        for repo in self.node.uploads.mount_sources(&blob.digest)? {
+            if self.read(|view| upstream_of(view, &repo))?.is_some_and(|row| row.id == self.row.id)
+                && (!self.row.migrates || self.confirm_blob(&ForeignBlob { repo: repo.clone(), ..*blob }).await.is_ok())
+            {
+                sources.push(repo);
+                break;
+            }
+        }
+        if sources.is_empty() {
+            return Ok(false);
+        }
+        self.confirm_blob(blob).await?;
+        self.node.uploads.mount(WriteOrigin::Upstream, &blob.repo, &sources, &blob.digest).await
+    }
+
+    async fn confirm_blob(&self, blob: &ForeignBlob) -> Result<(), RegistryError> {
+        self.client()?
+            .get(&Method::HEAD, &self.remote_name(&blob.repo)?, &format!("blobs/{}", blob.digest), Some(0))
+            .await?;
+        Ok(())
+    }
+}

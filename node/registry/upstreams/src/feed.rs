@@ -1,0 +1,181 @@
+//! The bytes of a blob that is not stored yet, as one stream that continues at its offset if its source fails.
+
+use crate::client::header;
+use crate::questions::{DownloadState, ForeignBlob};
+use crate::telemetry;
+use crate::upstream::Upstream;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use http::Method;
+use portolan_oci::Hasher;
+use portolan_peer::{ConnectionClass, ReadBlobCall, RelayMode};
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_replication::BlobReadError;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Connections without progress after which a download fails. A reader of another node tries ten times as often,
+/// because a new fetcher first has to reach its offset.
+const MAX_ATTEMPTS: u32 = 3;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+type BlobPieces = BoxStream<'static, Result<Bytes, UpstreamError>>;
+
+pub(crate) struct BlobFeed {
+    upstream: Arc<Upstream>,
+    blob: ForeignBlob,
+    /// For a download, whether it reads from the upstream or from the fetcher. A client reads through its relay.
+    is_fetcher: Option<Arc<AtomicBool>>,
+    offset: u64,
+    pieces: BlobPieces,
+}
+
+impl BlobFeed {
+    pub(crate) async fn open(
+        upstream: &Arc<Upstream>,
+        blob: &ForeignBlob,
+        is_fetcher: Option<Arc<AtomicBool>>,
+    ) -> Result<Self, RegistryError> {
+        let mut feed = Self {
+            upstream: Arc::clone(upstream),
+            blob: blob.clone(),
+            is_fetcher,
+            offset: 0,
+            pieces: stream::empty().boxed(),
+        };
+        feed.connect().await.map(|()| feed)
+    }
+
+    pub(crate) fn reads_upstream(&self) -> bool {
+        self.is_fetcher.as_ref().is_some_and(|is_fetcher| is_fetcher.load(Ordering::Relaxed))
+    }
+
+    fn connect(&mut self) -> BoxFuture<'_, Result<(), RegistryError>> {
+        Box::pin(async move {
+            let own = self.upstream.node.layers.consensus.node();
+            if let Some(is_fetcher) = &self.is_fetcher
+                && self.upstream.fetchers(&self.blob)?.first().is_some_and(|node| node.id == own)
+            {
+                is_fetcher.store(true, Ordering::Relaxed);
+            }
+            self.pieces = if self.reads_upstream() {
+                from_upstream(&self.upstream, &self.blob, self.offset).await?
+            } else {
+                from_node(&self.upstream, &self.blob, self.offset, self.is_fetcher.is_none()).await?
+            };
+            Ok(())
+        })
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, RegistryError> {
+        let mut attempts = 0;
+        while self.offset < self.blob.size {
+            let error = match timeout(STALL_TIMEOUT, self.pieces.next()).await {
+                Ok(Some(Ok(bytes))) if bytes.is_empty() => continue,
+                Ok(Some(Ok(bytes))) => {
+                    self.offset += bytes.len() as u64;
+                    return if self.offset > self.blob.size {
+                        Err(wrong_size(&self.blob).into())
+                    } else {
+                        Ok(Some(bytes))
+                    };
+                }
+                Ok(Some(Err(error))) => error,
+                Ok(None) | Err(_) => UpstreamError::failed("a download has stalled or ended early"),
+            };
+            if attempts >= MAX_ATTEMPTS * if self.reads_upstream() { 1 } else { 10 } {
+                return Err(error.into());
+            }
+            sleep(RETRY_PAUSE * attempts.min(5)).await;
+            attempts += 1;
+            self.connect().await?;
+        }
+        Ok(None)
+    }
+
+    /// Yields a range of the blob, but its last byte only after the digest of the whole has been verified.
+    pub(crate) fn verified(self, range: Range<u64>) -> BoxStream<'static, Result<Bytes, BlobReadError>> {
+        let (digest, Range { start, end }) = (self.blob.digest, range);
+        let pieces =
+            stream::try_unfold(Some((self, Hasher::new(digest.algorithm()), Bytes::new())), move |state| async move {
+                let Some((mut feed, mut hasher, mut last)) = state else { return Ok(None) };
+                let from = feed.offset;
+                let Some(bytes) = feed.next().await.map_err(|_| BlobReadError::SourcesLost { digest })? else {
+                    return if hasher.finish() == digest {
+                        Ok(Some((last, None)))
+                    } else {
+                        Err(BlobReadError::WrongBytes { digest })
+                    };
+                };
+                hasher.update(&bytes);
+                let index = |offset: u64| (offset.clamp(from, feed.offset) - from) as usize;
+                let mut piece = bytes.slice(index(start)..index(end));
+                if feed.offset >= end && !piece.is_empty() {
+                    last = piece.split_off(piece.len() - 1);
+                }
+                Ok(Some((piece, Some((feed, hasher, last)))))
+            });
+        pieces.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed()
+    }
+}
+
+fn wrong_size(blob: &ForeignBlob) -> UpstreamError {
+    UpstreamError::failed(format_args!(
+        "{} does not have the {} bytes that its manifest states",
+        blob.digest, blob.size
+    ))
+}
+
+async fn from_upstream(upstream: &Upstream, blob: &ForeignBlob, offset: u64) -> Result<BlobPieces, RegistryError> {
+    let (name, path) = (upstream.remote_name(&blob.repo)?, format!("blobs/{}", blob.digest));
+    let response = upstream.client()?.get(&Method::GET, &name, &path, Some(offset)).await?;
+    // A server may ignore the range.
+    let mut skipped = if response.status() == 206 { 0 } else { offset };
+    if header(&response, "content-length").is_some_and(|length| length.parse() != Ok(blob.size - offset + skipped)) {
+        return Err(wrong_size(blob).into());
+    }
+    let pieces = stream::unfold(response.into_body(), |mut body| async move { Some((body.next().await?, body)) });
+    let rest = move |bytes: Bytes| {
+        telemetry::bytes().increment(bytes.len() as u64);
+        let known = skipped.min(bytes.len() as u64);
+        skipped -= known;
+        bytes.slice(known as usize..)
+    };
+    Ok(pieces.map_ok(rest).map_err(UpstreamError::failed).boxed())
+}
+
+/// A download that has just ended yields an empty stream. The next connection then finds the stored blob.
+async fn from_node(
+    upstream: &Arc<Upstream>,
+    blob: &ForeignBlob,
+    offset: u64,
+    may_relay: bool,
+) -> Result<BlobPieces, RegistryError> {
+    let layers = &upstream.node.layers;
+    let opened = match upstream.start_download(blob, may_relay).await? {
+        (_, DownloadState::Queued) => None,
+        (_, DownloadState::Stored(index)) => {
+            upstream.catch_up(index).await?;
+            layers.replication.open(&blob.digest, (offset > 0).then_some(offset..blob.size)).await.ok()
+        }
+        (node, DownloadState::Arriving(key)) if node == layers.consensus.node() => {
+            layers.replication.arriving().open(&key, offset)
+        }
+        (node, DownloadState::Arriving(key)) => {
+            let read = ReadBlobCall { digest: key, offset, limit: None, relay: RelayMode::Never };
+            let remote = layers.peers.read_blob_over(node, ConnectionClass::Paced, read).await;
+            return Ok(stream::iter([remote])
+                .map_ok(|remote| remote.stream)
+                .try_flatten()
+                .map_err(UpstreamError::failed)
+                .boxed());
+        }
+    };
+    Ok(stream::iter(opened).flat_map(|opened| opened.stream).map_err(UpstreamError::failed).boxed())
+}

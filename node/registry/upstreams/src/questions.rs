@@ -1,0 +1,116 @@
+//! What nodes ask the resolver and the fetchers of an upstream.
+
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::upstream::UpstreamRow;
+use portolan_oci::{Descriptor, Digest, RepoName, Tag};
+use portolan_peer::PeerQuestion;
+use portolan_registry_base::error::UpstreamError;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A question with the upstream that it is about.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AboutUpstream<Q>(pub(crate) RepoPrefix, pub(crate) Q);
+
+impl<Q: PeerQuestion> PeerQuestion for AboutUpstream<Q> {
+    const TOPIC: &'static str = Q::TOPIC;
+    type Answer = Result<Q::Answer, UpstreamError>;
+}
+
+/// Asks the resolver to store a manifest, or to bring a tag up to date.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum ResolveQuestion {
+    Tag(RepoName, Tag),
+    Manifest(RepoName, Digest),
+}
+
+impl PeerQuestion for ResolveQuestion {
+    const TOPIC: &'static str = "upstream_manifest";
+    type Answer = Resolution;
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Resolution {
+    pub(crate) exists: bool,
+    /// The state has the result from this log index on.
+    pub(crate) index: u64,
+    pub(crate) valid: Duration,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ForeignBlob {
+    pub(crate) repo: RepoName,
+    pub(crate) digest: Digest,
+    pub(crate) size: u64,
+}
+
+/// Asks a node to receive a blob, from the upstream or as the relay of its region.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct BlobQuestion {
+    pub(crate) blob: ForeignBlob,
+    pub(crate) is_fetcher: bool,
+    /// Whether to delay the answer for a while, if the blob is not stored yet.
+    pub(crate) waits: bool,
+}
+
+impl PeerQuestion for BlobQuestion {
+    const TOPIC: &'static str = "upstream_blob";
+    type Answer = DownloadState;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DownloadState {
+    Queued,
+    /// The node serves the bytes under this key.
+    Arriving(Digest),
+    /// The repository shows the blob from this log index on.
+    Stored(u64),
+}
+
+/// Asks for a page of the tags, or of the referrers of a subject.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ListQuestion {
+    pub(crate) repo: RepoName,
+    pub(crate) subject: Option<Digest>,
+    pub(crate) artifact_type: Option<String>,
+    pub(crate) after: String,
+    pub(crate) limit: usize,
+}
+
+/// Tags, or the digests of referrers with their descriptors.
+pub(crate) type ForeignList = BTreeMap<String, Option<Box<Descriptor>>>;
+
+impl PeerQuestion for ListQuestion {
+    const TOPIC: &'static str = "upstream_list";
+    type Answer = ForeignList;
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct HealthQuestion {}
+
+impl PeerQuestion for HealthQuestion {
+    const TOPIC: &'static str = "upstream_health";
+    type Answer = ResolverHealth;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct ResolverHealth {
+    pub(crate) trouble: Option<UpstreamError>,
+    pub(crate) pulls_left: Option<u64>,
+    pub(crate) last_miss_ms: Option<u64>,
+}
+
+/// Asks a node to try new settings, because only nodes in `--via` may reach the upstream. The answer is the realm.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SignInQuestion {
+    pub(crate) row: UpstreamRow,
+    pub(crate) credentials: Option<Vec<u8>>,
+    /// Whether these are stored credentials, which may go only to the realm in the row.
+    pub(crate) are_kept: bool,
+}
+
+impl PeerQuestion for SignInQuestion {
+    const TOPIC: &'static str = "upstream_sign_in";
+    type Answer = Option<String>;
+}

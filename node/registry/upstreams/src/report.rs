@@ -1,0 +1,128 @@
+//! Requests and reports about upstreams.
+
+use portolan_registry_base::open_enum::OpenEnum;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The registry behind a prefix.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UpstreamSettings {
+    /// Its URL, with an optional namespace as the path.
+    pub url: String,
+    /// `USER:PASSWORD`, or empty for none. If absent, the stored ones stay, unless the origin changes.
+    pub credentials: Option<String>,
+    /// CA certificates in PEM, instead of those of the system.
+    pub ca: Option<String>,
+    /// `HOST:PORT` of private or plain HTTP servers to which it may refer for tokens and blobs.
+    #[serde(default)]
+    pub allow_hosts: Vec<String>,
+    /// Interval at which a pulled tag is checked. The default is 5 minutes.
+    pub check_ms: Option<u64>,
+    /// Time after its last pull at which a cached image is evicted. The default is 30 days.
+    pub keep_ms: Option<u64>,
+    /// Whether the prefix accepts pushes and keeps everything, instead of being a cache.
+    #[serde(default)]
+    pub migrate: bool,
+    /// Regions whose nodes connect to it; empty for all.
+    #[serde(default)]
+    pub via: Vec<String>,
+    /// Globs for the names below the prefix that are fetched; empty for all.
+    #[serde(default)]
+    pub only: Vec<String>,
+    /// Its name in the parameter `ns` of containerd, such as `docker.io`.
+    pub mirror_of: Option<String>,
+    /// A second host name of the cluster, under which docker reads this prefix as a mirror.
+    pub mirror_host: Option<String>,
+}
+
+/// What to import.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ImportRequest {
+    /// Lines `REPO`, `REPO:GLOB` or `REPO@DIGEST`, named as at the upstream; empty for its catalog.
+    pub from: Vec<String>,
+    /// Interval at which the import is repeated.
+    pub every_ms: Option<u64>,
+}
+
+/// All upstreams.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UpstreamsReport {
+    /// In the order of their prefixes.
+    pub upstreams: Vec<UpstreamReport>,
+    /// After a forced removal, the first 1,000 images that lack blobs or platforms.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<String>,
+}
+
+/// Whether an upstream answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpstreamState {
+    Ok,
+    RateLimited,
+    Failing,
+}
+
+/// One upstream, without its credentials.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UpstreamReport {
+    /// The repositories that it serves.
+    pub prefix: String,
+    /// Its URL and namespace.
+    pub url: String,
+    /// Origin of its token service, which also gets the credentials.
+    pub realm: Option<String>,
+    /// Whether it is a migration instead of a cache.
+    pub migrate: bool,
+    /// Whether its removal has been requested.
+    pub ending: bool,
+    /// Whether it answers.
+    pub state: OpenEnum<UpstreamState>,
+    /// Why it is not ok.
+    pub error: Option<String>,
+    /// Pulls that remain of its rate limit, if it reports them.
+    pub pulls_left: Option<u64>,
+    /// When its present resolver last fetched a manifest, in RFC 3339.
+    pub last_miss_at: Option<String>,
+    /// The current or last pass of its import.
+    pub import: Option<ImportReport>,
+}
+
+/// One pass of an import.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ImportReport {
+    /// `running` or `done`.
+    pub state: String,
+    /// Estimate of the finished part.
+    pub percent: u64,
+    /// Its end, or an estimate of it, in RFC 3339.
+    pub ends_at: Option<String>,
+    /// Number of finished repositories.
+    pub repositories: u64,
+    /// Number of tags and listed digests that are complete here.
+    pub tags: u64,
+    /// Size of the blobs that these lacked.
+    pub bytes: u64,
+    /// The first 1,000 images that could not be copied.
+    pub failed: Vec<ImportFailure>,
+    /// The first 1,000 images that clients have replaced or deleted here. They stay so.
+    pub conflicts: Vec<String>,
+}
+
+impl std::fmt::Display for ImportReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { state, percent, repositories, tags, failed, .. } = self;
+        write!(f, "{state}, {percent} %; repositories: {repositories}, tags: {tags}, failed: {}", failed.len())
+    }
+}
+
+/// An image or a list that could not be copied.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ImportFailure {
+    /// Its name here.
+    pub reference: String,
+    /// The last error.
+    pub error: String,
+}

@@ -1,0 +1,180 @@
+//! The requests of clients for repositories with an upstream. The caller has checked the rights of the client.
+
+use crate::feed::BlobFeed;
+use crate::questions::{ForeignBlob, ResolveQuestion};
+use crate::upstream::{MISS_WAIT, Upstream, if_present, within};
+use futures::future::BoxFuture;
+use portolan_meta::upstream::awaiting_manifest;
+use portolan_meta::{lifecycle, query};
+use portolan_oci::{ByteRanges, Digest, Reference, RepoName, Tag, manifest};
+use portolan_registry_base::config::ms;
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::state::Staleness;
+use portolan_registry_content::pull::{BlobStat, ManifestAnswer};
+use portolan_registry_content::push::{ManifestPush, PushCondition};
+use portolan_replication::{BlobSource, OpenedBlob};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time for which a stored tag waits for its check.
+const CHECK_WAIT: Duration = Duration::from_secs(2);
+
+impl Upstream {
+    /// Returns a manifest. A stored one is served whatever the upstream does.
+    pub fn manifest<'a>(
+        self: Arc<Self>,
+        repo: &'a RepoName,
+        reference: &'a Reference,
+    ) -> BoxFuture<'a, Result<ManifestAnswer, RegistryError>> {
+        Box::pin(async move {
+            let confirmed = self.refresh(repo, reference, CHECK_WAIT).await;
+            match (self.node.pulls.manifest(repo, reference).await, confirmed, reference) {
+                (Ok(mut found), confirmed @ (Ok(false) | Err(_)), Reference::Tag(tag)) => {
+                    let cause = if confirmed.is_ok() {
+                        "the upstream no longer has this tag"
+                    } else {
+                        "the upstream has not confirmed this tag"
+                    };
+                    found.stale.get_or_insert(Staleness { age: self.age(repo, tag)?, cause });
+                    Ok(found)
+                }
+                (Err(_), Err(error), _) => Err(error),
+                (stored, ..) => stored,
+            }
+        })
+    }
+
+    /// Returns false if the upstream should have the reference, and does not. `patience` applies to a stored tag.
+    async fn refresh(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        reference: &Reference,
+        patience: Duration,
+    ) -> Result<bool, RegistryError> {
+        match reference {
+            Reference::Digest(digest) => within(MISS_WAIT, self.has_or_gets(repo, *digest)).await,
+            Reference::Tag(tag) => {
+                let known = self.followed(repo, tag)?;
+                let limit = if known.digest.is_some() { patience } else { MISS_WAIT };
+                Ok(known.is_local
+                    || within(limit, self.resolve(ResolveQuestion::Tag(repo.clone(), tag.clone()))).await?)
+            }
+        }
+    }
+
+    /// The time since the last check that this node knows, or else since the tag was fetched.
+    fn age(&self, repo: &RepoName, tag: &Tag) -> Result<Duration, RegistryError> {
+        let fetched_ms = self.read(|view| query::tag(view, repo, tag))?.map_or(0, |row| row.at_ms);
+        let stored = ms(self.node.state.reader.now_ms().saturating_sub(fetched_ms));
+        Ok(self
+            .resolved
+            .overdue(&format!("{repo}:{tag}"))
+            .map_or(stored, |overdue| stored.min(overdue + ms(self.row.check_ms))))
+    }
+
+    /// Only a blob that a stored manifest awaits is fetched. So purged layers stay away, and the size is known.
+    fn awaited(&self, repo: &RepoName, digest: &Digest) -> Result<Option<ForeignBlob>, RegistryError> {
+        let Some(parent) = self.read(|view| awaiting_manifest(view, repo, digest))? else { return Ok(None) };
+        let parsed = manifest::parse(Some(&parent.row.media_type), &parent.bytes)?;
+        let entry =
+            [parsed.blobs, parsed.either, parsed.optional].into_iter().flatten().find(|entry| entry.digest == *digest);
+        Ok(entry.map(|entry| ForeignBlob { repo: repo.clone(), digest: *digest, size: entry.size }))
+    }
+
+    /// Answers `HEAD`. In a migration, a client may skip its upload after that, so the blob has to be stored first.
+    pub fn blob_check<'a>(
+        self: Arc<Self>,
+        repo: &'a RepoName,
+        digest: &'a Digest,
+    ) -> BoxFuture<'a, Result<BlobStat, RegistryError>> {
+        Box::pin(async move {
+            let unknown = match self.node.pulls.blob_check(repo, digest).await {
+                Err(unknown @ RegistryError::BlobUnknown { .. }) => unknown,
+                stored => return stored,
+            };
+            match self.awaited(repo, digest)? {
+                Some(blob) if !self.row.migrates => return Ok(BlobStat { size: blob.size }),
+                // After a failure, the client uploads the blob.
+                Some(blob) => drop(within(ms(self.node.config.uploads.ack_timeout_ms), self.store_blob(blob)).await),
+                None => {}
+            }
+            if self.has(repo, portolan_meta::row::ChildKind::Blob, digest)? {
+                self.node.pulls.blob_check(repo, digest).await
+            } else {
+                Err(unknown)
+            }
+        })
+    }
+
+    /// Opens a blob. The bytes of one that is not stored yet flow while they arrive.
+    pub fn blob_open<'a>(
+        self: Arc<Self>,
+        repo: &'a RepoName,
+        digest: &'a Digest,
+        ranges: Option<&'a ByteRanges>,
+    ) -> BoxFuture<'a, Result<OpenedBlob, RegistryError>> {
+        Box::pin(async move {
+            let open_stored = || self.node.pulls.blob_open(repo, digest, ranges);
+            if self.awaited(repo, digest)?.is_none() {
+                match open_stored().await {
+                    // The barrier before this answer may have brought the manifest.
+                    Err(RegistryError::BlobUnknown { .. }) => {}
+                    stored => return stored,
+                }
+            }
+            let Some(blob @ ForeignBlob { size, .. }) = self.awaited(repo, digest)? else { return open_stored().await };
+            let parts = match ranges {
+                Some(ranges) => ranges.resolve(size).map_err(|_| RegistryError::RangeUnsatisfiable { size })?,
+                None => std::iter::once(0..size).collect(),
+            };
+            if parts.len() != 1 || size == 0 {
+                if_present(within(MISS_WAIT, self.store_blob(blob)).await)?;
+                return open_stored().await;
+            }
+            let feed = if_present(within(MISS_WAIT, BlobFeed::open(&self, &blob, None)).await)?;
+            let stream = feed.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?.verified(parts[0].clone());
+            Ok(OpenedBlob { size, parts, source: BlobSource::Following, stream, direct: None })
+        })
+    }
+
+    /// In a migration, fetches what a deletion is about, so that it does not return.
+    pub fn before_delete<'a>(
+        self: Arc<Self>,
+        repo: &'a RepoName,
+        reference: &'a Reference,
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
+        Box::pin(async move {
+            if self.row.migrates { self.refresh(repo, reference, MISS_WAIT).await.map(drop) } else { Ok(()) }
+        })
+    }
+
+    /// In a migration, fetches the tags that may forbid a push, and the children that only the old registry has.
+    pub fn before_push<'a>(
+        self: Arc<Self>,
+        repo: &'a RepoName,
+        push: &'a ManifestPush,
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
+        Box::pin(async move {
+            if !self.row.migrates {
+                return Ok(());
+            }
+            self.node.state.reader.linearizable().await?;
+            let immutable = self.read(|view| lifecycle::effective(view, repo))?.immutable;
+            for reference in push.tags.iter().cloned().map(Reference::Tag).chain([push.reference.clone()]) {
+                let is_immutable =
+                    matches!((&reference, &immutable), (Reference::Tag(tag), Some(pattern)) if pattern.matches(tag));
+                if is_immutable || push.condition != PushCondition::default() {
+                    self.refresh(repo, &reference, MISS_WAIT).await?;
+                }
+            }
+            let children = async {
+                let (manifests, _) =
+                    self.store_blobs(repo, manifest::parse(push.content_type.as_deref(), &push.bytes)?).await?;
+                self.complete(repo, manifests, &mut BTreeSet::new()).await
+            };
+            // The push itself names the children that neither registry has.
+            if_present(within(ms(self.node.config.uploads.ack_timeout_ms), children).await).map(drop)
+        })
+    }
+}

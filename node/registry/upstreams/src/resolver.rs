@@ -1,0 +1,271 @@
+//! The resolver makes all requests for the manifests of an upstream, and commits the results.
+
+use crate::client::{header, read_body};
+use crate::questions::{ForeignBlob, Resolution, ResolveQuestion};
+use crate::upstream::{Upstream, if_present};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, try_join_all};
+use http::Method;
+use portolan_meta::query;
+use portolan_meta::row::ChildKind;
+use portolan_meta::upstream::{FollowedTag, UpstreamChange, followed_tag, is_deleted};
+use portolan_oci::manifest::{self, ParsedManifest};
+use portolan_oci::{Digest, RepoName, Tag};
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_content::admission::{WriteKind, WriteOrigin};
+use portolan_registry_content::push::put_fetched;
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest time for which a missing tag or manifest is remembered.
+const ABSENCE_VALID: Duration = Duration::from_secs(30);
+/// Maximum number of manifests in one image, with its platforms and referrers.
+const MAX_MANIFESTS: usize = 4_096;
+
+#[derive(Default, Deserialize)]
+struct PlatformIndex {
+    manifests: Vec<PlatformEntry>,
+}
+
+#[derive(Deserialize)]
+struct PlatformEntry {
+    digest: Digest,
+    #[serde(default)]
+    platform: serde_json::Value,
+}
+
+impl PlatformEntry {
+    /// Versions and variants come and go between releases, so they do not count.
+    fn is_like(&self, other: &Self) -> bool {
+        ["os", "architecture"].into_iter().all(|field| self.platform[field] == other.platform[field])
+    }
+}
+
+impl ResolveQuestion {
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Tag(repo, tag) => format!("{repo}:{tag}"),
+            Self::Manifest(repo, digest) => format!("{repo}@{digest}"),
+        }
+    }
+}
+
+impl Upstream {
+    /// Brings the state of this node up to date with the upstream. Returns whether the upstream has the reference.
+    pub(crate) async fn resolve(self: &Arc<Self>, question: ResolveQuestion) -> Result<bool, RegistryError> {
+        if let Some(known) = self.remembered(&question)? {
+            return Ok(known.exists);
+        }
+        let name = question.name();
+        let (_, resolution) = self.ask(&self.resolvers()?, question, Self::resolve_here).await?;
+        self.catch_up(resolution.index).await?;
+        self.resolved.put(name, resolution, resolution.valid);
+        Ok(resolution.exists)
+    }
+
+    /// An answer holds only while its result is stored: a deleted image is fetched again.
+    fn remembered(&self, question: &ResolveQuestion) -> Result<Option<Resolution>, RegistryError> {
+        let Some((known, valid)) = self.resolved.get(&question.name()) else { return Ok(None) };
+        let holds = match question {
+            _ if !known.exists => true,
+            ResolveQuestion::Tag(repo, tag) => self.read(|view| query::tag(view, repo, tag))?.is_some(),
+            ResolveQuestion::Manifest(repo, digest) => self.has(repo, ChildKind::Manifest, digest)?,
+        };
+        Ok(holds.then_some(Resolution { valid, ..known }))
+    }
+
+    pub(crate) async fn resolve_here(self: Arc<Self>, question: ResolveQuestion) -> Result<Resolution, RegistryError> {
+        let (own, name) = (Arc::clone(&self), question.name());
+        let work = async move {
+            if let Some(known) = own.remembered(&question)? {
+                return Ok(known);
+            }
+            let exists = match &question {
+                ResolveQuestion::Tag(repo, tag) => own.check_tag(repo, tag).await?,
+                ResolveQuestion::Manifest(repo, digest) => {
+                    if_present(own.store_manifest(repo, *digest).await)?.is_some()
+                }
+            };
+            let check = Duration::from_millis(own.row.check_ms);
+            let resolution = Resolution {
+                exists,
+                index: own.applied(),
+                valid: if exists { check } else { check.min(ABSENCE_VALID) },
+            };
+            own.resolved.put(question.name(), resolution, resolution.valid);
+            Ok(resolution)
+        };
+        Ok(self.resolving.join(&self.node.tasks, name, work.boxed()).await?)
+    }
+
+    pub(crate) fn followed(&self, repo: &RepoName, tag: &Tag) -> Result<FollowedTag, RegistryError> {
+        self.read(|view| followed_tag(view, &self.row, repo, tag))
+    }
+
+    pub(crate) fn is_deleted(&self, repo: &RepoName, digest: &Digest) -> Result<bool, RegistryError> {
+        self.read(|view| is_deleted(view, &self.row, repo, digest))
+    }
+
+    async fn check_tag(self: &Arc<Self>, repo: &RepoName, tag: &Tag) -> Result<bool, RegistryError> {
+        // A resolver that lags would take a change for none, or lose its move. Without a leader it can only compare.
+        self.node.state.reader.confirm().await?;
+        let known = self.followed(repo, tag)?;
+        let digest = match if_present(self.digest_of(repo, tag).await)? {
+            Some(digest) if self.is_deleted(repo, &digest)? => None,
+            digest => digest,
+        };
+        if let Some(digest) = digest.filter(|digest| Some(*digest) != known.digest) {
+            self.store_manifest(repo, digest).await?;
+            // An outage must never break a tag that has worked.
+            if let Some(old) = known.digest {
+                self.complete(repo, self.successors(repo, old, digest)?, &mut BTreeSet::new()).await?;
+            }
+        }
+        self.follow(repo, tag, known, digest).await.map(|()| digest.is_some())
+    }
+
+    /// Commits what the upstream says about a tag, if that is news.
+    pub(crate) async fn follow(
+        &self,
+        repo: &RepoName,
+        tag: &Tag,
+        known: FollowedTag,
+        to: Option<Digest>,
+    ) -> Result<(), RegistryError> {
+        if to == known.digest.filter(|_| !known.is_gone) {
+            return Ok(());
+        }
+        self.change(UpstreamChange::Follow { repo: repo.clone(), tag: tag.clone(), revision: known.revision, to }).await
+    }
+
+    /// The manifests of a new image for the platforms that are stored of the old one.
+    fn successors(&self, repo: &RepoName, old: Digest, new: Digest) -> Result<Vec<Digest>, RegistryError> {
+        let entries = |digest| {
+            let stored = self.read(|view| query::manifest(view, repo, &digest))?;
+            Ok::<_, RegistryError>(
+                stored
+                    .and_then(|stored| serde_json::from_slice::<PlatformIndex>(&stored.bytes).ok())
+                    .unwrap_or_default()
+                    .manifests,
+            )
+        };
+        let (mut before, after) = (entries(old)?, entries(new)?);
+        if before.is_empty() || after.is_empty() {
+            return Ok(vec![new]);
+        }
+        before.retain(|entry| self.has(repo, ChildKind::Manifest, &entry.digest).unwrap_or(true));
+        Ok(after
+            .into_iter()
+            .filter(|entry| before.iter().any(|stored| stored.is_like(entry)))
+            .map(|entry| entry.digest)
+            .collect())
+    }
+
+    /// Asks for the digest of a tag. Docker Hub does not count a `HEAD` as a pull.
+    pub(crate) async fn digest_of(&self, repo: &RepoName, tag: &Tag) -> Result<Digest, RegistryError> {
+        let response =
+            self.client()?.get(&Method::HEAD, &self.remote_name(repo)?, &format!("manifests/{tag}"), None).await?;
+        match header(&response, "docker-content-digest").and_then(|digest| digest.parse().ok()) {
+            Some(digest) => Ok(digest),
+            None => Ok(Digest::sha256_of(&self.get_manifest(repo, tag.as_str()).await?.0)),
+        }
+    }
+
+    pub(crate) async fn get_manifest(
+        &self,
+        repo: &RepoName,
+        reference: &str,
+    ) -> Result<(Bytes, ParsedManifest), RegistryError> {
+        let response =
+            self.client()?.get(&Method::GET, &self.remote_name(repo)?, &format!("manifests/{reference}"), None).await?;
+        let content_type = header(&response, "content-type").map(str::to_owned);
+        let bytes =
+            read_body(response, self.node.config.limits.manifest_bytes.try_into().unwrap_or(usize::MAX)).await?;
+        let parsed = manifest::parse(content_type.as_deref(), &bytes).map_err(UpstreamError::failed)?;
+        Ok((bytes, parsed))
+    }
+
+    async fn store_manifest(self: &Arc<Self>, repo: &RepoName, digest: Digest) -> Result<(), RegistryError> {
+        let (own, name, repo) = (Arc::clone(self), format!("{repo}@{digest}"), repo.clone());
+        let work = async move {
+            if own.has(&repo, ChildKind::Manifest, &digest)? {
+                return Ok(());
+            }
+            if own.is_deleted(&repo, &digest)? {
+                return Err(UpstreamError::NotFound.into());
+            }
+            own.node.state.reader.linearizable().await?;
+            own.node.admission.admit(WriteOrigin::Upstream, WriteKind::Manifest, &repo).await?;
+            *own.last_miss_ms.lock() = Some(own.node.state.reader.now_ms());
+            let fetched = own.get_manifest(&repo, &digest.to_string()).await?;
+            if Digest::of(digest.algorithm(), &fetched.0) != digest {
+                return Err(RegistryError::DigestMismatch { expected: digest });
+            }
+            put_fetched(&own.node.state.writer, &repo, digest, fetched).await
+        };
+        Ok(self.chores.join(&self.node.tasks, name, work.boxed()).await?)
+    }
+
+    /// Stores these manifests with all their platforms and blobs, and adds them to `seen`. Returns the fetched bytes.
+    pub(crate) fn complete<'a>(
+        self: &'a Arc<Self>,
+        repo: &'a RepoName,
+        mut open: Vec<Digest>,
+        seen: &'a mut BTreeSet<Digest>,
+    ) -> BoxFuture<'a, Result<u64, RegistryError>> {
+        Box::pin(async move {
+            let mut bytes = 0;
+            while let Some(digest) = open.pop() {
+                if !seen.insert(digest) {
+                    continue;
+                }
+                if seen.len() + open.len() > MAX_MANIFESTS {
+                    return Err(RegistryError::TooMany {
+                        what: "manifests in one image".to_owned(),
+                        limit: MAX_MANIFESTS,
+                    });
+                }
+                self.has_or_gets(repo, digest).await?;
+                let stored = self.read(|view| query::manifest(view, repo, &digest))?;
+                let stored = stored.ok_or(UpstreamError::NotFound)?;
+                let (manifests, fetched) =
+                    self.store_blobs(repo, manifest::parse(Some(&stored.row.media_type), &stored.bytes)?).await?;
+                open.extend(manifests);
+                bytes += fetched;
+            }
+            Ok(bytes)
+        })
+    }
+
+    pub(crate) async fn has_or_gets(self: &Arc<Self>, repo: &RepoName, digest: Digest) -> Result<bool, RegistryError> {
+        Ok(self.has(repo, ChildKind::Manifest, &digest)?
+            || self.resolve(ResolveQuestion::Manifest(repo.clone(), digest)).await?)
+    }
+
+    /// Stores the blobs that a manifest lists. Returns the manifests that it lists, and the fetched bytes.
+    pub(crate) async fn store_blobs(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        mut parsed: ParsedManifest,
+    ) -> Result<(Vec<Digest>, u64), RegistryError> {
+        for entry in parsed.either {
+            let is_manifest =
+                !self.has(repo, ChildKind::Blob, &entry.digest)? && self.has_or_gets(repo, entry.digest).await?;
+            if is_manifest { &mut parsed.manifests } else { &mut parsed.blobs }.push(entry);
+        }
+        let blob = |entry: portolan_oci::Descriptor| ForeignBlob {
+            repo: repo.clone(),
+            digest: entry.digest,
+            size: entry.size,
+        };
+        let mut sizes = try_join_all(parsed.blobs.into_iter().map(|entry| self.store_blob(blob(entry)))).await?;
+        // The old registry may be the only one that has a non-distributable layer.
+        for entry in parsed.optional.into_iter().filter(|_| self.row.migrates) {
+            sizes.extend(if_present(self.store_blob(blob(entry)).await)?);
+        }
+        Ok((parsed.manifests.into_iter().map(|entry| entry.digest).collect(), sizes.into_iter().sum()))
+    }
+}

@@ -1,0 +1,142 @@
+//! All upstreams on this node: which one a request belongs to, and their controller.
+
+use crate::questions::AboutUpstream;
+use crate::telemetry;
+use crate::upstream::{Upstream, UpstreamServices};
+use parking_lot::{Mutex, RwLock};
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::upstream;
+use portolan_oci::RepoName;
+use portolan_peer::{PeerQuestion, QuestionHandlers};
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_store::Stamp;
+use portolan_workers::WorkerSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+const WARN_AFTER_MS: u64 = 15 * 60 * 1_000;
+
+/// The caches and migrations of the cluster.
+pub struct Upstreams {
+    pub(crate) node: Arc<UpstreamServices>,
+    /// A copy of the rows, so that a pull costs no further read.
+    known: RwLock<(Vec<Arc<Upstream>>, Option<Stamp>)>,
+    failure: Mutex<Option<String>>,
+}
+
+impl Upstreams {
+    pub fn start(node: UpstreamServices, workers: &WorkerSet) -> Arc<Self> {
+        telemetry::describe();
+        let upstreams = Arc::new(Self { node: Arc::new(node), known: RwLock::default(), failure: Mutex::default() });
+        workers.controller_of("upstreams", &upstreams, |own| std::future::ready(own.upkeep()));
+        upstreams
+    }
+
+    pub(crate) fn with_all<T>(&self, pick: impl FnOnce(&[Arc<Upstream>]) -> T) -> Result<T, RegistryError> {
+        let state = self.node.state.reader.local();
+        if let (all, Some(stamp)) = &*self.known.read()
+            && state.holds(stamp)
+        {
+            return Ok(pick(all));
+        }
+        let mut known = self.known.write();
+        let (_, stamp) = state.read_stamped(upstream::revision);
+        let all = state.read(upstream::upstreams)?.into_iter().map(|row| {
+            let same =
+                known.0.iter().find(|old| (old.row.revision, old.row.is_ending) == (row.revision, row.is_ending));
+            same.cloned().unwrap_or_else(|| Upstream::new(row, &self.node))
+        });
+        *known = (all.collect(), Some(stamp));
+        Ok(pick(&known.0))
+    }
+
+    /// The upstream from which a repository is fetched.
+    pub fn of(&self, repo: &RepoName) -> Result<Option<Arc<Upstream>>, RegistryError> {
+        let longest = self.with_all(|all| all.iter().rfind(|upstream| upstream.row.prefix.covers(repo)).cloned())?;
+        Ok(longest.filter(|upstream| !upstream.row.is_ending && upstream.row.remote_name(repo).is_some()))
+    }
+
+    pub(crate) fn at(&self, prefix: &RepoPrefix) -> Result<Arc<Upstream>, RegistryError> {
+        let found = self.with_all(|all| all.iter().find(|upstream| upstream.row.prefix == *prefix).cloned())?;
+        Ok(found.ok_or_else(|| UpstreamError::Unknown(prefix.as_str().to_owned()))?)
+    }
+
+    /// The repository that a mirror client means: containerd names the registry in `ns`, docker uses a host of its own.
+    pub fn mirrored(&self, repo: &RepoName, ns: Option<&str>, host: &str) -> Option<RepoName> {
+        let is_host = |name: &str| {
+            [host, host.rsplit_once(':').map_or(host, |(bare, _)| bare)]
+                .iter()
+                .any(|host| host.eq_ignore_ascii_case(name))
+        };
+        let find = |all: &[Arc<Upstream>]| {
+            let rows = || all.iter().map(|upstream| &upstream.row);
+            let row = rows()
+                .find(|row| ns.is_some() && row.mirror_of.as_deref() == ns)
+                .or_else(|| rows().find(|row| row.mirror_host.as_deref().is_some_and(is_host)))?;
+            format!("{}/{repo}", row.prefix.as_str()).trim_start_matches('/').parse().ok()
+        };
+        // The handler of the request reports a state that cannot be read.
+        self.with_all(find).ok()?
+    }
+
+    /// Whether the value of `Via` shows that a request comes from this cluster.
+    pub fn is_own_request(&self, via: &str) -> bool {
+        via.contains(&format!("portolan-{}", self.node.layers.consensus.cluster_id()))
+    }
+
+    /// Adds the questions of other nodes.
+    pub fn answer(self: &Arc<Self>, handlers: &mut QuestionHandlers) {
+        self.route(handlers, Upstream::resolve_here);
+        self.route(handlers, Upstream::download_here);
+        self.route(handlers, Upstream::list_here);
+        self.route(handlers, Upstream::health_here);
+        handlers.add(self, async |own, _, AboutUpstream(_, question)| {
+            Ok(own.node.sign_in(question).await.map_err(UpstreamError::from))
+        });
+    }
+
+    fn route<Q: PeerQuestion, F: Future<Output = Result<Q::Answer, RegistryError>> + Send + 'static>(
+        self: &Arc<Self>,
+        handlers: &mut QuestionHandlers,
+        here: fn(Arc<Upstream>, Q) -> F,
+    ) {
+        handlers.add(self, move |own, _, AboutUpstream(prefix, question)| async move {
+            // A node that lags lets the caller ask the next one.
+            let upstream = own.at(&prefix).map_err(RegistryError::for_peer)?;
+            Ok(here(upstream, question).await.map_err(UpstreamError::from))
+        });
+    }
+
+    fn upkeep(&self) -> Result<Duration, RegistryError> {
+        let (mut failure, mut longest_ms) = (None, 0);
+        for own in self.with_all(<[_]>::to_vec)? {
+            let Some(row) = own.read(|view| own.current_row(view))? else { continue };
+            let failing_ms = row
+                .trouble
+                .as_ref()
+                .map_or(0, |(since_ms, _)| self.node.state.reader.now_ms().saturating_sub(*since_ms));
+            longest_ms = longest_ms.max(failing_ms);
+            let problem = if own.is_resolver()? {
+                let failed =
+                    own.read(|view| upstream::import(view, &row.prefix))?.map_or(0, |pass| pass.progress.failed.len());
+                let trouble = row.trouble.filter(|_| failing_ms >= WARN_AFTER_MS).map(|(_, error)| error);
+                own.start_chores()
+                    .map(|error| error.to_string())
+                    .or(trouble)
+                    .or((failed > 0).then(|| format!("failures in its import: {failed}")))
+            } else {
+                own.resolvers()?.is_empty().then(|| "no node that may connect to it is up".to_owned())
+            };
+            failure = failure.or(problem.map(|problem| format!("{:?}: {problem:.300}", row.prefix.as_str())));
+        }
+        telemetry::failing_seconds().set(Duration::from_millis(longest_ms));
+        *self.failure.lock() = failure;
+        Ok(UPKEEP_INTERVAL)
+    }
+
+    /// The first upstream that needs attention, for pings.
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+}

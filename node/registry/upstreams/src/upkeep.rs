@@ -1,0 +1,164 @@
+//! The background work of a resolver. Each chore reads its work from the state, and runs at most once at a time.
+
+use crate::import::ImportPass;
+use crate::questions::{HealthQuestion, ResolverHealth};
+use crate::upstream::Upstream;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use portolan_meta::outcome::Outcome;
+use portolan_meta::upstream::{self, PendingManifest, UpstreamChange};
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::state::refused;
+use portolan_registry_base::tasks::unless_leaderless;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const PENDING_PAGE: usize = 64;
+/// Pause before an image that could not be completed is tried again, and between two checks of the quota.
+const CHORE_PAUSE: Duration = Duration::from_secs(20);
+/// Time for which the error of a chore counts as current.
+const CHORE_FAILED: Duration = Duration::from_secs(600);
+const CHORES: &str = "chores";
+
+impl Upstream {
+    /// Starts the chores that do not run. Returns the recent error of one of them.
+    pub(crate) fn start_chores(self: &Arc<Self>) -> Option<UpstreamError> {
+        let own = || Arc::clone(self);
+        if self.row.is_ending {
+            let own = own();
+            self.chore(
+                "end",
+                async move {
+                    own.delete_images().await?;
+                    own.remove(false).await
+                }
+                .boxed(),
+            );
+        } else {
+            self.chore("health", own().record_health().boxed());
+            self.chore("pending", own().complete_all_pending().boxed());
+            self.chore("import", own().continue_import().boxed());
+            self.chore("quota", own().make_room().then(|result| sleep(CHORE_PAUSE).map(|()| result)).boxed());
+        }
+        self.failed.get(CHORES).map(|(error, _)| error)
+    }
+
+    fn chore(self: &Arc<Self>, name: &'static str, work: BoxFuture<'static, Result<(), RegistryError>>) {
+        let own = Arc::clone(self);
+        let watched = async move {
+            match unless_leaderless(work.await) {
+                // An operator has changed the upstream meanwhile, or reports occupy the node.
+                Ok(()) | Err(RegistryError::Upstream(UpstreamError::Conflict(_)) | RegistryError::Busy(_)) => {}
+                Err(error) => {
+                    tracing::warn!(%error, prefix = %own.row.prefix, chore = name, "the upkeep of an upstream failed");
+                    own.failed.put(CHORES.to_owned(), error.into(), CHORE_FAILED);
+                    sleep(CHORE_PAUSE).await;
+                }
+            }
+            Ok(())
+        };
+        drop(self.chores.join(&self.node.tasks, name.to_owned(), watched.boxed()));
+    }
+
+    pub(crate) async fn health_here(self: Arc<Self>, _: HealthQuestion) -> Result<ResolverHealth, RegistryError> {
+        let client = self.client()?;
+        let needs_probe = {
+            let backoff = client.backoff.lock();
+            !backoff.has_evidence || matches!(backoff.trouble(Instant::now()), Some(UpstreamError::Down(_)))
+        };
+        if needs_probe {
+            // The backoff paces the probes, and records the result.
+            let _ = client.sign_in().await;
+        }
+        let backoff = client.backoff.lock();
+        Ok(ResolverHealth {
+            trouble: backoff.trouble(Instant::now()),
+            pulls_left: backoff.pulls.map(|(left, _)| left),
+            last_miss_ms: *self.last_miss_ms.lock(),
+        })
+    }
+
+    async fn record_health(self: Arc<Self>) -> Result<(), RegistryError> {
+        let trouble = Arc::clone(&self)
+            .health_here(HealthQuestion {})
+            .await
+            .map_or_else(|error| Some(error.into()), |health| health.trouble);
+        if self.read(|view| self.current_row(view))?.is_some_and(|row| row.trouble.is_some() != trouble.is_some()) {
+            self.change(UpstreamChange::SetTrouble {
+                revision: self.row.revision,
+                error: trouble.map(|error| error.to_string()),
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches what stored manifests lack, because clients skip the layers that they have.
+    async fn complete_all_pending(self: Arc<Self>) -> Result<(), RegistryError> {
+        let mut after = None;
+        while self.is_resolver()? {
+            let mut page = self.read(|view| upstream::pending(view, &self.row.prefix, after.as_ref(), PENDING_PAGE))?;
+            let completed: Vec<_> =
+                join_all(page.iter().map(|row| self.try_pending(row))).await.into_iter().flatten().collect();
+            if !completed.is_empty() {
+                self.change(UpstreamChange::Settle(
+                    completed.into_iter().map(|row| (row.repo.clone(), row.digest)).collect(),
+                ))
+                .await?;
+            }
+            let Some(last) = page.pop() else { break };
+            after = Some(last);
+        }
+        Ok(())
+    }
+
+    async fn try_pending<'r>(self: &Arc<Self>, row: &'r PendingManifest) -> Option<&'r PendingManifest> {
+        let name = format!("pending {}@{}", row.repo, row.digest);
+        if self.failed.get(&name).is_some() {
+            return None;
+        }
+        self.complete_pending(row)
+            .await
+            .map_err(|error| self.failed.put(name, error.into(), CHORE_PAUSE))
+            .ok()
+            .map(|()| row)
+    }
+
+    pub(crate) async fn complete_pending(self: &Arc<Self>, row: &PendingManifest) -> Result<(), RegistryError> {
+        let missing = self.read(|view| upstream::missing_children(view, &self.row.prefix, &row.repo, &row.digest))?;
+        if !missing.is_empty() {
+            self.complete(&row.repo, vec![row.digest], &mut BTreeSet::new()).await?;
+        }
+        Ok(())
+    }
+
+    async fn continue_import(self: Arc<Self>) -> Result<(), RegistryError> {
+        let Some(row) = self.read(|view| upstream::import(view, &self.row.prefix))? else { return Ok(()) };
+        if row.ended_ms.is_none() {
+            return ImportPass::run(self, row).await;
+        }
+        if row.is_last
+            && row.progress.failed.is_empty()
+            && self.read(|view| upstream::pending(view, &self.row.prefix, None, 1))?.is_empty()
+        {
+            return self.remove(false).await;
+        }
+        if row.every_ms.is_some_and(|every_ms| row.began_ms.saturating_add(every_ms) <= self.node.state.reader.now_ms())
+        {
+            self.change(UpstreamChange::BeginPass { revision: row.revision, every_ms: row.every_ms }).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn remove(&self, force: bool) -> Result<(), RegistryError> {
+        loop {
+            match self.node.state.writer.propose(self.command(UpstreamChange::Remove { force })).await? {
+                Outcome::MoreToDo => {}
+                Outcome::Refused(refusal) => return Err(refused(refusal)),
+                _ => return Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! One upstream as this node uses it, and the choice of the nodes that connect to it.
+
+use crate::client::UpstreamClient;
+use crate::flights::{Flights, Remembered};
+use crate::questions::{AboutUpstream, DownloadState, ForeignList, Resolution};
+use parking_lot::Mutex;
+use portolan_meta::command::Command;
+use portolan_meta::id::NodeId;
+use portolan_meta::placement::{Topology, rendezvous_rank};
+use portolan_meta::row::{ChildKind, NodeRole, NodeRow, NodeState};
+use portolan_meta::upstream::{self, UpstreamChange, UpstreamRow};
+use portolan_meta::view::{View, ViewError};
+use portolan_oci::{Digest, RepoName};
+use portolan_peer::PeerQuestion;
+use portolan_registry_base::config::RegistryConfig;
+use portolan_registry_base::credentials::CredentialStore;
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::state::StateServices;
+use portolan_registry_base::tasks::RequestTasks;
+use portolan_registry_content::admission::WriteAdmission;
+use portolan_registry_content::pull::Pulls;
+use portolan_registry_content::uploads::Uploads;
+use portolan_registry_deletion::lifecycle::{PullTimes, UsageReports};
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+
+/// Time for which a client waits for something that is not stored.
+pub(crate) const MISS_WAIT: Duration = Duration::from_secs(20);
+
+/// What upstreams use of the rest of the registry.
+#[derive(Clone)]
+pub struct UpstreamServices {
+    pub config: RegistryConfig,
+    pub layers: LowerLayers,
+    pub state: StateServices,
+    pub tasks: RequestTasks,
+    pub credentials: Arc<CredentialStore>,
+    pub admission: WriteAdmission,
+    pub pulls: Arc<Pulls>,
+    pub uploads: Arc<Uploads>,
+    pub usage: Arc<UsageReports>,
+    pub pull_times: Arc<PullTimes>,
+}
+
+/// A blob that this node receives.
+#[derive(Clone)]
+pub(crate) struct RunningDownload {
+    pub(crate) repo: RepoName,
+    /// Whether its next connection goes to the upstream. A relay becomes the fetcher if that one fails.
+    pub(crate) is_fetcher: Arc<AtomicBool>,
+    pub(crate) state: watch::Receiver<Result<DownloadState, UpstreamError>>,
+}
+
+/// An upstream with one revision of its settings. So `upstream set` ends all backoffs and remembered answers.
+pub struct Upstream {
+    pub(crate) row: UpstreamRow,
+    pub(crate) node: Arc<UpstreamServices>,
+    client: OnceLock<UpstreamClient>,
+    pub(crate) resolving: Flights<Resolution>,
+    pub(crate) resolved: Remembered<Resolution>,
+    pub(crate) listing: Flights<Arc<ForeignList>>,
+    /// Many short lists, and a few long ones.
+    pub(crate) listed: [Remembered<Arc<ForeignList>>; 2],
+    pub(crate) chores: Flights<()>,
+    /// Objects that are not tried again for a while.
+    pub(crate) failed: Remembered<UpstreamError>,
+    pub(crate) downloads: Mutex<HashMap<Digest, RunningDownload>>,
+    pub(crate) download_slots: Semaphore,
+    /// For the downloads that no client waits for.
+    pub(crate) background_slots: Semaphore,
+    pub(crate) last_miss_ms: Mutex<Option<u64>>,
+}
+
+impl Upstream {
+    pub(crate) fn new(row: UpstreamRow, node: &Arc<UpstreamServices>) -> Arc<Self> {
+        Arc::new(Self {
+            row,
+            node: Arc::clone(node),
+            client: OnceLock::new(),
+            resolving: Flights::default(),
+            resolved: Remembered::new(100_000),
+            listing: Flights::default(),
+            listed: [1_024, 8].map(Remembered::new),
+            chores: Flights::default(),
+            failed: Remembered::new(10_000),
+            downloads: Mutex::default(),
+            download_slots: Semaphore::new(16),
+            background_slots: Semaphore::new(4),
+            last_miss_ms: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn View) -> Result<T, ViewError>) -> Result<T, RegistryError> {
+        Ok(self.node.state.reader.local().read(read)?)
+    }
+
+    pub(crate) fn has(&self, repo: &RepoName, kind: ChildKind, digest: &Digest) -> Result<bool, RegistryError> {
+        self.read(|view| upstream::is_stored(view, repo, kind, digest))
+    }
+
+    pub(crate) fn applied(&self) -> u64 {
+        *self.node.layers.consensus.applied().borrow()
+    }
+
+    pub(crate) async fn catch_up(&self, index: u64) -> Result<(), RegistryError> {
+        self.node
+            .layers
+            .consensus
+            .wait_applied(index, self.node.state.writer.deadline())
+            .await
+            .then_some(())
+            .ok_or(RegistryError::NotConfirmed)
+    }
+
+    pub(crate) fn command(&self, change: UpstreamChange) -> Command {
+        Command::Upstream { prefix: self.row.prefix.clone(), change: Box::new(change) }
+    }
+
+    pub(crate) async fn change(&self, change: UpstreamChange) -> Result<(), RegistryError> {
+        Box::pin(self.node.state.writer.commit(self.command(change))).await
+    }
+
+    /// The row in a state, unless the settings have been replaced or removed.
+    pub(crate) fn current_row(&self, view: &dyn View) -> Result<Option<UpstreamRow>, ViewError> {
+        Ok(upstream::upstreams(view)?.into_iter().find(|row| row.revision == self.row.revision))
+    }
+
+    pub(crate) fn client(&self) -> Result<&UpstreamClient, RegistryError> {
+        if let Some(client) = self.client.get() {
+            return Ok(client);
+        }
+        let credentials = self.node.state.reader.local().read(|view| {
+            // Newer credentials may be meant for another origin.
+            self.current_row(view)?.ok_or_else(|| UpstreamError::failed("its settings have just changed"))?;
+            self.node.credentials.decrypt(view, &upstream::credential_name(&self.row.prefix))
+        })?;
+        let client = UpstreamClient::new(
+            &self.row,
+            credentials.as_ref().map(portolan_keyring::PlainText::expose),
+            self.node.layers.consensus.cluster_id(),
+        )?;
+        Ok(self.client.get_or_init(|| client))
+    }
+
+    pub(crate) fn remote_name(&self, repo: &RepoName) -> Result<String, UpstreamError> {
+        self.row.remote_name(repo).ok_or(UpstreamError::NotFound)
+    }
+
+    /// The healthy full nodes in the order of rendezvous hashing; with a repository, those that may store its blobs.
+    pub(crate) fn ranked(&self, name: &str, repo: Option<&RepoName>) -> Result<Vec<NodeRow>, RegistryError> {
+        let (topology, health) = (self.read(Topology::read)?, self.node.layers.peers.health());
+        let regions = repo.map(|repo| topology.policies().of(repo).regions);
+        let is_healthy = |node: &&NodeRow| {
+            node.role == NodeRole::Full
+                && node.state == NodeState::Up
+                && !topology.is_leaving(node.id)
+                && !health.is_silent(node.id)
+        };
+        let mut nodes: Vec<NodeRow> = topology
+            .nodes()
+            .filter(is_healthy)
+            .filter(|node| regions.as_ref().is_none_or(|regions| regions.allow(&node.region)))
+            .cloned()
+            .collect();
+        nodes.sort_by_cached_key(|node| rendezvous_rank(name, node.id));
+        Ok(nodes)
+    }
+
+    /// Those of [`Self::ranked`] that may connect to the upstream.
+    pub(crate) fn connectors(&self, name: &str, repo: Option<&RepoName>) -> Result<Vec<NodeRow>, RegistryError> {
+        let mut nodes = self.ranked(name, repo)?;
+        nodes.retain(|node| self.row.via.is_empty() || self.row.via.contains(&node.region));
+        Ok(nodes)
+    }
+
+    pub(crate) fn resolvers(&self) -> Result<Vec<NodeRow>, RegistryError> {
+        self.connectors(self.row.prefix.as_str(), None)
+    }
+
+    /// Whether this node is the resolver, and these settings are current.
+    pub(crate) fn is_resolver(&self) -> Result<bool, RegistryError> {
+        let is_first = self.resolvers()?.first().is_some_and(|node| node.id == self.node.layers.consensus.node());
+        Ok(is_first && self.read(|view| self.current_row(view))?.is_some() && !self.node.state.reader.is_cut_off())
+    }
+
+    /// Asks the first of these nodes that answers. `here` is how this node would.
+    pub(crate) async fn ask<Q: PeerQuestion, F: Future<Output = Result<Q::Answer, RegistryError>>>(
+        self: &Arc<Self>,
+        nodes: &[NodeRow],
+        question: Q,
+        here: fn(Arc<Self>, Q) -> F,
+    ) -> Result<(NodeId, Q::Answer), RegistryError> {
+        let question = AboutUpstream(self.row.prefix.clone(), question);
+        for node in nodes.iter().take(3) {
+            if node.id == self.node.layers.consensus.node() {
+                return Ok((node.id, here(Arc::clone(self), question.1).await?));
+            }
+            if let Ok(answer) = self.node.layers.peers.ask(node.id, &question, 2 * MISS_WAIT).await {
+                return Ok((node.id, answer?));
+            }
+        }
+        Err(UpstreamError::Down("no node that may connect to it answers".to_owned()).into())
+    }
+}
+
+/// Limits the wait of a client. The work itself continues in a task.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, RegistryError>>,
+) -> Result<T, RegistryError> {
+    let late = |_| UpstreamError::failed(format_args!("no answer within {} s; retry later", limit.as_secs()));
+    tokio::time::timeout(limit, work).await.map_err(late)?
+}
+
+/// Turns the errors for which a client gets 404 into `None`.
+pub(crate) fn if_present<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
+    match result {
+        Err(RegistryError::Upstream(error)) if error.is_absent() => Ok(None),
+        result => result.map(Some),
+    }
+}
