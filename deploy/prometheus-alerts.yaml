@@ -603,6 +603,16 @@ groups:
             Each one takes 4.4 s longer. `portolan cluster status` names the nodes.
           runbook: docs/reads.md#local-reads
 
+      - alert: PortolanUpstreamFailing
+        expr: max(portolan_warnings{warning="upstream_failing"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: An upstream or its import fails.
+          description: >-
+            Stored images are still served. `portolan upstream ls` shows the error.
+          runbook: docs/upstreams.md#when-the-upstream-fails
+
       - alert: PortolanUsersMissing
         expr: max(portolan_warnings{warning="users_missing"}) > 0
         for: 5m

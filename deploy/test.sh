@@ -68,6 +68,7 @@ set_up() {
         need nginx nginx
         need prometheus prometheus
         need slapd slapd
+        need docker-registry docker-registry
         need "/usr/lib/$(uname -m)-linux-gnu/rsyslog/lmnsd_gtls.so" rsyslog-gnutls
         need jq jq
         need ldapadd ldap-utils

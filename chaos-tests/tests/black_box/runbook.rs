@@ -4,7 +4,7 @@
 mod aftermath;
 mod days;
 mod older_data;
-mod operator;
+pub(crate) mod operator;
 
 use crate::pages::markdown::read;
 use operator::RECOVERY;

@@ -15,13 +15,19 @@ struct Docker {
 
 /// Starts an engine with its socket in its home folder. `settings` is the content of `daemon.json`.
 pub(super) async fn start_engine(settings: &str) -> Result<Daemon> {
+    start_engine_with(settings, &[]).await
+}
+
+pub(super) async fn start_engine_with(settings: &str, variables: &[&str]) -> Result<Daemon> {
     let home = Home::new()?;
     std::fs::write(home.path().join("daemon.json"), settings)?;
     let path = |name: &str| home.path().join(name).to_string_lossy().into_owned();
     let (data, exec, pid, host) = (path("data"), path("exec"), path("pid"), format!("unix://{}", path("socket")));
     let arguments = ["--data-root", &data, "--exec-root", &exec, "--pidfile", &pid, "--host", &host];
-    let arguments = [&["--config-file=daemon.json", "--bridge=none", "--iptables=false"], &arguments[..]].concat();
-    Daemon::start(home, "dockerd", &arguments, &["docker", "--host", &host, "version"]).await
+    let arguments =
+        [variables, &["dockerd", "--config-file=daemon.json", "--bridge=none", "--iptables=false"], &arguments[..]]
+            .concat();
+    Daemon::start(home, "env", &arguments, &["docker", "--host", &host, "version"]).await
 }
 
 impl Docker {

@@ -19,3 +19,4 @@ mod regctl;
 mod shared;
 mod skopeo;
 mod tap;
+mod upstreams;

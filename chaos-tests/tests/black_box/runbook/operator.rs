@@ -307,7 +307,7 @@ fn has_parts(line: &str, quotation: &str) -> bool {
 }
 
 /// Sets the clock of a node relative to that of this machine, through the file that libfaketime reads.
-pub(super) fn set_clock(cluster: &Cluster, node: usize, offset: &str) -> Result<()> {
+pub(crate) fn set_clock(cluster: &Cluster, node: usize, offset: &str) -> Result<()> {
     let file = cluster.setting(node, "FAKETIME_TIMESTAMP_FILE").ok_or("the clock cannot be set")?;
     // Replaces the file atomically, because the node reads it at each clock access.
     let new = format!("{file}.new");

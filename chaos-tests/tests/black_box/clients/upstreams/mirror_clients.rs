@@ -1,0 +1,60 @@
+//! docker, containerd and podman pull through a cache. If a mirror failed, they would turn to a server of the test.
+
+use super::origin::{OriginFault, OriginProxy, run, with_upstream, words};
+use crate::clients::containerd::start_containerd;
+use crate::clients::docker::start_engine_with;
+use futures::future::try_join_all;
+use portolan_test_kit::image::{self, Image};
+use portolan_test_kit::{Result, tool};
+use serde_json::json;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_engines_pull_one_platform_of_an_index_under_its_original_name() -> Result<()> {
+    if !tool::root_or_skip("mirror clients") {
+        return Ok(());
+    }
+    let Some((mut cluster, origin, proxy)) = with_upstream("", &["dockerd", "ctr", "podman"]).await? else {
+        return Ok(());
+    };
+    let dead = OriginProxy::start(&origin.address).await?;
+    dead.fail("", OriginFault::Status(403));
+    let (host, images) = (
+        &dead.address,
+        [(crate::clients::shared::busybox("amd64").await?, "amd64"), (Image::seeded(2, &[100]), "s390x")],
+    );
+    run(
+        &cluster,
+        &format!("upstream set hub --url http://{} --mirror-of {host} --mirror-host localhost", proxy.address),
+    )
+    .await?;
+    let index = image::index(&images);
+    for repo in ["library/docker", "library/ctr", "library/podman"] {
+        try_join_all(images.iter().map(|(image, tag)| origin.client.push(repo, tag, image))).await?;
+        origin.client.push_manifest(repo, "v1", image::INDEX, &index).await?;
+    }
+    let settings = json!({"registry-mirrors": [format!("http://{}", cluster.nodes()[1].registry.replace("127.0.0.1", "localhost"))]});
+    let docker = start_engine_with(&settings.to_string(), &[&format!("HTTPS_PROXY=http://{host}")]).await?;
+    let pull = format!("--host unix://{}/socket pull --platform linux/amd64 docker:v1", docker.home().path().display());
+    assert!(docker.home().run("docker", &words(&pull)).await?.contains(&index.digest.to_string()));
+    docker.stop().await?;
+
+    let containerd = start_containerd().await?;
+    let (home, podman) = (containerd.home(), portolan_test_kit::podman::Podman::new()?);
+    for (tool, folder) in
+        [("containerd", home.path().join("hosts")), ("podman", podman.home().path().join(".config/containers"))]
+    {
+        run(
+            &cluster,
+            &format!("client-config {tool} --region ap-south --mirror {host}=hub --output {}", folder.display()),
+        )
+        .await?;
+    }
+    home.run("ctr", &words(&format!("--address=socket images pull --platform=linux/amd64 --snapshotter=native --hosts-dir=hosts {host}/library/ctr:v1"))).await?;
+    containerd.stop().await?;
+    podman.command(&words(&format!("pull --arch amd64 {host}/library/podman:v1"))).await?;
+    assert_eq!(
+        [&images[0], &images[1]].map(|(image, _)| proxy.count(&format!("GET {}", image.layers[0].digest))),
+        [1, 0]
+    );
+    cluster.kill_all().await
+}

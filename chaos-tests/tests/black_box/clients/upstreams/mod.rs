@@ -1,0 +1,8 @@
+//! Caches and migrations, with Debian's docker-registry or a second cluster as the upstream.
+
+mod cache;
+mod eviction;
+mod guards;
+mod migration;
+mod mirror_clients;
+mod origin;
