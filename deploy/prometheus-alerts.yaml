@@ -613,6 +613,16 @@ groups:
             Stored images are still served. `portolan upstream ls` shows the error.
           runbook: docs/upstreams.md#when-the-upstream-fails
 
+      - alert: PortolanWebhookFailing
+        expr: max(portolan_warnings{warning="webhook_failing"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A webhook does not deliver its events.
+          description: >-
+            Pipelines may not start. `portolan webhook ls` shows the cause.
+          runbook: docs/events.md#why-did-my-pipeline-not-start
+
       - alert: PortolanUsersMissing
         expr: max(portolan_warnings{warning="users_missing"}) > 0
         for: 5m

@@ -71,6 +71,8 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Image(ImageCommand::Release(args)) => clients::holds::release(args).boxed_local(),
         CliCommand::Image(ImageCommand::Purge(args)) => clients::purge::run(args).boxed_local(),
         CliCommand::Upstream(command) => clients::upstream::run(command).boxed_local(),
+        CliCommand::Events(args) => clients::events::run(args).boxed_local(),
+        CliCommand::Webhook(command) => clients::webhook::run(command).boxed_local(),
         CliCommand::Gc(command) => clients::gc::run(command).boxed_local(),
         CliCommand::Tag(TagCommand::History(args)) => clients::tag::history(args).boxed_local(),
         CliCommand::Tag(TagCommand::Ls(args)) => clients::past_tags::list(args).boxed_local(),

@@ -17,6 +17,7 @@ const WAIT: Duration = Duration::from_secs(2);
 /// Time for which a request with data for a running upload waits, because a refusal would discard the data before it.
 /// Docker and containerd disconnect after 30 s without a response, and the wait for copies may take half of that.
 const UPLOAD_WAIT: Duration = Duration::from_secs(10);
+const FEED_REQUESTS: usize = 256;
 
 /// A slot of a concurrency limit. Dropping it releases the slot.
 pub type ConcurrencySlot = OwnedSemaphorePermit;
@@ -68,6 +69,7 @@ pub(crate) struct ConcurrencyLimits {
     pub(crate) downloads: ConcurrencyLimit,
     /// Requests that wait for an image to arrive.
     pub(crate) waits: ConcurrencyLimit,
+    pub(crate) feeds: ConcurrencyLimit,
     /// Requests for expensive reports.
     pub(crate) reports: ConcurrencyLimit,
     blob_bytes: u64,
@@ -79,6 +81,7 @@ impl ConcurrencyLimits {
             uploads: ConcurrencyLimit::new("uploads", limits.uploads, waiting),
             downloads: ConcurrencyLimit::new("blob downloads", limits.downloads, waiting),
             waits: ConcurrencyLimit::new("requests that wait for an image", limits.waits, waiting),
+            feeds: ConcurrencyLimit::new("requests for events", FEED_REQUESTS, waiting),
             reports: ConcurrencyLimit::new("reports", limits.reports, waiting),
             blob_bytes: limits.blob_bytes,
         }

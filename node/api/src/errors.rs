@@ -1,21 +1,23 @@
 //! The table of statuses: the response to each failure. Its matches have no `_` arm, so that a new failure does not
 //! compile until it has a status.
 
+mod details;
+
 use crate::challenge::challenge;
 use crate::headers;
 use crate::route::RouteError;
 use axum::body::Body;
+use details::{details, pending_entries};
 use http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RANGE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use portolan_auth::AccessDenied;
-use portolan_consensus::{IncompatibleNode, UpgradeError};
+use portolan_consensus::UpgradeError;
 use portolan_oci::{ErrorBody, ErrorCode, ErrorEntry, ParseError};
 use portolan_registry::{
-    AccessChangeError, CredentialError, DeletionError, LeaderChangeError, MemberChangeError, MemberObjection,
-    PendingBlob, PolicyError, ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError,
-    UpstreamError,
+    AccessChangeError, CredentialError, DeletionError, EventError, LeaderChangeError, MemberChangeError, PolicyError,
+    ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
@@ -234,6 +236,15 @@ fn credential(error: &CredentialError) -> ErrorResponse {
     }
 }
 
+const fn event(error: &EventError) -> ErrorResponse {
+    match error {
+        EventError::Invalid { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
+        EventError::CursorGone { .. } => ErrorResponse::new(StatusCode::GONE, ErrorCode::CursorGone),
+        EventError::Unknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::WebhookUnfit),
+        EventError::Conflict(_) => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::WebhookUnfit),
+    }
+}
+
 fn upstream(error: &UpstreamError) -> ErrorResponse {
     use UpstreamError as E;
     match error {
@@ -325,6 +336,7 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::Deletion(error) => deletion(error),
         E::Credential(error) => credential(error),
         E::Upstream(error) => upstream(error),
+        E::Event(error) => event(error),
         E::Denied(denied) => refused(denied, None),
         // All refusals conflict with the current state of the cluster.
         E::Trust(TrustChangeError::UpgradeFirst | TrustChangeError::Refused(_)) => {
@@ -430,95 +442,6 @@ fn deletion(error: &DeletionError) -> ErrorResponse {
     }
 }
 
-/// The details of an error about a deletion. `None` if its message is enough.
-fn deletion_detail(error: &DeletionError) -> Option<Value> {
-    use DeletionError as E;
-    Some(match error {
-        E::InTrash { digest, rule, at, until, .. } => {
-            json!({ "digest": digest, "rule": rule, "deleted_at": at, "restore_until": until })
-        }
-        E::Purged { digest, at, .. } => json!({ "digest": digest, "purged_at": at }),
-        E::Held { name, until } => json!({ "hold": name, "until": until }),
-        E::Immutable { tag, digest } => json!({ "tag": tag, "digest": digest }),
-        E::TagMoved { purged, current, .. } => json!({ "purged": purged, "current": current }),
-        E::QuotaFull { prefix, used_bytes, quota_bytes } => {
-            json!({ "prefix": prefix.as_str(), "used_bytes": used_bytes, "quota_bytes": quota_bytes })
-        }
-        E::UnknownBlob(digest) => json!({ "digest": digest }),
-        E::Incomplete { lacks, .. } => json!({ "digests": lacks }),
-        E::NotInTrash(_)
-        | E::RestoreExpired(_)
-        | E::Paused { .. }
-        | E::NotReady
-        | E::AwaitsMembers { .. }
-        | E::AfterRecovery { .. }
-        | E::Invalid { .. }
-        | E::SettingsChanged => return None,
-    })
-}
-
-/// The reasons of a refusal, in the form in which clients show them: one per line.
-fn reasons(reasons: &[impl ToString]) -> Vec<String> {
-    reasons.iter().map(ToString::to_string).collect()
-}
-
-/// The details of a refused change of a member. The images that would be lost are in the fields of a preview.
-fn refused_change(node: &str, objections: &[MemberObjection]) -> Value {
-    let mut detail = json!({ "node": node, "reasons": reasons(objections) });
-    for objection in objections {
-        if let MemberObjection::LastCopies { blobs, images, all_named, .. } = objection {
-            detail["lost_blobs"] = json!(blobs);
-            detail["lost_images"] = json!(images);
-            detail["all_lost_named"] = json!(all_named);
-        }
-    }
-    detail
-}
-
-/// One entry per blob that lacks copies, because common clients show the message of each entry but no details.
-fn pending_entries(error: &ApiError) -> Vec<ErrorEntry> {
-    let ApiError::Registry(RegistryError::AckPending(pending)) = error else { return Vec::new() };
-    let entry = |blob: &PendingBlob| {
-        let detail = json!({
-            "digest": blob.digest,
-            "durable_on": blob.durable_in.values().flatten().collect::<Vec<_>>(),
-            "durable_in": blob.durable_in,
-            "needed": { "regions": blob.needed.regions, "copies": blob.needed.copies },
-        });
-        ErrorEntry { code: ErrorCode::AckPending, message: blob.to_string(), detail: Some(detail) }
-    };
-    pending.iter().map(entry).collect()
-}
-
-/// The `detail` values of a failure, each for an error entry of its own. `None` for failures without details.
-fn details(error: &ApiError) -> Option<Vec<Value>> {
-    let ApiError::Registry(error) = error else { return None };
-    match error {
-        RegistryError::ChildrenUnknown(digests) => {
-            Some(digests.iter().map(|digest| json!({ "digest": digest })).collect())
-        }
-        RegistryError::ListedByIndex(parents) | RegistryError::ReferredTo(parents) => {
-            Some(vec![json!({ "referrers": parents })])
-        }
-        RegistryError::RegionUnknown { region, known } => Some(vec![json!({ "region": region, "known": known })]),
-        RegistryError::Leader(LeaderChangeError::Unknown { node, known })
-        | RegistryError::Members(MemberChangeError::Unknown { node, known }) => {
-            Some(vec![json!({ "node": node, "known": known })])
-        }
-        RegistryError::Members(MemberChangeError::Objections { node, objections, .. }) => {
-            Some(vec![refused_change(node, objections)])
-        }
-        RegistryError::Upgrade(UpgradeError::Blocked(blockers)) => {
-            let node = |blocker: &IncompatibleNode| json!({ "node": blocker.node, "version": blocker.version });
-            let nodes: Vec<Value> = blockers.iter().map(node).collect();
-            Some(vec![json!({ "reasons": reasons(blockers), "nodes": nodes })])
-        }
-        RegistryError::NotWanted { regions, wanted, .. } => Some(vec![json!({ "regions": regions, "wanted": wanted })]),
-        RegistryError::Deletion(error) => deletion_detail(error).map(|detail| vec![detail]),
-        _ => None,
-    }
-}
-
 /// Builds the response to a failure, and logs the failure. For most server errors, the response has only the code, a
 /// general message and the request id. The log has the cause.
 pub fn respond(error: &ApiError, request_id: &str) -> Response<Body> {
@@ -530,11 +453,13 @@ pub fn respond(error: &ApiError, request_id: &str) -> Response<Body> {
         _ if status.is_server_error() && !is_public(error) => public_message(code).to_owned(),
         _ => error.to_string(),
     };
-    let mut entries: Vec<ErrorEntry> = details(error)
+    let cause = if let ApiError::Registry(cause) = error { Some(cause) } else { None };
+    let mut entries: Vec<ErrorEntry> = cause
+        .and_then(details)
         .unwrap_or_default()
         .into_iter()
         .map(|detail| ErrorEntry { code, message: message.clone(), detail: Some(detail) })
-        .chain(pending_entries(error))
+        .chain(cause.into_iter().flat_map(pending_entries))
         .collect();
     if entries.is_empty() {
         let detail = status.is_server_error().then(|| json!({ "request_id": request_id }));

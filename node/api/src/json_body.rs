@@ -52,7 +52,11 @@ fn whole_numbers(value: &mut Value) {
 fn objects_match(input: &Value, parsed: &Value) -> bool {
     match (input, parsed) {
         (Value::Object(input), Value::Object(parsed)) => {
-            input.iter().all(|(name, input)| parsed.get(name).is_some_and(|parsed| objects_match(input, parsed)))
+            // Newer fields are left out while they are empty, so that older clients can read the value.
+            let is_empty = |input: &Value| input.is_null() || input.as_object().is_some_and(serde_json::Map::is_empty);
+            input
+                .iter()
+                .all(|(name, input)| parsed.get(name).map_or(is_empty(input), |parsed| objects_match(input, parsed)))
         }
         (_, Value::Object(_)) => false,
         // A set may be shorter than the array that it was parsed from, or in another order. It contains no objects.
@@ -81,7 +85,8 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(IDLE_MS / 2)).await;
             Ok::<_, Infallible>(piece)
         });
-        let settings: RepoSettings = parse(Body::from_stream(pieces), IDLE_MS).await.unwrap();
+        let settings: RepoSettings =
+            parse(Body::from_stream(pieces), crate::request_body::SMALL_BODY_BYTES, IDLE_MS).await.unwrap();
         assert_eq!(settings.copies, Some(2));
     }
 
@@ -108,5 +113,11 @@ mod tests {
         ] {
             assert_eq!(read::<BandwidthSettings>(text.as_bytes()).is_ok(), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn a_field_that_is_left_out_of_replies_may_be_null() {
+        assert!(read::<RepoSettings>(br#"{"blob_checks": null}"#).is_ok());
+        assert!(read::<RepoSettings>(br#"{"blob_cheks": null}"#).is_err());
     }
 }

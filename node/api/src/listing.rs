@@ -45,7 +45,7 @@ pub(crate) async fn tags(call: AuthorizedRequest, repo: RepoName) -> Result<Resp
         Some(upstream) => upstream.tags(&repo, (page.n.get(), last.as_ref()), stored).await?,
         None => stored?,
     };
-    let next = next(listing.more, listing.entries.last(), &format!("/v2/{repo}/tags/list"), &page);
+    let next = next(listing.more, listing.entries.last(), &link_path(&call, format!("/v2/{repo}/tags/list")), &page);
     let mut response = json(&TagList { name: &repo, tags: listing.entries }, JSON);
     finish(&mut response, next, listing.stale);
     Ok(response)
@@ -80,7 +80,8 @@ pub(crate) async fn referrers(
     let next = listing.entries.last().filter(|_| listing.more).map(|last| {
         let filter = artifact_type.map(|wanted| format!("&artifactType={}", encode(wanted))).unwrap_or_default();
         let n = n.map(|_| format!("n={}&", page.n.get())).unwrap_or_default();
-        format!("/v2/{repo}/referrers/{subject}?{n}last={}{filter}", last.digest)
+        let path = link_path(&call, format!("/v2/{repo}/referrers/{subject}"));
+        format!("{path}?{n}last={}{filter}", last.digest)
     });
     let manifests = listing
         .entries
@@ -100,6 +101,11 @@ pub(crate) async fn referrers(
     }
     finish(&mut response, next, listing.stale);
     Ok(response)
+}
+
+/// Under the host of a mirror, the next request gets the prefix of the cache again. A link has no `ns`.
+fn link_path(call: &AuthorizedRequest, complete: String) -> String {
+    if call.query.get("ns").is_some() { complete } else { call.parts.uri.path().to_owned() }
 }
 
 /// Parses the `n` and `last` parameters. `limits.page_entries` is the default and the maximum of `n`.

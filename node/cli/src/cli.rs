@@ -9,6 +9,7 @@ mod cluster;
 mod deletion;
 mod dev;
 mod encryption;
+mod events;
 mod image;
 mod joining;
 mod login;
@@ -44,6 +45,7 @@ pub use deletion::{
 };
 pub use dev::DevArgs;
 pub use encryption::EncryptionCommand;
+pub use events::{BelowPrefixArgs, EventsArgs, RedeliverArgs, WebhookArgs, WebhookCommand, WebhookSetArgs};
 pub(crate) use image::RefQueryArgs;
 pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs};
 pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, NewNodeArgs, ReplaceArgs, TokenArgs};
@@ -104,6 +106,11 @@ pub enum CliCommand {
     /// Cache other registries, or migrate from one
     #[command(subcommand)]
     Upstream(UpstreamCommand),
+    /// Show pushes, replications and deletions in their order
+    Events(EventsArgs),
+    /// Send events to pipelines and chats
+    #[command(subcommand)]
+    Webhook(WebhookCommand),
     /// Restore deleted images, and manage the garbage collection
     #[command(subcommand)]
     Gc(GcCommand),

@@ -1,5 +1,6 @@
 //! Commands: all changes of the state. They carry parsed facts, because an apply parses nothing.
 
+use crate::events::FeedCommand;
 use crate::id::{FileId, NodeId, StoreId};
 use crate::keyring::KeyringCommand;
 use crate::policy::{PolicyRow, RepoPrefix};
@@ -8,6 +9,7 @@ use crate::row::{
     VoterSettingsRow, WriteIntent,
 };
 use crate::upstream::UpstreamChange;
+use crate::webhook::{WebhookChange, WebhookName};
 use bytes::Bytes;
 use portolan_oci::{Digest, RepoName, Tag};
 use serde::{Deserialize, Serialize};
@@ -225,6 +227,10 @@ pub enum Command {
     Upstream { prefix: RepoPrefix, change: Box<UpstreamChange> },
     /// Puts a manifest of an upstream, whose children need not exist yet. Requires level 3.
     PutFetched(Box<PutManifest>),
+    /// Announces replicated images, or removes old events.
+    Feed(FeedCommand),
+    /// Changes a webhook.
+    Webhook { name: WebhookName, change: Box<WebhookChange> },
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -276,6 +282,8 @@ impl Command {
             Self::Keyring(_) => "Keyring",
             Self::Upstream { .. } => "Upstream",
             Self::PutFetched(_) => "PutFetched",
+            Self::Feed(_) => "Feed",
+            Self::Webhook { .. } => "Webhook",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

@@ -4,11 +4,12 @@
 //! the state, which they load from the first one.
 
 use crate::codec::{corrupt, encode, read};
+use crate::events::{self, EventRow, EventType};
 use crate::family::Family;
 use crate::id::{FileId, NodeId, StoreId};
 use crate::key;
 use crate::keyring::{KEYRING, KeyringRow, keyring};
-use crate::level::{RECOVERY, level};
+use crate::level::{EVENTS, RECOVERY, level};
 use crate::limits;
 use crate::membership::{members, tokens};
 use crate::overlay::Overlay;
@@ -16,6 +17,7 @@ use crate::query;
 use crate::recovery::{is_settled, recovery};
 use crate::row::{ClusterRow, LocationRow, NodeRole, RecoveryRow};
 use crate::view::{View, ViewError, Writes};
+use crate::webhook::{self, DeliveryRow, WebhookRow};
 use portolan_oci::Digest;
 
 /// Distance from the last log index before a founding to the first one after it. Ids of repositories and principals,
@@ -85,6 +87,7 @@ pub fn recovered(view: &dyn View, node: NodeId, epoch: u64, since_ms: u64) -> Re
     changes.delete(Family::Sys, key::MAINTENANCE.to_vec());
     changes.delete(Family::Sys, key::DRILL.to_vec());
     request_rotation(&mut changes, keyring(view)?);
+    announce(&mut changes)?;
     for (id, _) in tokens(view)? {
         changes.delete(Family::Sys, key::token(&id));
     }
@@ -111,6 +114,14 @@ pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> 
     request_rotation(&mut changes, KeyringRow { compromised: [].into(), ..keyring(view)? });
     let row = ClusterRow { cluster_id: cluster_id.to_owned(), epoch: 0 };
     changes.put(Family::Sys, key::CLUSTER.to_vec(), encode(&row));
+    announce(&mut changes)?;
+    // A rehearsal must not call production.
+    for row in webhook::webhooks(view)? {
+        let progress = DeliveryRow { test: None, ..webhook::progress(view, &row)? };
+        changes.put(Family::Sys, webhook::progress_key(row.id), encode(&progress));
+        let paused = Some("the cluster was restored from a backup".to_owned());
+        changes.put(Family::Sys, webhook::settings_key(&row.name), encode(&WebhookRow { paused, ..row }));
+    }
     Ok(changes.into_writes())
 }
 
@@ -135,4 +146,15 @@ fn request_rotation(changes: &mut Overlay<'_>, row: KeyringRow) {
     if row.listed().next().is_some() {
         changes.put(Family::Sys, KEYRING.to_vec(), encode(&KeyringRow { is_rotation_requested: true, ..row }));
     }
+}
+
+/// Shows consumers of the feed that changes may have been undone.
+fn announce(changes: &mut Overlay<'_>) -> Result<(), ViewError> {
+    if level(changes)? >= EVENTS {
+        let mut event = EventRow { kind: EventType::ClusterRecovered, ..EventRow::default() };
+        for (key, value) in events::appended(changes, &mut event)? {
+            changes.put(Family::Sys, key, value);
+        }
+    }
+    Ok(())
 }

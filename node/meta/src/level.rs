@@ -28,6 +28,7 @@
 //! | 3 | the record of [`crate::decisions`] and of backups; purges during the wait after a recovery, and its early end |
 //! | 3 | encrypted credentials: [`mod@crate::keyring`] |
 //! | 3 | caches and migrations: [`crate::upstream`] |
+//! | 3 | [`crate::events`] and [`mod@crate::webhook`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 
 use crate::command::RecoveryCommand;
@@ -55,6 +56,8 @@ pub const REQUIRED_CLAIMS: u32 = 3;
 pub const KEYRING: u32 = 3;
 /// Introduces caches of other registries, and migrations from them.
 pub const UPSTREAMS: u32 = 3;
+/// Introduces the feed of events, and webhooks.
+pub const EVENTS: u32 = 3;
 /// Introduces read leases, regional blob checks, and the calls with which any node reads in one round trip.
 pub const GEO_READS: u32 = 3;
 

@@ -19,6 +19,7 @@
 //! - the effect of each command: [`mod@apply`];
 //! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`], [`image`];
 //! - reads without a round trip: [`lease`]; other registries: [`upstream`];
+//! - the feed and its consumers: [`events`], [`mod@webhook`];
 //! - deletion: [`mod@deletion`], [`lifecycle`], [`retention`], [`tag_pattern`];
 //! - what older data must not undo: [`decisions`];
 //! - members, their admission, and voters: [`membership`]; the CAs of the cluster: [`mod@trust`];
@@ -34,6 +35,7 @@ pub mod codec;
 pub mod command;
 pub mod decisions;
 pub mod deletion;
+pub mod events;
 pub mod family;
 pub mod founding;
 mod glob;
@@ -63,6 +65,7 @@ pub mod tag_pattern;
 pub mod trust;
 pub mod upstream;
 pub mod view;
+pub mod webhook;
 
 #[cfg(test)]
 mod released;

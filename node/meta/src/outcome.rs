@@ -215,6 +215,9 @@ pub enum Refusal {
     /// A change conflicts with the upstreams.
     #[error("{0}")]
     Upstream(String),
+    /// A change conflicts with the webhooks.
+    #[error("{0}")]
+    Webhook(String),
 }
 
 /// Reason why a change of a member was refused.

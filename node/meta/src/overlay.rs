@@ -220,6 +220,8 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::Join(_)
         | Command::Keyring(_)
         | Command::Upstream { .. }
+        | Command::Feed(_)
+        | Command::Webhook { .. }
         | Command::WithIntent { .. }
         | Command::RemoveAbandonedIntents => {}
         Command::MountBlob { repo, from, digest, .. } => {

@@ -88,6 +88,10 @@ error_codes! {
     AccessUnfit = "ACCESS_UNFIT",
     /// The selected upstream does not exist, or the cluster refuses to change it.
     UpstreamUnfit = "UPSTREAM_UNFIT",
+    /// The selected webhook does not exist, or the cluster refuses to change it.
+    WebhookUnfit = "WEBHOOK_UNFIT",
+    /// The feed no longer has all events after the cursor.
+    CursorGone = "CURSOR_GONE",
     /// The condition of the request does not hold.
     PreconditionFailed = "PRECONDITION_FAILED",
     /// The disk has no space for the upload.

@@ -14,6 +14,7 @@
 //! - `content`: pulls, uploads, pushes and lists.
 //! - `cluster`: members, status and recovery.
 //! - `upstreams`: caches of other registries, and migrations.
+//! - `events`: the feed of events, and webhooks.
 //! - `catalog`, in this crate: search, folders of repositories, pages of tags, and the parts of an image.
 
 mod catalog;
@@ -40,7 +41,7 @@ pub use portolan_registry_access::access::{
 pub use portolan_registry_base::config::RegistryConfig;
 pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
 pub use portolan_registry_base::error::{
-    AccessChangeError, BodyError, CredentialError, DeletionError, LeaderChangeError, MemberChangeError,
+    AccessChangeError, BodyError, CredentialError, DeletionError, EventError, LeaderChangeError, MemberChangeError,
     MemberObjection, PendingBlob, PolicyError, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
 };
 pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, ImageReport, Images};
@@ -94,6 +95,10 @@ pub use portolan_registry_deletion::gc::{
 pub use portolan_registry_deletion::lifecycle::{
     ImportedRules, LifecycleAdmin, LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, PullTimes,
     RepoUsage, RetentionReport, TagRetention, UsageReport, UsageReports, import_rules, parse_rule, rule_text,
+};
+pub use portolan_registry_events::{
+    CloudEvent, EventId, EventService, EventsPage, FeedRequest, FeedStart, WebhookAttempt, WebhookLog, WebhookName,
+    WebhookReport, WebhookSettings, WebhookState, WebhooksReport, parse_filter,
 };
 pub use portolan_registry_upstreams::{
     ImportFailure, ImportReport, ImportRequest, Upstream, UpstreamReport, UpstreamSettings, UpstreamState, Upstreams,

@@ -31,6 +31,7 @@ use portolan_registry_content::uploads::Uploads;
 use portolan_registry_deletion::delete::Deletions;
 use portolan_registry_deletion::gc::{GarbageCollection, ImageHolds};
 use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageReports};
+use portolan_registry_events::EventService;
 use portolan_registry_upstreams::{UpstreamServices, Upstreams};
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -50,6 +51,8 @@ pub struct Registry {
     pub pushes: Pushes,
     /// Caches of other registries, and migrations.
     pub upstreams: Arc<Upstreams>,
+    /// The feed of events, and webhooks.
+    pub events: Arc<EventService>,
     /// Deletions of tags, manifests and blobs.
     pub deletions: Deletions,
     /// The garbage collection, the trash and purges.
@@ -126,6 +129,7 @@ impl Registry {
         let credentials = CredentialStore::start(&layers, &access.data_dir, (&reader, &writer), &workers);
         let people = People::new(&layers, &reader, &writer, &credentials);
         let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
+        let events = EventService::start(consensus, &state, &credentials, (&tasks, &leaving), &workers);
         let content = open_content(&config, &layers, state, (&tasks, &stop), &credentials);
         let UpstreamServices { admission, pulls, uploads, usage, pull_times, .. } = content.clone();
         let upstreams = Upstreams::start(content, &workers);
@@ -135,7 +139,7 @@ impl Registry {
         let departures = DepartureTracker::new(Arc::clone(consensus));
         let maintenance = NodeMaintenance::new(Arc::clone(consensus));
         let watched = (&departures, &maintenance, &audit);
-        let probes = failure_probes(&people, &credentials, &intents, &upstreams);
+        let probes = failure_probes(&people, &credentials, &intents, &upstreams, &events);
         let reports =
             Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, probes));
         ManifestMaintenance::new(Arc::clone(consensus), writer.clone(), config.uploads.sweep_interval_ms)
@@ -148,6 +152,7 @@ impl Registry {
             pulls,
             uploads,
             upstreams,
+            events,
             pushes: Pushes::new(&config, &layers, &reader, &writer, admission),
             deletions: Deletions::new(Arc::clone(&reader), writer.clone(), fence.clone(), &config),
             gc,
@@ -308,11 +313,13 @@ fn failure_probes(
     credentials: &Arc<CredentialStore>,
     intents: &Arc<IntentWaits>,
     upstreams: &Arc<Upstreams>,
+    events: &Arc<EventService>,
 ) -> Vec<FailureProbe> {
     vec![
         FailureProbe::new("users_missing", people, People::missing_users),
         FailureProbe::new("credentials_unreadable", credentials, CredentialStore::failure),
         FailureProbe::new("intents_expiring", intents, IntentWaits::failure),
         FailureProbe::new("upstream_failing", upstreams, Upstreams::failure),
+        FailureProbe::new("webhook_failing", events, EventService::failure),
     ]
 }

@@ -236,11 +236,19 @@ pub enum Sabotage {
     ///
     /// Exposed by a leader that is cut off.
     BarrierWithoutVotes,
+    /// The sender of a webhook commits its cursor before it sends.
+    ///
+    /// Exposed by a receiver that fails.
+    CursorBeforeDelivery,
+    /// The leader announces an image as replicated without looking at its copies.
+    ///
+    /// Exposed by a region that is down.
+    ReplicatedWithoutCheck,
 }
 
 impl Sabotage {
     /// All variants.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 42] = [
         Self::AckBeforeQuorum,
         Self::AckBeforeCopies,
         Self::SkipFsync,
@@ -281,6 +289,8 @@ impl Sabotage {
         Self::LeaseFromReply,
         Self::SettingWithoutIntent,
         Self::BarrierWithoutVotes,
+        Self::CursorBeforeDelivery,
+        Self::ReplicatedWithoutCheck,
     ];
 
     /// Returns the name for the environment variable and for the version.
@@ -327,6 +337,8 @@ impl Sabotage {
             Self::LeaseFromReply => "lease-from-reply",
             Self::SettingWithoutIntent => "setting-without-intent",
             Self::BarrierWithoutVotes => "barrier-without-votes",
+            Self::CursorBeforeDelivery => "cursor-before-delivery",
+            Self::ReplicatedWithoutCheck => "replicated-without-check",
         }
     }
 }

@@ -71,7 +71,7 @@ fn with_nested_crates(levels: &str) -> String {
             let parts: &[&str] = match name {
                 "portolan" => &["config", "process", "server", "cli"],
                 "portolan_api" => &["console"],
-                "portolan_registry" => &["base", "access", "deletion", "content", "cluster", "upstreams"],
+                "portolan_registry" => &["base", "access", "deletion", "content", "cluster", "upstreams", "events"],
                 _ => &[],
             };
             parts.iter().map(move |part| format!(",{name}_{part}::{rest}"))

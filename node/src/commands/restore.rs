@@ -40,6 +40,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         summary["images"] = restored.data.tags.into();
         summary["missing"] = restored.data.incomplete.as_slice().into();
         summary["unreadable"] = restored.data.unreadable.as_slice().into();
+        summary["paused_webhooks"] = restored.data.webhooks.as_slice().into();
         summary["access_mode"] = restored.data.mode.name().into();
         summary["decisions"] = serde_json::json!(restored.data.later.decisions);
         summary["not_examined"] = restored.data.later.not_examined.as_slice().into();
@@ -73,6 +74,10 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
             0 => text.push_str("\n  and others"),
             more => text.push_str(&format!("\n  and {more} more")),
         }
+    }
+    if !data.webhooks.is_empty() {
+        text.push_str("\n\nall webhooks are paused; unless this is a rehearsal, resume them:");
+        text.extend(data.webhooks.iter().map(|name| format!("\n  portolan webhook resume {name}")));
     }
     if !data.unreadable.is_empty() {
         text.push_str(&format!("\n\n{}", render_unreadable(&data.unreadable)));

@@ -36,6 +36,12 @@ impl AdminCall {
         (Self { registry, transfers, identity, detail, parts, query, name }, body)
     }
 
+    /// The host under which the client knows this registry.
+    pub(crate) fn host(&self) -> String {
+        let header = self.parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
+        self.parts.uri.authority().map(http::uri::Authority::as_str).or(header).unwrap_or_default().to_owned()
+    }
+
     /// The client, as the state records the author of a change.
     pub(crate) fn by(&self) -> String {
         self.identity.to_string()

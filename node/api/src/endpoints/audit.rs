@@ -67,7 +67,7 @@ fn decision(text: &str) -> Result<DecisionKind, ApiError> {
 }
 
 /// Parses a time in RFC 3339, in milliseconds since the Unix epoch.
-fn time(key: &'static str, text: &str) -> Result<u64, ApiError> {
+pub(super) fn time(key: &'static str, text: &str) -> Result<u64, ApiError> {
     let reason = "must be a time with Z or an offset, such as 2026-12-24T06:20:00Z";
     AuditFilter::parse_time(text).ok_or_else(|| ApiError::Query { key, reason: reason.to_owned() })
 }

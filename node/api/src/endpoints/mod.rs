@@ -10,6 +10,7 @@ pub mod description;
 pub mod device;
 pub mod drill;
 pub mod encryption;
+pub mod events;
 pub mod gc;
 pub mod history;
 pub mod holds;
@@ -29,6 +30,7 @@ pub mod tokens;
 pub mod trust;
 pub mod upstreams;
 pub mod usage;
+pub mod webhooks;
 
 use crate::endpoint::AnyEndpoint;
 
@@ -48,6 +50,8 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
     ("catalog", "Search, folders of repositories, pages of tags, and the parts of an image.", &[catalog::ENDPOINTS]),
     ("tags", "History of tags.", &[history::ENDPOINTS]),
     ("upstreams", "Caches of other registries, imports and migrations.", &[upstreams::ENDPOINTS]),
+    ("events", "The feed of events.", &[events::ENDPOINTS]),
+    ("webhooks", "Deliveries of events to other services.", &[webhooks::ENDPOINTS]),
     ("bandwidth", "Bandwidth limits between regions.", &[bandwidth::ENDPOINTS]),
     ("rpo", "Data that the loss of a region would destroy now.", &[rpo::ENDPOINTS]),
     (

@@ -30,6 +30,7 @@ mod contracts;
 mod deletes;
 mod deletion_admin;
 mod errors;
+mod events;
 mod gc;
 mod history;
 mod hopping;

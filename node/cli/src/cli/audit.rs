@@ -92,7 +92,7 @@ impl Moment {
     }
 }
 
-fn moment(text: &str) -> Result<Moment, String> {
+pub(super) fn moment(text: &str) -> Result<Moment, String> {
     let age = || parse::milliseconds(text).ok().map(Moment::Ago);
     let moment = AuditFilter::parse_time(text).map(Moment::At).or_else(age);
     moment.ok_or_else(|| "expected an age such as 90m or 7d, or a time such as 2026-12-24T06:20:00Z".to_owned())

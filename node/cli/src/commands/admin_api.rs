@@ -6,9 +6,11 @@ use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::request::{NodeRequest, TIMEOUT};
 use http::Method;
 use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
+use portolan_config::text_file::read_text;
 use portolan_process::error::CommandError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::path::Path;
 use std::time::Duration;
 
 /// Factor for the time limit of a change, which may have to wait for a leader.
@@ -152,4 +154,15 @@ pub async fn reported_change<T: DeserializeOwned>(
 /// Converts the error of a change. The change may have been applied despite some errors.
 pub(super) fn change_error(error: ClientError) -> CommandError {
     if error.may_have_applied() { CommandError::UncertainChange(error) } else { error.into() }
+}
+
+/// Prints the JSON or the lines of a report, and fails unless it is ok.
+pub(crate) fn finish(query: &QueryArgs, json: &str, lines: &[String], is_ok: bool) -> Result<(), CommandError> {
+    print_line(&if query.json { json.trim_end().to_owned() } else { lines.join("\n") })?;
+    if is_ok { Ok(()) } else { Err(CommandError::NeedsAttention) }
+}
+
+/// Reads the text file of an option.
+pub(crate) fn read_file(path: Option<&Path>) -> Result<Option<String>, CommandError> {
+    path.map(|path| read_text(path).map_err(CommandError::file(path))).transpose()
 }

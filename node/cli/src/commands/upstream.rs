@@ -1,16 +1,14 @@
 //! `portolan upstream`: caches of other registries, imports and migrations.
 
-use super::admin_api::call;
+use super::admin_api::{call, finish, read_file};
 use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
-use super::terminal::{confirm, print_line, render_table, table};
-use crate::cli::{QueryArgs, UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
+use super::terminal::{confirm, render_table, table};
+use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 use crate::client::NodeClient;
 use portolan_api::endpoints::upstreams::{CANCEL_IMPORT, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT};
-use portolan_config::text_file::read_text;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamsReport};
 use std::io::{self, IsTerminal};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,15 +37,6 @@ pub async fn run(command: &UpstreamCommand) -> Result<(), CommandError> {
             finish(query, &json, &render(&report), report.upstreams.iter().all(|upstream| upstream.error.is_none()))
         }
     }
-}
-
-fn finish(query: &QueryArgs, json: &str, lines: &[String], is_ok: bool) -> Result<(), CommandError> {
-    print_line(&if query.json { json.trim_end().to_owned() } else { lines.join("\n") })?;
-    if is_ok { Ok(()) } else { Err(CommandError::NeedsAttention) }
-}
-
-fn read_file(path: Option<&Path>) -> Result<Option<String>, CommandError> {
-    path.map(|path| read_text(path).map_err(CommandError::file(path))).transpose()
 }
 
 fn find<'r>(report: &'r UpstreamsReport, prefix: &str) -> Option<&'r UpstreamReport> {

@@ -107,7 +107,11 @@ fn run(seed: u64, flaw: Option<ModelFlaw>) -> Option<u32> {
                     nodes[one].followers.extend(acked.map(|length| (other as u64, length)));
                 }
             }
-            40..70 if is_candidate => nodes[one].advance(random.random()),
+            40..70 if is_candidate => {
+                // A joint configuration is short, as in a real cluster.
+                let changes_voters = nodes[one].changes() % 2 == 1 || random.random_bool(0.2);
+                nodes[one].advance(changes_voters);
+            }
             70..73 => {
                 answers.retain(|_, answer: &mut ReportedVote| {
                     flaw == Some(ModelFlaw::ReusesVotes) && answer.offer.is_none()

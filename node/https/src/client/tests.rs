@@ -93,7 +93,7 @@ async fn an_error_shows_whether_the_server_may_have_the_request() {
         let is_expected = match error {
             SendError::Connection(_) => !has_head,
             SendError::Body(_) => has_head,
-            SendError::Connect(_) | SendError::Timeout(_) => false,
+            SendError::Connect(_) | SendError::Refused(_) | SendError::Timeout(_) => false,
         };
         assert!(is_expected, "{reply:?}: {error:?}");
         server.await.unwrap();

@@ -3,10 +3,12 @@
 
 use super::children::{self, RemainingPin};
 use super::deletion::{collect, forget, trash};
+use super::events;
 use super::tx::{ApplyTransaction, refused};
 use super::{awaited, parts, tag};
 use crate::codec::read;
 use crate::deletion::{active_parents, is_ready};
+use crate::events::EventType;
 use crate::family::Family;
 use crate::key;
 use crate::level::{DELETION, level};
@@ -89,7 +91,10 @@ pub(super) fn manifest(
     }
     match &deleted {
         Some(deleted) => trash::trash_manifest(tx, &place, &row, deleted)?,
-        None => remove(tx, &place, &row, grace_ms)?,
+        None => {
+            events::of_manifest(tx, EventType::ManifestDeleted, &place, by)?;
+            remove(tx, &place, &row, grace_ms)?;
+        }
     }
     tx.bar_from_upstream(name, digest, false)?;
     Ok(Outcome::ManifestDeleted { tags: u32::try_from(tags.len()).unwrap_or(u32::MAX) })

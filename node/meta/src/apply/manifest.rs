@@ -2,10 +2,12 @@
 
 use super::deletion::restore::{is_incomplete, missing_manifests};
 use super::deletion::trash;
+use super::events;
 use super::tx::{ApplyTransaction, refused};
 use super::{awaited, children, parts, tag};
 use crate::command::{ManifestBytes, PutManifest};
 use crate::deletion::{ManifestState, stored_manifest};
+use crate::events::EventType;
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
@@ -45,7 +47,9 @@ pub(super) fn put(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Ou
         return refused(refusal);
     }
     let place = ManifestPlace { repo: repo.id, digest: put.digest };
-    match stored_manifest(tx.view(), &place)? {
+    let stored = stored_manifest(tx.view(), &place)?;
+    let appears = stored.as_ref().is_none_or(|(state, _)| *state == ManifestState::Trashed);
+    match stored {
         Some((state, row)) => {
             if state == ManifestState::Trashed
                 && let Some(refusal) = restore(tx, put, &place, &row)?
@@ -65,6 +69,9 @@ pub(super) fn put(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Ou
         }
     }
     awaited::add(tx, &place, None, &put.absent)?;
+    if appears && put.tags.is_empty() {
+        events::of_manifest(tx, EventType::ManifestPushed, &place, &put.by)?;
+    }
     for tag in &put.tags {
         tag::point(tx, repo.id, tag, Some(&put.digest), &put.by)?;
     }

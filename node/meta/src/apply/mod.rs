@@ -28,6 +28,7 @@ mod decisions;
 mod dedupe;
 mod delete;
 mod deletion;
+mod events;
 mod join;
 mod keyring;
 mod lease;
@@ -49,9 +50,10 @@ mod tests;
 mod trust;
 mod tx;
 mod upstream;
+mod webhook;
 
 use crate::command::{Command, Proposal};
-use crate::level::{GEO_READS, KEYRING, UPSTREAMS};
+use crate::level::{EVENTS, GEO_READS, KEYRING, UPSTREAMS};
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -136,6 +138,8 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Deletion(command) => deletion::change(tx, command),
         Command::Recovery(command) => recovery::change(tx, command, dispatch),
         Command::WithIntent { command, .. } => dispatch(tx, command),
+        Command::Feed(command) => level::from(tx, EVENTS, |tx| events::change(tx, command)),
+        Command::Webhook { name, change } => level::from(tx, EVENTS, |tx| webhook::change(tx, name, change)),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }

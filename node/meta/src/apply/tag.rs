@@ -1,8 +1,10 @@
 //! Moves of tags, and their history.
 
+use super::events;
 use super::tx::ApplyTransaction;
 use crate::codec::read;
 use crate::deletion::attached_tag;
+use crate::events::{EventRow, EventType};
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
@@ -56,6 +58,15 @@ pub(super) fn point(
     if revision > limits::TAG_HISTORY {
         tx.delete(Family::TagHistory, key::tag_move(repo, tag, revision - limits::TAG_HISTORY));
     }
+    let event = EventRow {
+        kind: if to.is_some() { EventType::ImagePushed } else { EventType::TagDeleted },
+        tag: Some(tag.clone()),
+        digest: to.copied(),
+        previous: known.map(|row| row.digest),
+        revision: Some(revision),
+        ..EventRow::default()
+    };
+    events::record(tx, repo, by, event)?;
     Ok(revision)
 }
 

@@ -1,6 +1,7 @@
 //! The transaction of one apply: its writes on top of the view, and operations that several commands share.
 
 use crate::codec::{encode, read};
+use crate::events::EventCause;
 use crate::family::Family;
 use crate::id::{FileId, NodeId, RepoId, StoreId};
 use crate::key;
@@ -33,6 +34,8 @@ pub(super) struct ApplyTransaction<'a> {
     pub(super) proposer: NodeId,
     /// Repositories in which existing tags have changed. If these are leased, the change needs a write intent.
     pub(super) moved_tags: BTreeSet<RepoId>,
+    /// The cause in the events of this apply.
+    pub(super) cause: EventCause,
 }
 
 impl<'a> ApplyTransaction<'a> {
@@ -42,7 +45,7 @@ impl<'a> ApplyTransaction<'a> {
         if query::clock_ms(view)? < now_ms {
             overlay.put(Family::Sys, key::CLOCK.to_vec(), now_ms.to_be_bytes().to_vec());
         }
-        Ok(Self { overlay, index, now_ms, proposer, moved_tags: BTreeSet::new() })
+        Ok(Self { overlay, index, now_ms, proposer, moved_tags: BTreeSet::new(), cause: EventCause::Push })
     }
 
     /// The state with the changes of this apply.

@@ -6,6 +6,7 @@ use super::{children, manifest, tag};
 use crate::codec::read;
 use crate::command::PutManifest;
 use crate::deletion::repos_below;
+use crate::events::EventCause;
 use crate::family::Family;
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::RepoPrefix;
@@ -188,6 +189,7 @@ fn follow(
     }
     tx.delete(Family::Sys, upstream::gone_key(repo.id, tag));
     if tag::immutable(tx, (name, repo.id), std::slice::from_ref(tag), digest)?.is_none() {
+        tx.cause = EventCause::Upstream;
         tag::point(tx, repo.id, tag, Some(digest), UPSTREAM_AUTHOR)?;
     }
     Ok(Outcome::Done)
@@ -219,6 +221,7 @@ pub(super) fn put_fetched(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> R
         let pending = PendingManifest { repo: put.repo.clone(), digest: put.digest, children: needed };
         tx.put(Family::Sys, upstream::pending_key(&row.prefix, &put.repo, &put.digest), &pending);
     }
+    tx.cause = EventCause::Upstream;
     // The upstream still has the image, so nothing waits for copies.
     put_awaited(tx, &PutManifest { children, absent, is_durable: true, ..put.clone() })
 }

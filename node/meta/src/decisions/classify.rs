@@ -17,6 +17,7 @@ use crate::policy::{Regions, RepoPrefix};
 use crate::query;
 use crate::row::{Decision, GrantRow, HoldRow, MemberIntent, SecretRow};
 use crate::view::{View, ViewError};
+use crate::webhook::WebhookChange;
 use portolan_oci::{Digest, RepoName};
 
 type Decisions = Result<Vec<Decision>, ViewError>;
@@ -30,7 +31,12 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         Command::Deletion(command) => of_deletion(command, before, after),
         Command::SetPolicy { prefix, .. } => changed(before, after, |view| residency(view, prefix)),
         Command::WithIntent { command, .. } => decisions_of(command, before, after),
-        Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
+        Command::Webhook { name, change } => {
+let is_removed = **change == WebhookChange::Remove;
+let is_decision = is_removed || matches!(**change, WebhookChange::Set { .. });
+Ok(is_decision.then(|| Decision::Webhook { name: name.clone(), is_removed }).into_iter().collect())
+}
+Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
         // A recovery and a restore end all join tokens.
         Command::Join(
@@ -65,7 +71,7 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         | Command::PutManifestPart { .. }
         | Command::PutManifest(_)
         | Command::PutFetched(_)
-        | Command::Upstream { .. }
+        | Command::Upstream { .. }| Command::Feed(_)
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }
         | Command::RepairEdges { .. }

@@ -19,6 +19,7 @@ use crate::row::{
 };
 use crate::tag_pattern::TagPattern;
 use crate::view::{View, ViewError};
+use crate::webhook::{WebhookChange, WebhookName, webhook};
 use portolan_oci::{Digest, RepoName};
 use std::collections::BTreeSet;
 
@@ -66,6 +67,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::Provider { name, .. } => {
             provider(view, name)?.map(|_| manual(format!("change the provider {name}"), format!("provider set {name}")))
         }
+        Decision::Webhook { name, is_removed } => of_webhook(view, name, *is_removed)?,
         Decision::TokenKeyRotation => {
             Some(("replace the keys of tokens".to_owned(), access(AccessChange::RotateTokenKeys { now: true })))
         }
@@ -263,4 +265,12 @@ fn keeping_more(old: &[RetentionRule], new: &[RetentionRule]) -> Option<Vec<Rete
     let added = new.iter().filter(|rule| age(rule).is_none() && !old.contains(rule));
     let merged: Vec<RetentionRule> = remaining.chain(added).cloned().collect();
     (merged != old && old.iter().any(|rule| age(rule).is_some())).then_some(merged)
+}
+
+fn of_webhook(view: &dyn View, name: &WebhookName, is_removed: bool) -> Lack {
+    if !is_removed {
+        return Ok(Some((format!("set the webhook {name}"), Remedy::Manual(format!("portolan webhook set {name}")))));
+    }
+    let command = Command::Webhook { name: name.clone(), change: Box::new(WebhookChange::Remove) };
+    Ok(webhook(view, name)?.map(|_| (format!("remove the webhook {name}"), Remedy::Command(Box::new(command)))))
 }

@@ -5,6 +5,7 @@ use super::deletion::{GcPauseRow, HoldRow, RetentionRule};
 use crate::id::{NodeId, PrincipalId};
 use crate::policy::RepoPrefix;
 use crate::tag_pattern::TagPattern;
+use crate::webhook::WebhookName;
 use portolan_oci::{Digest, RepoName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -92,6 +93,11 @@ pub enum Decision {
         repo: RepoName,
         digest: Digest,
     },
+    /// A webhook was set or removed, perhaps because its receiver is no longer trusted.
+    Webhook {
+        name: WebhookName,
+        is_removed: bool,
+    },
 }
 
 impl Decision {
@@ -111,6 +117,7 @@ impl Decision {
             Self::Provider { name, .. } => format!("provider {name}"),
             Self::TokenKeyRotation => "token-keys".to_owned(),
             Self::AuthorityRotation => "authority".to_owned(),
+            Self::Webhook { name, .. } => format!("webhook {name}"),
             Self::Departure { node, .. } => format!("node {}", node.0),
             Self::Residency { prefix, .. } => format!("residency {}", prefix.as_str()),
             Self::Immutable { prefix, .. } => format!("immutable {}", prefix.as_str()),

@@ -2,6 +2,7 @@
 
 mod access;
 mod credentials;
+mod events;
 mod gc;
 mod members;
 mod settings;
@@ -25,6 +26,7 @@ use std::fmt;
 
 pub use access::AccessChangeError;
 pub use credentials::CredentialError;
+pub use events::EventError;
 pub use gc::DeletionError;
 pub use members::{MemberChangeError, MemberObjection};
 pub(crate) use settings::MAX_BYTES_PER_SECOND;
@@ -178,6 +180,9 @@ pub enum RegistryError {
     /// A fetch from another registry failed, or a change of an upstream.
     #[error(transparent)]
     Upstream(#[from] UpstreamError),
+    /// A read of the feed failed, or a change of a webhook.
+    #[error(transparent)]
+    Event(#[from] EventError),
     /// The committed level lacks a feature, which is named in the plural.
     #[error("{0} require a finished upgrade; upgrade all nodes, then run `portolan cluster upgrade finish`")]
     LevelTooLow(&'static str),

@@ -18,6 +18,7 @@ use portolan_meta::access::settings;
 use portolan_meta::keyring::all_sealed;
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::row::AccessMode;
+use portolan_meta::webhook::webhooks;
 use portolan_registry::{DecisionReport, forbidden_prefixes};
 use portolan_store::{StateDatabase, StoreConfig};
 use std::io::{IsTerminal, stdin};
@@ -44,6 +45,8 @@ pub(super) struct RestoredData {
     pub(super) later: LaterDecisions,
     /// Credentials whose keys the backup lacks.
     pub(super) unreadable: Vec<String>,
+    /// The webhooks, which are paused.
+    pub(super) webhooks: Vec<String>,
 }
 
 /// The protective decisions after the restored moment.
@@ -80,6 +83,7 @@ pub(super) async fn restore_data(
     // A trial must not sign in anywhere.
     let keys = if sample.is_none() { stored_keys(target).await? } else { Vec::new() };
     let unreadable = install_keys(keys, folder, &state).await?;
+    let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
     let evaluated = Arc::clone(&state);
     let (tags, images, needed) = spawn_blocking(move || evaluate(&evaluated, sample)).await??;
     let restored = restore_blobs(target, folder, needed).await?;
@@ -105,6 +109,7 @@ pub(super) async fn restore_data(
         mode,
         later,
         unreadable,
+        webhooks,
     })
 }
 

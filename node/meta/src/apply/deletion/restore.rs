@@ -1,10 +1,12 @@
 //! Restores deleted images and tags.
 
 use super::trash::restore_manifest;
+use crate::apply::events;
 use crate::apply::tag::point;
 use crate::apply::tx::{ApplyTransaction, refused};
 use crate::codec::{corrupt, decode, read};
 use crate::deletion::{held, trashed};
+use crate::events::{EventCause, EventType};
 use crate::family::Family;
 use crate::key;
 use crate::lifecycle::effective;
@@ -56,8 +58,12 @@ pub(super) fn restore(
         tags.truncate(limits::TAGS_PER_DELETE);
         progress.is_complete = false;
     }
+    tx.cause = EventCause::Restore;
     for (tag, deleted) in &tags {
         progress.tags += u32::from(restore_tag(tx, &place, tag, (deleted, by))?);
+    }
+    if progress.images > 0 && progress.tags == 0 {
+        events::of_manifest(tx, EventType::ManifestPushed, &place, by)?;
     }
     if progress.images + progress.tags > 0 {
         // Otherwise a rule could delete the image again soon.

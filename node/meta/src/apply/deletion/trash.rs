@@ -4,9 +4,11 @@
 //! needs can be collected, and a restore moves one row.
 
 use crate::apply::children::{self, RemainingPin};
+use crate::apply::events;
 use crate::apply::tag::point;
 use crate::apply::tx::ApplyTransaction;
 use crate::deletion::{ManifestState, attached_tag, held, stored_manifest};
+use crate::events::EventType;
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
@@ -62,11 +64,7 @@ pub(in crate::apply) fn trash_tag(
     tag: &Tag,
     deleted: &TrashRow,
 ) -> Result<(), ViewError> {
-    let by = match deleted.rule.as_str() {
-        "" => deleted.by.clone(),
-        rule => format!("the rule \"{rule}\""),
-    };
-    let revision = point(tx, place.repo, tag, None, &by)?;
+    let revision = point(tx, place.repo, tag, None, &author(deleted))?;
     let row = TrashRow { revision, ..deleted.clone() };
     tx.put(Family::Sys, key::deletion::trashed_tag(place, tag), &row);
     Ok(())
@@ -79,6 +77,7 @@ pub(in crate::apply) fn trash_manifest(
     row: &ManifestRow,
     deleted: &TrashRow,
 ) -> Result<(), ViewError> {
+    events::of_manifest(tx, EventType::ManifestDeleted, place, &author(deleted))?;
     hide(tx, place, row)?;
     tx.put(Family::Manifests, ManifestState::Trashed.key(place), row);
     tx.put(Family::Sys, key::deletion::trash(place), deleted);
@@ -149,4 +148,11 @@ pub(in crate::apply) fn remove_uses(tx: &mut ApplyTransaction<'_>, place: &Manif
         tx.delete(Family::Manifests, key.to_vec());
     }
     Ok(())
+}
+
+fn author(deleted: &TrashRow) -> String {
+    match deleted.rule.as_str() {
+        "" => deleted.by.clone(),
+        rule => format!("the rule \"{rule}\""),
+    }
 }

@@ -11,6 +11,7 @@ mod conditions;
 mod dedupe;
 mod delete;
 mod deletion;
+mod events;
 mod founding;
 mod invariants;
 mod join;

@@ -114,6 +114,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-deletion",
         "registry-content",
     ]),
+    imports("node/registry/events", "portolan-registry-events", BELOW_REGISTRY).and(&["https", "registry-base"]),
     imports("node/registry", "portolan-registry", BELOW_REGISTRY).and(&[
         "registry-base",
         "registry-access",
@@ -121,6 +122,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-content",
         "registry-cluster",
         "registry-upstreams",
+        "registry-events",
     ]),
     imports(
         "node/testing",

@@ -11,6 +11,7 @@ use portolan_meta::upstream::{missing_children, upstream_of};
 use portolan_meta::view::View;
 use portolan_oci::{Digest, RepoName};
 use portolan_replication::ObservedStates;
+use portolan_sabotage::Sabotage;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of manifests and blobs of an image in a report. The largest possible manifest lists about 49,000.
@@ -184,6 +185,17 @@ fn awaited_blobs(view: &dyn View, repo: &RepoName, manifests: &[Digest]) -> Resu
         .map(|(digest, size)| ImageBlob { digest, size: size.min(1 << 40), lost: false, durable: BTreeMap::new() })
         .collect())
 }
+
+/// Returns the regions of an image, if it is durable in all of them.
+pub fn replicated_in(view: &dyn View, repo: &RepoName, digest: &Digest) -> Result<Option<Vec<String>>, RegistryError> {
+    let state = match ImageState::read(view, repo, digest, &DurabilityGoal::Policy, ObservedStates::default()) {
+        Err(RegistryError::ImageTooLarge { .. }) => None,
+        state => state?,
+    };
+    let done = state.filter(|state| state.is_done() || portolan_sabotage::is(Sabotage::ReplicatedWithoutCheck));
+    Ok(done.map(|state| state.needs().into_keys().collect()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{ImageBlob, region};

@@ -2,7 +2,7 @@
 
 use super::intents::IntentWaits;
 use crate::config::ms;
-use crate::error::{RegistryError, UpstreamError};
+use crate::error::{EventError, RegistryError, UpstreamError};
 use crate::tasks::RequestTasks;
 use futures::future::BoxFuture;
 use portolan_consensus::{Consensus, ProposeError};
@@ -112,6 +112,7 @@ pub fn refused(refusal: Refusal) -> RegistryError {
         Refusal::ListedByIndex(parents) => RegistryError::ListedByIndex(parents),
         Refusal::ReferredTo(parents) => RegistryError::ReferredTo(parents),
         Refusal::Deletion(refusal) => RegistryError::Deletion(refusal.into()),
+        Refusal::Webhook(reason) => EventError::Conflict(reason).into(),
         Refusal::Upstream(reason) => UpstreamError::Conflict(reason).into(),
         other => RegistryError::Refused(other),
     }

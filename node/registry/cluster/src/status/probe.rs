@@ -4,8 +4,13 @@ use super::warnings::Warning;
 use std::sync::Arc;
 
 /// The warnings that have a probe.
-pub(super) const PROBED: &[fn(String) -> Warning] =
-    &[Warning::UsersMissing, Warning::CredentialsUnreadable, Warning::IntentsExpiring, Warning::UpstreamFailing];
+pub(super) const PROBED: &[fn(String) -> Warning] = &[
+    Warning::UsersMissing,
+    Warning::CredentialsUnreadable,
+    Warning::IntentsExpiring,
+    Warning::UpstreamFailing,
+    Warning::WebhookFailing,
+];
 
 /// Asks a use case whether it fails. It runs several times a second, so it only reads memory.
 pub struct FailureProbe {

@@ -196,6 +196,8 @@ pub enum Warning {
     },
     /// A directory does not find most of its users. The text names both.
     UsersMissing(String),
+    /// A webhook fails, is far behind, or has lost or rejected events.
+    WebhookFailing(String),
     /// An upstream has failed for 15 minutes, or its import has failures.
     UpstreamFailing(String),
     /// These nodes are up, but do not confirm write intents in time.
@@ -371,6 +373,7 @@ kinds! {
     WorkerFailing "worker_failing" Critical,
     CertificateEnds "certificate_ends" Warning,
     UsersMissing "users_missing" Warning,
+    WebhookFailing "webhook_failing" Warning,
     UpstreamFailing "upstream_failing" Warning,
     IntentsExpiring "intents_expiring" Warning,
     CredentialsUnreadable "credentials_unreadable" Warning,
@@ -435,6 +438,7 @@ impl Warning {
             | Self::BlobsUnreachable(_)
             | Self::SecretsEnd(_)
             | Self::UsersMissing(_)
+            | Self::WebhookFailing(_)
             | Self::UpstreamFailing(_)
             | Self::IntentsExpiring(_)
             | Self::CredentialsUnreadable(_)

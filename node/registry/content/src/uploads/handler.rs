@@ -107,6 +107,7 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::Recovery(_)
         | E::Credential(_)
         | E::Upstream(_)
+        | E::Event(_)
         | E::LevelTooLow(_)
         | E::Audit(_)
         | E::Upgrade(_)

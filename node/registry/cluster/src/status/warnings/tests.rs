@@ -32,6 +32,7 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::WorkerFailing { node: node(), reason: "gc: panic: bad row".to_owned() },
         Warning::CertificateEnds(certificate()),
         Warning::UsersMissing("corp does not find 6 of its users, among them u1".to_owned()),
+        Warning::WebhookFailing("team ci has lost 3 events".to_owned()),
         Warning::UpstreamFailing("hub: it answers 503".to_owned()),
         Warning::IntentsExpiring("ap-south-1".to_owned()),
         Warning::CredentialsUnreadable("provider/corp/bind_password".to_owned()),

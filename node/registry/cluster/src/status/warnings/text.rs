@@ -73,6 +73,7 @@ fn text(warning: &Warning) -> String {
         Warning::AuditFailing { node, reason } => audit_failing(node, reason, &command),
         Warning::WorkerFailing { node, reason } => worker_failing(node, reason, &command),
         Warning::UsersMissing(users) => users_missing(users, &command),
+        Warning::WebhookFailing(text) => format!("webhook {text}; see `{command}`"),
         Warning::UpstreamFailing(text) => format!("upstream of {text}; see `{command}`"),
         Warning::IntentsExpiring(text) => format!("moves of local tags wait 4.4 s for {text}; check with `{command}`"),
         Warning::CredentialsUnreadable(text) => format!("no key for {text}; `{command}` shows the remedy"),
