@@ -69,6 +69,7 @@ set_up() {
         need prometheus prometheus
         need slapd slapd
         need docker-registry docker-registry
+        need webhook webhook
         need "/usr/lib/$(uname -m)-linux-gnu/rsyslog/lmnsd_gtls.so" rsyslog-gnutls
         need jq jq
         need ldapadd ldap-utils
@@ -83,9 +84,9 @@ set_up() {
     install_nextest
     need_component fmt rustfmt
     need_component clippy clippy
-    if wants chaos; then install_schemathesis; install_axe; fi
+    if wants chaos; then install_python schemathesis; install_axe; fi
     if wants libraries; then install_deny; fi
-    if wants clients; then install_helm; fi
+    if wants clients; then install_helm; install_python receivers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
     if wants setup smoke conformance; then (need_go_programs conformance && install_go_programs); fi
 }

@@ -2,7 +2,7 @@
 # are pinned.
 #
 #   install_nextest          the test runner
-#   install_schemathesis     the test program for the admin API
+#   install_python NAME      the Python packages of chaos-tests/NAME.txt
 #   install_axe              the script that checks the accessibility of the web console
 #   install_helm             helm from conda-forge, where micromamba is installed
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
@@ -59,16 +59,16 @@ install_nextest() {
     fi
 }
 
-install_schemathesis() {
-    local home="$tools/schemathesis" pins=chaos-tests/schemathesis.txt
-    if [ -x "$home/bin/schemathesis" ] && cmp -s "$pins" "$home/pins"; then return 0; fi
-    echo "== installing: $(grep '^schemathesis==' "$pins")"
+install_python() {
+    local home="$tools/$1" pins="chaos-tests/$1.txt"
+    if [ -x "$home/bin/python" ] && cmp -s "$pins" "$home/pins"; then return 0; fi
+    echo "== installing: $pins"
     rm -rf "$home"
     if python3 -m venv "$home" && "$home/bin/pip" install --quiet --disable-pip-version-check --no-deps -r "$pins"; then
         cp "$pins" "$home/pins"
     else
         rm -rf "$home"
-        echo "cannot install schemathesis; its test will be skipped" >&2
+        echo "cannot install $pins; its test will be skipped" >&2
     fi
 }
 

@@ -40,6 +40,7 @@ mod right_history;
 pub mod acked_by_policy;
 pub mod acknowledged_is_pullable;
 pub mod copies_made;
+pub mod events_delivered;
 pub mod garbage_is_collected;
 pub mod history_order;
 pub mod immutable_never_moves;
@@ -70,7 +71,10 @@ mod kept_images;
 mod losses;
 mod tags;
 
-pub use evidence::{Bounds, Event, Evidence, FinalPull, FinalState, Invariant, KeptTags, NodeInfo, Sample, Violation};
+pub use evidence::{
+    Bounds, Deliveries, Event, Evidence, FeedEntry, FinalPull, FinalState, Invariant, KeptTags, NodeInfo, Sample,
+    Violation,
+};
 pub use right_history::{RightChange, RightHistory, RightUse};
 
 /// All invariants, in the order of the table.
@@ -100,4 +104,5 @@ pub const ALL: &[&dyn Invariant] = &[
     &garbage_is_collected::GarbageIsCollected,
     &immutable_never_moves::ImmutableNeverMoves,
     &usage_is_accurate::UsageIsAccurate,
+    &events_delivered::EventsDelivered,
 ];

@@ -17,6 +17,7 @@ pub mod fault;
 pub mod faults;
 pub mod history;
 pub mod invariants;
+pub mod receiver;
 pub mod report;
 pub mod run;
 pub mod run_content;

@@ -4,6 +4,7 @@
 //! observes the nodes meanwhile, [`final_state`] collects the final state, and [`judge`] checks the invariants.
 
 mod copies;
+mod deliveries;
 mod director;
 mod expected;
 mod final_state;
@@ -92,6 +93,7 @@ pub async fn run_on(
     let began_unix = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let version = testbed::version(cluster).await?;
     set_up_repositories(cluster, scenario).await?;
+    let webhook = if scenario.webhook { Some(deliveries::RunWebhook::set(cluster).await?) } else { None };
     let clock = Clock::default();
     let file = Some(options.folder.join(folder::HISTORY));
     let robot = add_robot(cluster).await?;
@@ -107,6 +109,7 @@ pub async fn run_on(
     let (mut counts, run_content) = (running.watch(), running.run_content());
     let private = revoke::private_blob();
     run_content.blob(private.seed, private.size);
+    webhook.iter().for_each(|webhook| webhook.watch(world.cluster, &run_content));
     warm_up(&mut counts).await;
     let began = Instant::now();
     let recorded = director::follow_schedule(&mut world, &schedule, (clock, began, length), &counts).await;
@@ -122,14 +125,14 @@ pub async fn run_on(
         subjects: run_content.subjects(),
         ..Evidence::default()
     };
-    evidence.final_state = FinalState {
-        lost_nodes: recorded.lost_nodes,
-        node_errors: recorded.node_errors,
-        cluster_errors: recorded.cluster_errors,
-        ..FinalState::default()
-    };
+    let (lost_nodes, node_errors, cluster_errors) =
+        (recorded.lost_nodes, recorded.node_errors, recorded.cluster_errors);
+    evidence.final_state = FinalState { lost_nodes, node_errors, cluster_errors, ..FinalState::default() };
     if !options.expected.are_in(&evidence) {
         final_state::collect(&mut evidence, world.cluster, &run_content, scenario, &options.expected).await?;
+    }
+    if let Some(webhook) = webhook {
+        evidence.final_state.deliveries = webhook.collect(world.cluster, scenario.settle_timeout).await?;
     }
     let observations = watcher.stop().await?;
     (evidence.samples, evidence.voters) = (observations.samples, observations.voters);

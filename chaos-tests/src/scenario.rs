@@ -81,6 +81,8 @@ pub struct Scenario {
     pub clocks: bool,
     /// Whether the nodes enforce access control. Not available with `joins`.
     pub access: bool,
+    /// Whether a webhook gets all moves. It needs loopback, and one node per region that keeps all blobs.
+    pub webhook: bool,
     /// Environment variables of every node.
     pub settings: Vec<(&'static str, String)>,
     /// Settings of repository prefixes for the admin API, in addition to those of the plan.
@@ -111,6 +113,7 @@ impl Scenario {
             disk: Disk::Plain,
             clocks: false,
             access: false,
+            webhook: false,
             settings: vec![
                 ("PORTOLAN_CLUSTER_SNAPSHOT_LOG_BYTES", (512 << 10).to_string()),
                 ("PORTOLAN_UPLOADS_SESSION_TTL_MS", SESSION_TTL_MS.to_string()),

@@ -118,6 +118,7 @@ fn kills() -> crate::Result<Scenario> {
 fn processes() -> crate::Result<Scenario> {
     let mut scenario =
         Scenario::loopback("processes", "killed, paused and restarted nodes, little memory, wrong clocks");
+    scenario.webhook = true;
     scenario.clocks = true;
     scenario.commit_early();
     scenario.faults = pool(

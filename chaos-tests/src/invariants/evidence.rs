@@ -86,6 +86,26 @@ pub struct Sample {
     pub open_files: u64,
 }
 
+/// The feed of events, and what a webhook has delivered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deliveries {
+    /// The feed of each node, read one after the other.
+    pub feeds: BTreeMap<usize, Vec<FeedEntry>>,
+    /// The ids that the receiver has accepted, with repeats.
+    pub arrivals: Vec<String>,
+    /// Blobs that a disk lacked when their image was announced as replicated.
+    pub premature: Vec<String>,
+}
+
+/// The move of a tag, or the announcement that its image is replicated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedEntry {
+    pub id: String,
+    pub is_move: bool,
+    /// `REPOSITORY:TAG@DIGEST`, without the digest for a deletion.
+    pub image: String,
+}
+
 /// The state after all faults have ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinalState {
@@ -118,6 +138,9 @@ pub struct FinalState {
     /// Nodes that were permanently removed from the cluster, and get no more requests.
     #[serde(default, alias = "gone")]
     pub lost_nodes: BTreeSet<usize>,
+    /// Empty if the scenario has no webhook.
+    #[serde(default)]
+    pub deliveries: Deliveries,
 }
 
 impl Evidence {

@@ -26,6 +26,7 @@ pub fn cases() -> Result<Vec<SabotageCase>> {
         consistency()?,
         early_commits()?,
         leases()?,
+        events()?,
         durability()?,
         bytes()?,
         cleanup()?,
@@ -379,6 +380,8 @@ fn leases() -> Result<Vec<SabotageCase>> {
     let cut = (10, 16, "isolate ap-south");
     let paused = [(10, 21, "pause ap-south-1"), (11, 26, "isolate ap-south")];
     let mut late = case("lease-from-reply", "sabotage-lease", "a late answer gives a new lease", &paused)?;
+    // Reads that began during the pause wait for a barrier. They have to end while the wrong lease lasts.
+    late.scenario.plan.request_timeout = Duration::from_secs(12);
     for timeout in [
         "PORTOLAN_READS_LINEARIZABLE_TIMEOUT_MS",
         "PORTOLAN_CLUSTER_READ_ROUND_MS",
@@ -411,5 +414,17 @@ fn leases() -> Result<Vec<SabotageCase>> {
         )?,
         late,
         votes,
+    ])
+}
+
+fn events() -> Result<Vec<SabotageCase>> {
+    let case = |name, scenario, about, faults: &[(u64, u64, &str)]| -> Result<SabotageCase> {
+        let scenario = Scenario { webhook: true, ..short(scenario, about, Mix::writes(), faults)? };
+        Ok(SabotageCase { name, scenario, detected_by: &["events_delivered"] })
+    };
+    let kills = [(2, 9, "kill ap-south-1"), (12, 19, "kill us-east-1")];
+    Ok(vec![
+        case("cursor-before-delivery", "sabotage-cursor", "a webhook skips failed events", &[])?,
+        case("replicated-without-check", "sabotage-replicated", "images are announced too early", &kills)?,
     ])
 }

@@ -91,6 +91,8 @@ mod detects {
         setting_without_intent "setting-without-intent",
         lease_from_reply "lease-from-reply",
         barrier_without_votes "barrier-without-votes",
+        cursor_before_delivery "cursor-before-delivery",
+        replicated_without_check "replicated-without-check",
         skip_fsync "skip-fsync",
         ack_before_copies "ack-before-copies",
         forget_edges "forget-edges",

@@ -20,3 +20,4 @@ mod shared;
 mod skopeo;
 mod tap;
 mod upstreams;
+mod webhooks;

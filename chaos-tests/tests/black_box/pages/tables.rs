@@ -29,6 +29,7 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
         "docs/reads.md",
         "docs/routing.md",
         "docs/upstreams.md",
+        "docs/events.md",
         "docs/metrics.md",
         "docs/audit.md",
         "docs/deletion.md",
@@ -124,7 +125,7 @@ pub(super) const PROGRAMS: [(&str, &str); 3] = [
 const SIGN_IN: &str = "it needs an identity provider; the tests `sign_in` start the providers";
 
 /// First words of commands that these tests do not run, with the reason and the place where they run.
-pub(super) const ELSEWHERE: [(&str, &str); 35] = [
+pub(super) const ELSEWHERE: [(&str, &str); 36] = [
     ("cargo test", "deploy/test.sh unit runs the same tests"),
     ("cargo clippy", "deploy/test.sh lint runs it"),
     ("cargo nextest", "it runs these tests"),
@@ -154,6 +155,7 @@ pub(super) const ELSEWHERE: [(&str, &str); 35] = [
         "sudo portolan client-config",
         "the cluster of the pages has no CA of its own; the test `clients::mirrors` runs it",
     ),
+    ("portolan webhook", "it needs a receiver; the tests `clients::webhooks` start some"),
     ("portolan upstream", "it needs another registry; the tests `clients::upstreams` start one"),
     ("portolan provider set", SIGN_IN),
     ("portolan group add", SIGN_IN),

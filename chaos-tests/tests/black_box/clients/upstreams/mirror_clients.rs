@@ -5,6 +5,7 @@ use crate::clients::containerd::start_containerd;
 use crate::clients::docker::start_engine_with;
 use futures::future::try_join_all;
 use portolan_test_kit::image::{self, Image};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool};
 use serde_json::json;
 
@@ -32,7 +33,10 @@ async fn three_engines_pull_one_platform_of_an_index_under_its_original_name() -
         try_join_all(images.iter().map(|(image, tag)| origin.client.push(repo, tag, image))).await?;
         origin.client.push_manifest(repo, "v1", image::INDEX, &index).await?;
     }
-    let settings = json!({"registry-mirrors": [format!("http://{}", cluster.nodes()[1].registry.replace("127.0.0.1", "localhost"))]});
+    let mirror = format!("http://{}", cluster.nodes()[1].registry.replace("127.0.0.1", "localhost"));
+    let page = http_client().get(format!("{mirror}/v2/library/docker/tags/list?n=1")).send().await?;
+    assert!(page.headers()["link"].to_str()?.starts_with("</v2/library/docker/tags/list?"));
+    let settings = json!({"registry-mirrors": [mirror]});
     let docker = start_engine_with(&settings.to_string(), &[&format!("HTTPS_PROXY=http://{host}")]).await?;
     let pull = format!("--host unix://{}/socket pull --platform linux/amd64 docker:v1", docker.home().path().display());
     assert!(docker.home().run("docker", &words(&pull)).await?.contains(&index.digest.to_string()));

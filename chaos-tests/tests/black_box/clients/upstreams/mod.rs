@@ -5,4 +5,4 @@ mod eviction;
 mod guards;
 mod migration;
 mod mirror_clients;
-mod origin;
+pub(super) mod origin;

@@ -1,26 +1,28 @@
 //! An upstream for tests: docker-registry behind a proxy that counts requests, pages lists, and fails on demand.
 
 use crate::clients::daemon::Daemon;
-use axum::body::Body;
-use axum::extract::{Request, State};
-use axum::response::Response;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
+use http_body_util::StreamBody;
+use hyper::body::{Frame, Incoming};
+use hyper::service::service_fn;
+use hyper::{Request, Response};
 use parking_lot::Mutex;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::faulty_server::FaultyServer;
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::ports::Ports;
 use portolan_test_kit::tool::{self, Home};
 use portolan_test_kit::{Result, wait};
-use std::sync::Arc;
+use reqwest::Body;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub(super) const WITHIN: Duration = Duration::from_secs(90);
+pub(crate) const WITHIN: Duration = Duration::from_secs(90);
 
 #[derive(Clone)]
-pub(super) enum OriginFault {
+pub(crate) enum OriginFault {
     Status(u16),
     /// A status with a header.
     Header(u16, &'static str, String),
@@ -33,9 +35,10 @@ pub(super) enum OriginFault {
     WrongByte,
 }
 
-pub(super) struct OriginProxy {
-    pub(super) address: String,
+pub(crate) struct OriginProxy {
+    pub(crate) address: String,
     target: String,
+    _server: FaultyServer,
     /// `METHOD PATH`, and the headers of each request.
     requests: Mutex<Vec<String>>,
     fault: watch::Sender<Option<(String, OriginFault)>>,
@@ -43,48 +46,50 @@ pub(super) struct OriginProxy {
 
 impl OriginProxy {
     /// It ends with the runtime of the test.
-    pub(super) async fn start(target: &str) -> Result<Arc<Self>> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let proxy = Arc::new(Self {
-            address: listener.local_addr()?.to_string(),
+    pub(crate) async fn start(target: &str) -> Result<Arc<Self>> {
+        let started = Arc::new(OnceLock::<Arc<Self>>::new());
+        let shared = Arc::clone(&started);
+        let forward = move |request| {
+            let own = shared.get().cloned();
+            async move { own.ok_or("not started")?.forward(request).await }
+        };
+        let server = FaultyServer::start(service_fn(forward)).await?;
+        let proxy = Self {
+            address: server.address().to_string(),
             target: target.to_owned(),
+            _server: server,
             requests: Mutex::default(),
             fault: watch::Sender::new(None),
-        });
-        let forward = async |State(own): State<Arc<Self>>, request| {
-            own.forward(request).await.map_err(|_| reqwest::StatusCode::BAD_GATEWAY)
         };
-        let listener = axum::serve::ListenerExt::tap_io(listener, |socket| drop(socket.set_nodelay(true)));
-        tokio::spawn(
-            axum::serve(listener, axum::Router::new().fallback(forward).with_state(Arc::clone(&proxy))).into_future(),
-        );
-        Ok(proxy)
+        Ok(Arc::clone(started.get_or_init(|| Arc::new(proxy))))
     }
 
     /// Applies a fault to the requests whose `METHOD PATH` contains a text.
-    pub(super) fn fail(&self, text: impl std::fmt::Display, fault: OriginFault) {
+    pub(crate) fn fail(&self, text: impl std::fmt::Display, fault: OriginFault) {
         self.fault.send_replace(Some((text.to_string(), fault)));
     }
 
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.fault.send_replace(None);
     }
 
     /// The number of requests with all of these words.
-    pub(super) fn count(&self, words: &str) -> usize {
+    pub(crate) fn count(&self, words: &str) -> usize {
         self.requests.lock().iter().filter(|request| words.split(' ').all(|word| request.contains(word))).count()
     }
 
-    async fn forward(&self, request: Request) -> Result<Response> {
+    async fn forward(&self, request: Request<Incoming>) -> Result<Response<Body>> {
         static CLIENT: std::sync::LazyLock<reqwest::Client> = std::sync::LazyLock::new(http_client);
         let ((parts, _), mut faults) = (request.into_parts(), self.fault.subscribe());
         let line = format!("{} {}", parts.method, parts.uri);
         self.requests.lock().push(format!("{line} {:?}", parts.headers));
         let fault = faults.borrow_and_update().clone().filter(|(text, _)| line.contains(text)).map(|(_, fault)| fault);
         match &fault {
-            Some(OriginFault::Status(status)) => return Ok(Response::builder().status(*status).body(Body::empty())?),
+            Some(OriginFault::Status(status)) => {
+                return Ok(Response::builder().status(*status).body(Body::default())?);
+            }
             Some(OriginFault::Header(status, name, value)) => {
-                return Ok(Response::builder().status(*status).header(*name, value).body(Body::empty())?);
+                return Ok(Response::builder().status(*status).header(*name, value).body(Body::default())?);
             }
             Some(OriginFault::Hang) => faults.changed().await?,
             _ => {}
@@ -106,23 +111,23 @@ impl OriginProxy {
             }
             if matches!(fault, Some(OriginFault::Break)) { Err("broken".into()) } else { Result::Ok(rest) }
         };
-        Ok(axum::response::IntoResponse::into_response((
-            status,
-            headers,
-            Body::from_stream(stream::iter([Ok(bytes)]).chain(stream::once(rest))),
-        )))
+        let frames =
+            stream::iter([Ok(bytes)]).chain(stream::once(rest)).map_ok(|piece| Frame::data(bytes::Bytes::from(piece)));
+        let mut response = Response::new(Body::wrap(StreamBody::new(frames)));
+        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        Ok(response)
     }
 }
 
-pub(super) struct DockerRegistry {
-    pub(super) address: String,
-    pub(super) client: Registry,
-    pub(super) daemon: Daemon,
+pub(crate) struct DockerRegistry {
+    pub(crate) address: String,
+    pub(crate) client: Registry,
+    pub(crate) daemon: Daemon,
     _ports: Ports,
 }
 
 impl DockerRegistry {
-    pub(super) async fn start(settings: &str) -> Result<Self> {
+    pub(crate) async fn start(settings: &str) -> Result<Self> {
         let (home, ports) = (Home::new()?, Ports::take()?);
         let [address, ..] = ports.addresses(0)?;
         let storage = format!("storage: {{filesystem: {{rootdirectory: {}}}}}", home.path().display());
@@ -136,7 +141,7 @@ impl DockerRegistry {
 }
 
 /// Three regions whose prefix `hub` has an upstream with these options, unless a program is missing.
-pub(super) async fn with_upstream(
+pub(crate) async fn with_upstream(
     options: &str,
     programs: &[&str],
 ) -> Result<Option<(Cluster, DockerRegistry, Arc<OriginProxy>)>> {
@@ -149,25 +154,25 @@ pub(super) async fn with_upstream(
     Ok(Some((cluster, origin, proxy)))
 }
 
-pub(super) fn words(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 
-pub(super) async fn run(cluster: &Cluster, line: &str) -> Result<String> {
+pub(crate) async fn run(cluster: &Cluster, line: &str) -> Result<String> {
     cluster.command(0, &words(line)).await
 }
 
-pub(super) async fn status(cluster: &Cluster, path: &str) -> Result<u16> {
+pub(crate) async fn status(cluster: &Cluster, path: &str) -> Result<u16> {
     Ok(Registry::new(&cluster.nodes()[0].registry, WITHIN).get(&format!("/v2/{path}")).await?.status().as_u16())
 }
 
 #[track_caller]
-pub(super) fn assert_fails<T>(result: std::result::Result<T, impl std::fmt::Display>, text: &str) {
+pub(crate) fn assert_fails<T>(result: std::result::Result<T, impl std::fmt::Display>, text: &str) {
     let error = result.err().map(|error| error.to_string());
     assert!(error.as_ref().is_some_and(|error| error.contains(text)), "expected {text:?} in {error:?}");
 }
 
-pub(super) async fn until(what: &str, holds: impl AsyncFn() -> Result<bool>) -> Result<()> {
+pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> Result<bool>) -> Result<()> {
     let is_met = async || match holds().await {
         Ok(true) => Ok(()),
         other => Err(format!("{other:?}")),

@@ -1,0 +1,4 @@
+//! Webhooks and the feed, with real clusters and receivers.
+
+mod delivery;
+mod formats;
