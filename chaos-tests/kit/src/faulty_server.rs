@@ -97,6 +97,8 @@ where
     // Dropping the server drops this set, which closes the connections.
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
+        // A response in several pieces would otherwise wait for delayed acknowledgements.
+        let _ = stream.set_nodelay(true);
         connections.spawn(serve_connection(stream, service.clone(), Arc::clone(&log)));
     }
 }
