@@ -82,7 +82,8 @@ async fn inline_commands_are_valid_for_their_programs() -> Result<()> {
         let elsewhere: Vec<_> = blocks.iter().filter(|block| block.language == "sh").flat_map(commands).collect();
         let elsewhere = elsewhere.iter().filter(|command| is_elsewhere(command)).map(|command| command.text.as_str());
         for command in inline(&text).into_iter().chain(elsewhere) {
-            let words: Vec<&str> = command.split(" #").next().unwrap_or_default().split_whitespace().collect();
+            let words = command.split(" #").next().unwrap_or_default().split_whitespace();
+            let words: Vec<&str> = words.map(|word| word.trim_matches('\'')).collect();
             let Some((program, arguments)) = words.split_first() else { continue };
             let program = match *program {
                 "portolan" => binary().display().to_string(),

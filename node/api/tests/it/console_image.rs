@@ -226,6 +226,20 @@ async fn maintainers_change_rules_and_operators_change_quotas() {
     server.stop().await;
 }
 
+#[tokio::test]
+async fn maintainers_see_a_failing_webhook_with_its_attempts() {
+    let server = Server::with_access(Setup::default()).await;
+    let root = server.as_user(1, "root");
+    root.change("PUT", "webhooks?prefix=team&name=ci", &json!({"url": root.url("/secret-path")})).await;
+    root.push_image("team/app", "2", 9).await;
+    root.report_until("webhooks", |report| report["webhooks"][0]["state"] == "failing").await;
+    let (mona, alice) = (Browser::signed_in(&server, "mona").await, Browser::signed_in(&server, "alice").await);
+    mona.check("/ui/settings/team", &["failing", "the receiver answers", "Last attempts of ci"], &["secret-path"])
+        .await;
+    alice.check("/ui/settings/team", &[], &["Webhooks"]).await;
+    server.stop().await;
+}
+
 /// The settings that a form was made from.
 fn settings_before(page: &str) -> String {
     let (_, rest) = page.split_once("name=\"before\" value=\"").unwrap_or_else(|| panic!("no form in {page}"));
