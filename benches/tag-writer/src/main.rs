@@ -187,6 +187,7 @@ impl ExistingImage {
             // The blobs are those of an acknowledged push.
             is_durable: true,
             condition: None,
+            evidence: Default::default(),
         })
     }
 }
@@ -326,6 +327,7 @@ mod tests {
             groups: 0,
             is_durable: true,
             condition: None,
+            evidence: Default::default(),
         }
     }
 

@@ -13,7 +13,7 @@ mod subject;
 
 pub(crate) use call::AdminCall;
 pub use parameter::{ApiParameter, ParameterKind, ParameterPlace};
-pub use reply::{AgedReply, EndpointReply, StreamReply, TaggedReply};
+pub use reply::{AgedReply, EndpointReply, RevisedReply, StreamReply, TaggedReply};
 pub use route::{AdminRight, AdminRoute, ApiRefusal};
 pub(crate) use subject::one_of;
 pub use subject::{EndpointSubject, OptionalPrefix, SubjectScope};

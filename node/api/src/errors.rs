@@ -13,6 +13,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use portolan_auth::AccessDenied;
 use portolan_consensus::UpgradeError;
 use portolan_oci::{ErrorBody, ErrorCode, ErrorEntry, ParseError};
+use portolan_registry::GateError;
 use portolan_registry::{
     AccessChangeError, CredentialError, DeletionError, EventError, LeaderChangeError, MemberChangeError, PolicyError,
     ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
@@ -245,6 +246,22 @@ const fn event(error: &EventError) -> ErrorResponse {
     }
 }
 
+/// 403 for a refusal, because clients neither repeat it nor hide its message.
+fn gate(error: &GateError) -> ErrorResponse {
+    match error {
+        GateError::Invalid(_) => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
+        GateError::Unknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::GateUnfit),
+        GateError::Conflict(_) => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::GateUnfit),
+        GateError::SettingsChanged => {
+            ErrorResponse::new(StatusCode::PRECONDITION_FAILED, ErrorCode::PreconditionFailed)
+        }
+        GateError::Denied(_) | GateError::Quarantined { .. } => {
+            ErrorResponse::new(StatusCode::FORBIDDEN, ErrorCode::Denied)
+        }
+        GateError::Unchecked(_) | GateError::Outdated => ErrorResponse::unavailable(ErrorCode::Unavailable, RETRY_SOON),
+    }
+}
+
 fn upstream(error: &UpstreamError) -> ErrorResponse {
     use UpstreamError as E;
     match error {
@@ -337,6 +354,8 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::Credential(error) => credential(error),
         E::Upstream(error) => upstream(error),
         E::Event(error) => event(error),
+        E::Gate(error) => gate(error),
+        E::NotPromoted(failures) => registry(failures.first().map_or(&E::Stopping, |(_, first)| first)),
         E::Denied(denied) => refused(denied, None),
         // All refusals conflict with the current state of the cluster.
         E::Trust(TrustChangeError::UpgradeFirst | TrustChangeError::Refused(_)) => {
@@ -495,7 +514,7 @@ fn is_public(error: &ApiError) -> bool {
         error,
         ApiError::NoMajority { .. }
             | ApiError::NotAudited
-            | ApiError::Registry(RegistryError::Upstream(_))
+            | ApiError::Registry(RegistryError::Upstream(_) | RegistryError::Gate(_) | RegistryError::NotPromoted(_))
             | ApiError::Denied { .. }
             | ApiError::Registry(RegistryError::Denied(_) | RegistryError::Credential(CredentialError::NoKey))
     )

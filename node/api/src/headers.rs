@@ -174,6 +174,12 @@ pub(crate) fn settings_condition(headers: &HeaderMap) -> Option<Vec<Digest>> {
     }
 }
 
+/// The revision in `If-Match`. Any other value except `*` becomes 0, which nothing has.
+pub(crate) fn revision_condition(headers: &HeaderMap) -> Option<u64> {
+    let value = headers.get(IF_MATCH)?.to_str().unwrap_or_default().trim();
+    (value != "*").then(|| value.trim_matches('"').parse().unwrap_or(0))
+}
+
 /// `If-Match` uses strong comparison, in which a weak tag never matches.
 fn if_match(headers: &HeaderMap) -> Option<ManifestMatch> {
     named(headers, &IF_MATCH, |tag| (!tag.starts_with("W/")).then_some(tag))

@@ -83,9 +83,19 @@ pub(crate) async fn put(
     if let Some(upstream) = call.registry.upstreams.of(&repo)? {
         upstream.before_push(&repo, &push).await?;
     }
-    let answer = call.registry.pushes.put_manifest(WriteOrigin::Client, &repo, push).await?;
+    let answer = call.registry.pushes.put_manifest(WriteOrigin::Client, &repo, push).await;
+    let gates = match &answer {
+        Ok(answer) => answer.warnings.join(". "),
+        Err(RegistryError::Gate(error)) => error.to_string(),
+        Err(_) => String::new(),
+    };
+    if !gates.is_empty() {
+        call.detail.set(&[("reference", &reference.to_string()), ("gate", &gates)]);
+    }
+    let answer = answer?;
     let mut response = headers::empty(StatusCode::CREATED);
     let out = response.headers_mut();
+    answer.warnings.iter().for_each(|warning| headers::warn(out, warning));
     out.insert(LOCATION, headers::text(format!("/v2/{repo}/manifests/{reference}")));
     out.insert(headers::CONTENT_DIGEST, headers::text(answer.digest.to_string()));
     out.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));

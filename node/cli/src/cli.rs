@@ -10,6 +10,7 @@ mod deletion;
 mod dev;
 mod encryption;
 mod events;
+mod gates;
 mod image;
 mod joining;
 mod login;
@@ -46,8 +47,9 @@ pub use deletion::{
 pub use dev::DevArgs;
 pub use encryption::EncryptionCommand;
 pub use events::{BelowPrefixArgs, EventsArgs, RedeliverArgs, WebhookArgs, WebhookCommand, WebhookSetArgs};
+pub use gates::{GateAction, GateArgs, GateSetArgs, PromoteArgs, QuarantineArgs, SignerCommand, SignerSetArgs};
 pub(crate) use image::RefQueryArgs;
-pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs};
+pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs, VerifyArgs};
 pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, NewNodeArgs, ReplaceArgs, TokenArgs};
 pub(crate) use joining::{CreateTokenArgs, RemoveTokenArgs, TokenCommand};
 pub use login::BrowserLoginArgs;
@@ -111,6 +113,12 @@ pub enum CliCommand {
     /// Send events to pipelines and chats
     #[command(subcommand)]
     Webhook(WebhookCommand),
+    /// Manage the keys and identities whose signatures count
+    #[command(subcommand)]
+    Signer(SignerCommand),
+    /// Require signatures before an image gets a tag
+    #[command(subcommand)]
+    Gate(GateAction),
     /// Restore deleted images, and manage the garbage collection
     #[command(subcommand)]
     Gc(GcCommand),

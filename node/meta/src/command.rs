@@ -1,6 +1,7 @@
 //! Commands: all changes of the state. They carry parsed facts, because an apply parses nothing.
 
 use crate::events::FeedCommand;
+use crate::gate::{GateCommand, TagEvidence};
 use crate::id::{FileId, NodeId, StoreId};
 use crate::keyring::KeyringCommand;
 use crate::policy::{PolicyRow, RepoPrefix};
@@ -231,6 +232,10 @@ pub enum Command {
     Feed(FeedCommand),
     /// Changes a webhook.
     Webhook { name: WebhookName, change: Box<WebhookChange> },
+    /// Changes a signer, a gate or a quarantine. Requires level 3.
+    Gate(Box<GateCommand>),
+    /// Points tags to active manifests: all of them, or none. Requires level 3.
+    MoveTags { moves: Vec<ReleasedTag>, by: String },
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -284,6 +289,8 @@ impl Command {
             Self::PutFetched(_) => "PutFetched",
             Self::Feed(_) => "Feed",
             Self::Webhook { .. } => "Webhook",
+            Self::Gate(_) => "Gate",
+            Self::MoveTags { .. } => "MoveTags",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }
@@ -439,6 +446,9 @@ pub struct PutManifest {
     /// Condition for the manifest that the put replaces. Ignored below level 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub condition: Option<PutCondition>,
+    /// Why the tags pass the gates of the repository, if it has any.
+    #[serde(default, skip_serializing_if = "TagEvidence::is_empty")]
+    pub evidence: TagEvidence,
 }
 
 const fn is_no_group(groups: &u16) -> bool {
@@ -480,6 +490,28 @@ impl PutCondition {
     pub fn allows(&self, current: Option<&Digest>) -> bool {
         self.only_if.as_ref().is_none_or(|manifests| manifests.matches(current))
             && !self.unless.as_ref().is_some_and(|manifests| manifests.matches(current))
+    }
+}
+
+/// One tag in [`Command::MoveTags`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleasedTag {
+    /// The source of the image, whose quarantines also count.
+    pub from: RepoName,
+    pub repo: RepoName,
+    pub tag: Tag,
+    pub digest: Digest,
+    /// The manifest to which the tag must point before.
+    pub only_if: Option<Digest>,
+    pub evidence: TagEvidence,
+}
+
+impl ReleasedTag {
+    /// Whether the condition permits the move of a tag that points to `current`. It also does after the move, so that a
+    /// client can repeat a release whose outcome it does not know (RFC 9110, section 13.1.1).
+    #[must_use]
+    pub fn allows(&self, current: Option<Digest>) -> bool {
+        self.only_if.is_none() || current == self.only_if || current == Some(self.digest)
     }
 }
 

@@ -9,7 +9,7 @@
 
 mod rows;
 
-pub use rows::{EventCause, EventFilter, EventId, EventRow, EventType, FeedCommand, FeedRange};
+pub use rows::{EventCause, EventFilter, EventId, EventRow, EventType, FeedCommand, FeedRange, QuarantineEvent};
 
 use crate::codec::{encode, read};
 use crate::family::Family;

@@ -29,6 +29,7 @@
 //! | 3 | encrypted credentials: [`mod@crate::keyring`] |
 //! | 3 | caches and migrations: [`crate::upstream`] |
 //! | 3 | [`crate::events`] and [`mod@crate::webhook`] |
+//! | 3 | signers, gates and quarantines: [`mod@crate::gate`]; releases: [`crate::command::Command::MoveTags`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 
 use crate::command::RecoveryCommand;
@@ -58,6 +59,9 @@ pub const KEYRING: u32 = 3;
 pub const UPSTREAMS: u32 = 3;
 /// Introduces the feed of events, and webhooks.
 pub const EVENTS: u32 = 3;
+
+/// Introduces signers, gates, quarantines and promotions.
+pub const SIGNING: u32 = 3;
 /// Introduces read leases, regional blob checks, and the calls with which any node reads in one round trip.
 pub const GEO_READS: u32 = 3;
 

@@ -239,3 +239,21 @@ pub const BACKUP_TARGETS: usize = 32;
 
 /// How long nothing is collected after the last member has returned from a recovery, in milliseconds: a day.
 pub const RECOVERY_KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// Maximum number of signers.
+pub const SIGNERS: usize = 1_024;
+
+/// Maximum number of gates.
+pub const GATES: usize = 1_024;
+
+/// Maximum number of quarantined digests, with those of platforms.
+pub const QUARANTINED_DIGESTS: usize = 10_000;
+
+/// Maximum number of quarantines that cover one digest.
+pub const QUARANTINES_PER_DIGEST: usize = 16;
+
+/// Maximum number of platforms that one quarantine covers.
+pub const QUARANTINED_PLATFORMS: usize = 1_024;
+
+/// Maximum number of tags in [`crate::command::Command::MoveTags`].
+pub const TAGS_PER_RELEASE: usize = 64;

@@ -1,6 +1,7 @@
 //! Outcomes: results of commands. The dedupe window stores them, so that a repeated proposal gets the outcome of the
 //! first.
 
+use crate::gate::GateRefusal;
 use crate::id::{FileId, NodeId, PrincipalId, RepoId};
 use crate::row::NodeRole;
 use crate::row::WriteIntent;
@@ -218,6 +219,9 @@ pub enum Refusal {
     /// A change conflicts with the webhooks.
     #[error("{0}")]
     Webhook(String),
+    /// See [`mod@crate::gate`].
+    #[error("{0}")]
+    Gate(GateRefusal),
 }
 
 /// Reason why a change of a member was refused.

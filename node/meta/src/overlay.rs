@@ -222,6 +222,8 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::Upstream { .. }
         | Command::Feed(_)
         | Command::Webhook { .. }
+        | Command::Gate(_)
+        | Command::MoveTags { .. }
         | Command::WithIntent { .. }
         | Command::RemoveAbandonedIntents => {}
         Command::MountBlob { repo, from, digest, .. } => {

@@ -58,6 +58,12 @@ impl RepoPrefix {
         self.is_prefix_of(&other.0)
     }
 
+    /// The prefix as an argument in a shell.
+    #[must_use]
+    pub fn as_argument(&self) -> &str {
+        if self.0.is_empty() { "''" } else { &self.0 }
+    }
+
     fn is_prefix_of(&self, text: &str) -> bool {
         match text.strip_prefix(self.0.as_str()) {
             Some(rest) => self.0.is_empty() || rest.is_empty() || rest.starts_with('/'),

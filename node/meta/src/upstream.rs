@@ -18,6 +18,7 @@ pub use rows::{ImportProgress, ImportRow, PendingManifest, UpstreamChange, Upstr
 
 use crate::codec::{decode, read};
 use crate::family::Family;
+use crate::gate::GateRow;
 use crate::glob::matches_glob;
 use crate::id::RepoId;
 use crate::key;
@@ -114,6 +115,11 @@ pub fn revision(view: &dyn View) -> Result<Option<u64>, ViewError> {
 /// See [`ViewError`].
 pub fn upstreams(view: &dyn View) -> Result<Vec<UpstreamRow>, ViewError> {
     query::list(view, Family::Sys, SETTINGS, None, MAX_UPSTREAMS, |_, row| Some(row))
+}
+
+/// Returns the prefix of a migration in which a gate would refuse tags.
+pub(crate) fn migration_under(view: &dyn View, gate: &GateRow) -> Result<Option<RepoPrefix>, ViewError> {
+    Ok(upstreams(view)?.into_iter().filter(|row| row.migrates).map(|row| row.prefix).find(|at| gate.is_enforced_in(at)))
 }
 
 /// Returns the upstream with the longest prefix of a repository.

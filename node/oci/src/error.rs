@@ -90,6 +90,8 @@ error_codes! {
     UpstreamUnfit = "UPSTREAM_UNFIT",
     /// The selected webhook does not exist, or the cluster refuses to change it.
     WebhookUnfit = "WEBHOOK_UNFIT",
+    /// The selected signer, gate or quarantine does not exist, or the cluster refuses to change it.
+    GateUnfit = "GATE_UNFIT",
     /// The feed no longer has all events after the cursor.
     CursorGone = "CURSOR_GONE",
     /// The condition of the request does not hold.

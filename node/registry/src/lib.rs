@@ -15,9 +15,11 @@
 //! - `cluster`: members, status and recovery.
 //! - `upstreams`: caches of other registries, and migrations.
 //! - `events`: the feed of events, and webhooks.
+//! - `gates`: signatures, gates, promotion and quarantine.
 //! - `catalog`, in this crate: search, folders of repositories, pages of tags, and the parts of an image.
 
 mod catalog;
+pub mod gates;
 mod registry;
 
 pub use catalog::{
@@ -41,8 +43,9 @@ pub use portolan_registry_access::access::{
 pub use portolan_registry_base::config::RegistryConfig;
 pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
 pub use portolan_registry_base::error::{
-    AccessChangeError, BodyError, CredentialError, DeletionError, EventError, LeaderChangeError, MemberChangeError,
-    MemberObjection, PendingBlob, PolicyError, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
+    AccessChangeError, BodyError, CredentialError, DeletionError, EventError, GateError, LeaderChangeError,
+    MemberChangeError, MemberObjection, PendingBlob, PolicyError, RegistryError, TokenRequestError, TrustChangeError,
+    UpstreamError,
 };
 pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, ImageReport, Images};
 pub use portolan_registry_base::layers::LowerLayers;

@@ -32,6 +32,7 @@ use portolan_registry_deletion::delete::Deletions;
 use portolan_registry_deletion::gc::{GarbageCollection, ImageHolds};
 use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageReports};
 use portolan_registry_events::EventService;
+use portolan_registry_gates::{GateEvaluator, GateServices, SignatureChecks};
 use portolan_registry_upstreams::{UpstreamServices, Upstreams};
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -48,7 +49,9 @@ pub struct Registry {
     /// Uploads and mounts of blobs.
     pub uploads: Arc<Uploads>,
     /// Pushes of manifests.
-    pub pushes: Pushes,
+    pub pushes: Arc<Pushes>,
+    /// Signatures, gates, promotion and quarantine.
+    pub gates: GateServices,
     /// Caches of other registries, and migrations.
     pub upstreams: Arc<Upstreams>,
     /// The feed of events, and webhooks.
@@ -130,9 +133,10 @@ impl Registry {
         let people = People::new(&layers, &reader, &writer, &credentials);
         let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
         let events = EventService::start(consensus, &state, &credentials, (&tasks, &leaving), &workers);
-        let content = open_content(&config, &layers, state, (&tasks, &stop), &credentials);
+        let (content, signatures) = open_content(&config, &layers, state, (&tasks, &stop), &credentials);
         let UpstreamServices { admission, pulls, uploads, usage, pull_times, .. } = content.clone();
-        let upstreams = Upstreams::start(content, &workers);
+        let upstreams = Upstreams::start(content.clone(), &workers);
+        let pushes = Arc::new(Pushes::new(&config, &layers, &reader, &writer, admission));
         let traffic = Arc::default();
         let load = LoadMeter::new(&layers, &traffic, &uploads);
         let readiness = ReadinessCheck::new(&layers, &reader, config.reads.clone(), &leaving);
@@ -148,12 +152,13 @@ impl Registry {
         workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
         let trust = TrustAdmin::new(consensus, &reader, &writer);
         Arc::new(Self {
-            catalog: ImageCatalog::new(&reader, &long_reads, &pulls),
+            catalog: ImageCatalog::new(&reader, &long_reads, &pulls, &signatures),
+            gates: GateServices::new(content, signatures, &pushes, &upstreams),
             pulls,
             uploads,
             upstreams,
             events,
-            pushes: Pushes::new(&config, &layers, &reader, &writer, admission),
+            pushes,
             deletions: Deletions::new(Arc::clone(&reader), writer.clone(), fence.clone(), &config),
             gc,
             holds: ImageHolds::new(consensus, (&reader, &long_reads), &writer),
@@ -295,17 +300,22 @@ fn open_content(
     config: &RegistryConfig,
     layers: &LowerLayers,
     state: StateServices,
-    (tasks, stop): (&TaskTracker, &CancellationToken),
+    (tracker, stop): (&TaskTracker, &CancellationToken),
     credentials: &Arc<CredentialStore>,
-) -> UpstreamServices {
-    let tasks = RequestTasks::new(tasks.clone(), stop.clone());
+) -> (UpstreamServices, Arc<SignatureChecks>) {
+    let tasks = RequestTasks::new(tracker.clone(), stop.clone());
     let pulls = Arc::new(Pulls::new((&state.reader, &state.regional), &layers.replication, config));
     let usage = UsageReports::new(&state.reader, &state.long_reads);
-    let admission = WriteAdmission::new(&state.reader, &usage);
+    let signatures = SignatureChecks::new(&state.reader, &pulls, &tasks, tracker);
+    let admission =
+        WriteAdmission::new(&state.reader, &usage, Arc::new(GateEvaluator::new(&state.reader, &signatures)));
     let uploads = Uploads::open(config, layers, &pulls, &state.writer, &tasks, admission.clone());
     let pull_times = PullTimes::new(&layers.consensus, &state.writer);
     let (config, layers, credentials) = (config.clone(), layers.clone(), Arc::clone(credentials));
-    UpstreamServices { config, layers, state, tasks, credentials, admission, pulls, uploads, usage, pull_times }
+    (
+        UpstreamServices { config, layers, state, tasks, credentials, admission, pulls, uploads, usage, pull_times },
+        signatures,
+    )
 }
 
 fn failure_probes(

@@ -30,6 +30,7 @@
 //! | `serve-rot` | P4 | rot, `verify_reads = "always"` | pulls at the holder |
 //! | `forget-edges` | P3, P8 | none, short `uploads.pin_ms` | pulls of tagged images |
 //! | `delete-without-fence` | P8 | none, or slow fsync | reads by digest at another node right after a deletion |
+//! | `trust-evidence` | P13 | pause a node, `--ack-regions 3` | a gated push whose signer is removed meanwhile |
 //! | `no-dedupe` | P2 | none | reads and histories of tags that several clients move |
 //! | `retry-under-new-sequence` | P2 | slow fsync | histories of tags that several clients move |
 //! | `snapshot-without-applied` | P2 | kill a node until its log is purged | replica digests; reads at that node |

@@ -83,6 +83,10 @@ pub enum Sabotage {
     /// by digest to another. The response is `200`. With `slow-fsync` of 100 ms or more at the second node, it is one
     /// of five. The response to the deletion has no `Warning` header that names the other node.
     DeleteWithoutFence,
+    /// Moves a tag without a check that the evidence for its gates is complete and current. P13.
+    ///
+    /// Exposed by a push that waits for copies: remove its signer meanwhile. The tag moves.
+    TrustEvidence,
     /// Applies repeated commands again. In addition, the node sends every proposal a second time within half a second.
     /// P2.
     ///
@@ -248,7 +252,7 @@ pub enum Sabotage {
 
 impl Sabotage {
     /// All variants.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::AckBeforeQuorum,
         Self::AckBeforeCopies,
         Self::SkipFsync,
@@ -261,6 +265,7 @@ impl Sabotage {
         Self::ServeRot,
         Self::ForgetEdges,
         Self::DeleteWithoutFence,
+        Self::TrustEvidence,
         Self::NoDedupe,
         Self::RetryUnderNewSequence,
         Self::SnapshotWithoutApplied,
@@ -309,6 +314,7 @@ impl Sabotage {
             Self::ServeRot => "serve-rot",
             Self::ForgetEdges => "forget-edges",
             Self::DeleteWithoutFence => "delete-without-fence",
+            Self::TrustEvidence => "trust-evidence",
             Self::NoDedupe => "no-dedupe",
             Self::RetryUnderNewSequence => "retry-under-new-sequence",
             Self::SnapshotWithoutApplied => "snapshot-without-applied",

@@ -71,7 +71,9 @@ fn with_nested_crates(levels: &str) -> String {
             let parts: &[&str] = match name {
                 "portolan" => &["config", "process", "server", "cli"],
                 "portolan_api" => &["console"],
-                "portolan_registry" => &["base", "access", "deletion", "content", "cluster", "upstreams", "events"],
+                "portolan_registry" => {
+                    &["base", "access", "deletion", "content", "cluster", "upstreams", "events", "gates"]
+                }
                 _ => &[],
             };
             parts.iter().map(move |part| format!(",{name}_{part}::{rest}"))

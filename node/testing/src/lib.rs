@@ -316,6 +316,7 @@ impl Cluster {
             groups: 0,
             is_durable: false,
             condition: None,
+            evidence: Default::default(),
         };
         let outcome = self.propose(Command::PutManifest(Box::new(put))).await;
         assert!(matches!(outcome, Outcome::ManifestPut { .. }), "{outcome:?}");

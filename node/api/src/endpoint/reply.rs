@@ -79,6 +79,24 @@ impl<T: Serialize + JsonSchema> EndpointReply for TaggedReply<T> {
     }
 }
 
+/// A report whose `ETag` is its revision.
+pub struct RevisedReply<T>(pub(crate) u64, pub(crate) T);
+
+impl<T: Serialize + JsonSchema> EndpointReply for RevisedReply<T> {
+    type Report = T;
+    const HEADERS: &'static [&'static str] = &["ETag"];
+
+    fn into_response(self) -> Response<Body> {
+        let mut response = self.1.into_response();
+        response.headers_mut().insert(http::header::ETAG, headers::text(format!("\"{}\"", self.0)));
+        response
+    }
+
+    fn content(schemas: &mut SchemaGenerator) -> Value {
+        T::content(schemas)
+    }
+}
+
 /// Bytes of any length.
 pub struct StreamReply(pub(crate) Body);
 

@@ -139,7 +139,7 @@ async fn read_folders(call: AdminCall) -> Result<AgedReply<FoldersReport>, ApiEr
 
 /// The repositories whose tags the client may see. The admin token has no roles, but may read all. An access token was
 /// issued for some repositories, and must not reveal the tags of others.
-fn readable(call: &AdminCall) -> Result<Readable, RegistryError> {
+pub(super) fn readable(call: &AdminCall) -> Result<Readable, RegistryError> {
     let (access, identity) = (&call.registry.access, &call.identity);
     if matches!(identity.who, Who::AdminToken) {
         Ok(Readable::All)

@@ -11,6 +11,7 @@ pub mod device;
 pub mod drill;
 pub mod encryption;
 pub mod events;
+pub mod gates;
 pub mod gc;
 pub mod history;
 pub mod holds;
@@ -19,7 +20,9 @@ pub mod lifecycle;
 pub mod nodes;
 pub mod past_tags;
 pub mod principals;
+pub mod promotion;
 pub mod providers;
+pub mod quarantine;
 pub mod recovery;
 pub mod repos;
 pub mod roles;
@@ -49,6 +52,11 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
     ("images", "Locations of images, including their child manifests, signatures and SBOMs.", &[images::ENDPOINTS]),
     ("catalog", "Search, folders of repositories, pages of tags, and the parts of an image.", &[catalog::ENDPOINTS]),
     ("tags", "History of tags.", &[history::ENDPOINTS]),
+    (
+        "gates",
+        "Signatures, signers, gates, promotion and quarantine.",
+        &[gates::ENDPOINTS, promotion::ENDPOINTS, quarantine::ENDPOINTS],
+    ),
     ("upstreams", "Caches of other registries, imports and migrations.", &[upstreams::ENDPOINTS]),
     ("events", "The feed of events.", &[events::ENDPOINTS]),
     ("webhooks", "Deliveries of events to other services.", &[webhooks::ENDPOINTS]),

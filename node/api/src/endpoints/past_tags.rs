@@ -1,5 +1,6 @@
 //! `/api/v1/past-tags`: the tags of a moment in the past, and the way back to them.
 
+use super::gates::overriding;
 use super::shared::{AFTER, BAD_REQUEST, DELETION_KEPT, DRY_RUN, ENTRIES, NO_SUCH_IMAGE, PREFIX_BELOW};
 use crate::endpoint::ParameterKind::{TextUpTo, Time};
 use crate::endpoint::{
@@ -37,7 +38,7 @@ pub const ROLL_BACK_TAGS: AdminEndpoint<PastTagsReport, (), ImageRef> =
             "Roll back a tag, or all tags of a repository, to the manifests of an earlier time. Restores these from \
              the trash.",
         )
-        .takes(&[ROLL_BACK_TAGS_IMAGE, PAST_TAGS_AT, DRY_RUN])
+        .takes(&[ROLL_BACK_TAGS_IMAGE, PAST_TAGS_AT, OVERRIDE, DRY_RUN])
         .returns(&[(200, "The tags that changed, or would change.")])
         .refuses(&[BAD_REQUEST, NO_SUCH_IMAGE, DELETION_KEPT])
         .handled_by(|call, image, ()| Box::pin(roll_back(call, image)));
@@ -50,6 +51,11 @@ const ROLL_BACK_TAGS_IMAGE: ApiParameter =
     ApiParameter::new("image", TextUpTo(512), "repository:tag, or the repository for all its tags.")
         .required()
         .example("team/app:v1");
+const OVERRIDE: ApiParameter = ApiParameter::new(
+    "override",
+    TextUpTo(256),
+    "A reason to pass gates that refuse. It needs the role `maintainer` on the prefix of each.",
+);
 
 /// The tag of an image without one.
 const LATEST: &str = "latest";
@@ -75,12 +81,17 @@ async fn roll_back(call: AdminCall, image: ImageRef) -> Result<PastTagsReport, A
     let (at_ms, is_dry_run, tag) = (moment(&call)?, call.flag("dry_run")?, named_tag(&call, &image)?);
     let text = call.query.get("image").unwrap_or_default();
     let is_given = tag.as_str() != LATEST || text.ends_with(&format!(":{LATEST}"));
-    let given = ["image", "at", "dry_run"].into_iter().filter_map(|key| Some((key, call.query.get(key)?)));
+    let given = ["image", "at", "dry_run", "override"].into_iter().filter_map(|key| Some((key, call.query.get(key)?)));
     call.detail.set(&given.collect::<Vec<_>>());
     let (registry, by) = (&call.registry, call.by());
-    let use_cases = (registry.gc.as_ref(), &registry.pushes);
-    let report =
-        registry.recovery.past.roll_back(use_cases, (&image.repo, is_given.then_some(tag)), at_ms, (&by, is_dry_run));
+    let use_cases = (registry.gc.as_ref(), registry.pushes.as_ref());
+    let overriding = overriding(&call, call.query.get("override"), [&image.repo].into_iter())?;
+    let report = registry.recovery.past.roll_back(
+        use_cases,
+        (&image.repo, is_given.then_some(tag)),
+        at_ms,
+        (&by, overriding.as_ref(), is_dry_run),
+    );
     Ok(Box::pin(report).await?)
 }
 

@@ -2,6 +2,7 @@
 
 use portolan_consensus::{IncompatibleNode, UpgradeError};
 use portolan_oci::{ErrorCode, ErrorEntry};
+use portolan_registry::error::{GateError, promotion_failures};
 use portolan_registry::{
     DeletionError, EventError, LeaderChangeError, MemberChangeError, MemberObjection, PendingBlob, RegistryError,
 };
@@ -33,6 +34,8 @@ pub(super) fn details(error: &RegistryError) -> Option<Vec<Value>> {
         RegistryError::Event(EventError::CursorGone { oldest, .. }) => {
             Some(vec![json!({ "oldest": oldest.to_string() })])
         }
+        RegistryError::Gate(GateError::Quarantined { digest, .. }) => Some(vec![json!({ "quarantined": digest })]),
+        RegistryError::NotPromoted(failures) => Some(vec![json!({ "reasons": promotion_failures(failures) })]),
         RegistryError::Deletion(error) => deletion_detail(error).map(|detail| vec![detail]),
         _ => None,
     }

@@ -31,6 +31,7 @@ mod deletes;
 mod deletion_admin;
 mod errors;
 mod events;
+mod gates;
 mod gc;
 mod history;
 mod hopping;

@@ -2,6 +2,8 @@
 
 use super::arguments::{CredentialArgs, duration, region};
 use super::deletion::{HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs};
+use super::events::BelowPrefixArgs;
+use super::gates::{PromoteArgs, QuarantineArgs};
 use super::recovery::{TagListArgs, TagRollbackArgs};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -14,6 +16,14 @@ pub enum ImageCommand {
     Status(ImageStatusArgs),
     /// Wait until an image is durable in regions; exit with 1 after the timeout
     Wait(ImageWaitArgs),
+    /// Verify the signatures of an image; exit with 0 only if a signer verifies one
+    Verify(VerifyArgs),
+    /// Give images new tags, also in other repositories, with their signatures and SBOMs; all tags move, or none
+    Promote(PromoteArgs),
+    /// Refuse pulls of an image on all nodes; exit with 1 if a node has not confirmed that
+    Quarantine(QuarantineArgs),
+    /// List the quarantined images
+    Quarantined(BelowPrefixArgs),
     /// Protect images from deletion by clients and retention rules
     Hold(HoldArgs),
     /// List the holds on images, with their ends, authors and reasons
@@ -62,6 +72,13 @@ pub struct ImageStatusArgs {
     /// Show the progress until all required copies exist: bars on a terminal, otherwise lines
     #[arg(long)]
     pub(crate) watch: bool,
+}
+
+/// Arguments of `portolan image verify`.
+#[derive(Debug, Args)]
+pub struct VerifyArgs {
+    #[command(flatten)]
+    pub(crate) image: ImageArgs,
 }
 
 /// Arguments of `portolan image wait`.

@@ -198,6 +198,9 @@ pub struct TagRollbackArgs {
     /// Time to roll back to, in UTC, such as 2026-12-18T09:30Z
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub(crate) to: u64,
+    /// Pass gates that refuse, with a reason for the audit log; needs the role maintainer
+    #[arg(long = "override", value_name = "REASON")]
+    pub(crate) override_reason: Option<String>,
     /// Only show what would change
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -31,7 +31,12 @@ impl<'a> ChangeRequest<'a> {
     /// Fails if `wanted` cannot be written as JSON.
     pub fn put(target: &'a str, wanted: &impl Serialize) -> std::io::Result<Self> {
         let body = serde_json::to_string(wanted).map_err(std::io::Error::other)?;
-        Ok(Self { body: Some(body), ..Self::new(Method::PUT, target) })
+        Ok(Self::put_json(target, body))
+    }
+
+    /// [`Self::put`] with the JSON as a text.
+    pub(super) fn put_json(target: &'a str, body: String) -> Self {
+        Self::new(Method::PUT, target).with_body(body)
     }
 
     /// Creates a resource in the list at `target`.

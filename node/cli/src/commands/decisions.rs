@@ -27,6 +27,6 @@ pub fn describe_loss(mode: &str, since: &str) -> String {
     let meaning = if mode == "enforce" { "" } else { ": every client may push, pull and delete" };
     format!(
         "The access mode is {mode}{meaning}. Revocations, purges and other protective decisions since {since} may be \
-         undone; make them again."
+         undone; make them again. This includes changes of signers, gates and quarantines."
     )
 }

@@ -64,10 +64,13 @@ pub async fn rollback(args: &TagRollbackArgs) -> Result<(), CommandError> {
     }
     query.client.prepare_change().await?;
     let (has_tag, at, is_dry_run) = (names_tag(&args.target), PastTagsReport::moment(args.to), args.dry_run);
+    let overriding =
+        args.override_reason.as_ref().map(|reason| format!("&override={}", encode(reason))).unwrap_or_default();
     let report = query
         .run(async |client: &NodeClient, image: &ImageRef| {
             let subject = if has_tag { image.to_string() } else { image.repo.to_string() };
-            let target = format!("{TARGET}?image={}&at={}&dry_run={is_dry_run}", encode(&subject), encode(&at));
+            let target =
+                format!("{TARGET}?image={}&at={}&dry_run={is_dry_run}{overriding}", encode(&subject), encode(&at));
             let change = ChangeRequest::post(&target).with_timeout(ROLLBACK_TIMEOUT);
             reported_change::<PastTagsReport>(client, &change).await
         })
@@ -135,6 +138,9 @@ fn render_rollback(report: &PastTagsReport, is_dry_run: bool) -> String {
         let (label, reason) = (paint("failed:", Colour::Bad), tag.error.as_deref().unwrap_or_default());
         text.push_str(&format!("\n{label} {}: {reason}", full_name(tag)));
     }
+    for warning in changed.iter().flat_map(|tag| &tag.warnings) {
+        text.push_str(&format!("\nwarning: {warning}"));
+    }
     for tag in &report.newer {
         text.push_str(&format!("\nkept: {tag} did not exist at that time"));
     }
@@ -166,6 +172,7 @@ mod tests {
             exists: !then.is_empty(),
             in_trash: false,
             error: None,
+            warnings: Vec::new(),
         }
     }
 

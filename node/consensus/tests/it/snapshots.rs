@@ -113,6 +113,7 @@ async fn a_purged_manifest_leaves_no_byte_on_any_disk() {
         groups: 0,
         is_durable: true,
         condition: None,
+        evidence: Default::default(),
     };
     let propose = async |command: Command| {
         cluster.node(1).consensus.propose(command, deadline()).await.expect("cannot commit the command")

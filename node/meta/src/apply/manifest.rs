@@ -4,12 +4,13 @@ use super::deletion::restore::{is_incomplete, missing_manifests};
 use super::deletion::trash;
 use super::events;
 use super::tx::{ApplyTransaction, refused};
-use super::{awaited, children, parts, tag};
+use super::{awaited, children, gate, parts, tag};
 use crate::command::{ManifestBytes, PutManifest};
 use crate::deletion::{ManifestState, stored_manifest};
 use crate::events::EventType;
 use crate::family::Family;
 use crate::id::RepoId;
+use crate::immutable::immutable;
 use crate::key;
 use crate::level::{DELETION, LARGE_MANIFESTS, level};
 use crate::limits;
@@ -32,7 +33,7 @@ pub(super) fn put(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Ou
     if let Some(refusal) = condition_failed(tx, repo.id, put)? {
         return refused(refusal);
     }
-    if let Some(refusal) = tag::immutable(tx, (&put.repo, repo.id), &put.tags, &put.digest)? {
+    if let Some(refusal) = immutable(tx.view(), (&put.repo, repo.id), &put.tags, &put.digest)? {
         return refused(refusal);
     }
     let mut unknown = children::unknown_children(tx, repo.id, &put.children)?;
@@ -69,6 +70,10 @@ pub(super) fn put(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Ou
         }
     }
     awaited::add(tx, &place, None, &put.absent)?;
+    // Only now, because the check reads the children of the manifest.
+    if let Some(refusal) = gate::objection(tx.view(), (&put.repo, &put.digest), &put.tags, &put.evidence)? {
+        return refused(refusal);
+    }
     if appears && put.tags.is_empty() {
         events::of_manifest(tx, EventType::ManifestPushed, &place, &put.by)?;
     }

@@ -29,6 +29,7 @@ mod dedupe;
 mod delete;
 mod deletion;
 mod events;
+mod gate;
 mod join;
 mod keyring;
 mod lease;
@@ -41,6 +42,7 @@ mod node;
 mod parts;
 mod policy;
 mod recovery;
+mod release;
 mod removal;
 mod repair;
 mod replica;
@@ -53,7 +55,7 @@ mod upstream;
 mod webhook;
 
 use crate::command::{Command, Proposal};
-use crate::level::{EVENTS, GEO_READS, KEYRING, UPSTREAMS};
+use crate::level::{EVENTS, GEO_READS, KEYRING, SIGNING, UPSTREAMS};
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -140,6 +142,8 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::WithIntent { command, .. } => dispatch(tx, command),
         Command::Feed(command) => level::from(tx, EVENTS, |tx| events::change(tx, command)),
         Command::Webhook { name, change } => level::from(tx, EVENTS, |tx| webhook::change(tx, name, change)),
+        Command::Gate(command) => level::from(tx, SIGNING, |tx| gate::change(tx, command)),
+        Command::MoveTags { moves, by } => level::from(tx, SIGNING, |tx| release::move_tags(tx, moves, by)),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }

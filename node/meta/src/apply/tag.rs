@@ -3,19 +3,16 @@
 use super::events;
 use super::tx::ApplyTransaction;
 use crate::codec::read;
-use crate::deletion::attached_tag;
 use crate::events::{EventRow, EventType};
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
 use crate::level::{DELETION, level};
-use crate::lifecycle;
 use crate::limits;
-use crate::outcome::{DeletionRefusal, Refusal};
 use crate::query;
 use crate::row::{ManifestPlace, TagHistoryRow, TagRow};
 use crate::view::ViewError;
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, Tag};
 
 /// Points a tag to a manifest, or deletes it. If the tag already points there, nothing changes, neither its revision
 /// and time nor its history: a repeated push is not a move. Returns the revision of the tag.
@@ -68,39 +65,4 @@ pub(super) fn point(
     };
     events::record(tx, repo, by, event)?;
     Ok(revision)
-}
-
-/// Returns a refusal if one of the tags is immutable and belongs to another manifest. A deleted tag belongs to the
-/// manifest that it pointed to last. Tags such as `sha256-….sig` are never immutable, because clients push them again
-/// to add a signature or an SBOM to an image.
-pub(super) fn immutable(
-    tx: &ApplyTransaction<'_>,
-    (name, repo): (&RepoName, RepoId),
-    tags: &[Tag],
-    to: &Digest,
-) -> Result<Option<Refusal>, ViewError> {
-    if level(tx.view())? < DELETION {
-        return Ok(None);
-    }
-    let mut moved = Vec::new();
-    for tag in tags {
-        let current: Option<TagRow> = read(tx.view(), Family::Tags, &key::tag(repo, tag))?;
-        if current.as_ref().is_none_or(|row| row.digest != *to) {
-            moved.push((tag, current));
-        }
-    }
-    if moved.is_empty() {
-        return Ok(None);
-    }
-    let Some(pattern) = lifecycle::effective(tx.view(), name)?.immutable else { return Ok(None) };
-    for (tag, current) in moved.into_iter().filter(|(tag, _)| pattern.matches(tag) && attached_tag(tag).is_none()) {
-        let last = match current {
-            Some(row) => Some(row.digest),
-            None => query::tag_moves(tx.view(), repo, tag, 2)?.into_iter().find_map(|(_, row)| row.digest),
-        };
-        if let Some(digest) = last.filter(|digest| digest != to) {
-            return Ok(Some(Refusal::Deletion(DeletionRefusal::Immutable { tag: tag.clone(), digest })));
-        }
-    }
-    Ok(None)
 }

@@ -1,5 +1,6 @@
 //! Changes of upstreams, and what they fetch.
 
+use super::gate;
 use super::keyring::set_sealed;
 use super::tx::{ApplyTransaction, refused};
 use super::{children, manifest, tag};
@@ -8,6 +9,8 @@ use crate::command::PutManifest;
 use crate::deletion::repos_below;
 use crate::events::EventCause;
 use crate::family::Family;
+use crate::gate::{TagEvidence, gates, quarantine_within};
+use crate::immutable::immutable;
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::RepoPrefix;
 use crate::query;
@@ -63,8 +66,8 @@ pub(super) fn change(
             store(tx, &UpstreamRow { is_ending: true, ..row });
         }
         (UpstreamChange::Remove { force }, Some(row)) => return remove(tx, &row, *force),
-        (UpstreamChange::Follow { repo, tag, revision, to }, Some(row)) => {
-            return follow(tx, &row, (repo, tag, *revision), to.as_ref());
+        (UpstreamChange::Follow { repo, tag, revision, to, evidence }, Some(row)) => {
+            return follow(tx, &row, (repo, tag, *revision), to.as_ref(), evidence.as_ref());
         }
         (UpstreamChange::Settle(manifests), _) => {
             for (repo, digest) in manifests.iter().take(MAX_LISTED) {
@@ -111,6 +114,13 @@ fn objection(view: &dyn View, row: &UpstreamRow) -> Result<Option<String>, ViewE
         if is_same(&row.mirror_of, &other.mirror_of) || is_same(&row.mirror_host, &other.mirror_host) {
             return Ok(Some(format!("the upstream of {name:?} has the same mirror name; change one of them")));
         }
+    }
+    if let Some(gate) = gates(view)?.iter().find(|gate| row.migrates && gate.is_enforced_in(&row.prefix)) {
+        return Ok(Some(format!(
+            "pulls write tags during a migration, which the gate {:?} cannot check; set that gate with --rehearse, or \
+             migrate to another prefix and promote",
+            gate.prefix.as_str()
+        )));
     }
     let is_cache = all.iter().any(|known| !known.migrates && known.prefix.contains(&row.prefix));
     let pushed = repos_below(view, &row.prefix, None, 1)?.pop().filter(|_| !row.migrates && !is_cache);
@@ -175,6 +185,7 @@ fn follow(
     row: &UpstreamRow,
     (name, tag, revision): (&RepoName, &Tag, u64),
     to: Option<&Digest>,
+    evidence: Option<&TagEvidence>,
 ) -> Result<Outcome, ViewError> {
     let known = upstream::followed_tag(tx.view(), row, name, tag)?;
     let Some(repo) = query::repo(tx.view(), name)?.filter(|_| known.revision == revision && !known.is_local) else {
@@ -187,8 +198,16 @@ fn follow(
     if !upstream::is_stored(tx.view(), name, ChildKind::Manifest, digest)? {
         return refused(Refusal::UnknownManifest);
     }
+    let tags = std::slice::from_ref(tag);
+    if let Some(evidence) = evidence
+        && let Some(refusal) = gate::objection(tx.view(), (name, digest), tags, evidence)?
+    {
+        return refused(refusal);
+    }
     tx.delete(Family::Sys, upstream::gone_key(repo.id, tag));
-    if tag::immutable(tx, (name, repo.id), std::slice::from_ref(tag), digest)?.is_none() {
+    if immutable(tx.view(), (name, repo.id), tags, digest)?.is_none()
+        && quarantine_within(tx.view(), name, digest)?.is_none()
+    {
         tx.cause = EventCause::Upstream;
         tag::point(tx, repo.id, tag, Some(digest), UPSTREAM_AUTHOR)?;
     }

@@ -9,6 +9,7 @@ use crate::command::{
 };
 use crate::deletion::stored_manifest;
 use crate::family::Family;
+use crate::gate::GateChange;
 use crate::id::PrincipalId;
 use crate::key;
 use crate::lifecycle::Lifecycles;
@@ -36,7 +37,8 @@ let is_removed = **change == WebhookChange::Remove;
 let is_decision = is_removed || matches!(**change, WebhookChange::Set { .. });
 Ok(is_decision.then(|| Decision::Webhook { name: name.clone(), is_removed }).into_iter().collect())
 }
-Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
+Command::Gate(command) => Ok(vec![of_gates(&command.change)]),
+        Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
         // A recovery and a restore end all join tokens.
         Command::Join(
@@ -71,6 +73,7 @@ Command::Membership(command) => Ok(of_membership(command).into_iter().collect())
         | Command::PutManifestPart { .. }
         | Command::PutManifest(_)
         | Command::PutFetched(_)
+        | Command::MoveTags { .. }
         | Command::Upstream { .. }| Command::Feed(_)
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }
@@ -140,6 +143,19 @@ fn of_deletion(command: &DeletionCommand, before: &dyn View, after: &dyn View) -
         | DeletionCommand::RecordPulls { .. }
         | DeletionCommand::BeginPurge { .. }
         | DeletionCommand::UpdatePurge { .. } => Ok(Vec::new()),
+    }
+}
+
+fn of_gates(change: &GateChange) -> Decision {
+    match change.clone() {
+        GateChange::SetSigner { name, trust, .. } => Decision::Signer { name, trust: Some(trust) },
+        GateChange::RemoveSigner(name) => Decision::Signer { name, trust: None },
+        GateChange::SetGate(row) => Decision::Gate { prefix: row.prefix.clone(), row: Some(row) },
+        GateChange::RemoveGate(prefix) => Decision::Gate { prefix, row: None },
+        GateChange::Quarantine(row) => {
+            Decision::Quarantine { prefix: row.prefix.clone(), image: row.image, row: Some(Box::new(row)) }
+        }
+        GateChange::Lift { prefix, image } => Decision::Quarantine { prefix, image, row: None },
     }
 }
 

@@ -6,6 +6,7 @@
 //! `inferred` serves states from before this record.
 
 mod classify;
+mod gates;
 mod inferred;
 mod remedy;
 

@@ -1,11 +1,13 @@
 //! What a state lacks of a decision. A remedy never grants a role and never adds a rule that deletes: the state may have
 //! been restored to undo exactly that.
 
+use super::gates::{self, GateLack};
 use crate::access::{principal, principal_name, provider, settings};
 use crate::codec::read;
 use crate::command::{AccessChange, AccessCommand, Author, Command, DeletionCommand};
 use crate::deletion::{gc, holds, stored_manifest};
 use crate::family::Family;
+use crate::gate::GateCommand;
 use crate::id::PrincipalId;
 use crate::key;
 use crate::lifecycle::Lifecycles;
@@ -68,6 +70,9 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
             provider(view, name)?.map(|_| manual(format!("change the provider {name}"), format!("provider set {name}")))
         }
         Decision::Webhook { name, is_removed } => of_webhook(view, name, *is_removed)?,
+        Decision::Signer { name, trust } => of_gates(gates::of_signer(view, name, trust.as_ref())?),
+        Decision::Gate { row: Some(row), .. } => of_gates(gates::of_gate(view, row)?),
+        Decision::Quarantine { row: Some(row), .. } => of_gates(gates::of_quarantine(view, row)?),
         Decision::TokenKeyRotation => {
             Some(("replace the keys of tokens".to_owned(), access(AccessChange::RotateTokenKeys { now: true })))
         }
@@ -99,7 +104,11 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
             let holds = older.map(|(name, _)| name).collect();
             Some((format!("purge {repo}@{digest}"), Remedy::Purge { repo: repo.clone(), place, holds }))
         }
-        Decision::Residency { regions: None, .. } | Decision::Hold { hold: None, .. } | Decision::Pause(None) => None,
+        Decision::Residency { regions: None, .. }
+        | Decision::Hold { hold: None, .. }
+        | Decision::Pause(None)
+        | Decision::Gate { row: None, .. }
+        | Decision::Quarantine { row: None, .. } => None,
     })
 }
 
@@ -265,6 +274,15 @@ fn keeping_more(old: &[RetentionRule], new: &[RetentionRule]) -> Option<Vec<Rete
     let added = new.iter().filter(|rule| age(rule).is_none() && !old.contains(rule));
     let merged: Vec<RetentionRule> = remaining.chain(added).cloned().collect();
     (merged != old && old.iter().any(|rule| age(rule).is_some())).then_some(merged)
+}
+
+fn of_gates(lack: GateLack) -> Option<(String, Remedy)> {
+    let (text, change) = lack?;
+    let command = |change| Command::Gate(Box::new(GateCommand { change, expected: None, by: BY.to_owned() }));
+    Some(match change {
+        Ok(change) => (text, Remedy::Command(Box::new(command(change)))),
+        Err(arguments) => (text, Remedy::Manual(format!("portolan {arguments}"))),
+    })
 }
 
 fn of_webhook(view: &dyn View, name: &WebhookName, is_removed: bool) -> Lack {

@@ -8,6 +8,7 @@ use crate::command::{
 };
 use crate::family::Family;
 use crate::founding::INDEX_GAP;
+use crate::gate::{GateChange, GateCommand, GateRequirement, GateRow, QuarantineRow, SignerName, SignerTrust};
 use crate::id::{NodeId, PrincipalId};
 use crate::lifecycle::Lifecycles;
 use crate::limits::{BACKUP_TARGETS, DECISION_KEPT_MS};
@@ -172,6 +173,7 @@ fn push() -> Command {
         groups: 0,
         is_durable: false,
         condition: None,
+        evidence: Default::default(),
     }))
 }
 
@@ -313,4 +315,51 @@ fn single_backups_neither_end_nor_displace_an_interval() {
     let rows = recovery::backups(&history.state).unwrap();
     assert_eq!(history.state.scan(Family::Sys, key::BACKUPS, None, 99).unwrap().len(), BACKUP_TARGETS);
     assert_eq!((rows[0].target.as_str(), rows[0].every_ms), ("0", Some(5)));
+}
+
+#[test]
+fn quarantines_stricter_gates_and_removed_signers_are_repeated() {
+    let change = |change| Command::Gate(Box::new(GateCommand { change, expected: None, by: String::new() }));
+    let name = |name: &str| SignerName { prefix: prefix("team"), name: name.to_owned() };
+    let signer =
+        |at, key: &str| GateChange::SetSigner { name: name(at), trust: SignerTrust::Key(key.to_owned()), root: None };
+    let gate = |at, signers: &[&str], rehearses| {
+        let requirements =
+            vec![GateRequirement { predicate_type: None, signers: signers.iter().copied().map(name).collect() }];
+        GateChange::SetGate(GateRow { prefix: prefix(at), requirements, rehearses, ..GateRow::default() })
+    };
+    let (repo, text) = ("team/app".parse().unwrap(), String::new);
+    let row = QuarantineRow {
+        prefix: prefix("team"),
+        repo,
+        image: image(),
+        platforms: Vec::new(),
+        reason: text(),
+        by: text(),
+        at_ms: 0,
+    };
+    let lift = GateChange::Lift { prefix: prefix("team"), image: image() };
+    // The start of the text, and whether only an operator can repeat it.
+    for (changes, expected) in [
+        (vec![GateChange::RemoveSigner(name("a"))], Some(("remove the signer team a", false))),
+        (vec![signer("a", "new key")], Some(("replace the signer team a", true))),
+        (vec![signer("c", "key")], None),
+        (vec![gate("team", &["a"], false)], Some(("set the gate team", false))),
+        (vec![gate("team/app", &["c"], false)], Some(("set the gate team/app", false))),
+        (vec![gate("team", &["a", "c"], false)], Some(("set the gate team", true))),
+        (vec![gate("team", &["a", "b", "c"], false), gate("team/app", &["a"], true)], None),
+        (vec![GateChange::RemoveGate(prefix("team"))], None),
+        (vec![GateChange::Quarantine(row.clone())], Some(("quarantine sha256:", false))),
+        (vec![GateChange::Quarantine(row), lift], None),
+    ] {
+        let mut lost = History::new(3);
+        lost.run([signer("a", "key"), gate("team", &["a", "b"], false)].map(change));
+        let mut recovered = History { index: INDEX_GAP, ..lost.clone() };
+        lost.run(changes.iter().cloned().map(change));
+        let texts = recovered.repeat(&lost);
+        assert_eq!(texts.len(), usize::from(expected.is_some()), "{changes:?}: {texts:?}");
+        assert!(expected.is_none_or(|(start, _)| texts[0].starts_with(start)), "{texts:?}");
+        let is_left = !recovered.repeat(&lost).is_empty();
+        assert_eq!(is_left, expected.is_some_and(|(_, is_manual)| is_manual), "{changes:?}");
+    }
 }

@@ -48,6 +48,7 @@ pub enum EventType {
     ManifestPushed,
     ManifestDeleted,
     ArtifactAttached,
+    QuarantineChanged,
     ClusterRecovered,
     /// Never in the feed.
     WebhookTest,
@@ -62,6 +63,7 @@ impl EventType {
         Self::ManifestPushed,
         Self::ManifestDeleted,
         Self::ArtifactAttached,
+        Self::QuarantineChanged,
         Self::ClusterRecovered,
     ];
 
@@ -74,6 +76,7 @@ impl EventType {
             Self::ManifestPushed => "manifest.pushed",
             Self::ManifestDeleted => "manifest.deleted",
             Self::ArtifactAttached => "artifact.attached",
+            Self::QuarantineChanged => "quarantine.changed",
             Self::ClusterRecovered => "cluster.recovered",
             Self::WebhookTest => "webhook.test",
         }
@@ -86,6 +89,7 @@ pub enum EventCause {
     Push,
     Restore,
     Upstream,
+    Promotion,
 }
 
 impl EventCause {
@@ -95,6 +99,7 @@ impl EventCause {
             Self::Push => "push",
             Self::Restore => "restore",
             Self::Upstream => "upstream",
+            Self::Promotion => "promotion",
         }
     }
 }
@@ -122,6 +127,16 @@ pub struct EventRow {
     pub artifact_type: Option<String>,
     /// The regions in which the image is durable.
     pub regions: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quarantine: Option<QuarantineEvent>,
+}
+
+/// The details of [`EventType::QuarantineChanged`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuarantineEvent {
+    pub prefix: RepoPrefix,
+    pub reason: String,
+    pub is_lifted: bool,
 }
 
 /// Selects events.

@@ -2,6 +2,7 @@
 
 use super::access::{AccessMode, Role, WorkloadRow};
 use super::deletion::{GcPauseRow, HoldRow, RetentionRule};
+use crate::gate::{GateRow, QuarantineRow, SignerName, SignerTrust};
 use crate::id::{NodeId, PrincipalId};
 use crate::policy::RepoPrefix;
 use crate::tag_pattern::TagPattern;
@@ -98,6 +99,19 @@ pub enum Decision {
         name: WebhookName,
         is_removed: bool,
     },
+    Signer {
+        name: SignerName,
+        trust: Option<SignerTrust>,
+    },
+    Gate {
+        prefix: RepoPrefix,
+        row: Option<GateRow>,
+    },
+    Quarantine {
+        prefix: RepoPrefix,
+        image: Digest,
+        row: Option<Box<QuarantineRow>>,
+    },
 }
 
 impl Decision {
@@ -118,6 +132,9 @@ impl Decision {
             Self::TokenKeyRotation => "token-keys".to_owned(),
             Self::AuthorityRotation => "authority".to_owned(),
             Self::Webhook { name, .. } => format!("webhook {name}"),
+            Self::Signer { name, .. } => format!("signer {name}"),
+            Self::Gate { prefix, .. } => format!("gate {prefix}"),
+            Self::Quarantine { prefix, image, .. } => format!("quarantine {prefix}@{image}"),
             Self::Departure { node, .. } => format!("node {}", node.0),
             Self::Residency { prefix, .. } => format!("residency {}", prefix.as_str()),
             Self::Immutable { prefix, .. } => format!("immutable {}", prefix.as_str()),

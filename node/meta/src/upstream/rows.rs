@@ -1,5 +1,6 @@
 //! Rows and commands of caches and migrations.
 
+use crate::gate::TagEvidence;
 use crate::keyring::Sealed;
 use crate::policy::RepoPrefix;
 use crate::row::Child;
@@ -92,12 +93,15 @@ pub enum UpstreamChange {
     Remove {
         force: bool,
     },
-    /// Points a tag to a stored manifest, or marks it as gone. Has no effect if the tag has changed or is immutable.
+    /// Points a tag to a stored manifest, or marks it as gone. Has no effect if the tag has changed or is immutable,
+    /// or if the manifest is quarantined.
     Follow {
         repo: RepoName,
         tag: Tag,
         revision: u64,
         to: Option<Digest>,
+        /// Gates apply only if there is evidence: to an import, but not to a pull.
+        evidence: Option<TagEvidence>,
     },
     /// Removes the [`PendingManifest`] of each of these manifests that needs nothing any more.
     Settle(Vec<(RepoName, Digest)>),

@@ -24,8 +24,7 @@ impl WebhookName {
 /// As the arguments of a command.
 impl fmt::Display for WebhookName {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let prefix = self.prefix.as_str();
-        write!(formatter, "{} {}", if prefix.is_empty() { "''" } else { prefix }, self.name)
+        write!(formatter, "{} {}", self.prefix.as_argument(), self.name)
     }
 }
 

@@ -306,6 +306,7 @@ fn put_manifest(repo: usize, children: Vec<Child>) -> Command {
         groups: 0,
         is_durable: true,
         condition: None,
+        evidence: Default::default(),
     }))
 }
 

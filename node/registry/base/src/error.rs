@@ -3,6 +3,7 @@
 mod access;
 mod credentials;
 mod events;
+mod gates;
 mod gc;
 mod members;
 mod settings;
@@ -27,6 +28,7 @@ use std::fmt;
 pub use access::AccessChangeError;
 pub use credentials::CredentialError;
 pub use events::EventError;
+pub use gates::GateError;
 pub use gc::DeletionError;
 pub use members::{MemberChangeError, MemberObjection};
 pub(crate) use settings::MAX_BYTES_PER_SECOND;
@@ -183,6 +185,12 @@ pub enum RegistryError {
     /// A read of the feed failed, or a change of a webhook.
     #[error(transparent)]
     Event(#[from] EventError),
+    /// A gate or a quarantine refuses, or a change of one has failed.
+    #[error(transparent)]
+    Gate(#[from] GateError),
+    /// No tag of a release has moved. Each failure has the destination that it is about.
+    #[error("no tag has moved: {}", promotion_failures(.0).join(". "))]
+    NotPromoted(Vec<(String, RegistryError)>),
     /// The committed level lacks a feature, which is named in the plural.
     #[error("{0} require a finished upgrade; upgrade all nodes, then run `portolan cluster upgrade finish`")]
     LevelTooLow(&'static str),
@@ -418,11 +426,24 @@ impl From<StoreError> for RegistryError {
     }
 }
 
+/// Describes the failures of a promotion, each with its destination.
+#[must_use]
+pub fn promotion_failures(failures: &[(String, RegistryError)]) -> Vec<String> {
+    let describe = |(destination, error): &(String, RegistryError)| match error.to_string() {
+        text if text.contains(&format!(" {destination}: ")) => text,
+        text => format!("{destination}: {text}"),
+    };
+    failures.iter().map(describe).collect()
+}
+
 impl From<RegistryError> for UpstreamError {
     fn from(error: RegistryError) -> Self {
         match error {
             RegistryError::Upstream(error) => error,
             RegistryError::Deletion(error @ DeletionError::QuotaFull { .. }) => Self::Denied(error.to_string()),
+            RegistryError::Gate(GateError::Denied(reason) | GateError::Quarantined { message: reason, .. }) => {
+                Self::Denied(reason)
+            }
             other => Self::failed(other),
         }
     }

@@ -61,6 +61,7 @@ pub fn describe() {
     upload_bytes().increment(0);
     stale_answers().increment(0);
     describe_leases();
+    describe_gates();
 }
 
 pub fn upload_sessions() -> Gauge {
@@ -103,6 +104,17 @@ pub fn collected_bytes() -> Counter {
 
 pub fn gc_round() -> Gauge {
     gauge!("portolan_gc_round_seconds")
+}
+
+fn describe_gates() {
+    describe_counter!("portolan_gate_decisions_total", "Number of writes of tags that gates have decided, by result.");
+    for result in ["passed", "refused", "rehearsed", "overridden"] {
+        gate_decisions(result).increment(0);
+    }
+}
+
+pub fn gate_decisions(result: &'static str) -> Counter {
+    counter!("portolan_gate_decisions_total", "result" => result)
 }
 
 fn describe_leases() {

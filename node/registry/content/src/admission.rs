@@ -1,6 +1,7 @@
 //! The one check before each write of content, at the node that took the request. Rules that must survive a race, such
 //! as immutable tags, belong to the apply instead. A restore from the trash only undoes a deletion, and is not checked.
 
+use crate::gating::TagGates;
 use portolan_meta::upstream::upstream_of;
 use portolan_oci::RepoName;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
@@ -17,6 +18,8 @@ pub enum WriteOrigin {
     Rollback,
     /// A cache or a migration fetches from another registry.
     Upstream,
+    /// The copy of an image from another repository.
+    Promotion,
 }
 
 /// The content of a write.
@@ -32,12 +35,13 @@ pub enum WriteKind {
 pub struct WriteAdmission {
     usage: Arc<UsageReports>,
     reader: Arc<StateReader>,
+    pub gates: Arc<dyn TagGates>,
 }
 
 impl WriteAdmission {
     #[must_use]
-    pub fn new(reader: &Arc<StateReader>, usage: &Arc<UsageReports>) -> Self {
-        Self { usage: Arc::clone(usage), reader: Arc::clone(reader) }
+    pub fn new(reader: &Arc<StateReader>, usage: &Arc<UsageReports>, gates: Arc<dyn TagGates>) -> Self {
+        Self { usage: Arc::clone(usage), reader: Arc::clone(reader), gates }
     }
 
     /// The match has no wildcard, so that a new origin or kind does not compile without a decision.
@@ -51,11 +55,11 @@ impl WriteAdmission {
             .into());
         }
         match (origin, kind) {
-            (WriteOrigin::Client, WriteKind::Upload) | (WriteOrigin::Upstream, _) => {
+            (WriteOrigin::Client | WriteOrigin::Promotion, WriteKind::Upload) | (WriteOrigin::Upstream, _) => {
                 self.usage.admit_upload(repo).await
             }
             // These store no new blobs, and a full quota must not prevent a rollback.
-            (WriteOrigin::Client, WriteKind::Mount | WriteKind::Manifest)
+            (WriteOrigin::Client | WriteOrigin::Promotion, WriteKind::Mount | WriteKind::Manifest)
             | (WriteOrigin::Rollback, WriteKind::Upload | WriteKind::Mount | WriteKind::Manifest) => Ok(()),
         }
     }

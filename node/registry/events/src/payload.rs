@@ -40,6 +40,9 @@ pub(crate) fn cloud_event(event: EventRow, cluster: &str, registry: &str) -> Clo
             subject,
             artifact_type: event.artifact_type,
             regions: event.regions,
+            quarantined: event.quarantine.as_ref().map(|change| !change.is_lifted),
+            prefix: event.quarantine.as_ref().map(|change| change.prefix.to_string()),
+            reason: event.quarantine.map(|change| change.reason),
         },
     }
 }
@@ -50,7 +53,7 @@ const fn action(kind: EventType) -> Option<&'static str> {
     match kind {
         T::ImagePushed | T::ImageReplicated | T::ManifestPushed | T::ArtifactAttached => Some("push"),
         T::TagDeleted | T::ManifestDeleted => Some("delete"),
-        T::ClusterRecovered | T::WebhookTest => None,
+        T::QuarantineChanged | T::ClusterRecovered | T::WebhookTest => None,
     }
 }
 
@@ -102,6 +105,7 @@ fn sentence(kind: EventType, CloudEvent { subject, data, .. }: &CloudEvent) -> S
     match kind {
         EventType::ImagePushed | EventType::ManifestPushed => match data.cause.as_deref() {
             Some("restore") => format!("{name} was restored{by}."),
+            Some("promotion") => format!("{name} was promoted{by}."),
             Some("upstream") => format!("{name} was fetched from its upstream."),
             _ => format!("{name} was pushed{by}."),
         },
@@ -110,6 +114,10 @@ fn sentence(kind: EventType, CloudEvent { subject, data, .. }: &CloudEvent) -> S
         EventType::ArtifactAttached => {
             format!("{name} was attached to {}{by}.", quoted(data.subject.as_deref().unwrap_or_default()))
         }
+        EventType::QuarantineChanged if data.quarantined == Some(true) => {
+            format!("{name} was quarantined{by}: {}.", quoted(data.reason.as_deref().unwrap_or_default()))
+        }
+        EventType::QuarantineChanged => format!("The quarantine of {name} was lifted{by}."),
         EventType::ClusterRecovered => format!("{name} was recovered, which may have undone recent changes."),
         EventType::WebhookTest => format!("This is a test of a webhook of {name}."),
     }

@@ -57,7 +57,7 @@ pub struct EventData {
     /// The region in which the change was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// Why the image has appeared, such as `push`, `restore` or `upstream`.
+    /// Why the image has appeared, such as `push`, `promotion`, `restore` or `upstream`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// The digest of the image to which an artifact is attached.
@@ -69,6 +69,15 @@ pub struct EventData {
     /// The regions in which a replicated image is durable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<Vec<String>>,
+    /// Whether a quarantine has begun, or was lifted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quarantined: Option<bool>,
+    /// The prefix that a quarantine covers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// The reason for a quarantine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// A page of the feed.
@@ -113,7 +122,7 @@ pub struct WebhookSettings {
 pub struct WebhooksReport {
     /// In the order of their prefixes and names.
     pub webhooks: Vec<WebhookReport>,
-    /// The secret that this request has generated. No later response has it.
+    /// The secret that this request has generated. It is shown only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }

@@ -22,9 +22,9 @@ const CACHED: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 /// Number of configurations that are read at the same time.
 const PARALLEL: usize = 8;
 /// Time for the configurations of all images in a list.
-const LIST_TIME: Duration = Duration::from_millis(200);
+pub(super) const LIST_TIME: Duration = Duration::from_millis(200);
 /// Time for the configuration of one image.
-const IMAGE_TIME: Duration = Duration::from_secs(1);
+pub(super) const IMAGE_TIME: Duration = Duration::from_secs(1);
 
 /// The platform of an image; `None` if its configuration does not have one.
 type KnownPlatform = Option<Arc<str>>;

@@ -4,6 +4,7 @@ use super::attached::referrers;
 use super::copies::{CopyFinder, listed_bytes};
 use super::fields;
 use super::report::{ImageDetails, PlatformReport};
+use portolan_meta::gate;
 use portolan_meta::id::RepoId;
 use portolan_meta::query::{self, Manifest};
 use portolan_meta::retention;
@@ -52,6 +53,8 @@ impl ImageParts {
             layers: fields::layers(&content),
             config: None,
             referrers: referrers(view, (name, repo), &digest, ENTRIES + 1)?,
+            verification: None,
+            quarantine: gate::quarantine(view, name, &digest)?.as_ref().map(Into::into),
             truncated: false,
             media_type: row.media_type,
         };

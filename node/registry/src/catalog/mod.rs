@@ -15,7 +15,7 @@ mod report;
 mod search;
 mod tags;
 
-use configs::ImageConfigs;
+use configs::{IMAGE_TIME, ImageConfigs, LIST_TIME};
 use details::ImageParts;
 use portolan_consensus::StateView;
 use portolan_meta::id::RepoId;
@@ -28,6 +28,7 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{FreshView, LongReads, Staleness, StateReader};
 use portolan_registry_content::pull::{Pulls, missing_manifest};
+use portolan_registry_gates::SignatureChecks;
 pub use report::{
     ConfigReport, CopyState, FolderSummary, FoldersReport, FoundTag, ImageDetails, LayerReport, PlatformReport,
     ReferrerReport, SearchReport, TagRegion, TagSummary, TagsQuery, TagsReport,
@@ -49,12 +50,18 @@ pub struct ImageCatalog {
     reader: Arc<StateReader>,
     long_reads: Arc<LongReads>,
     configs: ImageConfigs,
+    signatures: Arc<SignatureChecks>,
 }
 
 impl ImageCatalog {
-    pub(crate) fn new(reader: &Arc<StateReader>, long_reads: &Arc<LongReads>, pulls: &Arc<Pulls>) -> Self {
+    pub(crate) fn new(
+        reader: &Arc<StateReader>,
+        long_reads: &Arc<LongReads>,
+        pulls: &Arc<Pulls>,
+        signatures: &Arc<SignatureChecks>,
+    ) -> Self {
         let (reader, long_reads) = (Arc::clone(reader), Arc::clone(long_reads));
-        Self { reader, long_reads, configs: ImageConfigs::new(pulls) }
+        Self { reader, long_reads, configs: ImageConfigs::new(pulls), signatures: Arc::clone(signatures) }
     }
 
     /// Finds at most `n` repositories and `n` tags whose names contain all words of a text, and images by the beginning
@@ -99,7 +106,12 @@ impl ImageCatalog {
         let read = move || view.read(|view| TagPage::read(view, row.id, &page, observed));
         let TagPage { mut report, configs } = self.long_reads.run(read).await??;
         let digests: Vec<Digest> = configs.iter().map(|(_, config)| *config).collect();
-        let platforms = self.configs.platforms(repo, &digests).await;
+        let images: Vec<Digest> = report.tags.iter().map(|tag| tag.digest).collect();
+        let (platforms, verdicts) =
+            tokio::join!(self.configs.platforms(repo, &digests), self.signatures.reports(repo, &images, LIST_TIME));
+        for (tag, verdict) in report.tags.iter_mut().zip(verdicts?) {
+            (tag.signer, tag.signature_state) = (verdict.signer().map(str::to_owned), verdict.state);
+        }
         for (position, config) in configs {
             let platform = platforms.get(&config).and_then(Option::as_ref);
             report.tags[position].platforms.extend(platform.map(ToString::to_string));
@@ -123,7 +135,9 @@ impl ImageCatalog {
             Some(digest) => self.configs.config(repo, digest).await,
             None => None,
         };
-        Ok(CatalogAnswer { report: parts.into_report(config.as_ref()), stale })
+        let mut report = parts.into_report(config.as_ref());
+        report.verification = self.signatures.reports(repo, &[report.digest], IMAGE_TIME).await?.pop();
+        Ok(CatalogAnswer { report, stale })
     }
 
     /// Reads across all repositories.

@@ -2,6 +2,7 @@
 
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::open_enum::OpenEnum;
+use portolan_registry_gates::report::{QuarantineReport, SignatureState, SignaturesReport};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -113,8 +114,18 @@ pub struct TagSummary {
     /// Time of the last known pull of the image, accurate to a day; `null` if none is known.
     #[schemars(extend("format" = "date-time"))]
     pub pulled_at: Option<String>,
-    /// Number of signatures that refer to the manifest. The registry does not verify them.
+    /// Number of signatures that refer to the manifest. Invalid ones count too.
     pub signatures: u64,
+    /// `verified`: a signer verifies a signature. `unverified`: no signer verifies any of the signatures. `unknown`: a
+    /// signature was not read in time. `unsigned`: there is none.
+    #[serde(default)]
+    pub signature_state: OpenEnum<SignatureState>,
+    /// The signer of the newest verified signature; `null` if there is none.
+    #[serde(default)]
+    pub signer: Option<String>,
+    /// Whether a quarantine refuses pulls of the manifest.
+    #[serde(default)]
+    pub quarantined: bool,
     /// Number of other manifests that refer to it, such as SBOMs and attestations.
     pub attached: u64,
     /// The copies in each region that can store blobs. Empty if the image has too many manifests and blobs for this
@@ -184,6 +195,12 @@ pub struct ImageDetails {
     pub config: Option<ConfigReport>,
     /// Signatures, SBOMs and other manifests that refer to this one.
     pub referrers: Vec<ReferrerReport>,
+    /// The verdicts of its signatures and attestations.
+    #[serde(default)]
+    pub verification: Option<SignaturesReport>,
+    /// The quarantine that refuses its pulls; `null` if there is none.
+    #[serde(default)]
+    pub quarantine: Option<QuarantineReport>,
     /// Whether one of the lists is incomplete.
     pub truncated: bool,
 }
@@ -249,7 +266,7 @@ pub struct ReferrerReport {
     pub digest: Digest,
     /// Artifact type; `null` if there is none.
     pub artifact_type: Option<String>,
-    /// Whether it is a signature. The registry does not verify it.
+    /// Whether it claims to be a signature. The field `verification` of the image says whether it is valid.
     pub signature: bool,
     /// Tag that names the image, such as `sha256-….sig`, with which some clients attach signatures; else `null`.
     pub tag: Option<String>,

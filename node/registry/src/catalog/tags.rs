@@ -6,12 +6,14 @@ use super::fields;
 use super::ranked::{FirstEntries, RankedTag};
 use super::report::{TagSummary, TagsQuery, TagsReport};
 use portolan_meta::deletion::attached_tag;
+use portolan_meta::gate;
 use portolan_meta::id::RepoId;
 use portolan_meta::query;
 use portolan_meta::retention;
 use portolan_meta::row::{ManifestPlace, ManifestRow, TagRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
+use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_base::timestamp::rfc3339;
 use portolan_replication::ObservedStates;
 
@@ -120,6 +122,9 @@ impl ImageReader<'_> {
             pushed_by: row.by,
             pulled_at: (pulled_ms > 0).then(|| rfc3339(pulled_ms)),
             signatures: signatures as u64,
+            signature_state: OpenEnum::default(),
+            signer: None,
+            quarantined: gate::quarantine(self.view, self.name, &row.digest)?.is_some(),
             attached: (referrers.len() - signatures) as u64,
             regions: copies.regions,
         };

@@ -5,13 +5,15 @@ use crate::downloads::BLOB_BACKOFF;
 use crate::lists::{ForeignPage, referrers_tag};
 use crate::upstream::Upstream;
 use futures::future::join_all;
+use portolan_meta::gate;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::ChildKind;
 use portolan_meta::tag_pattern::TagPattern;
-use portolan_meta::upstream::{self, ImportProgress, ImportRow, UpstreamChange, UpstreamRow};
+use portolan_meta::upstream::{self, FollowedTag, ImportProgress, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::config::ms;
-use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::error::{GateError, RegistryError, UpstreamError};
+use portolan_registry_content::gating::{GATE_ATTEMPTS, TagWrite};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -247,6 +249,13 @@ impl ImportPass {
     }
 }
 
+/// A tag whose image is stored.
+struct ImportedTag {
+    tag: Tag,
+    known: FollowedTag,
+    digest: Digest,
+}
+
 struct ImportedRepo {
     upstream: Arc<Upstream>,
     name: RepoName,
@@ -279,11 +288,22 @@ impl ImportedRepo {
     /// replaced or deleted it here.
     async fn import(&self, image: &Reference) -> Result<Option<u64>, RegistryError> {
         let (mut open, mut seen, mut total) = (vec![image.clone()], BTreeSet::new(), 0);
+        let is_gated = !self.upstream.read(|view| gate::gates_of(view, &self.name))?.is_empty();
+        let mut last = None;
         while let Some(reference) = open.pop() {
             let before = seen.clone();
-            match self.copy(&reference, &mut seen).await? {
-                None if reference == *image => return Ok(None),
-                bytes => total += bytes.unwrap_or(0),
+            let Some((bytes, tag)) = self.copy(&reference, &mut seen).await? else {
+                if reference == *image {
+                    return Ok(None);
+                }
+                continue;
+            };
+            total += bytes;
+            // A gate needs the signatures, so the tag of the image then moves last.
+            if is_gated && reference == *image {
+                last = tag;
+            } else if !self.point(tag).await? && reference == *image {
+                return Ok(None);
             }
             for subject in seen.difference(&before) {
                 let stem = referrers_tag(subject);
@@ -298,10 +318,37 @@ impl ImportedRepo {
                 }
             }
         }
-        Ok(Some(total))
+        Ok(self.point(last).await?.then_some(total))
     }
 
-    async fn copy(&self, reference: &Reference, seen: &mut BTreeSet<Digest>) -> Result<Option<u64>, RegistryError> {
+    /// Moves a tag if its gates allow it. Returns false if something else has kept it.
+    async fn point(&self, wanted: Option<ImportedTag>) -> Result<bool, RegistryError> {
+        let Some(ImportedTag { tag, known, digest }) = wanted else { return Ok(true) };
+        let (upstream, repo, tags) = (&self.upstream, &self.name, std::slice::from_ref(&tag));
+        let write = TagWrite { repo, digest, tags, manifest: None, source: None, overriding: None, verb: "import" };
+        for _ in 0..GATE_ATTEMPTS {
+            let verdict = upstream.node.admission.gates.check(&write).await?;
+            if let Some(error) = verdict.error() {
+                verdict.count();
+                return Err(error.into());
+            }
+            match upstream.follow(repo, &tag, known, Some(digest), Some(verdict.evidence.clone())).await {
+                Err(RegistryError::Gate(GateError::Outdated)) => {}
+                result => {
+                    result.inspect(|()| verdict.count())?;
+                    return Ok(upstream.followed(repo, &tag)?.digest == Some(digest));
+                }
+            }
+        }
+        Err(GateError::Outdated.into())
+    }
+
+    /// Returns the fetched bytes, and the tag that still has to move.
+    async fn copy(
+        &self,
+        reference: &Reference,
+        seen: &mut BTreeSet<Digest>,
+    ) -> Result<Option<(u64, Option<ImportedTag>)>, RegistryError> {
         let (upstream, repo, node) = (&self.upstream, &self.name, &self.upstream.node);
         let (tag, digest) = match reference {
             Reference::Tag(tag) => (Some((tag, upstream.followed(repo, tag)?)), upstream.digest_of(repo, tag).await?),
@@ -328,8 +375,6 @@ impl ImportedRepo {
         if !upstream.row.migrates {
             node.pull_times.record(repo, &digest, false);
         }
-        let Some((tag, known)) = tag else { return Ok(Some(bytes)) };
-        upstream.follow(repo, tag, known, Some(digest)).await?;
-        Ok((upstream.followed(repo, tag)?.digest == Some(digest)).then_some(bytes))
+        Ok(Some((bytes, tag.map(|(tag, known)| ImportedTag { tag: tag.clone(), known, digest }))))
     }
 }

@@ -25,6 +25,7 @@ mod table;
 mod telemetry;
 mod upkeep;
 mod upstream;
+mod whole;
 
 pub use report::{
     ImportFailure, ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,

@@ -96,7 +96,7 @@ impl Upstream {
         Ok(page)
     }
 
-    async fn foreign_page(self: &Arc<Self>, question: ListQuestion) -> Result<ForeignList, RegistryError> {
+    pub(crate) async fn foreign_page(self: &Arc<Self>, question: ListQuestion) -> Result<ForeignList, RegistryError> {
         Ok(within(MISS_WAIT, self.ask(&self.resolvers()?, question, Self::list_here)).await?.1)
     }
 

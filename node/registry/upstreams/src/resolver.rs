@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use http::Method;
+use portolan_meta::gate::{TagEvidence, quarantine_within};
 use portolan_meta::query;
 use portolan_meta::row::ChildKind;
 use portolan_meta::upstream::{FollowedTag, UpstreamChange, followed_tag, is_deleted};
@@ -119,26 +120,37 @@ impl Upstream {
         };
         if let Some(digest) = digest.filter(|digest| Some(*digest) != known.digest) {
             self.store_manifest(repo, digest).await?;
+            if let Some(refusal) = self.read(|view| quarantine_within(view, repo, &digest))? {
+                return Err(UpstreamError::Denied(refusal.to_string()).into());
+            }
             // An outage must never break a tag that has worked.
             if let Some(old) = known.digest {
                 self.complete(repo, self.successors(repo, old, digest)?, &mut BTreeSet::new()).await?;
             }
         }
-        self.follow(repo, tag, known, digest).await.map(|()| digest.is_some())
+        self.follow(repo, tag, known, digest, None).await.map(|()| digest.is_some())
     }
 
-    /// Commits what the upstream says about a tag, if that is news.
+    /// Commits what the upstream says about a tag, if that is news. Gates apply only if there is evidence.
     pub(crate) async fn follow(
         &self,
         repo: &RepoName,
         tag: &Tag,
         known: FollowedTag,
         to: Option<Digest>,
+        evidence: Option<TagEvidence>,
     ) -> Result<(), RegistryError> {
         if to == known.digest.filter(|_| !known.is_gone) {
             return Ok(());
         }
-        self.change(UpstreamChange::Follow { repo: repo.clone(), tag: tag.clone(), revision: known.revision, to }).await
+        self.change(UpstreamChange::Follow {
+            repo: repo.clone(),
+            tag: tag.clone(),
+            revision: known.revision,
+            to,
+            evidence,
+        })
+        .await
     }
 
     /// The manifests of a new image for the platforms that are stored of the old one.

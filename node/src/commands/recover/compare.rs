@@ -18,6 +18,7 @@ use portolan_cli::client::NodeClient;
 use portolan_cli::commands::decisions::render_decisions;
 use portolan_cli::commands::formatting;
 use portolan_cli::commands::terminal::print_line;
+use portolan_meta::deletion::attached_tag;
 use portolan_meta::row::{Decision, DecisionRow};
 use portolan_oci::{Digest, RepoName};
 use portolan_process::error::CommandError;
@@ -209,7 +210,10 @@ async fn push(
         }
         pending = later;
     }
-    for LostImage { image, is_replaced } in lost {
+    // Legacy signatures first, because a gate may need them.
+    let (attached, others): (Vec<_>, Vec<_>) =
+        lost.iter().partition(|lost| lost.image.tag.as_ref().and_then(attached_tag).is_some());
+    for LostImage { image, is_replaced } in attached.into_iter().chain(others) {
         let place = (image.repo.clone(), image.digest);
         if let (Some(tag), Some(manifest)) = (&image.tag, manifests.get(&place))
             && !is_replaced

@@ -260,6 +260,8 @@ mod tests {
             layers: Vec::new(),
             config: None,
             referrers: vec![referrer(true), referrer(false), referrer(false)],
+            verification: None,
+            quarantine: None,
             truncated: false,
         };
         for (image, tags) in [("a:v1", "<code>latest</code>"), (&format!("a@{digest}"), "<code>latest, v1</code>")] {

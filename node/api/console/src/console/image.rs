@@ -16,6 +16,7 @@ use super::refusal::PageRefusal;
 use super::repo_parts;
 use super::serve::{PageResult, get_page, post_form, reasons};
 use super::state::ConsoleState;
+use crate::console::signatures;
 use axum::Router;
 use bytes::Bytes;
 use futures::join;
@@ -49,9 +50,11 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let lists = ShownLists::all(address(&image), details::rows(&details) + moves);
     let content = html! {
         (path(&image))
+        @if let Some(quarantine) = &details.quarantine { (signatures::quarantine(quarantine, now_ms)) }
         (details::pull(&details, call.host(), &image.to_string()))
         (details::summary(&details, &format!("{}/{image}", call.host()), now_ms))
         (links(&call, &image))
+        @if let Some(report) = &details.verification { (signatures::verdicts(report)) }
         (section("Copies", &live("copies", &part(&copies, copies::copies))))
         @if details.truncated { (notice(Tone::Idle, &html! { p { "The image is too large to show all of it." } })) }
         @if let Some(config) = &details.config { (details::configuration(config, now_ms)) }

@@ -42,6 +42,7 @@ mod serve;
 mod session;
 mod settings;
 mod sign_in;
+mod signatures;
 mod state;
 mod times;
 mod trash;

@@ -12,6 +12,7 @@ use super::repo_parts::{first_push, folder_table, image_link, path, pull_command
 use super::serve::{PageResult, get_page};
 use super::state::ConsoleState;
 use super::times::time;
+use crate::console::signatures::state_mark;
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
@@ -35,7 +36,6 @@ const PLATFORMS: usize = 2;
 const REGIONS: usize = 4;
 
 /// The marks of a tag.
-const SIGNED: &str = "signed";
 const THERE: &str = "there";
 const ON_ITS_WAY: &str = "on its way";
 const MISSING: &str = "missing";
@@ -202,7 +202,8 @@ fn tag_row(
     let name = html! {
         @if may_delete { (select_row("image", &reference)) " " }
         (image_link(host, &reference, &tag.tag, tag.artifact_type.as_deref()))
-        @if tag.signatures > 0 { " " (mark(Tone::Good, SIGNED)) }
+        @if let Some(mark) = state_mark(&tag.signature_state, tag.signer.as_deref()) { " " (mark) }
+        @if tag.quarantined { " " (mark(Tone::Bad, "quarantined")) }
     };
     let pulled = tag.pulled_at.as_ref().map_or_else(|| html! { "–" }, |at| time(at, now_ms));
     let cells = vec![
@@ -271,9 +272,6 @@ fn legend(tags: &[TagSummary]) -> Markup {
         @if tags.iter().any(is_missing) {
             p { "Of a missing image, a part has no copy in any region. Push the image again." }
         }
-        @if tags.iter().any(|tag| tag.signatures > 0) {
-            p { (mark(Tone::Good, SIGNED)) " The image has a signature. The registry does not verify it." }
-        }
     }
 }
 
@@ -281,6 +279,7 @@ fn legend(tags: &[TagSummary]) -> Markup {
 mod tests {
     use super::{CopyState, OpenEnum, TagListQuery, TagRegion, TagSummary, TagsReport, copies, tag_list};
     use portolan_oci::Digest;
+    use portolan_registry::gates::SignatureState;
 
     const HOSTILE: &str = "<script>alert(1)</script>";
 
@@ -295,6 +294,9 @@ mod tests {
             pushed_by: HOSTILE.to_owned(),
             pulled_at: None,
             signatures: 1,
+            signature_state: SignatureState::Unverified.into(),
+            signer: None,
+            quarantined: true,
             attached: 0,
             regions: regions(&[CopyState::Complete, CopyState::Missing]),
         }
@@ -324,7 +326,8 @@ mod tests {
             ">linux/arm64</code> +1</div>",
             "1.5 MB",
             "70 tags",
-            "The registry does not verify it.",
+            "signature not verified",
+            "quarantined",
             "Push the image again.",
             "href=\"/ui/repos/team/app?after=v1\"",
         ] {

@@ -5,6 +5,7 @@
 mod change;
 mod effective;
 mod fields;
+mod gates;
 mod usage;
 mod webhooks;
 
@@ -39,6 +40,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let prefix = requested(&call)?;
     let reads = join!(read_lifecycle(&call, &prefix), read_placement(&call, &prefix), read_usage(&call, &prefix));
     let (lifecycle, placement, usage) = reads;
+    let gates = part(gates::gates(&call, &prefix).await, Markup::clone)?;
     let webhooks = part(webhooks::webhooks(&call, &prefix).await, Markup::clone)?;
     let own = lifecycle.as_ref().ok().filter(|_| call.may_call(&SET_LIFECYCLE.route, &query(&prefix)));
     let entered = own.map(|report| LifecycleForm::of_settings(&report.settings, may_set_quota(&call)));
@@ -52,6 +54,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (section("Retention and quota", &part(lifecycle, effective::lifecycle)?))
         (section("Placement", &part(placement, |report| effective::placement(report, &prefix))?))
         (section("Size", &size))
+        (gates)
         (webhooks)
         @if let Some(entered) = entered {
             (section("Change retention and quota", &editor(&prefix, &entered)))

@@ -2,6 +2,7 @@
 
 use super::{description, differences_from, marked};
 use portolan_oci::Digest;
+use portolan_registry::gates::{QuarantineReport, SignatureReport, SignatureState, SignaturesReport};
 use portolan_registry::{
     ConfigReport, CopyState, FolderSummary, FoldersReport, FoundTag, ImageDetails, LayerReport, PlatformReport,
     ReferrerReport, SearchReport, TagRegion, TagSummary, TagsReport,
@@ -48,6 +49,9 @@ fn tags(full: bool) -> TagsReport {
         pushed_by: text("alice"),
         pulled_at: full.then(time),
         signatures: 1,
+        signature_state: SignatureState::Verified.into(),
+        signer: full.then(|| text("release")),
+        quarantined: full,
         attached: 1,
         regions: vec![TagRegion { region: text("eu"), copies: CopyState::Complete.into() }],
     };
@@ -79,6 +83,15 @@ fn image(full: bool) -> ImageDetails {
         bytes: 1,
         annotations: texts(),
     };
+    let signature = SignatureReport {
+        manifest: digest,
+        format: text("bundle"),
+        predicate_type: optional("a:b"),
+        signer: optional("ci"),
+        signer_prefix: optional("team"),
+        identity: optional("ci@example.org"),
+        error: optional("wrong"),
+    };
     ImageDetails {
         repository: text("team/app"),
         digest,
@@ -94,6 +107,18 @@ fn image(full: bool) -> ImageDetails {
         layers: vec![LayerReport { digest, media_type: text("a/b"), bytes: 1, command: optional("COPY /app") }],
         config: full.then(|| config(full)),
         referrers: vec![referrer],
+        verification: Some(SignaturesReport {
+            digest,
+            state: SignatureState::Unsigned.into(),
+            signatures: vec![signature],
+        }),
+        quarantine: full.then(|| QuarantineReport {
+            prefix: text("team"),
+            digest,
+            reason: text("malware"),
+            by: text("mona"),
+            at: time(),
+        }),
         truncated: full,
     }
 }

@@ -8,6 +8,7 @@ use crate::codec::{corrupt, decode, read};
 use crate::deletion::{held, trashed};
 use crate::events::{EventCause, EventType};
 use crate::family::Family;
+use crate::gate::quarantine_within;
 use crate::key;
 use crate::lifecycle::effective;
 use crate::limits;
@@ -57,6 +58,10 @@ pub(super) fn restore(
     if tags.len() > limits::TAGS_PER_DELETE {
         tags.truncate(limits::TAGS_PER_DELETE);
         progress.is_complete = false;
+    }
+    // No gate applies: a deployment may need the last image of its tag.
+    if let Some(refusal) = quarantine_within(tx.view(), name, digest)? {
+        return refused(Refusal::Gate(refusal));
     }
     tx.cause = EventCause::Restore;
     for (tag, deleted) in &tags {

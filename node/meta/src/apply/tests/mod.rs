@@ -13,6 +13,7 @@ mod delete;
 mod deletion;
 mod events;
 mod founding;
+mod gates;
 mod invariants;
 mod join;
 mod keyring;

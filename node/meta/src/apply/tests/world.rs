@@ -87,6 +87,7 @@ fn put(name: &str, children: Vec<Child>, tags: &[&str]) -> PutManifest {
         groups: 0,
         is_durable: false,
         condition: None,
+        evidence: Default::default(),
     }
 }
 

@@ -81,6 +81,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/sabotage", "portolan-sabotage", &[]),
     imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
     imports("node/keyring", "portolan-keyring", &["meta"]),
+    imports("node/signing", "portolan-signing", &["pem", "oci", "meta"]),
     imports("node/store", "portolan-store", &["oci", "meta", "sabotage"]),
     imports("node/trace", "portolan-trace", &["pem", "https"]),
     imports("node/peer", "portolan-peer", &["pem", "proto", "trust", "oci", "meta", "trace", "sabotage"]),
@@ -115,6 +116,12 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-content",
     ]),
     imports("node/registry/events", "portolan-registry-events", BELOW_REGISTRY).and(&["https", "registry-base"]),
+    imports("node/registry/gates", "portolan-registry-gates", BELOW_REGISTRY).and(&[
+        "signing",
+        "registry-base",
+        "registry-content",
+        "registry-upstreams",
+    ]),
     imports("node/registry", "portolan-registry", BELOW_REGISTRY).and(&[
         "registry-base",
         "registry-access",
@@ -123,6 +130,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-cluster",
         "registry-upstreams",
         "registry-events",
+        "registry-gates",
     ]),
     imports(
         "node/testing",

@@ -113,6 +113,7 @@ pub fn refused(refusal: Refusal) -> RegistryError {
         Refusal::ReferredTo(parents) => RegistryError::ReferredTo(parents),
         Refusal::Deletion(refusal) => RegistryError::Deletion(refusal.into()),
         Refusal::Webhook(reason) => EventError::Conflict(reason).into(),
+        Refusal::Gate(refusal) => RegistryError::Gate(refusal.into()),
         Refusal::Upstream(reason) => UpstreamError::Conflict(reason).into(),
         other => RegistryError::Refused(other),
     }

@@ -9,6 +9,7 @@ mod rollback;
 use futures::stream::iter;
 use futures::{StreamExt, TryStreamExt};
 use page::{PAGE, describe, page_of, position};
+use portolan_meta::deletion::attached_tag;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::recovery::past_tag;
@@ -17,6 +18,7 @@ use portolan_oci::{RepoName, Tag};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{LongReads, StateReader};
 use portolan_registry_base::timestamp::rfc3339;
+use portolan_registry_content::gating::GateOverride;
 use portolan_registry_content::push::Pushes;
 use portolan_registry_deletion::gc::GarbageCollection;
 pub use report::{PastTagReport, PastTagsReport};
@@ -79,7 +81,7 @@ impl PastTags {
         (gc, pushes): (&GarbageCollection, &Pushes),
         (repo, tag): (&RepoName, Option<&Tag>),
         at_ms: u64,
-        (by, is_dry_run): (&str, bool),
+        (by, overriding, is_dry_run): (&str, Option<&GateOverride>, bool),
     ) -> Result<PastTagsReport, RegistryError> {
         let (state, name, only) = (self.reader.linearizable().await?, repo.clone(), tag.cloned());
         let read = move |view: &dyn View| {
@@ -100,16 +102,19 @@ impl PastTags {
             return Err(RegistryError::TagNeverExisted { repo: repo.clone(), tag: tag.clone() });
         }
         let RollbackPlan { moved, newer } = plan;
-        let tags = if is_dry_run {
-            moved.into_iter().map(|(_, report)| report).collect()
-        } else {
-            let restorer = TagRestorer { reader: &self.reader, gc, pushes, repo, by };
-            let restore = |tag: (Tag, PastTagReport)| restorer.restore(tag);
-            let tags: Vec<PastTagReport> = iter(moved).map(restore).buffered(AT_ONCE).try_collect().await?;
+        let restorer = TagRestorer { reader: &self.reader, gc, pushes, repo, by, overriding, is_dry_run };
+        let restore = |tag: (Tag, PastTagReport)| restorer.restore(tag);
+        // Signatures return first, because gates may need them.
+        let phases: (Vec<_>, Vec<_>) = moved.into_iter().partition(|(tag, _)| attached_tag(tag).is_some());
+        let mut tags: Vec<PastTagReport> = Vec::new();
+        for phase in <[_; 2]>::from(phases) {
+            tags.append(&mut iter(phase).map(restore).buffered(AT_ONCE).try_collect().await?);
+        }
+        tags.sort_by(|one, other| one.tag.cmp(&other.tag));
+        if !is_dry_run {
             let restored = tags.iter().filter(|tag| tag.error.is_none()).count();
             tracing::info!(%repo, at_ms, by, restored, tags = tags.len(), "rolled back tags");
-            tags
-        };
+        }
         Ok(PastTagsReport { at: self.shown(at_ms), tags, newer, next: None })
     }
 

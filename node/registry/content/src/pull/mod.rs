@@ -80,7 +80,7 @@ impl Pulls {
     /// # Errors
     /// `ManifestUnknown`, `Deletion` (the manifest is in the trash), `NotConfirmed`, or an error of a lower layer.
     pub async fn manifest(&self, repo: &RepoName, reference: &Reference) -> Result<ManifestAnswer, RegistryError> {
-        let lookup = |view: &StateView| Ok(self.cache.manifest(view, repo, reference)?);
+        let lookup = |view: &StateView| self.cache.manifest(view, repo, reference);
         let missing = |view: &StateView| view.read(|view| missing_manifest(view, repo, reference));
         let (StoredManifest { digest, media_type, bytes }, stale) = match reference {
             Reference::Tag(_) => self.reader.find_tag(repo, lookup, missing).await?,

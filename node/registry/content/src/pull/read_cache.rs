@@ -9,9 +9,11 @@ use lru::LruCache;
 use metrics::Counter;
 use parking_lot::Mutex;
 use portolan_consensus::StateView;
+use portolan_meta::gate;
 use portolan_meta::query::{self, VisibleBlob};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
+use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::telemetry;
 use portolan_replication::BlobRecord;
 use portolan_store::Stamp;
@@ -111,13 +113,13 @@ impl ReadCache {
         }
     }
 
-    /// The manifest with a tag or a digest.
+    /// The manifest with a tag or a digest, unless it is quarantined.
     pub(super) fn manifest(
         &self,
         view: &StateView,
         repo: &RepoName,
         reference: &Reference,
-    ) -> Result<Option<StoredManifest>, ViewError> {
+    ) -> Result<Option<StoredManifest>, RegistryError> {
         let key = ReadKey::Manifest(repo.clone(), reference.clone());
         let cached = self.get(&key, &self.manifests, |read| match read {
             CachedRead::Manifest(manifest, stamp) if view.holds(stamp) => Some(manifest.clone()),
@@ -126,8 +128,15 @@ impl ReadCache {
         if cached.is_some() {
             return Ok(cached);
         }
-        let (found, stamp) = view.read_stamped(|view| query::resolve(view, repo, reference));
-        let Some(query::Manifest { digest, row, bytes, .. }) = found? else { return Ok(None) };
+        let (found, stamp) = view.read_stamped(|view| {
+            let Some(manifest) = query::resolve(view, repo, reference)? else { return Ok(None) };
+            // Part of the stamp, so that a quarantine ends the entry, and a hit reads nothing.
+            Ok::<_, ViewError>(Some((gate::quarantine(view, repo, &manifest.digest)?, manifest)))
+        });
+        let Some((quarantine, query::Manifest { digest, row, bytes, .. })) = found? else { return Ok(None) };
+        if let Some(quarantine) = quarantine {
+            return Err(GateError::from(quarantine.refusal(repo, digest)).into());
+        }
         let manifest = StoredManifest { digest, media_type: row.media_type, bytes };
         self.put(key, CachedRead::Manifest(manifest.clone(), stamp));
         Ok(Some(manifest))

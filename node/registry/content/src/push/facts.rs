@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use portolan_meta::command::{ManifestBytes, PutManifest};
+use portolan_meta::gate::TagEvidence;
 use portolan_meta::limits::MANIFEST_FACT_BYTES;
 use portolan_oci::manifest::ParsedManifest;
 use portolan_oci::{Digest, RepoName, Tag};
@@ -40,6 +41,7 @@ pub(crate) fn put_command(
         groups: 0,
         is_durable: false,
         condition: None,
+        evidence: TagEvidence::default(),
     }
 }
 

@@ -13,6 +13,7 @@ mod fetched;
 mod pieces;
 
 use crate::admission::{WriteAdmission, WriteKind, WriteOrigin};
+use crate::gating::{GATE_ATTEMPTS, GateOverride, GateVerdict, TagWrite};
 use bytes::Bytes;
 use durability::DurabilityCheck;
 use entries::{ChildGroups, all_children};
@@ -21,6 +22,7 @@ pub(crate) use facts::annotation_bytes;
 pub use fetched::put_fetched;
 use portolan_meta::command::{Command, DeletionCommand, ManifestBytes, ManifestMatch, PutCondition, PutManifest};
 use portolan_meta::deletion;
+use portolan_meta::gate::TagEvidence;
 use portolan_meta::limits::{ACK_CLOSURE, MANIFEST_BYTES, MANIFEST_CHILDREN, MANIFEST_INLINE_BYTES};
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::query;
@@ -28,7 +30,7 @@ use portolan_meta::view::ViewError;
 use portolan_oci::manifest;
 use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::config::{RegistryConfig, ms};
-use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateReader, StateWriter, refused};
 use portolan_sabotage::Sabotage;
@@ -61,12 +63,14 @@ pub struct PushCondition {
     pub unless: Option<ManifestMatch>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushResult {
     /// Digest of the manifest.
     pub digest: Digest,
     /// Digest of the subject of the manifest.
     pub subject: Option<Digest>,
+    /// The gates that were rehearsed or overridden.
+    pub warnings: Vec<String>,
 }
 
 /// The data that all attempts of a push share.
@@ -111,12 +115,28 @@ impl Pushes {
     ///
     /// # Errors
     /// `ManifestInvalid`, `ManifestTooLarge`, `DigestMismatch`, `ChildrenUnknown`, `TooMany`, `UpgradeFirst`,
-    /// `ConditionFailed`, `AckPending` (repeat the push), `NoQuorum`.
+    /// `ConditionFailed`, `AckPending` (repeat the push), `NoQuorum`, `Gate`.
     pub async fn put_manifest(
         &self,
         origin: WriteOrigin,
         repo: &RepoName,
         push: ManifestPush,
+    ) -> Result<PushResult, RegistryError> {
+        self.put_overriding(origin, repo, push, None).await
+    }
+
+    /// Evaluates the gates for a write that is not to happen.
+    pub async fn check_gates(&self, write: &TagWrite<'_>) -> Result<GateVerdict, RegistryError> {
+        self.admission.gates.check(write).await
+    }
+
+    /// [`Self::put_manifest`] for a client that may override gates.
+    pub async fn put_overriding(
+        &self,
+        origin: WriteOrigin,
+        repo: &RepoName,
+        push: ManifestPush,
+        overriding: Option<&GateOverride>,
     ) -> Result<PushResult, RegistryError> {
         self.admission.admit(origin, WriteKind::Manifest, repo).await?;
         let limit = self.manifest_bytes.min(MANIFEST_BYTES);
@@ -129,7 +149,7 @@ impl Pushes {
             Reference::Digest(digest) if Digest::of(digest.algorithm(), &push.bytes) == digest => (digest, None),
             Reference::Digest(expected) => return Err(RegistryError::DigestMismatch { expected }),
         };
-        let result = PushResult { digest, subject: parsed.subject.as_ref().map(|subject| subject.digest) };
+        let subject = parsed.subject.as_ref().map(|subject| subject.digest);
         let context = PushContext {
             repo,
             digest,
@@ -140,17 +160,49 @@ impl Pushes {
         let PushCondition { only_if, unless } = push.condition;
         let condition =
             (only_if.is_some() || unless.is_some()).then(|| PutCondition { tag: tag.clone(), only_if, unless });
-        let tags = tag.into_iter().chain(push.tags).collect();
-        let mut command = facts::put_command(repo, digest, &push.bytes, parsed, tags, push.by);
+        let tags: Vec<Tag> = tag.into_iter().chain(push.tags).collect();
+        // Only tags such as `sha256-….sig` make the gates look at the content.
+        let manifest = tags.iter().any(|tag| deletion::attached_tag(tag).is_some()).then(|| parsed.clone());
+        let verb = if origin == WriteOrigin::Rollback { "roll back" } else { "push" };
+        let write = TagWrite { repo, digest, tags: &tags, manifest: manifest.as_ref(), source: None, overriding, verb };
+        let mut command = facts::put_command(repo, digest, &push.bytes, parsed, tags.clone(), push.by);
         command.condition = self.compare_early(&context, condition).await?;
-        let put = self.put_with_platforms(&context, command);
-        if portolan_sabotage::is(Sabotage::AckBeforeQuorum) {
+        let put = self.put_gated(&context, command, &write, origin);
+        let warnings = if portolan_sabotage::is(Sabotage::AckBeforeQuorum) {
             // Sabotaged: a push that takes longer than 300 ms is acknowledged without an outcome.
-            tokio::time::timeout(ms(300), put).await.unwrap_or(Ok(()))?;
+            tokio::time::timeout(ms(300), put).await.unwrap_or(Ok(Vec::new()))?
         } else {
-            put.await?;
+            put.await?
+        };
+        Ok(PushResult { digest, subject, warnings })
+    }
+
+    /// Proposes the manifest with the evidence for its gates. Returns their warnings.
+    async fn put_gated(
+        &self,
+        push: &PushContext<'_>,
+        mut put: PutManifest,
+        write: &TagWrite<'_>,
+        origin: WriteOrigin,
+    ) -> Result<Vec<String>, RegistryError> {
+        for _ in 0..GATE_ATTEMPTS {
+            let verdict = if put.tags.is_empty() { GateVerdict::default() } else { self.check_gates(write).await? };
+            if let Some(error) = verdict.error() {
+                // docker cannot push by digest, so this is how an image arrives before its signature.
+                if origin == WriteOrigin::Client && !verdict.refused.is_empty() {
+                    let mut untagged = PutManifest { tags: Vec::new(), evidence: TagEvidence::default(), ..put };
+                    Box::pin(self.put_with_platforms(push, &mut untagged)).await?;
+                }
+                verdict.count();
+                return Err(error.into());
+            }
+            put.evidence.clone_from(&verdict.evidence);
+            match self.put_with_platforms(push, &mut put).await {
+                Err(RegistryError::Gate(GateError::Outdated)) => {}
+                result => return result.inspect(|()| verdict.count()).map(|()| verdict.warnings()),
+            }
         }
-        Ok(result)
+        Err(GateError::Outdated.into())
     }
 
     /// Checks the condition of a push before anything is proposed, in two cases: if the apply does not check conditions
@@ -177,15 +229,15 @@ impl Pushes {
 
     /// Proposes the manifest. If it lists manifests that a retention rule has deleted, restores them first: the client
     /// could not know that.
-    async fn put_with_platforms(&self, push: &PushContext<'_>, mut put: PutManifest) -> Result<(), RegistryError> {
-        let unknown = match self.put_when_durable(push, &mut put).await {
+    async fn put_with_platforms(&self, push: &PushContext<'_>, put: &mut PutManifest) -> Result<(), RegistryError> {
+        let unknown = match self.put_when_durable(push, put).await {
             Err(RegistryError::ChildrenUnknown(unknown)) => unknown,
             result => return result,
         };
         if !self.restore_expired(push, &unknown, &put.by).await? {
             return Err(RegistryError::ChildrenUnknown(unknown));
         }
-        self.put_when_durable(push, &mut put).await
+        self.put_when_durable(push, put).await
     }
 
     /// Restores manifests from the trash if a retention rule has deleted each of them. Returns whether all are back.

@@ -108,6 +108,8 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::Credential(_)
         | E::Upstream(_)
         | E::Event(_)
+        | E::Gate(_)
+        | E::NotPromoted(_)
         | E::LevelTooLow(_)
         | E::Audit(_)
         | E::Upgrade(_)

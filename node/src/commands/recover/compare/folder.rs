@@ -272,6 +272,7 @@ mod tests {
             groups: 0,
             is_durable: true,
             condition: None,
+            evidence: Default::default(),
         }))
     }
 

@@ -155,8 +155,16 @@ impl LiveRegistry {
         match response.status().as_u16() {
             200 => Ok(true),
             404 => Ok(false),
+            403 if self.is_quarantined(path).await? => Ok(true),
             _ => Err(refused(&format!("look up {path}"), &response).into()),
         }
+    }
+
+    /// The response to `HEAD` has no body that would tell a quarantine from a missing role.
+    async fn is_quarantined(&self, path: &str) -> Result<bool, CommandError> {
+        let response = self.request(Request::get(self.connection.url(path)?.as_str()), Bytes::new()).await?;
+        let error: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        Ok(error["errors"][0]["detail"]["quarantined"].is_string())
     }
 
     /// Sends a request that must succeed.

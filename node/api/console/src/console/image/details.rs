@@ -3,7 +3,7 @@
 use super::lists::ShownLists;
 use super::text::{code, link, pair};
 use crate::console::address;
-use crate::console::parts::{Tone, command, copyable, cut, digest, facts, mark, section, size};
+use crate::console::parts::{command, copyable, cut, digest, facts, section, size};
 use crate::console::repo_parts::pull_command;
 use crate::console::times::time;
 use maud::{Markup, html};
@@ -71,9 +71,7 @@ pub(super) fn contents(details: &ImageDetails, lists: &ShownLists) -> Markup {
     let variable = |text: &String| pair(text.split_once('=').unwrap_or((text.as_str(), "")));
     let referrer = |referrer: &ReferrerReport| {
         let kind = cut(referrer.artifact_type.as_deref().unwrap_or("unknown type"));
-        let is_signature = referrer.signature.then(|| mark(Tone::Idle, "signature, not verified"));
-        let kind = html! { (kind) " " @if let Some(mark) = is_signature { (mark) } };
-        vec![kind, link(repo, &referrer.digest), html! { (size(referrer.bytes)) }]
+        vec![html! { (kind) }, link(repo, &referrer.digest), html! { (size(referrer.bytes)) }]
     };
     html! {
         (lists.show(("platforms", "Platforms"), &["Platform", "Image", "Size"], details.platforms.iter(), platform))

@@ -86,6 +86,7 @@ pub(super) fn describe(
         exists: stored.is_some(),
         in_trash: stored == Some(ManifestState::Trashed),
         error: None,
+        warnings: Vec::new(),
     }))
 }
 

@@ -40,6 +40,9 @@ pub struct PastTagReport {
     pub in_trash: bool,
     /// Why a rollback does not change the tag; `null` if it does, and in lists.
     pub error: Option<String>,
+    /// The gates that a rollback has only rehearsed, or has overridden.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl PastTagsReport {

@@ -4,6 +4,7 @@ use super::page::{PAGE, describe};
 use super::report::PastTagReport;
 use portolan_meta::command::ManifestMatch;
 use portolan_meta::deletion::attached_tag;
+use portolan_meta::gate::quarantine_within;
 use portolan_meta::id::RepoId;
 use portolan_meta::lifecycle;
 use portolan_meta::query;
@@ -11,9 +12,11 @@ use portolan_meta::recovery::{PastTag, PastTarget, past_tag, past_tags};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName, Tag};
+use portolan_registry_base::error::GateError;
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::state::StateReader;
 use portolan_registry_content::admission::WriteOrigin;
+use portolan_registry_content::gating::{GateOverride, TagWrite};
 use portolan_registry_content::push::{ManifestPush, PushCondition, Pushes};
 use portolan_registry_deletion::gc::GarbageCollection;
 
@@ -102,6 +105,8 @@ pub(super) struct TagRestorer<'a> {
     pub(super) repo: &'a RepoName,
     /// Identity of the client.
     pub(super) by: &'a str,
+    pub(super) overriding: Option<&'a GateOverride>,
+    pub(super) is_dry_run: bool,
 }
 
 impl TagRestorer<'_> {
@@ -112,15 +117,32 @@ impl TagRestorer<'_> {
         (tag, mut report): (Tag, PastTagReport),
     ) -> Result<PastTagReport, RegistryError> {
         let Some(digest) = report.digest.filter(|_| report.error.is_none()) else { return Ok(report) };
-        match self.point(tag, digest, &report).await {
-            Ok(()) => {}
+        let result = if self.is_dry_run {
+            self.check(tag, digest, &report).await
+        } else {
+            self.point(tag, digest, &report).await
+        };
+        match result {
+            Ok(warnings) => report.warnings = warnings,
             Err(error) if concerns_one_tag(&error) => report.error = Some(error.to_string()),
             Err(error) => return Err(error),
         }
         Ok(report)
     }
 
-    async fn point(&self, tag: Tag, to: Digest, report: &PastTagReport) -> Result<(), RegistryError> {
+    /// The signatures of an image in the trash may be there too, so its gates are only checked after the restore.
+    async fn check(&self, tag: Tag, digest: Digest, report: &PastTagReport) -> Result<Vec<String>, RegistryError> {
+        let Self { repo, overriding, .. } = *self;
+        if let Some(refusal) = self.reader.local().read(|view| quarantine_within(view, repo, &digest))? {
+            return Err(GateError::from(refusal).into());
+        }
+        let tags = &Vec::from_iter((!report.in_trash).then_some(tag));
+        let write = TagWrite { repo, digest, tags, manifest: None, source: None, overriding, verb: "roll back" };
+        let verdict = self.pushes.check_gates(&write).await?;
+        verdict.error().map_or_else(|| Ok(verdict.warnings()), |error| Err(error.into()))
+    }
+
+    async fn point(&self, tag: Tag, to: Digest, report: &PastTagReport) -> Result<Vec<String>, RegistryError> {
         if report.in_trash {
             self.gc.restore_untagged(self.repo, &to, self.by).await?;
         }
@@ -139,8 +161,9 @@ impl TagRestorer<'_> {
             by: self.by.to_owned(),
             condition,
         };
-        Box::pin(self.pushes.put_manifest(WriteOrigin::Rollback, self.repo, push)).await?;
-        Ok(())
+        Ok(Box::pin(self.pushes.put_overriding(WriteOrigin::Rollback, self.repo, push, self.overriding))
+            .await?
+            .warnings)
     }
 }
 
@@ -149,6 +172,7 @@ const fn concerns_one_tag(error: &RegistryError) -> bool {
     matches!(
         error,
         RegistryError::Deletion(_)
+            | RegistryError::Gate(_)
             | RegistryError::ManifestUnknown { .. }
             | RegistryError::ManifestInvalid(_)
             | RegistryError::ManifestTooLarge { .. }

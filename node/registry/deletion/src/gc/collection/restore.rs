@@ -108,7 +108,7 @@ impl TrashRestorer<'_> {
             while let Some((image, result)) = results.next().await {
                 match result {
                     Ok(restored) => report.restored.push(restored),
-                    Err(RegistryError::Deletion(error)) => {
+                    Err(error @ (RegistryError::Deletion(_) | RegistryError::Gate(_))) => {
                         report.failed.push(FailedRestore { image, reason: error.to_string() });
                     }
                     Err(error) => return Err(error),

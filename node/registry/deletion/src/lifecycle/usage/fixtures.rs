@@ -107,6 +107,7 @@ impl TestRegistry {
             groups: 0,
             is_durable: false,
             condition: None,
+            evidence: Default::default(),
         })));
     }
 

@@ -1,0 +1,221 @@
+//! `/api/v1/signers`, `/api/v1/gates` and `/api/v1/signatures`: who has to sign an image before it gets a tag.
+
+use super::catalog::readable;
+use super::shared::{
+    AFTER, BAD_ACCESS, DRY_RUN, IF_MATCH, IMAGE, NO_SUCH_IMAGE, PREFIX, PREFIX_BELOW, SETTINGS_CHANGED,
+};
+use crate::endpoint::ParameterKind::{Flag, TextUpTo};
+use crate::endpoint::{
+    AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal,
+    EndpointSubject, RevisedReply, SubjectScope,
+};
+use crate::errors::ApiError;
+use crate::headers;
+use crate::query::Query;
+use http::Method;
+use portolan_auth::Who;
+use portolan_oci::RepoName;
+use portolan_registry::gates::{
+    GateCheckReport, GateEdit, GateOverride, GateReport, GateSettings, GatesReport, SignaturesReport, SignerName,
+    SignerReport, SignerSettings, SignersReport,
+};
+use portolan_registry::{ImageRef, Readable, RepoPrefix};
+
+pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[
+    &VERIFY_SIGNATURES,
+    &LIST_SIGNERS,
+    &SET_SIGNER,
+    &REMOVE_SIGNER,
+    &LIST_GATES,
+    &SET_GATE,
+    &REMOVE_GATE,
+    &CHECK_GATES,
+];
+
+/// A trusted root of 64 KiB as a text in JSON.
+const SIGNER_BODY_BYTES: usize = 160 << 10;
+const MAX_OVERRIDE_BYTES: usize = 256;
+
+const SIGNER: ApiParameter =
+    ApiParameter::new("name", TextUpTo(63), "Name of the signer.").required().example("release");
+const TRY_GATE: ApiParameter =
+    ApiParameter::new("dry_run", Flag, "true: change nothing, and return a page of the tags that would not pass.");
+pub(super) const NO_GATE: ApiRefusal = ApiRefusal(
+    404,
+    "NoGate",
+    "The signer, the gate or the quarantine does not exist (GATE_UNFIT), or the image (MANIFEST_UNKNOWN).",
+);
+pub(super) const GATE_CONFLICT: ApiRefusal = ApiRefusal(
+    409,
+    "GateConflict",
+    "A limit or a migration does not allow it (GATE_UNFIT), or an upgrade is not finished (NODE_UNFIT).",
+);
+
+pub const VERIFY_SIGNATURES: AdminEndpoint<AgedReply<SignaturesReport>, (), ImageRef> =
+    AdminRoute::new(&Method::GET, "signatures", "verifySignatures", AdminRight::READERS)
+        .summary("Verify the signatures and attestations of an image with the signers of its repository.")
+        .takes(&[IMAGE])
+        .returns(&[(200, "The verdicts, also if no signature is valid.")])
+        .refuses(&[BAD_ACCESS, NO_SUCH_IMAGE])
+        .handled_by(|call, image, ()| {
+            Box::pin(async move {
+                let (report, stale) = call.registry.gates.signatures.verify(&image).await?;
+                Ok(AgedReply::new(&report, stale))
+            })
+        });
+
+pub const LIST_SIGNERS: AdminEndpoint<AgedReply<SignersReport>> =
+    AdminRoute::new(&Method::GET, "signers", "listSigners", AdminRight::EVERYBODY)
+        .summary("List the signers of the repositories that the client may read.")
+        .takes(&[PREFIX_BELOW])
+        .returns(&[(200, "The signers at, above and below the prefix.")])
+        .refuses(&[BAD_ACCESS])
+        .handled_by(|call, (), ()| {
+            Box::pin(async move {
+                let (report, stale) = call.registry.gates.admin.signers(&listed(&call)?).await?;
+                Ok(AgedReply::new(&report, stale))
+            })
+        });
+
+pub const SET_SIGNER: AdminEndpoint<RevisedReply<SignerReport>, SignerSettings, SignerName> =
+    AdminRoute::new(&Method::PUT, "signers", "setSigner", AdminRight::MAINTAINERS)
+        .summary("Create or replace a signer.")
+        .takes(&[PREFIX, SIGNER, IF_MATCH])
+        .accepts("SignerWanted")
+        .up_to(SIGNER_BODY_BYTES)
+        .returns(&[(200, "The signer.")])
+        .refuses(&[BAD_ACCESS, GATE_CONFLICT, SETTINGS_CHANGED])
+        .handled_by(|call, name, wanted| {
+            Box::pin(async move {
+                let report = call.registry.gates.admin.set_signer(&name, &wanted, edit(&call)?).await?;
+                call.detail.set(&[("prefix", &report.prefix), ("name", &report.name), ("trust", &report.trust())]);
+                Ok(RevisedReply(report.revision, report))
+            })
+        });
+
+pub const REMOVE_SIGNER: AdminEndpoint<SignerReport, (), SignerName> =
+    AdminRoute::new(&Method::DELETE, "signers", "removeSigner", AdminRight::MAINTAINERS)
+        .summary("Remove a signer, also if gates use it. Its signatures then satisfy none of them.")
+        .takes(&[PREFIX, SIGNER, DRY_RUN, IF_MATCH])
+        .returns(&[(200, "The removed signer.")])
+        .refuses(&[BAD_ACCESS, NO_GATE, GATE_CONFLICT, SETTINGS_CHANGED])
+        .handled_by(|call, name, ()| {
+            Box::pin(async move { Ok(call.registry.gates.admin.remove_signer(&name, edit(&call)?).await?) })
+        });
+
+pub const LIST_GATES: AdminEndpoint<AgedReply<GatesReport>> =
+    AdminRoute::new(&Method::GET, "gates", "listGates", AdminRight::EVERYBODY)
+        .summary("List the gates of the repositories that the client may read.")
+        .takes(&[PREFIX_BELOW])
+        .returns(&[(200, "The gates at, above and below the prefix.")])
+        .refuses(&[BAD_ACCESS])
+        .handled_by(|call, (), ()| {
+            Box::pin(async move {
+                let (report, stale) = call.registry.gates.admin.gates(&listed(&call)?).await?;
+                Ok(AgedReply::new(&report, stale))
+            })
+        });
+
+pub const SET_GATE: AdminEndpoint<RevisedReply<GateReport>, GateSettings, RepoPrefix> =
+    AdminRoute::new(&Method::PUT, "gates", "setGate", AdminRight::MAINTAINERS)
+        .summary("Create or replace the gate of a prefix. It applies to later writes of tags, and to no pull.")
+        .takes(&[PREFIX, TRY_GATE, AFTER, IF_MATCH])
+        .accepts("GateWanted")
+        .returns(&[(200, "The gate.")])
+        .refuses(&[BAD_ACCESS, GATE_CONFLICT, SETTINGS_CHANGED])
+        .handled_by(|call, prefix, wanted| Box::pin(set_gate(call, prefix, wanted)));
+
+pub const REMOVE_GATE: AdminEndpoint<GateReport, (), RepoPrefix> =
+    AdminRoute::new(&Method::DELETE, "gates", "removeGate", AdminRight::MAINTAINERS)
+        .summary("Remove the gate of a prefix.")
+        .takes(&[PREFIX, DRY_RUN, IF_MATCH])
+        .returns(&[(200, "The removed gate.")])
+        .refuses(&[BAD_ACCESS, NO_GATE, GATE_CONFLICT, SETTINGS_CHANGED])
+        .handled_by(|call, prefix, ()| {
+            Box::pin(async move { Ok(call.registry.gates.admin.remove_gate(&prefix, edit(&call)?).await?) })
+        });
+
+pub const CHECK_GATES: AdminEndpoint<GateCheckReport, (), RepoPrefix> =
+    AdminRoute::new(&Method::GET, "gates/check", "checkGatedTags", AdminRight::READERS_OR_OBSERVERS)
+        .summary("Find the tags below a prefix that would not pass their gates now, also rehearsed ones.")
+        .takes(&[PREFIX, AFTER])
+        .returns(&[(200, "The result for the next 256 tags.")])
+        .refuses(&[BAD_ACCESS, NO_GATE])
+        .expensive()
+        .handled_by(|call, prefix, ()| {
+            Box::pin(async move { Ok(call.registry.gates.admin.check(&prefix, call.after()).await?) })
+        });
+
+impl EndpointSubject for SignerName {
+    fn of_query(query: &Query) -> Result<Self, ApiError> {
+        let name = query.get("name").ok_or_else(|| ApiError::missing("name", "give the name of a signer"))?;
+        Ok(Self { prefix: RepoPrefix::of_query(query)?, name: name.to_owned() })
+    }
+
+    fn scope(&self) -> SubjectScope {
+        self.prefix.scope()
+    }
+}
+
+async fn set_gate(
+    call: AdminCall,
+    prefix: RepoPrefix,
+    wanted: GateSettings,
+) -> Result<RevisedReply<GateReport>, ApiError> {
+    let (admin, edit) = (&call.registry.gates.admin, edit(&call)?);
+    if edit.is_dry_run {
+        let _slot = call.transfers.reports.take().await?;
+        return Ok(RevisedReply(0, admin.try_gate(&prefix, &wanted, call.after()).await?));
+    }
+    let report = admin.set_gate(&prefix, &wanted, edit).await?;
+    call.detail.set(&[
+        ("prefix", &report.prefix),
+        ("rehearse", &report.rehearse.to_string()),
+        ("tags", report.tags.as_deref().unwrap_or("*")),
+        ("requires", &report.requires()),
+    ]);
+    Ok(RevisedReply(report.revision, report))
+}
+
+pub(super) fn edit(call: &AdminCall) -> Result<GateEdit, ApiError> {
+    let expected = headers::revision_condition(&call.parts.headers);
+    Ok(GateEdit { by: call.by(), expected, is_dry_run: call.flag("dry_run")? })
+}
+
+/// Selects the prefixes whose settings apply to something that the client has asked for, and may read.
+pub(super) fn listed(call: &AdminCall) -> Result<impl Fn(&RepoPrefix) -> bool + Sync + use<>, ApiError> {
+    let wanted = RepoPrefix::parse(call.query.get("prefix").unwrap_or_default())?;
+    let observes =
+        call.registry.access.may_need(&call.identity, &AdminRight::OBSERVERS.need(&SubjectScope::Cluster))?;
+    let readable = if observes { Readable::All } else { readable(call)? };
+    let overlap = |one: &RepoPrefix, other: &RepoPrefix| one.contains(other) || other.contains(one);
+    Ok(move |prefix: &RepoPrefix| {
+        overlap(prefix, &wanted)
+            && match &readable {
+                Readable::All => true,
+                Readable::Below(own) => own.iter().any(|own| overlap(prefix, own)),
+            }
+    })
+}
+
+/// Returns the gates that the client may override in some repositories, if it has given a reason.
+pub(super) fn overriding<'r>(
+    call: &AdminCall,
+    reason: Option<&str>,
+    repos: impl Iterator<Item = &'r RepoName>,
+) -> Result<Option<GateOverride>, ApiError> {
+    let Some(reason) = reason else { return Ok(None) };
+    if reason.trim().is_empty() || reason.len() > MAX_OVERRIDE_BYTES {
+        let reason = format!("needs a reason of up to {MAX_OVERRIDE_BYTES} bytes for the audit log");
+        return Err(ApiError::Query { key: "override", reason });
+    }
+    let mut prefixes = Vec::new();
+    for prefix in repos.flat_map(RepoPrefix::covering) {
+        if matches!(call.identity.who, Who::AdminToken)
+            || call.registry.access.may_need(&call.identity, &AdminRight::MAINTAINERS.need(&prefix.scope()))?
+        {
+            prefixes.push(prefix);
+        }
+    }
+    Ok(Some(GateOverride { by: call.by(), prefixes }))
+}

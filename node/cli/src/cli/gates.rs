@@ -1,0 +1,158 @@
+//! Arguments of the commands about signers, gates, promotion and quarantine.
+
+use super::arguments::{QueryArgs, repo_prefix};
+use super::events::BelowPrefixArgs;
+use clap::{Args, Subcommand};
+use portolan_oci::Digest;
+use portolan_registry::RepoPrefix;
+use portolan_registry::gates::RequirementSettings;
+use std::path::PathBuf;
+
+/// The subcommands of `portolan signer`.
+#[derive(Debug, Subcommand)]
+pub enum SignerCommand {
+    /// Trust a cosign key or a keyless identity below a prefix
+    Set(SignerSetArgs),
+    /// List the signers
+    Ls(BelowPrefixArgs),
+    /// Remove a signer; its signatures then satisfy no gate
+    Rm(SignerArgs),
+}
+
+/// A signer.
+#[derive(Debug, Args)]
+pub struct SignerArgs {
+    /// Prefix of repository names; '' for all
+    #[arg(value_parser = repo_prefix)]
+    pub(crate) prefix: RepoPrefix,
+    /// Name of the signer, such as release
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan signer set`.
+#[derive(Debug, Args)]
+pub struct SignerSetArgs {
+    #[command(flatten)]
+    pub(crate) signer: SignerArgs,
+    /// Public key in PEM, such as cosign.pub
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["issuer", "identity"])]
+    #[arg(conflicts_with_all = ["issuer", "identity", "trusted_root"])]
+    pub(crate) key: Option<PathBuf>,
+    /// OpenID Connect issuer of keyless signatures
+    #[arg(long, value_name = "URL", requires = "identity")]
+    pub(crate) issuer: Option<String>,
+    /// Name in the certificates of keyless signatures; * stands for any text
+    #[arg(long, value_name = "GLOB", requires = "issuer")]
+    pub(crate) identity: Option<String>,
+    /// trusted_root.json of a Sigstore instance [default: the public one]
+    #[arg(long, value_name = "FILE", requires = "issuer")]
+    pub(crate) trusted_root: Option<PathBuf>,
+}
+
+/// The subcommands of `portolan gate`.
+#[derive(Debug, Subcommand)]
+pub enum GateAction {
+    /// Require signatures or attestations before an image gets a tag
+    Set(GateSetArgs),
+    /// List the gates
+    Ls(BelowPrefixArgs),
+    /// List the existing tags that would not pass now; exit with 1 if there are any
+    Check(GateArgs),
+    /// Remove a gate
+    Rm(GateArgs),
+}
+
+/// The prefix of a gate.
+#[derive(Debug, Args)]
+pub struct GateArgs {
+    /// Prefix of repository names; '' for all
+    #[arg(value_parser = repo_prefix)]
+    pub(crate) prefix: RepoPrefix,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan gate set`.
+#[derive(Debug, Args)]
+pub struct GateSetArgs {
+    #[command(flatten)]
+    pub(crate) gate: GateArgs,
+    /// Only these tags, such as 'v*,!v*-rc*' [default: all]
+    #[arg(long, value_name = "GLOBS")]
+    pub(crate) tags: Option<String>,
+    /// Require a signature by one of these signers; repeat it to require several
+    #[arg(long, value_name = "A,B", value_parser = signed_by, required_unless_present = "attested")]
+    pub(crate) signed_by: Vec<RequirementSettings>,
+    /// Require an attestation with the predicate type TYPE, a URI, by one of these signers; repeatable
+    #[arg(long, value_name = "TYPE=A,B", value_parser = attested)]
+    pub(crate) attested: Vec<RequirementSettings>,
+    /// Only warn, in the response and in the audit log
+    #[arg(long)]
+    pub(crate) rehearse: bool,
+    /// Only list the existing tags that would not pass; exit with 1 if there are any
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// Arguments of `portolan image promote`.
+#[derive(Debug, Args)]
+pub struct PromoteArgs {
+    /// Pairs of an image (REPOSITORY:TAG or REPOSITORY@DIGEST) and its new REPOSITORY:TAG
+    #[arg(value_names = ["SRC", "DST"], required = true, num_args = 2..)]
+    pub(crate) pairs: Vec<String>,
+    /// Fail unless DST points to DIGEST; repeatable
+    #[arg(long, value_name = "DST=DIGEST", value_parser = condition)]
+    pub(crate) if_match: Vec<(String, Digest)>,
+    /// Pass gates that refuse, with a reason for the audit log; needs the role maintainer
+    #[arg(long = "override", value_name = "REASON")]
+    pub(crate) override_reason: Option<String>,
+    /// Only check whether all tags could move
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan image quarantine`.
+#[derive(Debug, Args)]
+pub struct QuarantineArgs {
+    /// REPOSITORY:TAG or REPOSITORY@DIGEST
+    #[arg(value_name = "REF")]
+    pub(crate) image: String,
+    /// Reason that clients see when their pull fails
+    #[arg(long, value_name = "TEXT", required_unless_present = "lift", conflicts_with = "lift")]
+    pub(crate) reason: Option<String>,
+    /// End the quarantine
+    #[arg(long)]
+    pub(crate) lift: bool,
+    /// Cover the digest in all repositories below this prefix; '' for all [default: the repository of REF]
+    #[arg(long, value_parser = repo_prefix)]
+    pub(crate) prefix: Option<RepoPrefix>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+fn signed_by(text: &str) -> Result<RequirementSettings, String> {
+    let signers: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
+    if signers.iter().any(String::is_empty) {
+        return Err("expected names of signers, separated by commas".to_owned());
+    }
+    Ok(RequirementSettings { predicate_type: None, signers })
+}
+
+fn attested(text: &str) -> Result<RequirementSettings, String> {
+    // A URI may contain an equals sign, and a name cannot.
+    let (kind, names) =
+        text.rsplit_once('=').ok_or("expected TYPE=SIGNER, such as https://slsa.dev/provenance/v1=ci")?;
+    Ok(RequirementSettings { predicate_type: Some(kind.to_owned()), ..signed_by(names)? })
+}
+
+fn condition(text: &str) -> Result<(String, Digest), String> {
+    let (destination, digest) = text.split_once('=').ok_or("expected DST=DIGEST, such as prod/app:stable=sha256:…")?;
+    Ok((destination.to_owned(), digest.parse().map_err(|error: portolan_oci::ParseError| error.to_string())?))
+}

@@ -1,0 +1,70 @@
+//! `portolan image promote`: moves the tags of a release, all or none.
+
+use super::admin_api::{ChangeRequest, finish, request_change};
+use super::formatting::{counted, short_digest};
+use super::gates::VERIFY_TIMEOUT;
+use super::image_query::interpret;
+use super::terminal::{render_table, table};
+use crate::cli::PromoteArgs;
+use crate::client::NodeClient;
+use portolan_api::endpoints::promotion::PROMOTE_IMAGES;
+use portolan_oci::Digest;
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::gates::{PromotionReport, PromotionRequest, WantedPromotion};
+
+pub async fn run(args: &PromoteArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let wanted =
+        PromotionRequest { images: images(args, &client.host().0)?, override_reason: args.override_reason.clone() };
+    let target = PROMOTE_IMAGES.route.target(if args.dry_run { &[("dry_run", "true")] } else { &[] });
+    let (report, json) =
+        request_change(&client, ChangeRequest::create(&target, &wanted)?.with_timeout(VERIFY_TIMEOUT)).await?;
+    finish(&args.query, &json, &render(&report, args.dry_run), true)
+}
+
+fn images(args: &PromoteArgs, server: &str) -> Result<Vec<WantedPromotion>, CommandError> {
+    let invalid = |reference: &str, reason: &dyn std::fmt::Display| {
+        CommandError::Usage(UsageError::ImageRef { reference: reference.to_owned(), reason: reason.to_string() })
+    };
+    let name = |text: &str| {
+        interpret(text, Some(server)).map(|(image, _)| image.to_string()).map_err(|error| invalid(text, &error))
+    };
+    let mut images = Vec::new();
+    for pair in args.pairs.chunks(2) {
+        let [source, destination] = pair else {
+            return Err(invalid(&pair[0], &"it has no destination; give pairs of SRC and DST"));
+        };
+        if destination.contains('@') || !destination.rsplit('/').next().is_some_and(|last| last.contains(':')) {
+            return Err(invalid(destination, &"a destination needs a tag; give REPOSITORY:TAG"));
+        }
+        images.push(WantedPromotion { source: name(source)?, destination: name(destination)?, if_match: None });
+    }
+    for (destination, digest) in &args.if_match {
+        let wanted = name(destination)?;
+        let image = images.iter_mut().find(|image| image.destination == wanted && image.if_match.is_none());
+        image.ok_or_else(|| invalid(destination, &"--if-match must name a destination, and only once"))?.if_match =
+            Some(*digest);
+    }
+    Ok(images)
+}
+
+fn render(report: &PromotionReport, is_dry_run: bool) -> Vec<String> {
+    let short = |digest: Digest| short_digest(&digest.to_string()).to_owned();
+    let mut rows = table(&["SOURCE", "DESTINATION", "FROM", "TO"]);
+    for image in &report.images {
+        let previous = image.previous.map_or_else(|| "-".to_owned(), short);
+        rows.add_row([&image.source, &image.destination, &previous, &short(image.digest)]);
+    }
+    let moved = report.images.iter().filter(|image| image.previous != Some(image.digest)).count() as u64;
+    let [tags, manifests, blobs] = [(moved, "tag"), (report.manifests, "manifest"), (report.blobs, "blob")]
+        .map(|(count, noun)| counted(count, noun));
+    let summary = if is_dry_run {
+        format!("\nwould move {tags}, copy {manifests} and share {blobs}; nothing was changed")
+    } else {
+        format!("\nmoved {tags}, copied {manifests} and shared {blobs}")
+    };
+    [render_table(&rows), summary]
+        .into_iter()
+        .chain(report.warnings.iter().map(|text| format!("warning: {text}")))
+        .collect()
+}

@@ -1,0 +1,114 @@
+//! `portolan image quarantine` and `portolan image quarantined`.
+
+use super::admin_api::{ChangeRequest, change_error, reported_change};
+use super::formatting::{minute, prefix_label, short_digest};
+use super::gates::VERIFY_TIMEOUT;
+use super::image_query::ImageQuery;
+use super::paged_report::{PagedReport, read_all};
+use super::terminal::{confirm, print_line, print_report, render_table, table};
+use crate::cli::{BelowPrefixArgs, QuarantineArgs};
+use crate::client::{NodeClient, ReportResponse};
+use portolan_api::endpoints::quarantine::{LIST_QUARANTINES, QUARANTINE_IMAGE};
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::ImageRef;
+use portolan_registry::gates::{QuarantineChange, QuarantineRequest, QuarantinesReport};
+use std::io::{self, IsTerminal};
+
+impl PagedReport for QuarantinesReport {
+    fn append(&mut self, page: Self) {
+        self.quarantines.extend(page.quarantines);
+        self.next = page.next;
+    }
+
+    fn take_next(&mut self) -> Option<String> {
+        self.next.take().map(|digest| digest.to_string())
+    }
+}
+
+/// Orders or lifts a quarantine. Fails if a node has not confirmed it.
+pub async fn run(args: &QuarantineArgs) -> Result<(), CommandError> {
+    let asks = !args.yes && !args.lift;
+    if asks && !io::stdin().is_terminal() {
+        return Err(CommandError::Usage(UsageError::NeedsYes));
+    }
+    let mut query = ImageQuery::at_server(&args.image, &args.query.server)?;
+    query.client.prepare_change().await?;
+    if asks {
+        let preview = send(&mut query, args, true).await?.data;
+        print_line(&render_images(&preview))?;
+        if !confirm(&format!("Refuse all pulls of {}?", subject(&preview)))? {
+            return Err(CommandError::NotApproved);
+        }
+        // The tag may have moved during the question.
+        query.pin(&preview.quarantine.digest);
+    }
+    let report = send(&mut query, args, false).await?;
+    print_report(&report, args.query.json, |change| render(change, args.lift, !asks))?;
+    if report.data.unconfirmed.is_empty() { Ok(()) } else { Err(CommandError::NeedsAttention) }
+}
+
+async fn send(
+    query: &mut ImageQuery,
+    args: &QuarantineArgs,
+    is_dry_run: bool,
+) -> Result<ReportResponse<QuarantineChange>, CommandError> {
+    let body = args.reason.clone().map(|reason| serde_json::to_string(&QuarantineRequest { reason }));
+    let body = body.transpose().map_err(io::Error::other)?;
+    let change = async |client: &NodeClient, image: &ImageRef| {
+        let image = image.to_string();
+        let mut parameters = vec![("image", image.as_str())];
+        parameters.extend(args.prefix.as_ref().map(|prefix| ("below", prefix.as_str())));
+        parameters.extend(is_dry_run.then_some(("dry_run", "true")));
+        let target = QUARANTINE_IMAGE.route.target(&parameters);
+        let request = match &body {
+            Some(body) => ChangeRequest::put_json(&target, body.clone()),
+            None => ChangeRequest::delete(&target),
+        };
+        reported_change(client, &request.with_timeout(VERIFY_TIMEOUT)).await
+    };
+    query.run(change).await.map_err(change_error)
+}
+
+fn subject(QuarantineChange { quarantine, .. }: &QuarantineChange) -> String {
+    match quarantine.prefix.as_str() {
+        "" => format!("{} in all repositories", quarantine.digest),
+        prefix => format!("{} in {prefix}", quarantine.digest),
+    }
+}
+
+fn render_images(change: &QuarantineChange) -> String {
+    if change.images.is_empty() {
+        return "no repository there has this image now\n".to_owned();
+    }
+    let listed = |names: &[String]| if names.is_empty() { "-".to_owned() } else { names.join(",") };
+    let mut rows = table(&["REPOSITORY", "IMAGE", "TAGS", "LAST PULL", "HOLDS"]);
+    for image in &change.images {
+        let pulled = image.pulled_at.as_deref().and_then(|at| at.get(..10)).unwrap_or("-");
+        let digest = image.digest.to_string();
+        rows.add_row([&image.repository, short_digest(&digest), &listed(&image.tags), pulled, &listed(&image.holds)]);
+    }
+    format!("{}\n{}", render_table(&rows), if change.truncated { "and more\n" } else { "" })
+}
+
+fn render(change: &QuarantineChange, is_lifted: bool, lists_images: bool) -> String {
+    let images = if lists_images { render_images(change) + "\n" } else { String::new() };
+    let (done, late) = if is_lifted { ("lifted the quarantine of", "refuse") } else { ("quarantined", "serve") };
+    let nodes = match change.unconfirmed.join(", ") {
+        names if names.is_empty() => "all nodes have confirmed".to_owned(),
+        names => format!("no answer from {names}; they may {late} the image until they reach the leader"),
+    };
+    format!("{images}{done} {}\n{nodes}", subject(change))
+}
+
+/// Lists the quarantines.
+pub async fn list(args: &BelowPrefixArgs) -> Result<(), CommandError> {
+    let target = LIST_QUARANTINES.route.target(&[("prefix", args.prefix.as_str())]);
+    let report = read_all::<QuarantinesReport>(&NodeClient::from_args(&args.query.server)?, &target).await?;
+    Ok(print_report(&report, args.query.json, |report| {
+        let mut rows = table(&["PREFIX", "IMAGE", "SINCE", "BY", "REASON"]);
+        for one in &report.quarantines {
+            rows.add_row([prefix_label(&one.prefix), &one.digest.to_string(), &minute(&one.at), &one.by, &one.reason]);
+        }
+        if report.quarantines.is_empty() { "no quarantines".to_owned() } else { render_table(&rows) }
+    })?)
+}

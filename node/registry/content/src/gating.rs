@@ -1,0 +1,79 @@
+//! What a write asks the gates, and what they answer. The gates read signatures through this crate, hence the trait.
+
+use futures::future::BoxFuture;
+use portolan_meta::gate::TagEvidence;
+use portolan_meta::policy::RepoPrefix;
+use portolan_oci::manifest::ParsedManifest;
+use portolan_oci::{Digest, RepoName, Tag};
+use portolan_registry_base::error::{GateError, RegistryError};
+use portolan_registry_base::telemetry;
+
+/// Number of times that a node evaluates the gates for one write, if the apply finds the evidence outdated.
+pub const GATE_ATTEMPTS: usize = 3;
+
+/// Evaluates the gates of a repository.
+pub trait TagGates: Send + Sync {
+    /// Only refuses with a state that the leader has confirmed.
+    fn check<'a>(&'a self, write: &'a TagWrite<'a>) -> BoxFuture<'a, Result<GateVerdict, RegistryError>>;
+}
+
+/// Tags that are to point to a manifest.
+#[derive(Clone, Copy)]
+pub struct TagWrite<'a> {
+    pub repo: &'a RepoName,
+    pub digest: Digest,
+    pub tags: &'a [Tag],
+    /// The manifest, if the repository may not have it yet.
+    pub manifest: Option<&'a ParsedManifest>,
+    /// The source of a promotion, whose signatures count too until they are copied.
+    pub source: Option<&'a RepoName>,
+    pub overriding: Option<&'a GateOverride>,
+    /// The verb in the advice of a refusal: "then push again".
+    pub verb: &'static str,
+}
+
+/// A client's request to pass gates that would refuse.
+#[derive(Clone, Debug)]
+pub struct GateOverride {
+    pub by: String,
+    /// The prefixes that the client maintains. Other gates still refuse.
+    pub prefixes: Vec<RepoPrefix>,
+}
+
+/// The result of an evaluation. Each text is a whole message about one gate.
+#[derive(Clone, Debug, Default)]
+pub struct GateVerdict {
+    pub evidence: TagEvidence,
+    /// Whether any gate has selected a tag.
+    pub is_gated: bool,
+    pub refused: Vec<String>,
+    /// Enforced gates that need a signature which cannot be read now.
+    pub unchecked: Vec<String>,
+    pub rehearsed: Vec<String>,
+    pub overridden: Vec<String>,
+}
+
+impl GateVerdict {
+    /// Returns why the write must not happen.
+    #[must_use]
+    pub fn error(&self) -> Option<GateError> {
+        let joined = |messages: &[String]| (!messages.is_empty()).then(|| messages.join(". "));
+        joined(&self.refused).map(GateError::Denied).or_else(|| joined(&self.unchecked).map(GateError::Unchecked))
+    }
+
+    /// The failures that do not stop the write.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        [&self.overridden[..], &self.rehearsed].concat()
+    }
+
+    /// Counts the decision, once the write has succeeded or was refused.
+    pub fn count(&self) {
+        let results = [("refused", &self.refused), ("overridden", &self.overridden), ("rehearsed", &self.rehearsed)];
+        match results.into_iter().find(|(_, messages)| !messages.is_empty()) {
+            Some((result, _)) => telemetry::gate_decisions(result).increment(1),
+            None if self.is_gated && self.unchecked.is_empty() => telemetry::gate_decisions("passed").increment(1),
+            None => {}
+        }
+    }
+}

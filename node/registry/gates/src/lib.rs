@@ -1,0 +1,25 @@
+//! Decides when a tag may be written: signatures, gates, promotion and quarantine. No pull runs this code.
+//!
+//! - `found`: the signatures of an image in the state. `verdicts`: their results, and a cache for them.
+//!   `signatures`: reads and verifies them.
+//! - `evaluation`: the gates of one write. `survey`: the gates of existing tags.
+//! - `admin`: signers and gates. `quarantine`: images that must not be pulled.
+//! - `promotion`: copies images, and moves their tags together.
+//! - `report`: requests and responses. `services`: all use cases for one node.
+
+mod admin;
+mod evaluation;
+mod found;
+mod promotion;
+mod quarantine;
+pub mod report;
+mod services;
+mod signatures;
+mod survey;
+mod verdicts;
+
+pub use admin::GateEdit;
+pub use evaluation::GateEvaluator;
+pub use promotion::{PromotedPair, Promotion};
+pub use services::GateServices;
+pub use signatures::SignatureChecks;

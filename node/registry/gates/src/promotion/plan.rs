@@ -1,0 +1,206 @@
+//! Reads from one view what a release has to copy, and what forbids it besides the gates.
+
+use crate::evaluation::is_attachment;
+use crate::signatures::resolve;
+use portolan_meta::command::ReleasedTag;
+use portolan_meta::deletion::attached_tag;
+use portolan_meta::gate::{self, TagEvidence};
+use portolan_meta::id::RepoId;
+use portolan_meta::image::contents;
+use portolan_meta::immutable::immutable;
+use portolan_meta::manifest_tree::for_each_group;
+use portolan_meta::policy::Regions;
+use portolan_meta::row::ChildKind;
+use portolan_meta::view::{View, ViewError};
+use portolan_meta::{policies, query};
+use portolan_oci::{Digest, RepoName, Tag};
+use portolan_registry_base::error::{GateError, RegistryError};
+use portolan_registry_base::image::ImageRef;
+use portolan_registry_base::state::refused;
+use portolan_registry_content::gating::TagWrite;
+use std::collections::BTreeMap;
+
+/// Maximum number of manifests and blobs in a release.
+const MAX_CONTENTS: usize = 4_096;
+/// Maximum number of tags such as `sha256-….sig` of one manifest.
+const MAX_ATTACHED_TAGS: usize = 64;
+
+/// Errors, each with the position of its pair.
+pub(super) type PairFailures = Vec<(usize, RegistryError)>;
+
+/// An image, and the tag that it is to get.
+#[derive(Clone, Debug)]
+pub struct PromotedPair {
+    pub source: ImageRef,
+    pub repo: RepoName,
+    pub tag: Tag,
+    pub only_if: Option<Digest>,
+}
+
+impl PromotedPair {
+    pub(super) fn destination(&self) -> String {
+        format!("{}:{}", self.repo, self.tag)
+    }
+
+    pub(super) fn to_move(&self, digest: Digest, evidence: TagEvidence) -> ReleasedTag {
+        let Self { source, repo, tag, only_if } = self.clone();
+        ReleasedTag { from: source.repo, repo, tag, digest, only_if, evidence }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct PlannedImage {
+    pub(super) digest: Digest,
+    pub(super) previous: Option<Digest>,
+}
+
+pub(super) struct PlannedManifest {
+    pub(super) from: RepoName,
+    /// The manifests that it lists, which have to be copied first.
+    pub(super) children: Vec<Digest>,
+    /// The tags with which it is attached to an image.
+    pub(super) tags: Vec<Tag>,
+    /// Whether it belongs to the release also without these tags.
+    pub(super) is_needed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct ReleasePlan {
+    /// One for each pair; `None` if its source does not exist.
+    pub(super) images: Vec<Option<PlannedImage>>,
+    /// By destination and digest.
+    pub(super) manifests: BTreeMap<(RepoName, Digest), PlannedManifest>,
+    /// The sources of the blobs that a destination lacks, by destination and digest.
+    pub(super) blobs: BTreeMap<(RepoName, Digest), RepoName>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl ReleasePlan {
+    pub(super) fn read(view: &dyn View, pairs: &[PromotedPair]) -> Result<(Self, PairFailures), RegistryError> {
+        let (mut plan, mut failures) = (Self::default(), Vec::new());
+        for (position, pair) in pairs.iter().enumerate() {
+            let digest = match resolve(view, &pair.source) {
+                Ok(digest) => digest,
+                Err(error) => {
+                    failures.push((position, error));
+                    plan.images.push(None);
+                    continue;
+                }
+            };
+            let previous = query::tag(view, &pair.repo, &pair.tag)?.map(|row| row.digest);
+            plan.images.push(Some(PlannedImage { digest, previous }));
+            let errors = objections(view, &pair.to_move(digest, TagEvidence::default()))?;
+            failures.extend(errors.into_iter().map(|error| (position, error)));
+            if pair.repo != pair.source.repo {
+                plan.add(view, (&pair.source.repo, &pair.repo), digest)?;
+            }
+        }
+        Ok((plan, failures))
+    }
+
+    fn add(&mut self, view: &dyn View, (from, to): (&RepoName, &RepoName), image: Digest) -> Result<(), RegistryError> {
+        let too_many =
+            || RegistryError::TooMany { what: "manifests and blobs in a promotion".to_owned(), limit: MAX_CONTENTS };
+        let found = contents(view, from, &image, MAX_CONTENTS)?.map_err(|_| too_many())?.unwrap_or_default();
+        let Some(source) = query::repo(view, from)? else { return Ok(()) };
+        for digest in found.blobs {
+            // A blob that is only pinned may expire before its manifest arrives.
+            if query::visible_blob(view, to, &digest)?.is_none_or(|blob| blob.until_ms.is_some()) {
+                self.blobs.insert((to.clone(), digest), from.clone());
+            }
+        }
+        let (mut needed, mut attached) = (vec![image], Vec::new());
+        for digest in found.manifests {
+            let (children, has_subject) = listed_manifests(view, source.id, &digest)?;
+            needed.extend(children.iter().copied().chain(has_subject.then_some(digest)));
+            attached.extend(attached_tags(view, from, &digest)?);
+            let planned = PlannedManifest { from: from.clone(), children, tags: Vec::new(), is_needed: false };
+            self.manifests.entry((to.clone(), digest)).or_insert(planned);
+        }
+        for digest in needed {
+            self.manifests.entry((to.clone(), digest)).and_modify(|planned| planned.is_needed = true);
+        }
+        let gates = gate::gates_of(view, to)?;
+        for (tag, digest) in attached {
+            let write =
+                TagWrite { repo: from, digest, tags: &[], manifest: None, source: None, overriding: None, verb: "" };
+            let is_taken = query::tag(view, to, &tag)?.is_some_and(|row| row.digest != digest);
+            let is_gated = gates.iter().any(|gate| !gate.rehearses && gate.selects(&tag));
+            if (is_taken || is_gated) && !is_attachment(view, &write, &tag)? {
+                let reason = if is_taken { "has other content there" } else { "may be an image, to which gates apply" };
+                self.warnings.push(format!("the tag {tag} is not copied to {to}, because it {reason}"));
+            } else if let Some(planned) =
+                self.manifests.get_mut(&(to.clone(), digest)).filter(|one| !one.tags.contains(&tag))
+            {
+                planned.tags.push(tag);
+            }
+        }
+        self.warnings.dedup();
+        if self.manifests.len() + self.blobs.len() > MAX_CONTENTS { Err(too_many()) } else { Ok(()) }
+    }
+}
+
+/// Returns the manifests that a manifest lists, and whether it has a subject.
+fn listed_manifests(view: &dyn View, repo: RepoId, digest: &Digest) -> Result<(Vec<Digest>, bool), ViewError> {
+    let Some(row) = query::manifest_row(view, repo, digest)? else { return Ok((Vec::new(), false)) };
+    let (mut listed, has_subject) = (Vec::new(), row.subject.is_some());
+    for_each_group(view, repo, digest, row, |children| {
+        listed.extend(children.iter().filter(|child| child.kind == ChildKind::Manifest).map(|child| child.digest));
+        true
+    })?;
+    Ok((listed, has_subject))
+}
+
+/// Returns the tags `sha256-HEX` and `sha256-HEX.KIND` of an image with their manifests.
+fn attached_tags(view: &dyn View, repo: &RepoName, image: &Digest) -> Result<Vec<(Tag, Digest)>, ViewError> {
+    let Ok(stem) = format!("{}-{}", image.algorithm(), image.hex()).parse::<Tag>() else { return Ok(Vec::new()) };
+    let later = query::tags(view, repo, Some(&stem), MAX_ATTACHED_TAGS)?.unwrap_or_default();
+    let mut found = Vec::new();
+    for tag in [stem].into_iter().chain(later).filter(|tag| attached_tag(tag).as_ref() == Some(image)) {
+        found.extend(query::tag(view, repo, &tag)?.map(|row| (tag, row.digest)));
+    }
+    Ok(found)
+}
+
+/// Returns all reasons besides the gates why a tag cannot move.
+fn objections(view: &dyn View, wanted: &ReleasedTag) -> Result<Vec<RegistryError>, ViewError> {
+    let ReleasedTag { from, repo, tag, digest, .. } = wanted;
+    let mut errors = Vec::new();
+    // The destination may lack the index, but its quarantines apply to the platforms that the source has.
+    let platforms = query::repo(view, from)?.map(|source| gate::platforms(view, source.id, digest)).transpose()?;
+    for digest in [*digest].into_iter().chain(platforms.into_iter().flatten()) {
+        let rows = gate::quarantines_of(view, &digest)?;
+        let covered =
+            [from, repo].into_iter().find_map(|name| Some((name, rows.iter().find(|row| row.prefix.covers(name))?)));
+        if let Some((name, row)) = covered {
+            errors.push(GateError::from(row.refusal(name, digest)).into());
+            break;
+        }
+    }
+    let now = query::tag(view, repo, tag)?.map(|row| row.digest);
+    if !wanted.allows(now) {
+        errors.push(RegistryError::ConditionFailed { now });
+    }
+    if let Some(row) = query::repo(view, repo)? {
+        errors.extend(immutable(view, (repo, row.id), std::slice::from_ref(tag), digest)?.map(refused));
+    }
+    if let Regions::NeverOutside(allowed) = policies::effective(view, from)?.regions
+        && !matches!(policies::effective(view, repo)?.regions, Regions::NeverOutside(own) if own.is_subset(&allowed))
+    {
+        let allowed = Vec::from_iter(allowed).join(",");
+        let reason = format!(
+            "the blobs of {from} must stay in {allowed}, but {repo} may store them elsewhere; run `portolan repo set \
+             {repo} --never-outside {allowed}`, or choose another destination"
+        );
+        errors.push(GateError::Denied(reason).into());
+    }
+    Ok(errors)
+}
+
+pub(super) fn objections_to_all(view: &dyn View, moves: &[ReleasedTag]) -> Result<PairFailures, ViewError> {
+    let mut failures = Vec::new();
+    for (position, wanted) in moves.iter().enumerate() {
+        failures.extend(objections(view, wanted)?.into_iter().map(|error| (position, error)));
+    }
+    Ok(failures)
+}

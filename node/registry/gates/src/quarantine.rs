@@ -1,0 +1,169 @@
+//! Orders, lifts and lists quarantines. The pull enforces them, and so does the apply for tags.
+
+use crate::admin::{GateEdit, commit, invalid};
+use crate::report::{AffectedImage, QuarantineChange, QuarantineReport, QuarantinesReport};
+use crate::signatures::resolve;
+use portolan_meta::deletion::{ages, all_repos_below, holds};
+use portolan_meta::gate::{self, GateChange, QuarantineRow};
+use portolan_meta::level::SIGNING;
+use portolan_meta::limits::QUARANTINED_PLATFORMS;
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::query;
+use portolan_meta::row::{ChildKind, ManifestPlace};
+use portolan_meta::view::{View, ViewError};
+use portolan_oci::{Digest, Reference, RepoName};
+use portolan_registry_base::error::{GateError, RegistryError};
+use portolan_registry_base::image::ImageRef;
+use portolan_registry_base::state::{Staleness, StateServices};
+use portolan_registry_base::timestamp::rfc3339;
+use std::collections::BTreeSet;
+
+const MAX_REASON_BYTES: usize = 512;
+/// Maximum number of listed images, of tags of each, and of digests per page.
+const MAX_LISTED: usize = 1_000;
+
+pub struct Quarantines {
+    state: StateServices,
+}
+
+impl Quarantines {
+    pub(crate) fn new(state: &StateServices) -> Self {
+        Self { state: state.clone() }
+    }
+
+    /// Returns one page of the quarantines whose prefixes are selected.
+    pub async fn list(
+        &self,
+        is_listed: &(dyn Fn(&RepoPrefix) -> bool + Sync),
+        after: Option<&Digest>,
+    ) -> Result<(QuarantinesReport, Option<Staleness>), RegistryError> {
+        let stale = self.state.reader.confirm().await?;
+        let (rows, next) = self.state.reader.local().read(|view| gate::quarantines(view, after, MAX_LISTED))?;
+        let quarantines = rows.iter().filter(|row| is_listed(&row.prefix)).map(QuarantineReport::from).collect();
+        Ok((QuarantinesReport { quarantines, next }, stale))
+    }
+
+    /// Quarantines an image below a prefix, and waits for all nodes. A digest need not exist yet.
+    pub async fn order(
+        &self,
+        (image, prefix): (&ImageRef, &RepoPrefix),
+        reason: &str,
+        edit: GateEdit,
+    ) -> Result<QuarantineChange, RegistryError> {
+        if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES || reason.contains(char::is_control) {
+            return Err(invalid(format_args!("give a reason in one line of up to {MAX_REASON_BYTES} bytes")));
+        }
+        let digest = self.digest_of(image, prefix).await?;
+        let platforms = self.state.reader.local().read(|view| {
+            query::repo(view, &image.repo)?.map(|repo| gate::platforms(view, repo.id, &digest)).transpose()
+        })?;
+        let platforms = Vec::from_iter(platforms.unwrap_or_default());
+        if platforms.len() > QUARANTINED_PLATFORMS {
+            let what = "platforms in a quarantined index".to_owned();
+            return Err(RegistryError::TooMany { what, limit: QUARANTINED_PLATFORMS });
+        }
+        let (prefix, repo, at_ms) = (prefix.clone(), image.repo.clone(), self.state.reader.now_ms());
+        let row = QuarantineRow {
+            prefix,
+            repo,
+            image: digest,
+            platforms,
+            reason: reason.to_owned(),
+            by: edit.by.clone(),
+            at_ms,
+        };
+        self.finish(row.clone(), GateChange::Quarantine(row), edit).await
+    }
+
+    /// Lifts a quarantine, and waits for all nodes.
+    pub async fn lift(
+        &self,
+        (image, prefix): (&ImageRef, &RepoPrefix),
+        edit: GateEdit,
+    ) -> Result<QuarantineChange, RegistryError> {
+        let digest = self.digest_of(image, prefix).await?;
+        let mut rows = self.state.reader.local().read(|view| gate::quarantines_of(view, &digest))?;
+        rows.retain(|row| row.prefix.covers(&image.repo));
+        let Some(row) = rows.iter().find(|row| row.prefix == *prefix && row.image == digest) else {
+            let advice = rows.first().map_or("see `portolan image quarantined`".to_owned(), |row| {
+                let prefix = row.prefix.as_argument();
+                format!("lift the one that covers it: {}@{} with --prefix {prefix}", image.repo, row.image)
+            });
+            let prefix = prefix.as_str();
+            return Err(GateError::Unknown(format!(
+                "{digest} has no quarantine of its own below {prefix:?}; {advice}"
+            ))
+            .into());
+        };
+        self.finish(row.clone(), GateChange::Lift { prefix: prefix.clone(), image: digest }, edit).await
+    }
+
+    async fn digest_of(&self, image: &ImageRef, prefix: &RepoPrefix) -> Result<Digest, RegistryError> {
+        if !prefix.covers(&image.repo) {
+            return Err(invalid(format_args!("the prefix {:?} does not contain {}", prefix.as_str(), image.repo)));
+        }
+        let state = self.state.reader.at_level(SIGNING, "quarantines").await?;
+        match image.reference {
+            Reference::Digest(digest) => Ok(digest),
+            Reference::Tag(_) => state.read(|view| resolve(view, image)),
+        }
+    }
+
+    /// The change comes first, because the search for the images may take long.
+    async fn finish(
+        &self,
+        row: QuarantineRow,
+        change: GateChange,
+        edit: GateEdit,
+    ) -> Result<QuarantineChange, RegistryError> {
+        let mut unconfirmed = Vec::new();
+        if !edit.is_dry_run {
+            commit(&self.state, change, edit).await?;
+            unconfirmed = self.state.fence.wait_for_all().await?;
+        }
+        let (state, quarantine) = (self.state.reader.local(), QuarantineReport::from(&row));
+        let mut images = self.state.long_reads.run(move || state.read(|view| affected(view, &row))).await??;
+        let truncated = images.len() > MAX_LISTED;
+        images.truncate(MAX_LISTED);
+        Ok(QuarantineChange { quarantine, images, truncated, unconfirmed })
+    }
+}
+
+/// Returns the image in each repository, its platforms where they have tags, and other indexes that list one of these.
+fn affected(view: &dyn View, row: &QuarantineRow) -> Result<Vec<AffectedImage>, ViewError> {
+    let mut found = Vec::new();
+    for entry in all_repos_below(view, &row.prefix, None) {
+        let (name, repo) = entry?;
+        let mut digests = BTreeSet::new();
+        for digest in row.platforms.iter().chain([&row.image]) {
+            if query::manifest_row(view, repo.id, digest)?.is_some() {
+                let parents = query::parents(view, ChildKind::Manifest, digest, repo.id, MAX_LISTED)?;
+                let is_alone = parents.is_empty() || !query::tags_of(view, repo.id, digest, 1)?.is_empty();
+                digests.extend(parents.into_iter().chain((is_alone || *digest == row.image).then_some(*digest)));
+            }
+        }
+        for digest in digests {
+            found.extend(describe(view, &name, &ManifestPlace { repo: repo.id, digest })?);
+        }
+        if found.len() > MAX_LISTED {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+fn describe(view: &dyn View, name: &RepoName, place: &ManifestPlace) -> Result<Option<AffectedImage>, ViewError> {
+    let Some(row) = query::manifest_row(view, place.repo, &place.digest)? else { return Ok(None) };
+    let (pulled_ms, now_ms) = (ages(view, place, &row)?.pulled_ms, query::clock_ms(view)?);
+    let active = holds(view, place)?.into_iter().filter(|(_, hold)| hold.until_ms.is_none_or(|until| until > now_ms));
+    Ok(Some(AffectedImage {
+        repository: name.to_string(),
+        digest: place.digest,
+        tags: query::tags_of(view, place.repo, &place.digest, MAX_LISTED)?
+            .iter()
+            .map(|(tag, _)| tag.to_string())
+            .collect(),
+        pulled_at: (pulled_ms > 0).then(|| rfc3339(pulled_ms)),
+        holds: active.map(|(name, _)| name).collect(),
+    }))
+}

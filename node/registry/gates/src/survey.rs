@@ -1,0 +1,76 @@
+//! Finds the existing tags that would not pass their gates now.
+
+use crate::evaluation::GateEvaluator;
+use crate::report::{FailingTag, GateCheckReport};
+use futures::stream::{self, StreamExt, TryStreamExt};
+use portolan_meta::deletion::all_repos_below;
+use portolan_meta::gate::GateRow;
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::query;
+use portolan_meta::view::{View, ViewError};
+use portolan_oci::{Digest, RepoName, Tag};
+use portolan_registry_base::error::{GateError, RegistryError};
+use portolan_registry_base::state::StateServices;
+use portolan_registry_content::gating::TagWrite;
+
+/// Maximum number of tags that a page examines.
+const PAGE: usize = 256;
+const AT_ONCE: usize = 32;
+
+/// Examines the next tags below a prefix. `after` is [`GateCheckReport::next`] of the previous page.
+pub(crate) async fn survey(
+    (state, evaluator): (&StateServices, &GateEvaluator),
+    gates: Vec<GateRow>,
+    prefix: &RepoPrefix,
+    after: Option<&str>,
+) -> Result<GateCheckReport, RegistryError> {
+    let position = |text: &str| {
+        let parsed = text.split_once(':').and_then(|(repo, tag)| repo.parse().ok().zip(tag.parse().ok()));
+        parsed.filter(|(repo, _)| prefix.covers(repo)).ok_or_else(|| {
+            GateError::Invalid(format!("invalid after {text:?}; give the value of next in the previous page"))
+        })
+    };
+    let (after, view, below, wanted) =
+        (after.map(position).transpose()?, state.reader.local(), prefix.clone(), gates.clone());
+    let tags = state.long_reads.run(move || view.read(|view| next_tags(view, &wanted, &below, after))).await??;
+    let next = tags.last().filter(|_| tags.len() == PAGE).map(|(repo, tag, _)| format!("{repo}:{tag}"));
+    let gates = &gates;
+    let examine = |(repo, tag, digest): (RepoName, Tag, Digest)| async move {
+        let covering: Vec<GateRow> = gates.iter().filter(|gate| gate.prefix.covers(&repo)).cloned().collect();
+        let tags = std::slice::from_ref(&tag);
+        let write =
+            TagWrite { repo: &repo, digest, tags, manifest: None, source: None, overriding: None, verb: "check" };
+        let verdict = evaluator.evaluate(&covering, &write).await?;
+        let reasons = [verdict.refused, verdict.unchecked, verdict.rehearsed].concat();
+        let found = FailingTag { repository: repo.to_string(), tag: tag.to_string(), digest, reasons };
+        Ok::<_, RegistryError>(verdict.is_gated.then_some(found))
+    };
+    let results: Vec<_> = stream::iter(tags).map(examine).buffered(AT_ONCE).try_collect().await?;
+    let checked = results.iter().flatten().count() as u64;
+    let failing = results.into_iter().flatten().filter(|tag| !tag.reasons.is_empty()).collect();
+    Ok(GateCheckReport { checked, failing, next })
+}
+
+fn next_tags(
+    view: &dyn View,
+    gates: &[GateRow],
+    prefix: &RepoPrefix,
+    after: Option<(RepoName, Tag)>,
+) -> Result<Vec<(RepoName, Tag, Digest)>, ViewError> {
+    let later = all_repos_below(view, prefix, after.as_ref().map(|(repo, _)| repo));
+    let first = after.map(|(repo, tag)| Ok((repo, Some(tag))));
+    let mut found = Vec::new();
+    for entry in first.into_iter().chain(later.map(|entry| entry.map(|(repo, _)| (repo, None)))) {
+        let (repo, after) = entry?;
+        if !gates.iter().any(|gate| gate.prefix.covers(&repo)) {
+            continue;
+        }
+        for tag in query::tags(view, &repo, after.as_ref(), PAGE - found.len())?.unwrap_or_default() {
+            found.extend(query::tag(view, &repo, &tag)?.map(|row| (repo.clone(), tag, row.digest)));
+        }
+        if found.len() == PAGE {
+            break;
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,11 @@
+//! Signatures, gates, promotion and quarantine.
+
+pub use portolan_meta::gate::SignerName;
+pub use portolan_registry_content::gating::GateOverride;
+pub use portolan_registry_gates::report::{
+    AffectedImage, BoundSigner, FailingTag, GateCheckReport, GateReport, GateSettings, GatesReport, PromotedImage,
+    PromotionReport, PromotionRequest, QuarantineChange, QuarantineReport, QuarantineRequest, QuarantinesReport,
+    RequirementReport, RequirementSettings, SignatureReport, SignatureState, SignaturesReport, SignerReport,
+    SignerSettings, SignersReport, WantedPromotion,
+};
+pub use portolan_registry_gates::{GateEdit, GateServices, PromotedPair, Promotion};

@@ -1,0 +1,54 @@
+//! Fetches an image with everything that belongs to it, from any node.
+
+use crate::lists::referrers_tag;
+use crate::questions::{ListQuestion, ResolveQuestion};
+use crate::upstream::{Upstream, if_present};
+use portolan_meta::query;
+use portolan_oci::{Digest, Reference, RepoName, Tag};
+use portolan_registry_base::error::RegistryError;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The ends of the tags with which cosign attaches something. Asking for these is cheaper than a list of all tags.
+const ATTACHED: [&str; 3] = ["sig", "att", "sbom"];
+const MAX_REFERRERS: usize = 1_024;
+
+impl Upstream {
+    /// Stores an image with all its platforms, signatures and SBOMs. Fails if the upstream does not answer, because
+    /// something could be missing then. Whether the image exists is left to the caller.
+    pub async fn complete_image(self: Arc<Self>, repo: &RepoName, reference: &Reference) -> Result<(), RegistryError> {
+        let root = match reference {
+            Reference::Tag(tag) => self.tagged(repo, tag).await?,
+            Reference::Digest(digest) => self.has_or_gets(repo, *digest).await?.then_some(*digest),
+        };
+        let (mut open, mut seen) = (Vec::from_iter(root), BTreeSet::new());
+        while !open.is_empty() {
+            let before = seen.clone();
+            self.complete(repo, std::mem::take(&mut open), &mut seen).await?;
+            for subject in seen.difference(&before) {
+                let (subject, after) = (*subject, String::new());
+                let question = ListQuestion {
+                    repo: repo.clone(),
+                    subject: Some(subject),
+                    artifact_type: None,
+                    after,
+                    limit: MAX_REFERRERS,
+                };
+                let referrers = if_present(self.foreign_page(question).await)?.unwrap_or_default();
+                open.extend(referrers.into_values().flatten().map(|referrer| referrer.digest));
+                for tag in ATTACHED.iter().filter_map(|kind| format!("{}.{kind}", referrers_tag(&subject)).parse().ok())
+                {
+                    open.extend(self.tagged(repo, &tag).await?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn tagged(self: &Arc<Self>, repo: &RepoName, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
+        if !self.followed(repo, tag)?.is_local {
+            self.resolve(ResolveQuestion::Tag(repo.clone(), tag.clone())).await?;
+        }
+        Ok(self.read(|view| query::tag(view, repo, tag))?.map(|row| row.digest))
+    }
+}

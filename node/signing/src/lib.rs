@@ -1,0 +1,28 @@
+//! Verifies the signatures and attestations of cosign: bytes, an image digest and a signer in, a verdict out.
+//!
+//! This crate does no IO, makes no network request and holds no secret.
+//!
+//! - `layers`: finds the signatures in a manifest.
+//! - `signature`: reads the signed content of one, in either format; `legacy`: the older format as a bundle.
+//! - `signer`: checks the settings of a signer, and verifies signatures with them.
+//! - `engine`: the cryptography below `sigstore-verify`. `json`: bounds the memory that it uses.
+
+mod engine;
+mod error;
+mod json;
+mod layers;
+mod legacy;
+mod signature;
+mod signer;
+
+pub use error::{SignatureError, SignerError};
+pub use layers::{SignatureFormat, SignatureLayer, is_attachment, signature_layers};
+pub use signature::{COSIGN_SIGNATURE, MAX_SIGNATURE_BYTES, Signature};
+pub use signer::{SignerVerifier, key_fingerprint, key_trust, keyless_trust};
+
+#[cfg(test)]
+mod fixtures;
+#[cfg(test)]
+mod replay;
+#[cfg(test)]
+mod tests;
