@@ -54,6 +54,7 @@ mod serve;
 mod service;
 mod shipped;
 mod sign_in;
+mod signed;
 mod snapshot;
 mod start;
 mod streaming;

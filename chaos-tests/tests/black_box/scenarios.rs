@@ -1,7 +1,9 @@
 //! The short scenarios of `portolan-chaos` with intact nodes, for which every invariant must hold, and the same load
 //! with each kind of sabotage, which the invariants must detect.
 
+use crate::signed::race_with_a_removed_signer;
 use portolan_chaos_tests::{sabotage, scenarios};
+use portolan_test_kit::cluster::Options;
 use portolan_test_kit::{Result, tool};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -38,6 +40,15 @@ async fn detects_sabotage(case: &str) -> Result<()> {
         return Ok(());
     }
     chaos(&["sabotage", case]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_node_that_trusts_its_evidence_moves_a_tag_after_the_removal_of_its_signer() -> Result<()> {
+    let mut sabotaged = Options { program: Some(sabotage::binary()), ..Options::patient() };
+    sabotaged.environment.push(("PORTOLAN_SABOTAGE", "trust-evidence".to_owned()));
+    assert!(!race_with_a_removed_signer(Options::patient()).await?);
+    assert!(race_with_a_removed_signer(sabotaged).await?);
+    Ok(())
 }
 
 /// Defines one test for each name, and a test that no name is missing.

@@ -17,6 +17,7 @@ mod oras;
 mod podman;
 mod regctl;
 mod shared;
+mod signing;
 mod skopeo;
 mod tap;
 mod upstreams;
