@@ -21,7 +21,7 @@
 //! - reads without a round trip: [`lease`]; other registries: [`upstream`];
 //! - the feed and its consumers: [`events`], [`mod@webhook`];
 //! - signers, gates and quarantines: [`mod@gate`];
-//! - deletion: [`mod@deletion`], [`lifecycle`], [`retention`], [`mod@immutable`], [`tag_pattern`];
+//! - deletion: [`mod@deletion`], [`lifecycle`], [`mod@immutable`], [`tag_pattern`];
 //! - what older data must not undo: [`decisions`];
 //! - members, their admission, and voters: [`membership`]; the CAs of the cluster: [`mod@trust`];
 //! - recoveries, drills, and the scrub: [`mod@recovery`]; clusters that begin with a state: [`founding`];
@@ -61,7 +61,6 @@ pub mod policies;
 pub mod policy;
 pub mod query;
 pub mod recovery;
-pub mod retention;
 pub mod row;
 pub mod source_network;
 pub mod tag_pattern;

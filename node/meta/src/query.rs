@@ -549,7 +549,7 @@ pub fn blobs_after(view: &dyn View, after: Option<&Digest>, limit: usize) -> Res
 }
 
 /// Scans a prefix, and builds an entry from the rest of each key and the row.
-pub(crate) fn list<T, R: DeserializeOwned>(
+pub fn list<T, R: DeserializeOwned>(
     view: &dyn View,
     family: Family,
     prefix: &[u8],

@@ -7,11 +7,11 @@ use super::report::{ImageDetails, PlatformReport};
 use portolan_meta::gate;
 use portolan_meta::id::RepoId;
 use portolan_meta::query::{self, Manifest};
-use portolan_meta::retention;
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::timestamp::rfc3339;
+use portolan_registry_deletion::retention;
 use serde_json::Value;
 
 /// Maximum number of entries in each list.

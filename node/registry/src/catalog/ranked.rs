@@ -1,7 +1,7 @@
 //! The order of tags in reports, and the first entries of long lists in that order.
 
-use portolan_meta::retention::TagVersion;
 use portolan_oci::Tag;
+use portolan_registry_deletion::retention::TagVersion;
 use std::cmp::Reverse;
 
 /// Number of further entries that a list may collect before it is cut.

@@ -9,12 +9,12 @@ use portolan_meta::deletion::attached_tag;
 use portolan_meta::gate;
 use portolan_meta::id::RepoId;
 use portolan_meta::query;
-use portolan_meta::retention;
 use portolan_meta::row::{ManifestPlace, ManifestRow, TagRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_base::timestamp::rfc3339;
+use portolan_registry_deletion::retention;
 use portolan_replication::ObservedStates;
 
 /// Number of tags per read.

@@ -1,7 +1,7 @@
 //! Retention rules as text: `expire pr-* older 14d`, `keep main-* newest 10`, `untagged 7d`.
 
+use crate::retention::IMAGES_PER_KEEP;
 use portolan_meta::limits::{LIFECYCLE_MS, TAG_PATTERN_BYTES};
-use portolan_meta::retention::IMAGES_PER_KEEP;
 use portolan_meta::row::{RetentionAge, RetentionKeep, RetentionRule};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_oci::Tag;

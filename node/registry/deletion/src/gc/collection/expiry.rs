@@ -1,10 +1,10 @@
 //! What the retention rules of a repository delete now.
 
+use crate::retention::{RetentionReason, RetentionVerdict, TagVerdict, UntaggedVerdict};
 use portolan_meta::command::ExpiredImage;
 use portolan_meta::lifecycle::Lifecycles;
 use portolan_meta::limits::{IMAGES_PER_EXPIRE, TAGS_PER_EXPIRE};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::retention::{RetentionReason, RetentionVerdict, TagVerdict, UntaggedVerdict};
 use portolan_meta::row::RetentionRule;
 use portolan_oci::{Digest, RepoName, Tag};
 use std::collections::BTreeMap;

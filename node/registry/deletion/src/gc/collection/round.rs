@@ -11,6 +11,7 @@ use super::scan::{PAGE, histories_page, pins_page, trash_page, unreferenced_page
 use super::steps::DeletionSteps;
 use crate::gc::GcRunReport;
 use crate::lifecycle::rule_text;
+use crate::retention::{RetentionClock, RetentionPlan, UntaggedPage};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use portolan_meta::command::DeletionCommand;
@@ -20,7 +21,6 @@ use portolan_meta::lifecycle::Lifecycles;
 use portolan_meta::limits::{BLOBS_PER_COLLECT, TRASH_PER_FORGET};
 use portolan_meta::manifest_tree::abandoned_parts;
 use portolan_meta::recovery::is_settled;
-use portolan_meta::retention::{RetentionClock, RetentionPlan, UntaggedPage};
 use portolan_meta::row::RetentionRule;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};

@@ -1,12 +1,12 @@
 //! The size of what retention rules delete.
 
 use crate::lifecycle::usage::BlobSample;
+use crate::retention::RetentionPlan;
 use bytes::Bytes;
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::manifest_tree::for_each_group;
 use portolan_meta::query;
-use portolan_meta::retention::RetentionPlan;
 use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Tag};

@@ -3,14 +3,12 @@
 use super::freed::{FreedBlobs, loses_all_tags};
 use crate::lifecycle::report::{RetentionReport, TagRetention};
 use crate::lifecycle::rules::rule_text;
+use crate::retention::{RetentionClock, RetentionPlan, RetentionReason, RetentionVerdict, TagVerdict, attached_to};
 use portolan_meta::deletion;
 use portolan_meta::id::RepoId;
 use portolan_meta::lifecycle::{self, Lifecycles};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
-use portolan_meta::retention::{
-    RetentionClock, RetentionPlan, RetentionReason, RetentionVerdict, TagVerdict, attached_to,
-};
 use portolan_meta::row::{ManifestPlace, RepoRow, RetentionRule, TagEntry};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::RepoName;

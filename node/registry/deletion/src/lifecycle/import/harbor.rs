@@ -3,7 +3,7 @@
 
 use super::fields::{OtherFields, check_fields};
 use crate::lifecycle::rules::{may_overlap, parse_rule};
-use portolan_meta::retention::IMAGES_PER_KEEP;
+use crate::retention::IMAGES_PER_KEEP;
 use portolan_meta::tag_pattern::TagPattern;
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! The images that `keep … newest` and `keep … versions` keep.
 
 use super::version::TagVersion;
-use crate::row::{RetentionKeep, RetentionRule};
-use crate::tag_pattern::TagPattern;
+use portolan_meta::row::{RetentionKeep, RetentionRule};
+use portolan_meta::tag_pattern::TagPattern;
 use portolan_oci::{Digest, Tag};
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,14 +1,14 @@
 //! Facts about images that retention rules depend on.
 
-use crate::codec::decode;
-use crate::deletion::{self, ImageAges};
-use crate::family::Family;
-use crate::key;
-use crate::limits::PULL_INTERVAL_MS;
-use crate::manifest_tree::{for_each_group, may_have_groups};
-use crate::query;
-use crate::row::{Child, ChildKind, ManifestPlace, ManifestRow, ManifestUseRow, TagRow};
-use crate::view::{View, ViewError};
+use portolan_meta::codec::decode;
+use portolan_meta::deletion::{self, ImageAges};
+use portolan_meta::family::Family;
+use portolan_meta::key;
+use portolan_meta::limits::PULL_INTERVAL_MS;
+use portolan_meta::manifest_tree::{for_each_group, may_have_groups};
+use portolan_meta::query;
+use portolan_meta::row::{Child, ChildKind, ManifestPlace, ManifestRow, ManifestUseRow, TagRow};
+use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! The verdicts of retention rules, and the times that determine them.
 
-use crate::deletion::{self, ImageAges};
-use crate::query;
-use crate::row::TagRow;
-use crate::view::{View, ViewError};
+use portolan_meta::deletion::{self, ImageAges};
+use portolan_meta::query;
+use portolan_meta::row::TagRow;
+use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Tag};
 
 /// The times that determine ages.

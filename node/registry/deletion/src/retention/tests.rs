@@ -1,16 +1,16 @@
 //! Tests of all modules: what people want to say with rules, and the traps in which other registries lose images.
 
 use super::{RetentionClock, RetentionPlan, RetentionReason, RetentionVerdict};
-use crate::codec::encode;
-use crate::family::Family;
-use crate::id::{NodeId, RepoId};
-use crate::key;
-use crate::memory::MemoryState;
-use crate::row::{
+use portolan_meta::codec::encode;
+use portolan_meta::family::Family;
+use portolan_meta::id::{NodeId, RepoId};
+use portolan_meta::key;
+use portolan_meta::memory::MemoryState;
+use portolan_meta::row::{
     Child, ChildKind, GcRow, HoldRow, ManifestPlace, ManifestRow, ManifestUseRow, NodeRole, NodeRow, NodeState,
     RetentionAge, RetentionKeep, RetentionRule, TagRow,
 };
-use crate::tag_pattern::TagPattern;
+use portolan_meta::tag_pattern::TagPattern;
 use portolan_oci::Digest;
 use proptest::collection::vec;
 use proptest::sample::select;
