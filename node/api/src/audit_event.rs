@@ -12,7 +12,7 @@ use std::fmt::Write;
 use std::sync::{Arc, OnceLock};
 
 /// Query parameters of the admin API that say what a request is about. None of them contains a secret.
-const SUBJECTS: [&str; 15] = [
+const SUBJECTS: [&str; 16] = [
     "name",
     "image",
     "prefix",
@@ -28,6 +28,7 @@ const SUBJECTS: [&str; 15] = [
     "rejoin",
     "lost",
     "compromised",
+    "below",
 ];
 /// Longest text that a client chooses, in bytes.
 const DETAIL_BYTES: usize = 512;
@@ -41,6 +42,7 @@ pub(crate) struct AuditDetail(Arc<HandlerFacts>);
 #[derive(Debug, Default)]
 struct HandlerFacts {
     subject: OnceLock<String>,
+    outcome: OnceLock<String>,
     identity: OnceLock<Arc<Identity>>,
 }
 
@@ -48,6 +50,11 @@ impl AuditDetail {
     /// Records fields of the request. They must not contain a secret.
     pub(crate) fn set(&self, fields: &[(&str, &str)]) {
         let _ = self.0.subject.set(shown(fields.iter().copied()));
+    }
+
+    /// Adds what has come of the request, such as the decision of a gate. Omits empty fields.
+    pub(crate) fn add(&self, fields: &[(&str, &str)]) {
+        let _ = self.0.outcome.set(shown(fields.iter().copied().filter(|(_, value)| !value.is_empty())));
     }
 
     /// Records who has signed in by the request, which has no credentials.
@@ -121,6 +128,9 @@ impl<R: Fn(AuditEvent)> PendingEvent<R> {
         event.status = status;
         if let Some(subject) = self.detail.0.subject.get() {
             event.reference = Some(subject.clone());
+        }
+        if let Some(outcome) = self.detail.0.outcome.get().filter(|outcome| !outcome.is_empty()) {
+            event.reference = Some(format!("{} {outcome}", event.reference.unwrap_or_default()));
         }
         if let Some(identity) = self.detail.0.identity.get() {
             event.identity = Arc::clone(identity);

@@ -89,9 +89,7 @@ pub(crate) async fn put(
         Err(RegistryError::Gate(error)) => error.to_string(),
         Err(_) => String::new(),
     };
-    if !gates.is_empty() {
-        call.detail.set(&[("reference", &reference.to_string()), ("gate", &gates)]);
-    }
+    call.detail.add(&[("gate", &gates)]);
     let answer = answer?;
     let mut response = headers::empty(StatusCode::CREATED);
     let out = response.headers_mut();

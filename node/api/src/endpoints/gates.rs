@@ -88,7 +88,7 @@ pub const SET_SIGNER: AdminEndpoint<RevisedReply<SignerReport>, SignerSettings, 
         .handled_by(|call, name, wanted| {
             Box::pin(async move {
                 let report = call.registry.gates.admin.set_signer(&name, &wanted, edit(&call)?).await?;
-                call.detail.set(&[("prefix", &report.prefix), ("name", &report.name), ("trust", &report.trust())]);
+                call.detail.add(&[("trust", &report.trust())]);
                 Ok(RevisedReply(report.revision, report))
             })
         });
@@ -168,8 +168,7 @@ async fn set_gate(
         return Ok(RevisedReply(0, admin.try_gate(&prefix, &wanted, call.after()).await?));
     }
     let report = admin.set_gate(&prefix, &wanted, edit).await?;
-    call.detail.set(&[
-        ("prefix", &report.prefix),
+    call.detail.add(&[
         ("rehearse", &report.rehearse.to_string()),
         ("tags", report.tags.as_deref().unwrap_or("*")),
         ("requires", &report.requires()),

@@ -92,7 +92,11 @@ async fn roll_back(call: AdminCall, image: ImageRef) -> Result<PastTagsReport, A
         at_ms,
         (&by, overriding.as_ref(), is_dry_run),
     );
-    Ok(Box::pin(report).await?)
+    let report = Box::pin(report).await?;
+    let messages = report.tags.iter().flat_map(|tag| tag.error.iter().chain(&tag.warnings));
+    let gates: Vec<&str> = messages.map(String::as_str).filter(|message| message.starts_with("gate ")).collect();
+    call.detail.add(&[("gate", &gates.join(". "))]);
+    Ok(report)
 }
 
 /// The tag of the image. A rollback declares no prefix, but must not ignore one, so this reads the whole query.

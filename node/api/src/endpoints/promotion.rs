@@ -7,6 +7,7 @@ use crate::errors::ApiError;
 use http::Method;
 use portolan_auth::{Need, Who};
 use portolan_oci::Reference;
+use portolan_registry::error::promotion_failures;
 use portolan_registry::gates::{PromotedPair, Promotion, PromotionReport, PromotionRequest, WantedPromotion};
 use portolan_registry::{GateError, ImageRef, RegistryError, Role};
 
@@ -45,25 +46,21 @@ pub const PROMOTE_IMAGES: AdminEndpoint<PromotionReport, PromotionRequest> =
         .refuses(NOT_PROMOTED)
         .handled_by(|call, (), wanted| Box::pin(promote(call, wanted)));
 
-async fn promote(call: AdminCall, wanted: PromotionRequest) -> Result<PromotionReport, ApiError> {
-    let outcome = Box::pin(try_promotion(&call, &wanted)).await;
+fn describe(call: &AdminCall, wanted: &PromotionRequest) {
     let pairs: Vec<String> = wanted.images.iter().map(|one| format!("{}>{}", one.source, one.destination)).collect();
     let (count, pairs) = (pairs.len().to_string(), pairs.join(","));
-    let has_rehearsed =
-        outcome.as_ref().is_ok_and(|report| report.warnings.iter().any(|text| text.contains(" would refuse ")));
     // The line is cut at its limit, so the pairs come last.
     let fields = [
         ("dry_run", call.query.get("dry_run")),
         ("override", wanted.override_reason.as_deref()),
-        ("gate", has_rehearsed.then_some("rehearsed")),
         ("count", Some(&count)),
         ("images", Some(&pairs)),
     ];
     call.detail.set(&fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect::<Vec<_>>());
-    outcome
 }
 
-async fn try_promotion(call: &AdminCall, wanted: &PromotionRequest) -> Result<PromotionReport, ApiError> {
+async fn promote(call: AdminCall, wanted: PromotionRequest) -> Result<PromotionReport, ApiError> {
+    describe(&call, &wanted);
     let pairs = wanted.images.iter().map(pair).collect::<Result<Vec<_>, _>>()?;
     // Before anything else, because the other failures reveal what a repository has.
     for pair in pairs.iter().filter(|_| !matches!(call.identity.who, Who::AdminToken)) {
@@ -71,9 +68,17 @@ async fn try_promotion(call: &AdminCall, wanted: &PromotionRequest) -> Result<Pr
             call.registry.access.permit_need(&call.identity, Need::Repository { repo, role }).await?;
         }
     }
-    let overriding = overriding(call, wanted.override_reason.as_deref(), pairs.iter().map(|pair| &pair.repo))?;
+    let overriding = overriding(&call, wanted.override_reason.as_deref(), pairs.iter().map(|pair| &pair.repo))?;
     let release = Promotion { pairs, by: call.by(), overriding, is_dry_run: call.flag("dry_run")? };
-    Ok(call.registry.gates.promotions.promote(&release).await?)
+    let outcome = Box::pin(call.registry.gates.promotions.promote(&release)).await;
+    match &outcome {
+        Ok(report) => call.detail.add(&[("warning", &report.warnings.join(". "))]),
+        Err(RegistryError::NotPromoted(failures)) => {
+            call.detail.add(&[("error", &promotion_failures(failures).join(". "))])
+        }
+        Err(_) => {}
+    }
+    Ok(outcome?)
 }
 
 fn pair(wanted: &WantedPromotion) -> Result<PromotedPair, ApiError> {

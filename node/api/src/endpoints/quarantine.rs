@@ -79,9 +79,6 @@ async fn change(
         Some(wanted) => quarantines.order((&image, &prefix), &wanted.reason, edit(&call)?).await?,
         None => quarantines.lift((&image, &prefix), edit(&call)?).await?,
     };
-    let (image, reason) = (format!("{}@{}", image.repo, changed.quarantine.digest), changed.quarantine.reason.as_str());
-    let dry_run = call.query.get("dry_run").map(|value| ("dry_run", value));
-    let fields = [("image", image.as_str()), ("below", prefix.as_str()), ("reason", reason)];
-    call.detail.set(&dry_run.into_iter().chain(fields).collect::<Vec<_>>());
+    call.detail.add(&[("digest", &changed.quarantine.digest.to_string()), ("reason", &changed.quarantine.reason)]);
     Ok(changed)
 }

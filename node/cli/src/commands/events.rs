@@ -71,6 +71,9 @@ fn describe(CloudEvent { id, kind, time, subject, data, .. }: &CloudEvent) -> St
             .as_ref()
             .map(|regions| format!("in {}", regions.join(", ")))
             .or_else(|| Some(format!("by {}", data.by.as_ref()?))),
+        data.reason
+            .as_ref()
+            .map(|reason| if data.quarantined == Some(true) { reason.clone() } else { "lifted".to_owned() }),
     ];
     let details = details.into_iter().flatten().collect::<Vec<_>>().join("  ");
     format!("{time}  {id}  {:<18} {details}", kind.trim_start_matches("portolan.")).replace(char::is_control, " ")

@@ -189,7 +189,7 @@ pub enum RegistryError {
     #[error(transparent)]
     Gate(#[from] GateError),
     /// No tag of a release has moved. Each failure has the destination that it is about.
-    #[error("no tag has moved: {}", promotion_failures(.0).join(". "))]
+    #[error("the promotion has moved no tag")]
     NotPromoted(Vec<(String, RegistryError)>),
     /// The committed level lacks a feature, which is named in the plural.
     #[error("{0} require a finished upgrade; upgrade all nodes, then run `portolan cluster upgrade finish`")]

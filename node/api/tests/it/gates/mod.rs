@@ -1,16 +1,14 @@
 //! Signatures, gates, promotion and quarantine.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-#[path = "../../../../signing/src/fixtures.rs"]
-mod fixtures;
 mod promotion;
 mod pushes;
 mod quarantine;
 mod rights;
 
 use crate::support::{ADMIN_TOKEN, Client, IMAGE, INDEX, Server, assert_error, descriptor};
-use fixtures::{CosignKey, SIGNATURE, SignedBlob};
 use portolan_oci::Digest;
+use portolan_signing_fixtures::{CosignKey, SIGNATURE, SignedBlob};
 use reqwest::Response;
 use serde_json::{Value, json};
 
@@ -24,7 +22,7 @@ impl Client {
     }
 
     async fn add_signer(&self, prefix: &str, name: &str) -> CosignKey {
-        let key = CosignKey::new();
+        let key = CosignKey::generate();
         self.change("PUT", &format!("signers?prefix={prefix}&name={name}"), &json!({"key": key.public()})).await;
         key
     }
@@ -82,6 +80,8 @@ fn applied(server: &Server, node: u64) -> u64 {
 
 /// Checks that a response is `403 DENIED` with all these texts.
 async fn assert_denied(response: Response, texts: &[&str]) {
-    let message = assert_error(response, 403, "DENIED").await.errors.remove(0).message;
+    let error = assert_error(response, 403, "DENIED").await.errors.remove(0);
+    let reasons = error.detail.and_then(|detail| serde_json::from_value::<Vec<String>>(detail["reasons"].clone()).ok());
+    let message = reasons.map_or(error.message, |reasons| reasons.join("\n"));
     assert!(texts.iter().all(|text| message.contains(text)), "{texts:?}: {message}");
 }

@@ -1,9 +1,9 @@
 //! Promotions, and releases of several tags.
 
-use super::fixtures::CosignKey;
 use super::{admin, applied, assert_denied, release};
 use crate::support::{Client, IMAGE, Server, assert_error, manifest, random, until};
 use portolan_oci::Digest;
+use portolan_signing_fixtures::CosignKey;
 use portolan_testing::Setup;
 use serde_json::{Value, json};
 
@@ -48,7 +48,7 @@ async fn platforms_arrive_with_their_attachments_and_no_signature_is_lost() {
     let client = admin(&server, 1);
     let ((index, platform), key) = (client.push_index("staging/app", "v1", 1).await, client.add_gate("prod").await);
     client.attach("staging/app", &platform, &key.bundle(&platform, "https://spdx.dev/Document")).await;
-    client.attach("staging/app", &index, &CosignKey::new().legacy(&index)).await;
+    client.attach("staging/app", &index, &CosignKey::generate().legacy(&index)).await;
     client.attach("prod/app", &index, &key.legacy(&index)).await;
     client.push_image("staging/app", &format!("sha256-{}.sbom", index.hex()), 9).await;
     for _repeated in 0..2 {

@@ -1,11 +1,11 @@
 //! What a gate decides about pushes, rollbacks and restores.
 
-use super::fixtures::{CosignKey, IDENTITY, ISSUER, SIGNATURE, SignedBlob, SigstoreInstance};
 use super::{admin, applied, assert_denied, signed_by};
 use crate::support::{IMAGE, INDEX, Server, assert_error, descriptor, header, until, until_holds};
 use portolan_oci::Digest;
 use portolan_registry::config::ReadSettings;
 use portolan_registry::{RegistryConfig, rfc3339};
+use portolan_signing_fixtures::{CosignKey, IDENTITY, ISSUER, SIGNATURE, SignedBlob, SigstoreInstance};
 use portolan_testing::{Setup, config};
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ async fn only_a_signature_of_the_image_by_the_bound_signer_passes() {
         (key.bundle(&image, SPDX), "unsigned"),
         (key.legacy(&other), "unverified"),
         (key.bundle(&other, SIGNATURE), "unverified"),
-        (CosignKey::new().bundle(&image, SIGNATURE), "unverified"),
+        (CosignKey::generate().bundle(&image, SIGNATURE), "unverified"),
         (SignedBlob::bundle(b"{".into()), "unverified"),
         (SignedBlob::bundle(vec![b' '; 17 << 20]), "unverified"),
         (namesake.bundle(&image, SIGNATURE), "verified"),

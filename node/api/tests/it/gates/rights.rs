@@ -18,7 +18,7 @@ async fn a_maintainer_below_a_gate_can_neither_weaken_nor_override_it() {
     assert_denied(alice.put_manifest("team/app", "v1", IMAGE, bytes).await, &["gate \"\" refuses"]).await;
     let refusal =
         format!("gate \"\" refuses team/app:v1: {image} has no signature by \"release\" (see `portolan image verify`)");
-    let reference = format!("reference=v1 gate={refusal}; sign team/app@{image}, then push again");
+    let reference = format!("v1 gate={refusal}; sign team/app@{image}, then push again");
     expect_line(&ada, "", &json!({"reference": reference, "status": 403})).await;
 
     let mut wanted = release(&[("team/app:old", "team/app:v1")]);
@@ -29,12 +29,9 @@ async fn a_maintainer_below_a_gate_can_neither_weaken_nor_override_it() {
     wanted["images"][0]["source"] = json!("pub/base:1");
     assert_denied(alice.call("POST", "promote", &wanted).await, &["maintainer on \"team\""]).await;
     mona.change("POST", "promote", &wanted).await;
-    expect_line(
-        &ada,
-        "",
-        &json!({"reference": "override=outage count=1 images=pub/base:1>team/app:v1", "status": 200}),
-    )
-    .await;
+    let overridden = "warning=gate \"team\" is overridden for team/app:v1";
+    let reference = format!("override=outage count=1 images=pub/base:1>team/app:v1 {overridden}");
+    expect_line(&ada, "", &json!({"reference": reference, "status": 200})).await;
 
     let reason = json!({"reason": "malware"});
     for (client, method, target, body) in [
@@ -75,7 +72,7 @@ async fn changes_wait_for_the_end_of_an_upgrade() {
     let client = super::admin(&server, 1);
     client.push_image("prod/app", "v1", 1).await;
     for (method, target, body) in [
-        ("PUT", "signers?prefix=prod&name=release", json!({"key": super::CosignKey::new().public()})),
+        ("PUT", "signers?prefix=prod&name=release", json!({"key": super::CosignKey::generate().public()})),
         ("PUT", "gates?prefix=prod", signed_by("release")),
         ("PUT", "quarantine?image=prod/app:v1", json!({"reason": "malware"})),
         ("POST", "promote", release(&[("prod/app:v1", "prod/app:v2")])),
@@ -92,7 +89,7 @@ async fn the_console_is_green_only_for_a_verified_signature() {
     let client = super::admin(&server, 1);
     let ((image, _), key) = (client.push_image("prod/app", "v1", 1).await, client.add_gate("prod").await);
     let page = async |path: &str| client.get(&format!("/ui/{path}")).await.text().await.unwrap();
-    client.attach("prod/app", &image, &super::CosignKey::new().legacy(&image)).await;
+    client.attach("prod/app", &image, &super::CosignKey::generate().legacy(&image)).await;
     let text = page("images/prod/app:v1").await + &page("repos/prod/app").await;
     assert!(text.contains("not made with this key") && !text.contains("signed by"), "{text}");
     client.sign("prod/app", &image, &key).await;

@@ -81,6 +81,7 @@ impl ReleasePlan {
         for (position, pair) in pairs.iter().enumerate() {
             let digest = match resolve(view, &pair.source) {
                 Ok(digest) => digest,
+                Err(error @ RegistryError::View(_)) => return Err(error),
                 Err(error) => {
                     failures.push((position, error));
                     plan.images.push(None);
