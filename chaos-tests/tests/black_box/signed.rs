@@ -1,10 +1,7 @@
 //! Signatures without cosign, and gates under faults.
 
-#[path = "../../../node/signing/src/fixtures.rs"]
-pub(crate) mod fixtures;
-
-use fixtures::{CosignKey, SIGNATURE, SignedBlob};
 use portolan_oci::Digest;
+use portolan_signing_fixtures::{CosignKey, SIGNATURE, SignedBlob};
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Blob, Image};
@@ -26,7 +23,7 @@ pub(crate) async fn attach(registry: &Registry, repo: &str, image: &Digest, sign
 }
 
 async fn add_gate(cluster: &Cluster) -> Result<CosignKey> {
-    let key = CosignKey::new();
+    let key = CosignKey::generate();
     change(cluster, 0, (Method::PUT, "signers?prefix=prod&name=release"), &json!({"key": key.public()})).await?;
     change(cluster, 0, (Method::PUT, "gates?prefix=prod"), &json!({"requirements": [{"signers": ["release"]}]}))
         .await?;

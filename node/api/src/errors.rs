@@ -137,6 +137,10 @@ impl ErrorResponse {
         Self { status, code, header: None }
     }
 
+    const fn not_found(code: ErrorCode) -> Self {
+        Self::new(StatusCode::NOT_FOUND, code)
+    }
+
     fn with(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.header = Some((name, value));
         self
@@ -305,12 +309,10 @@ fn invalid(error: &ParseError) -> ErrorResponse {
 fn registry(error: &RegistryError) -> ErrorResponse {
     use RegistryError as E;
     match error {
-        E::RepoUnknown(_) | E::PolicyUnknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::NameUnknown),
-        E::ManifestUnknown { .. } | E::TagNeverExisted { .. } => {
-            ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::ManifestUnknown)
-        }
-        E::BlobUnknown { .. } => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::BlobUnknown),
-        E::UploadUnknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::BlobUploadUnknown),
+        E::RepoUnknown(_) | E::PolicyUnknown(_) => ErrorResponse::not_found(ErrorCode::NameUnknown),
+        E::ManifestUnknown { .. } | E::TagNeverExisted { .. } => ErrorResponse::not_found(ErrorCode::ManifestUnknown),
+        E::BlobUnknown { .. } => ErrorResponse::not_found(ErrorCode::BlobUnknown),
+        E::UploadUnknown(_) => ErrorResponse::not_found(ErrorCode::BlobUploadUnknown),
         E::ManifestInvalid(error) => ErrorResponse::new(StatusCode::BAD_REQUEST, error.code()),
         E::ManifestTooLarge { .. } | E::BlobTooLarge { .. } => {
             ErrorResponse::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::SizeInvalid)

@@ -211,9 +211,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::Authority(_) => keys.push((Family::Sys, key::TRUST.to_vec())),
         Command::Access(_) => keys.push((Family::Sys, key::access::COUNTS.to_vec())),
         Command::Recovery(_) => keys.push((Family::Sys, key::DRILL.to_vec())),
-        Command::Deletion(command) => {
-            keys.extend(command.blobs().iter().map(|digest| (Family::Blobs, key::blob(digest))));
-        }
+        Command::Deletion(command) => keys.extend(command.blobs().iter().map(|blob| (Family::Blobs, key::blob(blob)))),
         Command::RaiseLevel { .. }
         | Command::SetBandwidth(_)
         | Command::Membership(_)

@@ -6,6 +6,7 @@ use portolan_oci::Descriptor;
 use portolan_oci::manifest::{ManifestKind, ParsedManifest};
 use serde::Deserialize;
 
+const LEGACY_PAYLOAD: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 /// Maximum number of JSON values in a manifest with signatures. This is enough for a thousand signatures.
 const MAX_VALUES: usize = 50_000;
 
@@ -60,7 +61,7 @@ pub fn signature_layers(format: SignatureFormat, manifest: &[u8]) -> Result<Vec<
     check_values(manifest, "JSON values in its manifest", MAX_VALUES)?;
     let mut layers = serde_json::from_slice::<SignatureManifest>(manifest).map_err(SignatureError::malformed)?.layers;
     layers.retain(|layer| match format {
-        SignatureFormat::Legacy => layer.annotations.contains_key(crate::legacy::SIGNATURE),
+        SignatureFormat::Legacy => layer.media_type == LEGACY_PAYLOAD,
         SignatureFormat::Bundle | SignatureFormat::Notation => {
             SignatureFormat::of_artifact(&layer.media_type) == Some(format)
         }

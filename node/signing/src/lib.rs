@@ -21,8 +21,6 @@ pub use signature::{COSIGN_SIGNATURE, MAX_SIGNATURE_BYTES, Signature};
 pub use signer::{SignerVerifier, key_fingerprint, key_trust, keyless_trust};
 
 #[cfg(test)]
-mod fixtures;
-#[cfg(test)]
 mod replay;
 #[cfg(test)]
 mod tests;

@@ -1,12 +1,12 @@
 //! Valid signatures in each format, and each way to get one wrong.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-use crate::fixtures::{CosignKey, IDENTITY, ISSUER, SIGNATURE, SignedBlob, SigstoreInstance, statement};
 use crate::{
     MAX_SIGNATURE_BYTES, Signature, SignatureError, SignatureFormat, SignerError, SignerVerifier, is_attachment,
     key_trust, keyless_trust, signature_layers,
 };
 use portolan_oci::{Algorithm, Digest, manifest};
+use portolan_signing_fixtures::{CosignKey, IDENTITY, ISSUER, SIGNATURE, SignedBlob, SigstoreInstance, statement};
 use rcgen::{KeyPair, PKCS_ECDSA_P384_SHA384, PKCS_ED25519};
 use serde_json::{Value, json};
 
@@ -34,11 +34,11 @@ fn check(verifier: &SignerVerifier, signed: &SignedBlob) -> Result<Option<String
 
 #[test]
 fn a_key_verifies_only_its_own_signatures_of_the_image() {
-    for key in [CosignKey::new(), CosignKey(KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap())] {
+    for key in [CosignKey::generate(), CosignKey(KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap())] {
         let both = |key: &CosignKey, image| [key.bundle(&image, SIGNATURE), key.legacy(&image)];
         for (signatures, expected) in [
             (both(&key, image()), Ok(None)),
-            (both(&CosignKey::new(), image()), Err(SignatureError::OtherKey)),
+            (both(&CosignKey::generate(), image()), Err(SignatureError::OtherKey)),
             (both(&key, Digest::sha256_of(b"other")), Err(SignatureError::OtherImage(image()))),
         ] {
             assert_eq!(signatures.map(|signed| check(&by_key(&key), &signed)), [expected.clone(), expected]);
@@ -48,7 +48,7 @@ fn a_key_verifies_only_its_own_signatures_of_the_image() {
 
 #[test]
 fn the_statement_decides_the_predicate_type_for_any_digest() {
-    let (key, instance) = (CosignKey::new(), SigstoreInstance::new("ca"));
+    let (key, instance) = (CosignKey::generate(), SigstoreInstance::new("ca"));
     for image in [image(), Digest::of(Algorithm::Sha512, b"image")] {
         assert_eq!(parse(&key.bundle(&image, SIGNATURE), &image).unwrap().predicate_type, None);
         let attestation = parse(&key.bundle(&image, "https://spdx.dev/Document"), &image).unwrap();
@@ -73,7 +73,7 @@ fn a_keyless_signature_needs_the_identity_the_issuer_the_time_the_ca_and_the_log
     }
     let signed = own.claims().bundle(&image());
     assert!(check(&by_identity(&own.trusted_root(), "git.example.org/*"), &signed).is_err(), "the whole name counts");
-    assert_eq!(check(&verifier, &CosignKey::new().legacy(&image())), Err(SignatureError::NoCertificate));
+    assert_eq!(check(&verifier, &CosignKey::generate().legacy(&image())), Err(SignatureError::NoCertificate));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn a_keyless_signature_needs_each_proof_that_its_root_can_check() {
 
 #[test]
 fn malformed_and_oversized_signatures_get_a_short_verdict() {
-    let (key, instance) = (CosignKey::new(), SigstoreInstance::new("ca"));
+    let (key, instance) = (CosignKey::generate(), SigstoreInstance::new("ca"));
     let padded = |padding: Value| {
         let mut bundle: Value = serde_json::from_slice(&key.bundle(&image(), SIGNATURE).bytes).unwrap();
         bundle["padding"] = padding;
@@ -123,7 +123,7 @@ fn malformed_and_oversized_signatures_get_a_short_verdict() {
 
 #[test]
 fn a_signer_needs_one_supported_public_key_or_a_specific_identity() {
-    let key = CosignKey::new();
+    let key = CosignKey::generate();
     let saved = format!("\u{feff}# release\r\n  {}\r\n", key.public().replace('\n', "\r\n"));
     assert_eq!(key_trust(saved.as_bytes()), key_trust(key.public().as_bytes()));
     for (file, expected) in [
@@ -160,7 +160,8 @@ fn nothing_that_a_runtime_could_unpack_is_an_attachment() {
         ("application/vnd.oci.image.config.v1+json", false),
         ("application/octet-stream", false),
     ] {
-        let mut content: Value = serde_json::from_slice(&CosignKey::new().legacy(&image()).manifest(&image())).unwrap();
+        let mut content: Value =
+            serde_json::from_slice(&CosignKey::generate().legacy(&image()).manifest(&image())).unwrap();
         content["layers"][0]["mediaType"] = json!(media_type);
         assert_eq!(
             is_attachment(&manifest::parse(None, content.to_string().as_bytes()).unwrap()),

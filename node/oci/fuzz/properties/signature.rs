@@ -30,10 +30,10 @@ pub(crate) fn check(input: &[u8]) {
     let envelope = json!({"payload": BASE64.encode(input), "payloadType": "application/vnd.in-toto+json", "signatures": [{"sig": "AAAA"}]});
     let kind = "application/vnd.dev.sigstore.bundle.v0.3+json";
     let wrapped = json!({"mediaType": kind, "verificationMaterial": {"publicKey": {}}, "dsseEnvelope": envelope});
-    let layer =
-        json!({"mediaType": kind, "digest": image, "annotations": {"dev.cosignproject.cosign/signature": "AAAA"}});
+    let layers = [kind, "application/vnd.dev.cosign.simplesigning.v1+json"]
+        .map(|kind| json!({"mediaType": kind, "digest": image, "annotations": {"dev.cosignproject.cosign/signature": "AAAA"}}));
     let [payload, wrapped, listing] =
-        [payload, wrapped, json!({"layers": [layer]})].map(|value| value.to_string().into_bytes());
+        [payload, wrapped, json!({"layers": layers})].map(|value| value.to_string().into_bytes());
     for (format, manifest, blob) in [
         (SignatureFormat::Bundle, &listing[..], input),
         (SignatureFormat::Bundle, &listing, &wrapped),

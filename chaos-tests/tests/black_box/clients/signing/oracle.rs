@@ -4,7 +4,7 @@ use crate::clients::cosign::{SIGN, VERIFY, cosign, home_with_keys};
 use crate::clients::shared::at;
 use crate::clients::upstreams::origin::{assert_fails, run, words};
 use crate::signed::attach;
-use crate::signed::fixtures::{IDENTITY, ISSUER, SignedBlob, SigstoreInstance};
+use portolan_signing_fixtures::{IDENTITY, ISSUER, SignedBlob, SigstoreInstance};
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, tool};

@@ -81,7 +81,9 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/sabotage", "portolan-sabotage", &[]),
     imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
     imports("node/keyring", "portolan-keyring", &["meta"]),
-    imports("node/signing", "portolan-signing", &["pem", "oci", "meta"]),
+    // Only tests import it.
+    imports("node/signing/fixtures", "portolan-signing-fixtures", &["oci"]),
+    imports("node/signing", "portolan-signing", &["pem", "oci", "meta"]).and(&["signing-fixtures"]),
     imports("node/store", "portolan-store", &["oci", "meta", "sabotage"]),
     imports("node/trace", "portolan-trace", &["pem", "https"]),
     imports("node/peer", "portolan-peer", &["pem", "proto", "trust", "oci", "meta", "trace", "sabotage"]),
@@ -142,7 +144,8 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "node/api",
         "portolan-api",
         &["units", "oci", "trace", "auth", "consensus", "registry", "replication", "sabotage", "testing"],
-    ),
+    )
+    .and(&["signing-fixtures"]),
     imports("node/api/console", "portolan-api-console", &["units", "oci", "auth", "registry", "api"]),
     imports("node/config", "portolan-config", ALL),
     imports("node/process", "portolan-process", ALL).and(&["config"]),
@@ -151,7 +154,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node", "portolan", ALL).and(&["config", "process", "server", "cli"]),
     // The tests and benchmarks of whole processes do not import the crates of the node.
     imports("chaos-tests/kit", "portolan-test-kit", &["units", "oci"]),
-    imports("chaos-tests", "portolan-chaos-tests", &["units", "oci", "test-kit"]),
+    imports("chaos-tests", "portolan-chaos-tests", &["units", "oci", "test-kit", "signing-fixtures"]),
     imports("chaos-tests/sabotaged", "portolan-sabotaged", &["portolan", "sabotage"]),
     imports("benches", "portolan-benches", &["units", "oci", "test-kit"]),
     // Writes the state of a stopped node for them.
