@@ -78,7 +78,10 @@ pub fn is_attachment(manifest: &ParsedManifest) -> bool {
     let is_document = |blob: &Descriptor| {
         let media_type = blob.media_type.to_ascii_lowercase();
         // Runtimes take a layer of an unspecific type for an archive.
-        !["tar", "layer", "rootfs", "gzip", "zstd", "wasm", "octet-stream"].iter().any(|word| media_type.contains(word))
+        !media_type.is_empty()
+            && !["tar", "layer", "rootfs", "gzip", "zstd", "wasm", "octet-stream"]
+                .iter()
+                .any(|word| media_type.contains(word))
     };
     // Docker unpacks each layer with one of its own types. The first blob is the configuration.
     let is_runtime_type = |blob: &Descriptor| {

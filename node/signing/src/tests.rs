@@ -159,6 +159,7 @@ fn nothing_that_a_runtime_could_unpack_is_an_attachment() {
         ("application/vnd.cncf.helm.chart.content.v1.tar+gzip", false),
         ("application/vnd.oci.image.config.v1+json", false),
         ("application/octet-stream", false),
+        ("", false),
     ] {
         let mut content: Value =
             serde_json::from_slice(&CosignKey::generate().legacy(&image()).manifest(&image())).unwrap();

@@ -133,6 +133,10 @@ impl SignatureChecks {
         let (state, own, listed) = (self.reader.local(), Arc::clone(self), holders.clone());
         let size = move || state.read(|view| found::signatures(view, &listed)).map(|found| size_mib(&found));
         let memory = Arc::clone(&self.memory).acquire_many_owned(self.slots.run(size).await??).await;
+        // Another tag of the same image may have been first.
+        if let Some(known) = self.cache.lock().get(&key) {
+            return Ok(known);
+        }
         // The task continues if the caller gives up, so that signatures in a far region are known the next time.
         let work = async move {
             let (_memory, state) = (memory, own.reader.local());
