@@ -65,17 +65,20 @@ impl Leak {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_folder_of_a_removed_node_returns_decisions_images_and_last_copies() -> Result<()> {
     let mut leak = Leak::prepare().await?;
-    let [local, late] = [42, 43].map(|seed| Image::seeded(seed, &[30_000]));
+    let [local, late, bad] = [42, 43, 44].map(|seed| Image::seeded(seed, &[30_000]));
     leak.operator.type_in("portolan repo set local --regions us-east").await?;
     leak.operator.cluster.registry(US).push("local/app", "v1", &local).await?;
     leak.operator.check_service(EU).await?;
     leak.operator.cluster.kill(EU).await?;
     leak.operator.wait_down(EU).await?;
     leak.operator.cluster.registry(US).push(REPO, "late", &late).await?;
+    let digest = bad.manifest.digest.to_string();
+    leak.operator.cluster.registry(US).push("bad/app", &digest, &bad).await?;
+    leak.operator.attempt(&format!("portolan image quarantine bad/app@{digest} --reason malware --yes")).await?;
     leak.decide().await?;
 
     let recovered = leak.operator.recover().await?;
-    assert!(recovered.contains("open") && recovered.contains("purges"), "{recovered}");
+    assert!(["open", "purges", "quarantines"].iter().all(|part| recovered.contains(part)), "{recovered}");
     leak.wait_statuses([200; 3]).await?;
     leak.operator.type_in("portolan repo set local --inherit regions").await?;
     leak.operator.write_off().await?;
@@ -86,7 +89,7 @@ async fn the_folder_of_a_removed_node_returns_decisions_images_and_last_copies()
 
     let listed = leak.operator.type_in("portolan cluster recover --compare FOLDER --yes").await?;
     assert!(
-        ["local/app", "team/app:late", "team/leak", "enforce"].iter().all(|part| listed.contains(part)),
+        ["local/app", "team/app:late", "team/leak", "enforce", "quarantine"].iter().all(|part| listed.contains(part)),
         "{listed}"
     );
     leak.wait_statuses([401, 401, 404]).await?;
@@ -97,6 +100,7 @@ async fn the_folder_of_a_removed_node_returns_decisions_images_and_last_copies()
     let registry = leak.operator.cluster.registry(EU);
     registry.pull_and_compare("local/app", "v1", &local).await?;
     registry.pull_and_compare(REPO, "late", &late).await?;
+    assert_eq!(registry.get(&format!("/v2/bad/app/manifests/{digest}")).await?.status(), 403);
     Ok(())
 }
 

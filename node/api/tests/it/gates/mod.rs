@@ -6,7 +6,7 @@ mod pushes;
 mod quarantine;
 mod rights;
 
-use crate::support::{ADMIN_TOKEN, Client, IMAGE, INDEX, Server, assert_error, descriptor};
+use crate::support::{ADMIN_TOKEN, Client, IMAGE, INDEX, Server, assert_error, descriptor, until};
 use portolan_oci::Digest;
 use portolan_signing_fixtures::{CosignKey, SIGNATURE, SignedBlob};
 use reqwest::Response;
@@ -74,8 +74,17 @@ fn release(pairs: &[(&str, &str)]) -> Value {
     json!({"images": pairs.iter().map(|(from, to)| json!({"source": from, "destination": to})).collect::<Vec<_>>()})
 }
 
-fn applied(server: &Server, node: u64) -> u64 {
-    *server.cluster.layers(node).consensus.applied().borrow()
+/// Checks the number of log entries of a request. Background work may add some, so it gets several numbered attempts.
+async fn assert_entries(server: &Server, expected: u64, request: impl AsyncFn(u32)) {
+    let (applied, mut attempt) = (server.cluster.layers(1).consensus.applied(), 0);
+    until(async || {
+        let before = *applied.borrow();
+        request(attempt).await;
+        attempt += 1;
+        let entries = *applied.borrow() - before;
+        if entries == expected { Ok(()) } else { Err(format!("{entries} log entries")) }
+    })
+    .await;
 }
 
 /// Checks that a response is `403 DENIED` with all these texts.

@@ -1,6 +1,6 @@
 //! Promotions, and releases of several tags.
 
-use super::{admin, applied, assert_denied, release};
+use super::{admin, assert_denied, assert_entries, release};
 use crate::support::{Client, IMAGE, Server, assert_error, manifest, random, until};
 use portolan_oci::Digest;
 use portolan_signing_fixtures::CosignKey;
@@ -21,24 +21,26 @@ async fn a_signed_image_is_promoted_with_nine_log_entries_and_no_new_file() {
     client.sign("staging/app", &image, &key).await;
     let files =
         || blobs.each_ref().map(|blob| server.cluster.layers(1).blobs.files_of(&Digest::sha256_of(blob)).unwrap());
-    let (wanted, entries, stored) = (release(&[("staging/app:v1", "prod/app:v1")]), applied(&server, 1), files());
+    let (wanted, stored) = (|attempt| release(&[("staging/app:v1", &format!("prod/{attempt}:v1"))]), files());
 
-    client.change("POST", "promote?dry_run=true", &wanted).await;
-    assert_eq!(applied(&server, 1), entries);
-    let report = client.change("POST", "promote", &wanted).await;
-    assert_eq!([&report["manifests"], &report["blobs"]], [2, 6]);
-    assert_eq!((applied(&server, 1) - entries, files()), (9, stored));
-    assert_eq!(client.report("signatures?image=prod/app:v1").await["state"], "verified");
+    assert_entries(&server, 0, async |_| drop(client.change("POST", "promote?dry_run=true", &wanted(0)).await)).await;
+    assert_entries(&server, 9, async |attempt| {
+        let report = client.change("POST", "promote", &wanted(attempt)).await;
+        assert_eq!([&report["manifests"], &report["blobs"]], [2, 6]);
+    })
+    .await;
+    assert_eq!(files(), stored);
+    assert_eq!(client.report("signatures?image=prod/0:v1").await["state"], "verified");
     let events = client.report("events?prefix=prod&on=image.pushed").await;
     assert_eq!(events["events"][0]["data"]["cause"], "promotion");
 
-    let tags: Vec<String> = (0..64).map(|number| format!("prod/app:t{number}")).collect();
-    let entries = applied(&server, 1);
-    client
-        .change("POST", "promote", &release(&tags.iter().map(|tag| ("prod/app:v1", tag.as_str())).collect::<Vec<_>>()))
-        .await;
-    assert!(applied(&server, 1) - entries <= 2, "one entry, and perhaps the announcement of the replicated image");
-    assert_eq!(client.digest_of("prod/app", "t63").await, Some(image));
+    assert_entries(&server, 1, async |attempt| {
+        let tags: Vec<String> = (0..64).map(|number| format!("prod/0:{attempt}.{number}")).collect();
+        let pairs: Vec<_> = tags.iter().map(|tag| ("prod/0:v1", tag.as_str())).collect();
+        client.change("POST", "promote", &release(&pairs)).await;
+    })
+    .await;
+    assert_eq!(client.digest_of("prod/0", "0.63").await, Some(image));
     server.stop().await;
 }
 

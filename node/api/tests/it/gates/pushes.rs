@@ -1,6 +1,6 @@
 //! What a gate decides about pushes, rollbacks and restores.
 
-use super::{admin, applied, assert_denied, signed_by};
+use super::{admin, assert_denied, assert_entries, signed_by};
 use crate::support::{IMAGE, INDEX, Server, assert_error, descriptor, header, until, until_holds};
 use portolan_oci::Digest;
 use portolan_registry::config::ReadSettings;
@@ -41,14 +41,12 @@ async fn only_a_signature_of_the_image_by_the_bound_signer_passes() {
     }
     assert_denied(push(&format!("{image}?tag=old&tag=v7")).await, &["prod/app:v7"]).await;
     client.sign("prod/app", &image, &key).await;
-    let before = applied(&server, 1);
-    assert_eq!(push("v7").await.status(), 201);
-    assert_eq!(applied(&server, 1) - before, 1, "a gate adds no log entry");
+    assert_entries(&server, 1, async |attempt| assert_eq!(push(&format!("v7.{attempt}")).await.status(), 201)).await;
 
     let removed = client.change("DELETE", "signers?prefix=prod&name=release", &Value::Null).await;
     assert_eq!(removed["gates"], json!(["prod"]));
     assert_denied(push("v8").await, &["which has been removed"]).await;
-    assert_eq!(client.digest_of("prod/app", "v7").await, Some(image));
+    assert_eq!(client.digest_of("prod/app", "v7.0").await, Some(image));
     server.stop().await;
 }
 
