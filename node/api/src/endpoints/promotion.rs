@@ -74,7 +74,7 @@ async fn promote(call: AdminCall, wanted: PromotionRequest) -> Result<PromotionR
     match &outcome {
         Ok(report) => call.detail.add(&[("warning", &report.warnings.join(". "))]),
         Err(RegistryError::NotPromoted(failures)) => {
-            call.detail.add(&[("error", &promotion_failures(failures).join(". "))])
+            call.detail.add(&[("error", &promotion_failures(failures).join(". "))]);
         }
         Err(_) => {}
     }
