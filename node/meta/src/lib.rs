@@ -17,7 +17,7 @@
 //! - changes: [`command`], [`outcome`], [`limits`], [`mod@level`];
 //! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests; backups of it: [`archive`];
 //! - the effect of each command: [`mod@apply`];
-//! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`], [`image`];
+//! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`];
 //! - reads without a round trip: [`lease`]; other registries: [`upstream`];
 //! - the feed and its consumers: [`events`], [`mod@webhook`];
 //! - signers, gates and quarantines: [`mod@gate`];
@@ -43,7 +43,6 @@ pub mod gate;
 mod glob;
 mod hash_bytes;
 pub mod id;
-pub mod image;
 pub mod immutable;
 pub mod key;
 pub mod keyring;

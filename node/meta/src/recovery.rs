@@ -1,6 +1,4 @@
-//! Queries about recoveries from a lost majority, drills, the scrub, and the tags of the past.
-
-mod past_tags;
+//! Queries about recoveries from a lost majority, drills, and the scrub.
 
 use crate::codec::read;
 use crate::family::Family;
@@ -9,7 +7,6 @@ use crate::limits::BACKUP_TARGETS;
 use crate::query::{cluster, list};
 use crate::row::{BackupRow, DrillRow, RecoveryRow, ScrubRow};
 use crate::view::{View, ViewError};
-pub use past_tags::{PastTag, PastTarget, past_tag, past_tags};
 
 /// Returns the latest recovery from a lost majority.
 ///

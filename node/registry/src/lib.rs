@@ -41,6 +41,7 @@ pub use portolan_registry_access::access::{
     Readable, RepoAction, SearchSettings, SecretReport, SecretRequest, SecretSettings, SignedIn, WorkloadIdentity,
 };
 pub use portolan_registry_base::config::RegistryConfig;
+pub use portolan_registry_base::contents::ImageSearch;
 pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
 pub use portolan_registry_base::error::{
     AccessChangeError, BodyError, CredentialError, DeletionError, EventError, GateError, LeaderChangeError,

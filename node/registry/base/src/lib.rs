@@ -3,11 +3,13 @@
 //! - [`config`], [`error`]: limits and errors. [`layers`]: the lower layers. [`tasks`]: work outside the future of a
 //!   request. [`open_enum`]: enum values in reports of other versions. [`timestamp`]: times in reports.
 //! - [`state`]: reads of the required freshness, responses without a leader, and proposals.
+//! - [`contents`]: the manifests and blobs of an image, and the images that contain a blob.
 //! - [`image`]: the durability of an image in each region, and requests that wait for it.
 //! - [`settings`]: settings of repositories, and bandwidth limits between regions.
 //! - [`credentials`]: encrypted credentials, and the distribution and rotation of their keys.
 
 pub mod config;
+pub mod contents;
 pub mod credentials;
 pub mod error;
 #[doc(hidden)]

@@ -1,13 +1,13 @@
 //! The copies of images in each region. Images of a repository share layers, so the blobs of a page are read once.
 
 use super::report::{CopyState, TagRegion};
-use portolan_meta::image;
 use portolan_meta::placement::{self, Topology};
 use portolan_meta::policies;
 use portolan_meta::query;
 use portolan_meta::row::ManifestRow;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
+use portolan_registry_base::contents::contents;
 use portolan_registry_base::image::required_copies;
 use portolan_replication::ObservedStates;
 use std::collections::hash_map::Entry;
@@ -69,7 +69,7 @@ impl<'a> CopyFinder<'a> {
     /// size that its manifest says.
     pub(super) fn copies(&mut self, image: &Digest, manifest: &ManifestRow) -> Result<ImageCopies, ViewError> {
         let limit = self.objects_left.min(OBJECTS_PER_IMAGE);
-        let contents = match image::contents(self.view, self.repo, image, limit)? {
+        let contents = match contents(self.view, self.repo, image, limit)? {
             Ok(contents) => contents.unwrap_or_default(),
             Err(_) => {
                 self.objects_left -= limit;

@@ -8,8 +8,9 @@ use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow};
 use portolan_meta::upstream::{UPSTREAM_AUTHOR, next_manifest, upstream_of};
 use portolan_meta::view::{View, ViewError};
-use portolan_meta::{deletion, image, lifecycle, query};
+use portolan_meta::{deletion, lifecycle, query};
 use portolan_oci::{Digest, RepoName};
+use portolan_registry_base::contents::contents;
 use portolan_registry_base::error::RegistryError;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
@@ -112,6 +113,6 @@ fn last_use(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result
 }
 
 fn size(view: &dyn View, repo: &RepoName, digest: &Digest) -> Result<u64, ViewError> {
-    let blobs = image::contents(view, repo, digest, usize::MAX)?.ok().flatten().unwrap_or_default().blobs;
+    let blobs = contents(view, repo, digest, usize::MAX)?.ok().flatten().unwrap_or_default().blobs;
     blobs.iter().map(|blob| Ok(query::blob(view, blob)?.map_or(0, |row| row.size))).sum()
 }

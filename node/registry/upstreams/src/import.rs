@@ -366,7 +366,8 @@ impl ImportedRepo {
             return Err(UpstreamError::RateLimited { retry_s: 60 }.into());
         }
         let bytes = upstream.complete(repo, vec![digest], seen).await?;
-        let contents = upstream.read(|view| portolan_meta::image::contents(view, repo, &digest, usize::MAX))?;
+        let contents =
+            upstream.read(|view| portolan_registry_base::contents::contents(view, repo, &digest, usize::MAX))?;
         let (blobs, deadline) = (
             contents.ok().flatten().unwrap_or_default().blobs,
             Instant::now() + ms(node.config.uploads.ack_timeout_ms),

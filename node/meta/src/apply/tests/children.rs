@@ -86,8 +86,6 @@ fn a_manifest_with_groups_appears_only_when_it_is_complete() {
     }
     let found = query::manifest(&world.state, &repo("app"), &digest("large")).unwrap().unwrap();
     assert_eq!(found.bytes.len(), LARGE);
-    let below = crate::image::contents(&world.state, &repo("app"), &digest("large"), 10_000).unwrap().unwrap().unwrap();
-    assert_eq!(below.blobs.len(), LAYERS);
     world.put_ok(index("index", &["large"], &[]));
     for limit in [1, 100, 10_000] {
         let mut walk = ManifestWalk::new(vec![child("index", ChildKind::Manifest), child("layer-0", ChildKind::Blob)]);

@@ -1,7 +1,7 @@
 //! The images that contain some blobs.
 
+use crate::contents::{ImageName, ImageSearch};
 use portolan_consensus::StateView;
-use portolan_meta::image::{ImageName, ImageSearch};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! The durability of an image in each region, computed from one view. Pure.
 
+use crate::contents::contents;
 use crate::error::RegistryError;
-use portolan_meta::image;
 use portolan_meta::placement::{self, Topology};
 use portolan_meta::policies;
 use portolan_meta::policy::Policy;
@@ -70,7 +70,7 @@ impl ImageState {
         goal: &DurabilityGoal,
         observed: ObservedStates,
     ) -> Result<Option<Self>, RegistryError> {
-        let contents = image::contents(view, repo, digest, IMAGE_OBJECTS)?
+        let contents = contents(view, repo, digest, IMAGE_OBJECTS)?
             .map_err(|error| RegistryError::ImageTooLarge { limit: error.limit })?;
         let Some(contents) = contents else { return Ok(None) };
         let topology = Topology::read(view)?.with_observed(observed);

@@ -1,6 +1,6 @@
 //! Image references as users write them: `team/app:v1`, `team/app@sha256:…`, with or without the host of the registry.
 
-use portolan_meta::image::ImageName;
+use crate::contents::ImageName;
 use portolan_oci::{ParseError, Reference, RepoName, Tag};
 use std::fmt;
 use std::str::FromStr;

@@ -2,17 +2,18 @@
 //!
 //! `report`: the response. `page`: lists. `rollback`: tags that return to their manifests of the moment.
 
+mod history;
 mod page;
 mod report;
 mod rollback;
 
 use futures::stream::iter;
 use futures::{StreamExt, TryStreamExt};
+use history::past_tag;
 use page::{PAGE, describe, page_of, position};
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
-use portolan_meta::recovery::past_tag;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{RepoName, Tag};
 use portolan_registry_base::error::RegistryError;

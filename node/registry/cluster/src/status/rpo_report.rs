@@ -2,9 +2,9 @@
 //! and as images.
 
 use portolan_consensus::StateView;
-use portolan_meta::image::{ImageName, ImageSearch};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
+use portolan_registry_base::contents::{ImageName, ImageSearch};
 use portolan_registry_base::image::{MANIFESTS_ABOVE, STEPS, affected_images};
 use portolan_replication::{RegionExposure, Replication};
 use schemars::JsonSchema;

@@ -1,11 +1,11 @@
 //! Pages of tags at a moment.
 
+use super::history::{PastTag, PastTarget, past_tags};
 use super::report::PastTagReport;
 use portolan_meta::deletion::{ManifestState, all_repos_below, stored_manifest};
 use portolan_meta::id::RepoId;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
-use portolan_meta::recovery::{PastTag, PastTarget, past_tags};
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{RepoName, Tag};

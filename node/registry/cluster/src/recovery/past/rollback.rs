@@ -1,5 +1,6 @@
 //! Lets tags point to their manifests of an earlier moment.
 
+use super::history::{PastTag, PastTarget, past_tag, past_tags};
 use super::page::{PAGE, describe};
 use super::report::PastTagReport;
 use portolan_meta::command::ManifestMatch;
@@ -8,7 +9,6 @@ use portolan_meta::gate::quarantine_within;
 use portolan_meta::id::RepoId;
 use portolan_meta::lifecycle;
 use portolan_meta::query;
-use portolan_meta::recovery::{PastTag, PastTarget, past_tag, past_tags};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName, Tag};

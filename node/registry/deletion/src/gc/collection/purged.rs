@@ -5,13 +5,13 @@ use portolan_meta::codec::encode;
 use portolan_meta::deletion::{self, ManifestState, TrashEntry};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
-use portolan_meta::image::{ImageTooLarge, contents};
 use portolan_meta::key;
 use portolan_meta::manifest_tree;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, HoldRow, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference};
+use portolan_registry_base::contents::{ImageTooLarge, contents};
 use portolan_registry_base::image::ImageRef;
 use std::collections::BTreeMap;
 

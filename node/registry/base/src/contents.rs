@@ -3,10 +3,10 @@
 //! An image includes the child manifests of its index, and the signatures, SBOMs and attestations that refer to any of
 //! its manifests. Replication status, waits and losses are reported for all of them together.
 
-use crate::manifest_tree;
-use crate::query;
-use crate::row::ChildKind;
-use crate::view::{View, ViewError};
+use portolan_meta::manifest_tree;
+use portolan_meta::query;
+use portolan_meta::row::ChildKind;
+use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use std::collections::BTreeSet;
 

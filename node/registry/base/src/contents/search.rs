@@ -1,12 +1,12 @@
 //! Finds the images that contain a blob.
 
-use crate::codec::corrupt;
-use crate::family::Family;
-use crate::id::RepoId;
-use crate::key;
-use crate::query;
-use crate::row::ChildKind;
-use crate::view::{View, ViewError};
+use portolan_meta::codec::corrupt;
+use portolan_meta::family::Family;
+use portolan_meta::id::RepoId;
+use portolan_meta::key;
+use portolan_meta::query;
+use portolan_meta::row::ChildKind;
+use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
 use std::collections::BTreeSet;
 

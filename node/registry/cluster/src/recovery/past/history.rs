@@ -1,17 +1,17 @@
 //! The tags of a moment in the past, from the histories of the tags.
 
-use crate::codec::corrupt;
-use crate::family::Family;
-use crate::id::RepoId;
-use crate::key;
-use crate::limits::TAG_HISTORY;
-use crate::query::tag_moves;
-use crate::view::{View, ViewError};
+use portolan_meta::codec::corrupt;
+use portolan_meta::family::Family;
+use portolan_meta::id::RepoId;
+use portolan_meta::key;
+use portolan_meta::limits::TAG_HISTORY;
+use portolan_meta::query::tag_moves;
+use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Tag};
 
 /// Where a tag pointed at a moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PastTarget {
+pub(super) enum PastTarget {
     /// Nowhere, because it did not exist.
     Nothing,
     /// To this manifest.
@@ -22,19 +22,19 @@ pub enum PastTarget {
 
 /// A tag at a moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PastTag {
-    pub tag: Tag,
+pub(super) struct PastTag {
+    pub(super) tag: Tag,
     /// Where it pointed at the moment.
-    pub then: PastTarget,
+    pub(super) then: PastTarget,
     /// Digest of its manifest now; `None` if there is no such tag any more.
-    pub now: Option<Digest>,
+    pub(super) now: Option<Digest>,
 }
 
 /// Returns a tag of a repository at a moment, in milliseconds of the state's clock.
 ///
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
-pub fn past_tag(view: &dyn View, repo: RepoId, tag: &Tag, at_ms: u64) -> Result<PastTag, ViewError> {
+pub(super) fn past_tag(view: &dyn View, repo: RepoId, tag: &Tag, at_ms: u64) -> Result<PastTag, ViewError> {
     let moves = tag_moves(view, repo, tag, usize::try_from(TAG_HISTORY).unwrap_or(usize::MAX))?;
     let then = match moves.iter().find(|(_, row)| row.at_ms <= at_ms) {
         Some((_, row)) => row.digest.map_or(PastTarget::Nothing, PastTarget::Manifest),
@@ -50,7 +50,7 @@ pub fn past_tag(view: &dyn View, repo: RepoId, tag: &Tag, at_ms: u64) -> Result<
 ///
 /// # Errors
 /// See [`past_tag`].
-pub fn past_tags(
+pub(super) fn past_tags(
     view: &dyn View,
     repo: RepoId,
     after: Option<&Tag>,
@@ -79,11 +79,11 @@ pub fn past_tags(
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{Digest, PastTarget, RepoId, Tag, past_tags};
-    use crate::codec::encode;
-    use crate::family::Family;
-    use crate::key;
-    use crate::memory::MemoryState;
-    use crate::row::TagHistoryRow;
+    use portolan_meta::codec::encode;
+    use portolan_meta::family::Family;
+    use portolan_meta::key;
+    use portolan_meta::memory::MemoryState;
+    use portolan_meta::row::TagHistoryRow;
 
     const REPO: RepoId = RepoId(7);
 

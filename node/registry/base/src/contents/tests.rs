@@ -1,10 +1,10 @@
 use super::{ImageName, ImageSearch, ImageTooLarge, contents};
-use crate::codec::encode;
-use crate::family::Family;
-use crate::id::RepoId;
-use crate::key;
-use crate::memory::MemoryState;
-use crate::row::{Child, ChildKind, ManifestRow, ReferrerRow, RepoRow, TagRow};
+use portolan_meta::codec::encode;
+use portolan_meta::family::Family;
+use portolan_meta::id::RepoId;
+use portolan_meta::key;
+use portolan_meta::memory::MemoryState;
+use portolan_meta::row::{Child, ChildKind, ManifestRow, ReferrerRow, RepoRow, TagRow};
 use portolan_oci::{Digest, RepoName};
 use std::collections::{BTreeMap, BTreeSet};
 
