@@ -25,6 +25,10 @@ const SETTINGS: &str = r#"
 unexpected-methods = ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"]
 [checks.positive_data_acceptance]
 expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "429", "5xx"]
+# A schema cannot say that a text is a key or a cursor, or that one value has to fit another.
+[[operations]]
+include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers)"
+checks.positive_data_acceptance.enabled = false
 "#;
 const CLUSTER: &str = "/api/v1/cluster";
 const DESCRIPTION: &str = "/api/v1/openapi.json";

@@ -16,7 +16,7 @@ pub(super) fn is_recording() -> bool {
 
 /// Name of the file, page, whether it is dark, and texts that the page has to have as long as the picture is right.
 const PICTURES: [(&str, &str, bool, &[&str]); 3] = [
-    ("repository", "/ui/repos/team/shop", false, &["docker pull", "v1.10", "signed", "ap-south"]),
+    ("repository", "/ui/repos/team/shop", false, &["docker pull", "v1.10", "signed by release", "ap-south"]),
     ("regions", "/ui/regions", true, &["eu-west", "us-east", "ap-south", "leader"]),
     ("image", "/ui/images/team/shop:v1.10", false, &["docker pull", "Copies", "linux/arm64"]),
 ];

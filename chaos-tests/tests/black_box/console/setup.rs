@@ -1,10 +1,11 @@
 //! A cluster with images, accounts and settings of every kind, and the addresses of all pages.
 
+use crate::signed::attach;
+use portolan_signing_fixtures::{CosignKey, SIGNATURE};
 use portolan_test_kit::Result;
 use portolan_test_kit::browser::Browser;
-use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
-use portolan_test_kit::image::{self, Blob, CONFIG, INDEX, Image, MANIFEST, descriptor};
+use portolan_test_kit::image::{self, Blob, CONFIG, INDEX, Image, descriptor};
 use portolan_test_kit::plain_http::http_client;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -15,9 +16,6 @@ pub(super) const WITHIN: Duration = Duration::from_secs(60);
 
 /// The repository with images of every kind.
 pub(super) const REPO: &str = "team/shop";
-/// Media types of signatures, and of the configuration that they do not have.
-const SIGNATURE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
-const NO_CONFIG: &str = "application/vnd.oci.empty.v1+json";
 
 /// Runs a script in pages that do not escape it.
 pub(super) const HOSTILE: &str = "<img src=x onerror=alert(1)>";
@@ -27,7 +25,7 @@ pub(super) const WRITER: (&str, &str) = ("writer", "correct horse");
 pub(super) const READER: (&str, &str) = ("reader", "battery staple");
 
 /// Every page, with a text that it shows to an admin at any width.
-pub(super) const PAGES: [(&str, &str); 27] = [
+pub(super) const PAGES: [(&str, &str); 28] = [
     ("/ui/", "library"),
     ("/ui/?q=shop+v1.10", "team/shop:v1.10"),
     ("/ui/repos/team", "team/web"),
@@ -39,6 +37,7 @@ pub(super) const PAGES: [(&str, &str); 27] = [
     ("/ui/trash/team/shop", "v1.8"),
     ("/ui/settings/", "all repositories"),
     ("/ui/settings/team/shop?size=true", "expire pr-* older 30d"),
+    ("/ui/vulnerabilities", "Scanning is not enabled"),
     ("/ui/regions", "Nodes and possible losses"),
     ("/ui/activity", "Garbage collection"),
     ("/ui/audit", "team/shop"),
@@ -119,7 +118,9 @@ async fn push_images(cluster: &Cluster, text: &str) -> Result<()> {
     for tag in ["v1.10", "latest"] {
         registry.push_manifest(REPO, tag, INDEX, &index).await?;
     }
-    sign(&registry, &index).await?;
+    let key = CosignKey::generate();
+    change(cluster, Method::PUT, "signers?prefix=team&name=release", &json!({ "key": key.public() })).await?;
+    attach(&registry, REPO, &index.digest, &key.bundle(&index.digest, SIGNATURE)).await?;
     let settings = json!({ "retention": ["expire pr-* older 30d"], "quota_bytes": 5_000_000_000_u64 });
     cluster.set_lifecycle(0, "team", &settings).await?;
     delete(cluster, &format!("{REPO}/manifests/{}", oldest.manifest.digest)).await
@@ -147,22 +148,6 @@ fn version_of_shop(seed: u64, version: &str, architecture: &str, text: &str) -> 
     manifest["annotations"] = json!({ "org.opencontainers.image.title": text });
     image.manifest = Blob::new(manifest.to_string().into_bytes());
     Ok(image)
-}
-
-/// Attaches a signature to an image, as cosign does.
-async fn sign(registry: &Registry, image: &Blob) -> Result<()> {
-    let (config, bundle) = (Blob::new(b"{}".to_vec()), Blob::new(br#"{"verificationMaterial":{}}"#.to_vec()));
-    for blob in [&config, &bundle] {
-        registry.push_blob(REPO, blob).await?;
-    }
-    let manifest = json!({
-        "schemaVersion": 2, "mediaType": MANIFEST, "artifactType": SIGNATURE, "config": descriptor(NO_CONFIG, &config),
-        "layers": [descriptor(SIGNATURE, &bundle)], "subject": descriptor(INDEX, image),
-        // Attestations have the same type, but other content.
-        "annotations": { "dev.sigstore.bundle.predicateType": "https://sigstore.dev/cosign/sign/v1" },
-    });
-    let manifest = Blob::new(manifest.to_string().into_bytes());
-    Ok(registry.push_manifest(REPO, &manifest.digest.to_string(), MANIFEST, &manifest).await?)
 }
 
 /// Deletes as a registry client does.
