@@ -623,6 +623,16 @@ groups:
             Pipelines may not start. `portolan webhook ls` shows the cause.
           runbook: docs/events.md#why-did-my-pipeline-not-start
 
+      - alert: PortolanScanningFails
+        expr: max(portolan_scan_problems) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: No node can scan images, or the vulnerability database is older than three days.
+          description: >-
+            New vulnerabilities go unnoticed, and gates may refuse tags. `portolan scan status` shows the cause.
+          runbook: docs/scanning.md#when-scans-fail
+
       - alert: PortolanUsersMissing
         expr: max(portolan_warnings{warning="users_missing"}) > 0
         for: 5m

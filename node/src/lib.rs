@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use portolan_cli::cli::{
     BandwidthCommand, Cli, CliCommand, ClusterCommand, DrCommand, ImageCommand, MachineCommand, RepoCommand,
-    TagCommand, UpgradeCommand,
+    SandboxArgs, TagCommand, UpgradeCommand,
 };
 use portolan_cli::commands as clients;
 use portolan_process::error::{CommandError, UsageError};
@@ -43,6 +43,11 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: &Cli) -> anyhow::Result<()> {
+    // Before the runtime starts its threads, because the restrictions apply to one thread.
+    if let CliCommand::Machine(MachineCommand::Sandbox(SandboxArgs { parent, read, program, arguments })) = &cli.command
+    {
+        match portolan_scan::run_confined(*parent, read, program, arguments)? {}
+    }
     let runs_nodes = matches!(cli.command, CliCommand::Serve(_) | CliCommand::Dev(_));
     sabotage::check(runs_nodes).map_err(UsageError::Sabotage).map_err(CommandError::Usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("starting the runtime")?;
@@ -75,6 +80,7 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Image(ImageCommand::Quarantine(args)) => clients::quarantine::run(args).boxed_local(),
         CliCommand::Image(ImageCommand::Quarantined(args)) => clients::quarantine::list(args).boxed_local(),
         CliCommand::Signer(command) => clients::gates::signer(command).boxed_local(),
+        CliCommand::Scan(command) => clients::scan::run(command).boxed_local(),
         CliCommand::Gate(command) => clients::gates::gate(command).boxed_local(),
         CliCommand::Upstream(command) => clients::upstream::run(command).boxed_local(),
         CliCommand::Events(args) => clients::events::run(args).boxed_local(),
@@ -111,6 +117,7 @@ fn run_on_machine(command: &MachineCommand) -> CommandFuture<'_> {
         MachineCommand::Config(command) => commands::config::run(command).boxed_local(),
         MachineCommand::Health(args) => clients::health::run(args).boxed_local(),
         MachineCommand::Completion(args) => async move { clients::manual::completion(args) }.boxed_local(),
+        MachineCommand::Sandbox(_) => unreachable!("it runs without the runtime"),
         MachineCommand::Manual(args) => async move { clients::manual::pages(args) }.boxed_local(),
     }
 }

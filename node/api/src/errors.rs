@@ -13,11 +13,11 @@ use http::{HeaderName, HeaderValue, Response, StatusCode};
 use portolan_auth::AccessDenied;
 use portolan_consensus::UpgradeError;
 use portolan_oci::{ErrorBody, ErrorCode, ErrorEntry, ParseError};
-use portolan_registry::GateError;
 use portolan_registry::{
     AccessChangeError, CredentialError, DeletionError, EventError, LeaderChangeError, MemberChangeError, PolicyError,
     ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
 };
+use portolan_registry::{GateError, ScanError};
 use serde_json::json;
 
 #[derive(Debug, thiserror::Error)]
@@ -266,6 +266,21 @@ fn gate(error: &GateError) -> ErrorResponse {
     }
 }
 
+fn conflict(code: ErrorCode) -> ErrorResponse {
+    ErrorResponse::new(StatusCode::CONFLICT, code)
+}
+
+fn scan(error: &ScanError) -> ErrorResponse {
+    match error {
+        ScanError::Invalid(_) => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
+        ScanError::Unknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::ScanUnfit),
+        ScanError::Conflict(_) => conflict(ErrorCode::ScanUnfit),
+        ScanError::SettingsChanged => {
+            ErrorResponse::new(StatusCode::PRECONDITION_FAILED, ErrorCode::PreconditionFailed)
+        }
+    }
+}
+
 fn upstream(error: &UpstreamError) -> ErrorResponse {
     use UpstreamError as E;
     match error {
@@ -357,15 +372,12 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::Upstream(error) => upstream(error),
         E::Event(error) => event(error),
         E::Gate(error) => gate(error),
+        E::Scan(error) => scan(error),
         E::NotPromoted(failures) => registry(failures.first().map_or(&E::Stopping, |(_, first)| first)),
         E::Denied(denied) => refused(denied, None),
         // All refusals conflict with the current state of the cluster.
-        E::Trust(TrustChangeError::UpgradeFirst | TrustChangeError::Refused(_)) => {
-            ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::TrustUnfit)
-        }
-        E::Upgrade(UpgradeError::Blocked(_)) | E::Recovery(_) | E::LevelTooLow(_) => {
-            ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::NodeUnfit)
-        }
+        E::Trust(TrustChangeError::UpgradeFirst | TrustChangeError::Refused(_)) => conflict(ErrorCode::TrustUnfit),
+        E::Upgrade(UpgradeError::Blocked(_)) | E::Recovery(_) | E::LevelTooLow(_) => conflict(ErrorCode::NodeUnfit),
         E::StorageFull => ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, ErrorCode::StorageFull),
         E::Upgrade(UpgradeError::State(_))
         | E::Store(_)

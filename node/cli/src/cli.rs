@@ -18,6 +18,7 @@ mod machine;
 mod principals;
 mod recovery;
 mod repo;
+mod scan;
 mod trust;
 mod upstream;
 
@@ -71,6 +72,9 @@ pub use recovery::{
 };
 pub(crate) use repo::InheritableSetting;
 pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs};
+pub use scan::{
+    ExceptionArgs, ExceptionCommand, SandboxArgs, ScanAction, ScanFindArgs, ScanShowArgs, ScannedImageArgs,
+};
 use std::path::PathBuf;
 use std::time::Duration;
 pub use trust::{TrustChangeArgs, TrustCommand};
@@ -116,7 +120,10 @@ pub enum CliCommand {
     /// Manage the keys and identities whose signatures count
     #[command(subcommand)]
     Signer(SignerCommand),
-    /// Require signatures before an image gets a tag
+    /// Scan images for vulnerabilities, and find the images with one
+    #[command(subcommand)]
+    Scan(ScanAction),
+    /// Require signatures or a clean scan before an image gets a tag
     #[command(subcommand)]
     Gate(GateAction),
     /// Restore deleted images, and manage the garbage collection

@@ -9,6 +9,7 @@ use crate::row::{
     BandwidthRow, Child, EdgeRepairRow, ManifestPlace, MemberIntent, NodeRole, NodeState, VotePreference,
     VoterSettingsRow, WriteIntent,
 };
+use crate::scan::ScanCommand;
 use crate::upstream::UpstreamChange;
 use crate::webhook::{WebhookChange, WebhookName};
 use bytes::Bytes;
@@ -236,6 +237,8 @@ pub enum Command {
     Gate(Box<GateCommand>),
     /// Points tags to active manifests: all of them, or none. Requires level 3.
     MoveTags { moves: Vec<ReleasedTag>, by: String },
+    /// Changes the settings or the results of vulnerability scans. Requires level 3.
+    Scan(Box<ScanCommand>),
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -291,6 +294,7 @@ impl Command {
             Self::Webhook { .. } => "Webhook",
             Self::Gate(_) => "Gate",
             Self::MoveTags { .. } => "MoveTags",
+            Self::Scan(_) => "Scan",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

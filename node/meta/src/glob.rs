@@ -1,7 +1,8 @@
 //! Globs for the names of nodes and tags.
 
 /// Whether a name matches a glob, in which `*` stands for any text.
-pub(crate) fn matches_glob(name: &str, glob: &str) -> bool {
+#[must_use]
+pub fn matches_glob(name: &str, glob: &str) -> bool {
     let Some((start, rest)) = glob.split_once('*') else { return name == glob };
     let Some(mut name) = name.strip_prefix(start) else { return false };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));

@@ -334,6 +334,12 @@ pub fn awaited(blob: &Digest, repo: RepoId, parent: &Digest) -> Vec<u8> {
     KeyBuilder::new().byte(AWAITED).digest(blob).number(repo.0).digest(parent).0
 }
 
+/// Prefix of the manifests of all repositories that await a blob.
+#[must_use]
+pub fn all_awaited(blob: &Digest) -> Vec<u8> {
+    KeyBuilder::new().byte(AWAITED).digest(blob).0
+}
+
 /// Prefix of the manifests of a repository that await a blob.
 #[must_use]
 pub fn awaited_in(blob: &Digest, repo: RepoId) -> Vec<u8> {

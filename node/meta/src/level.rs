@@ -30,6 +30,7 @@
 //! | 3 | caches and migrations: [`crate::upstream`] |
 //! | 3 | [`crate::events`] and [`mod@crate::webhook`] |
 //! | 3 | signers, gates and quarantines: [`mod@crate::gate`]; releases: [`crate::command::Command::MoveTags`] |
+//! | 3 | vulnerability scans, and the regions of pulls: [`mod@crate::scan`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 
 use crate::command::RecoveryCommand;
@@ -62,6 +63,9 @@ pub const EVENTS: u32 = 3;
 
 /// Introduces signers, gates, quarantines and promotions.
 pub const SIGNING: u32 = 3;
+
+/// Introduces vulnerability scans, and the regions of pulls.
+pub const SCANNING: u32 = 3;
 /// Introduces read leases, regional blob checks, and the calls with which any node reads in one round trip.
 pub const GEO_READS: u32 = 3;
 

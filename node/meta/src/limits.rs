@@ -257,3 +257,9 @@ pub const QUARANTINED_PLATFORMS: usize = 1_024;
 
 /// Maximum number of tags in [`crate::command::Command::MoveTags`].
 pub const TAGS_PER_RELEASE: usize = 64;
+
+/// Maximum number of exceptions from gates, including ended ones.
+pub const SCAN_EXCEPTIONS: usize = 10_000;
+
+/// Maximum number of images or titles in one [`crate::scan::ScanCommand`].
+pub const SCAN_BATCH: usize = 512;

@@ -236,7 +236,8 @@ pub fn manifests_after(
     Ok(found)
 }
 
-fn manifests_in(
+/// Returns manifests of one repository, ordered by digest.
+pub fn manifests_in(
     view: &dyn View,
     repo: RepoId,
     after: Option<&Digest>,

@@ -222,6 +222,9 @@ pub enum Refusal {
     /// See [`mod@crate::gate`].
     #[error("{0}")]
     Gate(GateRefusal),
+    /// A result, a setting or an exception of a scan has changed since the proposer read it.
+    #[error("the state of the scan has changed")]
+    ScanOutdated,
 }
 
 /// Reason why a change of a member was refused.

@@ -213,6 +213,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::Recovery(_) => keys.push((Family::Sys, key::DRILL.to_vec())),
         Command::Deletion(command) => keys.extend(command.blobs().iter().map(|blob| (Family::Blobs, key::blob(blob)))),
         Command::RaiseLevel { .. }
+        | Command::Scan(_)
         | Command::SetBandwidth(_)
         | Command::Membership(_)
         | Command::Join(_)
@@ -225,8 +226,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::WithIntent { .. }
         | Command::RemoveAbandonedIntents => {}
         Command::MountBlob { repo, from, digest, .. } => {
-            keys.push((Family::Repos, key::repo(repo)));
-            keys.push((Family::Repos, key::repo(from)));
+            keys.extend([repo, from].map(|name| (Family::Repos, key::repo(name))));
             keys.push((Family::Blobs, key::blob(digest)));
         }
         Command::PutManifest(put) | Command::PutFetched(put) => {

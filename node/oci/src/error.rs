@@ -92,6 +92,8 @@ error_codes! {
     WebhookUnfit = "WEBHOOK_UNFIT",
     /// The selected signer, gate or quarantine does not exist, or the cluster refuses to change it.
     GateUnfit = "GATE_UNFIT",
+    /// The selected exception or SBOM does not exist, or the cluster cannot scan as requested.
+    ScanUnfit = "SCAN_UNFIT",
     /// The feed no longer has all events after the cursor.
     CursorGone = "CURSOR_GONE",
     /// The condition of the request does not hold.

@@ -32,6 +32,8 @@ pub const DOCKER_SCHEMA1: &str = "application/vnd.docker.distribution.manifest.v
 pub const DOCKER_SCHEMA1_SIGNED: &str = "application/vnd.docker.distribution.manifest.v1+prettyjws";
 /// Generic binary data.
 pub const OCTET_STREAM: &str = "application/octet-stream";
+/// An SBOM in the format of CycloneDX.
+pub const CYCLONEDX: &str = "application/vnd.cyclonedx+json";
 
 /// Defaults of HTTP clients. They describe the encoding of a body, not the kind of manifest.
 const GENERIC: [&str; 4] = ["application/json", OCTET_STREAM, "text/plain", "application/x-www-form-urlencoded"];

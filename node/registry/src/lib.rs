@@ -15,12 +15,14 @@
 //! - `cluster`: members, status and recovery.
 //! - `upstreams`: caches of other registries, and migrations.
 //! - `events`: the feed of events, and webhooks.
+//! - `scanning`: vulnerability scans, their reports, and the search in them.
 //! - `gates`: signatures, gates, promotion and quarantine.
 //! - `catalog`, in this crate: search, folders of repositories, pages of tags, and the parts of an image.
 
 mod catalog;
 pub mod gates;
 mod registry;
+pub mod scanning;
 
 pub use catalog::{
     CatalogAnswer, ConfigReport, CopyState, FolderSummary, FoldersReport, FoundTag, ImageCatalog, ImageDetails,
@@ -45,8 +47,8 @@ pub use portolan_registry_base::contents::ImageSearch;
 pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
 pub use portolan_registry_base::error::{
     AccessChangeError, BodyError, CredentialError, DeletionError, EventError, GateError, LeaderChangeError,
-    MemberChangeError, MemberObjection, PendingBlob, PolicyError, RegistryError, TokenRequestError, TrustChangeError,
-    UpstreamError,
+    MemberChangeError, MemberObjection, PendingBlob, PolicyError, RegistryError, ScanError, TokenRequestError,
+    TrustChangeError, UpstreamError,
 };
 pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, ImageReport, Images};
 pub use portolan_registry_base::layers::LowerLayers;

@@ -33,6 +33,7 @@ use portolan_registry_deletion::gc::{GarbageCollection, ImageHolds};
 use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageReports};
 use portolan_registry_events::EventService;
 use portolan_registry_gates::{GateEvaluator, GateServices, SignatureChecks};
+use portolan_registry_scanning::{Scans, WorkerSetup};
 use portolan_registry_upstreams::{UpstreamServices, Upstreams};
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -52,6 +53,8 @@ pub struct Registry {
     pub pushes: Arc<Pushes>,
     /// Signatures, gates, promotion and quarantine.
     pub gates: GateServices,
+    /// Vulnerability scans.
+    pub scans: Arc<Scans>,
     /// Caches of other registries, and migrations.
     pub upstreams: Arc<Upstreams>,
     /// The feed of events, and webhooks.
@@ -131,29 +134,29 @@ impl Registry {
         let audit = AuditTrail::new(&config.audit, &access, &layers, &writer);
         let credentials = CredentialStore::start(&layers, &access.data_dir, (&reader, &writer), &workers);
         let people = People::new(&layers, &reader, &writer, &credentials);
-        let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
         let events = EventService::start(consensus, &state, &credentials, (&tasks, &leaving), &workers);
         let (content, signatures) = open_content(&config, &layers, state, (&tasks, &stop), &credentials);
+        let scans = start_scans(&content, &access, &workers);
+        let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
         let UpstreamServices { admission, pulls, uploads, usage, pull_times, .. } = content.clone();
         let upstreams = Upstreams::start(content.clone(), &workers);
         let pushes = Arc::new(Pushes::new(&config, &layers, &reader, &writer, admission));
-        let traffic = Arc::default();
+        let (traffic, departures) = (Arc::default(), DepartureTracker::new(Arc::clone(consensus)));
         let load = LoadMeter::new(&layers, &traffic, &uploads);
         let readiness = ReadinessCheck::new(&layers, &reader, config.reads.clone(), &leaving);
-        let departures = DepartureTracker::new(Arc::clone(consensus));
         let maintenance = NodeMaintenance::new(Arc::clone(consensus));
         let watched = (&departures, &maintenance, &audit);
         let probes = failure_probes(&people, &credentials, &intents, &upstreams, &events);
         let reports =
             Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, probes));
-        ManifestMaintenance::new(Arc::clone(consensus), writer.clone(), config.uploads.sweep_interval_ms)
-            .start(&workers);
+        ManifestMaintenance::new(consensus.clone(), writer.clone(), config.uploads.sweep_interval_ms).start(&workers);
         let gc = GarbageCollection::new(&layers, (&reader, &long_reads), (&writer, &fence), &config, &leaving);
         workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
         let trust = TrustAdmin::new(consensus, &reader, &writer);
         Arc::new(Self {
             catalog: ImageCatalog::new(&reader, &long_reads, &pulls, &signatures),
             gates: GateServices::new(content, signatures, &pushes, &upstreams),
+            scans,
             pulls,
             uploads,
             upstreams,
@@ -316,6 +319,12 @@ fn open_content(
         UpstreamServices { config, layers, state, tasks, credentials, admission, pulls, uploads, usage, pull_times },
         signatures,
     )
+}
+
+fn start_scans(content: &UpstreamServices, node: &AccessSetup, workers: &WorkerSet) -> Arc<Scans> {
+    let UpstreamServices { config, layers, state, pulls, uploads, .. } = content.clone();
+    let AccessSetup { data_dir, node: name, region, .. } = node.clone();
+    Scans::start(WorkerSetup { config: config.scan, data_dir, name, region, layers, state, pulls, uploads }, workers)
 }
 
 fn failure_probes(

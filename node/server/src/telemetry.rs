@@ -72,7 +72,7 @@ fn with_nested_crates(levels: &str) -> String {
                 "portolan" => &["config", "process", "server", "cli"],
                 "portolan_api" => &["console"],
                 "portolan_registry" => {
-                    &["base", "access", "deletion", "content", "cluster", "upstreams", "events", "gates"]
+                    &["base", "access", "deletion", "content", "cluster", "upstreams", "events", "scanning", "gates"]
                 }
                 _ => &[],
             };

@@ -181,12 +181,15 @@ pub(super) fn edit(call: &AdminCall) -> Result<GateEdit, ApiError> {
     Ok(GateEdit { by: call.by(), expected, is_dry_run: call.flag("dry_run")? })
 }
 
+pub(super) fn is_observer(call: &AdminCall) -> Result<bool, ApiError> {
+    Ok(matches!(call.identity.who, Who::AdminToken)
+        || call.registry.access.may_need(&call.identity, &AdminRight::OBSERVERS.need(&SubjectScope::Cluster))?)
+}
+
 /// Selects the prefixes whose settings apply to something that the client has asked for, and may read.
 pub(super) fn listed(call: &AdminCall) -> Result<impl Fn(&RepoPrefix) -> bool + Sync + use<>, ApiError> {
     let wanted = RepoPrefix::parse(call.query.get("prefix").unwrap_or_default())?;
-    let observes =
-        call.registry.access.may_need(&call.identity, &AdminRight::OBSERVERS.need(&SubjectScope::Cluster))?;
-    let readable = if observes { Readable::All } else { readable(call)? };
+    let readable = if is_observer(call)? { Readable::All } else { readable(call)? };
     let overlap = |one: &RepoPrefix, other: &RepoPrefix| one.contains(other) || other.contains(one);
     Ok(move |prefix: &RepoPrefix| {
         overlap(prefix, &wanted)

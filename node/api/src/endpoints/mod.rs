@@ -27,6 +27,7 @@ pub mod recovery;
 pub mod repos;
 pub mod roles;
 pub mod rpo;
+pub mod scan;
 pub mod scrub;
 mod shared;
 pub mod tokens;
@@ -85,6 +86,7 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
         "Backups, tags of the past, the scrub, drills, and the recovery from a lost majority.",
         &[backup::ENDPOINTS, recovery::ENDPOINTS, past_tags::ENDPOINTS, scrub::ENDPOINTS, drill::ENDPOINTS],
     ),
+    ("scan", "Vulnerability scans: reports, SBOMs, the search, and exceptions from gates.", &[scan::ENDPOINTS]),
     ("self", "This OpenAPI description.", &[description::ENDPOINTS]),
 ];
 

@@ -260,6 +260,8 @@ fn admin() -> Vec<Case> {
         case(E::UpstreamUnfit, 404, "DELETE", "/api/v1/upstreams?prefix=b").with("Authorization", "Bearer s3cret"),
         case(E::WebhookUnfit, 404, "DELETE", "/api/v1/webhooks?prefix=b&name=c").with("Authorization", "Bearer s3cret"),
         case(E::GateUnfit, 404, "DELETE", "/api/v1/gates?prefix=b").with("Authorization", "Bearer s3cret"),
+        case(E::ScanUnfit, 404, "DELETE", "/api/v1/scan/exceptions?prefix=b&id=CVE-1")
+            .with("Authorization", "Bearer s3cret"),
         case(E::CursorGone, 410, "GET", "/api/v1/events?after=00000000-0000000000000001"),
         case(E::AccessUnfit, 404, "DELETE", "/api/v1/robots/nobody").with("Authorization", "Bearer s3cret"),
         case(E::ManifestUnknown, 404, "GET", "/api/v1/replication?image={repo}:none"),

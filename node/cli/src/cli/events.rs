@@ -7,7 +7,7 @@ use portolan_registry::{EventId, RepoPrefix};
 use std::path::PathBuf;
 
 const TYPES: &str = "Types: image.pushed, image.replicated, tag.deleted, manifest.pushed, manifest.deleted,
-artifact.attached, quarantine.changed, cluster.recovered";
+artifact.attached, quarantine.changed, scan.finished, cluster.recovered";
 
 /// Arguments of `portolan events`.
 #[derive(Debug, Args)]

@@ -6,6 +6,8 @@ use clap::{Args, Subcommand};
 use portolan_oci::Digest;
 use portolan_registry::RepoPrefix;
 use portolan_registry::gates::RequirementSettings;
+use portolan_registry::scanning::{DeniedSeverity, FindingSeverity};
+use portolan_units::parse;
 use std::path::PathBuf;
 
 /// The subcommands of `portolan signer`.
@@ -54,7 +56,7 @@ pub struct SignerSetArgs {
 /// The subcommands of `portolan gate`.
 #[derive(Debug, Subcommand)]
 pub enum GateAction {
-    /// Require signatures or attestations before an image gets a tag
+    /// Require signatures, attestations or a clean scan before an image gets a tag
     Set(GateSetArgs),
     /// List the gates
     Ls(BelowPrefixArgs),
@@ -83,11 +85,20 @@ pub struct GateSetArgs {
     #[arg(long, value_name = "GLOBS")]
     pub(crate) tags: Option<String>,
     /// Require a signature by one of these signers; repeat it to require several
-    #[arg(long, value_name = "A,B", value_parser = signed_by, required_unless_present = "attested")]
+    #[arg(long, value_name = "A,B", value_parser = signed_by, required_unless_present_any = ["attested", "deny_severity"])]
     pub(crate) signed_by: Vec<RequirementSettings>,
     /// Require an attestation with the predicate type TYPE, a URI, by one of these signers; repeatable
     #[arg(long, value_name = "TYPE=A,B", value_parser = attested)]
     pub(crate) attested: Vec<RequirementSettings>,
+    /// Refuse findings of a severity or worse that have a fix; high=30d tolerates them for 30 days from their publication
+    #[arg(long, value_name = "SEVERITY[=TIME],…", value_delimiter = ',', value_parser = denied)]
+    pub(crate) deny_severity: Vec<DeniedSeverity>,
+    /// Also refuse findings without a fix
+    #[arg(long, requires = "deny_severity")]
+    pub(crate) include_unfixed: bool,
+    /// Refuse reports of an older vulnerability database, such as 7d
+    #[arg(long, value_name = "TIME", requires = "deny_severity", value_parser = parse::milliseconds)]
+    pub(crate) max_database_age: Option<u64>,
     /// Only warn, in the response and in the audit log
     #[arg(long)]
     pub(crate) rehearse: bool,
@@ -150,6 +161,13 @@ fn attested(text: &str) -> Result<RequirementSettings, String> {
     let (kind, names) =
         text.rsplit_once('=').ok_or("expected TYPE=SIGNER, such as https://slsa.dev/provenance/v1=ci")?;
     Ok(RequirementSettings { predicate_type: Some(kind.to_owned()), ..signed_by(names)? })
+}
+
+fn denied(text: &str) -> Result<DeniedSeverity, String> {
+    let (name, grace) = text.split_once('=').unwrap_or((text, "0s"));
+    let severity = FindingSeverity::parse(name.trim()).ok_or("expected critical, high, medium, low or unknown")?;
+    let grace_ms = parse::milliseconds(grace.trim()).map_err(|error| error.to_string())?;
+    Ok(DeniedSeverity { severity: severity.into(), grace_ms })
 }
 
 fn condition(text: &str) -> Result<(String, Digest), String> {

@@ -1,6 +1,7 @@
 //! Arguments of the commands about this machine: the configuration and the health of its node, and help for its shells.
 
 use super::arguments::CredentialArgs;
+use super::scan::SandboxArgs;
 use clap::{Args, Subcommand};
 use clap_complete::Shell;
 use portolan_config::data_dir::DEFAULT_CONFIG;
@@ -18,6 +19,9 @@ pub enum MachineCommand {
     Completion(CompletionArgs),
     /// Write the manual pages of all commands
     Manual(ManualArgs),
+    /// Run Trivy for a node, without access to its files
+    #[command(hide = true, name = "sandbox")]
+    Sandbox(SandboxArgs),
 }
 
 /// Commands about the configuration of a node.

@@ -74,6 +74,7 @@ fn describe(CloudEvent { id, kind, time, subject, data, .. }: &CloudEvent) -> St
         data.reason
             .as_ref()
             .map(|reason| if data.quarantined == Some(true) { reason.clone() } else { "lifted".to_owned() }),
+        data.scan_result(),
     ];
     let details = details.into_iter().flatten().collect::<Vec<_>>().join("  ");
     format!("{time}  {id}  {:<18} {details}", kind.trim_start_matches("portolan.")).replace(char::is_control, " ")

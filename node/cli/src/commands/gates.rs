@@ -15,6 +15,7 @@ use portolan_registry::ImageRef;
 use portolan_registry::gates::{
     GateCheckReport, GateReport, GateSettings, SignatureState, SignaturesReport, SignerReport, SignerSettings,
 };
+use portolan_registry::scanning::SeveritySettings;
 use std::io;
 use std::time::Duration;
 
@@ -105,7 +106,12 @@ pub async fn gate(command: &GateAction) -> Result<(), CommandError> {
 async fn set_gate(args: &GateSetArgs) -> Result<(), CommandError> {
     let (client, prefix) = (NodeClient::from_args(&args.gate.query.server)?, ("prefix", args.gate.prefix.as_str()));
     let requirements = [&args.signed_by[..], &args.attested].concat();
-    let wanted = GateSettings { tags: args.tags.clone(), requirements, rehearse: args.rehearse };
+    let severity = (!args.deny_severity.is_empty()).then(|| SeveritySettings {
+        deny: args.deny_severity.clone(),
+        include_unfixed: args.include_unfixed,
+        max_database_age_ms: args.max_database_age,
+    });
+    let wanted = GateSettings { tags: args.tags.clone(), requirements, severity, rehearse: args.rehearse };
     if !args.dry_run {
         let (report, json) = call(&client, &SET_GATE, &[prefix], &wanted).await?;
         return finish(&args.gate.query, &json, &[render_gates(&[report])], true);

@@ -36,6 +36,7 @@ mod retention;
 mod revocation;
 pub mod roles;
 pub mod rpo;
+pub mod scan;
 pub mod scrub;
 pub mod secrets;
 pub mod status;

@@ -16,7 +16,7 @@ use toml::Value;
 use toml::de::DeTable;
 
 /// The tables of a configuration, in the order of the documentation.
-pub(crate) const TABLES: [&str; 14] = [
+pub(crate) const TABLES: [&str; 15] = [
     "node",
     "cluster",
     "public",
@@ -31,6 +31,7 @@ pub(crate) const TABLES: [&str; 14] = [
     "routing",
     "auth",
     "audit",
+    "scan",
 ];
 
 /// Checks the value of a key, and returns the error of serde.

@@ -58,7 +58,7 @@ pub struct NodeConfig {
     pub ops_listen: SocketAddr,
     /// `[storage]`.
     pub storage: portolan_store::StoreConfig,
-    /// `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`.
+    /// `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]`.
     pub registry: portolan_registry::RegistryConfig,
     /// `[replication]`.
     pub replication: portolan_replication::ReplicationConfig,
@@ -215,6 +215,7 @@ impl ConfigTables {
                 reads: settings.take("reads"),
                 deletes: settings.take("deletes"),
                 audit: settings.take("audit"),
+                scan: settings.take("scan"),
             },
             process: settings.take("limits"),
             replication: settings.take("replication"),

@@ -53,6 +53,7 @@ fn about(table: &str) -> &'static str {
         "reads" => "Freshness of responses.",
         "deletes" => "Deletions.",
         "audit" => "The audit log of this node. There is none while the mode of the cluster is `open`.",
+        "scan" => "[Vulnerability scans](scanning.md) on this node.",
         "replication" => "Copies between nodes and regions.",
         other => panic!("the table {other} needs a description"),
     }

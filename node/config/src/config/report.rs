@@ -152,6 +152,7 @@ pub(super) fn groups() -> Vec<SettingsGroup> {
         SettingsGroup::new("reads", &registry.reads),
         SettingsGroup::new("deletes", &registry.deletes),
         SettingsGroup::new("audit", &registry.audit),
+        SettingsGroup::new("scan", &registry.scan),
         SettingsGroup::new("replication", &portolan_replication::ReplicationConfig::default()),
     ]
 }

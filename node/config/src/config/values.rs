@@ -79,6 +79,8 @@ pub(crate) fn out_of_range(table: &str, key: &str, value: &Value) -> Option<Stri
     let lowest = i64::from(!ZERO_ALLOWED.contains(&(table, key)));
     let (lowest, highest, unit) = if (table, key) == ("auth", "token_ms") {
         (TOKEN_MS.0, TOKEN_MS.1, " milliseconds")
+    } else if (table, key) == ("scan", "jobs") {
+        (lowest, 64, "")
     } else if key.ends_with("_percent") {
         (lowest, 100, "")
     } else if key.ends_with("_ms") {

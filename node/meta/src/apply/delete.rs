@@ -4,6 +4,7 @@
 use super::children::{self, RemainingPin};
 use super::deletion::{collect, forget, trash};
 use super::events;
+use super::scanned;
 use super::tx::{ApplyTransaction, refused};
 use super::{awaited, parts, tag};
 use crate::codec::read;
@@ -119,7 +120,7 @@ fn remove(
     if manifest_tree::may_have_groups(row) {
         children::mark_remaining_groups(tx, *repo, digest, grace_ms)?;
     }
-    Ok(())
+    scanned::forget(tx, place)
 }
 
 /// Removes a blob from a repository, and with it the images in the trash that need the blob. If no other repository

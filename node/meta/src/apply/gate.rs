@@ -1,7 +1,7 @@
 //! Changes of signers, gates and quarantines, and the check of evidence before a tag moves.
 
-use super::events;
 use super::tx::{ApplyTransaction, refused};
+use super::{events, scanned};
 use crate::deletion::attached_tag;
 use crate::events::{EventRow, EventType, QuarantineEvent};
 use crate::family::Family;
@@ -174,11 +174,15 @@ pub(super) fn objection(
 }
 
 fn passes(view: &dyn View, image: (&RepoName, &Digest), row: &GateRow, given: &TagEvidence) -> Result<bool, ViewError> {
-    let signatures = match given.gates.iter().find(|gate| gate.revision == row.revision).map(|gate| &gate.proof) {
-        Some(GateProof::Override { .. }) => return Ok(true),
-        Some(GateProof::Signatures(signatures)) if signatures.len() == row.requirements.len() => signatures,
-        Some(GateProof::Signatures(_)) | None => return Ok(false),
+    let Some(given) = given.gates.iter().find(|gate| gate.revision == row.revision) else { return Ok(false) };
+    let signatures = match &given.proof {
+        GateProof::Override { .. } => return Ok(true),
+        GateProof::Signatures(signatures) if signatures.len() == row.requirements.len() => signatures,
+        GateProof::Signatures(_) => return Ok(false),
     };
+    if row.severity.is_some() && !scanned::is_current(view, &given.scans)? {
+        return Ok(false);
+    }
     for (requirement, signature) in row.requirements.iter().zip(signatures) {
         if !has_signer(view, requirement, signature)? || !is_attached(view, image, &signature.manifest)? {
             return Ok(false);

@@ -6,7 +6,7 @@ use super::events;
 use super::tx::{ApplyTransaction, refused};
 use super::{awaited, children, gate, parts, tag};
 use crate::command::{ManifestBytes, PutManifest};
-use crate::deletion::{ManifestState, stored_manifest};
+use crate::deletion::{ManifestState, ages, stored_manifest};
 use crate::events::EventType;
 use crate::family::Family;
 use crate::id::RepoId;
@@ -19,6 +19,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::placement::{Topology, ack_policy, durable};
 use crate::query;
 use crate::row::{ManifestPlace, ManifestRow, RepoRow};
+use crate::scan;
 use crate::view::ViewError;
 use portolan_sabotage::Sabotage;
 
@@ -50,6 +51,13 @@ pub(super) fn put(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Ou
     let place = ManifestPlace { repo: repo.id, digest: put.digest };
     let stored = stored_manifest(tx.view(), &place)?;
     let appears = stored.as_ref().is_none_or(|(state, _)| *state == ManifestState::Trashed);
+    // Its event brings it back into the scope of the scanner.
+    let was_dormant = match &stored {
+        Some((_, row)) if put.tags.is_empty() && scan::settings(tx.view())?.is_some() => {
+            ages(tx.view(), &place, row)?.pushed_ms + scan::SCOPE_MS <= tx.now_ms
+        }
+        _ => false,
+    };
     match stored {
         Some((state, row)) => {
             if state == ManifestState::Trashed
@@ -74,7 +82,7 @@ pub(super) fn put(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Ou
     if let Some(refusal) = gate::objection(tx.view(), (&put.repo, &put.digest), &put.tags, &put.evidence)? {
         return refused(refusal);
     }
-    if appears && put.tags.is_empty() {
+    if (appears || was_dormant) && put.tags.is_empty() {
         events::of_manifest(tx, EventType::ManifestPushed, &place, &put.by)?;
     }
     for tag in &put.tags {

@@ -6,7 +6,7 @@
 //! - every child of a manifest has its edge, and every group of children belongs to a manifest or to an incomplete one
 //!   with a [`crate::row::PartialManifestRow`];
 //! - a manifest is in the trash exactly if it has a [`crate::row::TrashRow`], and has no tags then;
-//! - only a manifest that exists or is in the trash has uses and holds;
+//! - only a manifest that exists or is in the trash has uses, results of scans and holds;
 //! - a file that must be unlinked has no location;
 //! - a tag points to a manifest of its repository, and `tags_by_manifest` mirrors `tags`;
 //! - `loc` and `loc_by_store` mirror each other, and a location refers to a file that its node has reported;
@@ -46,6 +46,8 @@ mod release;
 mod removal;
 mod repair;
 mod replica;
+mod scan;
+mod scanned;
 mod tag;
 #[cfg(test)]
 mod tests;
@@ -55,7 +57,7 @@ mod upstream;
 mod webhook;
 
 use crate::command::{Command, Proposal};
-use crate::level::{EVENTS, GEO_READS, KEYRING, SIGNING, UPSTREAMS};
+use crate::level::{EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, UPSTREAMS};
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -144,6 +146,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Webhook { name, change } => level::from(tx, EVENTS, |tx| webhook::change(tx, name, change)),
         Command::Gate(command) => level::from(tx, SIGNING, |tx| gate::change(tx, command)),
         Command::MoveTags { moves, by } => level::from(tx, SIGNING, |tx| release::move_tags(tx, moves, by)),
+        Command::Scan(command) => level::from(tx, SCANNING, |tx| scan::change(tx, command)),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }

@@ -12,6 +12,7 @@ use crate::outcome::{MembershipRefusal, NodeConflict, Outcome, Refusal};
 use crate::placement::Topology;
 use crate::query;
 use crate::row::{MemberRow, RemovedNodeRow};
+use crate::scan;
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
 
@@ -90,6 +91,10 @@ fn remove_member(tx: &mut ApplyTransaction<'_>, id: NodeId, row: MemberRow) -> R
     tx.delete(Family::Sys, key::access::token_keys(id));
     tx.delete(Family::Sys, key::access::audit_head(id));
     tx.delete(Family::Sys, key::deletion::pull_report(id));
+    // Even the removal of a missing row changes the digest of the replica, which earlier levels compute too.
+    if scan::scanners(tx.view())?.contains_key(&id) {
+        tx.delete(Family::Sys, scan::scanner_key(id));
+    }
     for (replaced, row) in replacements(tx.view())? {
         if replaced == id || row.node == id {
             tx.delete(Family::Sys, key::replacement(replaced));

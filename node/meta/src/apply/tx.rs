@@ -76,6 +76,14 @@ impl<'a> ApplyTransaction<'a> {
         self.overlay.put(family, key, encode(row));
     }
 
+    /// Sets or removes a row of `sys`.
+    pub(super) fn set<T: Serialize>(&mut self, key: Vec<u8>, row: Option<&T>) {
+        match row {
+            Some(row) => self.put(Family::Sys, key, row),
+            None => self.delete(Family::Sys, key),
+        }
+    }
+
     pub(super) fn put_raw(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
         self.overlay.put(family, key, value);
     }

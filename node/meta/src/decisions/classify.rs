@@ -17,6 +17,7 @@ use crate::policies::Policies;
 use crate::policy::{Regions, RepoPrefix};
 use crate::query;
 use crate::row::{Decision, GrantRow, HoldRow, MemberIntent, SecretRow};
+use crate::scan::ScanCommand;
 use crate::view::{View, ViewError};
 use crate::webhook::WebhookChange;
 use portolan_oci::{Digest, RepoName};
@@ -38,6 +39,7 @@ let is_decision = is_removed || matches!(**change, WebhookChange::Set { .. });
 Ok(is_decision.then(|| Decision::Webhook { name: name.clone(), is_removed }).into_iter().collect())
 }
 Command::Gate(command) => Ok(vec![of_gates(&command.change)]),
+        Command::Scan(command) => Ok(of_scans(command).into_iter().collect()),
         Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
         // A recovery and a restore end all join tokens.
@@ -156,6 +158,24 @@ fn of_gates(change: &GateChange) -> Decision {
             Decision::Quarantine { prefix: row.prefix.clone(), image: row.image, row: Some(Box::new(row)) }
         }
         GateChange::Lift { prefix, image } => Decision::Quarantine { prefix, image, row: None },
+    }
+}
+
+fn of_scans(command: &ScanCommand) -> Option<Decision> {
+    match command {
+        ScanCommand::SetException { name, row, .. } => {
+            Some(Decision::ExceptionEnd { name: name.clone(), until_ms: row.as_ref().map(|row| row.until_ms) })
+        }
+        // Without reports, gates refuse more. The workers compute lost results again.
+        ScanCommand::SetSettings { .. }
+        | ScanCommand::SetScanner(_)
+        | ScanCommand::Request(_)
+        | ScanCommand::RecordSbom { .. }
+        | ScanCommand::Attach { .. }
+        | ScanCommand::RecordTitles(_)
+        | ScanCommand::RecordFindings { .. }
+        | ScanCommand::Confirm { .. }
+        | ScanCommand::RecordFailure { .. } => None,
     }
 }
 

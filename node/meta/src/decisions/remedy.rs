@@ -19,6 +19,7 @@ use crate::row::{
     AccessMode, AccessRow, Decision, DecisionRow, GrantRow, LifecycleRow, ManifestPlace, PrincipalRow, RetentionRule,
     Role,
 };
+use crate::scan::{self, ExceptionName, ExceptionRow, ScanCommand};
 use crate::tag_pattern::TagPattern;
 use crate::view::{View, ViewError};
 use crate::webhook::{WebhookChange, WebhookName, webhook};
@@ -73,6 +74,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::Signer { name, trust } => of_gates(gates::of_signer(view, name, trust.as_ref())?),
         Decision::Gate { row: Some(row), .. } => of_gates(gates::of_gate(view, row)?),
         Decision::Quarantine { row: Some(row), .. } => of_gates(gates::of_quarantine(view, row)?),
+        Decision::ExceptionEnd { name, until_ms } => of_exception(view, name, *until_ms)?,
         Decision::TokenKeyRotation => {
             Some(("replace the keys of tokens".to_owned(), access(AccessChange::RotateTokenKeys { now: true })))
         }
@@ -283,6 +285,16 @@ fn of_gates(lack: GateLack) -> Option<(String, Remedy)> {
         Ok(change) => (text, Remedy::Command(Box::new(command(change)))),
         Err(arguments) => (text, Remedy::Manual(format!("portolan {arguments}"))),
     })
+}
+
+fn of_exception(view: &dyn View, name: &ExceptionName, until_ms: Option<u64>) -> Lack {
+    let end_ms = until_ms.unwrap_or(0).max(query::clock_ms(view)?);
+    Ok(scan::exception(view, name)?.filter(|own| own.until_ms > end_ms).map(|own| {
+        let row = until_ms.map(|until_ms| ExceptionRow { until_ms, ..own });
+        let text = format!("{} the exception {name}", if row.is_some() { "shorten" } else { "remove" });
+        let command = ScanCommand::SetException { name: name.clone(), row, expected: None };
+        (text, Remedy::Command(Box::new(Command::Scan(Box::new(command)))))
+    }))
 }
 
 fn of_webhook(view: &dyn View, name: &WebhookName, is_removed: bool) -> Lack {

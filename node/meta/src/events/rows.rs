@@ -1,6 +1,7 @@
 //! An event, and filters for events.
 
 use crate::policy::RepoPrefix;
+use crate::scan::ScanEvent;
 use crate::tag_pattern::TagPattern;
 use portolan_oci::{Digest, RepoName, Tag};
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,7 @@ pub enum EventType {
     ManifestDeleted,
     ArtifactAttached,
     QuarantineChanged,
+    ScanFinished,
     ClusterRecovered,
     /// Never in the feed.
     WebhookTest,
@@ -64,6 +66,7 @@ impl EventType {
         Self::ManifestDeleted,
         Self::ArtifactAttached,
         Self::QuarantineChanged,
+        Self::ScanFinished,
         Self::ClusterRecovered,
     ];
 
@@ -77,6 +80,7 @@ impl EventType {
             Self::ManifestDeleted => "manifest.deleted",
             Self::ArtifactAttached => "artifact.attached",
             Self::QuarantineChanged => "quarantine.changed",
+            Self::ScanFinished => "scan.finished",
             Self::ClusterRecovered => "cluster.recovered",
             Self::WebhookTest => "webhook.test",
         }
@@ -129,6 +133,8 @@ pub struct EventRow {
     pub regions: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantine: Option<QuarantineEvent>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scan: Option<ScanEvent>,
 }
 
 /// The details of [`EventType::QuarantineChanged`].

@@ -2,6 +2,7 @@
 
 use crate::glob::matches_glob;
 use crate::policy::RepoPrefix;
+use crate::scan::{ScanEvidence, SeverityRule};
 use crate::tag_pattern::TagPattern;
 use portolan_oci::{Digest, RepoName, Tag};
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,8 @@ pub struct GateRow {
     /// `None` selects all tags.
     pub tags: Option<TagPattern>,
     pub requirements: Vec<GateRequirement>,
+    #[serde(default)]
+    pub severity: Option<SeverityRule>,
     /// Whether it only warns.
     pub rehearses: bool,
     /// Log index of the last change, so no two gates have the same one.
@@ -99,7 +102,8 @@ impl GateRow {
             })
         };
         let has_tags = self.tags.is_none() || self.tags == other.tags;
-        other.rehearses || !self.rehearses && has_tags && other.requirements.iter().all(is_implied)
+        let has_severity = other.severity.is_none() || self.severity == other.severity;
+        other.rehearses || !self.rehearses && has_tags && has_severity && other.requirements.iter().all(is_implied)
     }
 }
 
@@ -165,6 +169,9 @@ impl TagEvidence {
 pub struct GateEvidence {
     pub revision: u64,
     pub proof: GateProof,
+    /// Empty unless the gate refuses findings.
+    #[serde(default)]
+    pub scans: ScanEvidence,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,7 +193,7 @@ pub struct SignatureEvidence {
 /// Reason why a tag cannot move, or why a signer, a gate or a quarantine cannot change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum GateRefusal {
-    #[error("a gate, a signer or a signature has changed during the check; retry")]
+    #[error("a gate, a signer, a signature or a report has changed during the check; retry")]
     Outdated,
     #[error("{repo}@{digest} is quarantined: {reason}")]
     Quarantined { repo: RepoName, digest: Digest, reason: String },

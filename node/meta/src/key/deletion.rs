@@ -29,6 +29,7 @@ const LIFECYCLE: u8 = b'd';
 const TRASHED_MANIFEST: u8 = b'd';
 const USE: u8 = b'u';
 const HOLD: u8 = b'h';
+const PULL_DAYS: u8 = b'p';
 
 /// Key of the bytes that were freed in an hour, which counts from the Unix epoch.
 #[must_use]
@@ -110,6 +111,12 @@ pub fn trashed_manifest(place: &ManifestPlace) -> Vec<u8> {
 #[must_use]
 pub fn uses(place: &ManifestPlace) -> Vec<u8> {
     of_manifest(USE, place)
+}
+
+/// Key of the days on which regions have last pulled a manifest.
+#[must_use]
+pub fn pull_days(place: &ManifestPlace) -> Vec<u8> {
+    of_manifest(PULL_DAYS, place)
 }
 
 /// Key of a hold on a manifest.

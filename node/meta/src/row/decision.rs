@@ -5,6 +5,7 @@ use super::deletion::{GcPauseRow, HoldRow, RetentionRule};
 use crate::gate::{GateRow, QuarantineRow, SignerName, SignerTrust};
 use crate::id::{NodeId, PrincipalId};
 use crate::policy::RepoPrefix;
+use crate::scan::ExceptionName;
 use crate::tag_pattern::TagPattern;
 use crate::webhook::WebhookName;
 use portolan_oci::{Digest, RepoName};
@@ -112,6 +113,11 @@ pub enum Decision {
         image: Digest,
         row: Option<Box<QuarantineRow>>,
     },
+    /// The end of an exception from gates; `None` if it was removed.
+    ExceptionEnd {
+        name: ExceptionName,
+        until_ms: Option<u64>,
+    },
 }
 
 impl Decision {
@@ -135,6 +141,7 @@ impl Decision {
             Self::Signer { name, .. } => format!("signer {name}"),
             Self::Gate { prefix, .. } => format!("gate {prefix}"),
             Self::Quarantine { prefix, image, .. } => format!("quarantine {prefix}@{image}"),
+            Self::ExceptionEnd { name, .. } => format!("exception {}", name.to_string().to_ascii_lowercase()),
             Self::Departure { node, .. } => format!("node {}", node.0),
             Self::Residency { prefix, .. } => format!("residency {}", prefix.as_str()),
             Self::Immutable { prefix, .. } => format!("immutable {}", prefix.as_str()),

@@ -1,4 +1,4 @@
-//! Settings of the use cases: the tables `[uploads]`, `[limits]`, `[reads]`, `[deletes]` and `[audit]`.
+//! Settings of the use cases: the tables `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]` and `[scan]`.
 
 use portolan_meta::policy::PartitionContract;
 use serde::Deserialize;
@@ -19,6 +19,8 @@ pub struct RegistryConfig {
     pub deletes: DeleteSettings,
     /// `[audit]`.
     pub audit: AuditSettings,
+    /// `[scan]`.
+    pub scan: ScanSettings,
 }
 
 /// `[uploads]`: sessions and what a push waits for.
@@ -234,6 +236,30 @@ impl Default for AuditSettings {
             cert: None,
             key: None,
         }
+    }
+}
+
+/// `[scan]`: vulnerability scans on this node.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ScanSettings {
+    /// Absolute path of Trivy. A full node with this key scans images.
+    pub trivy: Option<PathBuf>,
+    /// Number of images that the node scans at the same time, at most 64.
+    pub jobs: usize,
+    /// Folder for the layers of running scans, such as a tmpfs. Without it, they are in the data folder.
+    pub work_dir: Option<PathBuf>,
+    /// Time limit of one run of Trivy.
+    pub timeout_ms: u64,
+    /// Memory of one run of Trivy, in addition to that of the node.
+    pub memory_bytes: u64,
+    /// Largest total size of the unpacked layers of an image.
+    pub image_bytes: u64,
+}
+
+impl Default for ScanSettings {
+    fn default() -> Self {
+        Self { trivy: None, jobs: 1, work_dir: None, timeout_ms: 900_000, memory_bytes: 2 << 30, image_bytes: 20 << 30 }
     }
 }
 

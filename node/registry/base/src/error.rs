@@ -6,6 +6,7 @@ mod events;
 mod gates;
 mod gc;
 mod members;
+mod scans;
 mod settings;
 mod tokens;
 mod trust;
@@ -31,6 +32,7 @@ pub use events::EventError;
 pub use gates::GateError;
 pub use gc::DeletionError;
 pub use members::{MemberChangeError, MemberObjection};
+pub use scans::ScanError;
 pub(crate) use settings::MAX_BYTES_PER_SECOND;
 pub use settings::{PolicyError, shown_prefix};
 pub use tokens::TokenRequestError;
@@ -188,6 +190,9 @@ pub enum RegistryError {
     /// A gate or a quarantine refuses, or a change of one has failed.
     #[error(transparent)]
     Gate(#[from] GateError),
+    /// A request about vulnerability scans has failed.
+    #[error(transparent)]
+    Scan(#[from] ScanError),
     /// No tag of a release has moved. Each failure has the destination that it is about.
     #[error("the promotion has moved no tag")]
     NotPromoted(Vec<(String, RegistryError)>),

@@ -20,6 +20,8 @@ pub enum WriteOrigin {
     Upstream,
     /// The copy of an image from another repository.
     Promotion,
+    /// The SBOM that the cluster has made of an image.
+    Scanner,
 }
 
 /// The content of a write.
@@ -46,7 +48,7 @@ impl WriteAdmission {
 
     /// The match has no wildcard, so that a new origin or kind does not compile without a decision.
     pub async fn admit(&self, origin: WriteOrigin, kind: WriteKind, repo: &RepoName) -> Result<(), RegistryError> {
-        if origin != WriteOrigin::Upstream
+        if !matches!(origin, WriteOrigin::Upstream | WriteOrigin::Scanner)
             && self.reader.local().read(|view| upstream_of(view, repo))?.is_some_and(|row| !row.migrates)
         {
             return Err(UpstreamError::Denied(format!(
@@ -58,9 +60,12 @@ impl WriteAdmission {
             (WriteOrigin::Client | WriteOrigin::Promotion, WriteKind::Upload) | (WriteOrigin::Upstream, _) => {
                 self.usage.admit_upload(repo).await
             }
-            // These store no new blobs, and a full quota must not prevent a rollback.
+            // These store no new blobs, and a full quota must prevent neither a rollback nor a scan.
             (WriteOrigin::Client | WriteOrigin::Promotion, WriteKind::Mount | WriteKind::Manifest)
-            | (WriteOrigin::Rollback, WriteKind::Upload | WriteKind::Mount | WriteKind::Manifest) => Ok(()),
+            | (
+                WriteOrigin::Rollback | WriteOrigin::Scanner,
+                WriteKind::Upload | WriteKind::Mount | WriteKind::Manifest,
+            ) => Ok(()),
         }
     }
 }

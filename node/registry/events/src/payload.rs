@@ -2,6 +2,7 @@
 
 use crate::report::{CloudEvent, EventData};
 use portolan_meta::events::{EventRow, EventType};
+use portolan_meta::scan::{FindingSeverity, ScanEvent};
 use portolan_meta::webhook::{PayloadFormat, WebhookRow};
 use portolan_registry_base::timestamp::rfc3339;
 use serde_json::{Value, json};
@@ -18,6 +19,15 @@ pub(crate) fn cloud_event(event: EventRow, cluster: &str, registry: &str) -> Clo
     let [digest, previous, subject] =
         [event.digest, event.previous, event.subject].map(|digest| Some(digest?.to_string()));
     let reference = event.tag.as_ref().map(|tag| format!(":{tag}")).or_else(|| Some(format!("@{}", event.digest?)));
+    let (state, findings, error) = match event.scan.clone() {
+        None => (None, None, None),
+        Some(ScanEvent::Failed(error)) => (Some("failed"), None, Some(error)),
+        Some(ScanEvent::Matched { has_packages: false, .. }) => (Some("no-packages"), None, None),
+        Some(ScanEvent::Matched { counts, .. }) => {
+            let names = FindingSeverity::ALL.map(|severity| severity.name().to_owned());
+            (Some("scanned"), Some(names.into_iter().zip(counts).collect()), None)
+        }
+    };
     CloudEvent {
         specversion: "1.0".to_owned(),
         id: public_id(&event),
@@ -43,6 +53,9 @@ pub(crate) fn cloud_event(event: EventRow, cluster: &str, registry: &str) -> Clo
             quarantined: event.quarantine.as_ref().map(|change| !change.is_lifted),
             prefix: event.quarantine.as_ref().map(|change| change.prefix.to_string()),
             reason: event.quarantine.map(|change| change.reason),
+            state: state.map(str::to_owned),
+            findings,
+            error,
         },
     }
 }
@@ -53,7 +66,7 @@ const fn action(kind: EventType) -> Option<&'static str> {
     match kind {
         T::ImagePushed | T::ImageReplicated | T::ManifestPushed | T::ArtifactAttached => Some("push"),
         T::TagDeleted | T::ManifestDeleted => Some("delete"),
-        T::QuarantineChanged | T::ClusterRecovered | T::WebhookTest => None,
+        T::QuarantineChanged | T::ScanFinished | T::ClusterRecovered | T::WebhookTest => None,
     }
 }
 
@@ -118,6 +131,9 @@ fn sentence(kind: EventType, CloudEvent { subject, data, .. }: &CloudEvent) -> S
             format!("{name} was quarantined{by}: {}.", quoted(data.reason.as_deref().unwrap_or_default()))
         }
         EventType::QuarantineChanged => format!("The quarantine of {name} was lifted{by}."),
+        EventType::ScanFinished => {
+            format!("The scan of {name} has finished: {}.", quoted(&data.scan_result().unwrap_or_default()))
+        }
         EventType::ClusterRecovered => format!("{name} was recovered, which may have undone recent changes."),
         EventType::WebhookTest => format!("This is a test of a webhook of {name}."),
     }

@@ -1,8 +1,10 @@
 //! Requests and reports about events and webhooks.
 
+use portolan_meta::scan::FindingSeverity;
 use portolan_registry_base::open_enum::OpenEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// An event in the format CloudEvents.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -78,6 +80,29 @@ pub struct EventData {
     /// The reason for a quarantine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The result of a scan: `scanned`, `no-packages` or `failed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
+    /// With `scanned`: the number of findings by their severity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub findings: Option<BTreeMap<String, u64>>,
+    /// With `failed`: the reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl EventData {
+    /// The result of a scan, for people.
+    #[must_use]
+    pub fn scan_result(&self) -> Option<String> {
+        let Some(findings) = &self.findings else {
+            let failure = self.error.as_ref().map(|error| format!("failed: {error}"));
+            return failure.or_else(|| self.state.as_ref().map(|_| "no packages found".to_owned()));
+        };
+        let count = |name| findings.get(name).filter(|count| **count > 0).map(|count| format!("{count} {name}"));
+        let counts: Vec<String> = FindingSeverity::ALL.into_iter().filter_map(|one| count(one.name())).collect();
+        Some(if counts.is_empty() { "no known vulnerabilities".to_owned() } else { counts.join(", ") })
+    }
 }
 
 /// A page of the feed.

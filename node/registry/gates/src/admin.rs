@@ -17,6 +17,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::state::{Staleness, StateServices};
 use portolan_registry_base::timestamp::rfc3339;
+use portolan_registry_scanning::{parse_severity_rule, severity_settings};
 use std::fmt::Display;
 
 /// Maximum number of requirements of a gate, and of signers in each.
@@ -174,9 +175,10 @@ impl GateAdmin {
         if let Some(mistake) = tags.iter().flat_map(TagPattern::mistakes).next() {
             return Err(invalid(mistake));
         }
-        if !(1..=MAX_REQUIREMENTS).contains(&wanted.requirements.len()) {
+        let severity = wanted.severity.as_ref().map(parse_severity_rule).transpose().map_err(invalid)?;
+        if !(usize::from(severity.is_none())..=MAX_REQUIREMENTS).contains(&wanted.requirements.len()) {
             return Err(invalid(format_args!(
-                "a gate needs 1 to {MAX_REQUIREMENTS} requirements; use --signed-by or --attested"
+                "a gate needs 1 to {MAX_REQUIREMENTS} requirements; use --signed-by, --attested or --deny-severity"
             )));
         }
         let mut signers = self.state.reader.at_level(SIGNING, "gates").await?.read(gate::signers)?;
@@ -188,6 +190,7 @@ impl GateAdmin {
             prefix: prefix.clone(),
             tags,
             requirements,
+            severity,
             rehearses: wanted.rehearse,
             at_ms,
             ..GateRow::default()
@@ -270,6 +273,7 @@ fn describe_gate(view: &dyn View, row: GateRow) -> Result<GateReport, ViewError>
         prefix: row.prefix.to_string(),
         tags: row.tags.map(String::from),
         requirements: row.requirements.into_iter().map(describe).collect::<Result<_, ViewError>>()?,
+        severity: row.severity.map(severity_settings),
         rehearse: row.rehearses,
         revision: row.revision,
         changed_by: row.by,

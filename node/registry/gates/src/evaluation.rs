@@ -1,17 +1,20 @@
 //! Evaluates gates for one write, and collects the evidence that the apply checks.
 
 use crate::signatures::{DECISION_TIME, SignatureChecks};
-use crate::verdicts::SignatureVerdict;
+use crate::verdicts::{SignatureVerdict, Verdicts};
 use futures::future::BoxFuture;
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::gate::{self, GateEvidence, GateProof, GateRequirement, GateRow, SignatureEvidence, SignerRow};
 use portolan_meta::query;
+use portolan_meta::scan::ScanEvidence;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::manifest::{self, ManifestKind, ParsedManifest};
 use portolan_oci::{RepoName, Tag};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::StateReader;
+use portolan_registry_base::tasks::outcome;
 use portolan_registry_content::gating::{GateVerdict, TagGates, TagWrite};
+use portolan_registry_scanning::{GatedImage, judge};
 use std::sync::Arc;
 
 pub struct GateEvaluator {
@@ -75,7 +78,11 @@ impl GateEvaluator {
         verdict.is_gated = true;
         let signers: Arc<[SignerRow]> = state.read(|view| gate::signers_of(view, write.repo))?.into();
         let repos: Vec<RepoName> = [write.repo].into_iter().chain(write.source).cloned().collect();
-        let signatures = self.signatures.verdicts(&repos, &write.digest, &signers, DECISION_TIME).await?;
+        let signatures = if gates.iter().all(|gate| gate.requirements.is_empty()) {
+            Verdicts::default()
+        } else {
+            self.signatures.verdicts(&repos, &write.digest, &signers, DECISION_TIME).await?
+        };
         for gate in gates {
             let Some(tag) = tags.iter().find(|tag| gate.selects(tag)) else { continue };
             let satisfy = |requirement| satisfy(requirement, write, &signers, &signatures);
@@ -83,14 +90,31 @@ impl GateEvaluator {
             for result in gate.requirements.iter().map(satisfy) {
                 result.map_or_else(|shortfall| shortfalls.push(shortfall), |proof| proofs.push(proof));
             }
-            let proof = if shortfalls.is_empty() {
+            let scans = self.findings(gate, write).await?;
+            let proof = if shortfalls.is_empty() && scans.is_ok() {
                 Some(GateProof::Signatures(proofs))
             } else {
-                note_failure(&mut verdict, gate, (write, tag), &shortfalls)
+                note_failure(&mut verdict, gate, (write, tag), (&shortfalls, scans.as_ref().err()))
             };
-            verdict.evidence.gates.extend(proof.map(|proof| GateEvidence { revision: gate.revision, proof }));
+            let scans = scans.unwrap_or_default();
+            verdict.evidence.gates.extend(proof.map(|proof| GateEvidence { revision: gate.revision, proof, scans }));
         }
         Ok(verdict)
+    }
+
+    /// Returns the evidence that the findings of an image pass a gate, or why they do not.
+    async fn findings(
+        &self,
+        gate: &GateRow,
+        write: &TagWrite<'_>,
+    ) -> Result<Result<ScanEvidence, String>, RegistryError> {
+        let Some(rule) = gate.severity.clone() else { return Ok(Ok(ScanEvidence::default())) };
+        let (repo, source) = (write.repo.clone(), write.source.unwrap_or(write.repo).clone());
+        let image =
+            GatedImage { repo, source, digest: write.digest, manifest: write.manifest.cloned(), verb: write.verb };
+        let (state, prefix, now_ms) = (self.reader.local(), gate.prefix.clone(), self.reader.now_ms());
+        let read = move || state.read(|view| judge(view, &image, (&prefix, &rule), now_ms));
+        Ok(outcome(tokio::task::spawn_blocking(read)).await??)
     }
 }
 
@@ -99,14 +123,16 @@ fn note_failure(
     verdict: &mut GateVerdict,
     gate: &GateRow,
     (write, tag): (&TagWrite<'_>, &Tag),
-    shortfalls: &[Shortfall],
+    (shortfalls, findings): (&[Shortfall], Option<&String>),
 ) -> Option<GateProof> {
-    let is_open = shortfalls.iter().all(|shortfall| shortfall.is_open);
+    let is_open = findings.is_none() && shortfalls.iter().all(|shortfall| shortfall.is_open);
     let reasons: Vec<&str> = shortfalls.iter().filter(|one| !one.is_open).map(|one| one.text.as_str()).collect();
     let reason = if is_open {
         format!("a signature of {} cannot be read now; retry", write.digest)
     } else {
-        format!("{} {}, then {} again", write.digest, reasons.join(". It also "), write.verb)
+        let unsigned = format!("{} {}, then {} again", write.digest, reasons.join(". It also "), write.verb);
+        let parts = (!reasons.is_empty()).then_some(unsigned).into_iter().chain(findings.cloned());
+        parts.collect::<Vec<_>>().join(". In addition, ")
     };
     let message = |verb| format!("gate {:?} {verb} {}:{tag}: {reason}", gate.prefix.as_str(), write.repo);
     match write.overriding {

@@ -4,6 +4,7 @@ use portolan_meta::gate::{QuarantineRow, SignerTrust};
 use portolan_oci::Digest;
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_base::timestamp::rfc3339;
+use portolan_registry_scanning::report::SeveritySettings;
 use portolan_signing::{SignerError, key_trust};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -146,8 +147,12 @@ pub struct GateSettings {
     /// The tags to which it applies, such as `v*,!v*-rc*`. The default is all.
     #[serde(default)]
     pub tags: Option<String>,
-    /// 1 to 8 requirements, which must all hold.
+    /// Up to 8 requirements, which must all hold. Without `severity`, at least one.
+    #[serde(default)]
     pub requirements: Vec<RequirementSettings>,
+    /// The findings that it refuses.
+    #[serde(default)]
+    pub severity: Option<SeveritySettings>,
     /// Whether it only warns.
     #[serde(default)]
     pub rehearse: bool,
@@ -183,6 +188,9 @@ pub struct GateReport {
     pub tags: Option<String>,
     /// The requirements, which must all hold.
     pub requirements: Vec<RequirementReport>,
+    /// The findings that it refuses; `null` if it does not look at scans.
+    #[serde(default)]
+    pub severity: Option<SeveritySettings>,
     /// Whether it only warns.
     pub rehearse: bool,
     /// Changes with the gate. In quotes, it is the value for `If-Match`.
@@ -200,7 +208,8 @@ impl GateReport {
     /// The requirements, for people.
     #[must_use]
     pub fn requires(&self) -> String {
-        self.requirements.iter().map(ToString::to_string).collect::<Vec<_>>().join(", and ")
+        let severity = self.severity.as_ref().map(ToString::to_string);
+        self.requirements.iter().map(ToString::to_string).chain(severity).collect::<Vec<_>>().join(", and ")
     }
 }
 

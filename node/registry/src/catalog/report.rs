@@ -3,6 +3,7 @@
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_gates::report::{QuarantineReport, SignatureState, SignaturesReport};
+use portolan_registry_scanning::report::ScanSummary;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -126,6 +127,9 @@ pub struct TagSummary {
     /// Whether a quarantine refuses pulls of the manifest.
     #[serde(default)]
     pub quarantined: bool,
+    /// The result of its vulnerability scan; `null` if there is none, and the cluster does not scan the repository.
+    #[serde(default)]
+    pub scan: Option<ScanSummary>,
     /// Number of other manifests that refer to it, such as SBOMs and attestations.
     pub attached: u64,
     /// The copies in each region that can store blobs. Empty if the image has too many manifests and blobs for this

@@ -15,6 +15,7 @@ use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_base::timestamp::rfc3339;
 use portolan_registry_deletion::retention;
+use portolan_registry_scanning as scanning;
 use portolan_replication::ObservedStates;
 
 /// Number of tags per read.
@@ -52,6 +53,10 @@ impl TagPage {
             let (summary, config) = images.summary(&tag, row, &manifest)?;
             configs.extend(config.map(|config| (summaries.len(), config)));
             summaries.push(summary);
+        }
+        let digests: Vec<Digest> = summaries.iter().map(|tag: &TagSummary| tag.digest).collect();
+        for (tag, scan) in summaries.iter_mut().zip(scanning::summaries(view, &wanted.repo, &digests)?) {
+            tag.scan = scan;
         }
         let report = TagsReport { repository: wanted.repo.to_string(), total, tags: summaries, next };
         Ok(Self { report, configs })
@@ -124,6 +129,7 @@ impl ImageReader<'_> {
             signatures: signatures as u64,
             signature_state: OpenEnum::default(),
             signer: None,
+            scan: None,
             quarantined: gate::quarantine(self.view, self.name, &row.digest)?.is_some(),
             attached: (referrers.len() - signatures) as u64,
             regions: copies.regions,

@@ -24,6 +24,10 @@ pub(crate) const DELETE: &str = "/ui/delete";
 pub(crate) const TRASH: &str = "/ui/trash/";
 /// Settings and size of a prefix: `/ui/settings/team`, and `/ui/settings/` for all repositories.
 pub(crate) const SETTINGS: &str = "/ui/settings/";
+/// The search for a vulnerability or a package: `?q=CVE-2021-44228`.
+pub(crate) const VULNERABILITIES: &str = "/ui/vulnerabilities";
+/// The SBOM of an image as a file: `?image=team/app:v1`.
+pub(crate) const SBOM: &str = "/ui/sbom";
 /// Regions and nodes.
 pub(crate) const REGIONS: &str = "/ui/regions";
 /// What the cluster is doing.

@@ -16,6 +16,7 @@ use super::refusal::PageRefusal;
 use super::repo_parts;
 use super::serve::{PageResult, get_page, post_form, reasons};
 use super::state::ConsoleState;
+use crate::console::findings;
 use crate::console::signatures;
 use axum::Router;
 use bytes::Bytes;
@@ -24,6 +25,7 @@ use http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use http::{Method, StatusCode};
 use lists::ShownLists;
 use maud::{Markup, html};
+use portolan_api::endpoints::scan::READ_SCAN;
 use portolan_api::query::encode;
 use portolan_auth::Action;
 use portolan_oci::{Digest, ParseError, Reference};
@@ -45,7 +47,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (Ok(details), copies, history) => (details, copies, history),
         (Err(refusal), _, history) => return missing(&call, &image, refusal, history.ok().flatten().as_ref()),
     };
-    let now_ms = call.registry.now_ms();
+    let (now_ms, scan) = (call.registry.now_ms(), scan(&call, &image, 0).await);
     let moves = history.as_ref().ok().and_then(Option::as_ref).map_or(0, |history| history.moves.len());
     let lists = ShownLists::all(address(&image), details::rows(&details) + moves);
     let content = html! {
@@ -55,6 +57,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (details::summary(&details, &format!("{}/{image}", call.host()), now_ms))
         (links(&call, &image))
         @if let Some(report) = &details.verification { (signatures::verdicts(report)) }
+        (part(&scan, Markup::clone))
         (section("Copies", &live("copies", &part(&copies, copies::copies))))
         @if details.truncated { (notice(Tone::Idle, &html! { p { "The image is too large to show all of it." } })) }
         @if let Some(config) = &details.config { (details::configuration(config, now_ms)) }
@@ -73,11 +76,14 @@ fn part<T>(read: &Result<T, PageRefusal>, show: impl FnOnce(&T) -> Markup) -> Ma
 }
 
 async fn show_list(call: &PageCall, image: &ImageRef, name: &str) -> PageResult {
-    let (details, history) = join!(read_details(call, image), read_history(call, image));
-    let (details, history) = (details?, history?);
     let after = call.query.get("after").and_then(|after| after.parse().ok()).unwrap_or(0);
-    let lists = ShownLists::one(address(image), name, after);
-    let list = html! { (details::contents(&details, &lists)) (changes(call, image, history.as_ref(), &lists)) };
+    let list = if name == findings::LIST {
+        scan(call, image, after).await?
+    } else {
+        let (details, history) = join!(read_details(call, image), read_history(call, image));
+        let lists = ShownLists::one(address(image), name, after);
+        html! { (details::contents(&details?, &lists)) (changes(call, image, history?.as_ref(), &lists)) }
+    };
     if list.0.is_empty() {
         return Err(PageRefusal::new(StatusCode::NOT_FOUND, "this list has no such page"));
     }
@@ -216,6 +222,16 @@ fn about(report: &str, image: &ImageRef) -> String {
 
 async fn read_details(call: &PageCall, image: &ImageRef) -> Result<ImageDetails, PageRefusal> {
     call.api.read(&about("images", image)).await
+}
+
+/// The findings from a position on. Empty in a cluster that has never scanned.
+async fn scan(call: &PageCall, image: &ImageRef, after: usize) -> Result<Markup, PageRefusal> {
+    if !call.registry.scans.is_used() {
+        return Ok(html! {});
+    }
+    let name = image.to_string();
+    let report = call.api.call(&READ_SCAN, &[("image", &name)], &()).await?;
+    Ok(findings::findings(&report, (image.repo.as_str(), &name), after, call.registry.now_ms()))
 }
 
 async fn read_copies(call: &PageCall, image: &ImageRef) -> Result<ImageReport, PageRefusal> {

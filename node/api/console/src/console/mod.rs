@@ -14,6 +14,7 @@
 //! `gzip`, `assets`, `frame`, `serve`; then the pages:
 //!
 //! - images: `home`, `repository`, `deletion` and `trash`, with `repo_parts`, which they share; `image` and `settings`;
+//! - scans: `findings` of an image, and the search in `vulnerabilities`;
 //! - people: `sign_in`, `account`, `principals`, `roles` and `welcome`;
 //! - the cluster: `regions`, `activity` with `copy_queues`, and `audit`.
 
@@ -26,6 +27,7 @@ mod call;
 mod client;
 mod copy_queues;
 mod deletion;
+mod findings;
 mod frame;
 mod gzip;
 mod home;
@@ -46,6 +48,7 @@ mod signatures;
 mod state;
 mod times;
 mod trash;
+mod vulnerabilities;
 mod welcome;
 
 pub(crate) use address::after_sign_in;
@@ -65,8 +68,14 @@ use state::{ConsoleSection, ConsoleState};
 use std::sync::Arc;
 
 /// The navigation, in its order.
-const SECTIONS: &[ConsoleSection] =
-    &[home::SECTION, regions::SECTION, activity::SECTION, principals::SECTION, audit::SECTION];
+const SECTIONS: &[ConsoleSection] = &[
+    home::SECTION,
+    vulnerabilities::SECTION,
+    regions::SECTION,
+    activity::SECTION,
+    principals::SECTION,
+    audit::SECTION,
+];
 
 /// The routes of the console. `api`: those of the API, without the middleware.
 pub(crate) fn routes(public: &PublicApi, api: Router) -> Router {
@@ -78,7 +87,7 @@ pub(crate) fn routes(public: &PublicApi, api: Router) -> Router {
         copy_queues: Arc::default(),
     };
     let images = home::routes().merge(repository::routes()).merge(deletion::routes()).merge(trash::routes());
-    let images = images.merge(image::routes()).merge(settings::routes());
+    let images = images.merge(image::routes()).merge(settings::routes()).merge(vulnerabilities::routes());
     let people = sign_in::routes().merge(account::routes()).merge(principals::routes()).merge(roles::routes());
     let people = people.merge(welcome::routes());
     let cluster = regions::routes().merge(activity::routes()).merge(audit::routes());

@@ -12,6 +12,7 @@ use super::repo_parts::{first_push, folder_table, image_link, path, pull_command
 use super::serve::{PageResult, get_page};
 use super::state::ConsoleState;
 use super::times::time;
+use crate::console::findings::summary_mark;
 use crate::console::signatures::state_mark;
 use axum::Router;
 use http::StatusCode;
@@ -204,6 +205,7 @@ fn tag_row(
         (image_link(host, &reference, &tag.tag, tag.artifact_type.as_deref()))
         @if let Some(mark) = state_mark(&tag.signature_state, tag.signer.as_deref()) { " " (mark) }
         @if tag.quarantined { " " (mark(Tone::Bad, "quarantined")) }
+        @if let Some(scan) = tag.scan.as_ref().filter(|_| tag.artifact_type.is_none()) { " " (summary_mark(scan)) }
     };
     let pulled = tag.pulled_at.as_ref().map_or_else(|| html! { "–" }, |at| time(at, now_ms));
     let cells = vec![
@@ -285,6 +287,7 @@ mod tests {
 
     fn summary(tag: &str, artifact_type: Option<&str>, platforms: &[&str]) -> TagSummary {
         TagSummary {
+            scan: None,
             tag: tag.to_owned(),
             digest: Digest::sha256_of(tag.as_bytes()),
             artifact_type: artifact_type.map(str::to_owned),

@@ -10,9 +10,10 @@ use super::state::ConsoleState;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::routing::{MethodRouter, get, post};
+use bytes::Bytes;
 use http::header::{
-    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION, REFERRER_POLICY, SET_COOKIE,
-    VARY, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION,
+    REFERRER_POLICY, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use maud::{Markup, html};
@@ -37,6 +38,11 @@ pub(crate) enum PageReply {
     Page(ConsolePage),
     /// Loads another page of the console.
     Redirect(String),
+    /// A file that the browser saves.
+    Download {
+        name: &'static str,
+        bytes: Bytes,
+    },
     /// Begins a session of the browser, or ends it, and loads another page.
     Session {
         session: Option<BrowserSession>,
@@ -102,6 +108,7 @@ fn respond(call: &PageCall, result: PageResult) -> Response<Body> {
     let mut response = match result {
         Ok(PageReply::Page(page)) => page_response(call, &page),
         Ok(PageReply::Redirect(address)) => redirect(&address),
+        Ok(PageReply::Download { name, bytes }) => download(name, bytes),
         Ok(PageReply::Session { session, next }) => {
             let mut response = redirect(&next);
             let cookie = BrowserSession::cookie(session.as_ref(), call.is_secure());
@@ -180,6 +187,15 @@ fn page_response(call: &PageCall, page: &ConsolePage) -> Response<Body> {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static(policy));
     headers.insert(VARY, HeaderValue::from_static("cookie, accept-encoding"));
     secured(response)
+}
+
+fn download(name: &str, bytes: Bytes) -> Response<Body> {
+    let mut response = secured(Response::new(Body::from(bytes)));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    headers.insert(CONTENT_DISPOSITION, headers::text(format!("attachment; filename=\"{name}\"")));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
 fn secured(mut response: Response<Body>) -> Response<Body> {

@@ -3,6 +3,7 @@
 use super::{description, differences_from, marked};
 use portolan_oci::Digest;
 use portolan_registry::gates::{QuarantineReport, SignatureReport, SignatureState, SignaturesReport};
+use portolan_registry::scanning::{FindingSeverity, ScanState, ScanSummary};
 use portolan_registry::{
     ConfigReport, CopyState, FolderSummary, FoldersReport, FoundTag, ImageDetails, LayerReport, PlatformReport,
     ReferrerReport, SearchReport, TagRegion, TagSummary, TagsReport,
@@ -40,6 +41,11 @@ fn folders(full: bool) -> FoldersReport {
 
 fn tags(full: bool) -> TagsReport {
     let tag = TagSummary {
+        scan: Some(ScanSummary {
+            state: ScanState::Scanned.into(),
+            severity: Some(FindingSeverity::High.into()),
+            count: 2,
+        }),
         tag: text("v1"),
         digest: Digest::sha256_of(b"x"),
         artifact_type: full.then(|| text("application/vnd.cncf.helm.config.v1+json")),

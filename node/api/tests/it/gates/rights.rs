@@ -76,6 +76,10 @@ async fn changes_wait_for_the_end_of_an_upgrade() {
         ("PUT", "gates?prefix=prod", signed_by("release")),
         ("PUT", "quarantine?image=prod/app:v1", json!({"reason": "malware"})),
         ("POST", "promote", release(&[("prod/app:v1", "prod/app:v2")])),
+        ("PUT", "gates?prefix=prod", json!({"severity": {"deny": [{"severity": "high"}]}})),
+        ("PUT", "scan", json!({"database": "tools/trivy-db:2"})),
+        ("POST", "scan/run?image=prod/app:v1", json!(null)),
+        ("PUT", "scan/exceptions?prefix=prod&id=CVE-1", json!({"for_ms": 1_000, "reason": "unused"})),
     ] {
         crate::support::assert_error(client.call(method, target, &body).await, 409, "NODE_UNFIT").await;
     }

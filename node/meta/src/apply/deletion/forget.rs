@@ -7,6 +7,7 @@
 use super::attached::{RemovalStep, TrashRemoval, trash_platforms, trash_referrers};
 use super::trash::{hold_refusal, remove_uses};
 use crate::apply::children::{self, RemainingPin};
+use crate::apply::scanned;
 use crate::apply::tx::{ApplyTransaction, refused, too_many};
 use crate::apply::{awaited, parts};
 use crate::codec::{decode, read};
@@ -210,7 +211,7 @@ fn remove_rest(
     }
     tx.delete(Family::Manifests, ManifestState::Trashed.key(place));
     tx.delete(Family::Sys, key::deletion::trash(place));
-    Ok(())
+    scanned::forget(tx, place)
 }
 
 fn remaining_pin(removal: TrashRemoval) -> RemainingPin {

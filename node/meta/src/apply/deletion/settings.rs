@@ -1,5 +1,6 @@
 //! Lifecycle settings, holds, pauses of the garbage collection, and the reported uses of images.
 
+use crate::apply::scanned;
 use crate::apply::tx::{ApplyTransaction, refused, too_many};
 use crate::codec::read;
 use crate::deletion::{gc, holds, stored_manifest};
@@ -11,7 +12,7 @@ use crate::limits;
 use crate::outcome::{DeletionRefusal, Outcome, Refusal};
 use crate::policy::RepoPrefix;
 use crate::query;
-use crate::row::{EdgeRepairRow, GcPauseRow, GcRow, HoldRow, LifecycleRow, ManifestPlace, RetentionRule};
+use crate::row::{EdgeRepairRow, GcPauseRow, GcRow, HoldRow, LifecycleRow, ManifestPlace, NodeRow, RetentionRule};
 use crate::view::ViewError;
 use portolan_oci::{Digest, RepoName};
 
@@ -166,11 +167,10 @@ pub(super) fn record_pulls(
         return refused(too_many("manifests in one command", limits::PULLS_PER_RECORD));
     }
     let (node, now_ms) = (tx.proposer, tx.now_ms);
-    if query::node(tx.view(), node)?.is_none() {
-        return refused(Refusal::UnknownNode);
-    }
+    let Some(NodeRow { region, .. }) = query::node(tx.view(), node)? else { return refused(Refusal::UnknownNode) };
     for place in pulled {
         if stored_manifest(tx.view(), place)?.is_some() {
+            scanned::record_pull(tx, place, &region)?;
             tx.record_use(place, |uses| {
                 // Another node may have reported a pull of the same day.
                 if uses.pulled_ms == 0 || uses.pulled_ms.saturating_add(limits::PULL_INTERVAL_MS) <= now_ms {

@@ -9,6 +9,7 @@ use crate::gate::{
 use crate::limits::{QUARANTINED_DIGESTS, QUARANTINED_PLATFORMS, QUARANTINES_PER_DIGEST, TAGS_PER_RELEASE};
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::RepoPrefix;
+use crate::scan::ScanEvidence;
 use crate::tag_pattern::TagPattern;
 
 const OUTDATED: Outcome = Outcome::Refused(Refusal::Gate(GateRefusal::Outdated));
@@ -69,6 +70,7 @@ fn gated(is_legacy: bool) -> (World, TagEvidence) {
     let signature =
         SignatureEvidence { signer_revision: revision(&mut world, signer(release())), manifest: digest("signature") };
     let gate = GateEvidence {
+        scans: ScanEvidence::default(),
         revision: revision(&mut world, gate_on("app", false)),
         proof: GateProof::Signatures(vec![signature]),
     };

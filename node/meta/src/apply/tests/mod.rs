@@ -29,6 +29,7 @@ mod recovery;
 mod removal;
 mod repair;
 mod rights;
+mod scans;
 mod settings;
 mod trust;
 mod world;

@@ -84,6 +84,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     // Only tests import it.
     imports("node/signing/fixtures", "portolan-signing-fixtures", &["oci"]),
     imports("node/signing", "portolan-signing", &["pem", "oci", "meta"]).and(&["signing-fixtures"]),
+    imports("node/scan", "portolan-scan", &["units", "meta"]),
     imports("node/store", "portolan-store", &["oci", "meta", "sabotage"]),
     imports("node/trace", "portolan-trace", &["pem", "https"]),
     imports("node/peer", "portolan-peer", &["pem", "proto", "trust", "oci", "meta", "trace", "sabotage"]),
@@ -118,11 +119,17 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-content",
     ]),
     imports("node/registry/events", "portolan-registry-events", BELOW_REGISTRY).and(&["https", "registry-base"]),
+    imports("node/registry/scanning", "portolan-registry-scanning", BELOW_REGISTRY).and(&[
+        "scan",
+        "registry-base",
+        "registry-content",
+    ]),
     imports("node/registry/gates", "portolan-registry-gates", BELOW_REGISTRY).and(&[
         "signing",
         "registry-base",
         "registry-content",
         "registry-upstreams",
+        "registry-scanning",
     ]),
     imports("node/registry", "portolan-registry", BELOW_REGISTRY).and(&[
         "registry-base",
@@ -132,6 +139,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-cluster",
         "registry-upstreams",
         "registry-events",
+        "registry-scanning",
         "registry-gates",
     ]),
     imports(
@@ -151,7 +159,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/process", "portolan-process", ALL).and(&["config"]),
     imports("node/server", "portolan-server", ALL).and(&["api-console", "config", "process"]),
     imports("node/cli", "portolan-cli", ALL).and(&["config", "process"]),
-    imports("node", "portolan", ALL).and(&["config", "process", "server", "cli"]),
+    imports("node", "portolan", ALL).and(&["scan", "config", "process", "server", "cli"]),
     // The tests and benchmarks of whole processes do not import the crates of the node.
     imports("chaos-tests/kit", "portolan-test-kit", &["units", "oci"]),
     imports("chaos-tests", "portolan-chaos-tests", &["units", "oci", "test-kit", "signing-fixtures"]),

@@ -22,7 +22,7 @@ pub enum GateError {
     /// Neither passed nor refused, because a signature cannot be read now.
     #[error("{0}")]
     Unchecked(String),
-    #[error("a gate, a signer or a signature has changed during the check; retry")]
+    #[error("a gate, a signer, a signature or a report has changed during the check; retry")]
     Outdated,
 }
 

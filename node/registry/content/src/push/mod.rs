@@ -161,8 +161,7 @@ impl Pushes {
         let condition =
             (only_if.is_some() || unless.is_some()).then(|| PutCondition { tag: tag.clone(), only_if, unless });
         let tags: Vec<Tag> = tag.into_iter().chain(push.tags).collect();
-        // Only tags such as `sha256-….sig` make the gates look at the content.
-        let manifest = tags.iter().any(|tag| deletion::attached_tag(tag).is_some()).then(|| parsed.clone());
+        let manifest = (!tags.is_empty()).then(|| parsed.clone());
         let verb = if origin == WriteOrigin::Rollback { "roll back" } else { "push" };
         let write = TagWrite { repo, digest, tags: &tags, manifest: manifest.as_ref(), source: None, overriding, verb };
         let mut command = facts::put_command(repo, digest, &push.bytes, parsed, tags.clone(), push.by);

@@ -109,6 +109,7 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::Upstream(_)
         | E::Event(_)
         | E::Gate(_)
+        | E::Scan(_)
         | E::NotPromoted(_)
         | E::LevelTooLow(_)
         | E::Audit(_)

@@ -9,18 +9,20 @@ use portolan_meta::deletion;
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
 use portolan_meta::key;
-use portolan_meta::level::{DELETION, level};
+use portolan_meta::level::{DELETION, SCANNING, level};
 use portolan_meta::lifecycle::Lifecycles;
 use portolan_meta::limits::{PULL_INTERVAL_MS, PULLS_PER_RECORD};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, ManifestUseRow, RetentionAge, RetentionRule};
+use portolan_meta::scan::{self, DAY_MS};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{StateWriter, refused};
 use portolan_registry_base::tasks::outcome;
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -34,6 +36,8 @@ const MANY_IMAGES: usize = MAX_IMAGES / 2;
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Time between two checks whether a report is due.
 const TICK: Duration = Duration::from_secs(1);
+/// Time between two checks for the first pull of an image in this region, which a search for vulnerabilities shows.
+const FIRST_PULL_INTERVAL: Duration = Duration::from_secs(4);
 /// Time from the start of the node to the first report, and from a failed report to the next one.
 const RETRY: Duration = Duration::from_secs(10);
 /// Time for the last report before the node stops. A node without a leader must not delay its stop for long.
@@ -61,6 +65,8 @@ struct ImageUse {
 struct ImageUses {
     images: HashMap<ImageKey, ImageUse>,
     has_pushes: bool,
+    /// Pulled images that were not compared with the state yet.
+    unchecked: Vec<ImageKey>,
     /// Whether uses were lost because there were too many.
     is_incomplete: bool,
 }
@@ -80,7 +86,10 @@ impl ImageUses {
             self.is_incomplete = true;
             return;
         }
-        let known = self.images.entry(image).or_default();
+        let entry = self.images.entry(image);
+        let is_known = matches!(&entry, Entry::Occupied(known) if known.get().is_pulled);
+        self.unchecked.extend((used.is_pulled && !is_known).then(|| entry.key().clone()));
+        let known = entry.or_default();
         known.is_pulled |= used.is_pulled;
         known.is_pushed |= used.is_pushed;
         self.has_pushes |= used.is_pushed;
@@ -153,8 +162,13 @@ impl PullTimes {
         let mut schedule = ReportSchedule::new(Instant::now());
         // The uses of the current report, and of a failed one.
         let mut reported: Arc<ImageUses> = Arc::default();
+        let mut checked = Instant::now();
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let is_urgent = self.uses.lock().is_urgent();
+            let mut is_urgent = self.uses.lock().is_urgent();
+            if checked.elapsed() >= FIRST_PULL_INTERVAL && self.can_report() {
+                is_urgent |= self.has_first_pulls().await.unwrap_or_default();
+                checked = Instant::now();
+            }
             if !self.can_report() || !schedule.is_due(Instant::now(), is_urgent, || self.interval()) {
                 continue;
             }
@@ -178,6 +192,26 @@ impl PullTimes {
         let start = (self.consensus.node(), self.consensus.incarnation());
         let accepts_reports = self.consensus.local().read(|view| accepts_reports(view, start)).unwrap_or_default();
         accepts_reports && self.consensus.status().leader.is_some()
+    }
+
+    /// Whether the cluster scans images, and does not know that this region has pulled one of them today.
+    async fn has_first_pulls(&self) -> Result<bool, RegistryError> {
+        let (state, node, now_ms) = (self.consensus.local(), self.consensus.node(), self.consensus.time().at_ms);
+        let pulled = std::mem::take(&mut self.uses.lock().unchecked);
+        if pulled.is_empty() || state.read(scan::settings)?.is_none() {
+            return Ok(false);
+        }
+        let read = move |view: &dyn View| {
+            let region = recorded_region(view, node)?;
+            for (repo, digest) in pulled {
+                let place = query::repo(view, &repo)?.map(|repo| ManifestPlace { repo: repo.id, digest });
+                if place.map(|place| is_first_pull(view, &place, region.as_ref(), now_ms)).transpose()? == Some(true) {
+                    return Ok(true);
+                }
+            }
+            Ok::<_, ViewError>(false)
+        };
+        Ok(outcome(tokio::task::spawn_blocking(move || state.read(read))).await??)
     }
 
     /// The time between two reports: rules about pulls wait until all nodes have reported.
@@ -249,10 +283,26 @@ fn accepts_reports(view: &dyn View, (node, incarnation): (NodeId, u64)) -> Resul
     Ok(level(view)? >= DELETION && query::node(view, node)?.is_some_and(|row| row.incarnation == incarnation))
 }
 
+/// The region of a node, if the cluster records the regions of pulls.
+fn recorded_region(view: &dyn View, node: NodeId) -> Result<Option<String>, ViewError> {
+    Ok(if level(view)? < SCANNING { None } else { query::node(view, node)?.map(|row| row.region) })
+}
+
+fn is_first_pull(
+    view: &dyn View,
+    place: &ManifestPlace,
+    region: Option<&String>,
+    now_ms: u64,
+) -> Result<bool, ViewError> {
+    let Some(region) = region else { return Ok(false) };
+    Ok(scan::pull_days(view, place)?.get(region).is_none_or(|day| *day < now_ms / DAY_MS))
+}
+
 /// Returns the uses that the cluster has to know.
 fn unknown_uses(view: &dyn View, node: NodeId, uses: &ImageUses, now_ms: u64) -> Result<UnknownUses, ViewError> {
     let known_ms = deletion::reported_pulls(view)?.into_iter().find(|(found, _)| *found == node);
     let mut unknown = UnknownUses { images: Vec::new(), known_ms: known_ms.map_or(0, |(_, until_ms)| until_ms) };
+    let region = recorded_region(view, node)?;
     for ((repo, digest), used) in &uses.images {
         let Some(repo) = query::repo(view, repo)? else { continue };
         let place = ManifestPlace { repo: repo.id, digest: *digest };
@@ -262,7 +312,10 @@ fn unknown_uses(view: &dyn View, node: NodeId, uses: &ImageUses, now_ms: u64) ->
         if used.is_pulled {
             let known: Option<ManifestUseRow> = codec::read(view, Family::Manifests, &key::deletion::uses(&place))?;
             let pulled_ms = known.map_or(0, |row| row.pulled_ms);
-            if pulled_ms == 0 || pulled_ms.saturating_add(PULL_INTERVAL_MS) <= now_ms {
+            if pulled_ms == 0
+                || pulled_ms.saturating_add(PULL_INTERVAL_MS) <= now_ms
+                || is_first_pull(view, &place, region.as_ref(), now_ms)?
+            {
                 unknown.images.push((place, false));
             }
         }

@@ -1,0 +1,143 @@
+//! Arguments of the commands about vulnerability scans.
+
+use super::arguments::{QueryArgs, duration, repo_prefix};
+use super::events::BelowPrefixArgs;
+use clap::{ArgGroup, Args, Subcommand};
+use portolan_registry::RepoPrefix;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The subcommands of `portolan scan`.
+#[derive(Debug, Subcommand)]
+pub enum ScanAction {
+    /// Scan all images for vulnerabilities, or replace the settings; repeats failed scans
+    Enable(ScanEnableArgs),
+    /// Stop scanning, and keep the reports
+    Disable(QueryArgs),
+    /// Show the database, the scanning nodes and the states of images; exit with 1 if there is a problem
+    Status(QueryArgs),
+    /// Show the vulnerabilities of an image; exit with 1 if it has no report
+    Show(ScanShowArgs),
+    /// Read the layers of an image again, as after an upgrade of Trivy
+    Run(ScannedImageArgs),
+    /// List the images with a vulnerability or a package, and the regions that pull them
+    Find(ScanFindArgs),
+    /// Let gates tolerate a vulnerability for a while
+    #[command(subcommand)]
+    Exception(ExceptionCommand),
+}
+
+/// Arguments of `portolan scan enable`.
+#[derive(Debug, Args)]
+pub struct ScanEnableArgs {
+    /// Tag of Trivy's database in this registry, such as tools/trivy-db:2
+    #[arg(long, value_name = "REF")]
+    pub(crate) database: String,
+    /// Tag of Trivy's Java database; without it, the scan of an image with a Java archive fails
+    #[arg(long, value_name = "REF")]
+    pub(crate) java_database: Option<String>,
+    /// Do not scan the images below this prefix; repeatable
+    #[arg(long, value_name = "PREFIX", value_parser = repo_prefix)]
+    pub(crate) exclude: Vec<RepoPrefix>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// An image.
+#[derive(Debug, Args)]
+pub struct ScannedImageArgs {
+    /// REPOSITORY:TAG or REPOSITORY@DIGEST
+    #[arg(value_name = "REF")]
+    pub(crate) image: String,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan scan show`.
+#[derive(Debug, Args)]
+pub struct ScanShowArgs {
+    #[command(flatten)]
+    pub(crate) image: ScannedImageArgs,
+    /// Wait for a report with the current database, or for a failure
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Maximum time to wait
+    #[arg(long, value_name = "TIME", default_value = "15m", value_parser = duration)]
+    pub(crate) timeout: Duration,
+    /// Print the SBOM (CycloneDX) instead
+    #[arg(long)]
+    pub(crate) sbom: bool,
+    /// Only this platform of an index [default: all]
+    #[arg(long, value_name = "OS/ARCH")]
+    pub(crate) platform: Option<String>,
+}
+
+/// Arguments of `portolan scan find`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("wanted").required(true))]
+pub struct ScanFindArgs {
+    /// Vulnerability, such as CVE-2021-44228
+    #[arg(long, value_name = "ID", group = "wanted")]
+    pub(crate) cve: Option<String>,
+    /// Package or source package; * stands for any text
+    #[arg(long, value_name = "NAME[@VERSION]", group = "wanted")]
+    pub(crate) package: Option<String>,
+    #[command(flatten)]
+    pub(crate) below: BelowPrefixArgs,
+}
+
+/// The subcommands of `portolan scan exception`.
+#[derive(Debug, Subcommand)]
+pub enum ExceptionCommand {
+    /// Let the gates at and below a prefix tolerate a vulnerability
+    Set(ExceptionSetArgs),
+    /// List the exceptions
+    Ls(BelowPrefixArgs),
+    /// Remove an exception
+    Rm(ExceptionArgs),
+}
+
+/// An exception.
+#[derive(Debug, Args)]
+pub struct ExceptionArgs {
+    /// Prefix of the gate, or one above it; '' for all
+    #[arg(value_parser = repo_prefix)]
+    pub(crate) prefix: RepoPrefix,
+    /// Vulnerability, such as CVE-2021-44228
+    pub(crate) id: String,
+    /// Only for the repositories below this longer prefix
+    #[arg(long, value_name = "SUBPREFIX", value_parser = repo_prefix)]
+    pub(crate) only: Option<RepoPrefix>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan scan exception set`.
+#[derive(Debug, Args)]
+pub struct ExceptionSetArgs {
+    #[command(flatten)]
+    pub(crate) exception: ExceptionArgs,
+    /// Time until it ends, from 1s to 365d
+    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    pub(crate) time: Duration,
+    /// Reason that reports show
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: String,
+}
+
+/// Arguments of the hidden command with which a node confines Trivy.
+#[derive(Debug, Args)]
+pub struct SandboxArgs {
+    /// Process id of the node
+    #[arg(long, value_name = "PID")]
+    pub parent: i32,
+    /// Folder that the program may read; repeatable
+    #[arg(long, value_name = "FOLDER")]
+    pub read: Vec<PathBuf>,
+    /// Path of the program
+    pub program: PathBuf,
+    /// Its arguments
+    #[arg(last = true)]
+    pub arguments: Vec<OsString>,
+}

@@ -1,0 +1,164 @@
+//! `portolan scan`.
+
+mod render;
+
+use super::admin_api::{ChangeRequest, call, change_error, finish, reported_change};
+use super::formatting::{counted, milliseconds};
+use super::image_query::ImageQuery;
+use super::terminal::{print_line, print_report};
+use crate::cli::{ExceptionArgs, ExceptionCommand, ScanAction, ScanFindArgs, ScanShowArgs, ScannedImageArgs};
+use crate::client::{NodeClient, ReportResponse};
+use indicatif::ProgressBar;
+use portolan_api::endpoints::scan::{
+    DISABLE_SCANNING, ENABLE_SCANNING, FIND_IMAGES, LIST_EXCEPTIONS, READ_SBOM, READ_SCAN, READ_SCANNING,
+    REMOVE_EXCEPTION, RUN_SCAN, SET_EXCEPTION,
+};
+use portolan_process::error::CommandError;
+use portolan_registry::scanning::{
+    ExceptionRequest, ScanReport, ScanSearchReport, ScanState, ScanningReport, ScanningRequest,
+};
+use portolan_registry::{ImageRef, RepoPrefix};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time limit of a request for which the node reads many reports.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// Runs a subcommand of `portolan scan`.
+pub async fn run(command: &ScanAction) -> Result<(), CommandError> {
+    match command {
+        ScanAction::Enable(args) => {
+            let (database, java_database) = (args.database.clone(), args.java_database.clone());
+            let exclude = args.exclude.iter().map(ToString::to_string).collect();
+            let (client, wanted) =
+                (NodeClient::from_args(&args.query.server)?, ScanningRequest { database, java_database, exclude });
+            let (report, json) = call(&client, &ENABLE_SCANNING, &[], &wanted).await?;
+            let mut lines = vec!["scanning is enabled; `portolan scan status` shows its progress".to_owned()];
+            if report.nodes.is_empty() {
+                lines.push("no node can scan yet; set scan.trivy on a full node, and restart it".to_owned());
+            }
+            finish(&args.query, &json, &lines, true)
+        }
+        ScanAction::Disable(args) => {
+            let (_, json) = call(&NodeClient::from_args(&args.server)?, &DISABLE_SCANNING, &[], &()).await?;
+            finish(args, &json, &["scanning is disabled; reports and SBOMs stay".to_owned()], true)
+        }
+        ScanAction::Status(args) => {
+            let (client, target) = (NodeClient::from_args(&args.server)?, READ_SCANNING.route.target(&[]));
+            let report = client.report_within::<ScanningReport>(&target, READ_TIMEOUT).await?;
+            print_report(&report, args.json, render::status)?;
+            if report.data.problems.is_empty() { Ok(()) } else { Err(CommandError::NeedsAttention) }
+        }
+        ScanAction::Show(args) => show(args).await,
+        ScanAction::Run(args) => run_again(args).await,
+        ScanAction::Find(args) => find(args).await,
+        ScanAction::Exception(command) => exception(command).await,
+    }
+}
+
+async fn show(args: &ScanShowArgs) -> Result<(), CommandError> {
+    let mut query = ImageQuery::at_server(&args.image.image, &args.image.query.server)?;
+    let platform = ("platform", args.platform.as_deref().unwrap_or_default());
+    let read = async |client: &NodeClient, image: &ImageRef| {
+        client.report_within(&READ_SCAN.route.target(&[("image", &image.to_string()), platform]), READ_TIMEOUT).await
+    };
+    let mut report: ReportResponse<ScanReport> = query.run(read).await?;
+    let name = query.image.to_string();
+    // The tag may move meanwhile.
+    query.pin(&report.data.digest);
+    let (deadline, mut pause, progress) = (Instant::now() + args.timeout, FIRST_PAUSE, ProgressBar::new_spinner());
+    // Without a leader, the node may not know the current database.
+    let is_waiting =
+        |report: &ReportResponse<ScanReport>| args.wait && (report.data.in_progress || !report.is_confirmed());
+    while is_waiting(&report) && Instant::now() < deadline {
+        progress.set_message(format!("{name}: {}", report.data.error.as_deref().unwrap_or("waiting for the scan")));
+        sleep(pause.min(deadline - Instant::now())).await;
+        pause = LONGEST_PAUSE.min(pause * 5 / 4);
+        match query.run(read).await {
+            Err(error) if error.is_temporary() => {}
+            result => report = result?,
+        }
+    }
+    progress.finish_and_clear();
+    let has_report = report.data.state == ScanState::Scanned || report.data.state == ScanState::NoPackages;
+    if args.sbom && has_report {
+        let target = READ_SBOM.route.target(&[("image", &query.image.to_string()), platform]);
+        let sbom: ReportResponse<serde::de::IgnoredAny> = query.client.report_within(&target, READ_TIMEOUT).await?;
+        print_line(sbom.json.strip_suffix('\n').unwrap_or(&sbom.json))?;
+    } else if args.sbom {
+        eprintln!("portolan: {}", render::summary(&name, &report.data));
+    } else {
+        print_report(&report, args.image.query.json, |report| render::report(&name, report))?;
+    }
+    if is_waiting(&report) {
+        eprintln!("portolan: the scan has not finished within --timeout; see `portolan scan status`");
+    }
+    if has_report && !is_waiting(&report) { Ok(()) } else { Err(CommandError::NeedsAttention) }
+}
+
+async fn run_again(args: &ScannedImageArgs) -> Result<(), CommandError> {
+    let mut query = ImageQuery::at_server(&args.image, &args.query.server)?;
+    query.client.prepare_change().await?;
+    let request = async |client: &NodeClient, image: &ImageRef| {
+        reported_change(client, &ChangeRequest::post(&RUN_SCAN.route.target(&[("image", &image.to_string())]))).await
+    };
+    let report = query.run::<ScanReport>(request).await.map_err(change_error)?;
+    let line = format!("the scan is requested; `portolan scan show {} --wait` waits for it", query.image);
+    Ok(print_report(&report, args.query.json, |_| line)?)
+}
+
+/// Reads all pages, and prints them as one.
+async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&below.query.server)?;
+    let [cve, package] = [cve, package].map(|text| text.as_deref().unwrap_or_default());
+    let page = async |after: &str| {
+        let parameters = [("cve", cve), ("package", package), ("prefix", below.prefix.as_str()), ("after", after)];
+        let given: Vec<_> = parameters.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+        client.report_within::<ScanSearchReport>(&FIND_IMAGES.route.target(&given), READ_TIMEOUT).await
+    };
+    let (mut all, progress) = (page("").await?, ProgressBar::new_spinner());
+    while let Some(after) = all.data.next.take() {
+        progress.set_message(format!("found {}, up to {after}", counted(all.data.images.len() as u64, "image")));
+        let next = page(&after).await?;
+        all.data.images.extend(next.data.images);
+        all.data.not_scanned += next.data.not_scanned;
+        all.data.out_of_scope += next.data.out_of_scope;
+        (all.data.next, all.warnings) = (next.data.next, all.warnings.merge(next.warnings));
+    }
+    progress.finish_and_clear();
+    all.json = serde_json::to_string(&all.data).map_err(std::io::Error::other)?;
+    Ok(print_report(&all, below.query.json, |report| {
+        render::search(if cve.is_empty() { package } else { cve }, report)
+    })?)
+}
+
+async fn exception(command: &ExceptionCommand) -> Result<(), CommandError> {
+    fn named(args: &ExceptionArgs) -> [(&str, &str); 3] {
+        [
+            ("prefix", args.prefix.as_str()),
+            ("id", &args.id),
+            ("only", args.only.as_ref().map_or("", RepoPrefix::as_str)),
+        ]
+    }
+    match command {
+        ExceptionCommand::Set(set) => {
+            let (args, wanted) =
+                (&set.exception, ExceptionRequest { for_ms: milliseconds(set.time), reason: set.reason.clone() });
+            let (report, json) =
+                call(&NodeClient::from_args(&args.query.server)?, &SET_EXCEPTION, &named(args), &wanted).await?;
+            finish(&args.query, &json, &[render::exceptions(&[report])], true)
+        }
+        ExceptionCommand::Ls(args) => {
+            let client = NodeClient::from_args(&args.query.server)?;
+            let (report, json) = call(&client, &LIST_EXCEPTIONS, &[("prefix", args.prefix.as_str())], &()).await?;
+            finish(&args.query, &json, &[render::exceptions(&report.exceptions)], true)
+        }
+        ExceptionCommand::Rm(args) => {
+            let (_, json) =
+                call(&NodeClient::from_args(&args.query.server)?, &REMOVE_EXCEPTION, &named(args), &()).await?;
+            finish(&args.query, &json, &["the exception is removed".to_owned()], true)
+        }
+    }
+}

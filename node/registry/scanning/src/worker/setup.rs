@@ -1,0 +1,91 @@
+//! What the parts of the worker share.
+
+use portolan_meta::id::NodeId;
+use portolan_meta::view::{View, ViewError};
+use portolan_registry_base::config::{ScanSettings, ms};
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::state::StateServices;
+use portolan_registry_content::pull::Pulls;
+use portolan_registry_content::uploads::Uploads;
+use portolan_scan::{JobLimits, Trivy, TrivyError, free_bytes};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Space that a scan leaves free on a disk.
+pub(super) const RESERVE_BYTES: u64 = 32 << 20;
+
+/// The node, for the scanner.
+pub struct WorkerSetup {
+    pub config: ScanSettings,
+    pub data_dir: PathBuf,
+    pub name: String,
+    pub region: String,
+    pub layers: LowerLayers,
+    pub state: StateServices,
+    pub pulls: Arc<Pulls>,
+    pub uploads: Arc<Uploads>,
+}
+
+/// Why a step of the worker has no result.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WorkError {
+    /// It counts as an attempt.
+    #[error(transparent)]
+    Trivy(#[from] TrivyError),
+    /// A blob or the leader is out of reach, or the state has changed. The worker retries.
+    #[error(transparent)]
+    Cluster(#[from] RegistryError),
+}
+
+impl From<ViewError> for WorkError {
+    fn from(error: ViewError) -> Self {
+        Self::Cluster(error.into())
+    }
+}
+
+pub(super) struct ScanningNode {
+    pub(super) id: NodeId,
+    pub(super) setup: WorkerSetup,
+    pub(super) trivy: Trivy,
+    /// Has a folder for each database.
+    pub(super) databases: PathBuf,
+    /// Has a folder for each running job.
+    pub(super) jobs: PathBuf,
+}
+
+impl ScanningNode {
+    pub(super) fn new(setup: WorkerSetup, program: PathBuf) -> Self {
+        // Trivy has another working folder.
+        let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+        let ScanSettings { work_dir, timeout_ms, memory_bytes, image_bytes, .. } = setup.config.clone();
+        let limits = JobLimits { timeout: ms(timeout_ms), memory_bytes, image_bytes, reserve_bytes: RESERVE_BYTES };
+        // The node empties its folder at each start, and other nodes or programs may use the same parent.
+        let own = work_dir.map(|parent| parent.join(format!("portolan-scan-{}", setup.name)));
+        Self {
+            id: setup.layers.consensus.node(),
+            trivy: Trivy { program: absolute(program), limits },
+            databases: absolute(setup.data_dir.join("scan/databases")),
+            jobs: absolute(own.unwrap_or_else(|| setup.data_dir.join("scan/jobs"))),
+            setup,
+        }
+    }
+
+    /// Reads the state outside the async threads. `read` also gets the cluster time.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&dyn View, u64) -> Result<T, ViewError> + Send + 'static,
+    ) -> Result<T, RegistryError> {
+        let StateServices { reader, long_reads, .. } = &self.setup.state;
+        let (state, now_ms) = (reader.local(), reader.now_ms());
+        Ok(long_reads.run(move || state.read(|view| read(view, now_ms))).await??)
+    }
+
+    /// Fails unless some bytes fit into a folder. In the data folder, they must not take the reserve of the store.
+    pub(super) fn check_space(&self, folder: &Path, bytes: u64) -> Result<(), TrivyError> {
+        let free = free_bytes(folder).map_err(TrivyError::io("read the free space"))?;
+        let is_data = self.setup.config.work_dir.is_none() || folder.starts_with(&self.databases);
+        let reserve = if is_data { self.setup.layers.blobs.reserve_bytes() } else { 0 };
+        if free.saturating_sub(reserve.max(RESERVE_BYTES)) > bytes { Ok(()) } else { Err(TrivyError::Disk) }
+    }
+}

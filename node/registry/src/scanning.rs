@@ -1,0 +1,9 @@
+//! Vulnerability scans.
+
+pub use portolan_meta::scan::{ExceptionName, FindingSeverity};
+pub use portolan_registry_scanning::report::{
+    DatabaseReport, DeniedSeverity, ExceptionReport, ExceptionRequest, ExceptionsReport, FindingException,
+    FindingReport, FoundImage, FoundPackage, PlatformScan, RegionPull, ScanReport, ScanSearchReport, ScanState,
+    ScanSummary, ScannerReport, ScanningReport, ScanningRequest, SeveritySettings,
+};
+pub use portolan_registry_scanning::{ScanEdit, ScanQuery, Scans, SearchScope};

@@ -1,0 +1,123 @@
+//! The folder of one scan, and the two steps of Trivy in it.
+
+use crate::child::{self, JobLimits};
+use crate::database::DatabaseKind;
+use crate::error::TrivyError;
+use crate::sandbox::SANDBOX_COMMAND;
+use std::path::{Path, PathBuf};
+use tokio::fs;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Command;
+
+/// Trivy opens no socket with these, and writes nothing outside its working folder.
+const OFFLINE: &str = "--cache-dir cache --cache-backend memory --quiet --offline-scan --skip-db-update \
+                       --skip-java-db-update --skip-vex-repo-update --skip-version-check --disable-telemetry";
+
+/// A folder with the plain bytes of an image. It is removed when it is dropped.
+#[derive(Debug)]
+pub struct JobFolder {
+    path: PathBuf,
+    databases: Vec<PathBuf>,
+}
+
+impl JobFolder {
+    /// Creates the folder with links to the folders of the databases. All paths are absolute.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub async fn create(path: PathBuf, databases: &[(DatabaseKind, &Path)]) -> Result<Self, TrivyError> {
+        let failed = TrivyError::io("create the folder of the scan");
+        let folder = Self { path, databases: databases.iter().map(|(_, path)| path.to_path_buf()).collect() };
+        let cache = folder.path.join("cache");
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&cache).await.map_err(failed)?;
+        for (kind, database) in databases {
+            fs::symlink(database, cache.join(kind.folder())).await.map_err(failed)?;
+        }
+        Ok(folder)
+    }
+
+    /// Creates a file at a relative path.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub async fn file(&self, name: &str) -> Result<fs::File, TrivyError> {
+        let (path, failed) = (self.path.join(name), TrivyError::io("write the folder of the scan"));
+        fs::create_dir_all(path.parent().unwrap_or(&self.path)).await.map_err(failed)?;
+        fs::File::create(path).await.map_err(failed)
+    }
+
+    /// [`Self::file`] with its content.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub async fn write(&self, name: &str, bytes: &[u8]) -> Result<(), TrivyError> {
+        let mut file = self.file(name).await?;
+        let written = async { file.write_all(bytes).await.and(file.flush().await) };
+        written.await.map_err(TrivyError::io("write the folder of the scan"))
+    }
+
+    /// Returns up to `limit` bytes of a file.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub async fn read(&self, name: &str, limit: u64) -> Result<Vec<u8>, TrivyError> {
+        let mut bytes = Vec::new();
+        let read = async { fs::File::open(self.path.join(name)).await?.take(limit).read_to_end(&mut bytes).await };
+        read.await.map_err(TrivyError::io("read the folder of the scan")).map(|_| bytes)
+    }
+}
+
+impl Drop for JobFolder {
+    fn drop(&mut self) {
+        // The next start of the node removes what remains.
+        let _ = std::fs::remove_dir_all(&self.path);
+    }
+}
+
+/// The program, and the limits of its runs.
+#[derive(Clone, Debug)]
+pub struct Trivy {
+    pub program: PathBuf,
+    pub limits: JobLimits,
+}
+
+impl Trivy {
+    /// Lists the packages of the OCI layout `image` in a folder, as CycloneDX.
+    ///
+    /// # Errors
+    /// Any but `Database` and `Output`.
+    pub async fn sbom(&self, folder: &JobFolder) -> Result<Vec<u8>, TrivyError> {
+        let limit = self.limits.image_bytes;
+        let step = format!("image --input image --format cyclonedx --parallel 1 --max-image-size {limit}B");
+        self.run(folder, &step).await.map_err(|error| match error {
+            TrivyError::Failed { line, .. } if line.contains("'--skip-java-db-update'") => TrivyError::JavaDatabase,
+            TrivyError::Failed { line, .. } if line.contains("exceeds maximum allowed size") => {
+                TrivyError::TooLarge { what: "the size of the layers (scan.image_bytes)", limit }
+            }
+            error => error,
+        })
+    }
+
+    /// Matches `sbom.json` in a folder against the database.
+    ///
+    /// # Errors
+    /// Any but `Database` and `Output`.
+    pub async fn matches(&self, folder: &JobFolder) -> Result<Vec<u8>, TrivyError> {
+        self.run(folder, "sbom sbom.json --format json --scanners vuln --list-all-pkgs=false").await
+    }
+
+    async fn run(&self, folder: &JobFolder, step: &str) -> Result<Vec<u8>, TrivyError> {
+        // This path stays valid after a package has replaced the program.
+        let mut command = Command::new("/proc/self/exe");
+        command.args([SANDBOX_COMMAND, "--parent", &std::process::id().to_string()]);
+        for database in &folder.databases {
+            command.arg("--read").arg(database);
+        }
+        // Its own limit of 5 minutes must not come first.
+        let timeout = format!("{}s", self.limits.timeout.as_secs() + 60);
+        command.arg(&self.program).arg("--").args(step.split(' ')).args(OFFLINE.split_whitespace());
+        // Variables and files such as `.trivyignore` could hide findings.
+        command.args(["--timeout", &timeout]).env_clear().env("TMPDIR", &folder.path);
+        child::run(command, &folder.path, self.limits).await
+    }
+}
