@@ -86,6 +86,7 @@ set_up() {
     need_component clippy clippy
     if wants chaos; then install_python schemathesis; install_axe; fi
     if wants libraries; then install_deny; fi
+    if wants setup smoke chaos packages clients; then install_trivy; fi
     if wants clients; then install_helm; install_python receivers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
     if wants setup smoke conformance; then (need_go_programs conformance && install_go_programs); fi

@@ -5,6 +5,7 @@
 #   install_python NAME      the Python packages of chaos-tests/NAME.txt
 #   install_axe              the script that checks the accessibility of the web console
 #   install_helm             helm from conda-forge, where micromamba is installed
+#   install_trivy            the same for Trivy
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
 #                            they are written in Go
 #   install_go_programs      builds them, which takes minutes
@@ -106,6 +107,14 @@ install_helm() {
     install_from_conda "$tools/helm-package" "kubernetes-helm=$helm_version" || return 0
     ln -sf helm-package/bin/helm "$tools/helm"
     rm -f "$tools/helm.pin"
+}
+
+install_trivy() {
+    if install_from_conda "$tools/trivy-package" trivy=0.70.0; then
+        ln -sf trivy-package/bin/trivy "$tools/trivy"
+    elif ! command -v trivy >/dev/null 2>&1; then
+        echo "cannot install Trivy without micromamba; put version 0.70.0 on PATH, or its tests will be skipped" >&2
+    fi
 }
 
 # Clients: NAME MODULE@VERSION, for the program `cmd/NAME` of the module.

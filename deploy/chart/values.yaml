@@ -41,6 +41,12 @@ auth:
 # Timing by the distance between the regions: lan, wan or global.
 profile: wan
 
+# Vulnerability scans; see docs/scanning.md.
+scan:
+  # An image with Trivy and `cp`, such as aquasec/trivy:0.70.0@sha256:…. Each pod copies the program from it.
+  image: ""
+  path: /usr/local/bin/trivy
+
 # Other settings of docs/configuration.md, such as `storage.reserve_bytes: 10GiB`.
 settings: {}
 

@@ -91,6 +91,9 @@ one. One address would not be enough: its pod would create a second cluster if i
     "PORTOLAN_PEER_ADVERTISE" ($values.peers.address | default $address)
     "PORTOLAN_PEER_SEEDS" (include "portolan.seeds" .root)
 }}
+{{- if ($values.scan).image }}
+{{- $_ := set $environment "PORTOLAN_SCAN_TRIVY" "/opt/trivy/trivy" }}
+{{- end }}
 {{- if not $values.tls.enabled }}
 {{- $_ := set $environment "PORTOLAN_PUBLIC_PLAIN_HTTP" "true" }}
 {{- $_ := set $environment "PORTOLAN_SERVER" "http://localhost:5000" }}
@@ -131,9 +134,24 @@ securityContext:
 {{- with .root.Values.priorityClassName }}
 priorityClassName: {{ . | quote }}
 {{- end }}
-{{- with .root.Values.initContainers }}
+{{- if or (.root.Values.scan).image .root.Values.initContainers }}
 initContainers:
+  {{- if (.root.Values.scan).image }}
+  - name: trivy
+    image: {{ .root.Values.scan.image | quote }}
+    imagePullPolicy: {{ .root.Values.image.pullPolicy }}
+    command: [cp, {{ .root.Values.scan.path | default "/usr/local/bin/trivy" | quote }}, /opt/trivy/trivy]
+    securityContext:
+      {{- include "portolan.container-context" .root | nindent 6 }}
+    resources:
+      requests: {cpu: 10m, memory: 64Mi}
+      limits: {cpu: 500m, memory: 256Mi}
+    volumeMounts:
+      - {name: trivy, mountPath: /opt/trivy}
+  {{- end }}
+  {{- with .root.Values.initContainers }}
   {{- toYaml . | nindent 2 }}
+  {{- end }}
 {{- end }}
 {{- with .root.Values.image.pullSecrets }}
 imagePullSecrets:
@@ -162,6 +180,9 @@ volumes:
       defaultMode: 0440
   {{- end }}
   {{- end }}
+  {{- if (.root.Values.scan).image }}
+  - {name: trivy, emptyDir: {}}
+  {{- end }}
   {{- with .root.Values.extraVolumes }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
@@ -184,8 +205,12 @@ env:
   {{- toYaml . | nindent 2 }}
   {{- end }}
 securityContext:
-  {{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
-  {{- include "portolan.override" (list $context .root.Values.securityContext) | nindent 2 }}
+  {{- include "portolan.container-context" .root | nindent 2 }}
+{{- end }}
+
+{{- define "portolan.container-context" -}}
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+{{- include "portolan.override" (list $context .Values.securityContext) }}
 {{- end }}
 
 {{/* The files of these containers. */}}
@@ -197,6 +222,9 @@ securityContext:
 - name: tls
   mountPath: /etc/portolan/tls
   readOnly: true
+{{- end }}
+{{- if (.Values.scan).image }}
+- {name: trivy, mountPath: /opt/trivy, readOnly: true}
 {{- end }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}
