@@ -2,11 +2,15 @@
 
 use crate::clients::daemon::Daemon;
 use crate::packages::image_archive;
+use crate::scanning::fixtures::{
+    DATABASE, TRIVY_IMAGE, check_installation, trivy_or_skip, write_layouts, write_trivy_image,
+};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::installed::packages_or_skip;
 use portolan_test_kit::tool::{self, Home};
 use portolan_test_kit::{Result, layout};
 use serde_json::Value;
+use std::path::Path;
 use std::time::Instant;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/compose.yaml");
@@ -36,8 +40,25 @@ impl Engine {
 
     /// Runs a command of Docker Compose.
     async fn compose(&self, arguments: &[&str]) -> Result<String> {
-        let compose = [self.host.as_str(), "docker-compose", "--file", FILE];
+        let trivy = format!("TRIVY_IMAGE={TRIVY_IMAGE}");
+        let compose = [self.host.as_str(), &trivy, "docker-compose", "--file", FILE];
         self.daemon.home().run("env", &[&compose, arguments].concat()).await
+    }
+
+    /// Adds Trivy to the running nodes, and scans an image. `push` has the CA and the login.
+    async fn scan(&self, trivy: &Path, push: &[&str]) -> Result<()> {
+        let home = self.daemon.home();
+        let archive = write_trivy_image(trivy, home.path()).await?.display().to_string();
+        home.run("env", &[&self.host, "docker", "load", "--input", &archive]).await?;
+        self.compose(&[&["--file", &FILE.replace(".yaml", ".scan.yaml")], &UP[..]].concat()).await?;
+        write_layouts(home.path())?;
+        for (layout, name) in [("database", DATABASE), ("vulnerable", "team/scanned:v1")] {
+            self.copy(push, &format!("oci:{layout}:v1"), &format!("docker://localhost:5001/{name}")).await?;
+        }
+        let login = push.last().and_then(|login| login.strip_prefix("admin:")).unwrap_or_default();
+        let password = format!("PORTOLAN_PASSWORD={login}");
+        let portolan = ["exec", "-T", "--env", "PORTOLAN_USER=admin", "--env", &password, "eu-west", "portolan"];
+        check_installation(async |arguments| self.compose(&[&portolan, arguments].concat()).await).await
     }
 
     /// Copies an image to or from the registry at a port of this machine. `options` have the CA and the login.
@@ -75,6 +96,9 @@ async fn two_commands_create_three_regions_with_https_and_an_admin() -> Result<(
     engine.compose(&["down"]).await?;
     engine.compose(&UP).await?;
     engine.copy(&pull, "docker://localhost:5002/team/app:v1", "dir:pulled-again").await?;
-    engine.compose(&["down", "--volumes"]).await?;
+    if let Some(trivy) = trivy_or_skip(NAME) {
+        engine.scan(&trivy, &push).await?;
+    }
+    engine.compose(&["down", "--volumes", "--remove-orphans"]).await?;
     engine.daemon.stop().await
 }

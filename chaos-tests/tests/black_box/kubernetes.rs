@@ -5,6 +5,7 @@ mod operator;
 mod pod_tokens;
 mod valid;
 
+use crate::scanning::fixtures::trivy_or_skip;
 use installation::{Installation, start_cluster};
 use portolan_test_kit::Result;
 use portolan_test_kit::kubernetes::sleeping_image;
@@ -29,5 +30,8 @@ async fn the_chart_runs_a_registry_in_three_regions() -> Result<()> {
     operator::change_settings(&installation, IMAGE).await?;
     operator::replace_lost_volume(&installation).await?;
     installation.pull(IMAGE).await?;
+    if let Some(trivy) = trivy_or_skip("scanning in the chart") {
+        operator::scan(&installation, &trivy).await?;
+    }
     installation.kubernetes.stop().await
 }

@@ -48,6 +48,7 @@ mod rolling_restart;
 mod rollout;
 mod runbook;
 mod s3;
+mod scanning;
 mod scenarios;
 mod scrub;
 mod serve;

@@ -16,6 +16,7 @@ mod mirrors;
 mod oras;
 mod podman;
 mod regctl;
+mod scanning;
 mod shared;
 mod signing;
 mod skopeo;

@@ -7,5 +7,6 @@ mod live;
 mod pages;
 mod pictures;
 mod rights;
+mod scans;
 mod setup;
 mod speed;

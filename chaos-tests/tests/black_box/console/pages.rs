@@ -9,8 +9,8 @@ use portolan_test_kit::{Result, tool};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-const PHONE: Screen = Screen { width: 320, height: 640, is_dark: false, has_scripts: true };
-const LAPTOP: Screen = Screen { width: 1280, height: 800, is_dark: true, has_scripts: true };
+pub(super) const PHONE: Screen = Screen { width: 320, height: 640, is_dark: false, has_scripts: true };
+pub(super) const LAPTOP: Screen = Screen { width: 1280, height: 800, is_dark: true, has_scripts: true };
 const WALL: Screen = Screen { width: 3840, height: 2160, is_dark: false, has_scripts: true };
 
 /// The script of axe-core, which `deploy/test.sh` installs.
@@ -68,19 +68,29 @@ fn texts(value: &Value) -> Vec<String> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
+pub(super) fn axe_or_skip() -> Result<Option<String>> {
+    let axe = if tool::installed_or_skip(AXE, "accessibility of the web console") { tool::find(AXE) } else { None };
+    Ok(axe.map(std::fs::read_to_string).transpose()?)
+}
+
 /// Opens all pages at all widths, and fails with everything that is wrong with them.
 async fn check_pages(cluster: &Cluster, has_scripts: bool, axe: Option<&str>) -> Result<()> {
     let screens = [PHONE, LAPTOP, WALL].map(|screen| Screen { has_scripts, ..screen });
-    let problems = try_join_all(screens.map(|screen| problems_on(screen, cluster, axe))).await?.concat();
+    let problems = try_join_all(screens.map(|screen| problems_on(screen, cluster, &PAGES, axe))).await?.concat();
     assert!(problems.is_empty(), "\n{}", problems.join("\n"));
     Ok(())
 }
 
-async fn problems_on(screen: Screen, cluster: &Cluster, axe: Option<&str>) -> Result<Vec<String>> {
+pub(super) async fn problems_on(
+    screen: Screen,
+    cluster: &Cluster,
+    pages: &[(&str, &str)],
+    axe: Option<&str>,
+) -> Result<Vec<String>> {
     let browser = Browser::start(screen).await?;
     sign_in_admin(&browser, cluster).await?;
     let mut problems = Vec::new();
-    for (page, text) in PAGES {
+    for &(page, text) in pages {
         browser.open(&url(cluster, 0, page)).await?;
         let mut found = texts(&browser.run(LAYOUT, &[]).await?);
         let shown = browser.text("body").await?;
@@ -107,8 +117,7 @@ async fn every_page_works_at_every_width() -> Result<()> {
     if !browser::installed_or_skip("every_page_works_at_every_width") {
         return Ok(());
     }
-    let axe = if tool::installed_or_skip(AXE, "accessibility of the web console") { tool::find(AXE) } else { None };
-    let axe = axe.map(std::fs::read_to_string).transpose()?;
+    let axe = axe_or_skip()?;
     let cluster = start(Options::patient(), HOSTILE).await?;
     check_pages(&cluster, true, axe.as_deref()).await
 }

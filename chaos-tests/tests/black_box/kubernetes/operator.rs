@@ -1,9 +1,11 @@
 //! What operators and users of the chart do after its installation.
 
 use super::installation::{CHART, Installation, WITHIN, registry};
+use crate::scanning::fixtures::{DATABASE, TRIVY_IMAGE, check_installation, database, vulnerable, write_trivy_image};
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::{Error, Result, wait};
 use serde_json::json;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -97,6 +99,10 @@ pub(super) async fn replace_lost_volume(installation: &Installation) -> Result<(
     kubernetes.kubectl(&["delete", "pvc", &format!("data-{POD}"), "--wait=false"]).await?;
     kubernetes.kubectl(&["delete", "pod", POD, "--grace-period=1"]).await?;
     wait::until("the reason why the pod is not ready", WITHIN, async || {
+        // A pod that was created while the old claim still existed has none.
+        if kubernetes.kubectl(&["get", "pvc", &format!("data-{POD}")]).await.is_err() {
+            kubernetes.kubectl(&["delete", "pod", POD, "--grace-period=1"]).await.map_err(|error| error.to_string())?;
+        }
         let address = ["get", "pod", POD, "--output", "jsonpath={.status.podIP}:9100"];
         let address = kubernetes.kubectl(&address).await.map_err(|error| error.to_string())?;
         let ready = Registry::new(&address, Duration::from_secs(5)).get("/readyz").await;
@@ -112,4 +118,17 @@ pub(super) async fn replace_lost_volume(installation: &Installation) -> Result<(
     .await?;
     let status = ["rollout", "status", "statefulset/portolan-ap-south", "--timeout=120s"];
     kubernetes.kubectl(&status).await.map(drop)
+}
+
+/// Adds Trivy to all pods with one value, and scans an image.
+pub(super) async fn scan(installation: &Installation, trivy: &Path) -> Result<()> {
+    let kubernetes = &installation.kubernetes;
+    kubernetes.import(&write_trivy_image(trivy, kubernetes.home().path()).await?).await?;
+    installation.push(DATABASE, &database(1)?).await?;
+    installation.push("team/scanned:v1", &vulnerable()?).await?;
+    let value = format!("scan.image={TRIVY_IMAGE}");
+    kubernetes
+        .helm(&["upgrade", "portolan", CHART, "--reuse-values", "--wait", "--timeout", "5m", "--set", &value])
+        .await?;
+    check_installation(async |arguments| installation.portolan(arguments).await).await
 }

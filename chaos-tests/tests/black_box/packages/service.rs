@@ -1,6 +1,7 @@
 //! The Debian package on one machine, from the installation to the removal, and the archive for other systems.
 
-use super::{ARCHITECTURE, PUBLIC, REPO, VERSION, WITHIN, install, push_when_ready, requirements};
+use super::{ARCHITECTURE, PUBLIC, REPO, VERSION, WITHIN, debian_package, install, push_when_ready, requirements};
+use crate::scanning::fixtures::{check_installation, database, trivy_or_skip, vulnerable};
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::installed::{DebianMachine, PACKAGES};
 use portolan_test_kit::{Result, wait};
@@ -62,6 +63,31 @@ async fn the_package_runs_a_node_and_a_purge_keeps_its_data() -> Result<()> {
     machine.shell("test -d /var/lib/portolan/blobs && test ! -e /etc/portolan").await?;
     assert!(registry.get("/v2/").await.is_err(), "the node still runs");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trivy_runs_in_its_sandbox_under_the_unit() -> Result<()> {
+    const NAME: &str = "trivy_runs_in_its_sandbox_under_the_unit";
+    let Some(((packages, debian), trivy)) = requirements(NAME).zip(trivy_or_skip(NAME)) else { return Ok(()) };
+    let shared = tempfile::TempDir::new()?;
+    std::fs::copy(trivy, shared.path().join("trivy"))?;
+    std::fs::copy(packages.join(debian_package("")), shared.path().join(debian_package("")))?;
+    let machine = DebianMachine::boot("eu-1", &debian, shared.path()).await?;
+    install(&machine).await?;
+    machine.run(&INIT).await?;
+    // The steps of `docs/scanning.md`. The wrapper fails unless the unit has allowed the lower priority.
+    let wrapper = "#!/bin/sh\n[ $(nice) -ge 10 ] && exec /usr/bin/trivy \"$@\"";
+    machine
+        .shell(&format!("cp {PACKAGES}/trivy /usr/bin && echo '{wrapper}' | install /dev/stdin /usr/local/bin/trivy"))
+        .await?;
+    machine
+        .shell("echo PORTOLAN_SCAN_TRIVY=/usr/local/bin/trivy >>/etc/default/portolan && systemctl restart portolan")
+        .await?;
+    push_when_ready(PUBLIC).await?;
+    let registry = Registry::new(PUBLIC, WITHIN);
+    registry.push("tools/trivy-db", "2", &database(1)?).await?;
+    registry.push("team/scanned", "v1", &vulnerable()?).await?;
+    check_installation(async |arguments| machine.run(&[&["portolan"], arguments].concat()).await).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -105,8 +105,8 @@ pub(super) const EMULATED_WAN: PageGroup = PageGroup {
 pub(super) const GROUPS: [&PageGroup; 3] = [&ONE_MACHINE, &THREE_MACHINES, &EMULATED_WAN];
 
 /// Pages whose commands other tests type: `runbook`, because each section needs a cluster of its own, and
-/// `clients::signing`, which has cosign.
-pub(super) const RUNBOOK: [&str; 3] = ["docs/backup.md", "docs/recovery.md", "docs/signing.md"];
+/// `clients`, which has cosign and oras.
+pub(super) const RUNBOOK: [&str; 4] = ["docs/backup.md", "docs/recovery.md", "docs/scanning.md", "docs/signing.md"];
 
 /// Commands that run until Ctrl-C, with a part of their output when the reader may continue.
 pub(super) const SERVERS: [(&str, &str); 3] = [
