@@ -28,7 +28,7 @@ expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "429", "5x
 # A schema cannot say that a text is a key or a cursor, or that one value has to fit another.
 [[operations]]
 include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers)"
-checks.positive_data_acceptance.enabled = false
+checks.positive_data_acceptance.expected-statuses = ["2xx", "3xx", "400", "401", "403", "404", "409", "412", "429", "5xx"]
 "#;
 const CLUSTER: &str = "/api/v1/cluster";
 const DESCRIPTION: &str = "/api/v1/openapi.json";
@@ -284,6 +284,9 @@ async fn report(program: &Path, api: &Api, arguments: &[&str]) -> Result<Value> 
 
 /// Number of operations that require the admin token.
 const CHANGES: usize = CHANGEABLE.len() + 1 + ACTIONS.len();
+/// Numbers of the other operations, which concern signatures, gates and scans.
+const GATE_READS: usize = 10;
+const GATE_CHANGES: usize = 12;
 
 /// Asserts that schemathesis found no error and tested this number of operations. At most `unchecked` requests have no
 /// checks of their own: schemathesis uses them to compare a change with and without credentials.
@@ -312,7 +315,7 @@ async fn schemathesis_finds_no_difference_from_the_description() -> Result<()> {
     // Changes of unknown nodes are not compared.
     let of_nodes = ACTIONS.iter().filter(|path| path.starts_with("/api/v1/nodes/")).count();
     // All except the removal of a node.
-    let (reads, changes) = (2 * (READ_ONLY.len() + CHANGEABLE.len()), CHANGES - 1);
+    let (reads, changes) = (2 * (READ_ONLY.len() + CHANGEABLE.len() + GATE_READS), CHANGES - 1 + GATE_CHANGES);
     // Reads need no token. Without it, every other method gets 401, but this check of schemathesis expects 405.
     // The coverage phase sends every kind of valid and invalid request. All get 401, so random ones would add nothing.
     let anonymous = ["--exclude-method", "GET", "--exclude-method", "HEAD", "--exclude-checks", "unsupported_method"];
@@ -326,7 +329,7 @@ async fn schemathesis_finds_no_difference_from_the_description() -> Result<()> {
         &["examples", "coverage", "fuzzing"],
         reads + changes,
         // Without credentials, with a wrong token, and with a wrong password.
-        3 * (CHANGES - of_nodes) as u64,
+        3 * (CHANGES + GATE_CHANGES - of_nodes) as u64,
     );
     check_report(&reports.1, "anonymous", &["examples", "coverage"], changes, 0);
     api.cluster.stop().await?;
