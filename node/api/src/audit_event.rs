@@ -220,7 +220,12 @@ fn needed_role(action: &Action) -> Option<Role> {
     match action.need() {
         Need::Repository { role, .. } => Some(role),
         Need::Cluster(roles) => roles.first().copied(),
-        Need::Nothing | Need::SignIn | Need::Principal | Need::Handler | Need::RepositoryOrCluster { .. } => None,
+        Need::Nothing
+        | Need::SignIn
+        | Need::Principal
+        | Need::Listing
+        | Need::Handler
+        | Need::RepositoryOrCluster { .. } => None,
     }
 }
 

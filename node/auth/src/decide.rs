@@ -48,7 +48,7 @@ pub fn decide<E>(
     match *need {
         Need::Nothing | Need::Handler => Ok(Ok(Permission::without_grant())),
         Need::SignIn => Ok(signed_in(identity)),
-        Need::Principal => Ok(administrator(identity)),
+        Need::Principal | Need::Listing => Ok(administrator(identity)),
         Need::Cluster(roles) | Need::RepositoryOrCluster { repo: None, roles, .. } => in_cluster(identity, roles, find),
         Need::Repository { repo, role } => in_repository(identity, (repo, role), is_of_session, find),
         Need::RepositoryOrCluster { repo: Some(repo), role, roles } => in_either(identity, (repo, role), roles, find),

@@ -12,6 +12,9 @@ pub enum Need<'a> {
     SignIn,
     /// A principal or the admin token. The use case checks the rest.
     Principal,
+    /// The same for a list of what the client may read, which everybody gets in an open cluster. A client that has not
+    /// signed in would mistake an empty list for the whole.
+    Listing,
     /// A role on a repository, and a token that was issued for it.
     Repository {
         /// The repository.

@@ -5,7 +5,7 @@ use super::fixtures::{
     patched, push, report, run, runs, sboms, start, total, trivy_or_skip, vulnerable, wait_for, wait_status,
 };
 use portolan_test_kit::client::Registry;
-use portolan_test_kit::cluster::Options;
+use portolan_test_kit::cluster::{Cluster, Machines, Options};
 use portolan_test_kit::image::{self, INDEX};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool, wait};
@@ -207,6 +207,12 @@ async fn a_reader_learns_nothing_about_other_repositories_with_the_same_image() 
         report(&cluster, name).await?;
     }
     run(&cluster, "scan exception set b CVE-2099-0001 --for 1d --reason secret").await?;
+    // A command sends its credentials only after a refusal.
+    for list in ["scan", "scan/find?package=*", "scan/exceptions", "gates", "signers", "quarantine"] {
+        assert_eq!(cluster.registry(0).get(&format!("/api/v1/{list}")).await?.status(), 401, "{list}");
+    }
+    let found = cluster.portolan(0, &["scan", "find", "--cve", "CVE-2099-0001"]).await?;
+    assert_eq!(names(&found), ["a/app:v1", "b/secret:v1"]);
     let mut robots = Vec::new();
     for (name, prefix, role) in [("reader", "a", "reader"), ("owner", "a/app", "maintainer"), ("ops", "", "operator")] {
         let secret = cluster.add_robot(0, name, prefix, role).await?;
@@ -235,4 +241,23 @@ async fn a_reader_learns_nothing_about_other_repositories_with_the_same_image() 
     }
     let is_audited = |log: &Value| ["scan/run", "INC-42", DATABASE].iter().all(|text| log.to_string().contains(text));
     wait_for(&cluster, "audit", is_audited).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_has_its_reports_without_trivy() -> Result<()> {
+    let Some(trivy) = trivy_or_skip("a_restored_cluster_has_its_reports_without_trivy") else { return Ok(()) };
+    let (mut old, folder) = (start(one_node(), &trivy).await?, tempfile::TempDir::new()?);
+    push(&old, "team/app:v1", &vulnerable()?).await?;
+    let (before, sbom) = (report(&old, "team/app:v1").await?, run(&old, "scan show team/app:v1 --sbom").await?);
+    let backup = folder.path().join("backup").display().to_string();
+    old.command(0, &["backup", &backup, "--same-disk"]).await?;
+    old.stop().await?;
+
+    let cluster = Cluster::restore(Machines::loopback(&["eu"]), one_node(), &[&backup]).await?;
+    wait_status(&cluster, |status| status["nodes"] == json!([])).await?;
+    assert_eq!(report(&cluster, "team/app:v1").await?["findings"], before["findings"]);
+    assert_eq!(run(&cluster, "scan show team/app:v1 --sbom").await?, sbom);
+    let found = get(&cluster, "scan/find?cve=CVE-2099-0001").await?;
+    assert_eq!((names(&found), &found["not_scanned"]), (vec!["team/app:v1".to_owned()], &json!(0)));
+    Ok(())
 }

@@ -24,6 +24,8 @@ impl AdminRight {
     pub(crate) const EVERYBODY: Self = Self::Fixed(Need::Nothing);
     /// The use case checks the rest.
     pub(crate) const PRINCIPALS: Self = Self::Fixed(Need::Principal);
+    /// The use case omits what the client may not read.
+    pub(crate) const LISTERS: Self = Self::Fixed(Need::Listing);
     pub(crate) const OBSERVERS: Self = Self::Fixed(Need::Cluster(OBSERVING));
     pub(crate) const AUDITORS: Self = Self::Fixed(Need::Cluster(&[Role::Auditor]));
     pub(crate) const OPERATORS: Self = Self::Fixed(Need::Cluster(&[Role::Operator]));

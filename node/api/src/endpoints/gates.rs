@@ -65,7 +65,7 @@ pub const VERIFY_SIGNATURES: AdminEndpoint<AgedReply<SignaturesReport>, (), Imag
         });
 
 pub const LIST_SIGNERS: AdminEndpoint<AgedReply<SignersReport>> =
-    AdminRoute::new(&Method::GET, "signers", "listSigners", AdminRight::EVERYBODY)
+    AdminRoute::new(&Method::GET, "signers", "listSigners", AdminRight::LISTERS)
         .summary("List the signers of the repositories that the client may read.")
         .takes(&[PREFIX_BELOW])
         .returns(&[(200, "The signers at, above and below the prefix.")])
@@ -104,7 +104,7 @@ pub const REMOVE_SIGNER: AdminEndpoint<SignerReport, (), SignerName> =
         });
 
 pub const LIST_GATES: AdminEndpoint<AgedReply<GatesReport>> =
-    AdminRoute::new(&Method::GET, "gates", "listGates", AdminRight::EVERYBODY)
+    AdminRoute::new(&Method::GET, "gates", "listGates", AdminRight::LISTERS)
         .summary("List the gates of the repositories that the client may read.")
         .takes(&[PREFIX_BELOW])
         .returns(&[(200, "The gates at, above and below the prefix.")])

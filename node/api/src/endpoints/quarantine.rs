@@ -24,7 +24,7 @@ const BELOW: ApiParameter = ApiParameter::new(
 .example("team");
 
 pub const LIST_QUARANTINES: AdminEndpoint<AgedReply<QuarantinesReport>> =
-    AdminRoute::new(&Method::GET, "quarantine", "listQuarantines", AdminRight::EVERYBODY)
+    AdminRoute::new(&Method::GET, "quarantine", "listQuarantines", AdminRight::LISTERS)
         .summary("List the quarantines in the repositories that the client may read.")
         .takes(&[PREFIX_BELOW, AFTER])
         .returns(&[(200, "A page of the quarantines at, above and below the prefix.")])

@@ -65,7 +65,7 @@ const SCAN_CONFLICT: ApiRefusal = ApiRefusal(
 );
 
 pub const READ_SCANNING: AdminEndpoint<AgedReply<ScanningReport>> =
-    AdminRoute::new(&Method::GET, "scan", "getScanning", AdminRight::EVERYBODY)
+    AdminRoute::new(&Method::GET, "scan", "getScanning", AdminRight::LISTERS)
         .summary("Read the state of scanning, and count the images that the client may read.")
         .returns(&[(200, "The state, also while scanning is not enabled.")])
         .expensive()
@@ -134,7 +134,7 @@ pub const RUN_SCAN: AdminEndpoint<ScanReport, (), ImageRef> =
         .handled_by(|call, image, ()| Box::pin(async move { Ok(call.registry.scans.run(&image).await?) }));
 
 pub const FIND_IMAGES: AdminEndpoint<AgedReply<ScanSearchReport>> =
-    AdminRoute::new(&Method::GET, "scan/find", "findScannedImages", AdminRight::EVERYBODY)
+    AdminRoute::new(&Method::GET, "scan/find", "findScannedImages", AdminRight::LISTERS)
         .summary("Find the images with a vulnerability or a package, among those that the client may pull.")
         .takes(&[CVE, PACKAGE, PREFIX_BELOW, ENTRIES, AFTER])
         .returns(&[(200, "A page of up to 1,000 images. Exceptions hide none.")])
@@ -143,7 +143,7 @@ pub const FIND_IMAGES: AdminEndpoint<AgedReply<ScanSearchReport>> =
         .handled_by(|call, (), ()| Box::pin(find(call)));
 
 pub const LIST_EXCEPTIONS: AdminEndpoint<AgedReply<ExceptionsReport>> =
-    AdminRoute::new(&Method::GET, "scan/exceptions", "listScanExceptions", AdminRight::EVERYBODY)
+    AdminRoute::new(&Method::GET, "scan/exceptions", "listScanExceptions", AdminRight::LISTERS)
         .summary("List the exceptions of the repositories that the client may read.")
         .takes(&[PREFIX_BELOW])
         .returns(&[(200, "The exceptions at, above and below the prefix.")])

@@ -28,6 +28,7 @@ impl RequestClass {
         match need {
             Need::Nothing
             | Need::SignIn
+            | Need::Listing
             | Need::Handler
             | Need::Repository { role: Role::Reader, .. }
             | Need::RepositoryOrCluster { role: Role::Reader, .. } => Self::Report,
