@@ -123,7 +123,7 @@ fn header_schemas() -> Value {
                 "Identifies the settings that a PUT replaces, and nothing else in the response. To replace them only \
                  if they have not changed, send it as If-Match.",
             "required": true,
-            "schema": {"type": "string", "pattern": "^\"sha256:[a-f0-9]{64}\"$"},
+            "schema": {"type": "string", "pattern": "^\"(sha256:[a-f0-9]{64}|[0-9]+)\"$"},
         },
         "Allow": {
             "description": "Methods that this path supports.",
