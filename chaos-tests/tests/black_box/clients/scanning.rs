@@ -153,7 +153,7 @@ async fn the_page_leads_from_a_mirrored_database_to_a_gate_and_a_webhook() -> Re
     connection.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await?;
     assert!(request.contains("has finished: `1 critical, 1 high, 1 medium`"), "{request}");
 
-    // The import brings the next database by itself.
+    // The repeated import fetches the next database.
     upstream.push("aquasec/trivy-db", "2", &database(2)?).await?;
     wait_for(&cluster, "scan/report?image=team/app:v1", |report| findings(report) == "1,2,3,5").await.map(drop)
 }

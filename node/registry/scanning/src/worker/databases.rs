@@ -1,4 +1,4 @@
-//! Keeps the databases of this node equal to their tags, and tells the cluster whether this node can scan.
+//! Keeps the databases of this node equal to their tags, and reports to the cluster whether this node can scan.
 
 use super::setup::{ScanningNode, WorkError};
 use crate::exceptions::propose;
