@@ -248,11 +248,19 @@ pub enum Sabotage {
     ///
     /// Exposed by a region that is down.
     ReplicatedWithoutCheck,
+    /// The apply records an object whose id is below the floor of its bucket. P1, P8.
+    ///
+    /// Exposed by a proposal that arrives after another node has deleted its object.
+    IgnoreFloor,
+    /// A node records the location of an object before its `PUT` has ended. P1.
+    ///
+    /// Exposed by a bucket that fails during a push: the node drops the only copy from its disk.
+    RecordBeforePut,
 }
 
 impl Sabotage {
     /// All variants.
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 45] = [
         Self::AckBeforeQuorum,
         Self::AckBeforeCopies,
         Self::SkipFsync,
@@ -296,6 +304,8 @@ impl Sabotage {
         Self::BarrierWithoutVotes,
         Self::CursorBeforeDelivery,
         Self::ReplicatedWithoutCheck,
+        Self::IgnoreFloor,
+        Self::RecordBeforePut,
     ];
 
     /// Returns the name for the environment variable and for the version.
@@ -345,6 +355,8 @@ impl Sabotage {
             Self::BarrierWithoutVotes => "barrier-without-votes",
             Self::CursorBeforeDelivery => "cursor-before-delivery",
             Self::ReplicatedWithoutCheck => "replicated-without-check",
+            Self::IgnoreFloor => "ignore-floor",
+            Self::RecordBeforePut => "record-before-put",
         }
     }
 }
