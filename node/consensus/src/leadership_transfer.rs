@@ -7,12 +7,13 @@
 use crate::error::{IneligibleReason, LeadershipTransferError};
 use crate::group::RaftGroup;
 use crate::types::{decode, encode, index_of};
+use crate::voters::LeaderRank;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use portolan_meta::id::NodeId;
-use portolan_meta::membership::{LeaderRank, voter_settings};
+use portolan_meta::membership::voter_settings;
 use portolan_meta::query;
 use portolan_meta::row::{NodeRow, VoterSettingsRow};
 use portolan_meta::view::ViewError;

@@ -22,9 +22,9 @@
 //! `read_vote`, `follower_contacts`, `sole_replica` and `state_view`; `group` (shared by all of them); `types`;
 //! `log_store` with `traces`; `state_machine` with `markers`, `snapshot` and `state_hash`; `network` with `pipeline` and
 //! `match_search`; `server`; `early_commit` with `announcer` (writes in distant regions); `preload` with `state_source`
-//! and `pace` (new nodes); `eraser` (purges); `leadership_transfer`; `upgrade`; `membership` with `member_list`;
-//! `read_quorum` with `vote_survey`, and `passed_commit` (one round trip at any node); `pings` with `ping_plan`;
-//! `workers` with `ping_reports`, `node_state` and `divergence` (background tasks).
+//! and `pace` (new nodes); `eraser` (purges); `leadership_transfer`; `upgrade`; `membership` with `member_list` and
+//! [`voters`]; `read_quorum` with `vote_survey`, and `passed_commit` (one round trip at any node); `pings` with
+//! `ping_plan`; `workers` with `ping_reports`, `node_state` and `divergence` (background tasks).
 
 mod announcer;
 mod awaited_outcomes;
@@ -84,6 +84,7 @@ mod types;
 mod unreachable_followers;
 mod upgrade;
 mod vote_survey;
+pub mod voters;
 mod workers;
 
 pub use boot_time::BootInstant;

@@ -14,6 +14,7 @@ use crate::leadership_transfer::{
 use crate::members::StaticMember;
 use crate::propose::Proposer;
 use crate::types::LogId;
+use crate::voters::{CandidateHealth, LeaderRank, VoterCandidate, VoterPlan, better_leaders, plan_voters};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::Precondition;
 use openraft::{ChangeMembers, EmptyNode};
@@ -23,9 +24,8 @@ use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::level::{MEMBERS, level};
 use portolan_meta::limits::{COPIES_PER_FORGET, MEMBERS_PER_ADMISSION};
 use portolan_meta::membership::{
-    CandidateHealth, LeaderRank, VoterCandidate, VoterPlan, admissible_members, better_leaders, copies_left,
-    follow_up_of_admissions, forgettable_copies, has_remains, maintenance, members, plan_voters, removed_node,
-    voter_settings,
+    admissible_members, copies_left, follow_up_of_admissions, forgettable_copies, has_remains, maintenance, members,
+    removed_node, voter_settings,
 };
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query::{self, StoredCopy};

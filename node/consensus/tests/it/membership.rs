@@ -1,10 +1,10 @@
 //! Learners, silent nodes, and changes of the members.
 
 use crate::cluster::{Cluster, deadline, digest, eventually, fast_config, wait_until_all_answer};
+use portolan_consensus::voters::VoterPlanReason;
 use portolan_consensus::{ConsensusConfig, Freshness};
 use portolan_meta::command::{Admission, Command, DropReason, JoinCommand, MembershipCommand};
 use portolan_meta::id::{FileId, NodeId, StoreId};
-use portolan_meta::membership::VoterPlanReason;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{MemberIntent, NodeRole, NodeState, TokenRow};
 use portolan_meta::{membership, query};

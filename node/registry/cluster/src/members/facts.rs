@@ -2,12 +2,13 @@
 
 use super::report::{MemberReport, VoterMode, VotersReport};
 use portolan_consensus::ConsensusStatus;
+use portolan_consensus::voters::{
+    CandidateHealth, FaultTolerance, VoterCandidate, VoterObjection, VoterPlan, VoterPlanReason, fault_tolerance,
+    plan_voters,
+};
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::level::{MEMBERS, level};
-use portolan_meta::membership::{
-    CandidateHealth, FaultTolerance, VoterCandidate, VoterObjection, VoterPlan, VoterPlanReason, copies_left,
-    fault_tolerance, members, plan_voters, removed_nodes, voter_settings,
-};
+use portolan_meta::membership::{copies_left, members, removed_nodes, voter_settings};
 use portolan_meta::query;
 use portolan_meta::row::{
     MemberIntent, MemberRow, NodeRow, NodeState, RemovedNodeRow, VotePreference, VoterSettingsRow,

@@ -2,8 +2,8 @@
 
 use super::facts::MemberFacts;
 use portolan_consensus::ConsensusStatus;
+use portolan_consensus::voters::{FaultTolerance, VoterPlan, VoterPlanReason};
 use portolan_meta::id::NodeId;
-use portolan_meta::membership::{FaultTolerance, VoterPlan, VoterPlanReason};
 use portolan_meta::row::{MemberIntent, MemberRow, NodeRole, NodeState, VotePreference};
 use portolan_meta::view::{View, ViewError};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! The conditions for a change of the voters.
 
 use super::candidate::VoterCandidate;
-use crate::id::NodeId;
+use portolan_meta::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

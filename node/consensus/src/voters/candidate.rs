@@ -1,7 +1,7 @@
 //! The members as candidates for votes.
 
-use crate::id::NodeId;
-use crate::row::{MemberIntent, NodeRole, VotePreference};
+use portolan_meta::id::NodeId;
+use portolan_meta::row::{MemberIntent, NodeRole, VotePreference};
 
 /// Maximum number of log entries that a new voter may lack. Until it has them, writes could wait for it.
 const MAX_MISSING_ENTRIES: u64 = 1_000;

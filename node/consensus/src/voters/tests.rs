@@ -13,9 +13,9 @@ use super::{
     CandidateHealth, FaultTolerance, VoterCandidate, VoterObjection, VoterPlanReason, better_leaders, check_change,
     fault_tolerance, plan_voters,
 };
-use crate::id::NodeId;
-use crate::placement::voters;
-use crate::row::{MemberIntent, NodeRole, VotePreference, VoterSettingsRow};
+use portolan_meta::id::NodeId;
+use portolan_meta::placement::voters;
+use portolan_meta::row::{MemberIntent, NodeRole, VotePreference, VoterSettingsRow};
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any};
 use proptest::{option, prop_assert, prop_assert_eq, prop_oneof, proptest};

@@ -10,9 +10,9 @@
 
 use super::candidate::{CandidateHealth, VoterCandidate};
 use super::check::{among, must_spread};
-use crate::id::NodeId;
-use crate::placement::voters;
-use crate::row::{VotePreference, VoterSettingsRow};
+use portolan_meta::id::NodeId;
+use portolan_meta::placement::voters;
+use portolan_meta::row::{VotePreference, VoterSettingsRow};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Input of the selection.

@@ -2,7 +2,7 @@
 
 use super::candidate::VoterCandidate;
 use super::check::among;
-use crate::id::NodeId;
+use portolan_meta::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

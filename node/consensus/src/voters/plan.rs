@@ -3,8 +3,8 @@
 use super::candidate::VoterCandidate;
 use super::check::{VoterObjection, check_change};
 use super::selection::VoterSelection;
-use crate::id::NodeId;
-use crate::row::VoterSettingsRow;
+use portolan_meta::id::NodeId;
+use portolan_meta::row::VoterSettingsRow;
 use portolan_sabotage::Sabotage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

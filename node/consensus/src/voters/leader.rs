@@ -1,8 +1,8 @@
 //! Selects the voters that should lead.
 
 use super::candidate::VoterCandidate;
-use crate::id::NodeId;
-use crate::row::NodeRole;
+use portolan_meta::id::NodeId;
+use portolan_meta::row::NodeRole;
 use std::collections::BTreeSet;
 
 /// How well a node is suited as the leader. The lowest rank is the best.
