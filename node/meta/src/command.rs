@@ -10,6 +10,7 @@ use crate::row::{
     VoterSettingsRow, WriteIntent,
 };
 use crate::scan::ScanCommand;
+use crate::storage::StorageCommand;
 use crate::upstream::UpstreamChange;
 use crate::webhook::{WebhookChange, WebhookName};
 use bytes::Bytes;
@@ -239,6 +240,8 @@ pub enum Command {
     MoveTags { moves: Vec<ReleasedTag>, by: String },
     /// Changes the settings or the results of vulnerability scans. Requires level 3.
     Scan(Box<ScanCommand>),
+    /// Changes the buckets. Requires level 3.
+    Storage(Box<StorageCommand>),
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -295,6 +298,7 @@ impl Command {
             Self::Gate(_) => "Gate",
             Self::MoveTags { .. } => "MoveTags",
             Self::Scan(_) => "Scan",
+            Self::Storage(_) => "Storage",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

@@ -55,9 +55,6 @@ const NODE_ROWS: [&[u8]; 19] = [
 /// Number of ids of nodes that a recovery skips, because the lost part may have given them to others.
 const NODE_ID_GAP: u64 = limits::NODES as u64;
 
-/// The disk of the first node of a restored cluster.
-const FIRST_STORE: StoreId = StoreId(1);
-
 /// Returns the changes that let `node` continue a cluster alone, with a new epoch. All other members stay in the
 /// cluster, and nothing is collected until they have returned or left. What only the lost part could complete ends: a
 /// planned stop, a drill, and the join tokens, which it may have used up. `since_ms` is the time since which the lost
@@ -105,8 +102,9 @@ pub fn recovered(view: &dyn View, node: NodeId, epoch: u64, since_ms: u64) -> Re
 /// See [`recovered`].
 pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> {
     let mut changes = Overlay::new(view);
-    // A restored cluster imports nothing until an operator asks for it.
-    for prefix in NODE_ROWS.into_iter().chain([crate::upstream::IMPORTS]) {
+    // A restored cluster imports nothing and contacts no bucket until an operator asks for it.
+    let bucket_keys = crate::keyring::sealed_key("bucket/");
+    for prefix in NODE_ROWS.into_iter().chain([crate::upstream::IMPORTS, crate::storage::DETAILS, &bucket_keys]) {
         for (key, _) in view.scan(Family::Sys, prefix, None, usize::MAX)? {
             changes.delete(Family::Sys, key.to_vec());
         }
@@ -125,18 +123,17 @@ pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> 
     Ok(changes.into_writes())
 }
 
-/// Returns the locations of restored files on the disk of the first node, whose id is 1. Omits files of blobs that the
-/// state does not have.
+/// Returns the locations of restored files in a store. Omits files of blobs that the state does not have.
 ///
 /// # Errors
 /// See [`recovered`].
-pub fn restored_copies(view: &dyn View, copies: &[(Digest, FileId)]) -> Result<Writes, ViewError> {
+pub fn restored_copies(view: &dyn View, store: StoreId, copies: &[(Digest, FileId)]) -> Result<Writes, ViewError> {
     let mut changes = Overlay::new(view);
     for (digest, file) in copies {
         let Some(blob) = query::blob(view, digest)? else { continue };
         let row = encode(&LocationRow { generation: blob.generation });
-        changes.put(Family::Loc, key::location(digest, FIRST_STORE, *file), row.clone());
-        changes.put(Family::LocByStore, key::location_by_store(FIRST_STORE, digest, *file), row);
+        changes.put(Family::Loc, key::location(digest, store, *file), row.clone());
+        changes.put(Family::LocByStore, key::location_by_store(store, digest, *file), row);
     }
     Ok(changes.into_writes())
 }

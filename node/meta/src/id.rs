@@ -13,6 +13,19 @@ pub struct NodeId(pub u64);
 #[serde(transparent)]
 pub struct StoreId(pub u64);
 
+impl StoreId {
+    /// The id of the bucket that the log entry at `index` creates.
+    #[must_use]
+    pub const fn of_bucket(index: u64) -> Self {
+        Self(1 << 63 | index)
+    }
+
+    #[must_use]
+    pub const fn is_bucket(self) -> bool {
+        self.0 >> 63 == 1
+    }
+}
+
 /// Id of a repository, used in keys instead of its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -37,6 +50,20 @@ impl PrincipalId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FileId(pub u128);
+
+impl FileId {
+    /// The id of an object in a bucket: a log index, 16 reserved bits, and 48 random ones.
+    #[must_use]
+    pub const fn of_object(index: u64, random: u64) -> Self {
+        Self((index as u128) << 64 | (random & ((1 << 48) - 1)) as u128)
+    }
+
+    /// The log index in the id of an object.
+    #[must_use]
+    pub const fn index(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+}
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -26,7 +26,8 @@ const SEALED: &[u8] = b"meta.sealed";
 /// Maximum number of data keys. They are never deleted, because old backups and logs need them.
 pub const MAX_KEYS: usize = 1_024;
 
-pub(crate) fn sealed_key(name: &str) -> Vec<u8> {
+#[must_use]
+pub fn sealed_key(name: &str) -> Vec<u8> {
     [SEALED, name.as_bytes()].concat()
 }
 

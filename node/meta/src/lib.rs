@@ -18,12 +18,12 @@
 //! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests; backups of it: [`archive`];
 //! - the effect of each command: [`mod@apply`];
 //! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`];
-//! - reads without a round trip: [`lease`]; other registries: [`upstream`];
+//! - reads without a round trip: [`lease`]; other registries: [`upstream`]; buckets: [`mod@storage`];
 //! - the feed and its consumers: [`events`], [`mod@webhook`];
 //! - signers, gates and quarantines: [`mod@gate`]; vulnerabilities: [`mod@scan`];
 //! - deletion: [`mod@deletion`], [`lifecycle`], [`mod@immutable`], [`tag_pattern`];
 //! - what older data must not undo: [`decisions`];
-//! - members, their admission, and voters: [`membership`]; the CAs of the cluster: [`mod@trust`];
+//! - members and their admission: [`membership`]; the CAs of the cluster: [`mod@trust`];
 //! - recoveries, drills, and the scrub: [`mod@recovery`]; clusters that begin with a state: [`founding`];
 //! - users, robots, groups and their roles: [`access`], [`source_network`]; credentials: [`mod@keyring`];
 //! - changes without a client, for the audit log: [`automatic`].
@@ -63,14 +63,12 @@ pub mod recovery;
 pub mod row;
 pub mod scan;
 pub mod source_network;
+pub mod storage;
 pub mod tag_pattern;
 pub mod trust;
 pub mod upstream;
 pub mod view;
 pub mod webhook;
-
-#[cfg(test)]
-mod released;
 
 pub use apply::apply;
 pub use overlay::Overlay;

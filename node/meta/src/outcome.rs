@@ -5,6 +5,7 @@ use crate::gate::GateRefusal;
 use crate::id::{FileId, NodeId, PrincipalId, RepoId};
 use crate::row::NodeRole;
 use crate::row::WriteIntent;
+use crate::storage::StorageRefusal;
 use portolan_oci::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -225,6 +226,9 @@ pub enum Refusal {
     /// A result, a setting or an exception of a scan has changed since the proposer read it.
     #[error("the state of the scan has changed")]
     ScanOutdated,
+    /// See [`mod@crate::storage`].
+    #[error("{0}")]
+    Storage(StorageRefusal),
 }
 
 /// Reason why a change of a member was refused.

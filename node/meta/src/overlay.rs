@@ -214,6 +214,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::Deletion(command) => keys.extend(command.blobs().iter().map(|blob| (Family::Blobs, key::blob(blob)))),
         Command::RaiseLevel { .. }
         | Command::Scan(_)
+        | Command::Storage(_)
         | Command::SetBandwidth(_)
         | Command::Membership(_)
         | Command::Join(_)

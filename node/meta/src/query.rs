@@ -115,7 +115,10 @@ pub fn node(view: &dyn View, id: NodeId) -> Result<Option<NodeRow>, ViewError> {
 /// # Errors
 /// See [`clock_ms`].
 pub fn stores(view: &dyn View) -> Result<Vec<(StoreId, StoreRow)>, ViewError> {
-    list(view, Family::Stores, &[], None, limits::NODES, |rest, row| Some((StoreId(key::split_number(rest)?.0), row)))
+    // Each node may be a region with two buckets, and an abandoned one.
+    list(view, Family::Stores, &[], None, 4 * limits::NODES, |rest, row| {
+        Some((StoreId(key::split_number(rest)?.0), row))
+    })
 }
 
 /// Returns a repository. It exists from its first upload, mount or manifest on.

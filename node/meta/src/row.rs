@@ -2,6 +2,7 @@
 //! that older rows stay readable.
 
 use crate::id::{FileId, NodeId, RepoId, StoreId};
+use crate::storage::BucketRow;
 use portolan_oci::{Digest, Tag};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -244,6 +245,15 @@ pub enum StoreRow {
         /// Weight in placement, relative to the other stores.
         weight: u32,
     },
+    /// The bucket of a region. Requires level 3.
+    Bucket(Box<BucketRow>),
+}
+
+impl StoreRow {
+    #[must_use]
+    pub fn bucket(&self) -> Option<&BucketRow> {
+        if let Self::Bucket(row) = self { Some(row) } else { None }
+    }
 }
 
 /// A repository.
@@ -474,7 +484,7 @@ pub struct LocationRow {
 pub struct ReclaimRow {
     /// Digest of the blob in the file.
     pub digest: Digest,
-    /// Size of the file in bytes, if the garbage collection has removed the blob; else 0.
+    /// Size of the file in bytes, if it is in a bucket or the garbage collection has removed the blob; else 0.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub size: u64,
 }

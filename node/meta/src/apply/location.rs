@@ -1,5 +1,6 @@
 //! Locations: copies that replication has made, and copies that are removed.
 
+use super::storage::give_up;
 use super::tx::{ApplyTransaction, refused};
 use crate::command::{DropReason, NewCopy};
 use crate::family::Family;
@@ -10,11 +11,14 @@ use crate::outcome::{Outcome, Refusal};
 use crate::placement::{Topology, is_surplus, may_store};
 use crate::query;
 use crate::row::{BlobState, ReclaimRow};
+use crate::storage::{BucketStage, details};
 use crate::view::ViewError;
 use portolan_oci::Digest;
+use portolan_sabotage::Sabotage;
 
 /// Records copies. Each one is accepted if the blob is Live with the same generation, the store has no other file of
-/// it, and a repository that shows it permits copies in that region.
+/// it, and a repository that shows it permits copies in that region. An object must also be in an active bucket, and not
+/// below its floor.
 pub(super) fn add(tx: &mut ApplyTransaction<'_>, store: StoreId, found: &[NewCopy]) -> Result<Outcome, ViewError> {
     if found.len() > limits::LOCATIONS_PER_ADD {
         let what = "copies in one confirmation".to_owned();
@@ -24,17 +28,23 @@ pub(super) fn add(tx: &mut ApplyTransaction<'_>, store: StoreId, found: &[NewCop
         return Ok(refusal);
     }
     let topology = Topology::read(tx.view())?;
-    let region = topology.owner(store).map_or("", |node| node.region.as_str());
+    let region = topology.region_of(store).unwrap_or_default();
+    let (bucket, floor) = (topology.bucket(store), details(tx.view(), store)?.floor);
+    // Sabotaged: records objects that a node may already have deleted.
+    let floor = if portolan_sabotage::is(Sabotage::IgnoreFloor) { 0 } else { floor };
     let mut accepted = Vec::with_capacity(found.len());
     for copy in found {
         let blob = query::blob(tx.view(), &copy.digest)?;
         let is_current = blob.is_some_and(|row| row.state == BlobState::Live && row.generation == copy.generation);
         let existing = query::copy_in(tx.view(), &copy.digest, store)?;
         let is_allowed = existing.is_none()
+            && bucket.is_none_or(|row| row.stage == BucketStage::Active && copy.file.index() >= floor)
             && !tx.must_unlink(store, copy.file)?
             && may_store(tx.view(), &topology, &copy.digest, region)?;
         if is_current && is_allowed {
             tx.add_location(&copy.digest, store, copy.file, copy.generation);
+        } else if bucket.is_some() && existing != Some(copy.file) {
+            give_up(tx, store, &copy.digest, copy.file)?;
         }
         accepted.push(is_current && (is_allowed || existing == Some(copy.file)));
     }
@@ -42,6 +52,7 @@ pub(super) fn add(tx: &mut ApplyTransaction<'_>, store: StoreId, found: &[NewCop
 }
 
 /// Removes a location. A surplus file is marked for unlinking; a damaged one is removed by its node without a mark.
+/// A damaged object is marked too, unless it is the last copy.
 pub(super) fn drop(
     tx: &mut ApplyTransaction<'_>,
     digest: &Digest,
@@ -61,6 +72,13 @@ pub(super) fn drop(
             return refused(Refusal::TargetLacks);
         }
         tx.put(Family::Reclaim, key::reclaim(store, file), &ReclaimRow { digest: *digest, size: 0 });
+    }
+    if store.is_bucket() {
+        give_up(tx, store, digest, file)?;
+        // The server may have been wrong about the last copy. As an orphan, the next listing verifies it again.
+        if reason == DropReason::Damaged && query::locations(tx.view(), digest)?.len() == 1 {
+            tx.delete(Family::Reclaim, key::reclaim(store, file));
+        }
     }
     tx.remove_location(digest, store, file);
     Ok(Outcome::Done)

@@ -48,6 +48,7 @@ mod repair;
 mod replica;
 mod scan;
 mod scanned;
+mod storage;
 mod tag;
 #[cfg(test)]
 mod tests;
@@ -57,7 +58,7 @@ mod upstream;
 mod webhook;
 
 use crate::command::{Command, Proposal};
-use crate::level::{EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, UPSTREAMS};
+use crate::level::{BUCKETS, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, UPSTREAMS};
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -147,6 +148,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Gate(command) => level::from(tx, SIGNING, |tx| gate::change(tx, command)),
         Command::MoveTags { moves, by } => level::from(tx, SIGNING, |tx| release::move_tags(tx, moves, by)),
         Command::Scan(command) => level::from(tx, SCANNING, |tx| scan::change(tx, command)),
+        Command::Storage(command) => level::from(tx, BUCKETS, |tx| storage::change(tx, command)),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }

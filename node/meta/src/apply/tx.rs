@@ -9,7 +9,7 @@ use crate::limits;
 use crate::outcome::{Outcome, Refusal};
 use crate::overlay::Overlay;
 use crate::query;
-use crate::row::{LocationRow, ManifestPlace, ManifestUseRow, PinRow, RepoRow, StoreRow};
+use crate::row::{LocationRow, ManifestPlace, ManifestUseRow, NodeRole, PinRow, RepoRow, StoreRow};
 use crate::upstream::{deleted_key, upstream_of};
 use crate::view::{View, ViewError, Writes};
 use portolan_oci::{Digest, RepoName};
@@ -197,11 +197,18 @@ impl<'a> ApplyTransaction<'a> {
     }
 
     /// Returns a refusal if the proposer is not the node of the store. Only that node may report about its files,
-    /// because its incarnation distinguishes a delayed message of an earlier start from a current one.
+    /// because its incarnation distinguishes a delayed message of an earlier start from a current one. A bucket belongs
+    /// to all full nodes of its region.
     pub(super) fn check_owner(&self, store: StoreId) -> Result<Option<Outcome>, ViewError> {
         let row: Option<StoreRow> = read(self.view(), Family::Stores, &key::store(store))?;
         Ok(match row {
             Some(StoreRow::Disk { node, .. }) if node == self.proposer => None,
+            Some(StoreRow::Bucket(bucket))
+                if query::node(self.view(), self.proposer)?
+                    .is_some_and(|node| node.role == NodeRole::Full && node.region == bucket.region) =>
+            {
+                None
+            }
             _ => Some(Outcome::Refused(Refusal::ForeignStore)),
         })
     }

@@ -18,6 +18,7 @@ use crate::policy::{Regions, RepoPrefix};
 use crate::query;
 use crate::row::{Decision, GrantRow, HoldRow, MemberIntent, SecretRow};
 use crate::scan::ScanCommand;
+use crate::storage::StorageCommand;
 use crate::view::{View, ViewError};
 use crate::webhook::WebhookChange;
 use portolan_oci::{Digest, RepoName};
@@ -34,12 +35,13 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         Command::SetPolicy { prefix, .. } => changed(before, after, |view| residency(view, prefix)),
         Command::WithIntent { command, .. } => decisions_of(command, before, after),
         Command::Webhook { name, change } => {
-let is_removed = **change == WebhookChange::Remove;
-let is_decision = is_removed || matches!(**change, WebhookChange::Set { .. });
-Ok(is_decision.then(|| Decision::Webhook { name: name.clone(), is_removed }).into_iter().collect())
-}
-Command::Gate(command) => Ok(vec![of_gates(&command.change)]),
+            let is_removed = **change == WebhookChange::Remove;
+            let is_decision = is_removed || matches!(**change, WebhookChange::Set { .. });
+            Ok(is_decision.then(|| Decision::Webhook { name: name.clone(), is_removed }).into_iter().collect())
+        }
+        Command::Gate(command) => Ok(vec![of_gates(&command.change)]),
         Command::Scan(command) => Ok(of_scans(command).into_iter().collect()),
+        Command::Storage(command) => Ok(of_storage(command).into_iter().collect()),
         Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
         // A recovery and a restore end all join tokens.
@@ -76,7 +78,8 @@ Command::Gate(command) => Ok(vec![of_gates(&command.change)]),
         | Command::PutManifest(_)
         | Command::PutFetched(_)
         | Command::MoveTags { .. }
-        | Command::Upstream { .. }| Command::Feed(_)
+        | Command::Upstream { .. }
+        | Command::Feed(_)
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }
         | Command::RepairEdges { .. }
@@ -176,6 +179,17 @@ fn of_scans(command: &ScanCommand) -> Option<Decision> {
         | ScanCommand::RecordFindings { .. }
         | ScanCommand::Confirm { .. }
         | ScanCommand::RecordFailure { .. } => None,
+    }
+}
+
+fn of_storage(command: &StorageCommand) -> Option<Decision> {
+    match command.clone() {
+        StorageCommand::SetBucket { region, url, .. } => Some(Decision::Storage { region, url: Some(url) }),
+        StorageCommand::SetDisks { region, .. } => Some(Decision::Storage { region, url: None }),
+        StorageCommand::Report { .. }
+        | StorageCommand::RaiseFloor { .. }
+        | StorageCommand::MarkEmptied { .. }
+        | StorageCommand::Remove { .. } => None,
     }
 }
 

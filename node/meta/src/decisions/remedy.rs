@@ -20,6 +20,7 @@ use crate::row::{
     Role,
 };
 use crate::scan::{self, ExceptionName, ExceptionRow, ScanCommand};
+use crate::storage::buckets;
 use crate::tag_pattern::TagPattern;
 use crate::view::{View, ViewError};
 use crate::webhook::{WebhookChange, WebhookName, webhook};
@@ -75,6 +76,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::Gate { row: Some(row), .. } => of_gates(gates::of_gate(view, row)?),
         Decision::Quarantine { row: Some(row), .. } => of_gates(gates::of_quarantine(view, row)?),
         Decision::ExceptionEnd { name, until_ms } => of_exception(view, name, *until_ms)?,
+        Decision::Storage { region, url } => of_storage(view, region, url.as_deref())?,
         Decision::TokenKeyRotation => {
             Some(("replace the keys of tokens".to_owned(), access(AccessChange::RotateTokenKeys { now: true })))
         }
@@ -295,6 +297,17 @@ fn of_exception(view: &dyn View, name: &ExceptionName, until_ms: Option<u64>) ->
         let command = ScanCommand::SetException { name: name.clone(), row, expected: None };
         (text, Remedy::Command(Box::new(Command::Scan(Box::new(command)))))
     }))
+}
+
+/// A bucket is reported even if the state has its URL, because the decision may have replaced its credentials.
+fn of_storage(view: &dyn View, region: &str, url: Option<&str>) -> Lack {
+    let (place, option) = match url {
+        Some(url) => (format!("in {url}"), format!("--bucket {url}")),
+        None if buckets(view, region)?.iter().all(|(_, row)| !row.has_objects()) => return Ok(None),
+        None => ("on disks".to_owned(), "--disks".to_owned()),
+    };
+    let command = format!("portolan storage set {region} {option}");
+    Ok(Some((format!("store the blobs of {region} {place}"), Remedy::Manual(command))))
 }
 
 fn of_webhook(view: &dyn View, name: &WebhookName, is_removed: bool) -> Lack {

@@ -1,15 +1,17 @@
 //! The copies that a push waits for.
 
-use super::status::can_serve;
-use super::topology::Topology;
-use crate::id::NodeId;
+use super::topology::{Topology, can_serve};
+use crate::id::{NodeId, StoreId};
 use crate::level::MEMBERS;
 use crate::policy::{Policy, Regions};
 use crate::query;
 use crate::row::{AckPolicy, BlobState, NodeRole, NodeRow};
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+/// The copies that an object in a bucket counts as: it satisfies any policy.
+pub const BUCKET_COPIES: u32 = u32::MAX;
 
 /// Default ack policy for a push in a region with this number of full nodes that are up: two copies if there are two
 /// nodes, else one. They may be in a single region.
@@ -54,24 +56,37 @@ pub fn counts_for_acks(topology: &Topology, node: &NodeRow) -> bool {
     can_serve(topology.observed_state(node)) && !topology.is_leaving(node.id)
 }
 
-/// Returns the number of nodes per region on which a blob is durable, see [`counts_for_acks`]. The result is empty if
-/// the blob is not Live.
+/// Returns the stores whose copies of a blob count for acks; none if the blob is not Live. See [`counts_for_acks`]. Disks
+/// do not count while their region has an active bucket that has been up since the push.
+///
+/// # Errors
+/// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
+pub fn counted_copies(view: &dyn View, topology: &Topology, digest: &Digest) -> Result<Vec<StoreId>, ViewError> {
+    let Some(row) = query::blob(view, digest)?.filter(|row| row.state == BlobState::Live) else {
+        return Ok(Vec::new());
+    };
+    let awaits_bucket = |region| {
+        topology.active_bucket(region).is_some_and(|(_, bucket)| !bucket.is_down && bucket.up_since <= row.generation)
+    };
+    let counts = |store: &StoreId| match topology.owner(*store) {
+        Some(node) => counts_for_acks(topology, node) && !awaits_bucket(&node.region),
+        None => topology.serves(*store),
+    };
+    let current = query::locations(view, digest)?.into_iter().filter(|copy| copy.generation == row.generation);
+    let mut stores: Vec<StoreId> = current.map(|copy| copy.store).filter(counts).collect();
+    stores.dedup();
+    Ok(stores)
+}
+
+/// Returns the number of [`counted_copies`] per region, or [`BUCKET_COPIES`].
 ///
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn durability(view: &dyn View, topology: &Topology, digest: &Digest) -> Result<BTreeMap<String, u32>, ViewError> {
-    let mut regions = BTreeMap::new();
-    let Some(row) = query::blob(view, digest)?.filter(|row| row.state == BlobState::Live) else {
-        return Ok(regions);
-    };
-    let mut counted = BTreeSet::new();
-    for copy in query::locations(view, digest)? {
-        let Some(owner) = topology.owner(copy.store) else {
-            continue;
-        };
-        if counts_for_acks(topology, owner) && copy.generation == row.generation && counted.insert(owner.id) {
-            *regions.entry(owner.region.clone()).or_default() += 1;
-        }
+    let mut regions = BTreeMap::<String, u32>::new();
+    for store in counted_copies(view, topology, digest)? {
+        let copies = regions.entry(topology.region_of(store).unwrap_or_default().to_owned()).or_default();
+        *copies = copies.saturating_add(if store.is_bucket() { BUCKET_COPIES } else { 1 });
     }
     Ok(regions)
 }

@@ -9,7 +9,7 @@ use crate::key;
 use crate::limits;
 use crate::policy::Policy;
 use crate::query;
-use crate::row::ChildKind;
+use crate::row::{ChildKind, Location};
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -46,7 +46,9 @@ pub fn desired_placement(view: &dyn View, topology: &Topology, digest: &Digest) 
         // When the union equals that of all policies, further repositories cannot change it.
         union != *topology.largest_union()
     })?;
-    Ok(select_targets(union, topology, digest))
+    let is_in_outage = topology.buckets().any(|(_, row)| row.is_down);
+    let copies = if is_in_outage { query::locations(view, digest)? } else { Vec::new() };
+    Ok(select_targets(union, topology, digest, &copies))
 }
 
 /// Whether a region may store copies of a blob. Same as [`DesiredPlacement::may_store`], but reads no repositories if
@@ -80,12 +82,21 @@ pub fn may_cache(view: &dyn View, topology: &Topology, digest: &Digest, region: 
 pub fn targets(digest: &Digest, topology: &Topology, policy: &Policy) -> Vec<StoreId> {
     let mut union = PolicyUnion::default();
     union.add(topology.region_names(), &policy.regions, policy.copies);
-    select_targets(union, topology, digest).targets
+    select_targets(union, topology, digest, &[]).targets
 }
 
-fn select_targets(union: PolicyUnion, topology: &Topology, digest: &Digest) -> DesiredPlacement {
+/// The only target of a bucket region is its bucket. During an outage, the disks take the blobs that have no object among
+/// the `recorded` copies.
+fn select_targets(union: PolicyUnion, topology: &Topology, digest: &Digest, recorded: &[Location]) -> DesiredPlacement {
     let best = |(region, copies): (&String, &u32)| {
-        rendezvous::best(digest, topology.stores_in(region), usize::try_from(*copies).unwrap_or(usize::MAX))
+        let disks = topology.stores_in(region);
+        let is_object = |copy: &Location| topology.bucket(copy.store).is_some_and(|row| row.region == *region);
+        match topology.active_bucket(region) {
+            Some((bucket, row)) if !disks.is_empty() && (!row.is_down || recorded.iter().any(is_object)) => {
+                vec![bucket]
+            }
+            _ => rendezvous::best(digest, disks, usize::try_from(*copies).unwrap_or(usize::MAX)),
+        }
     };
     let targets = union.copies.iter().flat_map(best).collect();
     let barred = topology.all_regions().filter(|region| !union.allowed.contains(*region));

@@ -19,10 +19,10 @@ mod topology;
 mod union;
 mod voters;
 
-pub use ack::{ack_policy, counts_for_acks, default_ack, durability, durable};
+pub use ack::{BUCKET_COPIES, ack_policy, counted_copies, counts_for_acks, default_ack, durability, durable};
 pub use desired::{DesiredPlacement, desired_placement, may_cache, may_store, targets};
 pub use rendezvous::rendezvous_rank;
 pub use search::RepoBlobSearch;
-pub use status::{PlacementStatus, is_surplus, placement_status, serving_nodes};
+pub use status::{BucketTask, PlacementStatus, is_surplus, placement_status, serving_nodes};
 pub use topology::{DISK_WEIGHT, Topology};
 pub use voters::voters;

@@ -1,10 +1,11 @@
 //! Compares the copies of a blob with its targets.
 
 use super::desired::{desired_placement, has_repository};
-use super::topology::Topology;
+use super::topology::{Topology, can_serve};
 use crate::id::{FileId, NodeId, StoreId};
 use crate::query;
-use crate::row::{BlobState, NodeState};
+use crate::row::BlobState;
+use crate::storage::BucketStage;
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
 use portolan_sabotage::Sabotage;
@@ -23,9 +24,9 @@ pub struct PlacementStatus {
     pub is_shown: bool,
     /// Stores with a copy.
     pub holders: Vec<StoreId>,
-    /// Number of nodes that answer and have a copy.
+    /// Number of stores that serve a copy.
     pub live_copies: usize,
-    /// The region of all these nodes, if there is only one. Its failure would make the blob unavailable.
+    /// The region of all these stores, if there is only one. Its failure would make the blob unavailable.
     pub only_region: Option<String>,
     /// Regions of the copies, if no node with a copy answers. The blob is unavailable until one of these nodes returns.
     /// Empty if a node answers.
@@ -37,6 +38,17 @@ pub struct PlacementStatus {
     pub surplus: Vec<(StoreId, FileId)>,
     /// Regions of surplus files that must not store the blob.
     pub forbidden_regions: BTreeSet<String>,
+    /// What the nodes of regions with a bucket have to do now.
+    pub tasks: Vec<(NodeId, BucketTask)>,
+}
+
+/// A step that brings a blob into a bucket or out of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketTask {
+    /// Write an object. `is_awaited`: a push may be waiting for it.
+    Write { store: StoreId, is_awaited: bool },
+    /// Drop a copy. `has_moved`: the region no longer uses its store.
+    Drop { store: StoreId, file: FileId, has_moved: bool },
 }
 
 /// Returns the copies of a blob, or `None` if there is no Live blob with the digest. The blob may be unavailable.
@@ -55,29 +67,56 @@ pub fn placement_status(
     let mut copies = query::locations(view, digest)?;
     copies.retain(|copy| copy.generation == row.generation);
     let holders: Vec<StoreId> = copies.iter().map(|copy| copy.store).collect();
-    let owners = || copies.iter().filter_map(|copy| topology.owner(copy.store));
-    let live = owners().filter(|node| can_serve(topology.observed_state(node)));
-    let live: BTreeSet<_> = live.map(|node| (&node.region, node.id)).collect();
-    let regions: BTreeSet<&String> = live.iter().map(|(region, _)| *region).collect();
-    let unreachable = owners().filter(|_| live.is_empty());
+    let region_of = |store| topology.region_of(store);
+    let live: BTreeSet<StoreId> = holders.iter().copied().filter(|store| topology.serves(*store)).collect();
+    let regions: BTreeSet<&str> = live.iter().copied().filter_map(region_of).collect();
+    let unreachable = holders.iter().copied().filter(|_| live.is_empty()).filter_map(region_of);
     let surplus: Vec<_> = copies.iter().filter(|copy| !desired.targets.contains(&copy.store)).collect();
-    let region_of = |store| topology.owner(store).map(|node| node.region.as_str());
     let forbidden_regions =
         surplus.iter().filter_map(|copy| region_of(copy.store)).filter(|region| !desired.may_store(region));
-    Ok(Some(PlacementStatus {
+    let status = PlacementStatus {
         size: row.size,
         generation: row.generation,
         at_ms: row.at_ms,
         // Its repositories may require copies only in regions whose nodes were all removed.
         is_shown: !desired.copies.is_empty() || has_repository(view, digest)?,
         live_copies: live.len(),
-        only_region: regions.first().filter(|_| regions.len() == 1).map(|region| (*region).clone()),
-        unreachable_regions: unreachable.map(|node| node.region.clone()).collect(),
+        only_region: regions.first().filter(|_| regions.len() == 1).map(|region| (*region).to_owned()),
+        unreachable_regions: unreachable.map(str::to_owned).collect(),
         missing: desired.targets.iter().copied().filter(|target| !holders.contains(target)).collect(),
         forbidden_regions: forbidden_regions.map(str::to_owned).collect(),
         surplus: surplus.iter().map(|copy| (copy.store, copy.file)).collect(),
         holders,
-    }))
+        tasks: Vec::new(),
+    };
+    Ok(Some(PlacementStatus { tasks: bucket_tasks(view, topology, digest, &status)?, ..status }))
+}
+
+fn bucket_tasks(
+    view: &dyn View,
+    topology: &Topology,
+    digest: &Digest,
+    status: &PlacementStatus,
+) -> Result<Vec<(NodeId, BucketTask)>, ViewError> {
+    let mut tasks = Vec::new();
+    for (store, row) in topology.buckets().filter(|(store, row)| !row.is_down && status.missing.contains(store)) {
+        let task = BucketTask::Write { store, is_awaited: row.up_since <= status.generation };
+        tasks.extend(topology.elect_gateway(digest, store, &status.holders).map(|node| (node, task)));
+    }
+    for &(store, file) in &status.surplus {
+        let has_moved = is_replaced(topology, store);
+        if (has_moved || store.is_bucket()) && is_surplus(view, topology, store, digest)? {
+            let node = topology.owner(store).map(|node| node.id).or_else(|| topology.elect_gateway(digest, store, &[]));
+            tasks.extend(node.map(|node| (node, BucketTask::Drop { store, file, has_moved })));
+        }
+    }
+    Ok(tasks)
+}
+
+/// Whether a store is a leaving bucket, or a disk in a region with an active one.
+fn is_replaced(topology: &Topology, store: StoreId) -> bool {
+    topology.bucket(store).is_some_and(|row| row.stage == BucketStage::Leaving)
+        || topology.owner(store).is_some_and(|node| topology.active_bucket(&node.region).is_some())
 }
 
 /// Returns the nodes whose copies can be read now.
@@ -87,14 +126,10 @@ pub fn serving_nodes(topology: &Topology) -> BTreeSet<NodeId> {
     serving.map(|node| node.id).collect()
 }
 
-/// Whether a node in this state can serve its copies.
-pub(super) fn can_serve(state: NodeState) -> bool {
-    matches!(state, NodeState::Up | NodeState::Draining)
-}
-
 /// Whether a store's copy may be dropped: there are targets, the store is not one of them, and all of them have the
 /// blob on a node that answers. A node that drains or leaves may also drop a blob that no repository shows: nobody can
-/// pull it, and it would keep the node in the cluster for ever.
+/// pull it, and it would keep the node in the cluster for ever. So may a store that its region has replaced. That one
+/// waits only for the targets of its own region, so that a slow region fills no disks elsewhere.
 ///
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
@@ -102,10 +137,18 @@ pub fn is_surplus(view: &dyn View, topology: &Topology, store: StoreId, digest: 
     let Some(row) = query::blob(view, digest)?.filter(|row| row.state == BlobState::Live) else {
         return Ok(false);
     };
-    let targets = desired_placement(view, topology, digest)?.targets;
+    let mut targets = desired_placement(view, topology, digest)?.targets;
+    let (region, has_moved) = (topology.region_of(store), is_replaced(topology, store));
+    // A bucket without nodes is no target, but waits for a new node.
+    if store.is_bucket() && region.is_none_or(|region| topology.full_nodes(region) == 0) {
+        return Ok(false);
+    }
+    if has_moved && targets.iter().any(|target| topology.region_of(*target) == region) {
+        targets.retain(|target| topology.region_of(*target) == region);
+    }
     let is_leaving = topology.owner(store).is_some_and(|node| topology.is_leaving(node.id));
     if targets.is_empty() {
-        return Ok(is_leaving && !has_repository(view, digest)?);
+        return Ok((is_leaving || has_moved) && !has_repository(view, digest)?);
     }
     // Sabotaged: drops copies that the targets lack.
     if is_leaving && portolan_sabotage::is(Sabotage::DropLastCopies) {
@@ -114,7 +157,7 @@ pub fn is_surplus(view: &dyn View, topology: &Topology, store: StoreId, digest: 
     let copies = query::locations(view, digest)?;
     let counts = |target: &StoreId| {
         let held = copies.iter().any(|copy| copy.store == *target && copy.generation == row.generation);
-        held && topology.owner(*target).is_some_and(|node| can_serve(node.state))
+        held && topology.serves(*target)
     };
     Ok(targets.iter().all(|target| *target != store && counts(target)))
 }

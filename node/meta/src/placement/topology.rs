@@ -9,6 +9,7 @@ use crate::policies::Policies;
 use crate::policy::{Policy, Regions};
 use crate::query;
 use crate::row::{MemberIntent, NodeRole, NodeRow, NodeState, StoreRow};
+use crate::storage::{BucketRow, BucketStage};
 use crate::view::{View, ViewError};
 use parking_lot::Mutex;
 use portolan_oci::Digest;
@@ -92,7 +93,7 @@ impl Topology {
         let stores: BTreeMap<StoreId, StoreRow> = stores.into_iter().collect();
         let mut candidates: BTreeMap<String, Vec<(StoreId, u32)>> = BTreeMap::new();
         for (&id, store) in &stores {
-            let StoreRow::Disk { node, weight } = store;
+            let StoreRow::Disk { node, weight } = store else { continue };
             if let Some(node) = nodes.get(node).filter(|node| may_be_target(node)) {
                 candidates.entry(node.region.clone()).or_default().push((id, *weight));
             }
@@ -126,11 +127,67 @@ impl Topology {
         self.nodes.values()
     }
 
-    /// Returns the node of a store.
+    /// Returns the node of a disk.
     #[must_use]
     pub fn owner(&self, store: StoreId) -> Option<&NodeRow> {
-        let StoreRow::Disk { node, .. } = self.stores.get(&store)?;
+        let StoreRow::Disk { node, .. } = self.stores.get(&store)? else { return None };
         self.nodes.get(node)
+    }
+
+    #[must_use]
+    pub fn bucket(&self, store: StoreId) -> Option<&BucketRow> {
+        self.stores.get(&store)?.bucket()
+    }
+
+    /// Returns the buckets of all regions, in any stage.
+    pub fn buckets(&self) -> impl Iterator<Item = (StoreId, &BucketRow)> {
+        self.stores.range(StoreId::of_bucket(0)..).filter_map(|(store, row)| Some((*store, row.bucket()?)))
+    }
+
+    /// Returns the bucket that is the target of a region, also while it is down.
+    #[must_use]
+    pub fn active_bucket(&self, region: &str) -> Option<(StoreId, &BucketRow)> {
+        self.buckets().find(|(_, row)| row.region == region && row.stage == BucketStage::Active)
+    }
+
+    /// Whether a region has an active or a leaving bucket.
+    #[must_use]
+    pub fn has_bucket(&self, region: &str) -> bool {
+        self.buckets().any(|(_, row)| row.region == region && row.has_objects())
+    }
+
+    /// Returns the region of a disk or a bucket.
+    #[must_use]
+    pub fn region_of(&self, store: StoreId) -> Option<&str> {
+        self.bucket(store).map(|row| row.region.as_str()).or_else(|| Some(&self.owner(store)?.region))
+    }
+
+    /// Whether the copies in a store can be read now.
+    #[must_use]
+    pub fn serves(&self, store: StoreId) -> bool {
+        match self.bucket(store) {
+            Some(row) => row.has_objects() && !row.is_down && self.answering_in(&row.region).next().is_some(),
+            None => self.owner(store).is_some_and(|node| can_serve(self.observed_state(node))),
+        }
+    }
+
+    /// Returns the nodes through which a bucket is used: the full nodes of its region that answer and reach it.
+    pub fn gateways(&self, store: StoreId) -> impl Iterator<Item = &NodeRow> {
+        let bucket = self.bucket(store).into_iter();
+        bucket.flat_map(|row| self.answering_in(&row.region).filter(|node| !row.failures.contains_key(&node.id)))
+    }
+
+    /// Selects the gateway that writes or drops the object of a blob, if possible one of the `holders`.
+    #[must_use]
+    pub fn elect_gateway(&self, digest: &Digest, store: StoreId, holders: &[StoreId]) -> Option<NodeId> {
+        let disks: Vec<_> = self.gateways(store).map(|node| (node.id.into(), DISK_WEIGHT)).collect();
+        let ranked = rendezvous::best(digest, &disks, disks.len()).into_iter().filter_map(|disk| self.owner(disk));
+        ranked.map(|node| node.id).min_by_key(|node| (!holders.contains(&(*node).into()), self.is_leaving(*node)))
+    }
+
+    fn answering_in<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a NodeRow> {
+        let full = self.nodes().filter(move |node| node.role == NodeRole::Full && node.region == region);
+        full.filter(|node| can_serve(self.observed_state(node)))
     }
 
     /// Whether an operator drains or removes a node.
@@ -230,6 +287,11 @@ impl Topology {
             |node: &&NodeRow| node.region == region && node.role != NodeRole::Witness && node.state == NodeState::Up;
         self.nodes().filter(fetches).count()
     }
+}
+
+/// Whether a node in this state can serve its copies.
+pub(super) fn can_serve(state: NodeState) -> bool {
+    matches!(state, NodeState::Up | NodeState::Draining)
 }
 
 /// Only full nodes that are up or down. A node that is down keeps its targets, so that a short failure moves no copies.

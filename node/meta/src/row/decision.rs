@@ -118,6 +118,11 @@ pub enum Decision {
         name: ExceptionName,
         until_ms: Option<u64>,
     },
+    /// The bucket of a region; `None` for its disks. Options and credentials are not recorded.
+    Storage {
+        region: String,
+        url: Option<String>,
+    },
 }
 
 impl Decision {
@@ -142,6 +147,7 @@ impl Decision {
             Self::Gate { prefix, .. } => format!("gate {prefix}"),
             Self::Quarantine { prefix, image, .. } => format!("quarantine {prefix}@{image}"),
             Self::ExceptionEnd { name, .. } => format!("exception {}", name.to_string().to_ascii_lowercase()),
+            Self::Storage { region, .. } => format!("storage {region}"),
             Self::Departure { node, .. } => format!("node {}", node.0),
             Self::Residency { prefix, .. } => format!("residency {}", prefix.as_str()),
             Self::Immutable { prefix, .. } => format!("immutable {}", prefix.as_str()),
@@ -154,9 +160,9 @@ impl Decision {
         [prefix, &Digest::sha256_of(subject.as_bytes()).hex().as_bytes()[..32]].concat()
     }
 
-    /// Whether it is about nodes or their keys. A restored cluster has new ones.
+    /// Whether it is about nodes, their keys or their stores. A restored cluster has new ones.
     #[must_use]
     pub const fn is_about_nodes(&self) -> bool {
-        matches!(self, Self::TokenKeyRotation | Self::AuthorityRotation | Self::Departure { .. })
+        matches!(self, Self::TokenKeyRotation | Self::AuthorityRotation | Self::Departure { .. } | Self::Storage { .. })
     }
 }

@@ -9,6 +9,7 @@ use crate::family::Family;
 use crate::founding::{INDEX_GAP, NODE_FAMILIES, recovered, restored, restored_copies};
 use crate::id::{FileId, NodeId, StoreId};
 use crate::key;
+use crate::keyring::sealed_key;
 use crate::level::RELEASED;
 use crate::limits;
 use crate::membership::{maintenance, members, tokens};
@@ -17,6 +18,7 @@ use crate::outcome::Outcome;
 use crate::query;
 use crate::recovery::{latest_drill, recovery};
 use crate::row::{ClusterRow, NodeRole, TokenRow};
+use crate::storage::{credentials_name, details_key};
 use portolan_oci::Digest;
 use proptest::{prop_assert_eq, proptest};
 
@@ -33,7 +35,7 @@ fn restore(archived: &MemoryState) -> MemoryState {
     state.write(&restored(&state, CLUSTER).unwrap());
     let blobs = state.rows(Family::Blobs).map(|(key, _)| key::split_digest(key).unwrap().0);
     let copies: Vec<(Digest, FileId)> = blobs.zip((1..).map(FileId)).collect();
-    state.write(&restored_copies(&state, &copies).unwrap());
+    state.write(&restored_copies(&state, StoreId(1), &copies).unwrap());
     state
 }
 
@@ -46,6 +48,17 @@ fn world_at(state: MemoryState, index: u64) -> World {
     let mut world = World::empty();
     (world.state, world.index, world.now_ms) = (state, index, 1_000_000);
     world
+}
+
+#[test]
+fn a_restore_drops_the_details_and_the_credentials_of_buckets() {
+    let (mut state, details) = (MemoryState::new(), details_key(StoreId::of_bucket(7)));
+    let keys = [details, sealed_key(&credentials_name("eu", "s3://b")), sealed_key("provider/corp/client_secret")];
+    for key in &keys {
+        state.put(Family::Sys, key.clone(), Vec::new());
+    }
+    let new = restore(&state);
+    assert_eq!(keys.map(|key| new.rows(Family::Sys).any(|(kept, _)| kept[..] == key[..])), [false, false, true]);
 }
 
 proptest! {

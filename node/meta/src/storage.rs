@@ -1,0 +1,76 @@
+//! Buckets: stores that all full nodes of a region share.
+//!
+//! ```text
+//! stores   store:8                  StoreRow::Bucket
+//! sys      "meta.bucket" store:8    BucketDetailsRow
+//! ```
+//!
+//! On a disk, one node records and unlinks the files, and knows its own open proposals. In a bucket different nodes do
+//! that, so the state decides:
+//!
+//! 1. The apply refuses a location for an object whose id is below the floor of the bucket.
+//! 2. An apply that drops or refuses an object marks it for deletion and raises the floor above it, so that a repeated
+//!    proposal cannot record it after the mark is gone. The collection needs no floor, because the generation ends.
+//! 3. A node deletes an object only if [`may_delete`] says so.
+//!
+//! Each write has a new id and thereby a new key, so a `DELETE` may arrive arbitrarily late.
+
+mod rows;
+
+pub use rows::{
+    BucketDetailsRow, BucketListing, BucketOptions, BucketRow, BucketStage, StorageCommand, StorageRefusal,
+};
+
+use crate::codec::read;
+use crate::family::Family;
+use crate::id::{FileId, StoreId};
+use crate::key;
+use crate::query;
+use crate::row::StoreRow;
+use crate::view::{View, ViewError};
+use portolan_oci::Digest;
+
+/// Prefix of the keys of [`BucketDetailsRow`].
+pub const DETAILS: &[u8] = b"meta.bucket";
+
+#[must_use]
+pub fn details_key(store: StoreId) -> Vec<u8> {
+    [DETAILS, &store.0.to_be_bytes()].concat()
+}
+
+/// The name of the encrypted credentials of a bucket.
+#[must_use]
+pub fn credentials_name(region: &str, url: &str) -> String {
+    format!("bucket/{region}/{url}")
+}
+
+/// Returns a bucket.
+///
+/// # Errors
+/// All queries return [`ViewError::Read`] if a read fails, and [`ViewError::Corrupt`] if a row is invalid.
+pub fn bucket(view: &dyn View, store: StoreId) -> Result<Option<BucketRow>, ViewError> {
+    Ok(read(view, Family::Stores, &key::store(store))?.and_then(|row: StoreRow| row.bucket().cloned()))
+}
+
+/// Returns the buckets of a region in any stage, oldest first.
+pub fn buckets(view: &dyn View, region: &str) -> Result<Vec<(StoreId, BucketRow)>, ViewError> {
+    let of_region =
+        |(store, row): (StoreId, StoreRow)| Some((store, row.bucket().filter(|row| row.region == region)?.clone()));
+    Ok(query::stores(view)?.into_iter().filter_map(of_region).collect())
+}
+
+/// Returns the options, the floor and the last listing of a bucket.
+pub fn details(view: &dyn View, store: StoreId) -> Result<BucketDetailsRow, ViewError> {
+    Ok(read(view, Family::Sys, &details_key(store))?.unwrap_or_default())
+}
+
+/// Returns the revision of the storage of a region; 0 without a bucket.
+pub fn revision(view: &dyn View, region: &str) -> Result<u64, ViewError> {
+    Ok(buckets(view, region)?.iter().map(|(_, row)| row.revision).max().unwrap_or(0))
+}
+
+/// Whether an object has no location and can never get one. The view may be arbitrarily old.
+pub fn may_delete(view: &dyn View, store: StoreId, digest: &Digest, id: FileId) -> Result<bool, ViewError> {
+    let is_orphan = id.index() < details(view, store)?.floor && query::copy_in(view, digest, store)? != Some(id);
+    Ok(is_orphan || query::must_unlink(view, store, id)?)
+}
