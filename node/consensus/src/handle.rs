@@ -453,6 +453,10 @@ impl Consensus {
         self.own_member().role
     }
 
+    pub fn down_after(&self) -> Duration {
+        Duration::from_millis(self.group.config.down_after_ms)
+    }
+
     fn own_member(&self) -> &StaticMember {
         let own = self.members.iter().find(|member| member.id == self.local.id);
         own.expect("`start` checked that this node is listed")

@@ -140,6 +140,10 @@ impl BatchFetcher {
         let mut items = Vec::with_capacity(claim.digests.len());
         for (digest, known) in self.lookup(claim.digests.clone()).await {
             match known {
+                // A separate transfer follows, which uses the cache or the bucket.
+                Ok(known) if known.has_object() || self.fetches.cache().contains(&digest) => {
+                    done.push((digest, TransferOutcome::Lost { asked: 0 }));
+                }
                 Ok(known) => items.push(BatchItem { digest, known, outcome: None }),
                 Err(outcome) => done.push((digest, outcome)),
             }
@@ -376,7 +380,7 @@ fn groups_of(items: &[BatchItem], round: usize) -> Vec<(SourceCandidate, Vec<usi
             groups.entry((candidate.node, candidate.relay)).or_default().push(index);
         }
     }
-    groups.into_iter().map(|((node, relay), group)| (SourceCandidate { node, relay }, group)).collect()
+    groups.into_iter().map(|((node, relay), group)| (SourceCandidate { node, relay, object: None }, group)).collect()
 }
 
 /// Separates blobs that match their digest from others.

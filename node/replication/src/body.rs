@@ -22,6 +22,8 @@ pub enum BlobSource {
     /// A transfer without local storage: this node has no space or stores no blobs, or the reader needs only a range,
     /// and another node of the region has the blob or fetches it.
     Through(NodeId),
+    /// A transfer from the bucket of the region that this reader began.
+    Bucket,
 }
 
 impl BlobSource {
@@ -33,6 +35,7 @@ impl BlobSource {
             Self::Following => "following",
             Self::Peer(_) => "peer",
             Self::Through(_) => "through",
+            Self::Bucket => "bucket",
         }
     }
 }

@@ -1,9 +1,10 @@
 //! The checksum table of a blob, whose digest is committed with the blob. It verifies any chunk from a peer on arrival,
 //! without the rest of the blob.
 
-use crate::holders::Holders;
+use crate::buckets::clients::BucketClients;
+use crate::holders::{Holders, SourceCandidate};
 use parking_lot::Mutex;
-use portolan_consensus::Consensus;
+use portolan_bucket::SINGLE_PUT_BYTES;
 use portolan_meta::query;
 use portolan_oci::Digest;
 use portolan_peer::{PeerError, Peers};
@@ -39,7 +40,9 @@ impl ChunkSums {
 
 /// Loads checksum tables.
 pub(crate) struct ChunkSumsLookup {
-    consensus: Arc<Consensus>,
+    buckets: Arc<BucketClients>,
+    /// Held while a table is read from a bucket, so that concurrent readers of a blob share one request.
+    reading: [tokio::sync::Mutex<()>; 32],
     holders: Arc<Holders>,
     peers: Arc<Peers>,
     timeout: Duration,
@@ -48,14 +51,44 @@ pub(crate) struct ChunkSumsLookup {
 
 impl ChunkSumsLookup {
     /// `timeout` limits the time for one table, for all holders together.
-    pub(crate) fn new(consensus: Arc<Consensus>, holders: Arc<Holders>, peers: Arc<Peers>, timeout: Duration) -> Self {
-        Self { consensus, holders, peers, timeout, cache: Mutex::default() }
+    pub(crate) fn new(
+        buckets: Arc<BucketClients>,
+        holders: Arc<Holders>,
+        peers: Arc<Peers>,
+        timeout: Duration,
+    ) -> Self {
+        Self { buckets, reading: Default::default(), holders, peers, timeout, cache: Mutex::default() }
     }
 
-    /// Returns the committed digest of the table of a blob; `None` for blobs of older versions.
+    /// Returns the committed digest of the table of a blob; `None` for blobs of older versions, and for short ones
+    /// that come from a bucket, which has no table for them.
     pub(crate) fn committed(&self, digest: &Digest) -> Option<Digest> {
-        let row = self.consensus.local().read(|view| query::blob(view, digest));
-        row.ok().flatten().and_then(|row| row.sums)
+        let row = self.buckets.consensus.local().read(|view| query::blob(view, digest)).ok()??;
+        let record = self.holders.record(digest).ok()??;
+        let is_object =
+            record.locations.iter().all(|copy| copy.store.is_bucket()) || !self.buckets.objects(&record).is_empty();
+        row.sums.filter(|_| !is_object || row.size > SINGLE_PUT_BYTES)
+    }
+
+    /// Returns the table from a bucket of this region.
+    pub(crate) async fn of_object(&self, digest: Digest) -> Option<ChunkSums> {
+        let (committed, record) = (self.committed(&digest)?, self.holders.record(&digest).ok()??);
+        let object = self.buckets.objects(&record).into_iter().find(|object| !self.buckets.is_suspect(*object))?;
+        let _reading = self.reading[usize::from(digest.raw()[0]) % self.reading.len()].lock().await;
+        if let Some(table) = self.cached(&digest) {
+            return Some(table);
+        }
+        let sums = self.buckets.table(object, digest).await.filter(|sums| table_digest(sums) == committed)?;
+        let table = ChunkSums(sums.into());
+        self.store(digest, &table);
+        Some(table)
+    }
+
+    async fn ask(&self, holder: &SourceCandidate, digest: Digest, chunks: u64) -> Result<Vec<u32>, PeerError> {
+        if holder.object.is_none() {
+            return self.peers.blob_sums(holder.node, &digest, chunks).await;
+        }
+        Box::pin(self.of_object(digest)).await.map(|table| table.sums().to_vec()).ok_or(PeerError::NotFound)
     }
 
     /// Returns the table of a blob; `None` if none is committed, or no node sends the right one in time.
@@ -72,14 +105,11 @@ impl ChunkSumsLookup {
     async fn request(&self, digest: Digest, size: u64, committed: Digest) -> Option<ChunkSums> {
         let (deadline, chunks) = (Instant::now() + self.timeout, size.div_ceil(CHUNK_BYTES));
         let known = self.holders.of(&digest).ok().flatten()?;
-        // A relay has no table before it has the blob.
-        let holders = known.candidates.iter().filter(|candidate| !candidate.relay);
+        // A relay has no table before it has the blob, unless it can read one from the bucket.
+        let holders = known.candidates.iter().filter(|candidate| !candidate.relay || known.has_object());
         for holder in holders.take(MAX_HOLDERS) {
             let until = deadline.min(Instant::now() + self.timeout / 3);
-            match timeout_at(until, self.peers.blob_sums(holder.node, &digest, chunks))
-                .await
-                .unwrap_or(Err(PeerError::Deadline))
-            {
+            match timeout_at(until, self.ask(holder, digest, chunks)).await.unwrap_or(Err(PeerError::Deadline)) {
                 Ok(sums) if sums.len() as u64 == chunks && table_digest(&sums) == committed => {
                     return Some(ChunkSums(sums.into()));
                 }

@@ -93,6 +93,8 @@ pub struct ReplicationConfig {
     pub scrub_bytes_per_second: u64,
     /// Shortest time between the beginnings of two scrubs.
     pub scrub_interval_ms: u64,
+    /// Interval at which a bucket is listed to find missing objects and orphans. A longer write may have to start over.
+    pub bucket_list_ms: u64,
 }
 
 impl Default for ReplicationConfig {
@@ -139,6 +141,7 @@ impl Default for ReplicationConfig {
             max_backoff_ms: 60_000,
             scrub_bytes_per_second: 20 << 20,
             scrub_interval_ms: 30 * 24 * 60 * 60 * 1_000,
+            bucket_list_ms: 24 * 60 * 60 * 1_000,
         }
     }
 }

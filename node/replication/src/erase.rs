@@ -1,12 +1,13 @@
 //! Deletes what is left on this node of blobs that the cluster has collected, so that a purge can promise that no byte
 //! remains: unrecorded files, files that wait for their deletion, damaged ones in quarantine, and partial files of
-//! transfers. The cache of an edge node deletes its files itself.
+//! transfers. A cache deletes its files itself. A full node also deletes the objects in the buckets of its region.
 //!
 //! Why no location can name a deleted file: the files are listed first, and the state is read afterwards. An upload
 //! that has committed one of them before is in that state, and one without an outcome still holds its file. A transfer
 //! has proposed the generation of the blob that it has read, and the state shows that this generation has ended. A file
 //! that another task verifies in order to record it is reserved ([`LocationCommitter::reserve`]).
 
+use crate::buckets::upkeep::BucketUpkeep;
 use crate::confirm::LocationCommitter;
 use crate::fetch::Fetches;
 use crate::parts::blocking;
@@ -25,18 +26,21 @@ pub(crate) struct BlobEraser {
     consensus: Arc<Consensus>,
     fetches: Arc<Fetches>,
     confirm: Arc<LocationCommitter>,
+    upkeep: Arc<BucketUpkeep>,
 }
 
 impl BlobEraser {
     pub(crate) fn new(
         (blobs, consensus): (&Arc<Blobs>, &Arc<Consensus>),
         (fetches, confirm): (&Arc<Fetches>, &Arc<LocationCommitter>),
+        upkeep: &Arc<BucketUpkeep>,
     ) -> Arc<Self> {
         Arc::new(Self {
             blobs: Arc::clone(blobs),
             consensus: Arc::clone(consensus),
             fetches: Arc::clone(fetches),
             confirm: Arc::clone(confirm),
+            upkeep: Arc::clone(upkeep),
         })
     }
 
@@ -51,8 +55,12 @@ impl BlobEraser {
             warn!(%error, "cannot delete the remains of collected blobs");
             HashSet::new()
         });
+        let in_bucket = self.upkeep.erase(&unused).await.unwrap_or_else(|error| {
+            warn!(%error, "cannot delete the objects of collected blobs");
+            unused.clone()
+        });
         for digest in unused {
-            if !erased.contains(&digest) || !self.fetches.remove_partial(&digest).await {
+            if !erased.contains(&digest) || !self.fetches.remove_partial(&digest).await || in_bucket.contains(&digest) {
                 remaining.push(digest);
             }
         }
@@ -60,7 +68,7 @@ impl BlobEraser {
     }
 
     fn is_in_use(&self, digest: &Digest) -> bool {
-        self.fetches.is_running(digest) || self.fetches.cache().is_some_and(|cache| cache.contains(digest))
+        self.fetches.is_running(digest) || self.fetches.cache().contains(digest)
     }
 }
 

@@ -72,8 +72,8 @@ pub(crate) struct Fetches {
     filler: PartFiller,
     parts: FetchParts,
     confirm: Arc<LocationCommitter>,
-    /// Gets the finished files of an edge node, which records no locations.
-    cache: Option<Arc<BlobCache>>,
+    /// Gets the finished files that need no location.
+    cache: Arc<BlobCache>,
     tasks: TaskTracker,
     stop: CancellationToken,
     pub(crate) arriving: Arc<ArrivingBlobs>,
@@ -86,7 +86,7 @@ impl Fetches {
         sources: Arc<SourceClient>,
         tables: Arc<ChunkSumsLookup>,
         parts: FetchParts,
-        (confirm, cache): (Arc<LocationCommitter>, Option<Arc<BlobCache>>),
+        (confirm, cache): (Arc<LocationCommitter>, Arc<BlobCache>),
         (tasks, stop): (TaskTracker, CancellationToken),
     ) -> Arc<Self> {
         let filler = PartFiller::new(config, Arc::clone(&sources), tables, tasks.clone());
@@ -142,7 +142,7 @@ impl Fetches {
         if self.stop.is_cancelled() {
             return Err(BlobOpenError::Stopped);
         }
-        if self.confirm.file(&digest).is_some() || self.cache.as_ref().is_some_and(|cache| cache.contains(&digest)) {
+        if self.confirm.file(&digest).is_some() || self.cache.contains(&digest) {
             return Ok(None);
         }
         if let Some(fetch) = running.get(&digest) {
@@ -180,9 +180,13 @@ impl Fetches {
         self.confirm.file(digest)
     }
 
-    /// Returns the cache of an edge node.
-    pub(crate) fn cache(&self) -> Option<&Arc<BlobCache>> {
-        self.cache.as_ref()
+    /// Returns a file of a digest without a location: a finished or a cached one.
+    pub(crate) fn unrecorded(&self, digest: &Digest) -> Option<FileId> {
+        self.finished(digest).or_else(|| Some(self.cache.open(digest)?.file()))
+    }
+
+    pub(crate) fn cache(&self) -> &Arc<BlobCache> {
+        &self.cache
     }
 
     /// Returns the running transfers, except those that only wait for further ranges.
@@ -242,13 +246,6 @@ impl Fetches {
                 }
             }
         };
-        if let TransferOutcome::Sealed(file) = end
-            && self.cache.is_none()
-        {
-            // Before the transfer is removed, so that no other one begins in between.
-            let (digest, generation) = (fetch.digest, fetch.generation);
-            self.confirm.push(FinishedFile { digest, file, generation, adopted: false });
-        }
         debug!(?end, "a transfer ended");
         telemetry::ended(end);
         {
@@ -281,23 +278,30 @@ impl Fetches {
         }
     }
 
-    /// Fetches a blob. An edge node reserves the space in its cache before, and adds the file to the cache afterwards.
+    /// Fetches a blob. For the cache, reserves the space before. Otherwise has the file recorded.
     async fn transfer(&self, fetch: &Fetch) -> TransferOutcome {
         if self.arriving.wait(&fetch.digest).await
             && matches!(self.holders.local_copies(&fetch.digest), Ok(Some(copies)) if !copies.own.is_empty())
         {
             return TransferOutcome::Redundant;
         }
-        let reservation = match &self.cache {
-            None => None,
-            Some(cache) => match cache.reserve(fetch.size).await {
-                None => return TransferOutcome::Full,
-                reservation => reservation,
-            },
-        };
+        let (digest, generation) = (fetch.digest, fetch.generation);
+        let is_target = || self.holders.missing(&digest).is_ok_and(|own| own.is_some_and(|own| own.write.is_none()));
+        let mut reservation = None;
+        if self.cache.is_edge || (self.cache.is_on() && !is_target()) {
+            reservation = self.cache.reserve(fetch.size).await;
+            // A blob for the bucket that does not fit into the cache waits as a recorded copy.
+            if reservation.is_none() && (self.cache.is_edge || !fetch.wanted.load(Ordering::Acquire)) {
+                return TransferOutcome::Full;
+            }
+        }
         let end = self.receive(fetch).await;
-        if let (Some(reservation), TransferOutcome::Sealed(file)) = (reservation, end) {
-            reservation.fill(fetch.digest, file).await;
+        if let TransferOutcome::Sealed(file) = end {
+            // Before the transfer is removed, so that no other one begins in between.
+            match reservation {
+                Some(reservation) => reservation.fill(digest, file).await,
+                None => self.confirm.push(FinishedFile { digest, file, generation, adopted: false }),
+            }
         }
         end
     }

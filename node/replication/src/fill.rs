@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FusedFuture, FutureExt, Shared, join};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
+use portolan_bucket::SINGLE_PUT_BYTES;
 use portolan_meta::id::NodeId;
 use portolan_peer::ConnectionClass;
 use portolan_sabotage::Sabotage;
@@ -109,6 +110,9 @@ impl PartFiller {
     /// Reads the missing bytes.
     pub(crate) async fn fill(&self, fetch: &Fetch, part: &ChunkedPart, table: PendingChunkSums) -> FillResult {
         let parallel = if fetch.size >= self.large_bytes { self.parallel } else { 1 };
+        // Each request to a bucket costs money.
+        let is_object = fetch.size > self.segment_bytes && self.sources.has_object(&fetch.digest);
+        let segment_bytes = self.segment_bytes.max(if is_object { SINGLE_PUT_BYTES } else { 0 });
         let workers = FetchWorkers {
             filler: self,
             fetch,
@@ -116,7 +120,7 @@ impl PartFiller {
             table,
             parallel,
             first_connection: self.next_connection.fetch_add(parallel, Ordering::Relaxed),
-            segments: Mutex::new(Segments::new(part.missing(), self.segment_bytes, parallel)),
+            segments: Mutex::new(Segments::new(part.missing(), segment_bytes, parallel)),
             banned: Arc::default(),
             contributors: Mutex::default(),
             progressed: Notify::new(),

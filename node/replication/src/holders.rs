@@ -4,6 +4,7 @@
 use crate::balance::{self, Proximity, SourceScore};
 use crate::config::ReplicationConfig;
 use crate::locality::NodeLocality;
+use crate::plan::MissingCopies;
 use crate::reads::{ActiveRead, PeerReads};
 use crate::telemetry;
 use portolan_consensus::{Consensus, NodeProgress};
@@ -32,6 +33,8 @@ pub(crate) struct SourceCandidate {
     pub(crate) node: NodeId,
     /// Whether the node may fetch the blob for this one. Only the relay of the region is asked to do so.
     pub(crate) relay: bool,
+    /// The object to read, if the source is a bucket of this region. Then `node` is this node.
+    pub(crate) object: Option<(StoreId, FileId)>,
 }
 
 /// The record of a Live blob at one moment. A pull reads it once and passes it on.
@@ -78,6 +81,13 @@ pub(crate) struct BlobAvailability {
     pub(crate) can_store: bool,
     /// Whether this node is the relay of its region for the blob, or an edge node in a region without one.
     pub(crate) is_relay: bool,
+}
+
+impl BlobAvailability {
+    /// Whether a bucket of this region has the blob, and this node may read it.
+    pub(crate) fn has_object(&self) -> bool {
+        self.candidates.iter().any(|candidate| candidate.object.is_some())
+    }
 }
 
 /// The local copies of a blob at one moment.
@@ -154,13 +164,23 @@ impl Holders {
         })
     }
 
-    /// Whether placement requires a copy on this node that does not exist.
+    /// Whether placement requires a copy on this node, or an object from it, that does not exist.
     pub(crate) fn lacks(&self, digest: &Digest) -> Result<bool, ViewError> {
+        Ok(self.missing(digest)?.is_some())
+    }
+
+    pub(crate) fn is_me(&self, node: NodeId) -> bool {
+        node == self.me.node
+    }
+
+    /// Returns the missing copies of a blob if this node has to make one of them.
+    pub(crate) fn missing(&self, digest: &Digest) -> Result<Option<MissingCopies>, ViewError> {
         let own = StoreId::from(self.me.node);
         self.consensus.local().read(|view| {
             let topology = Topology::read(view)?;
             let status = placement::placement_status(view, &topology, digest)?;
-            Ok(status.is_some_and(|status| status.missing.contains(&own)))
+            let missing = status.and_then(|status| MissingCopies::of(&status, self.me.node));
+            Ok(missing.filter(|missing| missing.write.is_some() || missing.stores.contains(&own)))
         })
     }
 
@@ -294,24 +314,47 @@ fn available(
     let holds = |node: &NodeRow| locations.iter().any(|location| location.store == StoreId::from(node.id));
     // A node that was full before has its copies until all targets have theirs.
     let others = || topology.nodes().filter(|node| node.id != me && (node.role == NodeRole::Full || holds(node)));
+    let is_healthy = |node: &NodeRow| is_up(node) && (node.id == me || !score(node).unhealthy);
+    let objects: Vec<_> = locations.iter().filter_map(|copy| Some((copy, topology.bucket(copy.store)?))).collect();
+    let (near, far): (Vec<_>, Vec<_>) = objects.into_iter().partition(|(_, row)| row.region == my_region);
+    // For the bucket of another region, its relay answers, which most likely has the blob in its cache.
+    let gateways: Vec<NodeId> = far
+        .iter()
+        .filter_map(|(_, row)| {
+            topology.elect(digest, &row.region, |node| is_healthy(node) && !row.failures.contains_key(&node.id))
+        })
+        .collect();
+    let serves =
+        |node: &NodeRow| holds(node) || gateways.contains(&node.id) || (!near.is_empty() && node.region == my_region);
     let mut scores: Vec<SourceScore> =
-        others().map(|node| SourceScore { last: !(holds(node) && is_up(node)), ..score(node) }).collect();
+        others().map(|node| SourceScore { last: !(serves(node) && is_up(node)), ..score(node) }).collect();
     balance::order(&mut scores, |below| rand::random_range(0..below));
     let mut candidates: Vec<SourceCandidate> =
-        scores.iter().map(|score| SourceCandidate { node: score.node, relay: false }).collect();
+        scores.iter().map(|score| SourceCandidate { node: score.node, relay: false, object: None }).collect();
+    let role = topology.node(me).map(|node| node.role);
+    if role == Some(NodeRole::Full) && !near.is_empty() {
+        let object =
+            |copy: &Location| SourceCandidate { node: me, relay: false, object: Some((copy.store, copy.file)) };
+        candidates.extend(near.iter().map(|(copy, _)| object(copy)));
+        // The disks of the region, then its bucket, then the caches of the region and other regions.
+        let is_near_disk =
+            |node: &NodeRow| node.id != me && node.region == my_region && holds(node) && is_healthy(node);
+        candidates.sort_by_key(|found| (!topology.node(found.node).is_some_and(is_near_disk), found.object.is_none()));
+    }
 
-    let is_healthy = |node: &NodeRow| is_up(node) && (node.id == me || !score(node).unhealthy);
     let held_in_region = others().any(|node| node.region == my_region && holds(node) && is_healthy(node));
     let may_store = placement::may_store(view, topology, digest, my_region)?;
-    let role = topology.node(me).map(|node| node.role);
     let mut is_relay = false;
     if !held_in_region && !locations.is_empty() && may_store {
         // One node of the region crosses the WAN as the relay, and the others read through it. If it becomes unhealthy,
         // the next best one takes over.
-        let elected = topology.elect(digest, my_region, |node| is_healthy(node) && !failed.contains(&node.id));
+        let is_fit = |node: &NodeRow| is_healthy(node) && !failed.contains(&node.id);
+        let reaches = |node: &NodeRow| near.iter().all(|(_, row)| !row.failures.contains_key(&node.id));
+        let elected = topology.elect(digest, my_region, |node| is_fit(node) && reaches(node));
+        let elected = elected.or_else(|| topology.elect(digest, my_region, is_fit));
         is_relay = elected == Some(me) || (elected.is_none() && role == Some(NodeRole::Edge));
         if let Some(node) = elected.filter(|node| *node != me) {
-            candidates.insert(0, SourceCandidate { node, relay: true });
+            candidates.insert(0, SourceCandidate { node, relay: true, object: None });
         }
     }
     Ok(BlobAvailability {

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 /// The results of all scans and changes so far.
 pub(crate) struct CopyInventory {
+    pub(crate) me: NodeLocality,
     plan: Mutex<ReplicationPlan>,
     exposed: Mutex<ExposureTracker>,
     surplus: Mutex<Surplus>,
@@ -38,6 +39,7 @@ impl CopyInventory {
         let plan = ReplicationPlan::new(own, sizes, config.max_planned);
         let surplus = Surplus::new(own, me.region.clone(), config.surplus_keep(), config.max_planned);
         Arc::new(Self {
+            me: me.clone(),
             plan: Mutex::new(plan),
             exposed: Mutex::new(ExposureTracker::new(config.max_planned)),
             surplus: Mutex::new(surplus),
@@ -69,7 +71,7 @@ impl CopyInventory {
         for (digest, status) in facts.into_iter().filter(|(digest, _)| !is_missed(digest)) {
             exposed.note(digest, status.as_ref());
             surplus.note(digest, status.as_ref(), now);
-            plan.note(digest, status.as_ref().and_then(MissingCopies::of));
+            plan.note(digest, status.as_ref().and_then(|status| MissingCopies::of(status, self.me.node)));
         }
     }
 
@@ -131,8 +133,8 @@ impl CopyInventory {
         let plan = self.plan();
         for missing in plan.missing() {
             for store in &missing.stores {
-                if let Some(node) = topology.owner(*store) {
-                    let (copies, bytes) = regions.entry(&node.region).or_default();
+                if let Some(region) = topology.region_of(*store) {
+                    let (copies, bytes) = regions.entry(region).or_default();
                     *copies += 1;
                     *bytes += missing.size;
                 }

@@ -22,7 +22,7 @@ pub(crate) fn lags<'a>(
         }
     }
     for blob in missing {
-        let region = |store| topology.owner(store).map(|node| node.region.as_str());
+        let region = |store| topology.region_of(store);
         let holding: BTreeSet<&str> = blob.holders.iter().filter_map(|store| region(*store)).collect();
         let lacking: BTreeSet<&str> = blob.stores.iter().filter_map(|store| region(*store)).collect();
         for to in lacking.difference(&holding) {
@@ -65,6 +65,7 @@ mod tests {
     fn missing(size: u64, at_ms: u64, holders: &[u64], stores: &[u64]) -> MissingCopies {
         let stores_of = |ids: &[u64]| ids.iter().copied().map(StoreId).collect();
         MissingCopies {
+            write: None,
             size,
             at_ms,
             holders: stores_of(holders),

@@ -17,7 +17,8 @@
 //! - `demand`, `steer`: readers of ranges, which a transfer fetches before the rest.
 //! - `passthrough`, `direct`: bytes that are not stored, because the node has no space or must not keep them.
 //! - `ranged`: a range of a blob, from any of these.
-//! - `cache`: the files of an edge node, which keeps pulled blobs within a disk budget.
+//! - `cache`: the files of an edge node or of a node with a bucket, which keep pulled blobs within a disk budget.
+//! - `buckets`: reads, writes and deletes the objects of a region with a bucket.
 //! - `batch`: many small blobs in one stream, made durable together.
 //! - `local`: files on the disk of this node, and the handling of damaged ones. `damaged_files`: those that readers may
 //!   still have open.
@@ -43,6 +44,7 @@ mod balance;
 mod bandwidth;
 mod batch;
 mod body;
+mod buckets;
 mod cache;
 mod changes;
 mod chunk_sums;

@@ -106,12 +106,14 @@ impl LocalFiles {
         cached: OpenCacheFile,
     ) -> Option<LocalFile> {
         let (blobs, name, file) = (Arc::clone(&self.blobs), *digest, cached.file());
-        let opened = blocking(move || {
+        let ready = if cached.must_record_use() { None } else { blobs.try_reader(digest, file) };
+        let opening = blocking(move || {
             let reader = blobs.reader(&name, file)?;
             reader.record_use();
             Ok(reader)
         });
-        match opened.await {
+        let opened = if let Some(reader) = ready { Ok(reader) } else { opening.await };
+        match opened {
             Ok(reader) if reader.size() == size => {
                 return Some(LocalFile { cached: Some(Arc::new(cached)), ..self.opened(name, file, reader) });
             }

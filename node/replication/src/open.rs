@@ -65,7 +65,12 @@ impl Opener {
         relay: bool,
     ) -> Result<OpenedBlob, BlobOpenError> {
         let span = debug_span!("open", %digest, source = Empty);
-        let result = self.find(digest, record, range, relay).instrument(span.clone()).await;
+        let mut result = self.find(digest, record, range, relay).instrument(span.clone()).await;
+        if let Ok(body) = &mut result
+            && matches!(body.source, BlobSource::Peer(node) | BlobSource::Through(node) if self.holders.is_me(node))
+        {
+            body.source = BlobSource::Bucket;
+        }
         let label = match &result {
             Ok(body) => body.source.label(),
             Err(BlobOpenError::NotFound) => "not_found",
@@ -76,7 +81,7 @@ impl Opener {
         result
     }
 
-    /// Opens a blob if this node has a recorded copy.
+    /// Opens a blob if this node has a recorded or a cached copy.
     pub(crate) async fn open_local(
         &self,
         digest: &Digest,
@@ -114,7 +119,7 @@ impl Opener {
     /// Like [`Self::accuse_local`], after this node has read wrong bytes. So a file in the cache of an edge node is
     /// deleted immediately, and the next pull fetches the blob again.
     pub(crate) fn replace_damaged(&self, digest: &Digest) -> Result<Option<usize>, ViewError> {
-        if let Some(cached) = self.fetches.cache().and_then(|cache| cache.open(digest)) {
+        if let Some(cached) = self.fetches.cache().open(digest) {
             self.local.delete_cached(*digest, &cached);
         }
         self.accuse_local(digest)
@@ -159,7 +164,7 @@ impl Opener {
         if !known.recorded {
             return Err(BlobOpenError::NotFound.into());
         }
-        known.can_store &= self.fetches.cache().is_none_or(|cache| cache.accepts(known.size));
+        known.can_store &= !self.fetches.cache().is_on() || self.fetches.cache().accepts(known.size);
         if wants_range
             && self.ranges.can_verify(digest, &range)
             && let Some(body) = self.range(digest, &known, range.clone()).await?
@@ -208,9 +213,9 @@ impl Opener {
         Some(file.read(range.clone()))
     }
 
-    /// Opens a blob in the cache of an edge node.
+    /// Opens a blob in the cache.
     async fn cached(&self, digest: &Digest, size: u64) -> Option<LocalFile> {
-        let cache = self.fetches.cache()?;
+        let cache = self.fetches.cache();
         match cache.open(digest) {
             Some(cached) => self.local.open_cached(digest, size, cached).await,
             // After a restart the files are found one folder after the other, and only with a quorum.

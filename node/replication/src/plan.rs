@@ -1,8 +1,8 @@
 //! The missing copies of the cluster, as far as this node knows, and the order in which this node fetches its own.
 //! Pure: the caller provides the time and the facts.
 
-use portolan_meta::id::StoreId;
-use portolan_meta::placement::PlacementStatus;
+use portolan_meta::id::{NodeId, StoreId};
+use portolan_meta::placement::{BucketTask, PlacementStatus};
 use portolan_oci::Digest;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -22,22 +22,32 @@ pub(crate) struct MissingCopies {
     pub(crate) live_copies: usize,
     /// Stores that lack a copy.
     pub(crate) stores: Vec<StoreId>,
+    /// The bucket to which this node writes the blob, and whether a push may be waiting for that.
+    pub(crate) write: Option<(StoreId, bool)>,
 }
 
 impl MissingCopies {
     /// Returns the missing copies of a blob, if there are any.
-    pub(crate) fn of(status: &PlacementStatus) -> Option<Self> {
+    pub(crate) fn of(status: &PlacementStatus, me: NodeId) -> Option<Self> {
         (!status.missing.is_empty()).then(|| Self {
             size: status.size,
             at_ms: status.at_ms,
             holders: status.holders.clone(),
             live_copies: status.live_copies,
             stores: status.missing.clone(),
+            write: status.tasks.iter().find_map(|(node, task)| match *task {
+                BucketTask::Write { store, is_awaited } if *node == me => Some((store, is_awaited)),
+                _ => None,
+            }),
         })
     }
 
+    fn is_awaited(&self) -> bool {
+        self.write.is_some_and(|(_, is_awaited)| is_awaited)
+    }
+
     fn rank(&self, digest: Digest) -> FetchPriority {
-        FetchPriority { has_spare: self.live_copies > 1, newest: Reverse(self.at_ms), digest }
+        FetchPriority { has_spare: self.live_copies > 1 && !self.is_awaited(), newest: Reverse(self.at_ms), digest }
     }
 }
 
@@ -142,8 +152,10 @@ impl ReplicationPlan {
         }
         let Some(missing) = missing else { return };
         let mine = self.is_mine(&missing);
+        // A move into a bucket fills the plan for hours, and pushes must not wait for it.
+        let limit = self.limit.saturating_mul(if missing.is_awaited() { 2 } else { 1 });
         // Blobs that only other nodes lack are for reports, and must not displace those that this node has to fetch.
-        let is_full = self.entries.len() >= self.limit || (!mine && self.others >= self.limit / 2);
+        let is_full = self.entries.len() >= limit || (!mine && self.others >= self.limit / 2);
         if known.is_none() && is_full {
             self.omits_own |= mine;
             self.omits_others |= !mine;
@@ -156,7 +168,7 @@ impl ReplicationPlan {
                 // The source that earlier attempts lacked may be there now.
                 let is_promising = entry.failures > 0 && missing.live_copies > entry.missing.live_copies;
                 let state = match entry.state {
-                    QueueState::At(_) if is_promising => QueueState::Ready,
+                    QueueState::At(_) if is_promising || missing.write != entry.missing.write => QueueState::Ready,
                     state => state,
                 };
                 PlanEntry { missing, state, failures: entry.failures }
@@ -168,7 +180,7 @@ impl ReplicationPlan {
     }
 
     fn is_mine(&self, missing: &MissingCopies) -> bool {
-        missing.stores.contains(&self.own)
+        missing.stores.contains(&self.own) || missing.write.is_some()
     }
 
     /// Takes the next blob of a class that can be tried now. It is not returned again before [`Self::retry`] or
@@ -292,7 +304,7 @@ impl ReplicationPlan {
     fn class(&self, entry: &PlanEntry) -> SizeClass {
         match entry.missing.size {
             size if size >= self.sizes.large => SizeClass::Large,
-            size if size <= self.sizes.tiny && entry.failures == 0 => SizeClass::Tiny,
+            size if size <= self.sizes.tiny && entry.failures == 0 && entry.missing.write.is_none() => SizeClass::Tiny,
             _ => SizeClass::Small,
         }
     }
@@ -338,7 +350,14 @@ mod tests {
     }
 
     fn missing(size: u64, stores: &[StoreId]) -> Option<MissingCopies> {
-        Some(MissingCopies { size, at_ms: 0, holders: Vec::new(), live_copies: 2, stores: stores.to_vec() })
+        Some(MissingCopies {
+            size,
+            at_ms: 0,
+            holders: Vec::new(),
+            live_copies: 2,
+            stores: stores.to_vec(),
+            write: None,
+        })
     }
 
     fn taken(plan: &mut ReplicationPlan, class: SizeClass, now: Instant) -> Option<Digest> {
@@ -455,7 +474,7 @@ mod tests {
     fn blobs_with_a_single_live_copy_go_first_then_the_latest_pushes() {
         let (mut plan, now) = (ReplicationPlan::new(OWN, SizeClassLimits { tiny: 0, large: 100 }, 10), Instant::now());
         let blob = |at_ms, live_copies| {
-            Some(MissingCopies { size: 1, at_ms, holders: Vec::new(), live_copies, stores: vec![OWN] })
+            Some(MissingCopies { size: 1, at_ms, holders: Vec::new(), live_copies, stores: vec![OWN], write: None })
         };
         let all = [(1, 100, 2), (2, 300, 2), (3, 50, 1), (4, 200, 1), (5, 10, 0), (6, 400, 3)];
         for (seed, at_ms, live_copies) in all {

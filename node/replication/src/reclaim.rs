@@ -1,6 +1,7 @@
 //! Drops local copies that no policy requires here, and starts the deletion of files that are not needed any more
 //! ([`crate::unneeded`]).
 
+use crate::cache::BlobCache;
 use crate::config::ReplicationConfig;
 use crate::confirm::LocationCommitter;
 use crate::inventory::CopyInventory;
@@ -43,7 +44,7 @@ const QUARANTINE_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The background task for surplus copies and unneeded files.
 pub(crate) struct ReclaimWorker {
-    store: StoreId,
+    cache: Arc<BlobCache>,
     inventory: Arc<CopyInventory>,
     confirm: Arc<LocationCommitter>,
     consensus: Arc<Consensus>,
@@ -56,11 +57,11 @@ impl ReclaimWorker {
     pub(crate) fn new(
         config: &ReplicationConfig,
         store: StoreId,
-        (inventory, confirm): (&Arc<CopyInventory>, &Arc<LocationCommitter>),
+        (inventory, confirm, cache): (&Arc<CopyInventory>, &Arc<LocationCommitter>, &Arc<BlobCache>),
         (blobs, consensus): (&Arc<Blobs>, &Arc<Consensus>),
     ) -> Self {
         Self {
-            store,
+            cache: Arc::clone(cache),
             inventory: Arc::clone(inventory),
             confirm: Arc::clone(confirm),
             consensus: Arc::clone(consensus),
@@ -112,8 +113,8 @@ impl ReclaimWorker {
                 if is_full_round {
                     self.judge_pulled().await;
                 }
-                // A node that drains has many.
-                while is_full_round && self.drop_surplus().await {
+                // A node that drains has many. With a bucket, each push leaves some.
+                while (is_full_round || self.cache.is_for_bucket()) && self.drop_surplus().await {
                     self.unneeded.delete_listed().await;
                 }
                 let deletion_time = self.unneeded.delete_listed().await;
@@ -156,11 +157,12 @@ impl ReclaimWorker {
     /// Returns the copies that the apply would drop now. The others stay until something changes: while a target is
     /// down, a node that drains would otherwise propose all of its copies in vain.
     async fn droppable(&self, due: Vec<(Digest, FileId)>) -> Result<Vec<(Digest, FileId)>, ViewError> {
-        let (state, store) = (self.consensus.local(), self.store);
+        let (state, inventory) = (self.consensus.local(), Arc::clone(&self.inventory));
         let read = move || {
             state.read(|view| {
                 let topology = Topology::read(view)?;
                 let judge = |(digest, file): (Digest, FileId)| {
+                    let store = inventory.surplus().store_of(&digest);
                     let exists = query::copy_in(view, &digest, store)? == Some(file);
                     Ok(((digest, file), exists && is_surplus(view, &topology, store, &digest)?))
                 };
@@ -181,10 +183,19 @@ impl ReclaimWorker {
     /// Drops a copy, and returns whether the outcome is known. The apply decides whether every target has a copy at
     /// that time.
     async fn drop_one(&self, digest: Digest, file: FileId) -> bool {
-        let command = Command::DropLocation { digest, store: self.store, file, reason: DropReason::Surplus };
+        let store = self.inventory.surplus().store_of(&digest);
+        if !store.is_bucket() && self.cache.is_for_bucket() {
+            // Before the drop, so that no pull in between reads the bucket.
+            self.cache.keep(digest, file).await;
+        }
+        let command = Command::DropLocation { digest, store, file, reason: DropReason::Surplus };
         match self.consensus.propose(command, Instant::now() + self.propose_timeout).await {
             Ok(outcome) => {
-                self.inventory.surplus().mark_decided(&digest);
+                let mut surplus = self.inventory.surplus();
+                // The entry may already be that of the next copy, in another store.
+                if surplus.store_of(&digest) == store {
+                    surplus.mark_decided(&digest);
+                }
                 if outcome == Outcome::Done {
                     telemetry::dropped().increment(1);
                 } else {

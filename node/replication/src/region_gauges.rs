@@ -27,6 +27,10 @@ impl RegionGauges {
         let (missing, lags) = (inventory.regions(topology), inventory.lags(topology, now_ms));
         let mut values = RegionValues { missing, lags, exposure: inventory.exposure(topology) };
         self.complete(&mut values);
+        let region = &inventory.me.region;
+        let is_down = topology.buckets().any(|(_, row)| row.region == *region && row.is_down);
+        let moving = values.missing.iter().find(|row| row.region == *region && topology.has_bucket(region));
+        telemetry::bucket(region, !is_down, moving.map_or(0, |row| row.bytes));
         telemetry::regions(&values.missing);
         telemetry::lags(&values.lags, inventory.incomplete());
         telemetry::exposure(&values.exposure, now_ms);

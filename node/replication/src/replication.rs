@@ -4,6 +4,10 @@ use crate::arrival::ArrivingBlobs;
 use crate::bandwidth::BandwidthLimiter;
 use crate::batch::BatchFetcher;
 use crate::body::OpenedBlob;
+use crate::buckets::clients::BucketClients;
+use crate::buckets::health;
+use crate::buckets::upkeep::BucketUpkeep;
+use crate::buckets::writer::ObjectWriter;
 use crate::cache::BlobCache;
 use crate::chunk_sums::ChunkSumsLookup;
 use crate::config::ReplicationConfig;
@@ -31,6 +35,7 @@ use crate::telemetry;
 use crate::worker::ReplicationWorker;
 use bytes::Bytes;
 use portolan_consensus::Consensus;
+use portolan_keyring::Keyring;
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::placement::Topology;
 use portolan_oci::{Digest, RepoName};
@@ -39,45 +44,44 @@ use portolan_store::{Blobs, ScrubProgress};
 use portolan_workers::WorkerSet;
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
 
-/// Creates the parts that read blobs for clients and for other nodes.
+/// Creates the parts that find and fetch blobs, and read them for clients and for other nodes.
 fn readers(
-    (holders, fetches): (&Arc<Holders>, &Arc<Fetches>),
-    (local, eraser, inventory): (&Arc<LocalFiles>, &Arc<BlobEraser>, &Arc<CopyInventory>),
-    (passthrough, ranges): (Arc<PassthroughReads>, RangeReads),
-    max_served: usize,
-) -> (Arc<Opener>, Arc<BlobReadHandler>) {
-    let opener = Opener::new(Arc::clone(holders), Arc::clone(local), Arc::clone(fetches), passthrough, ranges);
-    let (holders, local, fetches) = (Arc::clone(holders), Arc::clone(local), Arc::clone(fetches));
-    let serve = BlobReadHandler::new(
-        Arc::clone(&opener),
-        holders,
-        local,
-        fetches,
-        Arc::clone(eraser),
-        Arc::clone(inventory),
-        max_served,
-    );
-    (opener, serve)
-}
-
-/// Starts the tasks for finished files: they commit locations, or manage the cache of an edge node.
-fn handle_finished_files(
     config: &ReplicationConfig,
-    confirm: &Arc<LocationCommitter>,
-    cache: Option<Arc<BlobCache>>,
-    (workers, stop): (&WorkerSet, CancellationToken),
-) {
-    for _ in 0..config.confirmations.max(1) {
-        workers.spawn("locations", Arc::clone(confirm).run(stop.clone()));
-    }
-    if let Some(cache) = cache {
-        workers.spawn("edge_cache", cache.run(config.rescan(), stop));
-    }
+    (blobs, peers, buckets): (&Arc<Blobs>, Arc<Peers>, &Arc<BucketClients>),
+    (confirm, upkeep): (&Arc<LocationCommitter>, &Arc<BucketUpkeep>),
+    owner: &(TaskTracker, CancellationToken),
+) -> (Arc<BlobReadHandler>, Arc<SourceClient>) {
+    let (me, consensus) = (&buckets.me, &buckets.consensus);
+    let inventory = CopyInventory::new(config, me, blobs);
+    let bandwidth = BandwidthLimiter::new(config, me.region.clone(), Arc::clone(consensus));
+    let holders = Arc::new(Holders::new(config, me.clone(), Arc::clone(consensus), Arc::clone(&peers)));
+    let (buckets, callers) = (|| Arc::clone(buckets), Arc::clone(&peers));
+    let tables = Arc::new(ChunkSumsLookup::new(buckets(), Arc::clone(&holders), callers, config.open_timeout()));
+    let sources = Arc::new(SourceClient::new(config, Arc::clone(&holders), (peers, buckets()), bandwidth));
+    let local = LocalFiles::new(config, me.node.into(), Arc::clone(blobs), Arc::clone(consensus), owner.clone());
+    let fetches = Fetches::new(
+        config,
+        Arc::clone(&holders),
+        Arc::clone(&sources),
+        Arc::clone(&tables),
+        FetchParts::new(blobs),
+        (Arc::clone(confirm), BlobCache::new(&me.region, blobs, consensus)),
+        owner.clone(),
+    );
+    let ranges =
+        RangeReads::new(config, Arc::clone(&sources), Arc::clone(&tables), Arc::clone(&fetches), owner.clone());
+    let passthrough = Arc::new(PassthroughReads::new(config, Arc::clone(&sources), owner.1.clone()));
+    let eraser = BlobEraser::new((blobs, consensus), (&fetches, confirm), upkeep);
+    let opener = Opener::new(Arc::clone(&holders), Arc::clone(&local), Arc::clone(&fetches), passthrough, ranges);
+    let (buckets, permits) = (buckets(), Arc::new(Semaphore::new(config.max_served)));
+    let serve = BlobReadHandler { opener, holders, local, fetches, eraser, inventory, buckets, tables, permits };
+    (Arc::new(serve), sources)
 }
 
 /// Replication of blobs between nodes.
@@ -88,7 +92,7 @@ pub struct Replication {
     serve: Arc<BlobReadHandler>,
     fetches: Arc<Fetches>,
     confirm: Arc<LocationCommitter>,
-    eraser: Arc<BlobEraser>,
+    upkeep: Arc<BucketUpkeep>,
     inventory: Arc<CopyInventory>,
     scrub: Arc<ScrubWorker>,
     tasks: TaskTracker,
@@ -106,36 +110,23 @@ impl Replication {
         consensus: Arc<Consensus>,
         peers: Arc<Peers>,
     ) -> Arc<Self> {
+        portolan_bucket::telemetry::describe();
         telemetry::describe(peers.members().iter().map(|member| member.node));
-        let (store, own) = (StoreId::from(me.node), me.clone());
-        let stop = CancellationToken::new();
+        let (store, stop) = (StoreId::from(me.node), CancellationToken::new());
         let (tasks, workers) = (TaskTracker::new(), WorkerSet::new(&stop));
-        let owner = || (tasks.clone(), stop.clone());
-        let inventory = CopyInventory::new(&config, &me, &blobs);
-        let cache = BlobCache::of_edge(&me.region, &blobs, &consensus);
-        let bandwidth = BandwidthLimiter::new(&config, me.region.clone(), Arc::clone(&consensus));
-        let holders = Arc::new(Holders::new(&config, me, Arc::clone(&consensus), Arc::clone(&peers)));
-        let (state, callers) = (Arc::clone(&consensus), Arc::clone(&peers));
-        let tables = Arc::new(ChunkSumsLookup::new(state, Arc::clone(&holders), callers, config.open_timeout()));
-        let sources = Arc::new(SourceClient::new(&config, Arc::clone(&holders), peers, bandwidth));
-        let local = LocalFiles::new(&config, store, Arc::clone(&blobs), Arc::clone(&consensus), owner());
         let confirm = LocationCommitter::new(&config, store, Arc::clone(&blobs), Arc::clone(&consensus));
-        let fetches = Fetches::new(
-            &config,
-            Arc::clone(&holders),
-            Arc::clone(&sources),
-            Arc::clone(&tables),
-            FetchParts::new(&blobs),
-            (Arc::clone(&confirm), cache.clone()),
-            owner(),
-        );
-        handle_finished_files(&config, &confirm, cache, (&workers, stop.clone()));
-        let ranges = RangeReads::new(&config, Arc::clone(&sources), tables, Arc::clone(&fetches), owner());
-        let passthrough = Arc::new(PassthroughReads::new(&config, Arc::clone(&sources), stop.clone()));
-        let eraser = BlobEraser::new((&blobs, &consensus), (&fetches, &confirm));
-        let (opener, serve) =
-            readers((&holders, &fetches), (&local, &eraser, &inventory), (passthrough, ranges), config.max_served);
-        let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm), (&blobs, &consensus));
+        let buckets = BucketClients::new(&config, &me, &consensus);
+        let upkeep = BucketUpkeep::start(&config, &buckets, (&blobs, &confirm), &workers);
+        let (serve, sources) =
+            readers(&config, (&blobs, peers, &buckets), (&confirm, &upkeep), &(tasks.clone(), stop.clone()));
+        let BlobReadHandler { opener, holders, local, fetches, inventory, .. } = BlobReadHandler::clone(&serve);
+        for _ in 0..config.confirmations.max(1) {
+            workers.spawn("locations", Arc::clone(&confirm).run(stop.clone()));
+        }
+        let name = if fetches.cache().is_edge { "edge_cache" } else { "bucket_cache" };
+        workers.spawn(name, Arc::clone(fetches.cache()).run(config.rescan(), stop.clone()));
+        workers.controller_of("bucket_health", &buckets, health::step);
+        let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm, fetches.cache()), (&blobs, &consensus));
         let batches = BatchFetcher::new(
             store,
             Arc::clone(&blobs),
@@ -145,7 +136,7 @@ impl Replication {
             Arc::clone(&fetches),
             Arc::clone(&confirm),
         );
-        let sweep = SweepWorker::new(&config, own, (&blobs, &consensus), (&fetches, &confirm));
+        let sweep = SweepWorker::new(&config, me, (&blobs, &consensus), (&fetches, &confirm));
         let scrub = ScrubWorker::new(&config, store, (&blobs, &consensus), &local);
         let worker = ReplicationWorker {
             config,
@@ -156,6 +147,7 @@ impl Replication {
             fetches: Arc::clone(&fetches),
             batches,
             confirm: Arc::clone(&confirm),
+            objects: ObjectWriter { clients: buckets, opener: Arc::clone(&opener) },
             stop: stop.clone(),
         };
         workers.spawn("reclaim", reclaim.run(stop.clone()));
@@ -163,7 +155,7 @@ impl Replication {
         workers.spawn("scrub", Arc::clone(&scrub).run(stop.clone()));
         workers.spawn("replication_gauges", Arc::clone(&holders).publish_metrics(stop.clone()));
         workers.spawn("replication", Arc::new(worker).run());
-        Arc::new(Self { consensus, holders, opener, serve, fetches, confirm, eraser, inventory, scrub, tasks, workers })
+        Arc::new(Self { consensus, holders, opener, serve, fetches, confirm, upkeep, inventory, scrub, tasks, workers })
     }
 
     /// Opens a blob, or the bytes `range` of it (half open, within the blob), on this node or another. Without a range,
@@ -232,7 +224,7 @@ impl Replication {
     /// # Errors
     /// [`PeerError::Stopped`].
     pub async fn erase(&self, digests: Vec<Digest>) -> Result<Vec<Digest>, PeerError> {
-        self.workers.stop().run_until_cancelled(self.eraser.erase(digests)).await.ok_or(PeerError::Stopped)
+        self.workers.stop().run_until_cancelled(self.serve.eraser.erase(digests)).await.ok_or(PeerError::Stopped)
     }
 
     /// Returns this node's estimate of the cluster time, in milliseconds since the Unix epoch. The state's clock may be
@@ -335,7 +327,7 @@ impl Replication {
     /// Returns how far this node has checked its copies of all blobs.
     #[must_use]
     pub fn scrub_progress(&self) -> ScrubProgress {
-        self.scrub.progress()
+        self.upkeep.with_objects(self.scrub.progress())
     }
 
     /// Returns the number of running transfers.
@@ -355,6 +347,22 @@ impl Replication {
     /// Records that a client pulls a blob, which keeps a surplus copy on this node.
     pub fn note_pull(&self, digest: &Digest) {
         self.inventory.pulled.note(digest);
+    }
+
+    /// Provides the keys for the credentials of buckets.
+    pub fn set_keyring(&self, keyring: &Arc<Keyring>) {
+        self.serve.buckets.keyring.get_or_init(|| Arc::clone(keyring));
+    }
+
+    /// Returns a signed URL for a blob, if the bucket of this region has it, redirects clients, and works. Never log it.
+    pub async fn redirect(&self, digest: &Digest, record: &BlobRecord) -> Option<String> {
+        self.serve.buckets.redirect(*digest, record).await
+    }
+
+    /// Returns the total size of the blobs in the cache of this node.
+    #[must_use]
+    pub fn cached_bytes(&self) -> u64 {
+        self.fetches.cache().stored_bytes()
     }
 
     /// The blobs that arrive from outside the cluster.

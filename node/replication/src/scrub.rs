@@ -343,7 +343,7 @@ fn next_step(
 }
 
 /// Returns the rate of the latest pass in bytes per second. One that a client has requested is faster.
-fn rate(progress: &ScrubProgress, bytes_per_second: u64) -> u64 {
+pub(crate) fn rate(progress: &ScrubProgress, bytes_per_second: u64) -> u64 {
     if progress.request_ms <= progress.served_ms {
         return bytes_per_second;
     }
@@ -353,19 +353,19 @@ fn rate(progress: &ScrubProgress, bytes_per_second: u64) -> u64 {
 }
 
 /// Keeps the mean rate of reads within a limit.
-struct ScrubPace {
+pub(crate) struct ScrubPace {
     bytes_per_second: u64,
     free_at: Instant,
 }
 
 impl ScrubPace {
-    fn new(bytes_per_second: u64) -> Self {
+    pub(crate) fn new(bytes_per_second: u64) -> Self {
         Self { bytes_per_second, free_at: Instant::now() }
     }
 
     /// Counts bytes that were read, and returns the time at which the next read may begin. After slow reads, the next
     /// ones are not faster.
-    fn count(&mut self, bytes: u64, now: Instant) -> Instant {
+    pub(crate) fn count(&mut self, bytes: u64, now: Instant) -> Instant {
         let took = Duration::from_micros(bytes.saturating_mul(1_000_000) / self.bytes_per_second.max(1));
         self.free_at = (self.free_at + took).max(now);
         self.free_at

@@ -1,6 +1,8 @@
 //! Serves the blob reads of other nodes.
 
-use crate::body::OpenedBlob;
+use crate::body::{BlobSource, OpenedBlob};
+use crate::buckets::clients::BucketClients;
+use crate::chunk_sums::ChunkSumsLookup;
 use crate::erase::BlobEraser;
 use crate::error::{BlobOpenError, BlobReadError};
 use crate::fetch::Fetches;
@@ -11,9 +13,9 @@ use crate::open::Opener;
 use crate::status::FetchStatus;
 use crate::telemetry;
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::future::FutureExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use portolan_oci::Digest;
 use portolan_peer::{
     BlobHandler, HandlerFuture, MAX_BATCH_BLOB_BYTES, PeerError, PeerIdentity, ReadBlobCall, RelayMode, RemoteBlob,
@@ -26,14 +28,17 @@ use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
 /// The handler for blob calls.
+#[derive(Clone)]
 pub(crate) struct BlobReadHandler {
-    opener: Arc<Opener>,
-    holders: Arc<Holders>,
-    local: Arc<LocalFiles>,
-    fetches: Arc<Fetches>,
-    eraser: Arc<BlobEraser>,
-    inventory: Arc<CopyInventory>,
-    permits: Arc<Semaphore>,
+    pub(crate) opener: Arc<Opener>,
+    pub(crate) holders: Arc<Holders>,
+    pub(crate) local: Arc<LocalFiles>,
+    pub(crate) fetches: Arc<Fetches>,
+    pub(crate) eraser: Arc<BlobEraser>,
+    pub(crate) inventory: Arc<CopyInventory>,
+    pub(crate) buckets: Arc<BucketClients>,
+    pub(crate) tables: Arc<ChunkSumsLookup>,
+    pub(crate) permits: Arc<Semaphore>,
 }
 
 /// Number of small blobs that one blocking task reads.
@@ -42,26 +47,6 @@ const SMALL_PER_READ: usize = 16;
 const SMALL_READS_AHEAD: usize = 4;
 
 impl BlobReadHandler {
-    pub(crate) fn new(
-        opener: Arc<Opener>,
-        holders: Arc<Holders>,
-        local: Arc<LocalFiles>,
-        fetches: Arc<Fetches>,
-        eraser: Arc<BlobEraser>,
-        inventory: Arc<CopyInventory>,
-        max_served: usize,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            opener,
-            holders,
-            local,
-            fetches,
-            eraser,
-            inventory,
-            permits: Arc::new(Semaphore::new(max_served)),
-        })
-    }
-
     /// Sends small blobs to a peer, and reads some of them ahead.
     fn read_small(&self, from: &PeerIdentity, digests: &[Digest]) -> Result<SmallBlobs, PeerError> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| PeerError::Busy)?;
@@ -137,14 +122,31 @@ impl BlobReadHandler {
             RelayMode::Whole => self.opener.open(&read.digest, None, Some(range), true).await.map(Some),
             RelayMode::Range => self.opener.relay_range(&read.digest, range).await.map(Some),
             // Only complete local copies, because this node may send the same request to the peer at the same moment.
-            RelayMode::Never => self.opener.open_local(&read.digest, range).await,
+            RelayMode::Never => match self.opener.open_local(&read.digest, range.clone()).await {
+                Ok(None) => Ok(self.object(read.digest, range).await),
+                opened => opened,
+            },
         };
         opened.map_err(|error| refusal(&error))
+    }
+
+    /// Streams a range from the bucket. A transfer into the cache could fall back to the peer, which waits for this node.
+    async fn object(&self, digest: Digest, range: Range<u64>) -> Option<OpenedBlob> {
+        let record = self.holders.record(&digest).ok()??;
+        let object = self.buckets.objects(&record).into_iter().find(|object| !self.buckets.is_suspect(*object))?;
+        let remote = self.buckets.read(object, (digest, record.size), range.clone()).await.ok()?;
+        let stream = remote.stream.map_err(move |_| BlobReadError::SourcesLost { digest });
+        Some(OpenedBlob::new(record.size, range, BlobSource::Bucket, stream))
     }
 
     fn note_accusation(&self, from: &PeerIdentity, digest: Digest) -> Result<(), PeerError> {
         let files = self.opener.accuse_local(&digest).map_err(|error| PeerError::Remote(error.to_string()))?;
         let files = files.ok_or(PeerError::NotFound)?;
+        if let Some(cached) = self.fetches.cache().open(&digest) {
+            self.local.accuse(digest, cached.file());
+        } else if let (0, Ok(Some(record))) = (files, self.holders.record(&digest)) {
+            self.buckets.accuse_all(digest, &record);
+        }
         info!(%digest, peer = %from.node, files, "a peer reported wrong content from this node");
         Ok(())
     }
@@ -162,7 +164,10 @@ impl BlobHandler for BlobReadHandler {
     fn sums(&self, _from: PeerIdentity, digest: Digest) -> HandlerFuture<'_, Vec<u32>> {
         async move {
             let _permit = self.permits.try_acquire().map_err(|_| PeerError::Busy)?;
-            self.local.sums(digest, self.fetches.finished(&digest)).await.ok_or(PeerError::NotFound)
+            match self.local.sums(digest, self.fetches.unrecorded(&digest)).await {
+                Some(sums) => Ok(sums),
+                None => Ok(self.tables.of_object(digest).await.ok_or(PeerError::NotFound)?.sums().to_vec()),
+            }
         }
         .boxed()
     }
@@ -189,7 +194,7 @@ fn small_blobs(
     digests: Vec<Digest>,
 ) -> Vec<Result<Option<Bytes>, PeerError>> {
     let read = |digest: Digest| {
-        let found = local.read_small(digest, fetches.finished(&digest), MAX_BATCH_BLOB_BYTES);
+        let found = local.read_small(digest, fetches.unrecorded(&digest), MAX_BATCH_BLOB_BYTES);
         found.map_err(|BlobTooLarge { size }| PeerError::Malformed(format!("{digest} is too large: {size} bytes")))
     };
     digests.into_iter().map(read).collect()

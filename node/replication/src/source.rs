@@ -1,8 +1,9 @@
-//! Reads one blob from other nodes. If a source fails, the next one continues at the same offset.
+//! Reads one blob from other nodes or from a bucket. If a source fails, the next one continues at the same offset.
 
 mod batch;
 
 use crate::bandwidth::BandwidthLimiter;
+use crate::buckets::clients::BucketClients;
 use crate::config::ReplicationConfig;
 use crate::error::{BlobOpenError, BlobReadError};
 use crate::holders::{Holders, SourceCandidate};
@@ -109,6 +110,7 @@ pub(crate) struct SourceClient {
     bandwidth: Arc<BandwidthLimiter>,
     holders: Arc<Holders>,
     peers: Arc<Peers>,
+    buckets: Arc<BucketClients>,
     open_timeout: Duration,
     stall_timeout: Duration,
     suspect_wrong: Duration,
@@ -118,13 +120,14 @@ impl SourceClient {
     pub(crate) fn new(
         config: &ReplicationConfig,
         holders: Arc<Holders>,
-        peers: Arc<Peers>,
+        (peers, buckets): (Arc<Peers>, Arc<BucketClients>),
         bandwidth: Arc<BandwidthLimiter>,
     ) -> Self {
         Self {
             bandwidth,
             holders,
             peers,
+            buckets,
             open_timeout: config.open_timeout(),
             stall_timeout: config.stall_timeout(),
             suspect_wrong: Duration::from_millis(config.suspect_wrong_ms),
@@ -135,6 +138,13 @@ impl SourceClient {
     /// their files.
     pub(crate) async fn wrong_bytes(&self, digest: &Digest, nodes: &[NodeId]) {
         for node in nodes {
+            if self.holders.is_me(*node) {
+                tracing::error!(%digest, sources = nodes.len(), "the bucket sent content with a wrong digest");
+                if let Ok(Some(record)) = self.holders.record(digest) {
+                    self.buckets.accuse_all(*digest, &record);
+                }
+                continue;
+            }
             self.peers.health().sent_wrong_bytes(*node, self.suspect_wrong);
             telemetry::wrong_bytes(*node).increment(1);
             tracing::error!(%digest, peer = %node, sources = nodes.len(), "a peer sent content with a wrong digest");
@@ -142,6 +152,11 @@ impl SourceClient {
                 info!(%digest, peer = %node, %error, "cannot report the wrong content to the peer");
             }
         }
+    }
+
+    /// Whether this node can read a blob from a bucket.
+    pub(crate) fn has_object(&self, digest: &Digest) -> bool {
+        matches!(self.holders.record(digest), Ok(Some(record)) if !self.buckets.objects(&record).is_empty())
     }
 
     /// Whether the first candidate is a relay, which reads the blob from a third node.
@@ -157,6 +172,11 @@ impl SourceClient {
         (read, connection): (ReadBlobCall, ConnectionClass),
         size: u64,
     ) -> Result<RemoteBlob, PeerError> {
+        if let Some(object) = candidate.object {
+            let range = read.offset..read.limit.map_or(size, |limit| read.offset + limit);
+            let opening = Box::pin(self.buckets.read(object, (read.digest, size), range));
+            return self.await_source((candidate, false), self.open_timeout, opening).await?;
+        }
         let opening = self.peers.read_blob_over(candidate.node, connection, read);
         let remote = self.await_source((candidate, trusted), self.open_timeout, opening).await??;
         if remote.size == size {
@@ -215,7 +235,8 @@ struct ConnectedSource {
     candidate: SourceCandidate,
     trusted: bool,
     stream: BoxStream<'static, Result<Bytes, PeerError>>,
-    active_read: ActiveRead,
+    /// `None` for a bucket.
+    active_read: Option<ActiveRead>,
 }
 
 /// A read of one blob that uses as many sources as it needs.
@@ -332,9 +353,11 @@ impl FailoverReader {
         };
         match result {
             Ok(bytes) => {
-                active_read.answered();
-                self.sources.bandwidth.take(candidate.node, purpose.traffic(), bytes.len() as u64).await;
-                telemetry::fetched(candidate.node, purpose, bytes.len());
+                if let Some(active_read) = active_read {
+                    active_read.answered();
+                    self.sources.bandwidth.take(candidate.node, purpose.traffic(), bytes.len() as u64).await;
+                    telemetry::fetched(candidate.node, purpose, bytes.len());
+                }
                 self.progressed = true;
                 if !self.contributors.contains(&candidate.node) {
                     self.contributors.push(candidate.node);
@@ -342,7 +365,7 @@ impl FailoverReader {
                 ReadStep::Bytes(candidate.node, bytes)
             }
             Err(error) => {
-                active_read.failed(&error);
+                active_read.iter_mut().for_each(|read| read.failed(&error));
                 self.disconnect_failed(candidate, &error).await;
                 ReadStep::Failed
             }
@@ -381,16 +404,17 @@ impl FailoverReader {
             let limit = (end < self.size).then(|| end - offset);
             let relay = if candidate.relay { self.relay_mode } else { RelayMode::Never };
             let read = ReadBlobCall { digest: self.digest, offset, limit, relay };
-            let trusted = !self.silent.contains(&candidate.node) && !self.note_silence(candidate.node);
-            let mut active_read = self.sources.holders.begin(candidate);
+            let is_peer = candidate.object.is_none();
+            let trusted = is_peer && !self.silent.contains(&candidate.node) && !self.note_silence(candidate.node);
+            let mut active_read = is_peer.then(|| self.sources.holders.begin(candidate));
             match self.sources.open((candidate, trusted), (read, self.connection), self.size).await {
                 Ok(RemoteBlob { stream, .. }) => {
-                    active_read.opened();
+                    active_read.iter_mut().for_each(ActiveRead::opened);
                     self.current = Some(ConnectedSource { candidate, trusted, stream, active_read });
                     return Ok(());
                 }
                 Err(error) => {
-                    active_read.failed(&error);
+                    active_read.iter_mut().for_each(|read| read.failed(&error));
                     drop(active_read);
                     self.disconnect_failed(candidate, &error).await;
                 }
@@ -403,6 +427,9 @@ impl FailoverReader {
         debug!(digest = %self.digest, peer = %candidate.node, relay = candidate.relay, %error, "a source failed");
         // Released before the pause, so that the relay may read through this node meanwhile.
         self.release();
+        if let Some((store, _)) = candidate.object {
+            return self.sources.buckets.note_failure(store);
+        }
         match error {
             // The node is tried once more after all others have failed.
             PeerError::Deadline if !self.silent.contains(&candidate.node) && self.note_silence(candidate.node) => {
@@ -455,7 +482,10 @@ impl FailoverReader {
     /// delivered any bytes. Otherwise the read ends.
     fn choose(&mut self) -> Result<SourceCandidate, FailoverReadError> {
         let known = self.sources.holders.of_without(&self.digest, &self.failed_relays);
-        let known = known.map_err(FailoverReadError::View)?.ok_or(FailoverReadError::Gone)?;
+        let mut known = known.map_err(FailoverReadError::View)?.ok_or(FailoverReadError::Gone)?;
+        known
+            .candidates
+            .sort_by_cached_key(|found| found.object.is_some_and(|object| self.sources.buckets.is_suspect(object)));
         let banned = &self.banned;
         let direct = self.direct;
         let untried = |tried: &[SourceCandidate]| {

@@ -2,15 +2,19 @@
 //!
 //! If a pull brought a copy to a node that is not a target, the node keeps it for a while, because the next pull may
 //! follow soon. A copy that must not be stored in this region is dropped as soon as all targets have theirs, and so is
-//! every copy on a node that drains or leaves the cluster.
+//! every copy on a node that drains or leaves the cluster. In a region with a bucket, the node also drops the objects that
+//! placement assigns to it.
 
 use portolan_meta::id::{FileId, StoreId};
-use portolan_meta::placement::PlacementStatus;
+use portolan_meta::placement::{BucketTask, PlacementStatus};
 use portolan_oci::Digest;
 use portolan_sabotage::Sabotage;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Time for which a copy that has moved stays while another region lacks the blob, which saves a read of the bucket.
+const MOVED_KEEP: Duration = Duration::from_secs(30);
 
 /// The surplus copies of this node.
 #[derive(Debug)]
@@ -30,7 +34,10 @@ pub(crate) struct Surplus {
 
 #[derive(Debug)]
 struct SurplusCopy {
+    store: StoreId,
     file: FileId,
+    /// Replaces the usual time for which the copy is kept, also if clients pull it.
+    keep: Option<Duration>,
     /// When this start first saw the copy as surplus.
     since: Instant,
     /// Whether residency forbids the copy here.
@@ -77,7 +84,9 @@ impl Surplus {
             let is_on_target = status.holders.len() > status.surplus.len();
             is_spare && (is_on_target || self.is_leaving)
         };
-        let Some((status, file)) = own.filter(|(status, _)| may_drop(status)) else {
+        let own = own.filter(|(status, _)| may_drop(status)).map(|(_, file)| (self.own, file, None));
+        let Some((status, (store, file, keep))) = status.and_then(|status| Some((status, self.task(status).or(own)?)))
+        else {
             self.copies.remove(&digest);
             return;
         };
@@ -85,16 +94,34 @@ impl Surplus {
         let (since, is_decided) = known.map_or((now, false), |copy| (copy.since, copy.is_decided));
         if known.is_some() || self.copies.len() < self.limit {
             let is_barred = status.forbidden_regions.contains(&self.region);
-            self.copies.insert(digest, SurplusCopy { file, since, is_barred, is_decided, size: status.size });
+            self.copies
+                .insert(digest, SurplusCopy { store, file, keep, since, is_barred, is_decided, size: status.size });
         } else {
             self.overflowed = true;
         }
     }
 
+    /// Returns the copy that this node drops for a region with a bucket, and how long it keeps it.
+    fn task(&self, status: &PlacementStatus) -> Option<(StoreId, FileId, Option<Duration>)> {
+        let moved_keep = if status.missing.is_empty() { Duration::ZERO } else { MOVED_KEEP.min(self.keep) };
+        status.tasks.iter().find_map(|(node, task)| match *task {
+            BucketTask::Drop { store, file, has_moved } if StoreId::from(*node) == self.own => {
+                Some((store, file, Some(if has_moved { moved_keep } else { self.keep })))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the store of a copy that is due.
+    pub(crate) fn store_of(&self, digest: &Digest) -> StoreId {
+        self.copies.get(digest).map_or(self.own, |copy| copy.store)
+    }
+
     /// Returns up to `limit` copies that may be dropped now.
     pub(crate) fn due(&self, now: Instant, limit: usize) -> Vec<(Digest, FileId)> {
         let is_due = |digest: &Digest, copy: &SurplusCopy| {
-            let is_kept = self.pulled.get(digest).copied().unwrap_or(now < copy.since + self.keep);
+            let is_pulled = self.pulled.get(digest).copied().filter(|_| copy.keep.is_none());
+            let is_kept = is_pulled.unwrap_or(now < copy.since + copy.keep.unwrap_or(self.keep));
             !copy.is_decided && (self.is_leaving || copy.is_barred || !is_kept)
         };
         let due = self.copies.iter().filter(|(digest, copy)| is_due(digest, copy));
@@ -142,7 +169,7 @@ impl Surplus {
     }
 
     pub(crate) fn sizes(&self) -> Vec<(Digest, u64)> {
-        self.copies.iter().map(|(digest, copy)| (*digest, copy.size)).collect()
+        self.copies.iter().filter(|(_, copy)| copy.keep.is_none()).map(|(digest, copy)| (*digest, copy.size)).collect()
     }
 }
 
@@ -159,6 +186,7 @@ mod tests {
     /// A blob that the target 9 has, too.
     fn status(surplus: &[u64], missing: &[u64], forbidden: &[&str]) -> PlacementStatus {
         PlacementStatus {
+            tasks: Vec::new(),
             size: 1,
             generation: 1,
             at_ms: 0,

@@ -31,7 +31,8 @@
 //! begins only once the recovery is settled ([`portolan_meta::recovery::is_settled`]).
 //!
 //! On an edge node, the files without a location are cached blobs. The sweep passes them to the cache
-//! ([`crate::cache`]), which may delete them from then on.
+//! ([`crate::cache`]), which may delete them from then on. In a region with a bucket, the cache gets the files that
+//! the sweep would delete.
 //!
 //! The sweep checks one of the 256 folders per algorithm at a time. It pauses after each folder, and also within large
 //! ones, to leave the disk to other tasks.
@@ -155,9 +156,7 @@ impl SweepWorker {
                 return;
             }
         }
-        if let Some(cache) = sweep.fetches.cache() {
-            cache.finish_loading();
-        }
+        sweep.fetches.cache().finish_loading();
         let (SweepTotals { files, bytes, sidecars, .. }, undecided) = (&swept, swept.undecided.len());
         info!(files, bytes, sidecars, undecided, "removed unrecorded files of earlier starts");
         let mut pause = sweep.recheck_pause;
@@ -222,8 +221,8 @@ impl SweepWorker {
             // If the rows cannot be read, nothing is deleted, and the next start checks the folder again.
             let mut unrecorded = recorded(&sweep.consensus, sweep.store(), &files)
                 .map(|recorded| files.into_iter().filter(|file| !recorded.contains(file)).collect::<Vec<_>>());
-            if let (Some(cache), Ok(files)) = (sweep.fetches.cache(), &mut unrecorded) {
-                cache.adopt(std::mem::take(files));
+            if let (true, Ok(files)) = (sweep.fetches.cache().is_edge, &mut unrecorded) {
+                sweep.fetches.cache().adopt(std::mem::take(files));
             }
             Ok((has_files, sidecars, unrecorded))
         });
@@ -315,7 +314,16 @@ impl SweepWorker {
         if !is_stray {
             return Ok(SweepResult::Recheck);
         }
-        let existed = self.blobs.remove(digest, file)?;
+        let cache = self.fetches.cache();
+        if cache.is_for_bucket() {
+            cache.link(*digest, file)?;
+        }
+        let existed = if cache.contains(digest) {
+            self.blobs.remove_cached(digest, file)?;
+            false
+        } else {
+            self.blobs.remove(digest, file)?
+        };
         self.confirm.forget(file);
         drop(protected);
         Ok(if existed { SweepResult::Deleted(bytes) } else { SweepResult::Kept })

@@ -9,7 +9,7 @@ use portolan_meta::id::NodeId;
 use portolan_meta::row::TrafficClass;
 
 /// Labels for the source of an opened blob, and for failures to open one.
-const OPENED: [&str; 7] = ["memory", "local", "following", "peer", "through", "not_found", "failed"];
+const OPENED: [&str; 8] = ["memory", "local", "following", "peer", "through", "bucket", "not_found", "failed"];
 
 /// Describes the metrics, and creates those that would otherwise be missing until their first event: a rate needs an
 /// initial value. Repeated calls are harmless.
@@ -81,11 +81,17 @@ fn describe_transfers() {
         Unit::Bytes,
         "Total size of the deleted unrecorded blob files."
     );
-    describe_gauge!("portolan_cache_bytes", Unit::Bytes, "Total size of the blobs in the cache of this edge node.");
+    describe_gauge!("portolan_cache_bytes", Unit::Bytes, "Total size of the blobs in the cache of this node.");
     describe_gauge!(
         "portolan_cache_limit_bytes",
         Unit::Bytes,
-        "Disk space for cached blobs; 0 unless this is an edge node."
+        "Disk space for cached blobs; 0 unless this is an edge node or its region has a bucket."
+    );
+    describe_gauge!("portolan_bucket_up", "0 while a bucket of this node's region is down; else 1.");
+    describe_gauge!(
+        "portolan_bucket_moving_bytes",
+        Unit::Bytes,
+        "Total size of the copies that a region with a bucket still lacks."
     );
     describe_counter!("portolan_cache_evicted_total", "Number of blobs that left the cache to make room for others.");
     describe_counter!(
@@ -228,6 +234,12 @@ pub(crate) fn evicted_blobs() -> Counter {
 /// Updates the total size of the cached blobs.
 pub(crate) fn cached(bytes: u64) {
     gauge!("portolan_cache_bytes").set(number(bytes));
+}
+
+/// Updates the state of the buckets of this node's region.
+pub(crate) fn bucket(region: &str, is_up: bool, moving_bytes: u64) {
+    gauge!("portolan_bucket_up", "region" => region.to_owned()).set(u8::from(is_up));
+    gauge!("portolan_bucket_moving_bytes", "region" => region.to_owned()).set(number(moving_bytes));
 }
 
 /// Updates the disk space for cached blobs.

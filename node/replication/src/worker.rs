@@ -3,9 +3,10 @@
 
 use crate::adopt::adopt;
 use crate::batch::BatchFetcher;
+use crate::buckets::writer::ObjectWriter;
 use crate::changes::ChangeBurst;
 use crate::config::ReplicationConfig;
-use crate::confirm::LocationCommitter;
+use crate::confirm::{FinishedFile, LocationCommitter};
 use crate::fetch::{FetchReason, Fetches};
 use crate::holders::Holders;
 use crate::inventory::CopyInventory;
@@ -16,6 +17,7 @@ use crate::region_gauges::RegionGauges;
 use crate::scan::{BlobScan, ScannedBlobs};
 use crate::telemetry::{self, ReadPurpose};
 use portolan_consensus::{AppliedChange, Consensus};
+use portolan_meta::id::StoreId;
 use portolan_meta::placement::Topology;
 use portolan_meta::row::{NodeRole, TrafficClass};
 use portolan_meta::view::ViewError;
@@ -46,6 +48,7 @@ pub(crate) struct ReplicationWorker {
     pub(crate) fetches: Arc<Fetches>,
     pub(crate) batches: Arc<BatchFetcher>,
     pub(crate) confirm: Arc<LocationCommitter>,
+    pub(crate) objects: ObjectWriter,
     pub(crate) stop: CancellationToken,
 }
 
@@ -143,7 +146,13 @@ impl ReplicationWorker {
             while busy.of(class) < self.limit(class) && self.confirm.len() < self.config.max_unconfirmed {
                 let Some((digest, missing)) = self.inventory.plan().take(class, now) else { break };
                 let (worker, traffic) = (Arc::clone(self), self.traffic(&missing));
-                let task = running.spawn(async move { vec![(digest, worker.fetch(digest, traffic).await)] });
+                let task = running.spawn(async move {
+                    let outcome = match missing.write {
+                        Some((bucket, _)) => worker.write(bucket, digest, traffic).await,
+                        None => worker.fetch(digest, traffic).await,
+                    };
+                    vec![(digest, outcome)]
+                });
                 busy.began(task.id(), class, vec![digest]);
             }
         }
@@ -189,6 +198,23 @@ impl ReplicationWorker {
         due.map_or(soonest, |due| due.max(soonest))
     }
 
+    /// Writes a blob to a bucket. Fetches it first if this node has no file of it.
+    async fn write(&self, bucket: StoreId, digest: Digest, traffic: TrafficClass) -> TransferOutcome {
+        let Ok(Some(record)) = self.holders.record(&digest) else { return TransferOutcome::Gone };
+        if record.locations.iter().any(|copy| copy.store == bucket) {
+            return TransferOutcome::Redundant;
+        }
+        if let Some(outcome) = self.objects.write(bucket, digest, &record).await {
+            return outcome;
+        }
+        match self.fetch(digest, traffic).await {
+            TransferOutcome::Sealed(_) | TransferOutcome::Redundant => {
+                self.objects.write(bucket, digest, &record).await.unwrap_or(TransferOutcome::Broken)
+            }
+            failure => failure,
+        }
+    }
+
     /// Fetches a blob in a separate transfer.
     async fn fetch(&self, digest: Digest, traffic: TrafficClass) -> TransferOutcome {
         let known = match self.holders.of(&digest) {
@@ -217,10 +243,15 @@ impl ReplicationWorker {
         ended.ok().and_then(|progress| progress.end).unwrap_or(TransferOutcome::Stopped)
     }
 
-    /// Looks for a file of an earlier start. Returns whether one is being recorded.
+    /// Looks for a cached file, or one of an earlier start. Returns whether one is being recorded.
     async fn adopt(&self, digest: Digest, generation: u64) -> bool {
         let (blobs, confirm) = (Arc::clone(&self.blobs), Arc::clone(&self.confirm));
+        let cache = Arc::clone(self.fetches.cache());
         let found = blocking(move || {
+            if let Some(file) = cache.promote(&digest)? {
+                confirm.push(FinishedFile { digest, file, generation, adopted: false });
+                return Ok(true);
+            }
             let found: Vec<_> = blobs.files_of(&digest)?.into_iter().map(|file| (digest, file)).collect();
             Ok(!adopt(&confirm, &blobs, &found, |_| Some(generation)).is_empty())
         });

@@ -191,6 +191,20 @@ impl Blobs {
         !self.shared.file_ids.has_created(file)
     }
 
+    /// Gives the bytes of a blob file a second name with a new id, so that either can be removed. Not durable before
+    /// [`Self::sync_removals`]. Blocks.
+    ///
+    /// # Errors
+    /// [`StoreError::NotFound`], or another disk error.
+    pub fn link(&self, digest: &Digest, file: FileId) -> Result<FileId, StoreError> {
+        let (layout, new) = (&self.shared.layout, self.shared.file_ids.create());
+        let path = layout.blob(digest, file);
+        std::fs::hard_link(&path, layout.blob(digest, new)).map_err(|source| files::io("linking", &path, source))?;
+        // A short blob has no checksum file, and the next reader restores a missing one.
+        let _ = std::fs::hard_link(layout.sums(digest, file), layout.sums(digest, new));
+        Ok(new)
+    }
+
     /// Returns the length of a blob file in bytes; `None` if it does not exist.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
 use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, Instant};
 
 /// The cached blobs, at most one file for each.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ struct CachedFile {
     last_use: u64,
     /// Number of readers. The file is kept while there are any.
     readers: usize,
+    /// When a use was last recorded on the disk.
+    recorded_at: Option<Instant>,
 }
 
 /// Files that left the index and have to be deleted.
@@ -83,7 +86,7 @@ impl CacheIndex {
     pub(super) fn insert(&mut self, digest: Digest, file: FileId, size: u64) -> Option<FileId> {
         let replaced = self.take(&digest);
         let last_use = self.next_use();
-        self.add(digest, CachedFile { file, size, last_use, readers: 0 });
+        self.add(digest, CachedFile { file, size, last_use, readers: 0, recorded_at: None });
         replaced
     }
 
@@ -91,7 +94,10 @@ impl CacheIndex {
     pub(super) fn adopt(&mut self, digest: Digest, file: FileId, size: u64, used_ms: u64) -> bool {
         let is_new = !self.contains(&digest);
         if is_new {
-            self.add(digest, CachedFile { file, size, last_use: used_ms.min(self.started_ms), readers: 0 });
+            self.add(
+                digest,
+                CachedFile { file, size, last_use: used_ms.min(self.started_ms), readers: 0, recorded_at: None },
+            );
         }
         is_new
     }
@@ -106,6 +112,19 @@ impl CacheIndex {
         }
         (found.readers, found.last_use) = (found.readers + 1, last_use);
         Some(found.file)
+    }
+
+    /// Makes a file the most recently used one.
+    pub(super) fn touch(&mut self, digest: &Digest) {
+        if let Some(file) = self.open(digest) {
+            self.close(digest, file);
+        }
+    }
+
+    /// Returns true at most once per file and interval.
+    pub(super) fn claim_record(&mut self, digest: &Digest, now: Instant, interval: Duration) -> bool {
+        let due = self.files.get_mut(digest).filter(|found| found.recorded_at.is_none_or(|at| at + interval <= now));
+        due.map(|found| found.recorded_at = Some(now)).is_some()
     }
 
     /// Ends a reader. The file may have been removed meanwhile.

@@ -64,7 +64,7 @@ fn digest() -> Digest {
 }
 
 fn order(known: &BlobAvailability) -> Vec<(u64, bool)> {
-    known.candidates.iter().map(|SourceCandidate { node, relay }| (node.0, *relay)).collect()
+    known.candidates.iter().map(|SourceCandidate { node, relay, .. }| (node.0, *relay)).collect()
 }
 
 #[test]

@@ -61,7 +61,9 @@ pub(super) fn of(view: &dyn View, me: &NodeLocality, digest: &Digest, file: File
     if let Some(other) = own.pop() {
         return Ok(FileStatus::Second(other, blob.size));
     }
-    if is_surplus(view, &topology, store, digest)? {
+    // Also during an outage of the bucket, when the cache needs the file most.
+    let is_in_bucket = topology.active_bucket(&me.region).is_some_and(|(bucket, _)| blob.holders.contains(&bucket));
+    if is_in_bucket || is_surplus(view, &topology, store, digest)? {
         return Ok(FileStatus::Stray);
     }
     // If a target does not answer, an additional copy may be needed soon. But that alone is no reason to record it.

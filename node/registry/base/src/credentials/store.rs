@@ -46,6 +46,7 @@ impl CredentialStore {
         workers: &WorkerSet,
     ) -> Arc<Self> {
         let exchange = KeyExchange::new(layers, data_dir);
+        layers.replication.set_keyring(&exchange.keys);
         let upkeep = Arc::new(KeyUpkeep {
             exchange: Arc::clone(&exchange),
             writer: writer.clone(),
