@@ -331,7 +331,12 @@ async fn a_pending_push_lists_the_nodes_with_durable_copies() {
     let durable_in =
         [("eu".to_owned(), vec!["eu-1".to_owned(), "eu-2".to_owned()]), ("us".to_owned(), vec!["us-1".to_owned()])];
     let needed = AckSetting { regions: 2, copies: 2 }.into();
-    let pending = PendingBlob { digest: Digest::sha256_of(b"x"), durable_in: durable_in.into(), needed };
+    let pending = PendingBlob {
+        digest: Digest::sha256_of(b"x"),
+        durable_in: durable_in.into(),
+        needed,
+        awaited_buckets: Vec::new(),
+    };
     let (_, body, _) = parse_response(RegistryError::AckPending(vec![pending]).into()).await;
     let expected = json!({
         "digest": Digest::sha256_of(b"x"),

@@ -8,6 +8,7 @@ mod gc;
 mod members;
 mod scans;
 mod settings;
+mod storage;
 mod tokens;
 mod trust;
 mod upstream;
@@ -35,6 +36,7 @@ pub use members::{MemberChangeError, MemberObjection};
 pub use scans::ScanError;
 pub(crate) use settings::MAX_BYTES_PER_SECOND;
 pub use settings::{PolicyError, shown_prefix};
+pub use storage::StorageChangeError;
 pub use tokens::TokenRequestError;
 pub use trust::TrustChangeError;
 pub use upstream::UpstreamError;
@@ -193,6 +195,9 @@ pub enum RegistryError {
     /// A request about vulnerability scans has failed.
     #[error(transparent)]
     Scan(#[from] ScanError),
+    /// The storage of a region was not changed.
+    #[error(transparent)]
+    Storage(#[from] StorageChangeError),
     /// No tag of a release has moved. Each failure has the destination that it is about.
     #[error("the promotion has moved no tag")]
     NotPromoted(Vec<(String, RegistryError)>),
@@ -379,11 +384,23 @@ pub struct PendingBlob {
     pub durable_in: BTreeMap<String, Vec<String>>,
     /// The required number of regions, and of copies in each of them.
     pub needed: AckPolicy,
+    /// Names of the buckets that lack the blob or are down.
+    pub awaited_buckets: Vec<String>,
+}
+
+/// The name of a bucket in reports that otherwise name nodes. Their readers need not know its URL.
+#[must_use]
+pub fn bucket_name(region: &str) -> String {
+    format!("the bucket of {region}")
 }
 
 /// The message for the client that pushes.
 impl fmt::Display for PendingBlob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.durable_in.is_empty() && !self.awaited_buckets.is_empty() {
+            let buckets = self.awaited_buckets.join(" or ");
+            return write!(f, "blob {} is not available in {buckets} yet; push again", self.digest);
+        }
         let nodes: Vec<&str> = self.durable_in.values().flatten().map(String::as_str).collect();
         let location = if nodes.is_empty() { "no node".to_owned() } else { nodes.join(", ") };
         let AckPolicy { regions, copies } = self.needed;

@@ -99,6 +99,12 @@ pub enum MemberObjection {
     /// No node would be left for the copies.
     #[error("no other node stores blobs: add a node first")]
     LastStore,
+    /// No node would be left to reach the bucket of this region.
+    #[error(
+        "it is the last full node of {0}, and only those reach the region's bucket: add a node there, or leave the \
+         bucket with `portolan storage set {0} --disks`"
+    )]
+    LastBucketNode(String),
     /// Every push to these repositories would fail.
     #[error(
         "pushes to {} wait for {}, but {} would have enough nodes: add a node, or change the settings with \

@@ -39,7 +39,7 @@ pub(crate) struct ImageBlob {
     pub(crate) size: u64,
     /// No store has a copy.
     pub(crate) lost: bool,
-    /// Number of nodes with a durable copy, by region.
+    /// Number of nodes with a durable copy, by region. A bucket counts as any number.
     pub(crate) durable: BTreeMap<String, u32>,
 }
 
@@ -122,6 +122,9 @@ impl ImageState {
 pub fn required_copies(topology: &Topology, policy: &Policy, region: &str) -> u32 {
     if !policy.regions.places_copies_in(region) {
         return 0;
+    }
+    if topology.active_bucket(region).is_some() {
+        return 1;
     }
     let nodes = u32::try_from(topology.full_nodes(region)).unwrap_or(u32::MAX);
     // A region whose nodes are all out still lacks the copies that the policy requires there.

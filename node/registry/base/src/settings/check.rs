@@ -106,9 +106,8 @@ fn check_ack(context: &ValidationContext<'_>, prefix: &RepoPrefix, policy: &Poli
 /// Warnings about valid settings with effects that an operator may not expect.
 fn warnings(context: &ValidationContext<'_>, policy: &Policy, row: &PolicyRow) -> Vec<String> {
     let wanted = || context.topology.all_regions().filter(|region| policy.regions.places_copies_in(region));
-    let small_regions = |copies: u32| -> Vec<&str> {
-        wanted().filter(|region| full_nodes(context.topology, region) < copies).collect()
-    };
+    let small_regions =
+        |copies: u32| -> Vec<&str> { wanted().filter(|region| !can_hold(context.topology, region, copies)).collect() };
     let mut warnings = Vec::new();
     if let Some(copies) = row.copies.filter(|copies| !small_regions(*copies).is_empty()) {
         let regions = small_regions(copies).join(", ");
@@ -127,8 +126,10 @@ fn warnings(context: &ValidationContext<'_>, policy: &Policy, row: &PolicyRow) -
     warnings
 }
 
-fn full_nodes(topology: &Topology, region: &str) -> u32 {
-    u32::try_from(topology.full_nodes(region)).unwrap_or(u32::MAX)
+/// Whether a region can hold this many copies of a blob. A bucket counts as any number, but needs a node.
+#[must_use]
+pub fn can_hold(topology: &Topology, region: &str, copies: u32) -> bool {
+    topology.full_nodes(region) >= if topology.active_bucket(region).is_some() { 1 } else { copies as usize }
 }
 
 /// The region with a majority of the voters, if there is one, and their number.

@@ -12,6 +12,7 @@ use crate::error::{PolicyError, RegistryError};
 use crate::layers::LowerLayers;
 use crate::state::{ChangeFence, FreshView, LongReads, Staleness, StateReader, StateWriter, refused};
 pub use bandwidth::{BandwidthSetting, BandwidthSettings};
+pub use check::can_hold;
 use check::{ValidationContext, check};
 use portolan_consensus::Consensus;
 use portolan_meta::command::Command;

@@ -29,27 +29,37 @@ impl LastCopies {
 
     /// Finds the blobs of repositories that no other node has. Copies on lost nodes do not count. Blocks.
     pub(crate) fn find(state: &StateView, node: NodeId) -> Result<Self, ViewError> {
-        let own = StoreId::from(node);
+        Self::in_stores(state, &[node.into()])
+    }
+
+    /// The same for stores that are lost together.
+    pub(crate) fn in_stores(state: &StateView, stores: &[StoreId]) -> Result<Self, ViewError> {
         let lost = state.read(|view| members(view))?.into_iter().filter(|(_, row)| row.intent == MemberIntent::Lost);
-        let lost: BTreeSet<StoreId> = lost.map(|(id, _)| id.into()).collect();
+        let all = state.read(query::stores)?.into_iter();
+        let abandoned = all.filter(|(_, row)| row.bucket().is_some_and(|bucket| !bucket.has_objects()));
+        let mut lost: BTreeSet<StoreId> =
+            lost.map(|(id, _)| id.into()).chain(abandoned.map(|(store, _)| store)).collect();
         let (mut blobs, mut named) = (0, Vec::new());
-        copies::for_each_page(state, own, |view, page| {
-            for copy in page {
-                let is_copy = |other: &Location| {
-                    other.store != own && !lost.contains(&other.store) && other.generation == copy.generation
-                };
-                if query::locations(view, &copy.digest)?.iter().any(is_copy)
-                    || query::repos_showing(view, &copy.digest, 1)?.is_empty()
-                {
-                    continue;
+        // A blob counts at the last of its stores.
+        for &own in stores {
+            lost.insert(own);
+            copies::for_each_page(state, own, |view, page| {
+                for copy in page {
+                    let is_copy =
+                        |other: &Location| !lost.contains(&other.store) && other.generation == copy.generation;
+                    if query::locations(view, &copy.digest)?.iter().any(is_copy)
+                        || query::repos_showing(view, &copy.digest, 1)?.is_empty()
+                    {
+                        continue;
+                    }
+                    blobs += 1;
+                    if named.len() < BLOBS_NAMED {
+                        named.push(copy.digest);
+                    }
                 }
-                blobs += 1;
-                if named.len() < BLOBS_NAMED {
-                    named.push(copy.digest);
-                }
-            }
-            Ok(true)
-        })?;
+                Ok(true)
+            })?;
+        }
         let (images, is_complete) = affected_images(state, &named)?;
         let all_named = is_complete && named.len() as u64 == blobs && images.len() <= IMAGES_NAMED;
         Ok(Self { blobs, images: images.iter().take(IMAGES_NAMED).map(ToString::to_string).collect(), all_named })

@@ -5,8 +5,11 @@ use portolan_consensus::StateView;
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::placement::{Topology, placement_status};
 use portolan_meta::policy::Regions;
+use portolan_meta::row::NodeRole;
+use portolan_meta::storage::BucketStage;
 use portolan_meta::view::ViewError;
 use portolan_registry_base::error::MemberObjection;
+use portolan_registry_base::settings::can_hold;
 use std::collections::BTreeMap;
 
 /// Number of copies whose new places are computed. Digests are random, so the first copies of a store are a random
@@ -26,6 +29,16 @@ impl TopologyChange {
     pub(crate) fn objections(&self) -> Vec<MemberObjection> {
         let Self { before, after, region } = self;
         let left = after.full_nodes(region);
+        // `full_nodes` omits a node that is out, which may still be the last one.
+        let is_reached = |topology: &Topology| {
+            topology
+                .nodes()
+                .any(|node| node.role == NodeRole::Full && node.region == *region && !topology.is_leaving(node.id))
+        };
+        let is_last = (is_reached(before) && !is_reached(after)) || (left == 0 && before.full_nodes(region) > 0);
+        if is_last && after.buckets().any(|(_, row)| row.region == *region && row.stage != BucketStage::Abandoned) {
+            return vec![MemberObjection::LastBucketNode(region.clone())];
+        }
         if left == before.full_nodes(region) {
             // The node stores no blobs, or drains already.
             return Vec::new();
@@ -43,9 +56,8 @@ impl TopologyChange {
             // A longer prefix that inherits both settings would repeat the objection.
             let Some(ack) = policy.ack.filter(|_| row.ack.is_some() || row.regions.is_some()) else { continue };
             let capable = |topology: &Topology| {
-                let can_store = |region: &&str| {
-                    policy.regions.places_copies_in(region) && topology.full_nodes(region) >= ack.copies as usize
-                };
+                let can_store =
+                    |region: &&str| policy.regions.places_copies_in(region) && can_hold(topology, region, ack.copies);
                 topology.regions().filter(can_store).count()
             };
             let (needed, remaining) = (ack.regions as usize, capable(after));
@@ -69,22 +81,22 @@ impl TopologyChange {
         }
         match left {
             0 => Some(format!("no node in {region} will store blobs any more")),
-            1 => {
+            1 if self.after.active_bucket(region).is_none() => {
                 Some(format!("one node that stores blobs is left in {region}: pushes there get only one copy at first"))
             }
             _ => None,
         }
     }
 
-    /// The nodes that lack space for their copies once the node leaves. `free_bytes` is the space that blobs may use.
+    /// The nodes that lack space for their copies once a store leaves. `free_bytes` is the space that blobs may use.
     /// Blocks.
     pub(crate) fn full_disks(
         &self,
         state: &StateView,
-        node: NodeId,
+        store: StoreId,
         free_bytes: &BTreeMap<NodeId, u64>,
     ) -> Result<Vec<MemberObjection>, ViewError> {
-        let needed = self.needed_bytes(state, node.into())?.into_iter();
+        let needed = self.needed_bytes(state, store)?.into_iter();
         let objections = needed.filter_map(|(store, needed_bytes)| {
             let owner = self.after.owner(store)?;
             let free_bytes = *free_bytes.get(&owner.id)?;

@@ -3,12 +3,11 @@
 use portolan_meta::id::NodeId;
 use portolan_meta::limits::REFUSAL_DIGESTS;
 use portolan_meta::manifest_tree::ManifestWalk;
-use portolan_meta::placement::{Topology, ack_policy, counts_for_acks};
-use portolan_meta::query;
-use portolan_meta::row::{BlobState, Child};
+use portolan_meta::placement::{Topology, ack_policy, counted_copies};
+use portolan_meta::row::Child;
 use portolan_meta::view::View;
 use portolan_oci::{Digest, RepoName};
-use portolan_registry_base::error::{PendingBlob, RegistryError};
+use portolan_registry_base::error::{PendingBlob, RegistryError, bucket_name};
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::StateReader;
 use portolan_registry_base::tasks::outcome;
@@ -84,26 +83,30 @@ impl DurabilityCheck {
                 .map(|digest| {
                     let mut durable_in = durable_nodes(view, &topology, digest)?;
                     durable_in.retain(|region, _| policy.regions.places_copies_in(region));
-                    Ok(PendingBlob { digest: *digest, durable_in, needed })
+                    let is_awaited = |region: &&str| {
+                        policy.regions.places_copies_in(region)
+                            && topology.active_bucket(region).is_some()
+                            && !durable_in.contains_key(*region)
+                    };
+                    let awaited_buckets = topology.all_regions().filter(is_awaited).map(bucket_name).collect();
+                    Ok(PendingBlob { digest: *digest, durable_in, needed, awaited_buckets })
                 })
                 .collect()
         })
     }
 }
 
-/// Names of the nodes on which a blob is durable, by region.
+/// Names of the nodes and buckets on which a blob is durable, by region.
 fn durable_nodes(
     view: &dyn View,
     topology: &Topology,
     digest: &Digest,
 ) -> Result<BTreeMap<String, Vec<String>>, RegistryError> {
     let mut regions: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let Some(row) = query::blob(view, digest)?.filter(|row| row.state == BlobState::Live) else { return Ok(regions) };
-    for copy in query::locations(view, digest)? {
-        let owner = topology.owner(copy.store).filter(|_| copy.generation == row.generation);
-        if let Some(owner) = owner.filter(|owner| counts_for_acks(topology, owner)) {
-            regions.entry(owner.region.clone()).or_default().push(owner.name.clone());
-        }
+    for store in counted_copies(view, topology, digest)? {
+        let region = topology.region_of(store).unwrap_or_default();
+        let name = topology.owner(store).map_or_else(|| bucket_name(region), |node| node.name.clone());
+        regions.entry(region.to_owned()).or_default().push(name);
     }
     for names in regions.values_mut() {
         names.sort();

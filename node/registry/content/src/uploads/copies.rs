@@ -56,9 +56,11 @@ impl CopyWaits {
             let topology = Topology::read(view)?;
             let policy = topology.policies().of(repo);
             let ack = ack_policy(&topology, &policy, self.layers.consensus.node());
+            let has_bucket = |region: &str| topology.active_bucket(region).is_some_and(|(id, _)| topology.serves(id));
             let can_store = |region: &&str| {
                 policy.regions.places_copies_in(region)
-                    && topology.full_nodes_up(region) >= usize::try_from(ack.copies).unwrap_or(1)
+                    && (has_bucket(region)
+                        || topology.full_nodes_up(region) >= usize::try_from(ack.copies).unwrap_or(1))
             };
             let capable = topology.regions().filter(can_store).count();
             Ok(ack.regions > 1 && capable >= usize::try_from(ack.regions).unwrap_or(usize::MAX))

@@ -2,9 +2,11 @@
 //! delete the files one after another, and keep damaged ones for some time. The same applies to the bytes of manifests,
 //! which are in the databases of the nodes.
 
+use super::pending::{answering_nodes, buckets};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use portolan_meta::id::{NodeId, RepoId};
+use portolan_meta::placement::Topology;
 use portolan_meta::query;
 use portolan_oci::Digest;
 use portolan_peer::{MAX_BATCH_BLOBS, PeerError};
@@ -28,16 +30,20 @@ pub(super) struct ErasedNode {
 }
 
 /// Asks every node to delete what it has of these blobs, until nothing is left on those that answer, or until the
-/// deadline. Does not wait for nodes that are down.
+/// deadline. Does not wait for nodes and buckets that are down. The result also has the buckets that no node reaches.
 pub(super) async fn erase_everywhere(
     layers: &LowerLayers,
     blobs: &[Digest],
     deadline: Instant,
 ) -> Result<Vec<ErasedNode>, RegistryError> {
-    let nodes = layers.consensus.local().read(query::nodes)?;
+    let topology = layers.consensus.local().read(Topology::read)?;
+    let mut silent = buckets(&topology, &answering_nodes(&layers.consensus.status()));
+    silent.retain(|(_, _, answers)| !answers);
     let calls: FuturesUnordered<_> =
-        nodes.into_iter().map(|node| erase_on(layers, (node.id, node.name), blobs, deadline)).collect();
-    Ok(calls.collect().await)
+        topology.nodes().map(|node| erase_on(layers, (node.id, node.name.clone()), blobs, deadline)).collect();
+    let mut erased: Vec<ErasedNode> = calls.collect().await;
+    erased.extend(silent.into_iter().map(|(_, name, answers)| ErasedNode { name, left: blobs.to_vec(), answers }));
+    Ok(erased)
 }
 
 async fn erase_on(
@@ -49,7 +55,7 @@ async fn erase_on(
     let mut blobs = Cow::Borrowed(blobs);
     loop {
         let (left, answers) = erase_all_once(layers, id, &blobs, deadline).await;
-        let is_down = !answers && !is_up(layers, id);
+        let is_down = (!answers && !is_up(layers, id)) || has_bucket_outage(layers, id);
         if left.is_empty() || is_down || Instant::now() + PAUSE >= deadline {
             return ErasedNode { name, left, answers };
         }
@@ -147,6 +153,11 @@ async fn erase_once(
     }
     let timeout = CALL_TIME.min(deadline.saturating_duration_since(Instant::now()));
     layers.peers.erase(node, blobs, timeout).await
+}
+
+fn has_bucket_outage(layers: &LowerLayers, node: NodeId) -> bool {
+    let stores = layers.consensus.local().read(query::stores).unwrap_or_default();
+    stores.iter().filter_map(|(_, row)| row.bucket()).any(|row| row.is_down && row.failures.contains_key(&node))
 }
 
 fn is_up(layers: &LowerLayers, node: NodeId) -> bool {

@@ -4,10 +4,12 @@ use super::scan::PAGE;
 use crate::gc::PendingFiles;
 use portolan_consensus::{Consensus, ConsensusStatus, StateView};
 use portolan_meta::id::{NodeId, StoreId};
+use portolan_meta::placement::Topology;
 use portolan_meta::query;
+use portolan_meta::storage::BucketStage;
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
-use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::error::{RegistryError, bucket_name};
 use portolan_registry_base::tasks::outcome;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,17 +46,24 @@ pub(super) async fn wait_for_deletion(
     }
 }
 
-/// Counts the files of the blobs that `counts` accepts, for each node that has some. Blocks on disk reads.
+/// The buckets that may have objects, each with its name and whether a node reaches it.
+pub(super) fn buckets(topology: &Topology, answering: &BTreeSet<NodeId>) -> Vec<(StoreId, String, bool)> {
+    let answers = |store| topology.gateways(store).any(|node| answering.contains(&node.id));
+    let used = topology.buckets().filter(|(_, row)| row.stage != BucketStage::Abandoned);
+    used.map(|(store, row)| (store, bucket_name(&row.region), answers(store))).collect()
+}
+
+/// Counts the files of the blobs that `counts` accepts, for each store that has some. Blocks on disk reads.
 pub(super) fn pending_files(
     state: &StateView,
     answering: &BTreeSet<NodeId>,
     counts: impl Fn(&Digest) -> bool,
 ) -> Result<Vec<PendingFiles>, ViewError> {
     let mut found = Vec::new();
-    for node in state.read(query::nodes)? {
-        let answers = answering.contains(&node.id);
-        let mut pending = PendingFiles { node: node.name, files: 0, bytes: 0, answers };
-        let (store, mut after) = (StoreId::from(node.id), None);
+    let topology = state.read(Topology::read)?;
+    let disks = topology.nodes().map(|node| (node.id.into(), node.name.clone(), answering.contains(&node.id)));
+    for (store, node, answers) in disks.chain(buckets(&topology, answering)) {
+        let (mut pending, mut after) = (PendingFiles { node, files: 0, bytes: 0, answers }, None);
         loop {
             let page = state.read(|view| query::reclaims(view, store, after, PAGE))?;
             // The node logs its damaged rows.
