@@ -54,6 +54,7 @@ set_up() {
     need openssl openssl
     need "/usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime
     need curl curl
+    need strace strace
     need haproxy haproxy
     python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
     if wants_all_programs; then
@@ -84,9 +85,10 @@ set_up() {
     install_nextest
     need_component fmt rustfmt
     need_component clippy clippy
-    if wants chaos; then install_python schemathesis; install_axe; fi
+    if wants chaos; then install_python schemathesis; install_axe; install_azurite; fi
     if wants libraries; then install_deny; fi
     if wants setup smoke chaos packages clients; then install_trivy; fi
+    if wants setup smoke chaos faults clients conformance soak; then install_minio; fi
     if wants clients; then install_helm; install_python receivers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
     if wants setup smoke conformance; then (need_go_programs conformance && install_go_programs); fi

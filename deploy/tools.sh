@@ -6,6 +6,8 @@
 #   install_axe              the script that checks the accessibility of the web console
 #   install_helm             helm from conda-forge, where micromamba is installed
 #   install_trivy            the same for Trivy
+#   install_minio            the same for MinIO, an S3 server
+#   install_azurite          the emulator of Azure Storage, where npm is installed
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
 #                            they are written in Go
 #   install_go_programs      builds them, which takes minutes
@@ -114,6 +116,28 @@ install_trivy() {
         ln -sf trivy-package/bin/trivy "$tools/trivy"
     elif ! command -v trivy >/dev/null 2>&1; then
         echo "cannot install Trivy without micromamba; put version 0.70.0 on PATH, or its tests will be skipped" >&2
+    fi
+}
+
+# MinIO is under the AGPL: tests run it, and no package contains it.
+install_minio() {
+    if install_from_conda "$tools/minio-package" minio-server=2025.01.20; then
+        ln -sf minio-package/bin/minio "$tools/minio"
+    elif ! command -v minio >/dev/null 2>&1; then
+        echo "cannot install MinIO without micromamba; put release 2025-01-20 on PATH, or its tests will be skipped" >&2
+    fi
+}
+
+install_azurite() {
+    local package=azurite@3.37.0 home="$tools/azurite-package"
+    if [ "$(cat "$home/packages" 2>/dev/null)" = "$package" ]; then return 0; fi
+    echo "== installing: $package"
+    rm -rf "$home" "$tools/azurite-blob"
+    if npm install --silent --ignore-scripts --no-audit --no-fund --prefix "$home" "$package"; then
+        echo "$package" >"$home/packages"
+        ln -s azurite-package/node_modules/.bin/azurite-blob "$tools/azurite-blob"
+    elif ! command -v azurite-blob >/dev/null 2>&1; then
+        echo "cannot install $package with npm; put azurite-blob on PATH, or its test will be skipped" >&2
     fi
 }
 

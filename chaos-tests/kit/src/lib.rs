@@ -16,7 +16,7 @@
 //! - [`allocations`] counts the allocations of nodes;
 //! - [`wan`] emulates a WAN between network namespaces, and [`geo`] runs a cluster on it;
 //! - [`balancer`] runs haproxy in front of a cluster, [`otlp`] collects the traces of the nodes, and [`faulty_server`]
-//!   is a server whose uploads fail;
+//!   is a server whose uploads fail; [`bucket`] has servers for object storage;
 //! - [`tool`] runs other programs with a time limit, [`podman`] containers, [`installed`] machines with systemd, and
 //!   [`kubernetes`] a cluster for containers; [`browser`] controls Chromium;
 //! - [`report`] draws pages, charts and tables.
@@ -25,6 +25,7 @@ pub mod allocations;
 pub mod balancer;
 pub mod binary;
 pub mod browser;
+pub mod bucket;
 pub mod client;
 pub mod cluster;
 pub mod content;
