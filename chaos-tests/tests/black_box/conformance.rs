@@ -5,8 +5,10 @@
 mod suite;
 mod tally;
 
+use crate::buckets::shared as buckets;
 use parking_lot::{Mutex, MutexGuard};
 use portolan_test_kit::balancer::{Balancer, Entry};
+use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::{Result, seed, tool};
 use rand::rngs::StdRng;
@@ -106,13 +108,38 @@ fn check_run(suite: Suite, folder: &Path, runs: &[Vec<Case>], tally: &Tally) -> 
 async fn run_single(suite: Suite, test: &str) -> Result<()> {
     let Some(program) = suite.program(test) else { return Ok(()) };
     let folder = reports("single", suite)?;
-    let mut cluster = Cluster::start(Options { regions: vec!["eu-west"], ..Options::patient() }).await?;
-    let runs = run_once(suite, &program, &cluster.nodes()[0].registry, &folder).await?;
+    let cluster = Cluster::start(Options { regions: vec!["eu-west"], ..Options::patient() }).await?;
+    run_at_first_node(suite, &program, cluster, &folder, "at a single node").await
+}
+
+async fn run_at_first_node(
+    suite: Suite,
+    program: &Path,
+    mut cluster: Cluster,
+    folder: &Path,
+    setting: &str,
+) -> Result<()> {
+    let runs = run_once(suite, program, &cluster.nodes()[0].registry, folder).await?;
     let mut tally = Tally::default();
     runs.iter().for_each(|cases| tally.add(judge(cases, &[], &[])));
-    write_summary(&folder, "at a single node", suite, runs.len(), &tally, None)?;
-    keep_logs(&cluster, &folder, check_run(suite, &folder, &runs, &tally))?;
+    write_summary(folder, setting, suite, runs.len(), &tally, None)?;
+    keep_logs(&cluster, folder, check_run(suite, folder, &runs, &tally))?;
     cluster.stop().await?;
+    Ok(())
+}
+
+/// Runs a suite at a node without caches, so that it reads the blobs from the bucket.
+async fn run_on_bucket(suite: Suite, test: &str) -> Result<()> {
+    let Some(program) = suite.program(test) else { return Ok(()) };
+    let Some(minio) = Minio::start_or_skip(test).await? else { return Ok(()) };
+    let mut options = buckets::hurried(buckets::options(1, &[]));
+    let caches = ["PORTOLAN_STORAGE_CACHE_BYTES", "PORTOLAN_READS_CACHE_BYTES"];
+    options.environment.extend(caches.map(|name| (name, "0".to_owned())));
+    let cluster = buckets::start(&minio, options).await?;
+    run_at_first_node(suite, &program, cluster, &reports("bucket", suite)?, "on a bucket").await?;
+    let counts = minio.proxy.counts();
+    eprintln!("{counts:?}");
+    assert!(counts.writes > 0, "the suite did not reach the bucket");
     Ok(())
 }
 
@@ -266,6 +293,12 @@ async fn the_release_suite_passes_on_a_single_node() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_main_branch_suite_passes_on_a_single_node() -> Result<()> {
     run_single(Suite::Main, "conformance main at a single node").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_suites_pass_on_a_bucket() -> Result<()> {
+    run_on_bucket(Suite::Release, "conformance v1.1.1 on a bucket").await?;
+    run_on_bucket(Suite::Main, "conformance main on a bucket").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,7 @@ mod allocations;
 mod audit;
 mod backup;
 mod bad_days;
+mod buckets;
 mod client_certificates;
 mod clients;
 mod compose;

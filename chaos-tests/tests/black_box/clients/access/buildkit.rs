@@ -87,6 +87,18 @@ pub(super) async fn builds_on_a_private_image(site: &Site) -> Result<()> {
     daemon.stop().await
 }
 
+/// Builds on `team/base`, which downloads its layers. `false`: BuildKit cannot run here.
+pub(super) async fn pull_base(host: &str, secret: &str) -> Result<bool> {
+    if !can_run("a redirected pull of buildkit") {
+        return Ok(false);
+    }
+    let daemon = start_buildkit(host).await?;
+    sign_in(&daemon, host, secret).await?;
+    build_to(&daemon, "context", "type=oci,dest=built.tar").await?;
+    daemon.stop().await?;
+    Ok(true)
+}
+
 /// Builds an image that has the layer of another one as a file, and pushes it to `repo`. Returns how long that took.
 /// `None`: BuildKit cannot run here.
 pub(super) async fn push_layer(host: &str, secret: &str, image: &Image, repo: &str) -> Result<Option<Duration>> {

@@ -3,6 +3,7 @@
 mod buildkit;
 mod commands;
 mod expiry;
+mod redirects;
 mod session;
 mod site;
 
