@@ -1,6 +1,6 @@
 //! Errors of targets.
 
-use portolan_https::{IdentityError, TrustStoreError};
+use portolan_bucket::BackupBucketError;
 use std::io::{self, ErrorKind};
 use thiserror::Error;
 
@@ -29,18 +29,9 @@ pub enum BackupTargetError {
     /// The text names no target.
     #[error("{0} is not a backup target; give a folder, or s3://BUCKET/PREFIX")]
     Invalid(String),
-    /// There are no credentials for the bucket.
-    #[error(
-        "no credentials for the bucket; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and for servers other than \
-         Amazon's also AWS_ENDPOINT_URL; or use the role of this machine with --machine-credentials"
-    )]
-    NoCredentials,
-    /// There are no CA certificates for the connection to the bucket.
+    /// There are no credentials or CA certificates for the bucket.
     #[error(transparent)]
-    Trust(#[from] TrustStoreError),
-    /// There is no TLS for the connection to the bucket.
-    #[error(transparent)]
-    Tls(#[from] IdentityError),
+    Bucket(BackupBucketError),
     /// The folder or the server failed.
     #[error("{place}: {source}")]
     Store {

@@ -1,4 +1,4 @@
-//! The files of a backup, in a folder or in a bucket with the API of S3. Only this crate uses `object_store`.
+//! The files of a backup, in a folder or in a bucket with the API of S3.
 //!
 //! ```text
 //! portolan-backup.json      the cluster that the backups are of; written first
@@ -19,22 +19,21 @@
 //! far as these are stored. So the lists of all backups and the descriptions of all entries name every blob that is
 //! needed.
 //!
-//! Reading order: [`record`], [`error`], [`target`] with `s3` and `unfinished`, [`reader`], [`stored`].
+//! Reading order: [`record`], [`error`], [`target`] with `unfinished`, [`reader`], [`stored`].
 
 pub mod error;
 pub mod reader;
 pub mod record;
-mod s3;
 pub mod stored;
 pub mod target;
 mod unfinished;
 
 pub use error::{BackupTargetError, FileDefect};
+pub use portolan_bucket::BucketAccess;
 pub use reader::FileReader;
 pub use record::{
     BackupFile, BackupRecord, FORMAT, LogRecord, MissingBlob, RunRecord, StoredBlob, TARGET_FILE, TargetRecord,
     backup_folder, backup_format, backup_record_path, blob_path, digest_in, indexes_in, log_path, run_path,
 };
-pub use s3::BucketAccess;
 pub use stored::{StoredBackups, StoredLog, stored_backups, stored_log};
 pub use target::{BackupTarget, TargetWriter};

@@ -2,13 +2,13 @@
 
 use crate::error::BackupTargetError;
 use crate::record::{TARGET_FILE, TargetRecord};
-use crate::s3::{self, BucketAccess};
 use crate::unfinished;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, WriteMultipart};
+use portolan_bucket::{BackupBucketError, BucketAccess, open_for_backups};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -42,7 +42,12 @@ impl BackupTarget {
     pub fn open(place: &str, access: BucketAccess<'_>) -> Result<Self, BackupTargetError> {
         let failed = |source| BackupTargetError::Store { place: place.to_owned(), source };
         let store: Arc<dyn ObjectStore> = match place.split_once("://") {
-            Some(("s3", location)) => s3::open(place, location, access)?,
+            Some(("s3", location)) if !location.is_empty() && !location.starts_with('/') => {
+                open_for_backups(location, access).map_err(|error| match error {
+                    BackupBucketError::Store(source) => failed(source),
+                    error => BackupTargetError::Bucket(error),
+                })?
+            }
             Some(_) => return Err(BackupTargetError::Invalid(place.to_owned())),
             None => Arc::new(LocalFileSystem::new_with_prefix(place).map_err(failed)?.with_fsync(true)),
         };

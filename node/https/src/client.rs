@@ -164,7 +164,19 @@ impl HttpsClient {
         timeout(within, self.respond(request)).await.unwrap_or(Err(SendError::Timeout(within)))
     }
 
-    async fn respond(&self, request: Request<Bytes>) -> Result<Response<ResponseBody>, SendError> {
+    /// Like [`Self::open`], but sends the body piece by piece. The caller limits the time.
+    ///
+    /// # Errors
+    /// There is no response.
+    pub async fn stream<B>(&self, request: Request<B>) -> Result<Response<ResponseBody>, SendError>
+    where
+        B: BodyExt<Data = Bytes> + Send + Sync + 'static,
+        B::Error: StdError + Send + Sync,
+    {
+        self.respond(request.map(Body::wrap)).await
+    }
+
+    async fn respond(&self, request: Request<impl Into<Body>>) -> Result<Response<ResponseBody>, SendError> {
         let failed = |error: reqwest::Error| {
             // The URL may contain a secret.
             let error = error.without_url();

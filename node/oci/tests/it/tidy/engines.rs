@@ -25,7 +25,7 @@ const ENGINES: [Engine; 10] = [
         name: "reqwest",
         folders: &["node/https", "node/api", "node/testing", "chaos-tests", "chaos-tests/kit", "benches"],
     },
-    Engine { name: "object-store", folders: &["node/backup"] },
+    Engine { name: "object-store", folders: &["node/bucket", "node/backup"] },
 ];
 
 /// Finds uses of these dependencies in other folders.

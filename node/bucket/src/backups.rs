@@ -1,20 +1,20 @@
-//! Buckets with the API of S3.
+//! The buckets of backups, which have the API of S3.
 //!
-//! The requests use the TLS of [`portolan_https`], because that of `object_store` would be a second one in the binary.
-//! That client receives a whole response before it returns it, so files are read in ranges.
+//! A backup has no other source and no backoff of its own, so its requests are retried for minutes. Each response is
+//! received whole, so files are read in ranges.
 
-use crate::error::BackupTargetError;
+use crate::transport::BucketConnector;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, ObjectStore, RetryConfig};
-use portolan_https::{HttpsClient, SendError, TrustStore};
+use object_store::{ObjectStore, RetryConfig};
+use portolan_https::{HttpsClient, IdentityError, SendError, TrustStore, TrustStoreError};
 use std::env;
 use std::path::Path;
 use std::sync::Arc;
@@ -44,21 +44,34 @@ pub struct BucketAccess<'a> {
     pub machine_credentials: bool,
 }
 
+/// The reason why the bucket of a backup cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupBucketError {
+    #[error(
+        "no credentials for the bucket; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and for servers other than \
+         Amazon's also AWS_ENDPOINT_URL; or use the role of this machine with --machine-credentials"
+    )]
+    NoCredentials,
+    #[error(transparent)]
+    Trust(#[from] TrustStoreError),
+    #[error(transparent)]
+    Tls(#[from] IdentityError),
+    /// A variable is invalid.
+    #[error(transparent)]
+    Store(#[from] object_store::Error),
+}
+
 /// Opens a bucket. `location` is `BUCKET/PREFIX`. The variables `AWS_*` have the credentials, the region and the
 /// address of the server.
-pub(crate) fn open(
-    place: &str,
-    location: &str,
-    access: BucketAccess<'_>,
-) -> Result<Arc<dyn ObjectStore>, BackupTargetError> {
+///
+/// # Errors
+/// See [`BackupBucketError`].
+pub fn open_for_backups(location: &str, access: BucketAccess<'_>) -> Result<Arc<dyn ObjectStore>, BackupBucketError> {
     let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-    if bucket.is_empty() {
-        return Err(BackupTargetError::Invalid(place.to_owned()));
-    }
     if !access.machine_credentials
         && CREDENTIALS.iter().any(|name| env::var_os(name).is_none_or(|value| value.is_empty()))
     {
-        return Err(BackupTargetError::NoCredentials);
+        return Err(BackupBucketError::NoCredentials);
     }
     let trust = match access.ca {
         Some(ca) => TrustStore::from_file(ca)?,
@@ -69,26 +82,15 @@ pub(crate) fn open(
         }
         None => TrustStore::from_system()?,
     };
-    let connector = S3Connector(HttpsClient::new(trust, None)?);
-    let bucket = connected(AmazonS3Builder::from_env().with_bucket_name(bucket), connector).build();
-    let bucket = bucket.map_err(|source| BackupTargetError::Store { place: place.to_owned(), source })?;
+    let client = HttpsClient::new(trust, None)?;
+    let bucket = connected(AmazonS3Builder::from_env().with_bucket_name(bucket), client).build()?;
     Ok(Arc::new(PrefixStore::new(bucket, prefix)))
 }
 
-fn connected(builder: AmazonS3Builder, connector: S3Connector) -> AmazonS3Builder {
+fn connected(builder: AmazonS3Builder, client: HttpsClient) -> AmazonS3Builder {
     builder
         .with_retry(RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() })
-        .with_http_connector(connector)
-}
-
-/// Gives `object_store` the HTTP client of this workspace.
-#[derive(Debug)]
-struct S3Connector(HttpsClient);
-
-impl HttpConnector for S3Connector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(S3Connection(self.0.clone())))
-    }
+        .with_http_connector(BucketConnector(HttpClient::new(S3Connection(client))))
 }
 
 #[derive(Debug)]
@@ -125,7 +127,7 @@ fn failed(error: SendError) -> HttpError {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{AmazonS3Builder, HttpsClient, S3Connector, TrustStore, connected};
+    use super::{AmazonS3Builder, HttpsClient, TrustStore, connected};
     use object_store::{ObjectStoreExt, PutPayload};
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::TcpListener;
@@ -136,7 +138,7 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let builder = AmazonS3Builder::new().with_endpoint(format!("http://{}", listener.local_addr().unwrap()));
             let builder = builder.with_bucket_name("b").with_access_key_id("a").with_secret_access_key("s");
-            let bucket = connected(builder, S3Connector(HttpsClient::new(TrustStore::empty(), None).unwrap())).build();
+            let bucket = connected(builder, HttpsClient::new(TrustStore::empty(), None).unwrap()).build();
             let server = tokio::spawn(async move {
                 for status in [400, 200] {
                     let mut stream = BufReader::new(listener.accept().await.unwrap().0);

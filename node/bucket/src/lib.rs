@@ -1,0 +1,35 @@
+//! The objects of a region in a bucket of S3, Azure or Google Cloud. This crate decides nothing: `meta` says which
+//! objects exist or may be deleted, and `replication` acts on that.
+//!
+//! ```text
+//! PREFIX/portolan-bucket.json          marker: cluster id, epoch, region
+//! PREFIX/blobs/ALGORITHM/HEX/ID        the bytes of a blob; ID has 32 hexadecimal digits
+//! PREFIX/blobs/ALGORITHM/HEX/ID.sum    only above 16 MiB: a CRC32C for each 256 KiB, little-endian
+//! PREFIX/probe/                        objects that test the access
+//! ```
+//!
+//! Reading order: `names`, `credentials`, `error`, `transport`, `provider`, `bucket`, `write`, `marker`. `backups`
+//! opens the buckets of backups.
+
+mod backups;
+mod bucket;
+mod credentials;
+mod error;
+mod marker;
+mod names;
+mod provider;
+#[cfg(test)]
+mod replay;
+pub mod telemetry;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests;
+mod transport;
+mod write;
+
+pub use backups::{BackupBucketError, BucketAccess, open_for_backups};
+pub use bucket::{Bucket, ListedObject};
+pub use error::{BucketError, BucketFailure};
+pub use marker::BucketMarker;
+pub use names::{BucketUrl, ObjectKey};
+pub use write::SINGLE_PUT_BYTES;

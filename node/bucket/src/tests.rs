@@ -1,0 +1,219 @@
+use crate::bucket::{Bucket, ListedObject};
+use crate::credentials::BucketKeys;
+use crate::error::BucketError;
+use crate::marker::BucketMarker;
+use crate::names::{BucketProvider, BucketUrl, ObjectKey};
+use crate::write::SINGLE_PUT_BYTES;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use object_store::ObjectStoreExt;
+use object_store::memory::InMemory;
+use portolan_meta::id::{FileId, NodeId};
+use portolan_meta::storage::BucketOptions;
+use portolan_oci::Digest;
+use std::io;
+use std::process::Command;
+use std::sync::{Arc, mpsc};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+const KEYS: &str = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hunter2";
+/// For clients that send no request.
+const UNUSED: &str = "http://127.0.0.1:1";
+
+fn open(url: &str, endpoint: &str, keys: Option<&str>) -> Result<Bucket, BucketError> {
+    Bucket::open(url, &BucketOptions { endpoint: Some(endpoint.to_owned()), ..BucketOptions::default() }, keys)
+}
+
+fn in_memory(url: &str) -> Bucket {
+    let mut bucket = open(url, UNUSED, Some(KEYS)).unwrap();
+    bucket.clients.store = Arc::new(InMemory::new());
+    bucket.clients.without_bulk = Arc::clone(&bucket.clients.store);
+    bucket
+}
+
+/// A bucket whose server gives these answers in turn, and the heads of its requests. Status 0 is no answer.
+async fn scripted(answers: Vec<(u16, &'static str)>) -> (Bucket, mpsc::Receiver<String>) {
+    let (listener, (heads, received)) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), mpsc::channel());
+    let bucket = open("s3://b/p", &format!("http://{}", listener.local_addr().unwrap()), Some(KEYS)).unwrap();
+    tokio::spawn(async move {
+        for (status, code) in answers.into_iter().cycle() {
+            let (mut stream, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
+            heads.send(head).unwrap();
+            if status == 0 {
+                std::future::pending::<()>().await;
+            }
+            let body = format!("{:100}", format!("<Code>{code}</Code><Message>No.\nRequestId:7</Message>"));
+            let reply =
+                format!("HTTP/1.1 {status} X\r\nETag: 1\r\nContent-Length: 100\r\nConnection: close\r\n\r\n{body}");
+            stream.write_all(reply.as_bytes()).await.unwrap();
+        }
+    });
+    (bucket, received)
+}
+
+fn key() -> ObjectKey {
+    ObjectKey::blob(Digest::sha256_of(b"blob"), FileId(0xab))
+}
+
+async fn put(bucket: &Bucket, content: &[u8]) -> Result<(), BucketError> {
+    let pieces: Vec<_> = content.chunks(300_007).map(Bytes::copy_from_slice).map(Ok).collect();
+    bucket.put(key(), content.len() as u64, stream::iter(pieces).boxed()).await
+}
+
+async fn listed(bucket: &Bucket) -> Vec<ListedObject> {
+    bucket.list(None).try_collect().await.unwrap()
+}
+
+#[test]
+fn a_url_is_normalized_or_refused() {
+    for (text, normal) in [(" S3://b/p/q/ ", "s3://b/p/q"), ("az://c/", "az://c"), ("gs://b.c/P_1", "gs://b.c/P_1")] {
+        assert_eq!(text.parse::<BucketUrl>().unwrap().to_string(), normal);
+    }
+    for text in ["", "b/p", "https://b", "s3://", "s3:///p", "s3://b//p", "s3://b/../p", "s3://id:hunter2@b"] {
+        assert!(!text.parse::<BucketUrl>().unwrap_err().to_string().contains("hunter2"));
+    }
+}
+
+#[test]
+fn credentials_are_read_as_people_save_them() {
+    for text in [
+        "\u{feff}AWS_ACCESS_KEY_ID=id\r\n\r\nAWS_SECRET_ACCESS_KEY=a#/b=\r\n",
+        "# AWS_ACCESS_KEY_ID=old\n export\tAWS_ACCESS_KEY_ID=\"id\" # ci\nexport AWS_SECRET_ACCESS_KEY='a#/b=';",
+        "[default]\naws_access_key_id = id  # ci\naws_secret_access_key = a#/b= \nregion = x",
+    ] {
+        let keys = BucketKeys::parse(BucketProvider::S3, text).unwrap();
+        assert_eq!((keys.id.as_str(), keys.secret.as_str()), ("id", "a#/b="), "{text}");
+    }
+}
+
+#[test]
+fn invalid_settings_are_refused_without_quoting_a_secret() {
+    for (url, endpoint, keys, problem) in [
+        ("s3://b", UNUSED, None, "no credentials"),
+        ("s3://b", UNUSED, Some("hunter2"), "AWS_ACCESS_KEY_ID is missing"),
+        ("s3://b", UNUSED, Some("AWS_ACCESS_KEY_ID=hunter2\nAWS_SECRET_ACCESS_KEY=''"), "ACCESS_KEY is missing"),
+        ("s3://b", UNUSED, Some("AWS_ACCESS_KEY_ID='hunter2"), "quote"),
+        ("s3://b", UNUSED, Some("AWS_ACCESS_KEY_ID=“hunter2”"), "ASCII"),
+        ("s3://b", UNUSED, Some("AWS_ACCESS_KEY_ID=a\nAWS_ACCESS_KEY_ID=hunter2"), "two values"),
+        ("az://b", UNUSED, Some(KEYS), "ACCOUNT_NAME is missing"),
+        ("az://b", UNUSED, Some("AZURE_STORAGE_ACCOUNT_NAME=a\nAZURE_STORAGE_ACCOUNT_KEY=hunter2!"), "malformed"),
+        ("gs://b", UNUSED, Some("\"hunter2\""), "JSON key"),
+        ("gs://b", UNUSED, Some(r#"{"private_key":"hunter2","private_key_id":"1","client_email":"a"}"#), "malformed"),
+        ("s3://b", "localhost:1", Some(KEYS), "endpoint"),
+        ("s3://b", "http://id:hunter2@localhost:1", Some(KEYS), "endpoint"),
+    ] {
+        let error = open(url, endpoint, keys).unwrap_err().to_string();
+        assert!(error.contains(problem) && !error.contains("hunter2"), "{keys:?}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn each_provider_signs_a_url_with_its_keys() {
+    let rsa = String::from_utf8(Command::new("openssl").args(["genrsa", "2048"]).output().unwrap().stdout).unwrap();
+    let google = serde_json::json!({"private_key": rsa, "private_key_id": "1", "client_email": "a@example.com"});
+    for (url, keys, parameter) in [
+        ("s3://b/p", KEYS, "X-Amz-Expires=600"),
+        ("az://b/p", "AZURE_STORAGE_ACCOUNT_NAME=a\nAZURE_STORAGE_ACCOUNT_KEY=a2V5", "sig="),
+        ("gs://b/p", &google.to_string(), "X-Goog-Expires=600"),
+    ] {
+        let signed = open(url, UNUSED, Some(keys)).unwrap().signed_url(key()).await.unwrap();
+        assert!(signed.starts_with(&format!("{UNUSED}/b/p/{}?", key())) && signed.contains(parameter), "{signed}");
+    }
+}
+
+#[tokio::test]
+async fn blobs_are_written_read_listed_and_deleted() {
+    let pattern = (0..=250).collect::<Vec<u8>>().repeat(210_000);
+    for (url, size) in [("s3://b", 0), ("s3://b/p", SINGLE_PUT_BYTES), ("s3://b/p/q", 3 * SINGLE_PUT_BYTES + 1)] {
+        let (bucket, content) = (in_memory(url), &pattern[..size as usize]);
+        put(&bucket, content).await.unwrap();
+        let (found, pieces) = bucket.read(key(), size / 4..size).await.unwrap();
+        assert!(
+            found == size && pieces.try_collect::<Vec<_>>().await.unwrap().concat() == content[content.len() / 4..]
+        );
+        let sums = (size > SINGLE_PUT_BYTES).then(|| content.chunks(256 << 10).map(crc32c::crc32c).collect());
+        assert_eq!(bucket.table(key()).await.ok(), sums);
+        bucket.clients.store.put(&bucket.path(format!("{}.bak", key())), "other".into()).await.unwrap();
+        let objects = listed(&bucket).await;
+        assert_eq!((objects[0], objects.len()), (ListedObject { key: key(), size }, 1 + usize::from(sums.is_some())));
+        bucket.delete(vec![key(), ObjectKey { is_table: true, ..key() }]).await.unwrap();
+        assert_eq!(listed(&bucket).await, []);
+    }
+}
+
+#[tokio::test]
+async fn content_that_fails_at_its_end_or_has_another_size_leaves_no_object() {
+    let bucket = in_memory("s3://b");
+    for size in [5, 2 * SINGLE_PUT_BYTES] {
+        for (length, end) in [(size, Err(io::Error::other("damaged"))), (size, Ok("x".into())), (4, Ok(Bytes::new()))] {
+            let content = stream::iter([Ok(vec![0; length as usize].into()), end]);
+            assert!(matches!(bucket.put(key(), size, content.boxed()).await, Err(BucketError::Source(_))));
+            assert_eq!(listed(&bucket).await, []);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_marker_admits_only_its_owner_and_later_epochs() {
+    let bucket = in_memory("s3://b/p");
+    let marker =
+        |cluster: &str, epoch, region: &str| BucketMarker { cluster_id: cluster.into(), epoch, region: region.into() };
+    assert!(!bucket.check_permissions().await.unwrap());
+    bucket.probe(NodeId(1)).await.unwrap();
+    assert!(bucket.is_empty().await.unwrap());
+    assert!(matches!(bucket.check_marker(&marker("a", 0, "eu")).await, Err(BucketError::MarkerMissing)));
+    bucket.write_marker(&marker("a", 0, "eu")).await.unwrap();
+    bucket.check_marker(&marker("a", 2, "eu")).await.unwrap();
+    for other in [marker("a", 0, "eu"), marker("b", 4, "eu"), marker("a", 4, "us")] {
+        bucket.check_marker(&other).await.unwrap_err();
+    }
+    bucket.clients.store.put(&bucket.path("probe/other"), "x".into()).await.unwrap();
+    bucket.delete_marker().await.unwrap();
+    assert_eq!(bucket.keys("").try_collect::<Vec<_>>().await.unwrap(), [("probe/other".to_owned(), 1)]);
+    assert!(!bucket.is_empty().await.unwrap());
+}
+
+#[tokio::test]
+async fn an_error_has_the_answer_of_the_server_and_only_writes_are_retried() {
+    for (status, code, writes) in [
+        (500, "InternalError", 3),
+        (503, "SlowDown", 1),
+        (403, "AccessDenied", 1),
+        (404, "NoSuchKey", 1),
+        (404, "NoSuchBucket", 1),
+    ] {
+        let (bucket, heads) = scripted(vec![(status, code)]).await;
+        let error = bucket.read(key(), 0..1).await.err().unwrap();
+        assert_eq!(error.to_string(), format!("read failed: {status} {code}: No."));
+        assert_eq!((error.is_not_found(), error.is_throttled()), (code == "NoSuchKey", code == "SlowDown"));
+        bucket.probe(NodeId(1)).await.unwrap_err();
+        assert_eq!(heads.try_iter().count(), 2);
+        put(&bucket, b"blob").await.unwrap_err();
+        assert_eq!(heads.try_iter().count(), writes, "{code}");
+    }
+}
+
+#[tokio::test]
+async fn a_retried_write_has_the_whole_signed_payload() {
+    let ((bucket, heads), content) = (scripted(vec![(500, ""), (200, "")]).await, vec![7; 2 << 20]);
+    put(&bucket, &content).await.unwrap();
+    let head = heads.try_iter().last().unwrap();
+    assert!(head.contains(&format!("x-amz-content-sha256: {}", Digest::sha256_of(&content).hex())), "{head}");
+}
+
+#[tokio::test]
+async fn a_range_beyond_a_truncated_object_returns_its_size() {
+    let (bucket, _heads) = scripted(vec![(416, "InvalidRange"), (200, "")]).await;
+    let (size, pieces) = bucket.read(key(), 500..600).await.unwrap();
+    assert_eq!((size, pieces.count().await), (100, 0));
+}
+
+#[tokio::test]
+async fn a_write_to_a_silent_server_ends() {
+    let (bucket, _heads) = scripted(vec![(0, "")]).await;
+    assert_eq!(put(&bucket, b"blob").await.unwrap_err().to_string(), "put failed: no response within 10 s");
+}

@@ -1,0 +1,140 @@
+//! Writes blobs within a memory budget, without copying their bytes.
+
+use crate::bucket::Bucket;
+use crate::error::BucketError;
+use crate::names::ObjectKey;
+use crate::transport::failed;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{FutureExt, TryStreamExt};
+use object_store::{MultipartUpload, ObjectStoreExt, PutPayload, UploadPart};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
+use tokio::time::timeout;
+
+/// The largest blob that is written with one request, and has no checksum table.
+pub const SINGLE_PUT_BYTES: u64 = 16 << 20;
+/// The bytes of one checksum, as on a disk.
+const CHUNK_BYTES: u64 = 256 << 10;
+const MAX_PARTS: u64 = 10_000;
+/// Memory for the parts of one blob.
+const WINDOW_BYTES: u64 = 3 * SINGLE_PUT_BYTES;
+const SMALL_BYTES: u64 = 1 << 20;
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The bytes that all writes of the process may hold, and the share of the multipart uploads, which can take minutes.
+static BUDGET: Semaphore = Semaphore::const_new(128 << 20);
+static MULTIPART_BUDGET: Semaphore = Semaphore::const_new(MULTIPART_BYTES as usize);
+const MULTIPART_BYTES: u64 = 2 * WINDOW_BYTES;
+
+impl Bucket {
+    /// Writes a blob, and above [`SINGLE_PUT_BYTES`] its checksum table. The object appears last, and only after
+    /// `content` has ended without an error.
+    ///
+    /// # Errors
+    /// [`BucketError::Source`] if `content` fails or has another size.
+    pub async fn put(
+        &self,
+        key: ObjectKey,
+        size: u64,
+        content: BoxStream<'_, io::Result<Bytes>>,
+    ) -> Result<(), BucketError> {
+        let (store, path) = (Arc::clone(&self.clients.store), self.path(key));
+        let mut parts = PayloadSplitter { content, size, offset: 0, rest: Bytes::new(), sums: Vec::new() };
+        if size <= SINGLE_PUT_BYTES {
+            let _memory = BUDGET.acquire_many(size as u32).await;
+            let payload = parts.next(size).await?;
+            let put = async move { store.put(&path, payload).await.map(drop) }.boxed();
+            return if size <= SMALL_BYTES { put.await.map_err(failed("put")) } else { send(put, "put").await };
+        }
+        let held = part_bytes(size).clamp(WINDOW_BYTES, MULTIPART_BYTES).min(size) as u32;
+        let _memory = (MULTIPART_BUDGET.acquire_many(held).await, BUDGET.acquire_many(held).await);
+        let mut upload = store.put_multipart(&path).await.map_err(failed("multipart put"))?;
+        let result = self.put_parts(key, upload.as_mut(), parts).await;
+        if result.is_err() {
+            // If this fails too, the lifecycle rule of the bucket removes the parts.
+            let _ = timeout(ABORT_TIMEOUT, upload.abort()).await;
+        }
+        result
+    }
+
+    async fn put_parts(
+        &self,
+        key: ObjectKey,
+        upload: &mut dyn MultipartUpload,
+        mut parts: PayloadSplitter<'_>,
+    ) -> Result<(), BucketError> {
+        let (part_bytes, mut sending) = (part_bytes(parts.size), JoinSet::new());
+        while parts.offset < parts.size {
+            sending.spawn(send(upload.put_part(parts.next(part_bytes).await?), "multipart put"));
+            while (parts.offset == parts.size || (sending.len() as u64 + 1) * part_bytes > WINDOW_BYTES)
+                && let Some(sent) = sending.join_next().await
+            {
+                sent.map_err(interrupted)??;
+            }
+        }
+        let table: Vec<u8> = parts.sums.into_iter().flat_map(u32::to_le_bytes).collect();
+        let path = self.path(ObjectKey::table(key.digest, key.id));
+        self.clients.store.put(&path, table.into()).await.map_err(failed("put"))?;
+        upload.complete().await.map(drop).map_err(failed("multipart put"))
+    }
+}
+
+fn part_bytes(size: u64) -> u64 {
+    size.div_ceil(MAX_PARTS).next_multiple_of(CHUNK_BYTES).max(SINGLE_PUT_BYTES)
+}
+
+/// The first poll of a request hashes its whole payload for the signature, which would block a thread of the runtime.
+async fn send(mut request: UploadPart, operation: &'static str) -> Result<(), BucketError> {
+    let result = match spawn_blocking(move || (request.as_mut().now_or_never(), request)).await.map_err(interrupted)? {
+        (Some(result), _) => result,
+        (None, request) => request.await,
+    };
+    result.map_err(failed(operation))
+}
+
+fn interrupted(error: JoinError) -> BucketError {
+    BucketError::Source(error.into())
+}
+
+/// Cuts a blob into the payloads of requests, and computes its table.
+struct PayloadSplitter<'a> {
+    content: BoxStream<'a, io::Result<Bytes>>,
+    size: u64,
+    offset: u64,
+    rest: Bytes,
+    sums: Vec<u32>,
+}
+
+impl PayloadSplitter<'_> {
+    /// Returns the last payload only after the end of the content, because a source reports damage there.
+    async fn next(&mut self, max_bytes: u64) -> Result<PutPayload, BucketError> {
+        let (end, mut pieces) = (self.size.min(self.offset + max_bytes), Vec::new());
+        while self.offset < end && self.has_more().await? {
+            let within = self.offset % CHUNK_BYTES;
+            let length = (end - self.offset).min(CHUNK_BYTES - within).min(self.rest.len() as u64);
+            let piece = self.rest.split_to(length as usize);
+            if self.size > SINGLE_PUT_BYTES {
+                let sum = self.sums.pop_if(|_| within > 0).unwrap_or(0);
+                self.sums.push(crc32c::crc32c_append(sum, &piece));
+            }
+            self.offset += length;
+            pieces.push(piece);
+        }
+        if self.offset < end || (end == self.size && self.has_more().await?) {
+            return Err(BucketError::Source(io::Error::other(format!("its size is not {} bytes", self.size))));
+        }
+        Ok(pieces.into_iter().collect())
+    }
+
+    async fn has_more(&mut self) -> Result<bool, BucketError> {
+        while self.rest.is_empty() {
+            let Some(piece) = self.content.try_next().await.map_err(BucketError::Source)? else { return Ok(false) };
+            self.rest = piece;
+        }
+        Ok(true)
+    }
+}
