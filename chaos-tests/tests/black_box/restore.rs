@@ -28,15 +28,15 @@ const ENVIRONMENT: [(&str, &str); 4] = [
 ];
 
 /// An empty machine for a new node.
-struct Machine {
-    folder: PathBuf,
+pub(crate) struct Machine {
+    pub(crate) folder: PathBuf,
     /// Addresses for clients, other nodes and operators.
-    addresses: [String; 3],
+    pub(crate) addresses: [String; 3],
     process: Option<Child>,
 }
 
 impl Machine {
-    fn new(root: &Path, name: &str) -> Result<Self> {
+    pub(crate) fn new(root: &Path, name: &str) -> Result<Self> {
         let listeners = (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<Vec<_>>>()?;
         let addresses = listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string()));
         let addresses =
@@ -45,7 +45,7 @@ impl Machine {
     }
 
     /// A command that sets up the node of this machine.
-    fn set_up(&self, command: &[&str], environment: &[(&'static str, String)]) -> Command {
+    pub(crate) fn set_up(&self, command: &[&str], environment: &[(&'static str, String)]) -> Command {
         let (folder, name) = (self.folder.display().to_string(), self.folder.file_name().unwrap_or_default());
         let (name, [public, peer, ops]) = (name.to_string_lossy(), &self.addresses);
         let own = ["--dir", &folder, "--name", &name, "--public", public, "--peer-address", peer];
@@ -60,7 +60,7 @@ impl Machine {
     }
 
     /// Starts the node, and waits until it accepts pushes.
-    async fn start(&mut self) -> Result<()> {
+    pub(crate) async fn start(&mut self) -> Result<()> {
         let log = std::fs::File::create(self.folder.join("node.log"))?;
         let mut command = Command::new(binary());
         command.args(["serve", "--config"]).arg(self.folder.join("portolan.toml")).envs(ENVIRONMENT);
@@ -75,7 +75,7 @@ impl Machine {
         ready.await.map_err(|error| format!("{error}\n{}", log()).into())
     }
 
-    fn registry(&self) -> Registry {
+    pub(crate) fn registry(&self) -> Registry {
         Registry::new(&self.addresses[0], Duration::from_secs(30))
     }
 
@@ -90,7 +90,7 @@ async fn report(registry: &Registry, path: &str) -> Result<Value> {
 }
 
 /// Runs a command with the admin token of a node, and returns its JSON.
-async fn administer(server: &str, data: &Path, command: &[&str]) -> Result<Value> {
+pub(crate) async fn administer(server: &str, data: &Path, command: &[&str]) -> Result<Value> {
     let token = data.join("admin.token").display().to_string();
     run(program(&[command, &["--server", server, "--token-file", &token, "--json"]].concat())).await?.json()
 }

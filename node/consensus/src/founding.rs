@@ -15,7 +15,7 @@ use bytes::Bytes;
 use openraft::vote::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
 use portolan_meta::founding::{INDEX_GAP, NODE_FAMILIES, recovered, restored, restored_copies};
-use portolan_meta::id::{FileId, NodeId};
+use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::view::{View, Writes};
 use portolan_meta::{Overlay, apply, codec, query};
 use portolan_oci::Digest;
@@ -126,8 +126,8 @@ pub fn give_up_folder(data_dir: &Path, storage: &StoreConfig, epoch: u64) -> io:
 }
 
 /// Makes the state in a folder the start of a new cluster, whose first node has the id 1, and creates its log. `index`
-/// is the last log index of the backup, and `copies` are the restored files of blobs. After a failure, begin again with
-/// an empty folder.
+/// is the last log index of the backup, and `copies` are the restored files of blobs: on the disk of that node, or in
+/// `bucket`, which comes with its rows. After a failure, begin again with an empty folder.
 ///
 /// # Errors
 /// The state is damaged, or the disk fails.
@@ -137,16 +137,19 @@ pub fn found_restored(
     cluster_id: &str,
     index: u64,
     copies: &[(Digest, FileId)],
+    bucket: Option<(StoreId, Writes)>,
 ) -> io::Result<()> {
+    let (store, store_rows) = bucket.unwrap_or_else(|| (FIRST_NODE.into(), Writes::default()));
     let state = StateDatabase::open(data_dir, storage).map_err(io::Error::other)?;
     for family in NODE_FAMILIES {
         state.clear(family).map_err(io::Error::other)?;
     }
     for page in copies.chunks(COPIES_PER_BATCH) {
-        let locations = state.read(|view| restored_copies(view, page)).map_err(io::Error::other)?;
+        let locations = state.read(|view| restored_copies(view, store, page)).map_err(io::Error::other)?;
         state.write(&locations, &[]).map_err(io::Error::other)?;
     }
-    let changes = state.read(|view| restored(view, cluster_id)).map_err(io::Error::other)?;
+    let mut changes = state.read(|view| restored(view, cluster_id)).map_err(io::Error::other)?;
+    changes.rows.extend(store_rows.rows);
     write_founding(&state, &changes, FIRST_NODE, (1, index + INDEX_GAP))?;
     make_durable(&state)?;
     create_log(data_dir, storage, &vote_of_founder(&state, FIRST_NODE)?)

@@ -4,6 +4,7 @@
 //! cluster had. The new cluster has an id and a CA of its own: its nodes and the old ones refuse each other.
 
 mod blobs;
+mod bucket;
 mod cluster;
 mod data;
 mod decisions;
@@ -39,6 +40,9 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         summary["backup"] = restored.plan.backup.id.as_str().into();
         summary["images"] = restored.data.tags.into();
         summary["missing"] = restored.data.incomplete.as_slice().into();
+        if let Some((url, reused)) = &restored.data.bucket {
+            summary["bucket"] = serde_json::json!({"url": url, "reused_blobs": reused});
+        }
         summary["unreadable"] = restored.data.unreadable.as_slice().into();
         summary["paused_webhooks"] = restored.data.webhooks.as_slice().into();
         summary["access_mode"] = restored.data.mode.name().into();
@@ -61,6 +65,15 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
     let (tags, blobs, size) =
         (counted(data.tags as u64, "tag"), counted(data.blobs as u64, "blob"), bytes(data.bytes as f64));
     let mut text = format!("{tags}, {blobs}, {size} at {rate}/s");
+    if let Some((url, reused)) = &data.bucket {
+        text.push_str(&format!("\nthe blobs are in {url}, which already had {}", counted(*reused as u64, "blob")));
+    }
+    for old in data.old_buckets.iter().filter(|old| data.bucket.as_ref().is_none_or(|(url, _)| *url != old.url)) {
+        text.push_str(&format!("\nthe new cluster does not use {}, the old bucket of {}", old.url, old.region));
+        if data.bucket.is_none() && !data.incomplete.is_empty() {
+            text.push_str("; to use its blobs, restore again with --bucket and --take-over");
+        }
+    }
     if plan.log.has_gap {
         text.push_str("\nlater changes are in the backup, but not the next ones, so they cannot be restored");
     }

@@ -2,6 +2,7 @@
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, region};
 use super::joining::NewNodeArgs;
+use super::storage::BucketArgs;
 use clap::{Args, Subcommand};
 use portolan_backup::BucketAccess;
 use portolan_meta::limits::DRILL_MS;
@@ -97,6 +98,14 @@ pub struct RestoreArgs {
     /// Regions of the machines that join next; the command prints a join command for each
     #[arg(long, value_name = "A,B", value_delimiter = ',', value_parser = region)]
     pub expect: Vec<String>,
+    #[command(flatten)]
+    pub bucket: BucketArgs,
+    /// Take over the bucket of the old cluster with its blobs; stop all old nodes first
+    #[arg(long, requires = "bucket")]
+    pub take_over: bool,
+    /// Do not ask whether the old nodes are stopped
+    #[arg(long, requires = "take_over")]
+    pub yes: bool,
     #[command(flatten)]
     pub node: NewNodeArgs,
 }

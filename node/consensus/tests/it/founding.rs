@@ -183,7 +183,7 @@ async fn a_backup_of_the_state_and_the_log_founds_a_cluster() {
     assert!(replayed.index >= index + 3 && replayed.at_ms <= until_ms, "{replayed:?}");
     drop(state);
     let copies: Vec<_> = (0..4).map(|number| (digest(number), FileId(100 + u128::from(number)))).collect();
-    found_restored(&folder, &storage, "test", replayed.index, &copies).expect("cannot found the cluster");
+    found_restored(&folder, &storage, "test", replayed.index, &copies, None).expect("cannot found the cluster");
 
     cluster.run(1).await;
     cluster.boot(1).await;

@@ -176,10 +176,11 @@ impl BlobTransfer {
         if self.received > 0 && self.received == self.expected {
             return Ok(None);
         }
-        let mut body = match client.download(&format!("/v2/{repo}/blobs/{}", self.digest), self.received).await {
-            Ok(body) => body,
-            Err(error) => return Ok(Some(error)),
-        };
+        let mut body =
+            match client.download(&format!("/v2/{repo}/blobs/{}?redirect=false", self.digest), self.received).await {
+                Ok(body) => body,
+                Err(error) => return Ok(Some(error)),
+            };
         while let Some(piece) = body.next().await {
             let piece = match piece {
                 Ok(piece) => piece,
@@ -208,7 +209,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let digest = Digest::sha256_of(b"layer");
-        let path = move |repo: &str| format!("GET /v2/{repo}/blobs/{digest}");
+        let path = move |repo: &str| format!("GET /v2/{repo}/blobs/{digest}?redirect=false");
         let address = serve(move |request| match &request.line {
             line if *line == path("good") => (200, "layer".to_owned()),
             line if *line == path("wrong") => (200, "other".to_owned()),

@@ -1,6 +1,7 @@
 //! Errors of backups.
 
 use portolan_backup::BackupTargetError;
+use portolan_bucket::BucketError;
 use portolan_cli::client::ClientError;
 use portolan_meta::archive::ArchiveError;
 use portolan_meta::codec::CodecError;
@@ -28,6 +29,14 @@ pub(crate) enum BackupError {
     /// The target failed, or a file in it is damaged.
     #[error(transparent)]
     Target(#[from] BackupTargetError),
+    /// The bucket of a restored region failed, or its options are invalid.
+    #[error("cannot use the bucket")]
+    Bucket(#[from] BucketError),
+    /// The URL of a bucket, and why a restore must not use it.
+    #[error("cannot restore into {0}: {1}")]
+    BucketRefused(String, String),
+    #[error("--take-over takes the bucket away from the old cluster; stop all its nodes, then add --yes")]
+    TakeoverUnconfirmed,
     /// The target belongs to another cluster.
     #[error("{place} has backups of the cluster {found}, and this is {cluster}; use another folder or prefix")]
     OtherCluster {

@@ -214,7 +214,7 @@ mod tests {
         let digest = Digest::sha256_of(b"layer");
         let address = serve(move |request| match request.line.as_str() {
             "GET /api/v1/cluster" => (200, r#"{"cluster_id":"c","epoch":0,"term":1,"leader":1,"nodes":[]}"#.to_owned()),
-            line if line == format!("GET /v2/app/blobs/{digest}") => (200, "layer".to_owned()),
+            line if line == format!("GET /v2/app/blobs/{digest}?redirect=false") => (200, "layer".to_owned()),
             _ => (404, error_body("BLOB_UNKNOWN", "unknown")),
         });
         let (repo, store, file) = ("app".parse().unwrap(), StoreId(1), FileId(1));

@@ -147,7 +147,7 @@ impl RegistryClient {
     /// # Errors
     /// See [`RegistryClientError`].
     pub(crate) async fn pull_blob(&self, repo: &str, digest: &Digest) -> Result<PullResult, RegistryClientError> {
-        let request = Request::get(self.url(&format!("{repo}/blobs/{digest}"))?);
+        let request = Request::get(self.url(&format!("{repo}/blobs/{digest}?redirect=false"))?);
         let response = self.send("pulling a blob", request, None, StatusCode::OK).await?;
         let source = header_text(response.headers(), SOURCE);
         let (actual, bytes) = (Digest::sha256_of(response.body()), response.body().len());

@@ -150,7 +150,7 @@ impl ProbeClient {
             manifest = connection.manifest(repo, &platform.digest.to_string()).await?;
         }
         for blob in &manifest.blobs {
-            let request = Request::get(connection.url(&format!("/v2/{repo}/blobs/{}", blob.digest)));
+            let request = Request::get(connection.url(&format!("/v2/{repo}/blobs/{}?redirect=false", blob.digest)));
             match connection.send(request.header(header::RANGE, "bytes=-1"), Bytes::new()).await {
                 // Such a blob is empty.
                 Ok(_) | Err(ProbeError::Status { status: StatusCode::RANGE_NOT_SATISFIABLE, .. }) => {}
@@ -183,7 +183,7 @@ impl ProbeClient {
         let digest = Digest::sha256_of(&image.config);
         for (target, expected) in [
             (format!("/v2/{repo}/manifests/{}", image.tag), &image.manifest),
-            (format!("/v2/{repo}/blobs/{digest}"), &image.config),
+            (format!("/v2/{repo}/blobs/{digest}?redirect=false"), &image.config),
         ] {
             let response = connection.send(Request::get(connection.url(&target)), Bytes::new()).await?;
             if response.body() != expected {

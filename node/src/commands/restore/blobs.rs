@@ -20,7 +20,7 @@ use tokio::time::sleep;
 /// Size from which a blob is written while it arrives.
 const LARGE_BYTES: u64 = 1 << 20;
 /// Size of the parts in which such a blob is read.
-const PART_BYTES: u64 = 8 << 20;
+pub(super) const PART_BYTES: u64 = 8 << 20;
 /// Largest number and size of the small blobs that are written together.
 const BATCH_BLOBS: usize = 128;
 const BATCH_BYTES: u64 = 16 << 20;
@@ -38,6 +38,20 @@ pub(super) struct RestoredBlobs {
     pub(super) bytes: u64,
     /// Blobs that the backup lacks, or that are damaged there.
     pub(super) missing: Vec<Digest>,
+    /// Number of the blobs that the bucket already had. `bytes` does not count them.
+    pub(super) reused: usize,
+}
+
+impl RestoredBlobs {
+    pub(super) fn add(&mut self, blob: StoredBlob, file: Option<FileId>) {
+        match file {
+            Some(file) => {
+                self.files.push((blob.digest, file));
+                self.bytes += blob.size;
+            }
+            None => self.missing.push(blob.digest),
+        }
+    }
 }
 
 /// Blobs that are written together.
@@ -55,10 +69,7 @@ pub(super) async fn restore_blobs(
     data_dir: &Path,
     needed: Vec<StoredBlob>,
 ) -> Result<RestoredBlobs, BackupError> {
-    let files = target.list("blobs").await?.into_iter();
-    let present: HashMap<Digest, u64> = files.filter_map(|(path, size)| Some((digest_in(&path)?, size))).collect();
-    let has = |blob: &StoredBlob| present.get(&blob.digest) == Some(&blob.size);
-    let (found, absent): (Vec<StoredBlob>, Vec<StoredBlob>) = needed.into_iter().partition(has);
+    let (found, missing) = split_present(target, needed).await?;
     let blobs = &Blobs::open(data_dir, &StoreConfig::default())?;
     let needed_bytes: u64 = found.iter().map(|blob| blob.size).sum();
     let free_bytes = blobs.free_bytes()?.saturating_sub(blobs.reserve_bytes());
@@ -77,22 +88,27 @@ pub(super) async fn restore_blobs(
         progress.inc(bytes);
         Ok::<_, BackupError>(results)
     });
-    let missing = absent.iter().map(|blob| blob.digest).collect();
     let mut restored = RestoredBlobs { missing, ..RestoredBlobs::default() };
     let mut results = stream::iter(jobs).buffer_unordered(CONCURRENT_JOBS);
     while let Some(files) = results.try_next().await? {
         for (blob, file) in files {
-            match file {
-                Some(file) => {
-                    restored.files.push((blob.digest, file));
-                    restored.bytes += blob.size;
-                }
-                None => restored.missing.push(blob.digest),
-            }
+            restored.add(blob, file);
         }
     }
     progress.finish_and_clear();
     Ok(restored)
+}
+
+/// Returns the blobs that the target has, and the digests of the others.
+pub(super) async fn split_present(
+    target: &BackupTarget,
+    needed: Vec<StoredBlob>,
+) -> Result<(Vec<StoredBlob>, Vec<Digest>), BackupError> {
+    let files = target.list("blobs").await?.into_iter();
+    let present: HashMap<Digest, u64> = files.filter_map(|(path, size)| Some((digest_in(&path)?, size))).collect();
+    let has = |blob: &StoredBlob| present.get(&blob.digest) == Some(&blob.size);
+    let (found, absent): (Vec<StoredBlob>, Vec<StoredBlob>) = needed.into_iter().partition(has);
+    Ok((found, absent.iter().map(|blob| blob.digest).collect()))
 }
 
 fn jobs(blobs: Vec<StoredBlob>) -> Vec<RestoreJob> {
@@ -116,7 +132,7 @@ fn jobs(blobs: Vec<StoredBlob>) -> Vec<RestoreJob> {
 }
 
 /// Reads blobs. Waits while the target does not respond, because a repetition of the command would begin again.
-struct PatientReader<'a> {
+pub(super) struct PatientReader<'a> {
     target: &'a BackupTarget,
     /// Longest wait, and the time between two attempts.
     patience: [Duration; 2],
@@ -125,12 +141,12 @@ struct PatientReader<'a> {
 }
 
 impl<'a> PatientReader<'a> {
-    const fn new(target: &'a BackupTarget) -> Self {
+    pub(super) const fn new(target: &'a BackupTarget) -> Self {
         Self { target, patience: PATIENCE, is_waiting: AtomicBool::new(false) }
     }
 
     /// Reads a part of a blob; `None` if only this file cannot be read.
-    async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, BackupError> {
+    pub(super) async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, BackupError> {
         let ([limit, pause], began) = (self.patience, Instant::now());
         loop {
             match self.target.read_part(path, range.clone()).await {

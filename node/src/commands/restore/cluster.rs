@@ -1,5 +1,6 @@
 //! Creates a cluster whose first node has the data of a backup.
 
+use super::bucket::RestoreBucket;
 use super::data::{RestoredData, restore_data};
 use super::plan::{RestorePlan, choose, explain};
 use crate::commands::backup::error::BackupError;
@@ -35,8 +36,9 @@ pub(super) async fn restore_cluster<'a>(
     let target = BackupTarget::open(&args.target.target, args.target.access());
     let target = target.map_err(BackupError::from)?;
     let plan = choose(&target, args.backup.as_deref(), args.at).await?;
+    let bucket = RestoreBucket::open(args)?;
     let id = ulid::Ulid::new().to_string();
-    let data = match restore_data(&target, &plan, (&node.restoring(), &id), args, sample).await {
+    let data = match restore_data(&target, &plan, (&node.restoring(), &id), args, bucket, sample).await {
         Ok(data) => data,
         Err(error) => {
             node.end_restoration(false)?;

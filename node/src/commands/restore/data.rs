@@ -1,6 +1,7 @@
 //! Builds the data of the first node of a restored cluster.
 
 use super::blobs::restore_blobs;
+use super::bucket::RestoreBucket;
 use super::decisions::{DecisionChoice, OfflineState, find_lost};
 use super::metadata::{
     SampledImage, blobs_of, count_tags, images_with, needed_blobs, open_to_everybody, raise_level, replay_entries,
@@ -17,7 +18,9 @@ use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::access::settings;
 use portolan_meta::keyring::all_sealed;
 use portolan_meta::level::{DECISIONS, level};
+use portolan_meta::query;
 use portolan_meta::row::AccessMode;
+use portolan_meta::storage::{BucketRow, credentials_name};
 use portolan_meta::webhook::webhooks;
 use portolan_registry::{DecisionReport, forbidden_prefixes};
 use portolan_store::{StateDatabase, StoreConfig};
@@ -47,6 +50,9 @@ pub(super) struct RestoredData {
     pub(super) unreadable: Vec<String>,
     /// The webhooks, which are paused.
     pub(super) webhooks: Vec<String>,
+    /// URL of the bucket with the blobs, and the number of those that it already had.
+    pub(super) bucket: Option<(String, usize)>,
+    pub(super) old_buckets: Vec<BucketRow>,
 }
 
 /// The protective decisions after the restored moment.
@@ -68,6 +74,7 @@ pub(super) async fn restore_data(
     plan: &RestorePlan,
     (folder, cluster_id): (&Path, &str),
     args: &RestoreArgs,
+    mut bucket: Option<RestoreBucket>,
     sample: Option<usize>,
 ) -> Result<RestoredData, BackupError> {
     let began = Instant::now();
@@ -82,21 +89,34 @@ pub(super) async fn restore_data(
     let mode = state.read(settings)?.mode;
     // A trial must not sign in anywhere.
     let keys = if sample.is_none() { stored_keys(target).await? } else { Vec::new() };
-    let unreadable = install_keys(keys, folder, &state).await?;
+    let mut unreadable = install_keys(keys, folder, &state).await?;
+    let old_buckets: Vec<_> = state.read(query::stores)?.iter().filter_map(|(_, row)| row.bucket().cloned()).collect();
+    // The founding drops their credentials.
+    unreadable.retain(|name| old_buckets.iter().all(|old| *name != credentials_name(&old.region, &old.url)));
     let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
     let evaluated = Arc::clone(&state);
     let (tags, images, needed) = spawn_blocking(move || evaluate(&evaluated, sample)).await??;
-    let restored = restore_blobs(target, folder, needed).await?;
+    let mut offline = OfflineState { state: &state, end };
+    let restored = match &mut bucket {
+        Some(bucket) => bucket.restore_blobs(target, &mut offline, needed).await?,
+        None => restore_blobs(target, folder, needed).await?,
+    };
+    let store = bucket.as_ref().map(|bucket| bucket.rows(&mut offline, folder)).transpose()?;
+    let index = offline.end.index;
     let (folder, id, missing, files) = (folder.to_owned(), cluster_id.to_owned(), restored.missing, restored.files);
     let blobs = files.len();
     let (incomplete, all_named) = spawn_blocking(move || {
         let named = state.read(|view| images_with(view, &missing))?;
         // The founding opens the state itself.
         drop(state);
-        found_restored(&folder, &StoreConfig::default(), &id, end.index, &files).map_err(BackupError::Replay)?;
+        found_restored(&folder, &StoreConfig::default(), &id, index, &files, store).map_err(BackupError::Replay)?;
         Ok::<_, BackupError>(named)
     })
     .await??;
+    let bucket = match bucket {
+        Some(bucket) => Some((bucket.finish(cluster_id).await?, restored.reused)),
+        None => None,
+    };
     Ok(RestoredData {
         at_ms: end.at_ms,
         tags,
@@ -110,6 +130,8 @@ pub(super) async fn restore_data(
         later,
         unreadable,
         webhooks,
+        bucket,
+        old_buckets,
     })
 }
 

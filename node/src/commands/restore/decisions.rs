@@ -123,7 +123,7 @@ impl OfflineState<'_> {
     }
 
     /// Applies a command until it is complete or refused. The caller judges by the resulting state.
-    fn apply(&mut self, command: &Command) -> Result<(), BackupError> {
+    pub(super) fn apply(&mut self, command: &Command) -> Result<(), BackupError> {
         loop {
             let index = self.end.index + 1;
             // No node has this id, so the proposals of nodes stay distinct.

@@ -165,7 +165,7 @@ async fn wait_ready(ops: &str, process: &mut Child, log: &Path) -> Result<(), Co
 async fn pull(client: &NodeClient, image: &SampledImage) -> Result<(), String> {
     let SampledImage { repo, tag, digest, blobs } = image;
     let manifest = (format!("/v2/{repo}/manifests/{tag}"), *digest);
-    let blobs = blobs.iter().map(|blob| (format!("/v2/{repo}/blobs/{blob}"), *blob));
+    let blobs = blobs.iter().map(|blob| (format!("/v2/{repo}/blobs/{blob}?redirect=false"), *blob));
     for (path, digest) in iter::once(manifest).chain(blobs) {
         let found = hash(client, &path, &digest).await?;
         if found != digest {

@@ -6,7 +6,9 @@ use crate::commands::restore::metadata::{images_with, needed_blobs, write_rows};
 use portolan_cli::client::{ClientError, NodeClient};
 use portolan_meta::decisions::{LostDecision, Remedy, lacking, unknown};
 use portolan_meta::deletion::{BlobReference, references, trashed};
+use portolan_meta::id::StoreId;
 use portolan_meta::level::{DECISIONS, level};
+use portolan_meta::placement::Topology;
 use portolan_meta::query;
 use portolan_meta::row::{DecisionRow, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
@@ -24,7 +26,7 @@ use tempfile::TempDir;
 /// All methods block.
 pub(super) struct LiveState {
     state: Arc<StateDatabase>,
-    /// Ids of the nodes that answer, which are those of their stores.
+    /// Ids of the nodes that answer.
     answering: BTreeSet<u64>,
     _folder: TempDir,
 }
@@ -94,9 +96,13 @@ impl LiveState {
         find: impl Fn(&Digest) -> Option<PathBuf>,
     ) -> Result<(Vec<LastCopy>, Vec<String>), BackupError> {
         self.state.read(|view| {
-            let mut copies = Vec::new();
+            let (topology, mut copies) = (Topology::read(view)?, Vec::new());
+            let is_reachable = |store: StoreId| {
+                let gateways = topology.gateways(store).filter(|_| topology.serves(store));
+                gateways.chain(topology.owner(store)).any(|node| self.answering.contains(&node.id.0))
+            };
             for digest in needed_blobs(view)?.into_iter().map(|blob| blob.digest) {
-                if !query::locations(view, &digest)?.iter().any(|copy| self.answering.contains(&copy.store.0))
+                if !query::locations(view, &digest)?.iter().any(|copy| is_reachable(copy.store))
                     && let Some(BlobReference::Image { repo, .. } | BlobReference::Trash { repo, .. }) =
                         references(view, &digest, 1)?.pop()
                     && let (Some(repo), Some(file)) = (query::repo_name(view, repo)?, find(&digest))
