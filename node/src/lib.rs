@@ -82,6 +82,7 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Signer(command) => clients::gates::signer(command).boxed_local(),
         CliCommand::Scan(command) => clients::scan::run(command).boxed_local(),
         CliCommand::Gate(command) => clients::gates::gate(command).boxed_local(),
+        CliCommand::Storage(command) => clients::storage::run(command).boxed_local(),
         CliCommand::Upstream(command) => clients::upstream::run(command).boxed_local(),
         CliCommand::Events(args) => clients::events::run(args).boxed_local(),
         CliCommand::Webhook(command) => clients::webhook::run(command).boxed_local(),

@@ -262,9 +262,9 @@ async fn report(program: &Path, api: &Api, arguments: &[&str]) -> Result<Value> 
     }
     // After a change of the mode or of the keys, the other requests would be refused. Recoveries and drills restart
     // nodes. The tests of the API crate send requests about deletion and about tags of the past.
-    // A node would connect to the random URL of an upstream or a webhook, and wait for events.
+    // A node would connect to the random URL of an upstream, a webhook or a bucket, and wait for events.
     let is_excluded = |tag: &Value| {
-        ["access", "deletion", "recovery", "upstreams", "webhooks", "events"].iter().any(|name| tag == name)
+        ["access", "deletion", "recovery", "upstreams", "webhooks", "events", "storage"].iter().any(|name| tag == name)
     };
     paths.retain(|_, item| !["get", "post", "put"].iter().any(|method| is_excluded(&item[*method]["tags"][0])));
     // From a file, because schemathesis does not test the address that it reads the description from.

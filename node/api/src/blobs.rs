@@ -8,16 +8,18 @@ use crate::manifests::deleted_response;
 use crate::multipart::{Multipart, content_range};
 use crate::serve::sendfile::{FileBody, FileLane};
 use axum::body::Body;
-use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, RANGE};
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, LOCATION, RANGE};
 use http::{HeaderValue, Response, StatusCode};
 use portolan_oci::range::if_range_matches;
 use portolan_oci::{ByteRanges, Digest, RepoName};
+use portolan_registry::BlobDownload;
 use portolan_replication::{BlobSource, DirectContent, OpenedBlob};
 
 pub(crate) async fn read(
     call: &mut AuthorizedRequest,
     repo: &RepoName,
     digest: &Digest,
+    has_rate_limit: bool,
 ) -> Result<Response<Body>, ApiError> {
     let is_public = call.is_public;
     let mut response = if headers::is_not_modified(&call.parts.headers, digest) {
@@ -30,22 +32,40 @@ pub(crate) async fn read(
         };
         blob_response(call, Body::empty(), stat.size)
     } else {
-        open(call, repo, digest).await?
+        open(call, repo, digest, has_rate_limit).await?
     };
     headers::content(response.headers_mut(), digest);
+    if response.status() == StatusCode::TEMPORARY_REDIRECT {
+        return Ok(headers::unstored(response));
+    }
     headers::immutable(response.headers_mut(), is_public);
     Ok(response)
 }
 
-async fn open(call: &mut AuthorizedRequest, repo: &RepoName, digest: &Digest) -> Result<Response<Body>, ApiError> {
+async fn open(
+    call: &mut AuthorizedRequest,
+    repo: &RepoName,
+    digest: &Digest,
+    has_rate_limit: bool,
+) -> Result<Response<Body>, ApiError> {
     let ranges = requested_ranges(call, digest)?;
     let lane = call.parts.extensions.get::<FileLane>().cloned();
     let slot = call.transfers.downloads.take().await?;
+    // A bucket would compare `If-Range` with an `ETag` of its own.
+    let may_redirect =
+        !has_rate_limit && call.query.get("redirect") != Some("false") && !call.parts.headers.contains_key(IF_RANGE);
     let opened = match call.registry.upstreams.of(repo)? {
-        Some(upstream) => upstream.blob_open(repo, digest, ranges.as_ref()).await?,
-        None => call.registry.pulls.blob_open(repo, digest, ranges.as_ref()).await?,
+        Some(upstream) => upstream.blob_open(repo, digest, ranges.as_ref(), may_redirect).await?,
+        None => call.registry.pulls.blob_download(repo, digest, ranges.as_ref(), may_redirect).await?,
     };
-    let OpenedBlob { size, parts, source, stream, direct } = opened;
+    let OpenedBlob { size, parts, source, stream, direct } = match opened {
+        BlobDownload::Opened(opened) => opened,
+        BlobDownload::Redirect(url) => {
+            let mut response = headers::empty(StatusCode::TEMPORARY_REDIRECT);
+            response.headers_mut().insert(LOCATION, headers::text(url));
+            return Ok(response);
+        }
+    };
     tracing::debug!(%repo, %digest, source = source.label(), parts = parts.len(), "blob opened");
     let mut response = match parts.as_slice() {
         [part] => {
@@ -83,7 +103,7 @@ async fn open(call: &mut AuthorizedRequest, repo: &RepoName, digest: &Digest) ->
 /// holder.
 fn source_of(source: BlobSource) -> HeaderValue {
     match source {
-        BlobSource::Local | BlobSource::Following => HeaderValue::from_static(source.label()),
+        BlobSource::Local | BlobSource::Following | BlobSource::Bucket => HeaderValue::from_static(source.label()),
         BlobSource::Peer(node) | BlobSource::Through(node) => headers::text(format!("{} {node}", source.label())),
     }
 }

@@ -226,7 +226,7 @@ fn handle_permitted(
             Action::PutManifest { repo, reference } => manifests::put(call, repo, reference).boxed().await,
             Action::DeleteTag { repo, tag } => manifests::delete(call, repo, tag.into()).boxed().await,
             Action::DeleteManifest { repo, digest } => manifests::delete(call, repo, digest.into()).boxed().await,
-            Action::ReadBlob { repo, digest } => blobs::read(&mut call, &repo, &digest).await,
+            Action::ReadBlob { repo, digest } => blobs::read(&mut call, &repo, &digest, pace.is_limited()).await,
             Action::DeleteBlob { repo, digest } => blobs::delete(call, repo, digest).boxed().await,
             Action::StartUpload { repo } => uploads::start(call, repo).boxed().await,
             Action::MountBlob { repo, from, digest } => uploads::mount(call, repo, from, digest).boxed().await,

@@ -17,7 +17,7 @@ use portolan_registry::{
     AccessChangeError, CredentialError, DeletionError, EventError, LeaderChangeError, MemberChangeError, PolicyError,
     ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
 };
-use portolan_registry::{GateError, ScanError};
+use portolan_registry::{GateError, ScanError, StorageChangeError};
 use serde_json::json;
 
 #[derive(Debug, thiserror::Error)]
@@ -281,6 +281,15 @@ fn scan(error: &ScanError) -> ErrorResponse {
     }
 }
 
+fn storage(error: &StorageChangeError) -> ErrorResponse {
+    use StorageChangeError as E;
+    match error {
+        E::Invalid(_) => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
+        E::Conflict(_) => conflict(ErrorCode::StorageUnfit),
+        E::Changed => ErrorResponse::new(StatusCode::PRECONDITION_FAILED, ErrorCode::PreconditionFailed),
+    }
+}
+
 fn upstream(error: &UpstreamError) -> ErrorResponse {
     use UpstreamError as E;
     match error {
@@ -373,6 +382,7 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::Event(error) => event(error),
         E::Gate(error) => gate(error),
         E::Scan(error) => scan(error),
+        E::Storage(error) => storage(error),
         E::NotPromoted(failures) => registry(failures.first().map_or(&E::Stopping, |(_, first)| first)),
         E::Denied(denied) => refused(denied, None),
         // All refusals conflict with the current state of the cluster.

@@ -19,6 +19,7 @@ mod principals;
 mod recovery;
 mod repo;
 mod scan;
+mod storage;
 mod trust;
 mod upstream;
 
@@ -77,6 +78,7 @@ pub use scan::{
 };
 use std::path::PathBuf;
 use std::time::Duration;
+pub use storage::{BucketArgs, StorageAction, StorageSetArgs};
 pub use trust::{TrustChangeArgs, TrustCommand};
 pub use upstream::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 
@@ -109,6 +111,9 @@ pub enum CliCommand {
     /// List tags, show their history, and roll them back
     #[command(subcommand)]
     Tag(TagCommand),
+    /// Store the blobs of a region in a bucket or on its disks
+    #[command(subcommand)]
+    Storage(StorageAction),
     /// Cache other registries, or migrate from one
     #[command(subcommand)]
     Upstream(UpstreamCommand),

@@ -94,6 +94,8 @@ error_codes! {
     GateUnfit = "GATE_UNFIT",
     /// The selected exception or SBOM does not exist, or the cluster cannot scan as requested.
     ScanUnfit = "SCAN_UNFIT",
+    /// The bucket has failed its check, or the cluster refuses to change the storage of the region.
+    StorageUnfit = "STORAGE_UNFIT",
     /// The feed no longer has all events after the cursor.
     CursorGone = "CURSOR_GONE",
     /// The condition of the request does not hold.

@@ -47,8 +47,8 @@ pub use portolan_registry_base::contents::ImageSearch;
 pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
 pub use portolan_registry_base::error::{
     AccessChangeError, BodyError, CredentialError, DeletionError, EventError, GateError, LeaderChangeError,
-    MemberChangeError, MemberObjection, PendingBlob, PolicyError, RegistryError, ScanError, TokenRequestError,
-    TrustChangeError, UpstreamError,
+    MemberChangeError, MemberObjection, PendingBlob, PolicyError, RegistryError, ScanError, StorageChangeError,
+    TokenRequestError, TrustChangeError, UpstreamError,
 };
 pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, ImageReport, Images};
 pub use portolan_registry_base::layers::LowerLayers;
@@ -80,13 +80,16 @@ pub use portolan_registry_cluster::status::{
     RegionFailureReport, RegionLinkReport, RegionRpo, RpoReport, StatusReports, ToleranceReport, TrafficCounters,
     forbidden_prefixes, warnings,
 };
+pub use portolan_registry_cluster::storage::{
+    RegionStorage, StorageChange, StorageKind, StorageReport, StorageRequest, StorageState,
+};
 pub use portolan_registry_cluster::tokens::{CreatedToken, JoinTokens, TokenReport, TokenRequest, TokensReport};
 pub use portolan_registry_cluster::trust::{
     AuthorityReport, TrustAdmin, TrustBlocker, TrustReport, TrustStage, trust_blockers,
 };
 pub use portolan_registry_content::admission::WriteOrigin;
 pub use portolan_registry_content::list::{Listing, Lists, Referrer, TagHistory, TagHistoryAnswer, TagMove};
-pub use portolan_registry_content::pull::{BlobStat, ManifestAnswer, Pulls};
+pub use portolan_registry_content::pull::{BlobDownload, BlobStat, ManifestAnswer, Pulls};
 pub use portolan_registry_content::push::{ManifestPush, PushCondition, PushResult, Pushes};
 pub use portolan_registry_content::uploads::{
     ChunkHeaders, InvalidUploadId, UploadBody, UploadId, UploadProgress, Uploads,

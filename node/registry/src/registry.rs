@@ -20,6 +20,7 @@ use portolan_registry_cluster::recovery::RecoveryServices;
 use portolan_registry_cluster::status::{
     FailureProbe, LoadMeter, Readiness, ReadinessCheck, StatusReports, TrafficCounters,
 };
+use portolan_registry_cluster::storage::StorageAdmin;
 use portolan_registry_cluster::tokens::JoinTokens;
 use portolan_registry_cluster::trust::TrustAdmin;
 use portolan_registry_content::admission::WriteAdmission;
@@ -81,6 +82,8 @@ pub struct Registry {
     pub settings: ReplicatedSettings,
     /// Members and voters of the cluster.
     pub members: Members,
+    /// The disks or the bucket of each region.
+    pub storage: StorageAdmin,
     /// Tokens for new members.
     pub tokens: JoinTokens,
     /// The CA that signs the certificates of the nodes.
@@ -142,10 +145,9 @@ impl Registry {
         let upstreams = Upstreams::start(content.clone(), &workers);
         let pushes = Arc::new(Pushes::new(&config, &layers, &reader, &writer, admission));
         let (traffic, departures) = (Arc::default(), DepartureTracker::new(Arc::clone(consensus)));
-        let load = LoadMeter::new(&layers, &traffic, &uploads);
         let readiness = ReadinessCheck::new(&layers, &reader, config.reads.clone(), &leaving);
         let maintenance = NodeMaintenance::new(Arc::clone(consensus));
-        let watched = (&departures, &maintenance, &audit);
+        let (load, watched) = (LoadMeter::new(&layers, &traffic, &uploads), (&departures, &maintenance, &audit));
         let probes = failure_probes(&people, &credentials, &intents, &upstreams, &events);
         let reports =
             Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, probes));
@@ -155,6 +157,7 @@ impl Registry {
         let trust = TrustAdmin::new(consensus, &reader, &writer);
         Arc::new(Self {
             catalog: ImageCatalog::new(&reader, &long_reads, &pulls, &signatures),
+            storage: StorageAdmin::new(&layers, &content.state, &credentials),
             gates: GateServices::new(content, signatures, &pushes, &upstreams),
             scans,
             pulls,
@@ -218,6 +221,7 @@ impl Registry {
         self.regional.answer(&mut handlers);
         self.credentials.answer(&mut handlers);
         self.upstreams.answer(&mut handlers);
+        self.storage.answer(&mut handlers);
         handlers
     }
 

@@ -30,6 +30,7 @@ pub mod rpo;
 pub mod scan;
 pub mod scrub;
 mod shared;
+pub mod storage;
 pub mod tokens;
 pub mod trust;
 pub mod upstreams;
@@ -49,6 +50,7 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
          certificates.",
         &[nodes::ENDPOINTS, tokens::ENDPOINTS, trust::ENDPOINTS],
     ),
+    ("storage", "The disks or the bucket of each region.", &[storage::ENDPOINTS]),
     ("repos", "Placement, durability and tag reads of repositories.", &[repos::ENDPOINTS]),
     ("images", "Locations of images, including their child manifests, signatures and SBOMs.", &[images::ENDPOINTS]),
     ("catalog", "Search, folders of repositories, pages of tags, and the parts of an image.", &[catalog::ENDPOINTS]),

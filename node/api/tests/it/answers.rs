@@ -71,6 +71,7 @@ fn requests() -> Vec<(&'static str, String)> {
     let mut requests = Vec::new();
     for (template, item) in description["paths"].as_object().expect("paths") {
         let path = template.replace("/api/v1/", "").replace("{name}", "nobody").replace("{id}", "00000000");
+        let path = path.replace("{region}", "nowhere");
         requests.push(("PATCH", format!("{path}?prefix=team/app")));
         for method in ["GET", "PUT", "POST", "DELETE"] {
             let operation = &item[method.to_lowercase()];

@@ -237,6 +237,9 @@ fn methods() -> Vec<Case> {
 
 fn admin() -> Vec<Case> {
     use ErrorCode as E;
+    // The check of the region's name fails before any request.
+    let bad_bucket = r#"{"kind": "bucket", "url": "s3://b/p", "endpoint": "http://127.0.0.1:0", "bucket_region": "?",
+        "credentials": "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b"}"#;
     let put = |code, status, target: &str, body: &str| {
         let case = case(code, status, "PUT", target).with("Authorization", "Bearer s3cret");
         case.with("Content-Length", body.len().to_string()).body(body)
@@ -253,6 +256,10 @@ fn admin() -> Vec<Case> {
         put(E::PolicyInvalid, 409, "/api/v1/repos?prefix=b", "{\"regions\": {\"only\": [\"mars\"]}}"),
         put(E::PolicyInvalid, 400, "/api/v1/repos?prefix=b", "{\"tag_reads\": {\"bounded_ms\": 0}}"),
         put(E::PolicyInvalid, 400, "/api/v1/bandwidth", "{\"limits\": [{\"bytes_per_second\": 0}]}"),
+        put(E::RequestInvalid, 400, "/api/v1/storage/mars", r#"{"kind": "disks"}"#),
+        put(E::RequestInvalid, 400, "/api/v1/storage/r1", r#"{"kind": "disks", "redirect": true}"#),
+        put(E::RequestInvalid, 400, "/api/v1/storage/r1", r#"{"kind": "bucket"}"#),
+        put(E::StorageUnfit, 409, "/api/v1/storage/r1", bad_bucket),
         put(E::NameInvalid, 400, "/api/v1/repos?prefix=B", "{}"),
         case(E::NameUnknown, 404, "DELETE", "/api/v1/repos?prefix=b").with("Authorization", "Bearer s3cret"),
         case(E::TokenUnfit, 404, "DELETE", "/api/v1/tokens/8ckg2t4n").with("Authorization", "Bearer s3cret"),

@@ -1,6 +1,6 @@
 //! Progress of an upgrade.
 
-use crate::support::{Server, until};
+use crate::support::{ADMIN_TOKEN, Server, assert_error, until};
 use portolan_testing::{Cluster, Setup};
 use serde_json::json;
 
@@ -32,4 +32,15 @@ async fn a_request_for_unconfirmed_nodes_does_not_finish_the_upgrade() {
     assert_eq!(consensus().unconfirmed_nodes().unwrap(), []);
     assert_eq!(consensus().upgrade().unwrap(), (1, Vec::new()));
     cluster.stop().await;
+}
+
+#[tokio::test]
+async fn storage_is_reported_but_not_changed_before_the_end_of_an_upgrade() {
+    let server = Server::with(Setup { level: 2, ..Setup::default() }).await;
+    let client = server.client(1).with_token(ADMIN_TOKEN);
+    client.push_blob("app", b"layer").await;
+    client.report_until("storage", |report| report["regions"][0]["disk_bytes"] == 5).await;
+    let change = client.request("PUT", "/api/v1/storage/r1").json(&json!({"kind": "disks"}));
+    assert_error(change.send().await.unwrap(), 409, "NODE_UNFIT").await;
+    server.stop().await;
 }

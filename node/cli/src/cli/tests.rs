@@ -265,6 +265,23 @@ fn invalid_usage_has_exit_code_2() {
     }
 }
 
+#[test]
+fn storage_is_either_a_bucket_with_its_options_or_the_disks() {
+    for (options, is_valid) in [
+        ("--disks --abandon --yes --wait", true),
+        ("--bucket s3://b --machine-credentials --redirect on", true),
+        ("", false),
+        ("--abandon", false),
+        ("--disks --bucket s3://b", false),
+        ("--disks --redirect on", false),
+        ("--bucket s3://b --abandon", false),
+        ("--bucket s3://b --machine-credentials --credentials-file keys", false),
+    ] {
+        let line = format!("portolan storage set eu {options}");
+        assert_eq!(Cli::try_parse_from(line.split_whitespace()).is_ok(), is_valid, "{line}");
+    }
+}
+
 fn check_invalid(arguments: &[&str]) {
     let error = Cli::try_parse_from(arguments).unwrap_err();
     assert_eq!(error.exit_code(), 2, "{arguments:?}");

@@ -72,7 +72,11 @@ fn describe(node: &NodeKeysReport) -> String {
 /// Lists credentials without a key, each with the command that sets it. A name begins with the noun of that command.
 #[must_use]
 pub fn render_unreadable(names: &[String]) -> String {
-    let lines =
-        names.iter().map(|name| format!("  {name}, with `portolan {} set`", name.split('/').next().unwrap_or(name)));
+    let lines = names.iter().map(|name| match name.strip_prefix("bucket/").and_then(|rest| rest.split_once('/')) {
+        Some((region, url)) => {
+            format!("  {name}, with `portolan storage set {region} --bucket {url} --credentials-file FILE`")
+        }
+        None => format!("  {name}, with `portolan {} set`", name.split('/').next().unwrap_or(name)),
+    });
     format!("set these credentials again, because their keys are missing:\n{}", lines.collect::<Vec<_>>().join("\n"))
 }

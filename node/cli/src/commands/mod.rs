@@ -40,6 +40,7 @@ pub mod scan;
 pub mod scrub;
 pub mod secrets;
 pub mod status;
+pub mod storage;
 pub mod tag;
 pub mod terminal;
 pub mod token;

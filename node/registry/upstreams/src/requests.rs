@@ -10,7 +10,7 @@ use portolan_oci::{ByteRanges, Digest, Reference, RepoName, Tag, manifest};
 use portolan_registry_base::config::ms;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::Staleness;
-use portolan_registry_content::pull::{BlobStat, ManifestAnswer};
+use portolan_registry_content::pull::{BlobDownload, BlobStat, ManifestAnswer};
 use portolan_registry_content::push::{ManifestPush, PushCondition};
 use portolan_replication::{BlobSource, OpenedBlob};
 use std::collections::BTreeSet;
@@ -113,9 +113,10 @@ impl Upstream {
         repo: &'a RepoName,
         digest: &'a Digest,
         ranges: Option<&'a ByteRanges>,
-    ) -> BoxFuture<'a, Result<OpenedBlob, RegistryError>> {
+        may_redirect: bool,
+    ) -> BoxFuture<'a, Result<BlobDownload, RegistryError>> {
         Box::pin(async move {
-            let open_stored = || self.node.pulls.blob_open(repo, digest, ranges);
+            let open_stored = || self.node.pulls.blob_download(repo, digest, ranges, may_redirect);
             if self.awaited(repo, digest)?.is_none() {
                 match open_stored().await {
                     // The barrier before this answer may have brought the manifest.
@@ -134,7 +135,7 @@ impl Upstream {
             }
             let feed = if_present(within(MISS_WAIT, BlobFeed::open(&self, &blob, None)).await)?;
             let stream = feed.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?.verified(parts[0].clone());
-            Ok(OpenedBlob { size, parts, source: BlobSource::Following, stream, direct: None })
+            Ok(BlobDownload::Opened(OpenedBlob { size, parts, source: BlobSource::Following, stream, direct: None }))
         })
     }
 

@@ -20,10 +20,12 @@ use map::{MOST_PLACES, MapLink, MapPlace, map};
 use maud::{Markup, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_api::endpoints::images::READ_REPLICATION;
+use portolan_api::endpoints::storage::READ_STORAGE;
 use portolan_api::query::encode;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
-    ClusterHealth, ClusterReport, HealthState, LagReport, NodeReport, OpenEnum, RegionFailureReport, RpoReport,
+    ClusterHealth, ClusterReport, HealthState, LagReport, NodeReport, OpenEnum, RegionFailureReport, RegionStorage,
+    RpoReport, StorageState,
 };
 use std::sync::Arc;
 
@@ -43,6 +45,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let cluster: ClusterReport = call.api.call(&READ_CLUSTER, &[], &()).await?;
     // The status has to appear even if the node cannot create the second report now.
     let losses: Result<RpoReport, PageRefusal> = call.api.read("rpo").await;
+    let storage = call.api.call(&READ_STORAGE, &[("brief", "true")], &()).await.map(|report| report.regions);
     let may_open = |image: &str| call.may_call(&READ_REPLICATION.route, &format!("image={}", encode(image)));
     let pairs = region_pairs(&cluster);
     let content = html! {
@@ -50,6 +53,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (live("map", &picture(&cluster, losses.as_ref().ok(), &pairs)))
         (live("unreadable", &html! { @if let Ok(losses) = &losses { (unreadable(losses, &may_open)) } }))
         (live("regions", &section("Nodes and possible losses", &region_cards(&cluster, &losses, &may_open))))
+        (live("storage", &storage_section(&storage.unwrap_or_default())))
         (live("links", &html! { @if !pairs.is_empty() { (section("Connections", &connections(&cluster, &pairs))) } }))
     };
     Ok(ConsolePage::new("Regions", content).into())
@@ -71,6 +75,28 @@ fn status(report: &ClusterReport) -> Markup {
         @if warnings > 0 { p { a href=(ACTIVITY) { (counted(warnings as u64, "warning")) ", and what to do" } } }
     };
     notice(tone, &content)
+}
+
+/// Where each region stores its blobs. Empty for a cluster without a bucket.
+fn storage_section(regions: &[RegionStorage]) -> Markup {
+    let row = |storage: &RegionStorage| {
+        let tone = if storage.error.is_some() { Tone::Warning } else { Tone::Good };
+        let tone = if storage.state == StorageState::Down { Tone::Bad } else { tone };
+        vec![
+            html! { (storage.region) },
+            html! {
+                @if let Some(url) = &storage.url { code { (url) } } @else { "disks" }
+                @for url in &storage.leaving { ", leaving " code { (url) } }
+            },
+            html! { (mark(tone, &storage.state.to_string())) " " (storage.error.as_deref().unwrap_or_default()) },
+        ]
+    };
+    let rows: Vec<_> = regions.iter().map(row).collect();
+    html! {
+        @if regions.iter().any(|storage| storage.url.is_some() || storage.moving) {
+            (section("Storage", &table("Storage of the regions", &["Region", "Storage", "State"], &rows)))
+        }
+    }
 }
 
 fn nodes_of<'r>(report: &'r ClusterReport, region: &str) -> Vec<&'r NodeReport> {

@@ -114,6 +114,7 @@ pub fn refused(refusal: Refusal) -> RegistryError {
         Refusal::Deletion(refusal) => RegistryError::Deletion(refusal.into()),
         Refusal::Webhook(reason) => EventError::Conflict(reason).into(),
         Refusal::Gate(refusal) => RegistryError::Gate(refusal.into()),
+        Refusal::Storage(refusal) => RegistryError::Storage(refusal.into()),
         Refusal::Upstream(reason) => UpstreamError::Conflict(reason).into(),
         other => RegistryError::Refused(other),
     }

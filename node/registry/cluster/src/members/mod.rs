@@ -24,6 +24,8 @@ pub(crate) use departures::Departure;
 pub use departures::DepartureTracker;
 use facts::MemberFacts;
 pub(crate) use facts::member_name;
+pub(crate) use losses::LastCopies;
+pub(crate) use placement::TopologyChange;
 use portolan_consensus::{Consensus, ConsensusStatus, NodeProgress};
 use portolan_meta::command::{Command, MembershipCommand};
 use portolan_meta::id::NodeId;
@@ -143,7 +145,7 @@ impl Members {
         let ChangeOptions { dry_run, together_with, compromised } = options;
         let state = self.reader.linearizable().await?;
         let status = self.consensus.status();
-        let free_bytes = self.free_bytes(&status);
+        let free_bytes = free_bytes(&self.blobs, &status);
         let check =
             MemberCheck { node: node.to_owned(), together_with, action, by: by.to_owned(), state, status, free_bytes };
         let ChangePreview { command, mut change } = self.long_reads.run(move || check.preview()).await??;
@@ -224,20 +226,20 @@ impl Members {
         facts.settings = settings;
         Ok(facts.voters(None))
     }
+}
 
-    /// The space for blobs on each node that reports it.
-    fn free_bytes(&self, status: &ConsensusStatus) -> BTreeMap<NodeId, u64> {
-        let free = |(id, progress): (&NodeId, &NodeProgress)| {
-            let free = if *id == status.node {
-                self.blobs.free_bytes().ok()
-            } else {
-                progress.load.as_ref().and_then(|load| load.disk_free_bytes)
-            };
-            let reserve = progress.condition.as_ref().and_then(|condition| condition.disk_reserve_bytes);
-            Some((*id, free?.saturating_sub(reserve.unwrap_or_default())))
+/// The space for blobs on each node that reports it.
+pub(crate) fn free_bytes(blobs: &Blobs, status: &ConsensusStatus) -> BTreeMap<NodeId, u64> {
+    let free = |(id, progress): (&NodeId, &NodeProgress)| {
+        let free = if *id == status.node {
+            blobs.free_bytes().ok()
+        } else {
+            progress.load.as_ref().and_then(|load| load.disk_free_bytes)
         };
-        status.nodes.iter().filter_map(free).collect()
-    }
+        let reserve = progress.condition.as_ref().and_then(|condition| condition.disk_reserve_bytes);
+        Some((*id, free?.saturating_sub(reserve.unwrap_or_default())))
+    };
+    status.nodes.iter().filter_map(free).collect()
 }
 
 fn check_settings(facts: &MemberFacts<'_>, wanted: &VoterSettings) -> Result<(), MemberChangeError> {

@@ -182,7 +182,7 @@ impl MemberCheck {
         let MemberComparison { id, topology, before, row, .. } = compared;
         let mut objections = topology.objections();
         if objections.is_empty() {
-            objections = topology.full_disks(&self.state, *id, &self.free_bytes)?;
+            objections = topology.full_disks(&self.state, (*id).into(), &self.free_bytes)?;
         }
         // A node that answers is a source of its copies.
         if !before.answers(*id) {

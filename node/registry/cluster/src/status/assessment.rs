@@ -27,6 +27,8 @@ pub(super) const WORKER_FAILING: &str = "worker_failing";
 pub(crate) struct ClusterFacts<'a> {
     /// Committed rows of the nodes.
     pub(crate) rows: &'a [NodeRow],
+    /// Regions whose pushes wait for a bucket instead of disks.
+    pub(crate) bucket_regions: &'a [&'a str],
     /// Members that drain or leave the cluster.
     pub(crate) departures: &'a [Departure],
     /// The planned stop that is in progress.
@@ -361,7 +363,7 @@ fn single_copies(facts: &ClusterFacts<'_>) -> Vec<Warning> {
     let mut regions: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for row in facts.rows.iter().filter(|row| row.role == NodeRole::Full) {
         let state = facts.status.state_of(row);
-        if state == NodeState::Out {
+        if state == NodeState::Out || facts.bucket_regions.contains(&row.region.as_str()) {
             continue;
         }
         let (full, up) = regions.entry(&row.region).or_default();

@@ -26,6 +26,7 @@ pub mod warnings;
 
 use crate::members::{Departure, DepartureTracker, MemberOverview};
 use crate::node_maintenance::{NodeMaintenance, OngoingMaintenance};
+use crate::storage::bucket_failure;
 use crate::trust::{TrustReport, trust_report};
 use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, WORKER_FAILING, assess, sort};
 pub use load::LoadMeter;
@@ -97,6 +98,7 @@ pub struct StatusReports {
 struct StatusRows {
     /// The nodes with their states as placement sees them.
     nodes: Vec<NodeRow>,
+    topology: Topology,
     members: MemberOverview,
     /// The members that drain or leave.
     departures: Vec<Departure>,
@@ -253,10 +255,12 @@ impl StatusReports {
     fn rows(&self, status: &ConsensusStatus) -> Result<StatusRows, ViewError> {
         self.reader.local().read(|view| {
             let has_authority = trust(view)?.is_some_and(|row| row.authority.is_some());
-            let nodes: Vec<NodeRow> = Topology::read(view)?.nodes().cloned().collect();
+            let topology = Topology::read(view)?;
+            let nodes: Vec<NodeRow> = topology.nodes().cloned().collect();
             Ok(StatusRows {
                 safeguard_warnings: safeguards::warnings(view, &nodes, status.time.at_ms)?,
                 nodes,
+                topology,
                 backups: backups(view)?,
                 members: MemberOverview::read(view, status, self.consensus.voter_plan())?,
                 departures: self.departures.current(view)?,
@@ -297,10 +301,12 @@ impl StatusReports {
     fn warnings(&self, known: &StatusRows, status: &ConsensusStatus) -> Vec<Warning> {
         // The cluster time, because the clock of this machine may be wrong.
         let now = i64::try_from(status.time.at_ms / 1_000).unwrap_or(i64::MAX);
-        let StatusRows { nodes: rows, joins, has_manual_certificates, .. } = known;
+        let StatusRows { nodes: rows, topology, joins, has_manual_certificates, .. } = known;
+        let uses_bucket = |region: &&str| topology.active_bucket(region).is_some_and(|(_, row)| !row.is_down);
         let mut warnings = assess(&ClusterFacts {
             own_failures: &self.failures(),
             rows,
+            bucket_regions: &topology.all_regions().filter(uses_bucket).collect::<Vec<_>>(),
             departures: &known.departures,
             maintenance: known.maintenance,
             recovery: known.recovery.as_ref(),
@@ -311,6 +317,14 @@ impl StatusReports {
             own: &self.load.measure(),
             now,
         });
+        warnings.extend(topology.buckets().filter_map(|(_, row)| {
+            let (url, reason) = (row.url.clone(), bucket_failure(topology, status, row)?);
+            Some(if row.is_down {
+                Warning::BucketDown { url, reason }
+            } else {
+                Warning::BucketUnreached { url, reason }
+            })
+        }));
         warnings.extend(losses::warnings(&self.replication.unreadable_blobs()));
         // On a single machine, as with `portolan dev`, no other one can use the certificates.
         let is_reachable = status.nodes.values().any(|node| !is_loopback(&node.address));

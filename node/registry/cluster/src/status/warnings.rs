@@ -194,6 +194,10 @@ pub enum Warning {
         /// The workers, each with its last error.
         reason: String,
     },
+    /// No node of a region can use its bucket.
+    BucketDown { url: String, reason: String },
+    /// Some nodes of a region cannot use its bucket.
+    BucketUnreached { url: String, reason: String },
     /// A directory does not find most of its users. The text names both.
     UsersMissing(String),
     /// A webhook fails, is far behind, or has lost or rejected events.
@@ -371,6 +375,8 @@ kinds! {
     CertificateEnded "certificate_ended" Critical,
     AuditFailing "audit_failing" Critical,
     WorkerFailing "worker_failing" Critical,
+    BucketDown "bucket_down" Critical,
+    BucketUnreached "bucket_unreached" Warning,
     CertificateEnds "certificate_ends" Warning,
     UsersMissing "users_missing" Warning,
     WebhookFailing "webhook_failing" Warning,
@@ -436,6 +442,8 @@ impl Warning {
             | Self::LaterEpoch { .. }
             | Self::BlobsLost(_)
             | Self::BlobsUnreachable(_)
+            | Self::BucketDown { .. }
+            | Self::BucketUnreached { .. }
             | Self::SecretsEnd(_)
             | Self::UsersMissing(_)
             | Self::WebhookFailing(_)
@@ -469,6 +477,7 @@ impl Warning {
             Self::BackupOverdue { target: name, .. } | Self::OutsideRegions { prefix: name, .. } => {
                 (self.kind().0, name.clone())
             }
+            Self::BucketDown { url, .. } | Self::BucketUnreached { url, .. } => (self.kind().0, url.clone()),
             _ => (self.kind().0, node),
         }
     }

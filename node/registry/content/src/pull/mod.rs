@@ -47,6 +47,14 @@ pub struct BlobStat {
     pub size: u64,
 }
 
+/// The answer to the `GET` request of a client for a blob.
+#[allow(clippy::large_enum_variant, reason = "a box would cost each pull an allocation")]
+pub enum BlobDownload {
+    Opened(OpenedBlob),
+    /// A signed URL in a bucket. It is a credential, so it must not be logged.
+    Redirect(String),
+}
+
 /// Pulls from the repositories of the cluster, through this node.
 pub struct Pulls {
     reader: Arc<StateReader>,
@@ -142,18 +150,55 @@ impl Pulls {
         digest: &Digest,
         ranges: Option<&ByteRanges>,
     ) -> Result<OpenedBlob, RegistryError> {
+        self.open_found(repo, digest, self.find_blob(repo, digest).await?, ranges).await
+    }
+
+    /// [`Self::blob_open`] for a client, which the bucket of the region may serve instead.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn blob_download(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        ranges: Option<&ByteRanges>,
+        may_redirect: bool,
+    ) -> Result<BlobDownload, RegistryError> {
+        let record = self.find_blob(repo, digest).await?;
+        // A bucket serves only one range per request.
+        if may_redirect
+            && record.locations.iter().any(|copy| copy.store.is_bucket())
+            && ranges.is_none_or(|ranges| ranges.resolve(record.size).is_ok_and(|parts| parts.len() == 1))
+            && let Some(url) = Box::pin(self.replication.redirect(digest, &record)).await
+        {
+            return Ok(BlobDownload::Redirect(url));
+        }
+        self.open_found(repo, digest, record, ranges).await.map(BlobDownload::Opened)
+    }
+
+    async fn find_blob(&self, repo: &RepoName, digest: &Digest) -> Result<BlobRecord, RegistryError> {
         let lookup = |view: &StateView| Ok(self.cache.blob(view, repo, digest)?);
         let blob = self
             .find_by_digest(lookup, || self.reader.linearizable())
             .await?
             .ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?;
+        Ok(blob.record)
+    }
+
+    async fn open_found(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        record: BlobRecord,
+        ranges: Option<&ByteRanges>,
+    ) -> Result<OpenedBlob, RegistryError> {
         self.replication.note_pull(digest);
-        let is_small = ranges.is_none() && self.cache.accepts(blob.record.size);
+        let is_small = ranges.is_none() && self.cache.accepts(record.size);
         if is_small && let Some(bytes) = self.cache.content(digest) {
             return Ok(self.replication.open_in_memory(bytes));
         }
         // In a box, so that pulls from memory do not carry its state.
-        let opened = Box::pin(self.open_recorded(repo, digest, blob.record, ranges)).await?;
+        let opened = Box::pin(self.open_recorded(repo, digest, record, ranges)).await?;
         Ok(if is_small { Box::pin(self.read_small(digest, opened)).await } else { opened })
     }
 

@@ -106,6 +106,7 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::Deletion(_)
         | E::Recovery(_)
         | E::Credential(_)
+        | E::Storage(_)
         | E::Upstream(_)
         | E::Event(_)
         | E::Gate(_)

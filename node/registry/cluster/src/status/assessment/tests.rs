@@ -88,6 +88,7 @@ impl ClusterFixture {
             earlier_epoch: None,
             own_failures: &[].into(),
             rows: &self.rows,
+            bucket_regions: &[],
             departures: &self.departures,
             maintenance: self.maintenance,
             recovery: self.recovery.as_ref(),

@@ -49,6 +49,7 @@ impl Warning {
                 if certificate.purpose == "peer_ca" { "portolan cluster trust rotate" } else { SHOW_LOG }
             }
             Self::UsersMissing(_) => "portolan provider ls --json",
+            Self::BucketDown { .. } | Self::BucketUnreached { .. } => "portolan storage status",
             Self::WebhookFailing(_) => "portolan webhook ls",
             Self::UpstreamFailing(_) => "portolan upstream ls",
             Self::IntentsExpiring(_) => "portolan top",

@@ -1,0 +1,77 @@
+//! Arguments of `portolan storage`.
+
+use super::arguments::{QueryArgs, region};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{ArgGroup, Args, Subcommand};
+use std::path::PathBuf;
+
+/// The subcommands of `portolan storage`.
+#[derive(Debug, Subcommand)]
+pub enum StorageAction {
+    /// Move the blobs of a region to a bucket or to its disks, or change the options of its bucket
+    Set(Box<StorageSetArgs>),
+    /// Show where each region stores its blobs; exit with 1 if a node cannot use its bucket
+    Status(QueryArgs),
+}
+
+/// A bucket, and how the nodes reach it.
+#[derive(Clone, Debug, Default, Args)]
+pub struct BucketArgs {
+    /// Bucket for the blobs: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
+    #[arg(long, value_name = "URL")]
+    pub bucket: Option<String>,
+    /// File with the keys of the bucket as NAME=value lines; for gs://, the JSON key of a service account
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    pub credentials_file: Option<PathBuf>,
+    /// Address of the server of the bucket [default: that of the provider]
+    #[arg(long, value_name = "URL", requires = "bucket")]
+    pub endpoint: Option<String>,
+    /// Region of an S3 bucket, as its provider names it [default: us-east-1]
+    #[arg(long, value_name = "NAME", requires = "bucket")]
+    pub bucket_region: Option<String>,
+    /// CA certificates of the server of the bucket (PEM) [default: system store]
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    pub ca_file: Option<PathBuf>,
+    /// Redirect downloads of 1 MiB or more to the bucket [default: off]
+    #[arg(long, value_name = "MODE", requires = "bucket")]
+    #[arg(value_parser = PossibleValuesParser::new(["on", "off"]).map(|mode| mode == "on"))]
+    pub redirect: Option<bool>,
+}
+
+/// Arguments of `portolan storage set`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("store").args(["bucket", "disks"]).required(true))]
+#[command(after_help = "The credentials file sets AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
+or AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY.
+If the region already has the bucket, omitted options keep their values.
+
+Examples:
+  portolan storage set eu-west --bucket s3://images/eu-west --credentials-file keys --wait
+  portolan storage set eu-west --disks --wait")]
+pub struct StorageSetArgs {
+    /// Region of the cluster
+    #[arg(value_name = "REGION", value_parser = region)]
+    pub(crate) region: String,
+    #[command(flatten)]
+    pub(crate) target: BucketArgs,
+    /// Let each node use the credentials in its environment, or those of its cloud machine
+    #[arg(long, requires = "bucket", conflicts_with_all = ["credentials_file", "disks"])]
+    pub(crate) machine_credentials: bool,
+    /// Store the blobs on the disks of the nodes, and delete them from the bucket
+    #[arg(long, conflicts_with = "BucketArgs")]
+    pub(crate) disks: bool,
+    /// With --disks: forget the bucket without reading it; blobs without another copy are lost
+    #[arg(long, conflicts_with = "bucket")]
+    pub(crate) abandon: bool,
+    /// Do not ask for a confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Only check the change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Show the progress until the blobs have left the previous store
+    #[arg(long)]
+    pub(crate) wait: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}

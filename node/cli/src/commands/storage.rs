@@ -1,0 +1,166 @@
+//! `portolan storage`: moves the blobs of a region between its disks and a bucket.
+
+use super::admin_api::{ChangeRequest, finish, read_file, request_change};
+use super::formatting::{age, bytes, counted, grouped};
+use super::terminal::{align_right, confirm, print_report, render_marked_table, table};
+use crate::cli::{StorageAction, StorageSetArgs};
+use crate::client::{ClientError, NodeClient, ReportResponse};
+use portolan_api::endpoints::storage::{READ_STORAGE, SET_STORAGE};
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::{RegionStorage, StorageChange, StorageKind, StorageReport, StorageRequest};
+use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
+
+/// The node may have to read the rows of all blobs.
+const TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs a subcommand.
+///
+/// # Errors
+/// Fails if the node refuses the request or does not answer. `status` also fails if a node cannot use its bucket.
+pub async fn run(action: &StorageAction) -> Result<(), CommandError> {
+    let query = match action {
+        StorageAction::Set(args) => return set(args).await,
+        StorageAction::Status(query) => query,
+    };
+    let report = read(&NodeClient::from_args(&query.server)?).await?;
+    print_report(&report, query.json, render)?;
+    let is_ok = report.data.regions.iter().all(|region| region.error.is_none());
+    if is_ok { Ok(()) } else { Err(CommandError::NeedsAttention) }
+}
+
+async fn read(client: &NodeClient) -> Result<ReportResponse<StorageReport>, ClientError> {
+    client.report_within(&READ_STORAGE.route.target(&[]), TIMEOUT).await
+}
+
+async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
+    let (client, region, target) = (NodeClient::from_args(&args.query.server)?, &args.region, args.target.clone());
+    let mut wanted = StorageRequest {
+        kind: if args.disks { StorageKind::Disks } else { StorageKind::Bucket },
+        url: target.bucket,
+        credentials: read_file(target.credentials_file.as_deref())?,
+        machine_credentials: args.machine_credentials,
+        endpoint: target.endpoint,
+        bucket_region: target.bucket_region,
+        ca: read_file(target.ca_file.as_deref())?,
+        redirect: target.redirect,
+        abandon: args.abandon,
+        abandoned: None,
+    };
+    let send = async |wanted: &StorageRequest, dry_run: bool| {
+        let target = SET_STORAGE.route.target(&[("region", region), ("dry_run", &dry_run.to_string())]);
+        request_change::<StorageChange>(&client, ChangeRequest::put(&target, wanted)?.with_timeout(TIMEOUT)).await
+    };
+    if args.abandon && !args.yes && !args.dry_run {
+        let (preview, _) = send(&wanted, true).await?;
+        losses(&preview).iter().for_each(|line| eprintln!("{line}"));
+        if !io::stdin().is_terminal() {
+            return Err(CommandError::Usage(UsageError::NeedsYes));
+        }
+        if !confirm(&format!("Abandon the bucket of {region}?"))? {
+            return Err(CommandError::NotApproved);
+        }
+        wanted.abandoned = Some(preview.abandoned);
+    }
+    let (change, json) = send(&wanted, args.dry_run).await?;
+    let place = change.url.as_ref().map_or_else(|| "on its disks".to_owned(), |url| format!("in {url}"));
+    let (mut lines, mut is_ok) = (losses(&change), true);
+    lines.push(if args.dry_run {
+        format!("{region} can store its blobs {place}; nothing has changed")
+    } else if !args.wait {
+        format!("{region} stores its blobs {place}; `portolan storage status` shows whether any still have to move")
+    } else if wait(&client, region, change.url.as_deref()).await? {
+        format!("{region} stores its blobs {place}; the move is complete")
+    } else {
+        is_ok = false;
+        format!("another client has changed the storage of {region}; see `portolan storage status`")
+    });
+    finish(&args.query, &json, &lines, is_ok)
+}
+
+/// Shows the progress of a move until its end. Returns false if the region gets another target meanwhile.
+async fn wait(client: &NodeClient, region: &str, url: Option<&str>) -> Result<bool, ClientError> {
+    let mut shown: Option<Instant> = None;
+    loop {
+        let line = match read(client).await {
+            // After a restart, the node may not have applied the change yet.
+            Ok(report) if !report.is_confirmed() => "waiting for a leader".to_owned(),
+            Ok(report) => match report.data.regions.iter().find(|found| found.region == region) {
+                Some(found) if found.moving && found.url.as_deref() == url => notes(found).join("; "),
+                found => return Ok(found.and_then(|found| found.url.as_deref()) == url),
+            },
+            Err(error) if error.is_temporary() => format!("{}; retrying", error.reason()),
+            Err(error) => return Err(error),
+        };
+        if shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_INTERVAL) {
+            eprintln!("portolan: {line}{}", if shown.is_none() { " (the move continues after Ctrl-C)" } else { "" });
+            shown = Some(Instant::now());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn losses(change: &StorageChange) -> Vec<String> {
+    let buckets = change.abandoned.join(" and ");
+    let mut lines = vec![match change.lost_blobs {
+        _ if buckets.is_empty() => return Vec::new(),
+        0 => format!("abandoning {buckets} loses no blob"),
+        blobs => format!("abandoning {buckets} loses the last copy of {}, of these images:", counted(blobs, "blob")),
+    }];
+    lines.extend(change.lost_images.iter().map(|image| format!("  {image}")));
+    lines.extend((!change.all_lost_named).then(|| "  and others".to_owned()));
+    lines
+}
+
+/// The progress of a move, and the failure. That comes from another server, so it must not control the terminal.
+fn notes(storage: &RegionStorage) -> Vec<String> {
+    let source = if storage.leaving.is_empty() { "the disks".to_owned() } else { storage.leaving.join(" and ") };
+    let end = storage.eta_ms.map(|eta_ms| format!("; ends in about {}", age(eta_ms.max(1_000)))).unwrap_or_default();
+    let size = bytes(storage.remaining_bytes as f64);
+    let progress = storage.moving.then(|| match storage.remaining_blobs {
+        0 => format!("all blobs have left {source}; cleaning up"),
+        blobs => format!("{} ({size}) left to move from {source}{end}", counted(blobs, "blob")),
+    });
+    progress.into_iter().chain(storage.error.iter().map(|error| error.replace(char::is_control, " "))).collect()
+}
+
+fn render(report: &StorageReport) -> String {
+    let mut rows = table(&["REGION", "STORAGE", "STATE", "OBJECTS", "IN BUCKET", "ON DISKS", "CACHED", "TO COPY"]);
+    let mut below = String::new();
+    for row in &report.regions {
+        let place = row.url.clone().unwrap_or_else(|| row.kind.to_string());
+        let sizes =
+            [row.bucket_bytes, row.disk_bytes, row.cache_bytes, row.moving_bytes].map(|size| bytes(size as f64));
+        rows.add_row([[row.region.clone(), place, row.state.to_string(), grouped(row.objects)], sizes].concat());
+        below.extend(notes(row).iter().map(|note| format!("\n{}: {note}", row.region)));
+    }
+    align_right(&mut rows, 3..8);
+    let rows = render_marked_table(&rows, |row| report.regions.get(row).is_some_and(|row| row.error.is_some()));
+    format!("{rows}\n{below}").trim_end().to_owned()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{NodeClient, RegionStorage, StorageReport, wait};
+    use crate::fake_node::{error_body, serve};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[tokio::test]
+    async fn a_wait_outlasts_a_restart_and_notices_another_target() {
+        static REQUESTS: AtomicUsize = AtomicUsize::new(0);
+        let node = serve(|_| match REQUESTS.fetch_add(1, Ordering::Relaxed) {
+            0 => (503, error_body("UNAVAILABLE", "the node is starting")),
+            request => {
+                let region = RegionStorage { region: "eu".to_owned(), moving: request != 2, ..Default::default() };
+                (200, serde_json::to_string(&StorageReport { regions: vec![region] }).unwrap())
+            }
+        });
+        let client = NodeClient::new(&node).unwrap();
+        assert!(wait(&client, "eu", None).await.unwrap());
+        assert_eq!(REQUESTS.load(Ordering::Relaxed), 3);
+        assert!(!wait(&client, "eu", Some("s3://images/eu")).await.unwrap());
+    }
+}
