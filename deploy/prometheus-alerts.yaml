@@ -603,6 +603,27 @@ groups:
             Each one takes 4.4 s longer. `portolan cluster status` names the nodes.
           runbook: docs/reads.md#local-reads
 
+      - alert: PortolanBucketDown
+        expr: max(portolan_warnings{warning="bucket_down"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No node of a region can use its bucket.
+          description: >-
+            Pulls use caches and other regions, and new blobs fill the disks. `portolan storage status` shows the
+            answer of the server.
+          runbook: docs/object-storage.md#when-the-bucket-fails
+
+      - alert: PortolanBucketUnreached
+        expr: max(portolan_warnings{warning="bucket_unreached"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Some nodes cannot use the bucket of their region.
+          description: >-
+            The other nodes read and write for them. `portolan storage status` shows the nodes and the error.
+          runbook: docs/object-storage.md#when-the-bucket-fails
+
       - alert: PortolanUpstreamFailing
         expr: max(portolan_warnings{warning="upstream_failing"}) > 0
         for: 5m

@@ -29,6 +29,7 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
         "docs/reads.md",
         "docs/routing.md",
         "docs/upstreams.md",
+        "docs/object-storage.md",
         "docs/events.md",
         "docs/metrics.md",
         "docs/audit.md",
@@ -126,7 +127,7 @@ pub(super) const PROGRAMS: [(&str, &str); 3] = [
 const SIGN_IN: &str = "it needs an identity provider; the tests `sign_in` start the providers";
 
 /// First words of commands that these tests do not run, with the reason and the place where they run.
-pub(super) const ELSEWHERE: [(&str, &str); 36] = [
+pub(super) const ELSEWHERE: [(&str, &str); 37] = [
     ("cargo test", "deploy/test.sh unit runs the same tests"),
     ("cargo clippy", "deploy/test.sh lint runs it"),
     ("cargo nextest", "it runs these tests"),
@@ -158,6 +159,7 @@ pub(super) const ELSEWHERE: [(&str, &str); 36] = [
     ),
     ("portolan webhook", "it needs a receiver; the tests `clients::webhooks` start some"),
     ("portolan upstream", "it needs another registry; the tests `clients::upstreams` start one"),
+    ("portolan storage set", "it needs a bucket; the tests `buckets` start MinIO"),
     ("portolan provider set", SIGN_IN),
     ("portolan group add", SIGN_IN),
     ("portolan role grant team ", SIGN_IN),
