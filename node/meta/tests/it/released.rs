@@ -1,0 +1,259 @@
+//! Tests that this version reads and writes the data of released versions. During an upgrade, nodes of both versions
+//! apply the same entries and must store the same bytes. Until the upgrade is finished, a node may also return to the
+//! previous version.
+//!
+//! `chaos-tests/released/COMMIT/stored.txt` has the data of a released version. Each line has the type of a value and
+//! its bytes in the format of `[u8]::escape_ascii`. This version must decode each value and encode it to the same
+//! bytes. So a new field of a released type needs `#[serde(default, skip_serializing_if = "…")]`.
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
+
+use portolan_meta::codec::{decode_outcome, decode_proposal, encode, encode_outcome, encode_proposal};
+use portolan_meta::command::Command;
+use portolan_meta::family::Family;
+use portolan_meta::id::{FileId, NodeId, PrincipalId, RepoId, StoreId};
+use portolan_meta::key;
+use portolan_meta::policy::{PolicyRow, RepoPrefix};
+use portolan_meta::row::{
+    self, BandwidthRow, BlobRow, ChildKind, ClusterRow, DedupeRow, LocationRow, ManifestRow, NodeRow, PinRow,
+    ReclaimRow, ReferrerRow, RepoRow, StagedRow, StoreRow, TagHistoryRow, TagRow,
+};
+use portolan_oci::Digest;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
+
+/// One file for each released version, with what it adds to the earlier ones.
+const RELEASED: [&str; 2] = [
+    include_str!("../../../../chaos-tests/released/e2c0929/stored.txt"),
+    include_str!("../../../../chaos-tests/released/c9531511/stored.txt"),
+];
+
+/// Decodes a value and encodes it again.
+type Rewrite = fn(&[u8]) -> Result<Vec<u8>, String>;
+
+const TYPES: [(&str, Rewrite); 55] = [
+    ("Proposal", |bytes| {
+        decode_proposal(bytes).map(|value| encode_proposal(&value)).map_err(|error| error.to_string())
+    }),
+    ("Outcome", |bytes| decode_outcome(bytes).map(|value| encode_outcome(&value)).map_err(|error| error.to_string())),
+    ("NodeRow", rewrite::<NodeRow>),
+    ("StoreRow", rewrite::<StoreRow>),
+    ("RepoRow", rewrite::<RepoRow>),
+    ("ClusterRow", rewrite::<ClusterRow>),
+    ("BandwidthRow", rewrite::<BandwidthRow>),
+    ("PolicyRow", rewrite::<PolicyRow>),
+    ("StagedRow", rewrite::<StagedRow>),
+    ("ManifestRow", rewrite::<ManifestRow>),
+    ("TagRow", rewrite::<TagRow>),
+    ("TagHistoryRow", rewrite::<TagHistoryRow>),
+    ("ReferrerRow", rewrite::<ReferrerRow>),
+    ("BlobRow", rewrite::<BlobRow>),
+    ("PinRow", rewrite::<PinRow>),
+    ("LocationRow", rewrite::<LocationRow>),
+    ("ReclaimRow", rewrite::<ReclaimRow>),
+    ("DedupeRow", rewrite::<DedupeRow>),
+    ("AccessCountRow", rewrite::<row::AccessCountRow>),
+    ("AccessMode", rewrite::<row::AccessMode>),
+    ("AccessRow", rewrite::<row::AccessRow>),
+    ("AuditHeadRow", rewrite::<row::AuditHeadRow>),
+    ("AwaitedRow", rewrite::<row::AwaitedRow>),
+    ("Children", rewrite::<Vec<row::Child>>),
+    ("Digests", rewrite::<Vec<Digest>>),
+    ("DrillRow", rewrite::<row::DrillRow>),
+    ("EdgeRepairRow", rewrite::<row::EdgeRepairRow>),
+    ("GcRow", rewrite::<row::GcRow>),
+    ("GrantRow", rewrite::<row::GrantRow>),
+    ("HoldRow", rewrite::<row::HoldRow>),
+    ("LifecycleRow", rewrite::<row::LifecycleRow>),
+    ("MaintenanceRow", rewrite::<row::MaintenanceRow>),
+    ("ManifestUseRow", rewrite::<row::ManifestUseRow>),
+    ("MemberRow", rewrite::<row::MemberRow>),
+    ("NodeId", rewrite::<NodeId>),
+    ("NodeKeyRow", rewrite::<row::NodeKeyRow>),
+    ("PartialManifestRow", rewrite::<row::PartialManifestRow>),
+    ("PrincipalActivityRow", rewrite::<row::PrincipalActivityRow>),
+    ("PrincipalId", rewrite::<PrincipalId>),
+    ("PrincipalKind", rewrite::<row::PrincipalKind>),
+    ("PrincipalRow", rewrite::<row::PrincipalRow>),
+    ("ProviderRow", rewrite::<row::ProviderRow>),
+    ("PurgeRow", rewrite::<row::PurgeRow>),
+    ("RecoveryRow", rewrite::<row::RecoveryRow>),
+    ("RemovedNodeRow", rewrite::<row::RemovedNodeRow>),
+    ("ReplacementRow", rewrite::<row::ReplacementRow>),
+    ("Role", rewrite::<row::Role>),
+    ("ScrubRow", rewrite::<row::ScrubRow>),
+    ("SizedDigests", rewrite::<Vec<(Digest, u64)>>),
+    ("StartRow", rewrite::<row::StartRow>),
+    ("TokenKeysRow", rewrite::<row::TokenKeysRow>),
+    ("TokenRow", rewrite::<row::TokenRow>),
+    ("TrashRow", rewrite::<row::TrashRow>),
+    ("TrustRow", rewrite::<row::TrustRow>),
+    ("VoterSettingsRow", rewrite::<row::VoterSettingsRow>),
+];
+
+fn rewrite<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    rmp_serde::from_slice::<T>(bytes).map(|value| encode(&value)).map_err(|error| error.to_string())
+}
+
+/// The keys of fixed examples, as this version encodes them.
+fn keys() -> Vec<(&'static str, Vec<u8>)> {
+    let (node, store, repo, file) =
+        (NodeId(3), StoreId(3), RepoId(5), FileId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef));
+    let (name, tag, prefix) = ("team/app".parse().unwrap(), "v1".parse().unwrap(), RepoPrefix::parse("team").unwrap());
+    let (short, long) = (Digest::sha256_of(b"a"), format!("sha512:{}", "ab".repeat(64)).parse().unwrap());
+    vec![
+        ("node", key::node(node)),
+        ("store", key::store(store)),
+        ("repo", key::repo(&name)),
+        ("repo_listed", key::repo_listed(&name)),
+        ("repo_by_id", key::repo_by_id(repo)),
+        ("policy", key::policy(&prefix)),
+        ("manifest", key::manifest(repo, &short)),
+        ("manifest_part", key::manifest_part(repo, &short, 1)),
+        ("manifest_staged", key::manifest_staged(repo, &short)),
+        ("tag", key::tag(repo, &tag)),
+        ("tag_of_manifest", key::tag_of_manifest(repo, &short, &tag)),
+        ("tag_move", key::tag_move(repo, &tag, 2)),
+        ("referrer", key::referrer(repo, &short, &short)),
+        ("blob", key::blob(&long)),
+        ("blob_edge", key::edge(ChildKind::Blob, &short, repo, &short)),
+        ("manifest_edge", key::edge(ChildKind::Manifest, &short, repo, &short)),
+        ("pin", key::pin(&short, repo)),
+        ("location", key::location(&short, store, file)),
+        ("location_by_store", key::location_by_store(store, &short, file)),
+        ("reclaim", key::reclaim(store, file)),
+        ("dedupe_window", key::dedupe_window(node)),
+        ("dedupe_outcome", key::dedupe_outcome(node, 2, 41)),
+        ("clock", key::CLOCK.to_vec()),
+        ("cluster", key::CLUSTER.to_vec()),
+        ("bandwidth", key::BANDWIDTH.to_vec()),
+    ]
+}
+
+/// The same for the keys of level 2.
+fn keys_of_level_2() -> Vec<(&'static str, Vec<u8>)> {
+    let (node, repo, principal) = (NodeId(3), RepoId(5), PrincipalId(7));
+    let (tag, prefix) = ("v1".parse().unwrap(), RepoPrefix::parse("team").unwrap());
+    let (digest, blob) = (Digest::sha256_of(b"a"), Digest::sha256_of(b"b"));
+    let place = row::ManifestPlace { repo, digest };
+    let external = row::ExternalId { provider: "corp".to_owned(), subject: "s".to_owned() };
+    vec![
+        ("level", key::LEVEL.to_vec()),
+        ("edge_repair", key::EDGE_REPAIR.to_vec()),
+        ("replica_digest", key::REPLICA_DIGEST.to_vec()),
+        ("voters", key::VOTERS.to_vec()),
+        ("next_node", key::NEXT_NODE.to_vec()),
+        ("maintenance", key::MAINTENANCE.to_vec()),
+        ("trust", key::TRUST.to_vec()),
+        ("recovery", key::RECOVERY.to_vec()),
+        ("drill", key::DRILL.to_vec()),
+        ("scrub", key::SCRUB.to_vec()),
+        ("access.settings", key::access::SETTINGS.to_vec()),
+        ("access.counts", key::access::COUNTS.to_vec()),
+        ("deletion.gc", key::deletion::GC.to_vec()),
+        ("start", key::start(node)),
+        ("member", key::member(node)),
+        ("removed", key::removed(node)),
+        ("token", key::token("t")),
+        ("node_key", key::node_key(node)),
+        ("key_owner", key::key_owner(&[7; 32])),
+        ("replacement", key::replacement(node)),
+        ("manifest_group", key::manifest_group(repo, &digest, 1)),
+        ("manifest_awaited", key::manifest_awaited(&place, Some(1))),
+        ("awaited", key::awaited(&blob, repo, &digest)),
+        ("arrived", key::arrived(repo, &blob)),
+        ("partial_manifest", key::partial_manifest(repo, &digest)),
+        ("access.principal", key::access::principal(principal)),
+        ("access.name", key::access::name("ci")),
+        ("access.external", key::access::external(row::PrincipalKind::User, &external)),
+        ("access.grant", key::access::grant(principal, &prefix)),
+        ("access.admin", key::access::admin(principal)),
+        ("access.provider", key::access::provider("corp")),
+        ("access.token_keys", key::access::token_keys(node)),
+        ("access.activity", key::access::activity(principal)),
+        ("access.audit_head", key::access::audit_head(node)),
+        ("deletion.freed", key::deletion::freed(9)),
+        ("deletion.pull_report", key::deletion::pull_report(node)),
+        ("deletion.trash", key::deletion::trash(&place)),
+        ("deletion.trashed_tag", key::deletion::trashed_tag(&place, &tag)),
+        ("deletion.purge", key::deletion::purge(&place)),
+        ("deletion.purged_blobs_part", key::deletion::purged_blobs_part(&place, 1)),
+        ("deletion.trashed_manifest", key::deletion::trashed_manifest(&place)),
+        ("deletion.uses", key::deletion::uses(&place)),
+        ("deletion.hold", key::deletion::hold(&place, "release")),
+        ("deletion.lifecycle", key::deletion::lifecycle(&prefix)),
+    ]
+}
+
+/// The lines of a file, each as type and bytes.
+fn lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
+    file.lines().filter(|line| !line.starts_with('#')).map(|line| line.split_once(' ').unwrap())
+}
+
+/// Inverse of `[u8]::escape_ascii`.
+fn unescape(text: &str) -> Vec<u8> {
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    while let Some((&byte, after)) = rest.split_first() {
+        let (value, length) = match (byte, after.first()) {
+            (b'\\', Some(b'x')) => (u8::from_str_radix(std::str::from_utf8(&after[1..3]).unwrap(), 16).unwrap(), 4),
+            (b'\\', Some(b't')) => (b'\t', 2),
+            (b'\\', Some(b'r')) => (b'\r', 2),
+            (b'\\', Some(b'n')) => (b'\n', 2),
+            (b'\\', Some(quoted)) => (*quoted, 2),
+            _ => (byte, 1),
+        };
+        bytes.push(value);
+        rest = &rest[length..];
+    }
+    bytes
+}
+
+#[test]
+fn data_of_released_versions_is_decoded_and_encoded_unchanged() {
+    let mut seen = BTreeSet::new();
+    for file in RELEASED {
+        for (name, text) in lines(file).filter(|(name, _)| !name.starts_with("key.")) {
+            let (_, rewrite) =
+                TYPES.iter().find(|(known, _)| *known == name).unwrap_or_else(|| panic!("unknown type {name}"));
+            let written = rewrite(&unescape(text)).unwrap_or_else(|error| panic!("{name} {text}: {error}"));
+            assert_eq!(written.escape_ascii().to_string(), text, "the stored form of {name} has changed");
+            seen.insert(name);
+        }
+    }
+    let missing: Vec<_> = TYPES.iter().filter(|(name, _)| !seen.contains(name)).collect();
+    assert!(missing.is_empty(), "the files have no value of {missing:?}");
+}
+
+#[test]
+fn later_fields_of_released_types_are_encoded_only_with_a_value() {
+    let digest = Digest::sha256_of(b"a");
+    for (value, is_encoded) in [(0, false), (5, true)] {
+        let row = encode(&ReclaimRow { digest, size: value }).escape_ascii().to_string();
+        assert_eq!(row.contains("size"), is_encoded, "{row}");
+        let command = Command::DeleteBlob { repo: "app".parse().unwrap(), digest, pin_ms: value };
+        let command = encode(&command).escape_ascii().to_string();
+        assert_eq!(command.contains("pin_ms"), is_encoded, "{command}");
+    }
+}
+
+#[test]
+fn keys_and_column_families_match_released_versions() {
+    let keys = [keys(), keys_of_level_2()].concat();
+    for file in RELEASED {
+        let released: Vec<_> =
+            lines(file).filter_map(|(name, text)| Some((name.strip_prefix("key.")?, text))).collect();
+        assert!(released.len() >= 25, "the file has only {} keys", released.len());
+        for (name, text) in released {
+            let (_, key) =
+                keys.iter().find(|(known, _)| *known == name).unwrap_or_else(|| panic!("unknown key {name}"));
+            assert_eq!(key.escape_ascii().to_string(), text, "{name}");
+        }
+    }
+    // A released version cannot open a database with a column family that it does not know.
+    let families = Family::ALL.map(Family::name).join(" ");
+    assert_eq!(
+        families,
+        "sys nodes stores repos manifests tags tags_by_manifest tag_history referrers blobs edges pins loc loc_by_store \
+         reclaim dedupe"
+    );
+}
