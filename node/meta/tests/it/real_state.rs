@@ -310,7 +310,7 @@ fn put_manifest(repo: usize, children: Vec<Child>) -> Command {
     }))
 }
 
-fn boot(node: usize, start: u8) -> NodeBoot {
+pub(crate) fn boot(node: usize, start: u8) -> NodeBoot {
     let (id, incarnation) = (node_id(node), 1 + u64::from(start));
     NodeBoot {
         id,

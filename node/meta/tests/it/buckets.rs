@@ -1,0 +1,7 @@
+//! Regions with a bucket, on the real apply. `races` is the model of their deletion rules.
+
+mod cluster;
+mod objects;
+mod placement;
+mod races;
+mod stages;
