@@ -1,7 +1,7 @@
 //! Several ranges of a blob in one request: each is a verified part of the response, wherever the bytes are stored.
 
 use crate::raw::{exchange, request};
-use crate::support::{Client, Server, assert_error, header, random};
+use crate::support::{Client, Server, assert_error, header, random, until};
 use portolan_oci::Digest;
 use portolan_registry::RegistryConfig;
 use portolan_registry::config::LimitSettings;
@@ -207,13 +207,19 @@ async fn a_corrupt_part_aborts_the_response() {
     let digest: Digest = client.push_blob("a", &bytes).await;
     let target = format!("/v2/a/blobs/{digest}");
     let path = file_of_length(&server.cluster.folder(1).join("blobs"), bytes.len() as u64).unwrap();
-    let file = std::fs::File::options().write(true).open(path).unwrap();
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
     file.write_all_at(&[!bytes[5 * CHUNK]], 5 * CHUNK as u64).unwrap();
     let (valid, corrupt) = (3 * CHUNK, 5 * CHUNK + 7);
     let response = get_ranges(&client, &target, &format!("0-0,{valid}-{valid}")).await;
     assert!(parts(response).await == expected_parts(&bytes, &[0..1, valid..valid + 1]));
-    let response = get_ranges(&client, &target, &format!("0-0,{corrupt}-{corrupt}")).await;
-    assert_eq!(response.status(), 206);
-    assert!(response.bytes().await.is_err(), "the response must not complete");
+    let get = request("GET", &target, &[("Range", &format!("bytes=0-0,{corrupt}-{corrupt}"))], b"");
+    // hyper drops its buffer when a body fails, so the head only arrives if the body had to wait for a read.
+    if let Some(response) = exchange(server.ports(1).public, &get).await {
+        assert_eq!(response.status, 206);
+        let length: usize = response.header("Content-Length").unwrap().parse().unwrap();
+        assert!(response.body.len() < length, "the response must not complete");
+    }
+    // The damage has ended the connection, and not another failure.
+    until(async || if path.exists() { Err("the file is not in the quarantine".to_owned()) } else { Ok(()) }).await;
     server.stop().await;
 }

@@ -245,7 +245,8 @@ async fn a_file_that_is_evicted_during_the_response_arrives_whole() {
 async fn a_file_that_becomes_shorter_cuts_the_response() {
     let (server, bytes) = FileServer::start().await;
     let received = exchange(server.address, "short", &[0..SIZE, 0..1]).await;
-    let body = after_head(&received);
+    // If the body fails before the first write, hyper drops the head too.
+    let body = if received.is_empty() { &[] } else { after_head(&received) };
     assert!(body.len() <= SHORT && bytes.starts_with(body), "{} bytes, of which some are wrong", body.len());
     server.stop().await;
 }
