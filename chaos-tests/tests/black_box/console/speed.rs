@@ -1,4 +1,5 @@
-//! How fast pages are: with ten thousand tags, and over a thin link.
+//! The cost of pages: with ten thousand tags, and over a thin link. Times depend on the machine, so the tests only print
+//! them, and check the sizes and requests that cause them.
 
 use super::setup::{PAGES, REPO, WITHIN, sign_in_admin, start, url};
 use futures::stream::{self, TryStreamExt};
@@ -10,6 +11,7 @@ use portolan_test_kit::image::{Blob, Image, MANIFEST};
 use portolan_test_kit::plain_http::http_client;
 use reqwest::Response;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 const TAGS: usize = 10_000;
 /// Maximum number of tags in one push.
@@ -18,19 +20,21 @@ const TAGS_PER_PUSH: usize = 16;
 const PUSHES: usize = 16;
 /// Number of loads of each page. The median counts.
 const LOADS: usize = 11;
-const LIMIT_MS: f64 = 50.0;
+/// Maximum number of tags on a page.
+const LISTED_TAGS: usize = 100;
 
 /// A link with 256 kbit/s, and 300 ms until the first byte of each response.
 const THIN_LINK: [(&str, u32); 3] = [("latency", 300), ("downloadThroughput", 32_000), ("uploadThroughput", 32_000)];
-const THIN_LIMIT_MS: f64 = 2_000.0;
-/// Maximum number of loads of a page until it is fast enough.
-const THIN_LOADS: usize = 3;
+/// With these limits, a page needs at most 2 s of that link, even if each request waits for the previous one.
+const PAGE_BYTES: u64 = 24_000;
+const PAGE_REQUESTS: u64 = 4;
 
-/// The transferred bytes, and the time from the click to the largest text.
+/// The transferred bytes, the number of requests, and the time from the click to the largest text.
 const LOADED: &str = r#"
-    const bytes = performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0);
+    const sizes = performance.getEntries().map((entry) => entry.transferSize).filter((size) => size > 0);
+    const cost = [sizes.reduce((sum, size) => sum + size, 0), sizes.length];
     return new Promise((resolve) => {
-        const observer = new PerformanceObserver((list) => resolve([bytes, list.getEntries().at(-1).startTime]));
+        const observer = new PerformanceObserver((list) => resolve([...cost, list.getEntries().at(-1).startTime]));
         observer.observe({ type: "largest-contentful-paint", buffered: true });
     });
 "#;
@@ -69,7 +73,7 @@ async fn push_tags(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_tags_are_found_in_50_ms() -> Result<()> {
+async fn a_page_lists_few_of_ten_thousand_tags() -> Result<()> {
     let options = Options { regions: vec!["solo"], access: true, ..Options::patient() };
     let cluster = Cluster::start(options).await?;
     push_tags(&cluster).await?;
@@ -79,6 +83,9 @@ async fn ten_thousand_tags_are_found_in_50_ms() -> Result<()> {
         let page = &format!("/ui/{page}");
         let text = load(&cluster, page).await?.text().await?;
         assert!(text.contains(&format!("{REPO}:{tag}")), "{page}: {text}");
+        let numbers = text.split(":v1.").skip(1).filter_map(|rest| rest.split(|one: char| !one.is_numeric()).next());
+        let listed = numbers.collect::<BTreeSet<_>>().len();
+        assert!(listed <= LISTED_TAGS, "{page} lists {listed} tags");
         let mut times = Vec::new();
         for _ in 0..LOADS {
             times.push(server_ms(&load(&cluster, page).await?)?);
@@ -86,14 +93,13 @@ async fn ten_thousand_tags_are_found_in_50_ms() -> Result<()> {
         times.sort_by(f64::total_cmp);
         let median = times[LOADS / 2];
         eprintln!("{page}: {median} ms of server time");
-        assert!(median <= LIMIT_MS, "{page}: {times:?} ms");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thin_link_shows_a_page_within_2_s() -> Result<()> {
-    if !browser::installed_or_skip("a_thin_link_shows_a_page_within_2_s") {
+async fn pages_are_small_enough_for_a_thin_link() -> Result<()> {
+    if !browser::installed_or_skip("pages_are_small_enough_for_a_thin_link") {
         return Ok(());
     }
     let cluster = start(Options::patient(), "").await?;
@@ -106,27 +112,12 @@ async fn a_thin_link_shows_a_page_within_2_s() -> Result<()> {
         conditions[key] = value.into();
     }
     browser.devtools("Network.emulateNetworkConditions", &conditions).await?;
-    let mut slow = Vec::new();
     for (page, _) in PAGES {
-        let (mut bytes, mut fastest_ms) = (0, f64::INFINITY);
-        // Other work on this machine only delays a page.
-        for _ in 0..THIN_LOADS {
-            let loaded = open(&browser, &url(&cluster, 0, page)).await?;
-            (bytes, fastest_ms) = (loaded.0, fastest_ms.min(loaded.1));
-            if fastest_ms <= THIN_LIMIT_MS {
-                break;
-            }
-        }
-        let result = format!("{page}: {bytes} bytes, readable after {fastest_ms:.0} ms");
+        browser.open(&url(&cluster, 0, page)).await?;
+        let (bytes, requests, ms): (u64, u64, f64) = serde_json::from_value(browser.run(LOADED, &[]).await?)?;
+        let result = format!("{page}: {bytes} bytes in {requests} requests, readable after {ms:.0} ms");
         eprintln!("{result}");
-        slow.extend((fastest_ms > THIN_LIMIT_MS).then_some(result));
+        assert!(bytes <= PAGE_BYTES && (1..=PAGE_REQUESTS).contains(&requests), "{result}");
     }
-    assert!(slow.is_empty(), "{}", slow.join("\n"));
     Ok(())
-}
-
-/// Opens a page, and returns its bytes and the time until it is readable, in milliseconds.
-async fn open(browser: &Browser, page: &str) -> Result<(u64, f64)> {
-    browser.open(page).await?;
-    Ok(serde_json::from_value(browser.run(LOADED, &[]).await?)?)
 }

@@ -225,8 +225,8 @@ pub(super) async fn back_up_and_restore() -> Result<()> {
     operator.wait_warning("no_backup", true).await?;
     operator.follow().await?;
     operator.wait_warning("no_backup", false).await?;
-    // A schedule that ends after its first backup.
-    operator.type_in("exec 3< <(exec portolan backup /mnt/backup --every 2s); read -ru3; kill $!").await?;
+    // A schedule that ends after its first backup. With a closed pipe, the command would fail before it records that.
+    operator.type_in("exec 3< <(exec portolan backup /mnt/backup --every 2s); read -ru3; kill $!; cat <&3").await?;
     operator.wait_warning("backup_overdue", true).await?;
     operator.type_in("portolan backup /mnt/backup --retire").await?;
     operator.wait_warning("backup_overdue", false).await?;
