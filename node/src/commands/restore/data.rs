@@ -23,7 +23,7 @@ use portolan_meta::row::AccessMode;
 use portolan_meta::storage::{BucketRow, credentials_name};
 use portolan_meta::webhook::webhooks;
 use portolan_registry::{DecisionReport, forbidden_prefixes};
-use portolan_store::{StateDatabase, StoreConfig};
+use portolan_store::{Blobs, StateDatabase, StoreConfig};
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
 use std::sync::Arc;
@@ -98,7 +98,11 @@ pub(super) async fn restore_data(
     let (tags, images, needed) = spawn_blocking(move || evaluate(&evaluated, sample)).await??;
     let mut offline = OfflineState { state: &state, end };
     let restored = match &mut bucket {
-        Some(bucket) => bucket.restore_blobs(target, &mut offline, needed).await?,
+        Some(bucket) => {
+            // The node needs its folders for the cache.
+            drop(Blobs::open(folder, &StoreConfig::default())?);
+            bucket.restore_blobs(target, &mut offline, needed).await?
+        }
         None => restore_blobs(target, folder, needed).await?,
     };
     let store = bucket.as_ref().map(|bucket| bucket.rows(&mut offline, folder)).transpose()?;
