@@ -19,6 +19,7 @@ use std::sync::Arc;
 use tracing::{info, warn};
 
 /// What to do with a listed object.
+#[derive(Debug, PartialEq, Eq)]
 enum ObjectVerdict {
     /// It has a location, but the wrong size.
     Check,
@@ -180,4 +181,48 @@ fn judge(
         verdicts.push((object, verdict));
     }
     Ok(verdicts)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+    use super::ObjectVerdict::{Discard, Keep};
+    use super::{Digest, ListedObject, ObjectKey, ObjectVerdict, StoreId, judge};
+    use crate::rows::Rows;
+    use portolan_meta::codec::encode;
+    use portolan_meta::command::Command;
+    use portolan_meta::family::Family;
+    use portolan_meta::id::{FileId, NodeId};
+    use portolan_meta::row::NodeState;
+    use portolan_meta::storage::{BucketDetailsRow, details_key};
+    use portolan_meta::{Overlay, founding};
+
+    /// Judges an orphan at the log index 20, in a bucket with the floor 10 that keeps orphans until the time 100.
+    fn verdict(rows: &Rows, index: u64, now_ms: u64) -> ObjectVerdict {
+        let (store, mut view) = (StoreId::of_bucket(1), Overlay::new(&rows.state));
+        let details = BucketDetailsRow { floor: 10, keeps_orphans_until_ms: 100, ..BucketDetailsRow::default() };
+        view.put(Family::Sys, details_key(store), encode(&details));
+        let key = ObjectKey::blob(Digest::sha256_of(b"x"), FileId::of_object(index, 1));
+        judge(&view, store, vec![ListedObject { key, size: 5 }], (now_ms, Some(20))).unwrap().remove(0).1
+    }
+
+    #[test]
+    fn an_orphan_stays_while_it_may_get_a_location_or_be_the_last_copy() {
+        let mut rows = Rows::of(&["a", "b"]);
+        rows.push(2, Digest::sha256_of(b"x"), FileId(1));
+        assert_eq!([9, 10, 20, 21].map(|index| verdict(&rows, index, 100)), [Discard, Keep, Keep, Discard]);
+        rows.mark(2, NodeState::Down);
+        assert_eq!(verdict(&rows, 9, 100), Keep);
+    }
+
+    #[test]
+    fn orphans_stay_after_a_take_over_and_after_a_recovery() {
+        let mut rows = Rows::of(&["a", "b"]);
+        assert_eq!([99, 100].map(|now_ms| verdict(&rows, 9, now_ms)), [Keep, Discard]);
+        rows.apply(1, Command::RaiseLevel { level: 2 });
+        let changes = founding::recovered(&rows.state, NodeId(1), 9, 0).unwrap();
+        rows.state.write(&changes);
+        assert_eq!([9, 21].map(|index| verdict(&rows, index, 100)), [Keep, Keep]);
+    }
 }
