@@ -15,6 +15,7 @@ mod end_leases;
 pub mod kind;
 pub mod world;
 
+mod bucket_outage;
 pub mod clock;
 mod cut;
 mod cut_one_way;
@@ -22,6 +23,7 @@ mod damage_log;
 mod damage_snapshot;
 mod demote;
 mod drain;
+mod empty_cache;
 mod failing_fsync;
 mod flap;
 mod forget;
@@ -31,6 +33,7 @@ mod isolate;
 mod isolate_leader;
 mod kill;
 mod kill_all;
+mod late_deletes;
 mod lose_disk;
 mod lossy;
 mod memory;
@@ -63,7 +66,7 @@ pub use kind::Kind;
 pub use world::{World, sides};
 
 /// All kinds of faults, in the order of the documentation.
-pub static ALL: [Kind; 34] = [
+pub static ALL: [Kind; 37] = [
     Kind::of::<kill::Kill>(),
     Kind::of::<kill_all::KillAll>(),
     Kind::of::<pause::Pause>(),
@@ -91,6 +94,9 @@ pub static ALL: [Kind; 34] = [
     Kind::of::<damage_snapshot::DamageSnapshot>(),
     Kind::of::<lose_disk::LoseDisk>(),
     Kind::of::<old_copy::OldCopy>(),
+    Kind::of::<bucket_outage::BucketOutage>(),
+    Kind::of::<late_deletes::LateDeletes>(),
+    Kind::of::<empty_cache::EmptyCache>(),
     Kind::of::<drain::Drain>(),
     Kind::of::<remove::Remove>(),
     Kind::of::<replace::Replace>(),

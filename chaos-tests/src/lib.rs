@@ -9,7 +9,7 @@
 //!   history that shows a violation, found by [`delta_debugging`];
 //! - [`report`] writes the report of a run;
 //! - [`scenario`] defines a named run, [`scenarios`] lists all of them, and [`run`] executes one, for the program
-//!   `portolan-chaos`;
+//!   `portolan-chaos`; [`run_bucket`] is its bucket, if it has one;
 //! - [`sabotage`] verifies that the invariants detect broken promises.
 
 pub mod delta_debugging;
@@ -20,6 +20,7 @@ pub mod invariants;
 pub mod receiver;
 pub mod report;
 pub mod run;
+pub mod run_bucket;
 pub mod run_content;
 pub mod sabotage;
 pub mod scenario;

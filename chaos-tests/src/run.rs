@@ -25,6 +25,7 @@ pub use judge::Verdict;
 use crate::faults::{World, revoke};
 use crate::invariants::{Evidence, FinalState, NodeInfo};
 use crate::report::{Report, Run};
+use crate::run_bucket::RunBucket;
 use crate::scenario::Scenario;
 use crate::workload::{Clock, Counts, Plan, RobotLogin, Workload};
 use portolan_test_kit::cluster::Cluster;
@@ -94,6 +95,7 @@ pub async fn run_on(
     let version = testbed::version(cluster).await?;
     set_up_repositories(cluster, scenario).await?;
     let webhook = if scenario.webhook { Some(deliveries::RunWebhook::set(cluster).await?) } else { None };
+    let bucket = if scenario.bucket { Some(RunBucket::set(cluster).await?) } else { None };
     let clock = Clock::default();
     let file = Some(options.folder.join(folder::HISTORY));
     let robot = add_robot(cluster).await?;
@@ -103,6 +105,7 @@ pub async fn run_on(
 
     let nodes = cluster.nodes().to_vec();
     let mut world = World::new(cluster, wan, options.seed).await?;
+    world.bucket = bucket.as_ref();
     let schedule = scenario.faults.schedule(options.seed, length, world.places());
     let watcher = watcher::Watcher::start(world.cluster, clock);
     let running = Workload::start(&nodes, plan)?;
@@ -115,21 +118,19 @@ pub async fn run_on(
     let recorded = director::follow_schedule(&mut world, &schedule, (clock, began, length), &counts).await;
     let load_end = clock.now();
     let history = running.stop().await?;
-    let recorded = recorded?;
+    let director::RecordedFaults { events, lost_nodes, node_errors, cluster_errors } = recorded?;
     let mut evidence = Evidence {
         nodes: nodes.iter().map(|node| NodeInfo { name: node.name.clone(), region: node.region.clone() }).collect(),
         history,
-        events: recorded.events,
+        events,
         bounds,
         contents: run_content.contents(),
         subjects: run_content.subjects(),
         ..Evidence::default()
     };
-    let (lost_nodes, node_errors, cluster_errors) =
-        (recorded.lost_nodes, recorded.node_errors, recorded.cluster_errors);
     evidence.final_state = FinalState { lost_nodes, node_errors, cluster_errors, ..FinalState::default() };
     if !options.expected.are_in(&evidence) {
-        final_state::collect(&mut evidence, world.cluster, &run_content, scenario, &options.expected).await?;
+        final_state::collect(&mut evidence, &world, &run_content, scenario, &options.expected).await?;
     }
     if let Some(webhook) = webhook {
         evidence.final_state.deliveries = webhook.collect(world.cluster, scenario.settle_timeout).await?;

@@ -83,6 +83,8 @@ pub struct Scenario {
     pub access: bool,
     /// Whether a webhook gets all moves. It needs loopback, and one node per region that keeps all blobs.
     pub webhook: bool,
+    /// Whether the first region keeps its blobs in a bucket. It needs loopback and `minio`.
+    pub bucket: bool,
     /// Environment variables of every node.
     pub settings: Vec<(&'static str, String)>,
     /// Settings of repository prefixes for the admin API, in addition to those of the plan.
@@ -114,6 +116,7 @@ impl Scenario {
             clocks: false,
             access: false,
             webhook: false,
+            bucket: false,
             settings: vec![
                 ("PORTOLAN_CLUSTER_SNAPSHOT_LOG_BYTES", (512 << 10).to_string()),
                 ("PORTOLAN_UPLOADS_SESSION_TTL_MS", SESSION_TTL_MS.to_string()),

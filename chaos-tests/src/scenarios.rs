@@ -10,7 +10,7 @@ use std::time::Duration;
 pub const CONTINENTS: &str = include_str!("../topologies/three-continents.toml");
 
 /// Names and seeds of the runs in CI, in order. With its seed, a run has every fault of its pool at least once.
-pub const CI: [(&str, u64); 9] = [
+pub const CI: [(&str, u64); 10] = [
     ("processes", 20_262_321),
     ("links", 20_292_043),
     ("disks", 20_262_321),
@@ -20,6 +20,7 @@ pub const CI: [(&str, u64); 9] = [
     ("access", 20_262_321),
     ("deletion", 20_262_321),
     ("leases", 20_262_321),
+    ("bucket", 20_262_321),
 ];
 
 /// Names of the runs that a soak test repeats.
@@ -43,7 +44,7 @@ const RESUME_OVER_WAN: Duration = Duration::from_secs(40);
 /// # Errors
 /// When the text form of a fault is invalid, which is an error in this file.
 pub fn all() -> crate::Result<Vec<Scenario>> {
-    let loopback = vec![kills()?, processes()?, disks()?, rot()?, access()?, deletion()?];
+    let loopback = vec![kills()?, processes()?, disks()?, rot()?, access()?, deletion()?, bucket()?];
     let wan = vec![
         links()?,
         wipe()?,
@@ -231,6 +232,33 @@ fn deletion() -> crate::Result<Scenario> {
         (22, 24, "kill eu-west-1"),
     ])?;
     scenario.length = Duration::from_secs(25);
+    Ok(scenario)
+}
+
+fn bucket() -> crate::Result<Scenario> {
+    let mut scenario = Scenario::loopback("bucket", "a region with a bucket: outages, late deletes, emptied caches");
+    (scenario.bucket, scenario.nodes_per_region) = (true, 2);
+    // Orphans go with the second listing.
+    scenario.set("PORTOLAN_REPLICATION_BUCKET_LIST_MS", "4000".to_owned());
+    scenario.settings.extend(fast_changes());
+    (scenario.plan.mix, scenario.plan.clients_per_region) = (Mix::deletes(), 2);
+    scenario.bounds = bounds(RESUME_DURING_KILLS);
+    scenario.collect_after(Duration::from_secs(20), Duration::from_secs(4));
+    scenario.faults = Faults::listed(&[
+        (4, 5, "empty-cache eu-west-1"),
+        (8, 16, "bucket-outage"),
+        (12, 13, "empty-cache eu-west-2"),
+        (20, 23, "bucket-outage"),
+        (22, 24, "kill eu-west-1"),
+        (26, 38, "late-deletes"),
+        (30, 32, "pause eu-west-2"),
+        (34, 35, "move-leader"),
+        (39, 46, "bucket-outage"),
+        (49, 51, "bucket-outage"),
+        (53, 55, "bucket-outage"),
+        (56, 57, "empty-cache eu-west-2"),
+    ])?;
+    scenario.length = Duration::from_secs(60);
     Ok(scenario)
 }
 
@@ -477,6 +505,7 @@ mod tests {
                 Need::Root => true,
                 Need::JoinTokens => scenario.joins,
                 Need::AccessControl => scenario.access,
+                Need::Bucket => scenario.bucket,
             };
             for planned in &schedule.0 {
                 let arguments = planned.fault.arguments();

@@ -204,6 +204,7 @@ fn conflict(a: &Fault, b: &Fault, places: &[Place]) -> bool {
     // Damage on two nodes at the same time may affect all copies of a blob.
     let never_twice = matches!(a.kind().reach, Reach::BlobFiles | Reach::Leadership | Reach::StopsLeader);
     (never_twice && a.name() == b.name())
+        || (a.kind().reach == Reach::Bucket && b.kind().reach == Reach::Bucket)
         || !one.nodes.is_disjoint(&other.nodes)
         || (one.property == other.property && !one.pairs.is_disjoint(&other.pairs))
 }

@@ -55,6 +55,8 @@ pub enum Need {
     JoinTokens,
     /// Nodes that enforce access control.
     AccessControl,
+    /// A region with a bucket.
+    Bucket,
 }
 
 impl fmt::Display for Need {
@@ -67,6 +69,7 @@ impl fmt::Display for Need {
             Self::Root => "root",
             Self::JoinTokens => "nodes that join with tokens",
             Self::AccessControl => "access control",
+            Self::Bucket => "bucket",
         })
     }
 }
@@ -91,6 +94,8 @@ pub enum Reach {
     Leadership,
     /// The rights of robots that no other client uses.
     Rights,
+    /// The bucket, which has one fault at a time.
+    Bucket,
     /// A property of the link between the two regions in the arguments, or of all links of one region.
     Links(LinkProperty),
     /// The links of the leader's region, which are cut. Any region may be it.

@@ -9,6 +9,7 @@ pub use links::Pair;
 
 use super::arguments::Arguments;
 use super::effect::Effect;
+use crate::run_bucket::RunBucket;
 use controller::LinkController;
 use links::Links;
 use portolan_test_kit::cluster::Cluster;
@@ -27,6 +28,7 @@ pub struct World<'a> {
     pub cluster: &'a mut Cluster,
     /// The emulated network. Without it, link faults are not possible.
     pub wan: Option<&'a Wan>,
+    pub bucket: Option<&'a RunBucket>,
     /// Random source for the positions of damaged bits and bytes.
     pub rng: StdRng,
     places: Vec<Place>,
@@ -53,7 +55,23 @@ impl<'a> World<'a> {
         let rng = StdRng::seed_from_u64(seed);
         let (stopped, damaged) = (BTreeMap::new(), BTreeMap::new());
         let initial_votes = places.iter().filter(|place| place.voter).count();
-        Ok(Self { cluster, wan, rng, places, links, stopped, damaged, latest: 0, initial_votes, votes_moved: false })
+        Ok(Self {
+            cluster,
+            wan,
+            bucket: None,
+            rng,
+            places,
+            links,
+            stopped,
+            damaged,
+            latest: 0,
+            initial_votes,
+            votes_moved: false,
+        })
+    }
+
+    pub(super) fn bucket(&self) -> crate::Result<&'a RunBucket> {
+        Ok(self.bucket.ok_or("no region has a bucket")?)
     }
 
     /// The nodes, in the order of the cluster.

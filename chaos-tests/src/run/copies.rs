@@ -1,6 +1,7 @@
-//! Counts the copies in the blob folders of the nodes.
+//! Counts the copies in the blob folders of the nodes, and in the bucket.
 
 use crate::Result;
+use crate::run_bucket::RunBucket;
 use crate::run_content::{Content, RunContent};
 use parking_lot::Mutex;
 use portolan_test_kit::cluster::Cluster;
@@ -22,6 +23,7 @@ pub(super) fn files(data: &Path) -> std::io::Result<BTreeMap<String, usize>> {
 /// Waits until every region has a copy of each blob. Returns the copies that are still missing after the time limit.
 pub(super) async fn missing(
     cluster: &Cluster,
+    bucket: Option<&RunBucket>,
     run_content: &RunContent,
     objects: &BTreeSet<(String, String)>,
     settle_timeout: Duration,
@@ -34,6 +36,11 @@ pub(super) async fn missing(
         for node in cluster.nodes() {
             let files = files(&node.data).map_err(|error| error.to_string())?;
             present.entry(&node.region).or_default().extend(files.into_keys());
+        }
+        if let Some(bucket) = bucket {
+            // The disks of its region are caches, which do not count.
+            let objects = bucket.digests().await.map_err(|error| error.to_string())?;
+            present.insert(&bucket.region, objects.into_iter().collect());
         }
         let missing_in_region = |(region, digests): (&&str, &BTreeSet<String>)| -> Vec<(String, String)> {
             let absent = blobs.iter().filter(|blob| !digests.contains(**blob));

@@ -3,6 +3,7 @@
 
 use super::{ExpectedViolations, copies, garbage, histories, leftovers, pulls, usage};
 use crate::Result;
+use crate::faults::World;
 use crate::invariants::Evidence;
 use crate::run_content::RunContent;
 use crate::scenario::Scenario;
@@ -33,11 +34,12 @@ const MAX_ERRORS: usize = 10;
 /// the lost nodes and earlier errors.
 pub(super) async fn collect(
     evidence: &mut Evidence,
-    cluster: &Cluster,
+    world: &World<'_>,
     run_content: &Arc<RunContent>,
     scenario: &Scenario,
     expected: &ExpectedViolations,
 ) -> Result<()> {
+    let (cluster, bucket) = (&*world.cluster, world.bucket);
     let (settle_timeout, started) = (scenario.settle_timeout, Instant::now());
     let timeout = || settle_timeout.saturating_sub(started.elapsed()).max(settle_timeout / MIN_SHARE);
     // An unexpected exit is a finding. Waiting for a response would add nothing.
@@ -59,7 +61,7 @@ pub(super) async fn collect(
         evidence.final_state.leftovers.extend(leftovers::find(cluster, &remaining, run_content, timeout()).await?);
     }
     if evidence.bounds.collection_time > 0 && expected.need(&["garbage_is_collected"]) {
-        evidence.final_state.garbage = garbage::find(evidence, cluster, &remaining).await?;
+        evidence.final_state.garbage = garbage::find(evidence, cluster, bucket, &remaining).await?;
     }
     if expected.need(&["replicas_agree"]) {
         evidence.final_state.hashes = hashes(cluster, &remaining, timeout()).await;
@@ -67,7 +69,8 @@ pub(super) async fn collect(
     let acknowledged = evidence.acknowledged();
     // Some settings place copies in some regions only.
     if is_complete && scenario.policies.is_empty() && expected.need(&["copies_made"]) {
-        evidence.final_state.missing = Some(copies::missing(cluster, run_content, &acknowledged, timeout()).await?);
+        evidence.final_state.missing =
+            Some(copies::missing(cluster, bucket, run_content, &acknowledged, timeout()).await?);
     }
     const PULLED: [&str; 4] =
         ["acknowledged_is_pullable", "acked_by_policy", "kept_is_pullable", "restored_is_complete"];

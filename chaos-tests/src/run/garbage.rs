@@ -3,17 +3,23 @@
 use super::copies::files;
 use crate::Result;
 use crate::invariants::Evidence;
+use crate::run_bucket::RunBucket;
 use parking_lot::Mutex;
 use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::wait;
 use std::time::Duration;
 
 /// Waits until these nodes have only files of needed blobs. Returns the remaining files after the limit of the
-/// scenario, with the node and the digest.
+/// scenario, with the node and the digest. Unneeded and second objects in the bucket count for node 0.
 ///
 /// # Errors
 /// When no attempt could read the folders of all nodes.
-pub(super) async fn find(evidence: &Evidence, cluster: &Cluster, nodes: &[usize]) -> Result<Vec<(usize, String)>> {
+pub(super) async fn find(
+    evidence: &Evidence,
+    cluster: &Cluster,
+    bucket: Option<&RunBucket>,
+    nodes: &[usize],
+) -> Result<Vec<(usize, String)>> {
     let needed = evidence.needed_blobs();
     let last = Mutex::new(None);
     let limit = Duration::from_micros(evidence.bounds.collection_time);
@@ -23,6 +29,13 @@ pub(super) async fn find(evidence: &Evidence, cluster: &Cluster, nodes: &[usize]
             let files = files(&cluster.nodes()[*node].data).map_err(|error| error.to_string())?;
             let unneeded = files.into_keys().filter(|digest| !needed.contains(digest.as_str()));
             found.extend(unneeded.map(|digest| (*node, digest)));
+        }
+        if let Some(bucket) = bucket {
+            let objects = bucket.digests().await.map_err(|error| error.to_string())?;
+            for same in objects.chunk_by(|one, other| one == other) {
+                let unneeded = same.iter().skip(usize::from(needed.contains(same[0].as_str())));
+                found.extend(unneeded.map(|digest| (0, format!("{digest} in its bucket"))));
+            }
         }
         let count = found.len();
         *last.lock() = Some(found);

@@ -33,6 +33,7 @@ pub fn cases() -> Result<Vec<SabotageCase>> {
         members()?,
         access()?,
         deletion()?,
+        buckets()?,
     ];
     Ok(all.into_iter().flatten().collect())
 }
@@ -415,6 +416,13 @@ fn leases() -> Result<Vec<SabotageCase>> {
         late,
         votes,
     ])
+}
+
+fn buckets() -> Result<Vec<SabotageCase>> {
+    let outage = [(2, 6, "bucket-outage")];
+    let scenario = short("sabotage-object", "objects are recorded before they exist", Mix::writes(), &outage)?;
+    let scenario = Scenario { bucket: true, ..scenario };
+    Ok(vec![SabotageCase { name: "record-before-put", scenario, detected_by: &["copies_made"] }])
 }
 
 fn events() -> Result<Vec<SabotageCase>> {

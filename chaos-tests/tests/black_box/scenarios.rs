@@ -2,6 +2,7 @@
 //! with each kind of sabotage, which the invariants must detect.
 
 use crate::signed::race_with_a_removed_signer;
+use portolan_chaos_tests::scenario::Scenario;
 use portolan_chaos_tests::{sabotage, scenarios};
 use portolan_test_kit::cluster::Options;
 use portolan_test_kit::{Result, tool};
@@ -25,8 +26,13 @@ async fn chaos<S: AsRef<OsStr>>(arguments: &[S]) -> Result<()> {
     if output.status.success() { Ok(()) } else { Err(format!("portolan-chaos: {}", output.status).into()) }
 }
 
+fn is_skipped(scenario: &Scenario, test: &str) -> bool {
+    (scenario.requires_root() && !tool::root_or_skip(test))
+        || (scenario.bucket && !tool::installed_or_skip("minio", test))
+}
+
 async fn scenario(name: &str) -> Result<()> {
-    if scenarios::named(name)?.requires_root() && !tool::root_or_skip(name) {
+    if is_skipped(&scenarios::named(name)?, name) {
         return Ok(());
     }
     let (_, seed) = scenarios::CI.into_iter().find(|(other, _)| *other == name).ok_or("not a run in CI")?;
@@ -34,9 +40,7 @@ async fn scenario(name: &str) -> Result<()> {
 }
 
 async fn detects_sabotage(case: &str) -> Result<()> {
-    if portolan_chaos_tests::sabotage::cases()?.iter().any(|known| known.name == case && known.scenario.requires_root())
-        && !tool::root_or_skip(case)
-    {
+    if sabotage::cases()?.iter().any(|known| known.name == case && is_skipped(&known.scenario, case)) {
         return Ok(());
     }
     chaos(&["sabotage", case]).await
@@ -81,6 +85,7 @@ mod holds {
         access "access",
         deletion "deletion",
         leases "leases",
+        bucket "bucket",
     ]);
 }
 
@@ -129,5 +134,6 @@ mod detects {
         skip_reclaims "skip-reclaims",
         expire_moved_tags "expire-moved-tags",
         trash_without_edges "trash-without-edges",
+        record_before_put "record-before-put",
     ]);
 }
