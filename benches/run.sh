@@ -2,10 +2,14 @@
 # Measures Portolan on this machine, and Debian's docker-registry for comparison.
 #
 #   benches/run.sh                     every scenario
-#   benches/run.sh start failover      only these, of: start memory transfer failover
+#   benches/run.sh start failover      only these, of: start memory transfer failover bucket
 #   benches/run.sh --json FILE ...     write the results as JSON too
 set -euo pipefail
 # shellcheck source=benches/measure.sh
 . "$(dirname "${BASH_SOURCE[0]}")/measure.sh"
+# shellcheck source=deploy/tools.sh
+. deploy/tools.sh
 need docker-registry docker-registry
+mkdir -p "$tools"
+install_minio
 measure portolan-bench "$@"

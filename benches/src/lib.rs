@@ -1,6 +1,6 @@
 //! Benchmarks of complete processes, measured from the outside. They do not import code of the node.
 //!
-//! There are seven programs: `portolan-bench` measures a cluster (start, memory, transfer, failover),
+//! There are seven programs: `portolan-bench` measures a cluster (start, memory, transfer, failover, bucket),
 //! `portolan-compare` compares Portolan with other registries and nginx under the same load, `portolan-geo` measures
 //! replication and pulls across regions, `portolan-members` measures joins and removals of nodes, `portolan-access`
 //! measures access control, `portolan-deletion` measures the deletion of images, and `portolan-recovery` measures
@@ -9,7 +9,7 @@
 //! - [`report`]: collects and prints results;
 //! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
 //! - [`transfer`]: pushes and pulls of large blobs;
-//! - [`scenario`]: the scenarios of `portolan-bench`;
+//! - [`scenario`] and [`bucket`]: the scenarios of `portolan-bench`;
 //! - [`compare`]: the scenarios of `portolan-compare`;
 //! - [`geo`]: the scenarios of `portolan-geo`;
 //! - [`members`]: the scenarios of `portolan-members`;
@@ -20,6 +20,7 @@
 //! `portolan-test-kit` starts the clusters, emulates the WAN and draws the charts.
 
 pub mod access;
+pub mod bucket;
 pub mod certificate;
 pub mod compare;
 pub mod deletion;

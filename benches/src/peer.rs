@@ -1,10 +1,11 @@
 //! The servers for comparison: registries that store files, and nginx with the same content as static files.
 
 use crate::certificate::Certificate;
+use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, process, wait};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -78,7 +79,7 @@ impl Program {
         match self {
             Self::Nginx => Peer::nginx(None).await,
             Self::Zot | Self::ZotWithFsync => Peer::zot(self == Self::ZotWithFsync).await,
-            Self::Distribution | Self::DockerRegistry => Peer::distribution(self.command()).await,
+            Self::Distribution | Self::DockerRegistry => Peer::distribution(self.command(), None).await,
         }
     }
 }
@@ -100,21 +101,39 @@ impl Peer {
         Program::DockerRegistry.start().await
     }
 
-    /// Starts a version of `distribution` with the descriptor cache of Debian's configuration.
-    async fn distribution(program: &str) -> Result<Self> {
+    /// Starts Debian's docker-registry with its data below `prefix` in the bucket. It redirects pulls to `endpoint`.
+    ///
+    /// # Errors
+    /// The program is not installed, or does not answer in time.
+    pub async fn docker_registry_on(minio: &Minio, endpoint: &str, prefix: &str) -> Result<Self> {
+        let s3 = json!({
+            "accesskey": Minio::ACCESS_KEY, "secretkey": minio.secret(), "region": Minio::REGION, "secure": false,
+            "regionendpoint": endpoint, "bucket": Minio::BUCKET, "rootdirectory": format!("/{prefix}"),
+        });
+        Self::distribution(Program::DockerRegistry.command(), Some(s3)).await
+    }
+
+    /// Starts a version of `distribution` with the descriptor cache of Debian's configuration. Without settings for
+    /// the S3 driver, it stores files.
+    async fn distribution(program: &str, s3: Option<Value>) -> Result<Self> {
         let (folder, address) = new_folder_and_address()?;
         let config = folder.path().join("config.yml");
         let root = folder.path().join("data");
+        let driver = match s3 {
+            // The search for old uploads starts at a random time, and would count as requests of the load.
+            Some(s3) => format!("s3: {s3}, maintenance: {{uploadpurging: {{enabled: false}}}}"),
+            None => format!("filesystem: {{rootdirectory: {}}}", root.display()),
+        };
         let text = format!(
             "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nhttp: {{addr: {address}}}\n\
-             storage: {{cache: {{blobdescriptor: inmemory}}, filesystem: {{rootdirectory: {}}},\n  \
-             delete: {{enabled: true}}}}\n",
-            root.display()
+             storage: {{cache: {{blobdescriptor: inmemory}}, {driver}, delete: {{enabled: true}}}}\n"
         );
         fs::write(&config, text)?;
         let mut command = Command::new(program);
         // By default, version 3 sends traces to a collector on this machine.
         command.arg("serve").arg(&config).env("OTEL_TRACES_EXPORTER", "none");
+        // The S3 driver of version 2 panics with a CA bundle, which a plain endpoint does not need.
+        command.env("AWS_EC2_METADATA_DISABLED", "true").env_remove("AWS_CA_BUNDLE");
         let process = spawn(&mut command, folder.path())?;
         Self { process, address, folder }.wait_ready("/v2/").await
     }
@@ -239,7 +258,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_that_ends_during_its_start_is_reported_immediately() {
-        let error = Peer::distribution("false").await.err().map(|error| error.to_string()).unwrap_or_default();
+        let error = Peer::distribution("false", None).await.err().map(|error| error.to_string()).unwrap_or_default();
         assert!(error.starts_with("the server ended, exit status: 1"), "{error}");
     }
 }

@@ -10,7 +10,7 @@ use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, process};
 use std::time::{Duration, Instant};
 
-fn progress(what: &'static str, steps: usize) -> ProgressBar {
+pub(crate) fn progress(what: &'static str, steps: usize) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg:10} {bar:40} {pos}/{len} {elapsed}")
         .unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::new(steps as u64).with_style(style).with_message(what)

@@ -1,15 +1,15 @@
 //! Measures complete processes: start and memory of a cluster, transfer of blobs compared with Debian's
-//! docker-registry, and the interruption of pushes by a failover.
+//! docker-registry on a disk and in a bucket, and the interruption of pushes by a failover.
 
 use clap::Parser;
-use portolan_benches::{report, scenario};
+use portolan_benches::{bucket, report, scenario};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Measure Portolan on this machine.
 #[derive(Parser)]
 struct Arguments {
-    /// Scenarios to run: start, memory, transfer, failover [default: all]
+    /// Scenarios to run: start, memory, transfer, failover, bucket [default: all]
     scenarios: Vec<String>,
     /// Number of repetitions.
     #[arg(long, default_value_t = 5)]
@@ -37,7 +37,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
-    const KNOWN: [&str; 4] = ["start", "memory", "transfer", "failover"];
+    const KNOWN: [&str; 5] = ["start", "memory", "transfer", "failover", "bucket"];
     if let Some(unknown) = arguments.scenarios.iter().find(|name| !KNOWN.contains(&name.as_str())) {
         return Err(format!("unknown scenario {unknown}; known scenarios: {}", KNOWN.join(", ")).into());
     }
@@ -54,6 +54,9 @@ async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
     }
     if wanted("failover") {
         scenario::failover(&mut report, arguments.repetitions).await?;
+    }
+    if wanted("bucket") {
+        bucket::run(&mut report, arguments.repetitions).await?;
     }
     report.print();
     if let Some(file) = arguments.json {
