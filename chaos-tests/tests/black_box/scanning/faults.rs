@@ -1,11 +1,13 @@
 //! A script in Trivy's place hangs, crashes, prints nonsense, and looks around.
 
 use super::fixtures::{
-    DATABASE, WITHIN, assert_fails, empty, enable, findings, get, push, report, run, runs, sboms, scanning, script,
-    start, total, wait_for, wait_status,
+    DATABASE, WITHIN, assert_fails, database, empty, enable, findings, get, push, report, run, runs, sboms, scanning,
+    script, start, total, wait_for, wait_status,
 };
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::plain_http::http_client;
+use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::{Result, tool, wait};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -158,13 +160,6 @@ async fn another_node_takes_over_if_the_owner_dies() -> Result<()> {
     report(&cluster, "team/copy:v1").await?;
     assert_eq!((sboms(&cluster, "team/app", &image).await?.len(), runs(&cluster, "sbom").await?), (1, 1.0));
     assert_eq!(jobs(&cluster, owner), [] as [PathBuf; 0]);
-
-    // Without a leader, a node answers from its own rows.
-    cluster.command(0, &["image", "wait", "team/copy:v1"]).await?;
-    cluster.kill(1).await?;
-    cluster.kill(2).await?;
-    let response = cluster.registry(0).get("/api/v1/scan/find?cve=CVE-2099-0001").await?;
-    assert!(response.headers().contains_key("warning") && response.text().await?.contains("team/copy"));
     Ok(())
 }
 
@@ -230,5 +225,80 @@ async fn an_unreachable_layer_is_no_failed_attempt() -> Result<()> {
     cluster.restart(2)?;
     assert_eq!(report(&cluster, "far/app:v1").await?["state"], "scanned");
     assert!(!get(&cluster, "events?on=scan.finished").await?.to_string().contains("failed"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_ends_when_it_takes_the_reserve_of_the_data_folder() -> Result<()> {
+    if !tool::root_or_skip("a_scan_ends_when_it_takes_the_reserve_of_the_data_folder") {
+        return Ok(());
+    }
+    let (folder, disk) = (TempDir::new()?, Tmpfs::mount(1_024).await?);
+    let limits = one_node(&[("PORTOLAN_STORAGE_RESERVE_BYTES", "640MiB"), ("PORTOLAN_SCAN_TIMEOUT_MS", "60s")]);
+    let trivy = script(folder.path(), "trivy", "fallocate -l 400MiB layer && exec sleep 1000")?;
+    let cluster = start(Options { folder: Some(disk.path().join("data")), ..limits }, &trivy).await?;
+    push(&cluster, "team/app:v1", &empty("sh")?).await?;
+    let failed = report(&cluster, "team/app:v1").await?;
+    assert!(failed["state"] == "failed" && failed["error"].to_string().contains("almost full"), "{failed}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_leader_reports_are_stale_and_scans_wait() -> Result<()> {
+    let folder = TempDir::new()?;
+    let mut cluster = start(Options::patient(), &script(folder.path(), "trivy", WORKS)?).await?;
+    push(&cluster, "team/app:v1", &empty("one")?).await?;
+    report(&cluster, "team/app:v1").await?;
+    std::fs::remove_file(folder.path().join("trivy"))?;
+    wait_status(&cluster, |status| status["problems"].to_string().contains("no node can scan")).await?;
+    push(&cluster, "team/app:v2", &empty("two")?).await?;
+    cluster.kill(1).await?;
+    cluster.kill(2).await?;
+    script(folder.path(), "trivy", WORKS)?;
+    for (target, expected) in [
+        ("find?cve=CVE-2099-0001", "team/app"),
+        ("report?image=team/app:v1", "CVE-2099-0001"),
+        ("report?image=team/app:v2", "pending"),
+    ] {
+        let response = cluster.registry(0).get(&format!("/api/v1/scan/{target}")).await?;
+        assert!(response.headers().contains_key("warning") && response.text().await?.contains(expected), "{target}");
+    }
+    assert_fails(run(&cluster, "scan show team/app:v1 --wait --timeout 200ms").await, &["has not finished"]);
+    cluster.restart(1)?;
+    cluster.restart(2)?;
+    assert_eq!(findings(&report(&cluster, "team/app:v2").await?), "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_witness_and_an_edge_node_have_the_reports_and_never_scan() -> Result<()> {
+    let folder = TempDir::new()?;
+    let arguments = ["--witness", "ap", "--edge", "office"].map(str::to_owned).into();
+    let options = Options { regions: vec!["eu", "us", "ap", "office"], arguments, ..Options::patient() };
+    let cluster = Cluster::start(scanning(options, &script(folder.path(), "trivy", WORKS)?)).await?;
+    push(&cluster, DATABASE, &database(1)?).await?;
+    run(&cluster, &format!("scan enable --database {DATABASE}")).await?;
+    push(&cluster, "team/app:v1", &empty("sh")?).await?;
+    report(&cluster, "team/app:v1").await?;
+    for node in [2, 3] {
+        assert_eq!(findings(&cluster.portolan(node, &["scan", "show", "team/app:v1", "--wait"]).await?), "1");
+        assert!(!cluster.nodes()[node].data.join("scan").exists());
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_image_leaves_the_search_and_returns_without_another_scan() -> Result<()> {
+    let (folder, image) = (TempDir::new()?, empty("sh")?);
+    let cluster = start(one_node(&[]), &script(folder.path(), "trivy", WORKS)?).await?;
+    push(&cluster, "team/app:v1", &image).await?;
+    let before = report(&cluster, "team/app:v1").await?;
+    let url = format!("http://{}/v2/team/app/manifests/{}", cluster.nodes()[0].registry, image.manifest.digest);
+    http_client().delete(url).send().await?.error_for_status()?;
+    let found = get(&cluster, "scan/find?cve=CVE-2099-0001").await?;
+    assert_eq!(json!([found["images"], found["not_scanned"]]), json!([[], 0]));
+    run(&cluster, "gc restore team/app:v1").await?;
+    assert_eq!(report(&cluster, "team/app:v1").await?, before);
+    assert_eq!((sboms(&cluster, "team/app", &image).await?.len(), runs(&cluster, "sbom").await?), (1, 1.0));
     Ok(())
 }

@@ -84,6 +84,8 @@ async fn changes_wait_for_the_end_of_an_upgrade() {
         crate::support::assert_error(client.call(method, target, &body).await, 409, "NODE_UNFIT").await;
     }
     assert_eq!(client.report("signatures?image=prod/app:v1").await["state"], "unsigned");
+    assert_eq!(client.report("scan/report?image=prod/app:v1").await["state"], "pending");
+    assert_eq!(client.report("scan/find?cve=CVE-1").await["not_scanned"], 1);
     server.stop().await;
 }
 

@@ -27,6 +27,13 @@ pub struct WorkerSetup {
     pub uploads: Arc<Uploads>,
 }
 
+impl WorkerSetup {
+    /// The space that has to stay free on a disk. In the data folder, it includes the reserve of the store.
+    fn reserve_bytes(&self, is_data: bool) -> u64 {
+        RESERVE_BYTES.max(if is_data { self.layers.blobs.reserve_bytes() } else { 0 })
+    }
+}
+
 /// Why a step of the worker has no result.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WorkError {
@@ -59,7 +66,9 @@ impl ScanningNode {
         // Trivy has another working folder.
         let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
         let ScanSettings { work_dir, timeout_ms, memory_bytes, image_bytes, .. } = setup.config.clone();
-        let limits = JobLimits { timeout: ms(timeout_ms), memory_bytes, image_bytes, reserve_bytes: RESERVE_BYTES };
+        // Trivy unpacks the layers into the folder of its job, which may share a disk with the Raft log.
+        let reserve_bytes = setup.reserve_bytes(work_dir.is_none());
+        let limits = JobLimits { timeout: ms(timeout_ms), memory_bytes, image_bytes, reserve_bytes };
         // The node empties its folder at each start, and other nodes or programs may use the same parent.
         let own = work_dir.map(|parent| parent.join(format!("portolan-scan-{}", setup.name)));
         Self {
@@ -81,11 +90,10 @@ impl ScanningNode {
         Ok(long_reads.run(move || state.read(|view| read(view, now_ms))).await??)
     }
 
-    /// Fails unless some bytes fit into a folder. In the data folder, they must not take the reserve of the store.
+    /// Fails unless some bytes fit into a folder.
     pub(super) fn check_space(&self, folder: &Path, bytes: u64) -> Result<(), TrivyError> {
         let free = free_bytes(folder).map_err(TrivyError::io("read the free space"))?;
         let is_data = self.setup.config.work_dir.is_none() || folder.starts_with(&self.databases);
-        let reserve = if is_data { self.setup.layers.blobs.reserve_bytes() } else { 0 };
-        if free.saturating_sub(reserve.max(RESERVE_BYTES)) > bytes { Ok(()) } else { Err(TrivyError::Disk) }
+        if free.saturating_sub(self.setup.reserve_bytes(is_data)) > bytes { Ok(()) } else { Err(TrivyError::Disk) }
     }
 }
