@@ -14,7 +14,7 @@ use portolan_oci::{Digest, RepoName};
 use std::collections::BTreeMap;
 
 /// The work of the scanning nodes only depends on this, and on the images.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct ScanContext {
     pub(crate) settings: Option<ScanSettingsRow>,
     /// The database that the tag names.
@@ -39,6 +39,14 @@ impl ScanContext {
             scanners: scan::scanners(view)?,
             topology: Topology::read(view)?,
         })
+    }
+
+    /// Whether each image has the same owner and steps. Stores do not matter, and a bucket changes with its deletions.
+    pub(crate) fn has_same_work(&self, other: &Self) -> bool {
+        let Self { settings, tagged, database, scanners, topology } = self;
+        (settings, tagged, database, scanners) == (&other.settings, &other.tagged, &other.database, &other.scanners)
+            && topology.policies() == other.topology.policies()
+            && topology.nodes().eq(other.topology.nodes())
     }
 
     pub(crate) fn excludes(&self, repo: &RepoName) -> bool {

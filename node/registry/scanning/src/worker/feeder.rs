@@ -5,7 +5,7 @@ use super::queue::{QUEUE_IMAGES, ScanPriority, ScanQueue};
 use super::setup::ScanningNode;
 use crate::context::ScanContext;
 use crate::image::{is_sbom, platforms};
-use portolan_meta::events::{self, EventType};
+use portolan_meta::events::{self, EventType, FeedRange};
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
 use portolan_meta::manifest_tree::manifests_after;
@@ -34,7 +34,7 @@ pub(super) struct QueueFeeder {
 }
 
 struct FeederCursors {
-    /// Any change of it begins another walk.
+    /// A change of its work begins another walk.
     context: ScanContext,
     /// The last event that was read.
     event: u64,
@@ -76,16 +76,7 @@ impl QueueFeeder {
             return Ok((None, false));
         }
         let (context, feed) = (ScanContext::read(view)?, events::range(view)?);
-        let event = before.as_ref().map_or(feed.last.number, |before| before.event);
-        let is_valid = |known: &FeederCursors| {
-            known.context == context
-                && event >= feed.removed.number
-                && (known.walk.is_some() || known.walked_ms + WALK_INTERVAL_MS > now_ms)
-        };
-        let mut cursors = match before.filter(is_valid) {
-            Some(known) => known,
-            None => FeederCursors { context, event, walk: Some(None), walked_ms: now_ms },
-        };
+        let mut cursors = FeederCursors::resume(before, context, &feed, now_ms);
         let mut pushed = if self.queue.len() < 2 * QUEUE_IMAGES { cursors.next_events(view)? } else { Vec::new() };
         let requests = query::list(view, Family::Sys, REQUEST, None, REQUESTS, |_, target: ScanTarget| Some(target))?;
         pushed.extend(requests.into_iter().filter(|target| !self.queue.has(&target.image)));
@@ -104,6 +95,17 @@ impl QueueFeeder {
 }
 
 impl FeederCursors {
+    /// Continues with the last cursors, or begins a walk, which also makes up for events that the feed has lost.
+    fn resume(before: Option<Self>, context: ScanContext, feed: &FeedRange, now_ms: u64) -> Self {
+        let event = before.as_ref().map_or(feed.last.number, |before| before.event.max(feed.removed.number));
+        let is_valid = |known: &Self| {
+            known.context.has_same_work(&context)
+                && known.event == event
+                && (known.walk.is_some() || known.walked_ms + WALK_INTERVAL_MS > now_ms)
+        };
+        before.filter(is_valid).unwrap_or(Self { context, event, walk: Some(None), walked_ms: now_ms })
+    }
+
     fn next_events(&mut self, view: &dyn View) -> Result<Vec<ScanTarget>, ViewError> {
         let mut found = Vec::new();
         for event in events::after(view, self.event, PAGE)? {
@@ -137,4 +139,40 @@ impl FeederCursors {
 
 fn targets(view: &dyn View, image: &ManifestPlace) -> Result<impl Iterator<Item = ScanTarget> + use<>, ViewError> {
     Ok(platforms(view, image, None)?.into_iter().filter_map(|(_, content)| content.target()))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{FeedRange, FeederCursors, ScanContext};
+    use portolan_meta::id::{NodeId, StoreId};
+    use portolan_meta::memory::MemoryState;
+    use portolan_meta::placement::Topology;
+    use portolan_meta::row::StoreRow;
+    use portolan_oci::Digest;
+
+    fn context() -> ScanContext {
+        ScanContext::read(&MemoryState::new()).unwrap()
+    }
+
+    fn finished() -> FeederCursors {
+        FeederCursors { context: context(), event: 0, walk: None, walked_ms: 0 }
+    }
+
+    #[test]
+    fn lost_events_cause_one_walk_even_if_the_feed_is_empty() {
+        let mut feed = FeedRange::default();
+        (feed.removed.number, feed.last.number) = (5, 5);
+        let mut cursors = FeederCursors::resume(Some(finished()), context(), &feed, 0);
+        assert!(cursors.walk.take().is_some());
+        assert!(FeederCursors::resume(Some(cursors), context(), &feed, 0).walk.is_none());
+    }
+
+    #[test]
+    fn a_new_database_begins_a_walk_and_a_changed_store_does_not() {
+        let walks = |context| FeederCursors::resume(Some(finished()), context, &FeedRange::default(), 0).walk.is_some();
+        assert!(walks(ScanContext { database: Some(Digest::sha256_of(b"new")), ..context() }));
+        let topology = Topology::new(Vec::new(), vec![(StoreId(1), StoreRow::Disk { node: NodeId(1), weight: 1 })]);
+        assert!(!walks(ScanContext { topology, ..context() }));
+    }
 }
