@@ -72,7 +72,7 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
     } else if !args.wait {
         format!("{region} stores its blobs {place}; `portolan storage status` shows whether any still have to move")
     } else if wait(&client, region, change.url.as_deref()).await? {
-        format!("{region} stores its blobs {place}; the move is complete")
+        format!("{region} stores its blobs {place}; it has left the previous store")
     } else {
         is_ok = false;
         format!("another client has changed the storage of {region}; see `portolan storage status`")
