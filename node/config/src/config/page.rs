@@ -71,7 +71,7 @@ fn resolved_default(table: &str, key: &str) -> Option<&'static str> {
         ("peer", "listen") => "`\"0.0.0.0:7000\"`",
         ("peer", "advertise") => "from `cluster.members` *",
         ("ops", "listen") => "`\"127.0.0.1:9100\"`",
-        ("storage", "cache_bytes") => "20 % of the disk; edge nodes: 80 %",
+        ("storage", "cache_bytes") => "20 % of the disk; on edge nodes and with a bucket: 80 %",
         _ => return None,
     })
 }
