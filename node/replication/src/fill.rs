@@ -110,7 +110,7 @@ impl PartFiller {
     /// Reads the missing bytes.
     pub(crate) async fn fill(&self, fetch: &Fetch, part: &ChunkedPart, table: PendingChunkSums) -> FillResult {
         let parallel = if fetch.size >= self.large_bytes { self.parallel } else { 1 };
-        // Each request to a bucket costs money.
+        // Each request to a bucket costs money, so its segments are long, and do not shrink towards the end.
         let is_object = fetch.size > self.segment_bytes && self.sources.has_object(&fetch.digest);
         let segment_bytes = self.segment_bytes.max(if is_object { SINGLE_PUT_BYTES } else { 0 });
         let workers = FetchWorkers {
@@ -120,7 +120,7 @@ impl PartFiller {
             table,
             parallel,
             first_connection: self.next_connection.fetch_add(parallel, Ordering::Relaxed),
-            segments: Mutex::new(Segments::new(part.missing(), segment_bytes, parallel)),
+            segments: Mutex::new(Segments::new(part.missing(), segment_bytes, if is_object { 1 } else { parallel })),
             banned: Arc::default(),
             contributors: Mutex::default(),
             progressed: Notify::new(),
