@@ -128,13 +128,13 @@ async fn run_at_first_node(
     Ok(())
 }
 
-/// Runs a suite at a node without caches, so that it reads the blobs from the bucket.
+/// Runs a suite at a node without caches, so that it reads each blob from the bucket once it has moved there.
 async fn run_on_bucket(suite: Suite, test: &str) -> Result<()> {
     let Some(program) = suite.program(test) else { return Ok(()) };
     let Some(minio) = Minio::start_or_skip(test).await? else { return Ok(()) };
     let mut options = buckets::hurried(buckets::options(1, &[]));
-    let caches = ["PORTOLAN_STORAGE_CACHE_BYTES", "PORTOLAN_READS_CACHE_BYTES"];
-    options.environment.extend(caches.map(|name| (name, "0".to_owned())));
+    let caches = [("PORTOLAN_STORAGE_CACHE_BYTES", "1"), ("PORTOLAN_READS_CACHE_BYTES", "0")];
+    options.environment.extend(caches.map(|(name, bytes)| (name, bytes.to_owned())));
     let cluster = buckets::start(&minio, options).await?;
     run_at_first_node(suite, &program, cluster, &reports("bucket", suite)?, "on a bucket").await?;
     let counts = minio.proxy.counts();

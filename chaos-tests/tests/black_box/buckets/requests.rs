@@ -6,7 +6,7 @@ use super::shared::{
 use futures::future::try_join_all;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::bucket::{Minio, RequestCounts};
-use portolan_test_kit::cluster::Cluster;
+use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::blob_files;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
@@ -21,6 +21,28 @@ use std::path::Path;
 
 const REPO: &str = "team/app";
 const MIB: u64 = 1 << 20;
+
+/// Options for exact counts. A node that suspects the relay, or gives up on it, reads the bucket itself.
+fn counting_options(nodes: usize) -> Options {
+    let mut options = options(nodes, &[]);
+    let settings = [
+        ("PORTOLAN_CLUSTER_SUSPECT_PHI", "1000.0"),
+        ("PORTOLAN_REPLICATION_OPEN_TIMEOUT_MS", "30000"),
+        ("PORTOLAN_REPLICATION_RECLAIM_MS", "500"),
+    ];
+    options.environment.extend(settings.map(|(name, value)| (name, value.to_owned())));
+    options
+}
+
+/// Waits until the nodes have noticed the restarts of each other, so that they agree on the relays.
+async fn wait_connected(cluster: &Cluster) -> Result<()> {
+    for at in cluster.running() {
+        for other in cluster.running() {
+            cluster.wait_member(at, other, WITHIN, |member| member["state"] == "up").await?;
+        }
+    }
+    Ok(())
+}
 
 /// Pulls an image with many clients at the same time, which use all nodes.
 async fn pull_together(cluster: &Cluster, image: &Image, clients: usize) -> Result<()> {
@@ -47,7 +69,7 @@ async fn each_blob_is_written_once_and_read_once_per_region() -> Result<()> {
         return Ok(());
     }
     let Some(minio) = Minio::start_or_skip(NAME).await? else { return Ok(()) };
-    let mut cluster = start(&minio, options(3, &[])).await?;
+    let mut cluster = start(&minio, counting_options(3)).await?;
     let (home, image) = (Home::new()?, Image::seeded(1, &[1_000_000; 5]));
     layout::write_image(&home.path().join("image"), &image, "v1")?;
     for (node, tag, writes) in [(0, "v1", 6), (1, "v2", 0)] {
@@ -63,6 +85,7 @@ async fn each_blob_is_written_once_and_read_once_per_region() -> Result<()> {
     assert_eq!(take_counts(&minio), RequestCounts::default(), "pull at the node of the push");
 
     empty_caches(&mut cluster).await?;
+    wait_connected(&cluster).await?;
     pull_together(&cluster, &image, 50).await?;
     assert_eq!(take_counts(&minio), RequestCounts { reads: 6, ..RequestCounts::default() }, "first pulls");
     pull_together(&cluster, &image, 3).await?;
@@ -72,6 +95,7 @@ async fn each_blob_is_written_once_and_read_once_per_region() -> Result<()> {
     trace_sendfile(&mut cluster, 0, &log)?;
     cluster.kill_all().await?;
     restart(&mut cluster, &[0, 1, 2]).await?;
+    wait_connected(&cluster).await?;
     // A node that still has to verify a file reads it itself.
     wait::until("sendfile for each layer", WITHIN, async || {
         pull_together(&cluster, &image, 3).await.map_err(|error| error.to_string())?;
@@ -109,7 +133,7 @@ async fn pull(cluster: &Cluster, node: usize, blob: &LargeBlob) -> Result<()> {
 async fn a_large_blob_is_written_in_parts_and_read_in_ranges() -> Result<()> {
     const SIZE_MIB: usize = 100;
     let Some(minio) = Minio::start_or_skip("a large blob in a bucket").await? else { return Ok(()) };
-    let mut cluster = start(&minio, options(2, &[])).await?;
+    let mut cluster = start(&minio, counting_options(2)).await?;
     let blob = LargeBlob::new(1, SIZE_MIB as u64);
     blob.push(&cluster.nodes()[0], REPO).await?;
     empty_caches(&mut cluster).await?;
@@ -118,6 +142,7 @@ async fn a_large_blob_is_written_in_parts_and_read_in_ranges() -> Result<()> {
     let objects = objects_of(&minio, &blob.digest).await?;
     assert!(matches!(&objects[..], [bytes, table] if bytes.size == blob.size() && table.key.ends_with(".sum")));
 
+    wait_connected(&cluster).await?;
     try_join_all((0..4).map(|client| pull(&cluster, client % 2, &blob))).await?;
     let counts = take_counts(&minio);
     eprintln!("cold read of {SIZE_MIB} MiB: {counts:?}");
@@ -147,6 +172,7 @@ async fn data_of_ten_times_the_cache_is_served_with_bounded_memory() -> Result<(
     try_join_all(blobs.iter().map(|blob| blob.push(&cluster.nodes()[0], REPO))).await?;
     wait_in_bucket(&cluster).await?;
     try_join_all(blobs.iter().map(|blob| pull(&cluster, 0, blob))).await?;
+    eprintln!("{} blobs: {:?}", blobs.len(), minio.proxy.counts());
     // One node is the relay of the largest blob, and the other is not.
     for node in 0..2 {
         check_range(&cluster, node, &blobs[blobs.len() - 1], 70 * MIB + 1..90 * MIB).await?;

@@ -12,6 +12,9 @@ use portolan_test_kit::image::Image;
 /// Smaller blobs than 1 MiB are not redirected.
 const LAYER_BYTES: usize = 1_200_000;
 
+/// These clients refuse a redirect to a private IP address, such as that of the test's bucket. The manual says so.
+const REFUSING: [&str; 2] = ["crane", "cosign"];
+
 /// Pushes an image, and pulls it in another home folder, which lacks its layer.
 async fn push_and_pull(client: &ClientCommands, host: &str, secret: &str, image: &Image) -> Result<()> {
     // Signatures are too small for a redirect.
@@ -27,7 +30,7 @@ async fn push_and_pull(client: &ClientCommands, host: &str, secret: &str, image:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_client_follows_redirects_to_a_bucket() -> Result<()> {
+async fn clients_follow_redirects_to_a_bucket_unless_they_refuse_its_private_address() -> Result<()> {
     let Some(minio) = Minio::start_or_skip("redirects with every client").await? else { return Ok(()) };
     let cluster = Cluster::start(Options { access: true, ..options(1, &[]) }).await?;
     set_storage(&cluster, &minio.arguments(REGION), &["--redirect", "on"]).await?;
@@ -46,6 +49,9 @@ async fn every_client_follows_redirects_to_a_bucket() -> Result<()> {
         }
         let result = push_and_pull(client, &host, &secret, &image).await;
         match (result, minio.proxy.take_counts().signed_reads) {
+            (Err(error), 0) if REFUSING.contains(&client.name) && error.to_string().contains("SSRF protection") => {
+                eprintln!("{} refuses redirects to a private address", client.name);
+            }
             (Err(error), _) => failures.push(format!("{}: {error}", client.name)),
             (Ok(()), 0) => failures.push(format!("{} did not read from the bucket", client.name)),
             (Ok(()), _) => eprintln!("{} follows redirects", client.name),
