@@ -121,7 +121,11 @@ impl ScanContext {
     }
 
     pub(crate) fn worst_state(&self, platforms: &ImagePlatforms) -> ScanState {
-        platforms.iter().map(|(_, content)| self.state(content)).max().unwrap_or(ScanState::Unsupported)
+        let has_findings = platforms.iter().any(|(_, content)| match content {
+            PlatformContent::Known(row) => row.report.as_ref().is_some_and(|report| report.counts != [0; 5]),
+            _ => false,
+        });
+        ScanState::of_platforms(platforms.iter().map(|(_, content)| self.state(content)), has_findings)
     }
 
     /// Returns why the cluster does not scan an image in a repository at all.

@@ -21,6 +21,13 @@ pub enum ScanState {
     Failed,
 }
 
+impl ScanState {
+    /// Without findings, a platform without packages decides, so that the index does not look clean.
+    pub(crate) fn of_platforms(states: impl Iterator<Item = Self>, has_findings: bool) -> Self {
+        states.max_by_key(|state| (has_findings || *state != Self::Scanned, *state)).unwrap_or(Self::Unsupported)
+    }
+}
+
 /// What the cluster scans, and with which databases.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -311,5 +318,22 @@ impl fmt::Display for SeveritySettings {
         write!(formatter, "no {names} findings{}", if self.include_unfixed { "" } else { " with a fix" })?;
         let age = self.max_database_age_ms.map(time);
         age.map_or(Ok(()), |age| write!(formatter, " in a database of at most {age}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ScanState::{self, NoPackages, Pending, Scanned};
+
+    #[test]
+    fn an_index_looks_clean_only_if_all_platforms_have_packages() {
+        for (states, has_findings, expected) in [
+            ([Scanned, Scanned], false, Scanned),
+            ([NoPackages, Scanned], false, NoPackages),
+            ([NoPackages, Scanned], true, Scanned),
+            ([NoPackages, Pending], false, Pending),
+        ] {
+            assert_eq!(ScanState::of_platforms(states.into_iter(), has_findings), expected, "{states:?}");
+        }
     }
 }
