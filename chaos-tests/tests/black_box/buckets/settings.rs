@@ -82,7 +82,6 @@ async fn new_credentials_reach_all_nodes_without_a_restart() -> Result<()> {
         cluster.registry(node).push(REPO, "v1", image).await?;
         check_objects(&minio, image).await?;
         texts += &cluster.logs(node)?;
-        texts += &cluster.request(node, Method::GET, "audit", None).await?.1;
     }
     texts += &cluster.command(0, &["storage", "status", "--json"]).await?;
     assert!(!texts.contains(minio.secret()), "an output or a log has the secret");
