@@ -1,4 +1,4 @@
-//! Servers for object storage on the loopback interface: [`Minio`] for S3, behind a [`BucketProxy`] that counts requests
+//! Servers for object storage on loopback: [`Minio`] for S3, behind a [`BucketProxy`] that counts requests
 //! and injects faults, and [`Azurite`] for Azure.
 
 mod azurite;

@@ -13,7 +13,8 @@ use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::tool::{self, Home};
 use portolan_test_kit::{Result, layout, process, wait};
-use reqwest::StatusCode;
+use reqwest::{Method, StatusCode};
+use serde_json::Value;
 use std::fs::{self, Permissions};
 use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
@@ -34,12 +35,21 @@ fn counting_options(nodes: usize) -> Options {
     options
 }
 
-/// Waits until the nodes have noticed the restarts of each other, so that they agree on the relays.
+/// Waits until the nodes agree on the relays. A node that has just returned is up, but no relay for the others yet.
 async fn wait_connected(cluster: &Cluster) -> Result<()> {
     for at in cluster.running() {
-        for other in cluster.running() {
-            cluster.wait_member(at, other, WITHIN, |member| member["state"] == "up").await?;
-        }
+        wait::until("all nodes to be healthy", WITHIN, async || {
+            let (_, text) =
+                cluster.request(at, Method::GET, "cluster", None).await.map_err(|error| error.to_string())?;
+            let status: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+            let is_healthy = |node: &Value| node["health"]["state"] == "ok";
+            if status["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(is_healthy)) {
+                Ok(())
+            } else {
+                Err(text)
+            }
+        })
+        .await?;
     }
     Ok(())
 }
