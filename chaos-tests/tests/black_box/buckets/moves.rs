@@ -1,6 +1,6 @@
 //! A live region moves into a bucket, to another one, and back to its disks.
 
-use super::shared::{REGION, WITHIN, empty_caches, hurried, restart, set_storage, status, wait_in_bucket};
+use super::shared::{REGION, WITHIN, empty_caches, hurried, restart, set_storage, status, wait_in_bucket, wait_status};
 use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Machines, Options};
@@ -71,6 +71,10 @@ impl MovingRegion {
             .await?;
             let progress = status(cluster).await?;
             assert!(progress["moving_bytes"].as_u64() >= Some(600_000), "{progress}");
+            // A paused read would end at another source, so only the move from the disks waits for this.
+            if progress["leaving"][0].is_null() {
+                wait_status(cluster, "an end time", |status| status["eta_ms"].is_u64()).await?;
+            }
             cluster.kill(victim).await?;
             minio.proxy.pause([]);
             restart(cluster, &[victim]).await?;
