@@ -2,7 +2,7 @@
 
 use crate::error::BucketError;
 use crate::names::{BLOBS, BucketUrl, ObjectKey, folder_of};
-use crate::provider::ProviderClients;
+use crate::provider::StoreClients;
 use crate::transport::failed;
 use bytes::Bytes;
 use futures::future::ready;
@@ -30,7 +30,7 @@ pub struct ListedObject {
 /// A prefix in a bucket. Each method returns [`BucketError::Request`] if one of its requests fails.
 pub struct Bucket {
     url: BucketUrl,
-    pub(crate) clients: ProviderClients,
+    pub(crate) clients: StoreClients,
     pub(crate) deletes_singly: bool,
 }
 
@@ -47,7 +47,7 @@ impl Bucket {
     /// The URL or an option is invalid, or the credentials are incomplete.
     pub fn open(url: &str, options: &BucketOptions, credentials: Option<&str>) -> Result<Self, BucketError> {
         let url = url.parse()?;
-        let clients = ProviderClients::new(&url, options, credentials)?;
+        let clients = StoreClients::new(&url, options, credentials)?;
         Ok(Self { url, clients, deletes_singly: options.deletes_singly })
     }
 

@@ -16,14 +16,14 @@ use std::sync::Arc;
 use url::Url;
 
 /// The interfaces of one bucket.
-pub(crate) struct ProviderClients {
+pub(crate) struct StoreClients {
     pub(crate) store: Arc<dyn ObjectStore>,
     /// The same without the bulk delete of S3.
     pub(crate) without_bulk: Arc<dyn ObjectStore>,
     pub(crate) signer: Arc<dyn Signer>,
 }
 
-impl ProviderClients {
+impl StoreClients {
     pub(crate) fn new(url: &BucketUrl, options: &BucketOptions, file: Option<&str>) -> Result<Self, BucketError> {
         let keys = match options.machine_credentials {
             true => None,

@@ -247,8 +247,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
             keys.extend(found.map(|place| (Family::Manifests, key::manifest(place.repo, &place.digest))));
         }
         Command::DeleteBlob { repo, digest, .. } => {
-            keys.push((Family::Repos, key::repo(repo)));
-            keys.push((Family::Blobs, key::blob(digest)));
+            keys.extend([(Family::Repos, key::repo(repo)), (Family::Blobs, key::blob(digest))]);
         }
         Command::PutManifestPart { repo, .. }
         | Command::DeleteTag { repo, .. }

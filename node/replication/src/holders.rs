@@ -12,6 +12,7 @@ use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::placement::{self, Topology};
 use portolan_meta::query;
 use portolan_meta::row::{BlobState, Location, NodeRole, NodeRow, NodeState};
+use portolan_meta::storage::BucketRow;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use portolan_peer::{PeerHealth, Peers};
@@ -318,12 +319,10 @@ fn available(
     let objects: Vec<_> = locations.iter().filter_map(|copy| Some((copy, topology.bucket(copy.store)?))).collect();
     let (near, far): (Vec<_>, Vec<_>) = objects.into_iter().partition(|(_, row)| row.region == my_region);
     // For the bucket of another region, its relay answers, which most likely has the blob in its cache.
-    let gateways: Vec<NodeId> = far
-        .iter()
-        .filter_map(|(_, row)| {
-            topology.elect(digest, &row.region, |node| is_healthy(node) && !row.failures.contains_key(&node.id))
-        })
-        .collect();
+    let gateway = |row: &BucketRow| {
+        topology.elect(digest, &row.region, |node| is_healthy(node) && !row.failures.contains_key(&node.id))
+    };
+    let gateways: Vec<NodeId> = far.iter().filter_map(|(_, row)| gateway(row)).collect();
     let serves =
         |node: &NodeRow| holds(node) || gateways.contains(&node.id) || (!near.is_empty() && node.region == my_region);
     let mut scores: Vec<SourceScore> =
@@ -332,17 +331,16 @@ fn available(
     let mut candidates: Vec<SourceCandidate> =
         scores.iter().map(|score| SourceCandidate { node: score.node, relay: false, object: None }).collect();
     let role = topology.node(me).map(|node| node.role);
+    let is_near_disk = |node: &NodeRow| node.id != me && node.region == my_region && holds(node) && is_healthy(node);
     if role == Some(NodeRole::Full) && !near.is_empty() {
         let object =
             |copy: &Location| SourceCandidate { node: me, relay: false, object: Some((copy.store, copy.file)) };
         candidates.extend(near.iter().map(|(copy, _)| object(copy)));
         // The disks of the region, then its bucket, then the caches of the region and other regions.
-        let is_near_disk =
-            |node: &NodeRow| node.id != me && node.region == my_region && holds(node) && is_healthy(node);
         candidates.sort_by_key(|found| (!topology.node(found.node).is_some_and(is_near_disk), found.object.is_none()));
     }
 
-    let held_in_region = others().any(|node| node.region == my_region && holds(node) && is_healthy(node));
+    let held_in_region = others().any(is_near_disk);
     let may_store = placement::may_store(view, topology, digest, my_region)?;
     let mut is_relay = false;
     if !held_in_region && !locations.is_empty() && may_store {

@@ -11,6 +11,7 @@ const RESTART: &str = "sudo systemctl restart portolan";
 /// Lists images with blobs that are lost or cannot be read.
 const LIST_IMAGES: &str = "portolan rpo";
 /// Shows the voters, and why they do not change.
+const ADD_WITNESS: &str = "portolan cluster token --role witness";
 const SHOW_VOTERS: &str = "portolan cluster voters";
 /// Shows the round trips between the regions, and the load of the nodes.
 const SHOW_LOAD: &str = "portolan top";
@@ -75,9 +76,7 @@ impl Warning {
                 return awaited.first().map(|node| format!("portolan cluster remove {} --lost", node.name));
             }
             Self::NoSpareVoter { joins: JoinMethod::Token, .. }
-            | Self::CriticalRegion { is_avoidable: false, joins: JoinMethod::Token, .. } => {
-                "portolan cluster token --role witness"
-            }
+            | Self::CriticalRegion { is_avoidable: false, joins: JoinMethod::Token, .. } => ADD_WITNESS,
             Self::OneFullNode { regions, joins: JoinMethod::Token } | Self::OutsideRegions { regions, .. } => {
                 return regions.first().map(|region| format!("portolan cluster token --region {region}"));
             }
