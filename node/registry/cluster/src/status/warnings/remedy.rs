@@ -10,8 +10,8 @@ const RECOVER: &str = "portolan cluster recover";
 const RESTART: &str = "sudo systemctl restart portolan";
 /// Lists images with blobs that are lost or cannot be read.
 const LIST_IMAGES: &str = "portolan rpo";
-/// Shows the voters, and why they do not change.
 const ADD_WITNESS: &str = "portolan cluster token --role witness";
+/// Shows the voters, and why they do not change.
 const SHOW_VOTERS: &str = "portolan cluster voters";
 /// Shows the round trips between the regions, and the load of the nodes.
 const SHOW_LOAD: &str = "portolan top";
