@@ -11,18 +11,24 @@
 //! A long part is synced periodically, and its state file then describes the durable bytes. A short one is synced only
 //! when it becomes a blob ([`unsynced`]).
 //!
+//! Each file is plain or encrypted ([`data_file`]), as the cluster has set ([`forms`], [`conversion`]).
+//!
 //! Invariant: a file with the name of a blob is complete and durable, and has the digest in its name. The order of
 //! steps in [`part`] and [`chunked`] preserves this after a crash at any point.
 
 mod batch;
 mod chunked;
 mod chunks;
+mod conversion;
+mod data_file;
 mod file_ids;
+mod forms;
 mod install;
 mod layout;
 mod name_cache;
 mod orphaned_sums;
 mod part;
+mod part_conversion;
 mod part_folder;
 mod parts;
 mod progress;
@@ -46,6 +52,7 @@ mod writer;
 
 pub use batch::WholeBlob;
 pub use chunked::{ChunkReader, ChunkedPart, PartChunk};
+pub use conversion::OutdatedFile;
 pub use layout::PartKind;
 pub use part::{Part, PartReader, SealFailure};
 pub use parts::{PartInfo, Parts};
@@ -63,8 +70,10 @@ use crate::files;
 use crate::gauges::approximate;
 use crate::telemetry::{self, DiskOperation, timed};
 use file_ids::FileIdSource;
+use forms::{FileForms, in_any_form, in_form, is_encrypted};
 use layout::BlobLayout;
 use name_cache::NameCache;
+use portolan_keyring::Keyring;
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
 use shared::{BlobsContext, OpenParts};
@@ -91,12 +100,21 @@ impl Blobs {
     /// # Errors
     /// Fails on a disk error.
     pub fn open(data_dir: &Path, config: &StoreConfig) -> Result<Arc<Self>, StoreError> {
+        Self::open_with_keys(data_dir, config, Arc::new(Keyring::open(data_dir)))
+    }
+
+    /// Like [`Blobs::open`], with a keyring that may need a master key.
+    ///
+    /// # Errors
+    /// Fails on a disk error.
+    pub fn open_with_keys(data_dir: &Path, config: &StoreConfig, keys: Arc<Keyring>) -> Result<Arc<Self>, StoreError> {
         telemetry::describe();
         files::create_dir(data_dir)?;
         let layout = BlobLayout::create(data_dir)?;
         let space = DiskSpace { root: data_dir.to_owned(), reserve_bytes: config.reserve_bytes, refused: None.into() };
         let shared = Arc::new(BlobsContext {
             layout,
+            forms: FileForms::new(keys),
             space,
             config: config.clone(),
             open: OpenParts::default(),
@@ -169,9 +187,10 @@ impl Blobs {
     /// # Errors
     /// Fails on a disk error.
     pub fn files_of(&self, digest: &Digest) -> Result<Vec<FileId>, StoreError> {
-        let names = files::names_in(&self.shared.layout.folder(digest))?;
+        let names = self.names_beside(digest)?;
         let mut found: Vec<FileId> = names.iter().filter_map(|name| layout::file_id_in(name, digest)).collect();
         found.sort();
+        found.dedup();
         Ok(found)
     }
 
@@ -181,8 +200,17 @@ impl Blobs {
     /// # Errors
     /// Fails on a disk error.
     pub fn files_in_folder(&self, digest: &Digest) -> Result<Vec<(Digest, FileId)>, StoreError> {
-        let names = files::names_in(&self.shared.layout.folder(digest))?;
-        Ok(names.iter().filter_map(|name| layout::blob_in(name, digest.algorithm())).collect())
+        let names = self.names_beside(digest)?;
+        let mut found: Vec<_> = names.iter().filter_map(|name| layout::blob_in(name, digest.algorithm())).collect();
+        // A file has both forms at the end of its conversion.
+        found.sort_unstable();
+        found.dedup();
+        Ok(found)
+    }
+
+    fn names_beside(&self, digest: &Digest) -> Result<Vec<String>, StoreError> {
+        let _names = self.shared.forms.names.read();
+        files::names_in(&self.shared.layout.folder(digest))
     }
 
     /// Whether an earlier start created a file. The answer does not depend on the clock.
@@ -198,8 +226,12 @@ impl Blobs {
     /// [`StoreError::NotFound`], or another disk error.
     pub fn link(&self, digest: &Digest, file: FileId) -> Result<FileId, StoreError> {
         let (layout, new) = (&self.shared.layout, self.shared.file_ids.create());
-        let path = layout.blob(digest, file);
-        std::fs::hard_link(&path, layout.blob(digest, new)).map_err(|source| files::io("linking", &path, source))?;
+        let _names = self.shared.forms.names.read();
+        in_any_form(&layout.blob(digest, file), |path| {
+            let target = in_form(layout.blob(digest, new), is_encrypted(path));
+            let linked = std::fs::hard_link(path, &target).map_err(|source| files::io("linking", path, source));
+            linked.map(|()| self.shared.forms.note_name(&target))
+        })?;
         // A short blob has no checksum file, and the next reader restores a missing one.
         let _ = std::fs::hard_link(layout.sums(digest, file), layout.sums(digest, new));
         Ok(new)
@@ -210,7 +242,7 @@ impl Blobs {
     /// # Errors
     /// Fails on a disk error.
     pub fn size_of(&self, digest: &Digest, file: FileId) -> Result<Option<u64>, StoreError> {
-        files::size_of(&self.shared.layout.blob(digest, file))
+        Ok(self.shared.layout.find(digest, file)?.map(|(size, _)| size))
     }
 
     /// Returns the length and the last use of a blob file; `None` if it does not exist.
@@ -218,9 +250,9 @@ impl Blobs {
     /// # Errors
     /// Fails on a disk error.
     pub fn usage_of(&self, digest: &Digest, file: FileId) -> Result<Option<BlobFileUsage>, StoreError> {
-        let metadata = files::metadata_of(&self.shared.layout.blob(digest, file))?;
+        let found = self.shared.layout.find(digest, file)?;
         let used_at = |metadata: &Metadata| metadata.accessed().unwrap_or(SystemTime::UNIX_EPOCH);
-        Ok(metadata.map(|metadata| BlobFileUsage { size: metadata.len(), used_at: used_at(&metadata) }))
+        Ok(found.map(|(size, metadata)| BlobFileUsage { size, used_at: used_at(&metadata) }))
     }
 
     /// Removes checksum files of earlier starts that have no blob file, in the folder of a digest. Returns their
@@ -263,8 +295,11 @@ impl Blobs {
     pub fn quarantine(&self, digest: &Digest, file: FileId) -> Result<(), StoreError> {
         let layout = &self.shared.layout;
         timed(DiskOperation::Quarantine, || {
-            files::rename(&layout.blob(digest, file), &layout.quarantined(digest, file))?;
-            files::remove_file(&layout.sums(digest, file))?;
+            in_any_form(&layout.blob(digest, file), |path| {
+                let target = in_form(layout.quarantined(digest, file), is_encrypted(path));
+                files::rename(path, &target).map(|()| self.shared.forms.note_name(&target))
+            })?;
+            removal::unlink(&self.shared, digest, file)?;
             files::sync_dir(&layout.quarantine())?;
             files::sync_dir(&layout.folder(digest))
         })
@@ -276,6 +311,7 @@ impl Blobs {
     /// # Errors
     /// Fails on a disk error.
     pub fn empty_quarantine(&self, is_unneeded: impl Fn(&Digest, Duration) -> bool) -> Result<usize, StoreError> {
+        let _names = self.shared.forms.names.read();
         quarantine::empty(&self.shared.layout, is_unneeded)
     }
 
@@ -307,7 +343,7 @@ impl Blobs {
     /// Fails on a disk error.
     pub fn remove(&self, digest: &Digest, file: FileId) -> Result<bool, StoreError> {
         timed(DiskOperation::Unlink, || {
-            let existed = removal::unlink(&self.shared.layout, digest, file)?;
+            let existed = removal::unlink(&self.shared, digest, file)?;
             if existed {
                 files::sync_dir(&self.shared.layout.folder(digest))?;
             }
@@ -321,7 +357,7 @@ impl Blobs {
     /// # Errors
     /// Fails on a disk error.
     pub fn remove_cached(&self, digest: &Digest, file: FileId) -> Result<bool, StoreError> {
-        timed(DiskOperation::Unlink, || removal::unlink(&self.shared.layout, digest, file))
+        timed(DiskOperation::Unlink, || removal::unlink(&self.shared, digest, file))
     }
 
     /// Checks for readiness probes whether blobs can be written.

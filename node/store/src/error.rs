@@ -30,6 +30,12 @@ pub enum StoreError {
         /// Details of the damage.
         reason: String,
     },
+    /// This node lacks the key of a file. That is no damage: retry when it has fetched the key.
+    #[error("this node lacks the data key {key}; see `portolan cluster encryption status`")]
+    KeyMissing {
+        /// Id of the data key.
+        key: String,
+    },
     /// The file or part does not exist.
     #[error("{what} does not exist")]
     NotFound {

@@ -13,6 +13,7 @@
 //! state/incoming/<ulid>/              a snapshot that is being received
 //! preload/                            another node's state, until all of it is here   -> preload
 //! blobs/<alg>/<2 hex>/<hex>.<file id> a blob, and in `.sum` a checksum per chunk      -> blobs
+//!   …/<hex>.<file id>.enc             the same, encrypted
 //! uploads/<id>/ fetches/<id>/         parts: growing files with the data to resume them
 //! spare/                              folders of finished parts, for further ones
 //! quarantine/                         damaged files, for a while
@@ -43,8 +44,8 @@ mod telemetry;
 mod wal;
 
 pub use blobs::{
-    BlobFileUsage, BlobReader, BlobStream, Blobs, CHUNK_BYTES, ChunkReader, ChunkedPart, Part, PartChunk, PartInfo,
-    PartKind, PartReader, PartWriter, Parts, ScrubProgress, SealFailure, SealedFile, StoredFile, WholeBlob,
+    BlobFileUsage, BlobReader, BlobStream, Blobs, CHUNK_BYTES, ChunkReader, ChunkedPart, OutdatedFile, Part, PartChunk,
+    PartInfo, PartKind, PartReader, PartWriter, Parts, ScrubProgress, SealFailure, SealedFile, StoredFile, WholeBlob,
     table_digest,
 };
 pub use config::{StoreConfig, VerifyReads};

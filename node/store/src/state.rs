@@ -144,6 +144,14 @@ impl StateDatabase {
         }))
     }
 
+    /// Reads the state of a locked data folder without changing a file; `None` if it is missing or unreadable.
+    pub fn inspect<R>(data_dir: &Path, config: &StoreConfig, read: impl FnOnce(&dyn View) -> R) -> Option<R> {
+        let root = data_dir.join("state");
+        let name = std::fs::read_to_string(root.join(POINTER)).ok()?;
+        let db = engine::open_read_only(&root.join(name.trim()), &layout(config)).ok()?;
+        Some(read(&DatabaseReader { db: &db, snapshot: None }))
+    }
+
     /// Calls `read` with a consistent snapshot of the state, however long it takes. Blocks on disk reads.
     pub fn read<R>(&self, read: impl FnOnce(&dyn View) -> R) -> R {
         let live = self.live();

@@ -11,6 +11,7 @@
 //! one, it is created again when its blob is opened. A checksum file is renamed after its blob, so that it never exists
 //! alone.
 
+use super::forms::in_form;
 use super::layout;
 use super::protection::{FileProtection, SealedFile};
 use super::shared::BlobsContext;
@@ -21,6 +22,7 @@ use crate::error::StoreError;
 use crate::files;
 use crate::telemetry::{DiskOperation, timed};
 use bytes::Bytes;
+use portolan_cipher::encrypt;
 use portolan_oci::Digest;
 use portolan_sabotage::Sabotage;
 use std::fs::File;
@@ -114,7 +116,7 @@ impl BlobBatch<'_> {
 
     /// Writes the bytes and checksum files, and syncs the bytes.
     fn fill(&mut self, blobs: &[WholeBlob]) -> Result<(), StoreError> {
-        let mut unchecked = 0;
+        let (key, mut unchecked) = (self.shared.forms.new_key()?, 0);
         for (index, blob) in blobs.iter().enumerate() {
             unchecked += blob.bytes.len() as u64;
             if unchecked >= SPACE_CHECK_BYTES {
@@ -122,11 +124,12 @@ impl BlobBatch<'_> {
                 unchecked = 0;
             }
             let sums = sums_of(&blob.bytes);
-            self.files.push(self.plan(index, blob, &sums));
+            self.files.push(self.plan(index, blob, &sums, key.is_some()));
             let StagedFile { staged, sidecar, .. } = &self.files[index];
-            files::create(staged, &blob.bytes)?;
+            let encrypted = key.as_ref().map(|key| encrypt(key, &blob.digest.to_string(), &blob.bytes));
+            files::create(staged, encrypted.as_deref().unwrap_or(&blob.bytes))?;
             if let Some((staged, _)) = sidecar {
-                files::create(staged, &sums.encode())?;
+                files::create(staged, &sums.stored(&self.shared.forms, &blob.digest)?)?;
             }
         }
         let written: Vec<&Path> = self.files.iter().map(|file| &*file.staged).collect();
@@ -136,13 +139,13 @@ impl BlobBatch<'_> {
         })
     }
 
-    fn plan(&self, index: usize, blob: &WholeBlob, sums: &FileChunkSums) -> StagedFile {
+    fn plan(&self, index: usize, blob: &WholeBlob, sums: &FileChunkSums, is_encrypted: bool) -> StagedFile {
         let (digest, file) = (blob.digest, self.shared.file_ids.create());
         let stored = StoredFile { digest, size: sums.size, file, sums: sums.digest() };
         StagedFile {
             sealed: SealedFile::new(stored, FileProtection::new(&self.shared.protected, file)),
             staged: self.staging.join(index.to_string()),
-            target: self.shared.layout.blob(&digest, file),
+            target: in_form(self.shared.layout.blob(&digest, file), is_encrypted),
             sidecar: (!sums.is_one_chunk())
                 .then(|| (self.staging.join(format!("{index}.sums")), self.shared.layout.sums(&digest, file))),
         }
@@ -155,6 +158,10 @@ impl BlobBatch<'_> {
             if let Some((staged, target)) = &file.sidecar {
                 files::rename(staged, target)?;
             }
+        }
+        // All have the same form.
+        if let Some(file) = self.files.last() {
+            self.shared.forms.note_name(&file.target);
         }
         // Sabotaged: a power loss may remove the names of the blobs.
         if portolan_sabotage::is(Sabotage::SkipFsync) { Ok(()) } else { in_parallel(folders, files::sync_dir) }

@@ -7,9 +7,10 @@
 //! these chunks are kept, and other bytes in the file are ignored.
 
 use super::chunks::ReceivedChunks;
+use super::data_file::{DataFile, FileTail};
 use super::install::install;
-use super::part::{PartReader, write_pieces};
-use super::part_folder::{DATA, PartFolder, STATE};
+use super::part::PartReader;
+use super::part_folder::{PartFolder, STATE};
 use super::stored::StoredFile;
 use super::sums::CHUNK_BYTES;
 use crate::error::StoreError;
@@ -20,10 +21,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use portolan_oci::{Digest, Hasher};
 use portolan_sabotage::Sabotage;
 use std::collections::HashSet;
-use std::fs::File;
 use std::future::Future;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -79,8 +78,7 @@ pub struct ChunkReader {
 
 #[derive(Debug)]
 struct GrowingFile {
-    file: Arc<File>,
-    path: PathBuf,
+    file: Arc<DataFile>,
     state: Mutex<ChunkedPartState>,
     /// Wakes threads that wait until no other thread works on the file.
     idle: Condvar,
@@ -123,8 +121,7 @@ impl GrowingFile {
 }
 
 impl ChunkedPart {
-    pub(super) fn new(folder: Arc<PartFolder>, file: File, chunks: ReceivedChunks) -> Self {
-        let path = folder.dir.join(DATA);
+    pub(super) fn new(folder: Arc<PartFolder>, file: DataFile, chunks: ReceivedChunks) -> Self {
         let front = watch::Sender::new(chunks.front());
         let present_bytes = watch::Sender::new(chunks.bytes());
         let state = Mutex::new(ChunkedPartState {
@@ -135,7 +132,7 @@ impl ChunkedPart {
             syncing: false,
             closed: false,
         });
-        let growth = GrowingFile { file: Arc::new(file), path, state, idle: Condvar::new(), front, present_bytes };
+        let growth = GrowingFile { file: Arc::new(file), state, idle: Condvar::new(), front, present_bytes };
         Self { folder, growth: Arc::new(growth) }
     }
 
@@ -172,7 +169,7 @@ impl ChunkedPart {
     pub fn write_chunk(&self, chunk: &PartChunk) -> Result<(), StoreError> {
         let Some(present_bytes) = self.reserve_chunk(chunk)? else { return Ok(()) };
         let written = self.folder.shared.space.check_step(present_bytes, chunk.length).and_then(|()| {
-            let write = || write_pieces(&self.growth.file, &chunk.pieces, chunk.index * CHUNK_BYTES);
+            let write = || self.growth.file.write(&chunk.pieces, chunk.index * CHUNK_BYTES);
             timed(DiskOperation::Append, write).map_err(|source| self.write_failed(source))
         });
         {
@@ -264,7 +261,7 @@ impl ChunkedPart {
                 usize::try_from((range.end - offset).min(CHUNK_BYTES)).expect("the length of a chunk fits into usize");
             let bytes = reader.read_at(offset, length)?;
             if bytes.is_empty() {
-                let what = self.growth.path.display().to_string();
+                let what = self.growth.file.path.display().to_string();
                 return Err(StoreError::Corrupt { what, reason: format!("it ends early, at byte {offset}") });
             }
             hasher.update(&bytes);
@@ -323,8 +320,9 @@ impl ChunkedPart {
         };
         let result = timed(DiskOperation::Sync, || {
             self.sync_data()?;
+            let state = self.folder.stored_state(chunks.encode(), &FileTail::default());
             // A crash may restore the previous state file. That is safe, because both describe durable bytes.
-            files::replace_unsynced_name(&self.folder.dir.join(STATE), &chunks.encode())?;
+            files::replace_unsynced_name(&self.folder.dir.join(STATE), &state)?;
             self.folder.sync_names()
         });
         self.growth.lock().syncing = false;
@@ -366,7 +364,7 @@ impl ChunkedPart {
         if actual != *expected && !portolan_sabotage::is(Sabotage::TrustPeerBytes) {
             return Err(StoreError::DigestMismatch { expected: *expected, actual: Box::new(actual) });
         }
-        install(&self.folder, Some(&*self.growth.file), expected, &sums, || ()).map(|sealed| sealed.stored)
+        install(&self.folder, &self.growth.file, false, expected, &sums, || ()).map(|sealed| sealed.stored)
     }
 
     /// Runs [`ChunkedPart::seal`] on the blocking pool.
@@ -386,15 +384,16 @@ impl ChunkedPart {
     }
 
     fn bytes_reader(&self) -> PartReader {
-        PartReader::new(Arc::clone(&self.growth.file), self.growth.path.clone())
+        PartReader::new(Arc::clone(&self.growth.file))
     }
 
     fn sync_data(&self) -> Result<(), StoreError> {
-        files::sync_file(&self.growth.file, &self.growth.path).inspect_err(|error| self.folder.record_failure(error))
+        files::sync_file(&self.growth.file.raw, &self.growth.file.path)
+            .inspect_err(|error| self.folder.record_failure(error))
     }
 
     fn write_failed(&self, source: std::io::Error) -> StoreError {
-        match files::io("writing", &self.growth.path, source) {
+        match files::io("writing", &self.growth.file.path, source) {
             StoreError::Full { free_bytes, .. } => {
                 StoreError::Full { free_bytes, reserve_bytes: self.folder.shared.config.reserve_bytes }
             }
@@ -432,7 +431,7 @@ impl ChunkReader {
     /// the content of others is undefined.
     #[must_use]
     pub fn bytes_reader(&self) -> PartReader {
-        PartReader::new(Arc::clone(&self.growth.file), self.growth.path.clone())
+        PartReader::new(Arc::clone(&self.growth.file))
     }
 }
 

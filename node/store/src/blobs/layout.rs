@@ -1,11 +1,14 @@
 //! The paths of blob files and parts.
 
+use super::forms::{ENCRYPTED, in_any_form, is_encrypted};
 use crate::error::StoreError;
 use crate::files;
 use parking_lot::Mutex;
+use portolan_cipher::plain_size;
 use portolan_meta::id::FileId;
 use portolan_oci::{Algorithm, Digest};
 use std::collections::{BTreeSet, HashSet};
+use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 use ulid::Ulid;
 
@@ -95,8 +98,18 @@ impl BlobLayout {
         Ok(folders.into_iter().collect())
     }
 
+    /// Returns the path of the plain form of a blob file.
     pub(super) fn blob(&self, digest: &Digest, file: FileId) -> PathBuf {
         self.folder(digest).join(name(digest, file))
+    }
+
+    /// Returns the length of a blob and the metadata of its file; `None` if that does not exist.
+    pub(super) fn find(&self, digest: &Digest, file: FileId) -> Result<Option<(u64, Metadata)>, StoreError> {
+        let found = in_any_form(&self.blob(digest, file), |path| {
+            let metadata = path.metadata().map_err(|source| files::io("reading the size of", path, source))?;
+            Ok((if is_encrypted(path) { plain_size(metadata.len()).unwrap_or(0) } else { metadata.len() }, metadata))
+        });
+        if matches!(found, Err(StoreError::NotFound { .. })) { Ok(None) } else { found.map(Some) }
     }
 
     pub(super) fn sums(&self, digest: &Digest, file: FileId) -> PathBuf {
@@ -135,7 +148,11 @@ fn name(digest: &Digest, file: FileId) -> String {
 /// Parses the file id in the name of a blob file of `digest`; `None` for other names.
 pub(super) fn file_id_in(name: &str, digest: &Digest) -> Option<FileId> {
     let id = name.strip_prefix(&digest.hex())?.strip_prefix('.')?;
-    Ulid::from_string(id).ok().map(|id| FileId(id.0))
+    parse_id(id)
+}
+
+fn parse_id(text: &str) -> Option<FileId> {
+    Ulid::from_string(text.strip_suffix(ENCRYPTED).unwrap_or(text)).ok().map(|id| FileId(id.0))
 }
 
 /// Returns the name of the blob file to which a checksum file belongs, whether that is complete or temporary; `None`
@@ -148,5 +165,5 @@ pub(super) fn file_of_sums(name: &str) -> Option<&str> {
 pub(super) fn blob_in(name: &str, algorithm: Algorithm) -> Option<(Digest, FileId)> {
     let (hex, id) = name.split_once('.')?;
     let digest = format!("{}:{hex}", algorithm.name()).parse().ok()?;
-    Some((digest, FileId(Ulid::from_string(id).ok()?.0)))
+    Some((digest, parse_id(id)?))
 }

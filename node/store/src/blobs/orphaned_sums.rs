@@ -1,6 +1,7 @@
 //! Checksum files without a blob file. A crash leaves them if it comes before the blob gets its name, or after the blob
 //! was removed. Nothing else lists or reads them.
 
+use super::forms::ENCRYPTED;
 use super::layout;
 use super::shared::BlobsContext;
 use crate::error::StoreError;
@@ -19,7 +20,7 @@ pub(super) fn remove(
 ) -> Result<usize, StoreError> {
     let folder = shared.layout.folder(folder_digest);
     let names = files::names_in(&folder)?;
-    let existing: HashSet<&str> = names.iter().map(String::as_str).collect();
+    let existing: HashSet<&str> = names.iter().map(|name| name.trim_end_matches(ENCRYPTED)).collect();
     let mut removed = 0;
     for name in &names {
         let Some(blob_name) = layout::file_of_sums(name).filter(|blob_name| !existing.contains(blob_name)) else {
@@ -27,7 +28,7 @@ pub(super) fn remove(
         };
         let Some((digest, file)) = layout::blob_in(blob_name, folder_digest.algorithm()) else { continue };
         // The listing is no consistent snapshot, so check for the blob itself.
-        if is_removable(file) && files::size_of(&shared.layout.blob(&digest, file))?.is_none() {
+        if is_removable(file) && shared.layout.find(&digest, file)?.is_none() {
             removed += usize::from(files::remove_file(&folder.join(name))?);
         }
     }

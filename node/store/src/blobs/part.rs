@@ -14,29 +14,23 @@
 //! rename the file to its final name → sync the folder. A crash before the rename leaves a part, and perhaps a checksum
 //! file without a blob, which [`super::orphaned_sums`] removes. A crash after it leaves a complete blob.
 
+use super::data_file::{DataFile, FileTail};
 use super::install::install;
 use super::part_folder::{PartFolder, STATE};
 use super::progress::PartProgress;
 use super::protection::SealedFile;
 use super::reader;
 use super::stored::StoredFile;
+use super::unsynced;
 use crate::error::StoreError;
 use crate::files;
 use crate::telemetry::{DiskOperation, timed};
 use bytes::Bytes;
-use portolan_oci::Digest;
+use portolan_oci::{Algorithm, Digest};
 use portolan_sabotage::Sabotage;
-use rustix::io::{Errno, pwritev};
-use std::fs::File;
-use std::io::IoSlice;
-use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::{JoinHandle, spawn_blocking};
-
-/// Number of pieces per system call.
-const PIECES_PER_WRITE: usize = 64;
 
 /// Length in bytes above which a second thread pays off, so that a batch is hashed and written at the same time.
 const PARALLEL_BYTES: u64 = 1 << 20;
@@ -57,7 +51,7 @@ pub struct SealFailure {
 #[derive(Debug)]
 pub struct Part {
     pub(super) folder: Arc<PartFolder>,
-    file: Arc<File>,
+    file: Arc<DataFile>,
     note: Bytes,
     progress: Box<PartProgress>,
     /// Number of durable bytes, which the state file describes.
@@ -70,7 +64,7 @@ pub struct Part {
 }
 
 impl Part {
-    pub(super) fn new(folder: Arc<PartFolder>, file: File, note: Bytes, progress: Box<PartProgress>) -> Self {
+    pub(super) fn new(folder: Arc<PartFolder>, file: DataFile, note: Bytes, progress: Box<PartProgress>) -> Self {
         let length = progress.offset();
         let synced_len = if folder.never_synced.load(Ordering::Acquire) { 0 } else { length };
         let (file, write_back) = (Arc::new(file), None);
@@ -87,6 +81,10 @@ impl Part {
     #[must_use]
     pub fn note(&self) -> &Bytes {
         &self.note
+    }
+
+    pub(super) fn algorithm(&self) -> Algorithm {
+        self.progress.hasher.algorithm()
     }
 
     /// Returns the length in bytes.
@@ -129,7 +127,7 @@ impl Part {
         let length = self.len();
         self.folder.shared.space.check_step(length, bytes.len() as u64)?;
         let written = timed(DiskOperation::Append, || {
-            self.file.write_all_at(bytes, length).inspect(|()| self.progress.update(bytes))
+            self.file.write(&[bytes], length).inspect(|()| self.progress.update(bytes))
         });
         written.map_err(|source| self.undo_write(source))
     }
@@ -148,7 +146,7 @@ impl Part {
         let resumes = length > 0 && length == self.write_back_len;
         let start = length + u64::from(resumes && portolan_sabotage::is(Sabotage::ResumeOffByOne));
         if added <= PARALLEL_BYTES {
-            write_pieces(&self.file, pieces, start).map_err(|source| self.undo_write(source))?;
+            self.file.write(pieces, start).map_err(|source| self.undo_write(source))?;
             self.begin_write_back(length + added, is_last);
             if is_last {
                 // The thread of the sync may wait for this core. It needs it briefly, and then waits for the disk.
@@ -160,7 +158,7 @@ impl Part {
         let mark = self.progress.mark();
         let (file, progress) = (&self.file, &mut self.progress);
         let written = std::thread::scope(|scope| {
-            let writing = scope.spawn(|| write_pieces(file, pieces, start));
+            let writing = scope.spawn(|| file.write(pieces, start));
             pieces.iter().for_each(|piece| progress.update(piece));
             writing.join().unwrap_or_else(|_| Err(std::io::Error::other("the writer thread panicked")))
         });
@@ -225,10 +223,21 @@ impl Part {
     /// # Errors
     /// As [`Part::sync`]. The part is closed then.
     pub async fn preserve_async(self) -> Result<Self, StoreError> {
-        if self.folder.never_synced.load(Ordering::Acquire) {
-            return self.check_usable().map(|()| self);
+        if !self.folder.never_synced.load(Ordering::Acquire) {
+            return self.sync_async().await;
         }
-        self.sync_async().await
+        self.check_usable()?;
+        if !self.file.is_encrypted() {
+            return Ok(self);
+        }
+        let save_tail = move || {
+            let state = unsynced::encode(self.algorithm(), &self.folder.shared.boot_id);
+            let (path, new) = (self.folder.dir.join(STATE), self.folder.dir.join("state.tmp"));
+            let written = std::fs::write(&new, self.folder.stored_state(state, &self.file.tail()));
+            written.map_err(|source| files::io("writing", &new, source))?;
+            files::rename(&new, &path).map(|()| self)
+        };
+        spawn_blocking(save_tail).await.unwrap_or(Err(StoreError::Closed { what: "the partial file" }))
     }
 
     /// Verifies the digest and turns the part into a blob. On return the blob is durable and readable under `expected`,
@@ -250,8 +259,9 @@ impl Part {
         if actual != *expected {
             return Err(StoreError::DigestMismatch { expected: *expected, actual: Box::new(actual) });
         }
-        let unsynced = (!self.is_durable()).then_some(&*self.file);
-        install(&self.folder, unsynced, expected, &self.progress.sums.finish(), || self.sealed = true)
+        install(&self.folder, &self.file, self.is_durable(), expected, &self.progress.sums.finish(), || {
+            self.sealed = true;
+        })
     }
 
     /// Runs [`Part::seal`] on the blocking pool. The file stays on the disk as long as the returned value exists.
@@ -278,12 +288,17 @@ impl Part {
     /// Returns a reader of the growing file. It continues to work after the part is sealed or removed.
     #[must_use]
     pub fn reader(&self) -> PartReader {
-        PartReader::new(Arc::clone(&self.file), self.folder.data())
+        PartReader::new(Arc::clone(&self.file))
     }
 
     /// Prepares a sync of the current bytes that can run in parallel with further appends.
     pub(super) fn save_point(&self) -> SavePoint {
-        SavePoint { folder: Arc::clone(&self.folder), file: Arc::clone(&self.file), progress: self.progress.clone() }
+        SavePoint {
+            folder: Arc::clone(&self.folder),
+            file: Arc::clone(&self.file),
+            progress: self.progress.clone(),
+            tail: self.file.tail(),
+        }
     }
 
     /// Records the result of a [`SavePoint`].
@@ -297,7 +312,7 @@ impl Part {
         if expected.algorithm() == self.progress.hasher.algorithm() {
             return Ok(self.progress.hasher.clone().finish());
         }
-        reader::hash_file(&self.file, &self.folder.data(), expected.algorithm()).map(|(digest, _)| digest)
+        reader::hash_file(&self.file, expected.algorithm()).map(|(digest, _)| digest)
     }
 
     fn check_usable(&self) -> Result<(), StoreError> {
@@ -322,35 +337,13 @@ impl Part {
     }
 }
 
-pub(super) fn write_pieces(file: &File, pieces: &[Bytes], mut offset: u64) -> std::io::Result<()> {
-    for group in pieces.chunks(PIECES_PER_WRITE) {
-        let slices: Vec<IoSlice<'_>> = group.iter().map(|piece| IoSlice::new(piece)).collect();
-        let mut written = loop {
-            match pwritev(file, &slices, offset) {
-                Ok(written) => break written,
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
-        };
-        // A full disk or a signal can cut a write short. The rest is then written piece by piece, which returns the
-        // error of a full disk.
-        for piece in group {
-            let done = written.min(piece.len());
-            written -= done;
-            offset += done as u64;
-            file.write_all_at(&piece[done..], offset)?;
-            offset += (piece.len() - done) as u64;
-        }
-    }
-    Ok(())
-}
-
 /// A prefix of a part that is about to become durable.
 #[derive(Debug)]
 pub(super) struct SavePoint {
     folder: Arc<PartFolder>,
-    file: Arc<File>,
+    file: Arc<DataFile>,
     progress: Box<PartProgress>,
+    tail: FileTail,
 }
 
 impl SavePoint {
@@ -359,8 +352,9 @@ impl SavePoint {
         timed(DiskOperation::Sync, || {
             let length = self.progress.offset();
             self.folder.sync_data(&self.file, length)?;
+            let state = self.folder.stored_state(self.progress.encode(), &self.tail);
             // A crash may restore the previous state file. That is safe, because it describes durable bytes or none.
-            files::replace_unsynced_name(&self.folder.dir.join(STATE), &self.progress.encode())?;
+            files::replace_unsynced_name(&self.folder.dir.join(STATE), &state)?;
             self.folder.never_synced.store(false, Ordering::Release);
             self.folder.sync_names()?;
             Ok(length)
@@ -371,13 +365,12 @@ impl SavePoint {
 /// Reads the file of a part while it grows. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PartReader {
-    file: Arc<File>,
-    path: Arc<PathBuf>,
+    file: Arc<DataFile>,
 }
 
 impl PartReader {
-    pub(super) fn new(file: Arc<File>, path: PathBuf) -> Self {
-        Self { file, path: Arc::new(path) }
+    pub(super) const fn new(file: Arc<DataFile>) -> Self {
+        Self { file }
     }
 
     /// Reads `length` bytes, fewer at the current end of the file. Blocks.
@@ -385,7 +378,7 @@ impl PartReader {
     /// # Errors
     /// Fails on a disk error.
     pub fn read_at(&self, offset: u64, length: usize) -> Result<Bytes, StoreError> {
-        reader::read_up_to(&self.file, &self.path, offset, length)
+        self.file.read(offset, length)
     }
 
     /// Runs [`PartReader::read_at`] on the blocking pool.

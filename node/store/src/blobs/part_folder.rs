@@ -1,12 +1,14 @@
 //! The folder of a part.
 
+use super::data_file::{DataFile, FileTail};
 use super::layout::PartKind;
 use super::shared::BlobsContext;
 use super::spare::FolderContents;
+use super::state_file;
 use crate::error::StoreError;
 use crate::files;
 use parking_lot::Mutex;
-use std::fs::File;
+use portolan_keyring::DataKey;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,17 +21,18 @@ pub(super) const STATE: &str = "state";
 pub(super) const NOTE: &str = "note";
 
 /// The folder of a part. It is claimed until its last user is dropped: the part, or a sync that outlives it.
-#[derive(Debug)]
 pub(super) struct PartFolder {
     pub(super) shared: Arc<BlobsContext>,
     pub(super) id: String,
     pub(super) dir: PathBuf,
     kind: PartKind,
+    /// The key of the state file; empty if the part is plain.
+    pub(super) key: OnceLock<DataKey>,
     /// Whether the names of the folder and its files are durable.
     pub(super) names_durable: AtomicBool,
     /// Whether the state file is that of [`super::unsynced`]. A sync replaces it.
     pub(super) never_synced: AtomicBool,
-    /// The files with which the part was created; empty if it was opened again, or has chunks.
+    /// The files with which the part was created; empty if it was opened again, has chunks, or is encrypted.
     pub(super) created_with: OnceLock<FolderContents>,
     /// Whether the disk was full when a sync failed; empty if none has. After a failed sync, bytes since the last
     /// successful one may be lost, even if a later sync succeeds.
@@ -49,6 +52,7 @@ impl PartFolder {
             dir: shared.layout.parts(kind).join(&id),
             id,
             kind,
+            key: OnceLock::new(),
             names_durable: AtomicBool::new(false),
             never_synced: AtomicBool::new(false),
             created_with: OnceLock::new(),
@@ -59,6 +63,20 @@ impl PartFolder {
 
     pub(super) fn data(&self) -> PathBuf {
         self.dir.join(DATA)
+    }
+
+    /// Returns the contents of the state file.
+    pub(super) fn stored_state(&self, state: Vec<u8>, tail: &FileTail) -> Vec<u8> {
+        // Sabotaged: the last bytes of an upload are readable.
+        if portolan_sabotage::is(portolan_sabotage::Sabotage::PlainState) {
+            let _ = std::fs::write(self.dir.join("state.plain"), [&tail.bytes[..], &state].concat());
+        }
+        self.key.get().map(|key| state_file::encrypt(key, &state, tail)).unwrap_or(state)
+    }
+
+    /// Makes the next [`Self::sync_data`] sync, because the file has changed without growing.
+    pub(super) fn forget_syncs(&self) {
+        *self.synced_bytes.lock() = None;
     }
 
     /// Removes the folder, whose data file must be empty or gone, or keeps it for another part. Not durable on return.
@@ -89,11 +107,11 @@ impl PartFolder {
 
     /// Makes the first `length` bytes durable, unless they are. The file must have them. Waits for other threads that
     /// sync them: the kernel reports a failed write to a single sync, and the next one succeeds.
-    pub(super) fn sync_data(&self, file: &File, length: u64) -> Result<(), StoreError> {
+    pub(super) fn sync_data(&self, file: &DataFile, length: u64) -> Result<(), StoreError> {
         let mut synced_bytes = self.synced_bytes.lock();
         self.check_synced()?;
         if *synced_bytes < Some(length) {
-            files::sync_file(file, &self.data()).inspect_err(|error| self.record_failure(error))?;
+            files::sync_file(&file.raw, &self.data()).inspect_err(|error| self.record_failure(error))?;
             *synced_bytes = Some(length);
         }
         Ok(())
@@ -101,12 +119,13 @@ impl PartFolder {
 
     /// Truncates the data; durable on return. Waits for other syncs like [`Self::sync_data`], because this one may get
     /// the error of an earlier write.
-    pub(super) fn truncate(&self, file: &File, length: u64) -> Result<(), StoreError> {
+    pub(super) fn truncate(&self, file: &DataFile, length: u64) -> Result<(), StoreError> {
         let _others = self.synced_bytes.lock();
         let path = self.data();
-        file.set_len(length)
+        file.raw
+            .set_len(file.stored_len(length))
             .map_err(|source| files::io("truncating", &path, source))
-            .and_then(|()| files::sync_file(file, &path))
+            .and_then(|()| files::sync_file(&file.raw, &path))
             .inspect_err(|error| self.record_failure(error))
     }
 
@@ -118,6 +137,12 @@ impl PartFolder {
             self.names_durable.store(true, Ordering::Release);
         }
         Ok(())
+    }
+}
+
+impl std::fmt::Debug for PartFolder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.dir.fmt(f)
     }
 }
 

@@ -2,21 +2,21 @@
 
 use super::chunked::ChunkedPart;
 use super::chunks::ReceivedChunks;
+use super::data_file::{DataFile, FileTail};
 use super::layout::PartKind;
 use super::part::Part;
 use super::part_folder::{DATA, NOTE, PartFolder, STATE};
 use super::progress::{PartProgress, SavedProgress};
-use super::reader;
 use super::shared::BlobsContext;
 use super::spare::FolderContents;
-use super::unsynced;
+use super::{state_file, unsynced};
 use crate::error::StoreError;
 use crate::files;
 use bytes::Bytes;
+use portolan_cipher::key_of;
+use portolan_keyring::DataKey;
 use portolan_oci::Algorithm;
 use std::fs::{self, File};
-use std::io::Read;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,11 +34,18 @@ pub struct PartInfo {
     pub note: Bytes,
 }
 
+/// The contents of a state file. A plain part has no key and an empty tail.
+struct SavedPart {
+    progress: SavedProgress,
+    key: Option<DataKey>,
+    tail: FileTail,
+}
+
 /// The parts of one kind. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Parts {
-    kind: PartKind,
-    shared: Arc<BlobsContext>,
+    pub(super) kind: PartKind,
+    pub(super) shared: Arc<BlobsContext>,
 }
 
 impl Parts {
@@ -56,10 +63,14 @@ impl Parts {
         self.shared.space.check()?;
         let folder = PartFolder::claim(&self.shared, self.kind, id)?;
         let state = unsynced::encode(algorithm, &self.shared.boot_id);
-        let contents =
-            folder.created_with.get_or_init(|| FolderContents::NewPart { note: note.to_vec(), state: state.clone() });
-        let is_spare = self.shared.spare.take(contents, &folder.dir)?;
-        let file = if is_spare { reset_data(&folder)? } else { create_files(&folder, note, &state)? };
+        let key = self.shared.forms.new_key()?;
+        let contents = || FolderContents::NewPart { note: note.to_vec(), state: state.clone() };
+        // An encrypted state file is never the same twice.
+        let is_spare =
+            key.is_none() && self.shared.spare.take(folder.created_with.get_or_init(contents), &folder.dir)?;
+        let file = if is_spare { reset_data(&folder)? } else { create_files(&folder, key, note, state)? };
+        let file = file.with_tail(FileTail::default());
+        self.shared.forms.note_part(folder.key.get());
         folder.never_synced.store(true, Ordering::Release);
         Ok(Part::new(folder, file, Bytes::copy_from_slice(note), Box::new(PartProgress::new(algorithm))))
     }
@@ -73,7 +84,8 @@ impl Parts {
         self.shared.space.check()?;
         let folder = PartFolder::claim(&self.shared, self.kind, id)?;
         let chunks = ReceivedChunks::new(algorithm, size);
-        let file = create_files(&folder, b"", &chunks.encode())?;
+        let file = create_files(&folder, self.shared.forms.new_key()?, b"", chunks.encode())?;
+        self.shared.forms.note_part(folder.key.get());
         Ok(ChunkedPart::new(folder, file, chunks))
     }
 
@@ -90,17 +102,18 @@ impl Parts {
         };
         let path = folder.dir.join(DATA);
         let corrupt = |reason| StoreError::Corrupt { what: path.display().to_string(), reason };
-        let SavedProgress::Chunks(chunks) = saved else {
+        let SavedProgress::Chunks(chunks) = saved.progress else {
             return Err(corrupt("it was not written in chunks".to_owned()));
         };
         if chunks.size() != size || chunks.hasher.algorithm() != algorithm {
             return Err(corrupt(format!("it belongs to another blob, of {} bytes", chunks.size())));
         }
-        let (file, length) = open_data(&path)?;
-        if length < chunks.end() {
-            return Err(corrupt(format!("it has {length} bytes, but {} bytes were synced", chunks.end())));
+        let (file, length) = self.open_data(&folder, saved.key)?;
+        let synced = file.stored_len(chunks.end());
+        if length < synced {
+            return Err(corrupt(format!("it has {length} bytes, but {synced} bytes were synced")));
         }
-        file.set_len(chunks.end()).map_err(|source| files::io("truncating", &path, source))?;
+        file.raw.set_len(synced).map_err(|source| files::io("truncating", &path, source))?;
         folder.names_durable.store(true, Ordering::Release);
         Ok(ChunkedPart::new(folder, file, *chunks))
     }
@@ -118,17 +131,25 @@ impl Parts {
         let note = files::read_optional(&folder.dir.join(NOTE))?.ok_or_else(not_found)?;
         let saved = self.read_state(&folder.dir)?.ok_or_else(not_found)?;
         let path = folder.data();
-        let (file, length) = open_data(&path)?;
+        let (file, length) = self.open_data(&folder, saved.key)?;
+        let file =
+            file.with_tail(if saved.progress.offset().is_none() { saved.tail.updated(length) } else { saved.tail });
         let corrupt = |reason| StoreError::Corrupt { what: path.display().to_string(), reason };
         let truncate_to = |offset| {
-            if length < offset {
-                return Err(corrupt(format!("it has {length} bytes, but {offset} bytes were synced")));
+            let synced = file.stored_len(offset);
+            if length < synced {
+                return Err(corrupt(format!("it has {length} bytes, but {synced} bytes were synced")));
             }
-            if length == offset { Ok(()) } else { folder.truncate(&file, offset) }
+            if length == synced { Ok(()) } else { folder.truncate(&file, offset) }
         };
-        let progress = match saved {
+        let progress = match saved.progress {
             SavedProgress::Unsynced(algorithm) => {
-                let progress = Box::new(rewrite(&file, &path, algorithm)?);
+                if file.is_encrypted() {
+                    // A killed process may have left the beginning of a chunk.
+                    truncate_to(file.tail().end())?;
+                }
+                file.rewrite()?;
+                let progress = rehash(&file, PartProgress::new(algorithm))?;
                 folder.never_synced.store(true, Ordering::Release);
                 return Ok(Part::new(folder, file, note.into(), progress));
             }
@@ -138,7 +159,7 @@ impl Parts {
             }
             SavedProgress::OffsetOnly(algorithm, offset) => {
                 truncate_to(offset)?;
-                Box::new(rehash(&file, &path, algorithm)?)
+                rehash(&file, PartProgress::restorable(algorithm))?
             }
             SavedProgress::Chunks(_) => return Err(corrupt("it was written in chunks".to_owned())),
         };
@@ -157,6 +178,11 @@ impl Parts {
                 Ok(info) => found.push(info),
                 // Removed meanwhile, or damaged.
                 Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. }) => {}
+                // The part can be opened once the node has fetched its key.
+                Err(StoreError::KeyMissing { .. }) => {
+                    let note = files::read_optional(&self.folder().join(&id).join(NOTE))?.unwrap_or_default().into();
+                    found.push(PartInfo { id, bytes: 0, modified: SystemTime::now(), note });
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -171,28 +197,46 @@ impl Parts {
         let dir = self.folder().join(files::checked_name(id)?);
         let not_found = || StoreError::NotFound { what: format!("partial file {id}") };
         let note = files::read_optional(&dir.join(NOTE))?.ok_or_else(not_found)?;
-        let synced_bytes = self.read_state(&dir)?.ok_or_else(not_found)?.offset();
+        let saved = self.read_state(&dir)?.ok_or_else(not_found)?;
+        let synced_bytes = saved.progress.offset();
         let path = dir.join(if synced_bytes.is_some() { STATE } else { DATA });
         let (length, modified) = fs::metadata(&path)
             .and_then(|metadata| Ok((metadata.len(), metadata.modified()?)))
             .map_err(|source| files::io("reading the size of", &path, source))?;
+        let length = if saved.key.is_some() { saved.tail.updated(length).end() } else { length };
         Ok(PartInfo { id: id.to_owned(), bytes: synced_bytes.unwrap_or(length), modified, note: note.into() })
     }
 
-    fn read_state(&self, dir: &Path) -> Result<Option<SavedProgress>, StoreError> {
+    fn read_state(&self, dir: &Path) -> Result<Option<SavedPart>, StoreError> {
         let path = dir.join(STATE);
-        let Some(bytes) = files::read_optional(&path)? else { return Ok(None) };
+        let Some(stored) = files::read_optional(&path)? else { return Ok(None) };
         let corrupt =
             |reason: &str| StoreError::Corrupt { what: path.display().to_string(), reason: reason.to_owned() };
-        if let Some((algorithm, boot_id)) = unsynced::decode(&bytes) {
+        let damaged = || corrupt("its checksum does not match");
+        let (id, plain) = (key_of(&stored), self.shared.forms.decode(&path, state_file::NAME, stored)?);
+        let key = id.and_then(|id| self.shared.forms.keyring.get(&id));
+        let split =
+            if key.is_some() { state_file::split_tail(&plain) } else { Some((FileTail::default(), &plain[..])) };
+        let (tail, bytes) = split.ok_or_else(damaged)?;
+        if let Some((algorithm, boot_id)) = unsynced::decode(bytes) {
             if boot_id != self.shared.boot_id {
                 return Err(corrupt("the machine has restarted before the first sync, and written data may be lost"));
             }
-            return Ok(Some(SavedProgress::Unsynced(algorithm)));
+            return Ok(Some(SavedPart { progress: SavedProgress::Unsynced(algorithm), key, tail }));
         }
-        let chunks = || ReceivedChunks::decode(&bytes).map(|chunks| SavedProgress::Chunks(Box::new(chunks)));
-        let damaged = || corrupt("its checksum does not match");
-        PartProgress::decode(&bytes).or_else(chunks).ok_or_else(damaged).map(Some)
+        let chunks = || ReceivedChunks::decode(bytes).map(|chunks| SavedProgress::Chunks(Box::new(chunks)));
+        Ok(Some(SavedPart { progress: PartProgress::decode(bytes).or_else(chunks).ok_or_else(damaged)?, key, tail }))
+    }
+
+    /// Opens the data file of a part. Returns its length on the disk as well.
+    fn open_data(&self, folder: &PartFolder, key: Option<DataKey>) -> Result<(DataFile, u64), StoreError> {
+        let path = folder.data();
+        let opened = File::options().read(true).write(true).open(&path);
+        let file = DataFile::plain(opened.map_err(|source| files::io("opening", &path, source))?, path);
+        let length = file.metadata()?.len();
+        let Some(key) = key else { return Ok((file, length)) };
+        folder.key.get_or_init(|| key);
+        Ok((file.unlock(&self.shared.forms, None)?, length))
     }
 
     /// Removes a part. Returns whether it existed.
@@ -236,7 +280,7 @@ impl Parts {
         Ok(())
     }
 
-    fn folder(&self) -> PathBuf {
+    pub(super) fn folder(&self) -> PathBuf {
         self.shared.layout.parts(self.kind)
     }
 }
@@ -250,11 +294,18 @@ fn write_new(path: &Path, contents: &[u8]) -> Result<File, StoreError> {
 }
 
 /// Creates the folder and files of an empty part. Returns its open data file.
-fn create_files(folder: &PartFolder, note: &[u8], state: &[u8]) -> Result<File, StoreError> {
+fn create_files(
+    folder: &PartFolder,
+    key: Option<DataKey>,
+    note: &[u8],
+    state: Vec<u8>,
+) -> Result<DataFile, StoreError> {
+    let key = key.map(|key| folder.key.get_or_init(|| key));
     fs::create_dir(&folder.dir).map_err(|source| files::io("creating", &folder.dir, source))?;
     let result = write_new(&folder.dir.join(NOTE), note)
-        .and_then(|_| write_new(&folder.dir.join(STATE), state))
-        .and_then(|_| write_new(&folder.dir.join(DATA), &[]));
+        .and_then(|_| write_new(&folder.dir.join(STATE), &folder.stored_state(state, &FileTail::default())))
+        .and_then(|_| write_new(&folder.dir.join(DATA), &[]))
+        .and_then(|raw| DataFile::begin(raw, folder.data(), key));
     if result.is_err() {
         files::remove_dir(&folder.dir)?;
     }
@@ -262,46 +313,21 @@ fn create_files(folder: &PartFolder, note: &[u8], state: &[u8]) -> Result<File, 
 }
 
 /// Returns the data file of a spare folder. The truncation sets its time, by which an unused part expires.
-fn reset_data(folder: &PartFolder) -> Result<File, StoreError> {
+fn reset_data(folder: &PartFolder) -> Result<DataFile, StoreError> {
     let path = folder.data();
     let opened = File::options().read(true).write(true).create(true).truncate(true).open(&path);
     if opened.is_err() {
         files::remove_dir(&folder.dir)?;
     }
-    opened.map_err(|source| files::io("creating", &path, source))
+    Ok(DataFile::plain(opened.map_err(|source| files::io("creating", &path, source))?, path))
 }
 
-/// Opens the data file of a part. Returns its length as well.
-fn open_data(path: &Path) -> Result<(File, u64), StoreError> {
-    let file =
-        File::options().read(true).write(true).open(path).map_err(|source| files::io("opening", path, source))?;
-    let length = file.metadata().map_err(|source| files::io("reading the size of", path, source))?.len();
-    Ok((file, length))
-}
-
-/// Hashes a part that was never synced, and writes the same bytes again. So the next sync covers all of them, even if a
-/// sync has failed before: the kernel does not repeat a failed write.
-fn rewrite(file: &File, path: &Path, algorithm: Algorithm) -> Result<PartProgress, StoreError> {
-    let mut progress = PartProgress::new(algorithm);
+fn rehash(file: &DataFile, mut progress: PartProgress) -> Result<Box<PartProgress>, StoreError> {
     loop {
-        let offset = progress.offset();
-        let bytes = reader::read_up_to(file, path, offset, 256 << 10)?;
+        let bytes = file.read(progress.offset(), 256 << 10)?;
         if bytes.is_empty() {
-            return Ok(progress);
+            return Ok(Box::new(progress));
         }
-        file.write_all_at(&bytes, offset).map_err(|source| files::io("writing", path, source))?;
         progress.update(&bytes);
-    }
-}
-
-fn rehash(mut file: &File, path: &Path, algorithm: Algorithm) -> Result<PartProgress, StoreError> {
-    let mut progress = PartProgress::restorable(algorithm);
-    let mut buffer = vec![0; 256 << 10];
-    loop {
-        let read = file.read(&mut buffer).map_err(|source| files::io("reading", path, source))?;
-        if read == 0 {
-            return Ok(progress);
-        }
-        progress.update(&buffer[..read]);
     }
 }

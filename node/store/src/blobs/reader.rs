@@ -1,8 +1,10 @@
 //! Reads blob files, and verifies them when a check is due.
 //!
 //! The modification time of the checksum file records the last verification. A file of one chunk needs no checksum
-//! file; then its own modification time counts.
+//! file; then its own modification time counts. Each read of an encrypted file verifies the tags of its chunks instead.
 
+use super::data_file::{DataFile, as_length};
+use super::forms::FileForms;
 use super::shared::BlobsContext;
 use super::sums::{CHUNK_BYTES, ChunkSumsBuilder, FileChunkSums};
 use crate::config::{StoreConfig, VerifyReads};
@@ -13,7 +15,6 @@ use bytes::Bytes;
 use portolan_meta::id::FileId;
 use portolan_oci::{Algorithm, Digest, Hasher};
 use portolan_sabotage::Sabotage::{CompleteUnproven, ServeRot, TrustPeerBytes};
-use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 use std::fs::{File, FileTimes, Metadata};
 use std::io::{self, ErrorKind, IoSliceMut};
@@ -42,8 +43,7 @@ pub struct BlobReader {
 
 #[derive(Debug)]
 struct OpenBlobFile {
-    file: File,
-    path: PathBuf,
+    file: DataFile,
     size: u64,
     batch_bytes: u64,
     /// Present if a check is due: reads are then verified.
@@ -59,28 +59,23 @@ struct ChecksumCheck {
 }
 
 pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<BlobReader, StoreError> {
-    let (path, sidecar) = (shared.layout.blob(digest, file_id), shared.layout.sums(digest, file_id));
-    let file = File::open(&path).map_err(|source| files::io("opening", &path, source))?;
-    let metadata = file.metadata().map_err(|source| files::io("reading the size of", &path, source))?;
-    let size = metadata.len();
-    let due = is_due(&shared.config, &metadata, || std::fs::metadata(&sidecar));
+    let (file, sidecar) = (open_file(shared, digest, file_id)?, shared.layout.sums(digest, file_id));
+    let metadata = file.metadata()?;
+    let size = file.size(&metadata)?;
+    let due = !file.is_encrypted() && is_due(&shared.config, &metadata, || std::fs::metadata(&sidecar));
     // Sabotaged: skips the verification of local files, so that damaged bytes get as far as the other safeguards allow.
     let skips_checks = [ServeRot, TrustPeerBytes, CompleteUnproven].into_iter().any(portolan_sabotage::is);
     let check = if due && !skips_checks {
-        let sums = match files::read_optional(&sidecar)?.as_deref().and_then(FileChunkSums::decode) {
-            Some(sums) => sums,
-            // The checksum file is missing or damaged, but the digest can still verify the blob.
-            None => verify_and_record(&file, &path, &sidecar, digest)?,
-        };
+        let sums = sums_of(&shared.forms, &file, &sidecar, digest)?;
         if sums.size != size {
             let reason = format!("it has {size} bytes instead of {}", sums.size);
-            return Err(StoreError::Corrupt { what: path.display().to_string(), reason });
+            return Err(StoreError::Corrupt { what: file.path.display().to_string(), reason });
         }
         Some(ChecksumCheck { sums, sidecar })
     } else {
         None
     };
-    Ok(BlobReader::new(shared, file, path, size, check))
+    Ok(BlobReader::new(shared, file, size, check))
 }
 
 /// See [`super::Blobs::try_reader`].
@@ -90,7 +85,7 @@ pub(super) fn try_open(shared: &BlobsContext, digest: &Digest, file_id: FileId) 
     let file = names.open(&path).ok()?;
     let metadata = file.metadata().ok()?;
     let due = is_due(&shared.config, &metadata, || names.metadata(&shared.layout.sums(digest, file_id)));
-    (!due).then(|| BlobReader::new(shared, file, path, metadata.len(), None))
+    (!due).then(|| BlobReader::new(shared, DataFile::plain(file, path), metadata.len(), None))
 }
 
 /// Whether reads of a file have to be verified. With an interval, they do if the last verification is too old or
@@ -108,51 +103,66 @@ fn is_due(config: &StoreConfig, file: &Metadata, sidecar: impl FnOnce() -> io::R
     verified.map_or(true, |verified| SystemTime::now().duration_since(verified).map_or(true, |age| age > interval))
 }
 
+fn open_file(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<DataFile, StoreError> {
+    DataFile::open(&shared.forms, &shared.layout.blob(digest, file_id), digest)
+}
+
 pub(super) fn verify_whole(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<(), StoreError> {
-    let path = shared.layout.blob(digest, file_id);
-    let file = File::open(&path).map_err(|source| files::io("opening", &path, source))?;
-    verify_and_record(&file, &path, &shared.layout.sums(digest, file_id), digest).map(|_| ())
+    let file = open_file(shared, digest, file_id)?;
+    file.size(&file.metadata()?)?;
+    verify_and_record(&shared.forms, &file, &shared.layout.sums(digest, file_id), digest).map(|_| ())
+}
+
+pub(super) fn chunk_sums(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<FileChunkSums, StoreError> {
+    sums_of(&shared.forms, &open_file(shared, digest, file_id)?, &shared.layout.sums(digest, file_id), digest)
 }
 
 /// Returns the checksums of a whole file. Hashes it if the checksum file is missing or damaged.
-pub(super) fn chunk_sums(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<FileChunkSums, StoreError> {
-    let (path, sidecar) = (shared.layout.blob(digest, file_id), shared.layout.sums(digest, file_id));
-    let file = File::open(&path).map_err(|source| files::io("opening", &path, source))?;
-    match files::read_optional(&sidecar)?.as_deref().and_then(FileChunkSums::decode) {
-        Some(sums) => Ok(sums),
-        None => verify_and_record(&file, &path, &sidecar, digest),
-    }
+fn sums_of(forms: &FileForms, file: &DataFile, sidecar: &Path, digest: &Digest) -> Result<FileChunkSums, StoreError> {
+    FileChunkSums::read(forms, sidecar, digest)?.map_or_else(|| verify_and_record(forms, file, sidecar, digest), Ok)
 }
 
 /// Hashes a file. If the digest is right, records the verification.
-fn verify_and_record(file: &File, path: &Path, sidecar: &Path, digest: &Digest) -> Result<FileChunkSums, StoreError> {
-    let (actual, sums) = hash_file(file, path, digest.algorithm())?;
+fn verify_and_record(
+    forms: &FileForms,
+    file: &DataFile,
+    sidecar: &Path,
+    digest: &Digest,
+) -> Result<FileChunkSums, StoreError> {
+    let ((actual, sums), path) = (hash_file(file, digest.algorithm())?, &file.path);
     if actual != *digest {
         let reason = format!("its digest is {actual}");
         return Err(StoreError::Corrupt { what: path.display().to_string(), reason });
     }
     // The blob is intact even if this fails. The disk may be full, or another thread that verifies the same blob has
     // renamed the temporary checksum file of both. That error would make the blob look missing.
-    if let Err(error) = record_sums(file, path, sidecar, &sums) {
+    if let Err(error) = record_sums(file, sidecar, &sums, || sums.stored(forms, digest)) {
         tracing::debug!(%error, path = %path.display(), "cannot record the verification of a file");
     }
     Ok(sums)
 }
 
 /// Records that a file has just been verified, and writes its checksum file again if the blob needs one.
-fn record_sums(file: &File, path: &Path, sidecar: &Path, sums: &FileChunkSums) -> Result<(), StoreError> {
+fn record_sums(
+    file: &DataFile,
+    sidecar: &Path,
+    sums: &FileChunkSums,
+    stored: impl FnOnce() -> Result<Vec<u8>, StoreError>,
+) -> Result<(), StoreError> {
     if !sums.is_one_chunk() {
-        return files::replace(sidecar, &sums.encode());
+        return files::replace(sidecar, &stored()?);
     }
     // The blob does not need its checksum file, which may be damaged.
     files::remove_file(sidecar)?;
-    file.set_modified(SystemTime::now()).map_err(|source| files::io("recording the verification of", path, source))
+    file.raw
+        .set_modified(SystemTime::now())
+        .map_err(|source| files::io("recording the verification of", &file.path, source))
 }
 
-pub(super) fn hash_file(file: &File, path: &Path, algorithm: Algorithm) -> Result<(Digest, FileChunkSums), StoreError> {
+pub(super) fn hash_file(file: &DataFile, algorithm: Algorithm) -> Result<(Digest, FileChunkSums), StoreError> {
     let (mut hasher, mut builder) = (Hasher::new(algorithm), ChunkSumsBuilder::default());
     loop {
-        let batch = read_up_to(file, path, builder.bytes(), HASH_BATCH_BYTES)?;
+        let batch = file.read(builder.bytes(), HASH_BATCH_BYTES)?;
         if batch.is_empty() {
             return Ok((hasher.finish(), builder.finish()));
         }
@@ -161,36 +171,20 @@ pub(super) fn hash_file(file: &File, path: &Path, algorithm: Algorithm) -> Resul
     }
 }
 
-/// Reads `length` bytes, fewer at the end of the file.
-pub(super) fn read_up_to(file: &File, path: &Path, offset: u64, length: usize) -> Result<Bytes, StoreError> {
-    let mut buffer: Vec<u8> = Vec::with_capacity(length);
-    while buffer.len() < length {
-        let at = offset + buffer.len() as u64;
-        match pread(file, spare_capacity(&mut buffer), at) {
-            Ok(0) => break,
-            Ok(_) | Err(Errno::INTR) => {}
-            Err(error) => return Err(files::io("reading", path, error.into())),
-        }
-    }
-    // The allocator may provide more capacity than requested.
-    buffer.truncate(length);
-    Ok(buffer.into())
-}
-
 /// The file, for system calls that copy its bytes elsewhere. They verify nothing, so use this only if
 /// [`BlobReader::is_checked`] returns false.
 impl AsFd for BlobReader {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.open.file.as_fd()
+        self.open.file.raw.as_fd()
     }
 }
 
 impl BlobReader {
-    fn new(shared: &BlobsContext, file: File, path: PathBuf, size: u64, check: Option<ChecksumCheck>) -> Self {
+    fn new(shared: &BlobsContext, file: DataFile, size: u64, check: Option<ChecksumCheck>) -> Self {
         // Verification needs whole chunks, so each batch has whole chunks.
         let batch_bytes = shared.config.read_batch_bytes.next_multiple_of(CHUNK_BYTES).max(CHUNK_BYTES);
         let loads = Arc::clone(&shared.loads);
-        Self { open: Arc::new(OpenBlobFile { file, path, size, batch_bytes, check, loads }) }
+        Self { open: Arc::new(OpenBlobFile { file, size, batch_bytes, check, loads }) }
     }
 
     /// Returns the actual length of the file in bytes, to compare with the row of the blob.
@@ -199,10 +193,10 @@ impl BlobReader {
         self.open.size
     }
 
-    /// Whether reads are verified against the checksums.
+    /// Whether reads are verified against checksums or tags.
     #[must_use]
     pub fn is_checked(&self) -> bool {
-        self.open.check.is_some()
+        self.open.check.is_some() || self.open.file.is_encrypted()
     }
 
     /// Whether a range is in the page cache, judging by some of its pages. Does not block. Returns false if the file
@@ -211,7 +205,7 @@ impl BlobReader {
     pub fn is_cached(&self, range: &Range<u64>) -> bool {
         let is_cached = |offset| {
             let mut byte = [0_u8];
-            preadv2(&self.open.file, &mut [IoSliceMut::new(&mut byte)], offset, ReadWriteFlags::NOWAIT).is_ok()
+            preadv2(&self.open.file.raw, &mut [IoSliceMut::new(&mut byte)], offset, ReadWriteFlags::NOWAIT).is_ok()
         };
         let step = if self.open.loads.load(Ordering::Relaxed) == 0 { PROBE_STEP } else { PROBE_STEP_DURING_LOADS };
         range.clone().step_by(step).chain(range.clone().next_back()).all(is_cached)
@@ -227,11 +221,11 @@ impl BlobReader {
             let (mut discarded, mut offset) = (vec![0_u8; LOAD_BATCH_BYTES], range.start);
             while offset < range.end {
                 let length = as_length(range.end - offset).min(LOAD_BATCH_BYTES);
-                match pread(&self.open.file, &mut discarded[..length], offset) {
+                match pread(&self.open.file.raw, &mut discarded[..length], offset) {
                     Ok(0) => break,
                     Ok(read) => offset += read as u64,
                     Err(Errno::INTR) => {}
-                    Err(error) => return Err(files::io("reading", &self.open.path, error.into())),
+                    Err(error) => return Err(files::io("reading", &self.open.file.path, error.into())),
                 }
             }
             Ok(())
@@ -243,8 +237,8 @@ impl BlobReader {
     /// Records the current time as that of the last use, for [`super::Blobs::usage_of`]. File systems record reads at
     /// most once a day, or never.
     pub fn record_use(&self) {
-        if let Err(error) = self.open.file.set_times(FileTimes::new().set_accessed(SystemTime::now())) {
-            tracing::debug!(%error, path = %self.open.path.display(), "cannot record the use of a file");
+        if let Err(error) = self.open.file.raw.set_times(FileTimes::new().set_accessed(SystemTime::now())) {
+            tracing::debug!(%error, path = %self.open.file.path.display(), "cannot record the use of a file");
         }
     }
 
@@ -274,7 +268,7 @@ impl BlobReader {
         let Some(check) = &self.open.check else { return self.read_exactly(offset, end) };
         let start = offset - offset % CHUNK_BYTES;
         let bytes = self.read_exactly(start, end.next_multiple_of(CHUNK_BYTES).min(self.open.size))?;
-        check.sums.check(&self.open.path, start, &bytes)?;
+        check.sums.check(&self.open.file.path, start, &bytes)?;
         Ok(bytes.slice(as_length(offset - start)..as_length(end - start)))
     }
 
@@ -288,7 +282,7 @@ impl BlobReader {
         let Some(check) = &self.open.check else { return };
         let result = match File::options().write(true).open(&check.sidecar) {
             Err(error) if error.kind() == ErrorKind::NotFound && check.sums.is_one_chunk() => {
-                self.open.file.set_modified(SystemTime::now())
+                self.open.file.raw.set_modified(SystemTime::now())
             }
             sidecar => sidecar.and_then(|sidecar| sidecar.set_modified(SystemTime::now())),
         };
@@ -299,17 +293,15 @@ impl BlobReader {
     }
 
     fn read_exactly(&self, start: u64, end: u64) -> Result<Bytes, StoreError> {
-        let bytes = read_up_to(&self.open.file, &self.open.path, start, as_length(end - start))?;
+        // The last chunk proves that the file was not cut, even if it is empty.
+        let beyond = u64::from(end == self.open.size && self.open.file.is_encrypted());
+        let bytes = self.open.file.read(start, as_length(end - start + beyond))?;
         if bytes.len() as u64 != end - start {
             let reason = format!("it ends at byte {} instead of {}", start + bytes.len() as u64, self.open.size);
-            return Err(StoreError::Corrupt { what: self.open.path.display().to_string(), reason });
+            return Err(StoreError::Corrupt { what: self.open.file.path.display().to_string(), reason });
         }
         Ok(bytes)
     }
-}
-
-fn as_length(bytes: u64) -> usize {
-    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Removes blob files.
 
-use super::layout::BlobLayout;
+use super::forms::in_form;
 use super::shared::BlobsContext;
 use crate::error::StoreError;
 use crate::files;
@@ -10,9 +10,10 @@ use tracing::error;
 
 /// Removes a blob file and its checksum file. Returns whether the blob file existed. Not durable before the folder is
 /// synced.
-pub(super) fn unlink(layout: &BlobLayout, digest: &Digest, file: FileId) -> Result<bool, StoreError> {
-    let existed = files::remove_file(&layout.blob(digest, file))?;
-    files::remove_file(&layout.sums(digest, file))?;
+pub(super) fn unlink(shared: &BlobsContext, digest: &Digest, file: FileId) -> Result<bool, StoreError> {
+    let (plain, _names) = (shared.layout.blob(digest, file), shared.forms.names.read());
+    let existed = files::remove_file(&plain)? | files::remove_file(&in_form(plain, true))?;
+    files::remove_file(&shared.layout.sums(digest, file))?;
     Ok(existed)
 }
 
@@ -20,7 +21,7 @@ pub(super) fn unlink(layout: &BlobLayout, digest: &Digest, file: FileId) -> Resu
 pub(super) fn remove_many(shared: &BlobsContext, doomed: &[(FileId, Digest)]) -> Vec<FileId> {
     let (mut removed, mut errors) = (Vec::with_capacity(doomed.len()), Vec::new());
     for (file, digest) in doomed.iter().filter(|(file, _)| !shared.protected.contains(*file)) {
-        match unlink(&shared.layout, digest, *file) {
+        match unlink(shared, digest, *file) {
             Ok(_) => removed.push(*file),
             Err(error) => errors.push(error),
         }

@@ -1,6 +1,7 @@
 //! The state that all blob files and parts of a disk share.
 
 use super::file_ids::FileIdSource;
+use super::forms::FileForms;
 use super::layout::{BlobLayout, PartKind};
 use super::name_cache::NameCache;
 use super::protection::ProtectedFiles;
@@ -16,6 +17,7 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(super) struct BlobsContext {
     pub(super) layout: BlobLayout,
+    pub(super) forms: FileForms,
     pub(super) space: DiskSpace,
     pub(super) config: StoreConfig,
     pub(super) open: OpenParts,
@@ -34,6 +36,9 @@ pub(super) struct BlobsContext {
 pub(super) struct OpenParts {
     claimed: Mutex<HashSet<(PartKind, String)>>,
     pub(super) freed: Notify,
+    /// See [`super::Parts::request_conversion`].
+    pub(super) outdated: Notify,
+    pub(super) conversion_failure: Mutex<Option<String>>,
 }
 
 impl OpenParts {

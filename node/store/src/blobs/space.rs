@@ -31,8 +31,13 @@ impl DiskSpace {
     }
 
     pub(super) fn check(&self) -> Result<(), StoreError> {
+        self.check_room(0)
+    }
+
+    /// Checks that so many bytes fit beside the reserve.
+    pub(super) fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
         let free_bytes = self.free_bytes()?;
-        if free_bytes < self.reserve_bytes {
+        if free_bytes < self.reserve_bytes.saturating_add(bytes) {
             return Err(StoreError::Full { free_bytes, reserve_bytes: self.reserve_bytes });
         }
         Ok(())

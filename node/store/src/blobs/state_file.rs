@@ -1,7 +1,28 @@
 //! Common parts of both state files of parts: the magic number and the algorithm of the hash at the beginning, the
 //! state of the hash, and a CRC32C of the whole file at its end.
+//!
+//! The state of a hash contains its last input. So an encrypted part has an encrypted state file, which also marks its
+//! data as encrypted. It contains the index (u64) and the length (u64) of the tail, the tail, and the plain format.
 
+use super::data_file::{FileTail, as_length};
+use portolan_keyring::DataKey;
 use portolan_oci::{Algorithm, Hasher};
+
+/// The name in the header of an encrypted state file. Not its path, because a conversion moves the folder.
+pub(super) const NAME: &str = "state";
+
+pub(super) fn encrypt(key: &DataKey, state: &[u8], tail: &FileTail) -> Vec<u8> {
+    let [index, length] = [tail.index, tail.bytes.len() as u64].map(u64::to_le_bytes);
+    portolan_cipher::encrypt(key, NAME, &[&index[..], &length, &tail.bytes, state].concat())
+}
+
+/// Returns the tail in a decrypted file, and the following bytes.
+pub(super) fn split_tail(bytes: &[u8]) -> Option<(FileTail, &[u8])> {
+    let (index, rest) = bytes.split_first_chunk()?;
+    let (length, rest) = rest.split_first_chunk()?;
+    let (tail, rest) = rest.split_at_checked(as_length(u64::from_le_bytes(*length)))?;
+    Some((FileTail { index: u64::from_le_bytes(*index), bytes: tail.to_vec() }, rest))
+}
 
 /// Begins a file.
 pub(super) fn begin(magic: &[u8; 5], algorithm: Algorithm) -> Vec<u8> {

@@ -4,12 +4,14 @@
 //! Format of the checksum file, little-endian: `PSUM1`, size (u64), one u32 per chunk, and a CRC32C (u32) over all of
 //! this.
 
+use super::forms::FileForms;
 use crate::error::StoreError;
+use crate::files;
 use portolan_oci::Digest;
 use std::path::Path;
 
 /// Length in bytes of a chunk, the unit that has its own checksum.
-pub const CHUNK_BYTES: u64 = 256 << 10;
+pub const CHUNK_BYTES: u64 = portolan_cipher::CHUNK_BYTES;
 
 const MAGIC: &[u8; 5] = b"PSUM1";
 /// Length of all fields except the checksums of the chunks: magic, size, own checksum.
@@ -89,6 +91,17 @@ impl FileChunkSums {
         out.extend(self.chunks.iter().flat_map(|sum| sum.to_le_bytes()));
         out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
         out
+    }
+
+    /// Returns the checksum file in the form of new files. The checksum of a short chunk would reveal its bytes.
+    pub(super) fn stored(&self, forms: &FileForms, blob: &Digest) -> Result<Vec<u8>, StoreError> {
+        forms.encode(&format!("{blob}.sum"), self.encode())
+    }
+
+    /// Reads a checksum file in either form; `None` if it is missing or cannot be decoded.
+    pub(super) fn read(forms: &FileForms, path: &Path, blob: &Digest) -> Result<Option<Self>, StoreError> {
+        let decode = |stored| Self::decode(&forms.decode(path, &format!("{blob}.sum"), stored).ok()?);
+        Ok(files::read_optional(path)?.and_then(decode))
     }
 
     /// Returns the SHA-256 of the checksum table, which is equal for files with equal bytes.

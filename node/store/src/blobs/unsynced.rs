@@ -38,6 +38,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
     use super::{boot_id, encode};
+    use crate::blobs::data_file::DataFile;
     use crate::blobs::progress::PartProgress;
     use crate::blobs::{Blobs, Part, PartKind};
     use crate::config::StoreConfig;
@@ -117,7 +118,7 @@ mod tests {
         let parts = open(dir.path()).parts(PartKind::Upload);
         let digest = Digest::sha256_of(b"bytes");
         // This file cannot be synced.
-        let device = File::open("/dev/null").unwrap();
+        let device = DataFile::plain(File::open("/dev/null").unwrap(), "data".into());
         for truncates in [false, true] {
             let mut part = parts.create("u", Algorithm::Sha256, b"").unwrap();
             part.append(b"bytes").unwrap();

@@ -4,8 +4,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use crate::encryption::encrypted_with;
 use parking_lot::Mutex;
+use portolan_keyring::DataKey;
 use portolan_meta::family::Family;
+use portolan_meta::keyring::KeyringRow;
 use portolan_meta::view::{RowWrite, Writes};
 use portolan_oci::{Algorithm, Digest};
 use portolan_store::{Blobs, DataDir, FolderIdentity, PartKind, RaftLog, StateDatabase, StoreConfig, StoreError};
@@ -13,6 +16,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const FOLDER: &str = "PORTOLAN_STORE_KILL_FOLDER";
@@ -20,6 +24,8 @@ const FOLDER: &str = "PORTOLAN_STORE_KILL_FOLDER";
 const ROUNDS: u64 = 12;
 const MAX_ROUNDS: u64 = 200;
 const MIN_ENTRIES: u64 = 100;
+/// The child process switches the encryption after each blob, and converts that blob.
+static ENCRYPTS: AtomicBool = AtomicBool::new(true);
 
 fn config() -> StoreConfig {
     // Small buffers, so that kills also interrupt flushes, syncs and the deletion of files.
@@ -50,6 +56,11 @@ fn child() {
     let log = RaftLog::open(dir.path(), &config()).unwrap();
     let state = StateDatabase::open(dir.path(), &config()).unwrap();
     let blobs = Blobs::open(dir.path(), &config()).unwrap();
+    let keys = vec![DataKey::generate()];
+    blobs.keyring().add(keys.clone()).unwrap();
+    blobs.follow(move || {
+        Some(if ENCRYPTS.load(Ordering::SeqCst) { encrypted_with(&keys) } else { KeyringRow::default() })
+    });
     let last = log.last().unwrap().map_or(0, |(index, _)| index);
     let applied = applied(&state);
     (applied + 1..=last).for_each(|index| apply(&state, index));
@@ -69,6 +80,8 @@ fn child() {
             let digest = Digest::sha256_of(&blob(index));
             let stored = part.seal(&digest).unwrap();
             report(&format!("blob {index} {}", stored.file.0));
+            ENCRYPTS.fetch_not(Ordering::SeqCst);
+            blobs.outdated_files(Some(&digest)).unwrap().iter().for_each(|file| blobs.convert(file, |_| true).unwrap());
         }
         if index % 150 == 0 {
             let checkpoint = state.checkpoint().unwrap();

@@ -1,3 +1,4 @@
-//! Kills a writing process at various moments, and checks the data that it leaves.
+//! Tests through the public interface: encrypted files, and the data that a killed process leaves.
 
+mod encryption;
 mod kill;

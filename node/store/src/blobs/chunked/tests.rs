@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use super::{CHUNK_BYTES, ChunkedPart, DATA, PartChunk, STATE};
+use super::{CHUNK_BYTES, ChunkedPart, PartChunk, STATE};
+use crate::blobs::part_folder::DATA;
 use crate::blobs::{Blobs, PartKind, Parts, table_digest};
 use crate::config::{StoreConfig, VerifyReads};
 use crate::error::StoreError;
