@@ -12,6 +12,7 @@ use crate::cache::BlobCache;
 use crate::chunk_sums::ChunkSumsLookup;
 use crate::config::ReplicationConfig;
 use crate::confirm::LocationCommitter;
+use crate::conversion::{ConversionBacklog, DiskConversion, follow_settings};
 use crate::durability;
 use crate::erase::BlobEraser;
 use crate::error::{BlobOpenError, DurabilityError};
@@ -35,9 +36,9 @@ use crate::telemetry;
 use crate::worker::ReplicationWorker;
 use bytes::Bytes;
 use portolan_consensus::Consensus;
-use portolan_keyring::Keyring;
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::placement::Topology;
+use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName};
 use portolan_peer::{BlobHandler, PeerError, Peers};
 use portolan_store::{Blobs, ScrubProgress};
@@ -95,6 +96,7 @@ pub struct Replication {
     upkeep: Arc<BucketUpkeep>,
     inventory: Arc<CopyInventory>,
     scrub: Arc<ScrubWorker>,
+    conversion: Arc<DiskConversion>,
     tasks: TaskTracker,
     /// The background work.
     pub workers: WorkerSet,
@@ -110,12 +112,13 @@ impl Replication {
         consensus: Arc<Consensus>,
         peers: Arc<Peers>,
     ) -> Arc<Self> {
+        follow_settings(&blobs, &consensus);
         portolan_bucket::telemetry::describe();
         telemetry::describe(peers.members().iter().map(|member| member.node));
         let (store, stop) = (StoreId::from(me.node), CancellationToken::new());
         let (tasks, workers) = (TaskTracker::new(), WorkerSet::new(&stop));
         let confirm = LocationCommitter::new(&config, store, Arc::clone(&blobs), Arc::clone(&consensus));
-        let buckets = BucketClients::new(&config, &me, &consensus);
+        let buckets = BucketClients::new(&config, &me, &consensus, blobs.keyring());
         let upkeep = BucketUpkeep::start(&config, &buckets, (&blobs, &confirm), &workers);
         let (serve, sources) =
             readers(&config, (&blobs, peers, &buckets), (&confirm, &upkeep), &(tasks.clone(), stop.clone()));
@@ -138,6 +141,7 @@ impl Replication {
         );
         let sweep = SweepWorker::new(&config, me, (&blobs, &consensus), (&fetches, &confirm));
         let scrub = ScrubWorker::new(&config, store, (&blobs, &consensus), &local);
+        let conversion = DiskConversion::start(&config, (&blobs, &consensus), &local, (&workers, &stop));
         let worker = ReplicationWorker {
             config,
             inventory: Arc::clone(&inventory),
@@ -155,7 +159,26 @@ impl Replication {
         workers.spawn("scrub", Arc::clone(&scrub).run(stop.clone()));
         workers.spawn("replication_gauges", Arc::clone(&holders).publish_metrics(stop.clone()));
         workers.spawn("replication", Arc::new(worker).run());
-        Arc::new(Self { consensus, holders, opener, serve, fetches, confirm, upkeep, inventory, scrub, tasks, workers })
+        Arc::new(Self {
+            consensus,
+            holders,
+            opener,
+            serve,
+            fetches,
+            confirm,
+            upkeep,
+            inventory,
+            scrub,
+            conversion,
+            tasks,
+            workers,
+        })
+    }
+
+    /// Returns what this node still has to encrypt or decrypt on its disk.
+    #[must_use]
+    pub fn disk_backlog(&self) -> ConversionBacklog {
+        self.conversion.backlog()
     }
 
     /// Opens a blob, or the bytes `range` of it (half open, within the blob), on this node or another. Without a range,
@@ -349,9 +372,13 @@ impl Replication {
         self.inventory.pulled.note(digest);
     }
 
-    /// Provides the keys for the credentials of buckets.
-    pub fn set_keyring(&self, keyring: &Arc<Keyring>) {
-        self.serve.buckets.keyring.get_or_init(|| Arc::clone(keyring));
+    /// Returns each region with a bucket, and the bytes there that do not follow the encryption settings yet: at least
+    /// one until a listing has found no such object.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub async fn bucket_backlog(&self) -> Result<Vec<(String, u64)>, ViewError> {
+        self.upkeep.backlog.read(self.consensus.local()).await
     }
 
     /// Returns a signed URL for a blob, if the bucket of this region has it, redirects clients, and works. Never log it.

@@ -347,6 +347,10 @@ pub(crate) fn rate(progress: &ScrubProgress, bytes_per_second: u64) -> u64 {
     if progress.request_ms <= progress.served_ms {
         return bytes_per_second;
     }
+    requested_rate(bytes_per_second)
+}
+
+pub(crate) fn requested_rate(bytes_per_second: u64) -> u64 {
     let normal =
         if bytes_per_second > 0 { bytes_per_second } else { ReplicationConfig::default().scrub_bytes_per_second };
     normal.saturating_mul(REQUESTED_FACTOR)

@@ -372,7 +372,7 @@ impl SweepWorker {
 }
 
 /// Returns one digest for each folder of blob files.
-fn folders() -> impl Iterator<Item = Digest> {
+pub(crate) fn folders() -> impl Iterator<Item = Digest> {
     Algorithm::ALL.into_iter().flat_map(|algorithm| {
         (0..=u8::MAX).filter_map(move |first| {
             let mut raw = vec![0; algorithm.bytes()];

@@ -24,6 +24,7 @@ pub(crate) fn describe(peers: impl Iterator<Item = NodeId>) {
     swept_bytes().increment(0);
     scrubbed(0, 0, 0);
     scrub_age(0);
+    conversion_pending(0);
     copies().increment(0);
     evicted_blobs().increment(0);
     cache_limit(0);
@@ -136,6 +137,11 @@ fn describe_scrub() {
         "portolan_scrub_last_seconds",
         Unit::Seconds,
         "Time since this node last completed a scrub; 0 if scrubs are off."
+    );
+    describe_gauge!(
+        "portolan_encryption_pending_bytes",
+        Unit::Bytes,
+        "Bytes that this node has to encrypt or decrypt."
     );
 }
 
@@ -273,6 +279,10 @@ pub(crate) fn scrubbed(copies: u64, bytes: u64, damaged: u64) {
 /// Updates the time since the last complete scrub.
 pub(crate) fn scrub_age(age_ms: u64) {
     gauge!("portolan_scrub_last_seconds").set(number(age_ms) / 1000.0);
+}
+
+pub(crate) fn conversion_pending(bytes: u64) {
+    gauge!("portolan_encryption_pending_bytes").set(number(bytes));
 }
 
 pub(crate) fn confirm_seconds() -> Histogram {

@@ -147,6 +147,12 @@ impl UploadSession {
         Arc::clone(&self.slot).try_lock_owned().ok()
     }
 
+    /// Whether a request waits for the slot, which the caller holds.
+    pub(crate) fn is_awaited(&self) -> bool {
+        // The session, the holder and each waiting request have a reference.
+        Arc::strong_count(&self.slot) > 2
+    }
+
     pub(crate) fn touch(&self) {
         *self.touched.lock() = Instant::now();
     }

@@ -6,6 +6,7 @@ use futures::StreamExt;
 use futures::stream;
 use portolan_registry_base::config::{UploadSettings, ms};
 use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::tasks::blocking;
 use portolan_store::PartInfo;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,9 @@ use ulid::Ulid;
 
 /// Number of sessions that are synced at the same time when the node stops. Concurrent syncs share flushes of the disk.
 const CONCURRENT_SYNCS: usize = 64;
+
+/// Time without a request after which an outdated upload is converted. An active one is converted when it is a blob.
+const CONVERTED_AFTER: Duration = Duration::from_secs(2);
 
 pub(crate) struct SessionSweep {
     uploads: Arc<LocalUploads>,
@@ -82,14 +86,41 @@ impl SessionSweep {
     pub(crate) async fn run_until(&self, stop: &CancellationToken) {
         let mut ticks = interval(self.interval.max(ms(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            self.sweep().await;
+        let parts = self.uploads.files.parts();
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                _ = ticks.tick() => self.sweep().await,
+                () = parts.conversion_requested() => self.convert_outdated(stop).await,
+            }
         }
         stream::iter(self.uploads.sessions.all())
             .for_each_concurrent(CONCURRENT_SYNCS, |session| async move {
-                close(&session, session.wait_for_lock().await).await;
+                close(&session, &mut session.wait_for_lock().await).await;
             })
             .await;
+    }
+
+    /// Encrypts or decrypts the idle uploads that began before a change of the encryption settings.
+    async fn convert_outdated(&self, stop: &CancellationToken) {
+        let parts = self.uploads.files.parts();
+        // The conversion of the disk reports this error.
+        let outdated = blocking(move || parts.outdated()).await.unwrap_or_default();
+        for session in self.uploads.sessions.all().into_iter().take_while(|_| !stop.is_cancelled()) {
+            let (parts, id) = (self.uploads.files.parts(), session.part_id());
+            if outdated.contains_key(&id)
+                && session.touched().elapsed() >= CONVERTED_AFTER
+                && let Some(mut slot) = session.try_lock()
+            {
+                close(&session, &mut slot).await;
+                let (held, stop) = (Arc::clone(&session), stop.clone());
+                let proceed = move || !held.is_awaited() && !stop.is_cancelled();
+                if let Err(error) = blocking(move || parts.convert(&id, proceed)).await {
+                    tracing::warn!(session = %session.id, %error, "cannot convert an idle upload; the node retries");
+                }
+            }
+        }
     }
 
     /// Removes the sessions that were idle for `uploads.session_ttl_ms`, and closes the files of those that were idle
@@ -99,9 +130,9 @@ impl SessionSweep {
             let idle = session.touched().elapsed();
             if idle < self.session_ttl {
                 if idle >= self.interval
-                    && let Some(slot) = session.try_lock()
+                    && let Some(mut slot) = session.try_lock()
                 {
-                    close(&session, slot).await;
+                    close(&session, &mut slot).await;
                 }
                 continue;
             }
@@ -139,14 +170,14 @@ impl SessionSweep {
 }
 
 /// Syncs and closes the file of a session, if it is open.
-async fn close(session: &UploadSession, mut slot: OwnedMutexGuard<SessionFile>) {
-    match std::mem::replace(&mut *slot, SessionFile::Closed) {
+async fn close(session: &UploadSession, slot: &mut OwnedMutexGuard<SessionFile>) {
+    match std::mem::replace(&mut **slot, SessionFile::Closed) {
         SessionFile::Open(part) => {
             // The part can be opened again, even if the sync fails.
             if let Err(error) = part.sync_async().await {
                 tracing::warn!(session = %session.id, %error, "cannot sync an idle upload to disk");
             }
         }
-        other @ (SessionFile::Closed | SessionFile::Sealed(_) | SessionFile::Ended) => *slot = other,
+        other @ (SessionFile::Closed | SessionFile::Sealed(_) | SessionFile::Ended) => **slot = other,
     }
 }
