@@ -33,7 +33,15 @@ impl DataKey {
     pub fn import(text: &str) -> Option<Self> {
         let (id, digits) = text.trim().split_once(':')?;
         let bytes = Zeroizing::new(HEXLOWER.decode(digits.as_bytes()).ok()?);
-        Some(Self(Zeroizing::new(bytes.as_slice().try_into().ok()?))).filter(|key| key.id().0 == id)
+        Self::from_bytes(&bytes).filter(|key| key.id().0 == id)
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Some(Self(Zeroizing::new(bytes.try_into().ok()?)))
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &*self.0
     }
 
     /// Returns `ID:KEY` in hex, the form for files, backups and other nodes. The id serves as a checksum.
@@ -44,7 +52,7 @@ impl DataKey {
 
     #[must_use]
     pub fn id(&self) -> DataKeyId {
-        DataKeyId(HEXLOWER.encode(&self.derive(b"id")[..16]))
+        DataKeyId(HEXLOWER.encode(&self.derive(&[], b"id")[..16]))
     }
 
     /// Encrypts a value, which can then only be decrypted under the same name.
@@ -67,18 +75,31 @@ impl DataKey {
         Some(PlainText(bytes))
     }
 
-    fn cipher(&self) -> LessSafeKey {
-        LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*self.derive(b"sealed")).expect("the key has 32 bytes"))
+    /// Derives the key of one file.
+    #[must_use]
+    pub fn file_key(&self, salt: &[u8]) -> LessSafeKey {
+        self.cipher_for(salt, b"file")
     }
 
-    fn derive(&self, purpose: &[u8]) -> Zeroizing<[u8; 32]> {
-        let (secret, mut derived) = (Salt::new(HKDF_SHA256, &[]).extract(&*self.0), Zeroizing::new([0; 32]));
+    fn cipher(&self) -> LessSafeKey {
+        self.cipher_for(&[], b"sealed")
+    }
+
+    fn cipher_for(&self, salt: &[u8], purpose: &[u8]) -> LessSafeKey {
+        LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*self.derive(salt, purpose)).expect("the key has 32 bytes"))
+    }
+
+    fn derive(&self, salt: &[u8], purpose: &[u8]) -> Zeroizing<[u8; 32]> {
+        let (secret, mut derived) = (Salt::new(HKDF_SHA256, salt).extract(&*self.0), Zeroizing::new([0; 32]));
         secret.expand(&[purpose], HKDF_SHA256).and_then(|output| output.fill(&mut *derived)).expect(SHORT);
         derived
     }
 }
 
-fn random<const N: usize>() -> [u8; N] {
+/// Returns bytes from the generator of the operating system.
+#[must_use]
+#[allow(clippy::missing_panics_doc, reason = "the call cannot fail on Linux")]
+pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("Linux provides random bytes once it has booted");
     bytes

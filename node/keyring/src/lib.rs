@@ -1,12 +1,14 @@
 //! The data keys of a node, and the encryption of credentials with them. `registry/base` distributes the keys.
 //!
-//! Reading order: `key`, `file`.
+//! Reading order: `key`, `master`, `file`.
 
 mod file;
 mod key;
+mod master;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests;
 
 pub use file::Keyring;
-pub use key::{DataKey, PlainText};
+pub use key::{DataKey, PlainText, random};
+pub use master::{KeyImportError, MasterKey, MasterKeyFormatError, MasterKeys};

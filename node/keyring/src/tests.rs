@@ -2,6 +2,7 @@
 
 use crate::file::Keyring;
 use crate::key::DataKey;
+use crate::master::{KeyImportError, MasterKey, MasterKeys};
 use portolan_meta::keyring::Sealed;
 use std::os::unix::fs::PermissionsExt;
 
@@ -41,4 +42,57 @@ fn damage_at_any_byte_costs_at_most_one_key_which_can_be_added_again() {
     std::fs::write(&path, &whole[..whole.len() - 9]).unwrap();
     open().add(keys[1..].to_vec()).unwrap();
     assert_eq!(count(), 2);
+}
+
+fn master() -> (MasterKeys, String) {
+    let key = MasterKey::generate();
+    (MasterKeys::parse(key.export().as_bytes()).unwrap(), key.fingerprint())
+}
+
+fn held(keyring: &Keyring, keys: &[DataKey]) -> usize {
+    keys.iter().filter(|key| keyring.get(&key.id()).is_some()).count()
+}
+
+#[test]
+fn a_protected_file_has_no_plain_key_and_its_damage_is_no_wrong_master_key() {
+    let (folder, keys) = (tempfile::tempdir().unwrap(), [DataKey::generate(), DataKey::generate()]);
+    let (path, (masters, fingerprint)) = (folder.path().join("keyring"), master());
+    let open = || Keyring::open_with(folder.path(), masters.clone()).unwrap();
+    // As if the file had been unreadable at the start. The second line is damaged.
+    let keyring = open();
+    std::fs::write(&path, format!("{}\n?{}", keys[0].export(), keys[1].export())).unwrap();
+    keyring.protect(&fingerprint).unwrap();
+    open().add(keys[1..].to_vec()).unwrap();
+    let text = std::fs::read_to_string(&path).unwrap();
+    assert!(keys.iter().all(|key| !text.contains(&key.export()[33..])));
+    assert_eq!((held(&open(), &keys), path.metadata().unwrap().permissions().mode() & 0o777), (2, 0o600));
+    assert_eq!(Keyring::open_with(folder.path(), master().0).err(), Some(KeyImportError::NeedsMaster(fingerprint)));
+    assert!(Keyring::open(folder.path()).add(keys.to_vec()).is_err() && keyring.protect("unknown").is_err());
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
+    for (at, bit) in (0..text.len()).flat_map(|at| [(at, 0x01), (at, 0x80)]) {
+        let mut damaged = text.clone().into_bytes();
+        damaged[at] ^= bit;
+        std::fs::write(&path, damaged).unwrap();
+        assert!(held(&open(), &keys) > 0, "{at}");
+    }
+}
+
+#[test]
+fn no_change_of_the_master_key_loses_a_data_key() {
+    let (folder, keys) = (tempfile::tempdir().unwrap(), [DataKey::generate(), DataKey::generate()]);
+    let [lost, second, third] = [master(), master(), master()];
+    let load = |masters: &MasterKeys| Keyring::load(folder.path(), masters.clone());
+    let running = load(&lost.0);
+    running.protect(&lost.1).unwrap();
+    running.set_masters(second.0.clone());
+    running.add(keys.to_vec()).unwrap();
+    assert_eq!((running.protected_by(), running.master_fingerprints()), (Some(lost.1), vec![second.1.clone()]));
+    running.protect(&second.1).unwrap();
+    assert_eq!((held(&load(&lost.0), &keys), held(&load(&second.0), &keys)), (0, 2));
+    // A node that has missed a replacement keeps each old line until it has fetched that key.
+    let returned = load(&third.0);
+    returned.protect(&third.1).unwrap();
+    returned.add(keys[..1].to_vec()).unwrap();
+    assert_eq!((held(&load(&second.0), &keys), held(&load(&third.0), &keys)), (1, 1));
+    assert_eq!(load(&third.0).protected_by(), Some(third.1));
 }

@@ -8,8 +8,10 @@
 //! The command of a credential's owner writes and deletes it together with the owner's row. So a rotation needs to know
 //! no owners.
 
+mod at_rest;
 mod rows;
 
+pub use at_rest::{EncryptionRow, EncryptionScope};
 pub use rows::{DataKeyId, KeyringCommand, KeyringRow, Sealed};
 
 use crate::codec::read;

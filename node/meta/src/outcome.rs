@@ -229,6 +229,9 @@ pub enum Refusal {
     /// See [`mod@crate::storage`].
     #[error("{0}")]
     Storage(StorageRefusal),
+    /// The settings are not those that the proposer has read.
+    #[error("the settings of the encryption have changed")]
+    EncryptionChanged,
 }
 
 /// Reason why a change of a member was refused.

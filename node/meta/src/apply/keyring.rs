@@ -5,27 +5,50 @@ use crate::access::provider;
 use crate::family::Family;
 use crate::id::NodeId;
 use crate::key;
-use crate::keyring::{KEYRING, KeyringCommand, KeyringRow, MAX_KEYS, Sealed, keyring, sealed, sealed_key};
-use crate::outcome::Outcome;
+use crate::keyring::{
+    EncryptionRow, KEYRING, KeyringCommand, KeyringRow, MAX_KEYS, Sealed, keyring, sealed, sealed_key,
+};
+use crate::outcome::{Outcome, Refusal};
 use crate::view::ViewError;
 
 pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &KeyringCommand) -> Result<Outcome, ViewError> {
-    let now_ms = tx.now_ms;
+    let (now_ms, index) = (tx.now_ms, tx.index);
     match command {
         KeyringCommand::Rotate { after_removal: Some(node) } => update(tx, |row| row.compromised.extend([node]))?,
         // Only here, so that a theft or a restore always gets its rotation.
-        KeyringCommand::Rotate { .. } if keyring(tx.view())?.keys.len() >= MAX_KEYS => {
+        KeyringCommand::Rotate { .. } | KeyringCommand::Rewrite if keyring(tx.view())?.keys.len() >= MAX_KEYS => {
             return refused(too_many("data keys", MAX_KEYS));
         }
         KeyringCommand::Rotate { .. } => update(tx, |row| row.is_rotation_requested = true)?,
-        KeyringCommand::AddKey { id, replaces } => update(tx, |row| {
-            if row.next == *replaces && (row.needs_key() || replaces.is_some()) {
+        KeyringCommand::AddKey { id, replaces, is_protected } => update(tx, |row| {
+            let is_exposed = row.encryption.is_some() && !is_protected;
+            if !is_exposed && row.next == *replaces && (row.needs_key() || replaces.is_some()) {
                 (row.next, row.is_rotation_requested) = (Some(id.clone()), false);
             }
         })?,
         KeyringCommand::ActivateKey(id) => {
             update(tx, |row| row.keys.extend(row.next.take_if(|next| next == id).map(|id| (id, now_ms))))?;
         }
+        KeyringCommand::SetEncryption { expected, .. }
+            if keyring(tx.view())?.encryption.map_or(0, |row| row.revision) != *expected =>
+        {
+            return refused(Refusal::EncryptionChanged);
+        }
+        KeyringCommand::SetEncryption { master_key, scopes, .. } => update(tx, |row| match &mut row.encryption {
+            Some(known) if known.scopes == *scopes => {}
+            Some(known) => (known.scopes, known.revision) = (scopes.clone(), index),
+            None => {
+                let (master_key, scopes, exposed_keys) = (master_key.clone(), scopes.clone(), row.keys.len());
+                row.encryption = Some(EncryptionRow { master_key, scopes, exposed_keys, ..EncryptionRow::default() });
+                retire_keys(row, index);
+            }
+        })?,
+        KeyringCommand::ReplaceMaster(master_key) => update(tx, |row| {
+            if let Some(known) = &mut row.encryption {
+                known.master_key.clone_from(master_key);
+            }
+        })?,
+        KeyringCommand::Rewrite => update(tx, |row| retire_keys(row, index))?,
         KeyringCommand::ReplaceSealed { name, nonce, value } => {
             if sealed(tx.view(), name)?.is_some_and(|known| known.nonce == *nonce) {
                 set_sealed(tx, name, Some(value));
@@ -42,6 +65,14 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &KeyringCommand) ->
         }
     }
     Ok(Outcome::Done)
+}
+
+/// Ends the use of all keys that exist now, including one that is not active yet.
+fn retire_keys(row: &mut KeyringRow, index: u64) {
+    (row.next, row.is_rotation_requested) = (None, true);
+    if let Some(known) = &mut row.encryption {
+        (known.retired_keys, known.revision) = (row.keys.len(), index);
+    }
 }
 
 /// Writes or deletes a credential, for the command of its owner.

@@ -12,6 +12,7 @@ use crate::family::Family;
 use crate::gate::GateChange;
 use crate::id::PrincipalId;
 use crate::key;
+use crate::keyring::keyring;
 use crate::lifecycle::Lifecycles;
 use crate::policies::Policies;
 use crate::policy::{Regions, RepoPrefix};
@@ -44,6 +45,10 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         Command::Storage(command) => Ok(of_storage(command).into_iter().collect()),
         Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
+        // A rotation is none, because each recovery and each restore rotates the key.
+        Command::Keyring(_) => {
+            changed(before, after, |view| Ok(keyring(view)?.encryption.map(Decision::Encryption).into_iter().collect()))
+        }
         // A recovery and a restore end all join tokens.
         Command::Join(
             JoinCommand::CreateToken { .. }
@@ -61,8 +66,6 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
             | RecoveryCommand::RepeatDecision(_)
             | RecoveryCommand::DismissDecisions,
         )
-        // Each recovery and each restore rotates the key.
-        | Command::Keyring(_)
         | Command::RemoveAbandonedIntents
         | Command::InitCluster { .. }
         | Command::RaiseLevel { .. }
@@ -187,6 +190,7 @@ fn of_storage(command: &StorageCommand) -> Option<Decision> {
         StorageCommand::SetBucket { region, url, .. } => Some(Decision::Storage { region, url: Some(url) }),
         StorageCommand::SetDisks { region, .. } => Some(Decision::Storage { region, url: None }),
         StorageCommand::Report { .. }
+        | StorageCommand::ReportConversion { .. }
         | StorageCommand::RaiseFloor { .. }
         | StorageCommand::MarkEmptied { .. }
         | StorageCommand::Remove { .. } => None,

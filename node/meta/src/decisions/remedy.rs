@@ -10,6 +10,7 @@ use crate::family::Family;
 use crate::gate::GateCommand;
 use crate::id::PrincipalId;
 use crate::key;
+use crate::keyring::{EncryptionRow, keyring};
 use crate::lifecycle::Lifecycles;
 use crate::membership::member;
 use crate::policies::Policies;
@@ -77,6 +78,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::Quarantine { row: Some(row), .. } => of_gates(gates::of_quarantine(view, row)?),
         Decision::ExceptionEnd { name, until_ms } => of_exception(view, name, *until_ms)?,
         Decision::Storage { region, url } => of_storage(view, region, url.as_deref())?,
+        Decision::Encryption(decided) => of_encryption(view, decided)?,
         Decision::TokenKeyRotation => {
             Some(("replace the keys of tokens".to_owned(), access(AccessChange::RotateTokenKeys { now: true })))
         }
@@ -308,6 +310,23 @@ fn of_storage(view: &dyn View, region: &str, url: Option<&str>) -> Lack {
     };
     let command = format!("portolan storage set {region} {option}");
     Ok(Some((format!("store the blobs of {region} {place}"), Remedy::Manual(command))))
+}
+
+/// Only an operator can repeat it, because the nodes may lack the master key.
+fn of_encryption(view: &dyn View, decided: &EncryptionRow) -> Lack {
+    let scopes: Vec<String> = decided.scopes.iter().map(|scope| format!("{scope:?}").to_lowercase()).collect();
+    let set = format!("set {}", if scopes.is_empty() { "none".to_owned() } else { scopes.join(",") });
+    let steps = match keyring(view)?.encryption {
+        None => [Some(set.as_str()), None, None],
+        Some(own) => [
+            (own.master_key != decided.master_key).then_some("rotate --master"),
+            (!own.scopes.is_superset(&decided.scopes)).then_some(set.as_str()),
+            (own.retired_keys < decided.retired_keys).then_some("rotate --rewrite"),
+        ],
+    };
+    let steps: Vec<String> = steps.iter().flatten().map(|step| format!("portolan cluster encryption {step}")).collect();
+    let text = format!("encrypt with the master key {}", decided.master_key);
+    Ok((!steps.is_empty()).then(|| (text, Remedy::Manual(steps.join(" && ")))))
 }
 
 fn of_webhook(view: &dyn View, name: &WebhookName, is_removed: bool) -> Lack {

@@ -4,6 +4,7 @@ use super::access::{AccessMode, Role, WorkloadRow};
 use super::deletion::{GcPauseRow, HoldRow, RetentionRule};
 use crate::gate::{GateRow, QuarantineRow, SignerName, SignerTrust};
 use crate::id::{NodeId, PrincipalId};
+use crate::keyring::EncryptionRow;
 use crate::policy::RepoPrefix;
 use crate::scan::ExceptionName;
 use crate::tag_pattern::TagPattern;
@@ -123,6 +124,7 @@ pub enum Decision {
         region: String,
         url: Option<String>,
     },
+    Encryption(EncryptionRow),
 }
 
 impl Decision {
@@ -148,6 +150,7 @@ impl Decision {
             Self::Quarantine { prefix, image, .. } => format!("quarantine {prefix}@{image}"),
             Self::ExceptionEnd { name, .. } => format!("exception {}", name.to_string().to_ascii_lowercase()),
             Self::Storage { region, .. } => format!("storage {region}"),
+            Self::Encryption(_) => "encryption".to_owned(),
             Self::Departure { node, .. } => format!("node {}", node.0),
             Self::Residency { prefix, .. } => format!("residency {}", prefix.as_str()),
             Self::Immutable { prefix, .. } => format!("immutable {}", prefix.as_str()),

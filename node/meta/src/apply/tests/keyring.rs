@@ -4,8 +4,9 @@ use super::access::{done, oidc, refused, run, set_provider};
 use super::world::World;
 use crate::access::provider;
 use crate::command::{AccessChange, Command, MembershipCommand};
+use crate::decisions::{Remedy, lacking, unknown};
 use crate::id::NodeId;
-use crate::keyring::{DataKeyId, KeyringCommand, KeyringRow, Sealed, all_sealed, keyring, keys_for};
+use crate::keyring::{DataKeyId, EncryptionScope, KeyringCommand, KeyringRow, Sealed, all_sealed, keyring, keys_for};
 use crate::outcome::{AccessRefusal, Outcome, Refusal};
 use crate::row::MemberIntent;
 
@@ -20,7 +21,7 @@ fn value(nonce: u8) -> Sealed {
 }
 
 fn add(name: &str, replaces: Option<&str>) -> KeyringCommand {
-    KeyringCommand::AddKey { id: key(name), replaces: replaces.map(key) }
+    KeyringCommand::AddKey { id: key(name), replaces: replaces.map(key), is_protected: false }
 }
 
 fn change(world: &mut World, command: KeyringCommand) -> KeyringRow {
@@ -86,4 +87,53 @@ fn a_plain_secret_is_replaced_and_a_change_by_an_admin_wins() {
     done(&mut world, set_provider("id", None));
     change(&mut world, replace(3));
     assert_eq!(all_sealed(&world.state).unwrap(), []);
+}
+
+fn set(world: &mut World, master_key: &str, scopes: &[EncryptionScope]) -> KeyringRow {
+    let expected = keyring(&world.state).unwrap().encryption.map_or(0, |row| row.revision);
+    let (master_key, scopes) = (master_key.to_owned(), scopes.iter().copied().collect());
+    change(world, KeyringCommand::SetEncryption { master_key, scopes, expected })
+}
+
+fn activate(world: &mut World, name: &str, is_protected: bool) -> KeyringRow {
+    change(world, KeyringCommand::AddKey { id: key(name), replaces: None, is_protected });
+    change(world, KeyringCommand::ActivateKey(key(name)))
+}
+
+#[test]
+fn no_file_uses_a_key_that_was_saved_plain() {
+    let (world, disks) = (&mut World::at_level_3(), EncryptionScope::Disks);
+    activate(world, "a", false);
+    change(world, KeyringCommand::Rotate { after_removal: None });
+    change(world, add("next", None));
+    set(world, "m", &[disks]);
+    assert_eq!(change(world, KeyringCommand::ActivateKey(key("next"))).file_key(disks), None);
+    assert_eq!(activate(world, "prepared", false).file_key(disks), None);
+    let row = activate(world, "b", true);
+    assert_eq!(row.file_key(disks), Some(&key("b")));
+    assert_eq!(set(world, "other", &[disks]), row);
+    let late = KeyringCommand::SetEncryption { master_key: "m".to_owned(), scopes: [].into(), expected: 0 };
+    assert_eq!(world.run(1, Command::Keyring(late)), Outcome::Refused(Refusal::EncryptionChanged));
+    let row = change(world, KeyringCommand::ReplaceMaster("n".to_owned()));
+    assert!(row.master_key() == Some("n") && row.accepts(disks, Some(2)) && !row.needs_key());
+    let row = change(world, KeyringCommand::Rewrite);
+    assert!(!row.accepts(disks, Some(2)) && row.needs_key());
+    assert_eq!(set(world, "other", &[]).master_key(), Some("n"));
+}
+
+#[test]
+fn a_recovery_reports_lost_changes_of_the_encryption() {
+    let (mut older, mut lost) = (World::at_level_3(), World::at_level_3());
+    set(&mut lost, "m", &[EncryptionScope::Disks, EncryptionScope::Backups]);
+    activate(&mut lost, "a", true);
+    change(&mut lost, KeyringCommand::ReplaceMaster("n".to_owned()));
+    change(&mut lost, KeyringCommand::Rewrite);
+    let check = |older: &World, steps: &[&str]| {
+        let found = lacking(&older.state, &unknown(&older.state, &lost.state).unwrap()).unwrap();
+        let steps: Vec<String> = steps.iter().map(|step| format!("portolan cluster encryption {step}")).collect();
+        assert_eq!(found[0].remedy, Remedy::Manual(steps.join(" && ")));
+    };
+    check(&older, &["set disks,backups"]);
+    set(&mut older, "m", &[EncryptionScope::Disks]);
+    check(&older, &["rotate --master", "set disks,backups", "rotate --rewrite"]);
 }

@@ -7,14 +7,14 @@ use crate::layers::LowerLayers;
 use portolan_consensus::Consensus;
 use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::id::NodeId;
-use portolan_meta::keyring::{DataKeyId, keyring, keys_for};
+use portolan_meta::keyring::{DataKeyId, KeyringRow, keyring, keys_for};
 use portolan_meta::membership::node_key;
 use portolan_meta::trust::trust;
 use portolan_meta::view::ViewError;
 use portolan_peer::{PeerError, PeerQuestion, Peers, QuestionHandlers, TrustCaller};
+use portolan_replication::{ConversionBacklog, Replication};
 use serde::{Deserialize, Serialize};
 use std::future::ready;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -43,20 +43,35 @@ impl PeerQuestion for CheckKeys {
 pub(super) struct CheckedKeys {
     pub(super) missing: Vec<DataKeyId>,
     pub(super) erased_until: u64,
+    /// Fingerprints of the master keys in the node's source, in order.
+    pub(super) master_keys: Vec<String>,
+    /// Fingerprint of the master key that encrypts its file.
+    pub(super) protected_by: Option<String>,
+    /// This and the following fields are the [`ConversionBacklog`] of its disk.
+    pub(super) revision: u64,
+    pub(super) pending_bytes: u64,
+    pub(super) error: Option<String>,
 }
 
 pub(super) struct KeyExchange {
     pub(super) consensus: Arc<Consensus>,
     peers: Arc<Peers>,
+    pub(super) replication: Arc<Replication>,
     pub(super) keys: Arc<Keyring>,
     /// Log index up to which this node has erased plain credentials.
     pub(super) erased_until: AtomicU64,
 }
 
 impl KeyExchange {
-    pub(super) fn new(layers: &LowerLayers, data_dir: &Path) -> Arc<Self> {
-        let LowerLayers { consensus, peers, .. } = layers.clone();
-        Arc::new(Self { consensus, peers, keys: Arc::new(Keyring::open(data_dir)), erased_until: AtomicU64::new(0) })
+    pub(super) fn new(layers: &LowerLayers) -> Arc<Self> {
+        let LowerLayers { consensus, peers, replication, blobs } = layers.clone();
+        Arc::new(Self {
+            consensus,
+            peers,
+            replication,
+            keys: Arc::clone(blobs.keyring()),
+            erased_until: AtomicU64::new(0),
+        })
     }
 
     pub(super) fn answer(self: &Arc<Self>, handlers: &mut QuestionHandlers) {
@@ -74,12 +89,15 @@ impl KeyExchange {
             if has_own_certificate && !caller.is_certified {
                 return Ok(Vec::new());
             }
-            Ok(self.export(keys_for(view, node)?.iter().filter(|id| wanted.contains(id))))
+            Ok(self.export(&keyring(view)?, keys_for(view, node)?.iter().filter(|id| wanted.contains(id))))
         })
     }
 
-    pub(super) fn export<'a>(&self, ids: impl Iterator<Item = &'a DataKeyId>) -> Vec<String> {
-        ids.filter_map(|id| Some(self.keys.get(id)?.export())).collect()
+    /// Returns keys that the row lists, encrypted if it has a master key. A row without one lists no key of a file.
+    pub(super) fn export<'a>(&self, row: &KeyringRow, ids: impl Iterator<Item = &'a DataKeyId>) -> Vec<String> {
+        let keys = ids.filter_map(|id| self.keys.get(id));
+        let Some(master) = row.master_key() else { return keys.map(|key| key.export()).collect() };
+        self.keys.masters().get(master).map(|master| keys.map(|key| master.wrap(&key)).collect()).unwrap_or_default()
     }
 
     pub(super) fn missing<'a>(&self, ids: impl IntoIterator<Item = &'a DataKeyId>) -> Vec<DataKeyId> {
@@ -87,7 +105,16 @@ impl KeyExchange {
     }
 
     fn check_own(&self, ids: &[DataKeyId]) -> CheckedKeys {
-        CheckedKeys { missing: self.missing(ids), erased_until: self.erased_until.load(Ordering::Relaxed) }
+        let ConversionBacklog { revision, bytes, error } = self.replication.disk_backlog();
+        CheckedKeys {
+            missing: self.missing(ids),
+            erased_until: self.erased_until.load(Ordering::Relaxed),
+            master_keys: self.keys.master_fingerprints(),
+            protected_by: self.keys.protected_by(),
+            revision,
+            pending_bytes: bytes,
+            error,
+        }
     }
 
     pub(super) async fn check(&self, node: NodeId, ids: &[DataKeyId]) -> Result<CheckedKeys, PeerError> {
@@ -111,19 +138,35 @@ impl KeyExchange {
             let shared = self.peers.ask(node, &wanted, CALL_TIMEOUT).await.unwrap_or_default();
             let keys: Vec<DataKey> = shared
                 .iter()
-                .filter_map(|text| DataKey::import(text))
+                .filter_map(|text| self.keys.masters().import(text).ok())
                 .filter(|key| wanted.0.contains(&key.id()))
                 .collect();
             if !keys.is_empty() {
-                self.save(keys).await?;
+                self.save(&row, keys).await?;
             }
         }
         Ok(())
     }
 
-    pub(super) async fn save(&self, new: Vec<DataKey>) -> Result<(), CredentialError> {
+    /// Saves keys that the row lists or will list, never in a weaker form than it demands.
+    pub(super) async fn save(&self, row: &KeyringRow, new: Vec<DataKey>) -> Result<(), CredentialError> {
+        self.protect(row).await?;
+        self.change_file(move |keys| keys.add(new)).await
+    }
+
+    /// Encrypts the file with the master key of the row, unless that is done.
+    pub(super) async fn protect(&self, row: &KeyringRow) -> Result<(), CredentialError> {
+        let master = row.master_key().filter(|master| self.keys.protected_by().as_deref() != Some(master));
+        let Some(master) = master.map(str::to_owned) else { return Ok(()) };
+        self.change_file(move |keys| keys.protect(&master)).await
+    }
+
+    async fn change_file(
+        &self,
+        change: impl FnOnce(&Keyring) -> std::io::Result<()> + Send + 'static,
+    ) -> Result<(), CredentialError> {
         let keys = Arc::clone(&self.keys);
-        let saved = tokio::task::spawn_blocking(move || keys.add(new)).await;
+        let saved = tokio::task::spawn_blocking(move || change(&keys)).await;
         saved.unwrap_or_else(|error| Err(error.into())).map_err(CredentialError::File)
     }
 }

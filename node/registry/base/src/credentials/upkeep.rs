@@ -37,7 +37,9 @@ impl KeyringState {
 
     pub(super) fn keys_in_use(&self) -> Vec<DataKeyId> {
         let ids = self.sealed.iter().map(|(_, value)| &value.key).chain(self.row.active()).chain(&self.row.next);
-        ids.collect::<BTreeSet<_>>().into_iter().cloned().collect()
+        let exposed = self.row.encryption.as_ref().map_or(self.row.keys.len(), |row| row.exposed_keys);
+        let of_files = self.row.keys.iter().skip(exposed).map(|(id, _)| id);
+        ids.chain(of_files).collect::<BTreeSet<_>>().into_iter().cloned().collect()
     }
 
     pub(super) fn unreadable(&self, keys: &Keyring) -> Vec<String> {
@@ -86,6 +88,7 @@ impl KeyUpkeep {
         {
             erased_until.store(index, Ordering::Relaxed);
         }
+        self.exchange.protect(&state.row).await?;
         // Older keys come along. The search for a lost one ends when nothing uses it any more.
         if !self.exchange.missing(&state.keys_in_use()).is_empty() {
             self.exchange.fetch_missing().await?;
@@ -101,9 +104,9 @@ impl KeyUpkeep {
     async fn next_command(&self, state: &KeyringState) -> Result<Option<KeyringCommand>, RegistryError> {
         // A next key that no node has shared was lost with the previous leader.
         if state.row.needs_key() || !self.exchange.missing(&state.row.next).is_empty() {
-            let key = DataKey::generate();
-            let command = KeyringCommand::AddKey { id: key.id(), replaces: state.row.next.clone() };
-            self.exchange.save(vec![key]).await?;
+            let (key, is_protected) = (DataKey::generate(), state.row.encryption.is_some());
+            let command = KeyringCommand::AddKey { id: key.id(), replaces: state.row.next.clone(), is_protected };
+            self.exchange.save(&state.row, vec![key]).await?;
             return Ok(Some(command));
         }
         Ok(match &state.row.next {

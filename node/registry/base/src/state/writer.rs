@@ -2,7 +2,7 @@
 
 use super::intents::IntentWaits;
 use crate::config::ms;
-use crate::error::{EventError, RegistryError, UpstreamError};
+use crate::error::{CredentialError, EventError, RegistryError, UpstreamError};
 use crate::tasks::RequestTasks;
 use futures::future::BoxFuture;
 use portolan_consensus::{Consensus, ProposeError};
@@ -115,6 +115,7 @@ pub fn refused(refusal: Refusal) -> RegistryError {
         Refusal::Webhook(reason) => EventError::Conflict(reason).into(),
         Refusal::Gate(refusal) => RegistryError::Gate(refusal.into()),
         Refusal::Storage(refusal) => RegistryError::Storage(refusal.into()),
+        Refusal::EncryptionChanged => CredentialError::SettingsChanged.into(),
         Refusal::Upstream(reason) => UpstreamError::Conflict(reason).into(),
         other => RegistryError::Refused(other),
     }
