@@ -52,7 +52,7 @@ pub use events::{BelowPrefixArgs, EventsArgs, RedeliverArgs, WebhookArgs, Webhoo
 pub use gates::{GateAction, GateArgs, GateSetArgs, PromoteArgs, QuarantineArgs, SignerCommand, SignerSetArgs};
 pub(crate) use image::RefQueryArgs;
 pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs, VerifyArgs};
-pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, NewNodeArgs, ReplaceArgs, TokenArgs};
+pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, MasterKeyArgs, NewNodeArgs, ReplaceArgs, TokenArgs};
 pub(crate) use joining::{CreateTokenArgs, RemoveTokenArgs, TokenCommand};
 pub use login::BrowserLoginArgs;
 use login::CONSOLE_HELP;

@@ -11,3 +11,5 @@ pub mod own_node;
 pub mod peer_files;
 pub mod service_variables;
 pub mod text_file;
+
+pub use config::master_key;

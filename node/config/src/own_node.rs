@@ -1,5 +1,6 @@
 //! The node of this machine, as its configuration describes it. Commands without `--server` ask this node.
 
+use crate::config::master_key::MasterKeySource;
 use crate::config::{OPS_ADDRESS, decode, variable_of};
 use crate::data_dir::{DEFAULT_CONFIG, DEFAULT_DATA_DIR};
 use crate::own_address::leads_to;
@@ -26,6 +27,7 @@ struct OwnNode {
     /// The CA certificates of the cluster, if they have issued the certificate for clients.
     ca: Option<PathBuf>,
     data_dir: PathBuf,
+    master_key: MasterKeySource,
 }
 
 impl OwnNode {
@@ -54,6 +56,7 @@ impl OwnNode {
         let names = setting("public", "tls_names");
         let has_names = names.is_some_and(|names| names.as_array().is_some_and(|names| !names.is_empty()));
         let is_issued = has_names || certificate.as_ref() == Some(&trust.paths().server_certificate);
+        let command = setting("encryption", "key_command").and_then(|value| value.as_str().map(str::to_owned));
         let server = local_address(public);
         Some(Self {
             server: if certificate.is_some() || has_names { format!("https://{server}") } else { server.to_string() },
@@ -61,6 +64,7 @@ impl OwnNode {
             ops: address("ops").unwrap_or(OPS_ADDRESS),
             ca: is_issued.then(|| trust.paths().roots.clone()),
             data_dir,
+            master_key: MasterKeySource::choose(path("encryption", "key_file"), command, None),
         })
     }
 
@@ -94,6 +98,15 @@ pub fn authorities_of(server: &str) -> Option<&'static Path> {
 /// The data folder of the node of this machine, if there is one.
 pub fn own_data_dir() -> Option<&'static Path> {
     OwnNode::get().map(|node| node.data_dir.as_path())
+}
+
+/// The source of the master key of the node of this machine. In a container, commands have its variables.
+pub fn own_master_key() -> MasterKeySource {
+    let variable = |key| std::env::var(variable_of("encryption", key)).ok();
+    match MasterKeySource::choose(variable("key_file").map(PathBuf::from), variable("key_command"), None) {
+        MasterKeySource::Unset => OwnNode::get().map(|node| node.master_key.clone()).unwrap_or_default(),
+        source => source,
+    }
 }
 
 /// The registry address of the node of this machine, if this is the address of its port for metrics.

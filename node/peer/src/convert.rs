@@ -75,6 +75,7 @@ pub(crate) fn hello_reply_to_wire(reply: HelloReply) -> v1::HelloReply {
         known_start: reply.known.map(known_to_wire),
         newest_level: reply.newest_level,
         node: reply.node.map(|node| node.0),
+        master_key: reply.master_key,
     }
 }
 
@@ -107,6 +108,7 @@ pub(crate) fn hello_reply_from_wire(reply: v1::HelloReply) -> HelloReply {
         name: reply.name,
         cluster_id: reply.cluster_id,
         node: reply.node.map(NodeId),
+        master_key: reply.master_key,
         epoch: reply.epoch,
         known_storage_uuid: reply.known_storage_uuid,
         known_node: reply.known_node.map(NodeId),
@@ -464,6 +466,7 @@ mod tests {
                 known_storage_uuid: Some("s".to_owned()),
                 known,
                 newest_level: Some(2),
+                master_key: Some("f".to_owned()),
                 node: Some(NodeId(3)),
                 ..HelloReply::default()
             };

@@ -291,6 +291,8 @@ pub struct HelloReply {
     pub known: Option<ExpectedIdentity>,
     /// The newest level that its software supports; `None` from the first release.
     pub newest_level: Option<u32>,
+    /// Fingerprint of the master key of its cluster, if there is one.
+    pub master_key: Option<String>,
 }
 
 /// Request for a range of a blob.

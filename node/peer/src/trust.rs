@@ -31,6 +31,8 @@ pub struct JoinCall {
     pub version: String,
     /// The newest level that its software supports; see `portolan_meta::level`.
     pub newest_level: u32,
+    /// Fingerprints of its master keys.
+    pub master_keys: Vec<String>,
     /// The certificate that it needs for the connections of clients, if any.
     pub server: Option<ServerCertificateRequest>,
 }
@@ -51,6 +53,8 @@ pub enum JoinReply {
     Accepted(JoinAccepted),
     /// The cluster does not admit the node. The sentence says why, for the operator.
     Refused(String),
+    /// The node lacks the master key with this fingerprint.
+    NeedsMasterKey(String),
 }
 
 /// What a new member needs to start.
@@ -136,6 +140,7 @@ pub(crate) fn join_to_wire(call: JoinCall) -> v1::JoinRequest {
         address: call.address,
         version: call.version,
         newest_level: call.newest_level,
+        master_keys: call.master_keys,
         server_key: call.server.as_ref().map(|server| server.public_key.clone()).unwrap_or_default(),
         server_names: call.server.map(|server| server.names).unwrap_or_default(),
     }
@@ -155,6 +160,7 @@ pub(crate) fn join_from_wire(request: v1::JoinRequest) -> Result<JoinCall, PeerE
         address: request.address,
         version: request.version,
         newest_level: request.newest_level,
+        master_keys: request.master_keys,
         server: (!request.server_names.is_empty())
             .then_some(ServerCertificateRequest { public_key: request.server_key, names: request.server_names }),
     })
@@ -192,6 +198,7 @@ pub(crate) fn join_reply_to_wire(reply: JoinReply) -> v1::JoinReply {
             server_certificate: accepted.server_certificate.unwrap_or_default(),
         }),
         JoinReply::Refused(reason) => Reply::Refusal(reason),
+        JoinReply::NeedsMasterKey(key) => Reply::NeededMasterKey(key),
     };
     v1::JoinReply { reply: Some(reply) }
 }
@@ -209,6 +216,7 @@ pub(crate) fn join_reply_from_wire(reply: v1::JoinReply) -> Result<JoinReply, Pe
             server_certificate: Some(accepted.server_certificate).filter(|certificate| !certificate.is_empty()),
         })),
         Some(Reply::Refusal(reason)) => Ok(JoinReply::Refused(reason)),
+        Some(Reply::NeededMasterKey(key)) => Ok(JoinReply::NeedsMasterKey(key)),
         None => Err(PeerError::Malformed("the answer to the join request is empty".to_owned())),
     }
 }
@@ -287,6 +295,7 @@ mod tests {
             address: "198.51.100.4:7000".to_owned(),
             version: "0.2.0".to_owned(),
             newest_level: 2,
+            master_keys: vec!["f".to_owned()],
             server: role.map(|_| ServerCertificateRequest { public_key: "key".into(), names: vec!["us1".to_owned()] }),
         }
     }

@@ -9,6 +9,7 @@ use crate::client_error::ClientError;
 use crate::docker_config::DockerConfigError;
 pub use deletion::UnfinishedDeletion;
 use portolan_config::config::ConfigProblems;
+use portolan_config::master_key::MasterKeyError;
 use portolan_registry::NodeRestart;
 use portolan_store::StoreError;
 pub use recovery::NodeRecovery;
@@ -40,6 +41,9 @@ pub enum CommandError {
         /// All problems of the file.
         problems: ConfigProblems,
     },
+    /// The master key is missing or wrong.
+    #[error(transparent)]
+    MasterKey(#[from] MasterKeyError),
     /// The data folder is empty, but the cluster knows this node: its data are lost.
     #[error(
         "{} is empty, but the cluster knows the node {name} with storage {storage_uuid}.\n\
@@ -446,6 +450,7 @@ impl CommandError {
             | Self::Tls { .. } => ExitCode::from(2),
             Self::Client(error) if error.is_usage_error() => ExitCode::from(2),
             Self::Setup(error) if error.is_usage_error() => ExitCode::from(2),
+            Self::MasterKey(error) if error.is_usage_error() => ExitCode::from(2),
             Self::Logged(failure) => failure.exit_code(),
             Self::Listen { .. }
             | Self::DataDir { .. }
@@ -464,6 +469,7 @@ impl CommandError {
             | Self::Certificates(_)
             | Self::Client(_)
             | Self::Setup(_)
+            | Self::MasterKey(_)
             | Self::UncertainChange(_)
             | Self::NotDurable { .. }
             | Self::NotConfirmed { .. }

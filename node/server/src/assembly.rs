@@ -1,7 +1,7 @@
 //! Starts a node, from the lowest crate up, and stops it in reverse order.
 //!
 //! ```text
-//!  lock the data folder, bind all ports
+//!  lock the data folder, check the master key, bind all ports
 //!    peer server (answers only hello) ── identity: from the data folder, or from the listed members
 //!      preload: at the first start, the state of the nearest node
 //!      log, state, blobs
@@ -15,13 +15,14 @@ use crate::condition::registry_url;
 use crate::folder_history::{LocalFolderHistory, MemberAnswers};
 use crate::http_ports::{PublicPort, start_ops};
 use crate::listeners::{Listeners, NodeTls};
-use crate::members::{check_member_order, other_members, static_members};
+use crate::members::{other_members, static_members};
 use crate::net::PeerNetwork;
 use crate::peer_tls::PeerCertificateRenewal;
 use crate::recovery::{follow_later_epoch, restart_with};
+use crate::storage::NodeStorage;
 use crate::task_group::TaskGroup;
 use crate::telemetry::Telemetry;
-use crate::{boot, bootstrap, condition, folder_history, preload, recorder, recovery};
+use crate::{boot, bootstrap, condition, folder_history, master_key, preload, recorder, recovery};
 use metrics_exporter_prometheus::PrometheusHandle;
 use portolan_api::StartProgress;
 use portolan_auth::{AdminToken, AuthMode};
@@ -29,6 +30,7 @@ use portolan_config::config::NodeConfig;
 use portolan_config::data_dir;
 use portolan_config::own_address::is_own_address;
 use portolan_consensus::{Consensus, LocalNode, Timing};
+use portolan_keyring::Keyring;
 use portolan_meta::id::NodeId;
 use portolan_meta::query;
 use portolan_peer::{LogPosition, PeerIdentity, Peers, Rejection};
@@ -38,7 +40,7 @@ use portolan_process::sabotage::version;
 use portolan_process::setup::NodeSetup;
 use portolan_registry::{AccessSetup, LowerLayers, Registry};
 use portolan_replication::{NodeLocality, Replication};
-use portolan_store::{Blobs, DataDir, FolderIdentity, RaftLog, StateDatabase, StoreError};
+use portolan_store::{Blobs, DataDir, FolderIdentity, StateDatabase, StoreError};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -104,31 +106,6 @@ impl StopTimes {
     }
 }
 
-/// The open databases and blob files.
-struct NodeStorage {
-    log: Arc<RaftLog>,
-    state: Arc<StateDatabase>,
-    blobs: Arc<Blobs>,
-}
-
-impl NodeStorage {
-    async fn open(folder: &DataDir, config: &NodeConfig) -> Result<Self, CommandError> {
-        let (path, storage) = (folder.path().to_owned(), config.storage.clone());
-        folder.check_complete().map_err(CommandError::start("checking the data folder"))?;
-        let opened = tokio::task::spawn_blocking(move || {
-            Ok::<_, CommandError>(Self {
-                log: RaftLog::open(&path, &storage).map_err(CommandError::start("opening the log"))?,
-                state: StateDatabase::open(&path, &storage).map_err(CommandError::start("opening the state"))?,
-                blobs: Blobs::open(&path, &storage).map_err(CommandError::start("opening the blobs"))?,
-            })
-        });
-        let storage: Self = opened.await.map_err(CommandError::start("opening the data folder"))??;
-        let committed = storage.state.read(query::nodes).map_err(CommandError::start("reading the nodes"))?;
-        check_member_order(&config.members, &committed)?;
-        Ok(storage)
-    }
-}
-
 impl RunningNode {
     /// Starts a node. Returns once it serves; it may not have a leader yet.
     ///
@@ -137,6 +114,7 @@ impl RunningNode {
     pub async fn start(
         config: NodeConfig,
         config_path: &Path,
+        keys: Arc<Keyring>,
         metrics: PrometheusHandle,
         stop: &CancellationToken,
     ) -> Result<Self, CommandError> {
@@ -145,6 +123,7 @@ impl RunningNode {
             .map_err(|source| CommandError::DataDir { path: config.node.data_dir.clone(), source })?;
         let folder = DataDir::lock(&config.node.data_dir).map_err(CommandError::start("locking the data folder"))?;
         let mut history = LocalFolderHistory::load(&config, config_path, &folder)?;
+        master_key::check_folder(&config, &keys, &node_tls).await?;
         let known = bootstrap::known_identity(&config, &folder)?;
         let admin = AdminToken::new(&admin::load_or_create_token(folder.path())?);
         let listeners = Listeners::bind(&config).await?;
@@ -155,20 +134,17 @@ impl RunningNode {
         let tls = node_tls.public.take();
         let mut public = PublicPort::open(&config, listeners.public, tls, progress.clone(), known.is_some());
         let (net, mut peer_server) = PeerNetwork::open(&config, &node_tls, listeners.peer, known.as_ref());
-        let found = find_identity((&config, config_path), &folder, &net, known, &progress, stop).await;
-        let (identity, epoch, setup) = match found {
-            Ok(found) => found,
-            Err(error) => {
-                for group in [&mut public.group, &mut peer_server, &mut ops] {
-                    group.finish().await;
-                }
-                return Err(error);
+        let found = find_identity((&config, config_path), (&folder, &keys), &net, known, &progress, stop).await;
+        if found.is_err() {
+            for group in [&mut public.group, &mut peer_server, &mut ops] {
+                group.finish().await;
             }
-        };
+        }
+        let (identity, epoch, setup) = found?;
         net.mark_as_member(&identity);
         let first_identity = history.begin(&identity, epoch)?;
         preload::load_state(&config, (&folder, setup.as_ref()), &net, first_identity, &progress, stop).await?;
-        let storage = NodeStorage::open(&folder, &config).await?;
+        let storage = NodeStorage::open(&folder, &config, Arc::clone(&keys)).await?;
         let local = local_node(&identity, epoch, &storage.state, &history)?;
         let own_identity = history.identity(&local, &storage.log, &storage.state)?;
         net.set_identity(&own_identity, &storage.log, &storage.state)?;
@@ -180,6 +156,7 @@ impl RunningNode {
         let fence = VersionFence::new(folder.path(), identity, Arc::clone(&net.peers));
         let mut background = start_background(&config, &local, &storage, metrics);
         watch_cluster(&mut background, &consensus, &net, &storage, (proposal, fence));
+        master_key::watch(&mut background, &config, &consensus, keys);
         report_condition(&mut background, &config, &registry, &consensus, &storage.blobs);
         start_renewals(&mut background, node_tls.renewal, &config, &net, &consensus);
         progress.set("waiting for the cluster to confirm this start", "");
@@ -344,7 +321,7 @@ async fn wait_for_rejection(receiver: &mut watch::Receiver<Option<Rejection>>) -
 /// to do. Only the peers and this setup provide an epoch.
 async fn find_identity(
     (config, config_path): (&NodeConfig, &Path),
-    folder: &DataDir,
+    (folder, keys): (&DataDir, &Keyring),
     net: &PeerNetwork,
     known: Option<FolderIdentity>,
     progress: &StartProgress,
@@ -356,7 +333,8 @@ async fn find_identity(
             (identity, None)
         }
         None => {
-            let (identity, epoch) = bootstrap::join(config, config_path, folder, &net.peers, progress, stop).await?;
+            let (identity, epoch) =
+                bootstrap::join(config, config_path, (folder, keys), &net.peers, progress, stop).await?;
             (identity, Some(epoch))
         }
     };

@@ -1,9 +1,11 @@
 //! Determines the identity of this node: from its data folder, or by asking the listed members.
 
+use crate::master_key;
 use futures::future::join_all;
 use portolan_api::StartProgress;
 use portolan_config::config::NodeConfig;
 use portolan_consensus::ReportedEpoch;
+use portolan_keyring::Keyring;
 use portolan_meta::id::NodeId;
 use portolan_meta::level::NEWEST;
 use portolan_meta::query;
@@ -80,6 +82,7 @@ impl HelloResponder {
             tracing::error!(%error, "cannot read the nodes from the state");
             PeerError::Remote("cannot read the nodes from the state".to_owned())
         })?;
+        reply.master_key = state.read(master_key::committed);
         if let Some(row) = caller_row(&rows, call) {
             reply.known_storage_uuid = Some(row.storage_uuid.clone());
             reply.known_node = Some(row.id);
@@ -172,7 +175,7 @@ impl BootstrapDecision {
 pub(crate) async fn join(
     config: &NodeConfig,
     config_path: &Path,
-    folder: &DataDir,
+    (folder, keys): (&DataDir, &Keyring),
     peers: &Peers,
     progress: &StartProgress,
     stop: &CancellationToken,
@@ -180,9 +183,13 @@ pub(crate) async fn join(
     let node_id = config.listed_id().ok_or_else(|| CommandError::NoCluster { data_dir: folder.path().to_owned() })?;
     let mut report_at = Instant::now() + config.bootstrap_report;
     loop {
-        let decision = stop.run_until_cancelled(ask_members(config, peers)).await.ok_or(CommandError::Interrupted)?;
+        let (decision, masters) =
+            stop.run_until_cancelled(ask_members(config, peers)).await.ok_or(CommandError::Interrupted)?;
         let (cluster_id, epoch) = match decision {
-            BootstrapDecision::Cluster { id, epoch } => (id, epoch),
+            BootstrapDecision::Cluster { id, epoch } => {
+                master_key::require(config, keys, &masters)?;
+                (id, epoch)
+            }
             BootstrapDecision::NoCluster if node_id == NodeId(1) => (ulid::Ulid::new().to_string(), 0),
             BootstrapDecision::KnownNode { storage_uuid } => {
                 return Err(CommandError::Rejoin {
@@ -213,7 +220,8 @@ pub(crate) async fn join(
     }
 }
 
-async fn ask_members(config: &NodeConfig, peers: &Peers) -> BootstrapDecision {
+/// Also returns the master keys that the members report.
+async fn ask_members(config: &NodeConfig, peers: &Peers) -> (BootstrapDecision, Vec<String>) {
     let call = HelloCall { name: config.node.name.clone(), storage_uuid: None };
     let others = config.members.iter().filter(|member| member.name != config.node.name);
     let answers = join_all(others.map(|member| {
@@ -221,7 +229,8 @@ async fn ask_members(config: &NodeConfig, peers: &Peers) -> BootstrapDecision {
         async move { (member.name.as_str(), peers.hello(&member.peer, call, HELLO_TIMEOUT).await) }
     }))
     .await;
-    decide(&member_names(config), answers)
+    let masters = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()?.master_key.clone()).collect();
+    (decide(&member_names(config), answers), masters)
 }
 
 fn decide<'a>(

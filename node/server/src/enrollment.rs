@@ -22,6 +22,7 @@ use portolan_api::StartProgress;
 use portolan_config::config::{EnrollmentSettings, NodeConfig, decode};
 use portolan_config::data_dir;
 use portolan_config::own_address::server_names;
+use portolan_keyring::Keyring;
 use portolan_meta::level::NEWEST;
 use portolan_meta::row::AuthorityRow;
 use portolan_peer::tls::{ProbedNode, answer_probes, probe};
@@ -57,7 +58,12 @@ const SECRET_TTL_MS: u64 = 3_650 * 86_400_000;
 ///
 /// # Errors
 /// Fails if a file or a port cannot be used, or a stop is requested.
-pub async fn run(config: &NodeConfig, metrics: PrometheusHandle, stop: &CancellationToken) -> Result<(), CommandError> {
+pub async fn run(
+    config: &NodeConfig,
+    keys: &Keyring,
+    metrics: PrometheusHandle,
+    stop: &CancellationToken,
+) -> Result<(), CommandError> {
     if config.enrollment.is_none() && config.public.tls_names.is_empty() {
         return Ok(());
     }
@@ -75,7 +81,8 @@ pub async fn run(config: &NodeConfig, metrics: PrometheusHandle, stop: &Cancella
     if let Some(settings) = config.enrollment.as_ref().filter(|_| is_empty) {
         let key = join::load_or_create_key(&trust).map_err(SetupError::Trust)?;
         let server = join::request_server_certificate(&trust, names.clone()).map_err(SetupError::Trust)?;
-        let node = WaitingNode { config, settings, folder: &folder, trust: &trust, key, server };
+        let master_keys = keys.master_fingerprints();
+        let node = WaitingNode { config, settings, folder: &folder, trust: &trust, key, master_keys, server };
         node.enroll(metrics, stop).await?;
     }
     Ok(order_server_certificate(&trust, &names).map_err(SetupError::Trust)?)
@@ -144,6 +151,8 @@ struct WaitingNode<'a> {
     folder: &'a NewNodeFolder,
     trust: &'a TrustFolder,
     key: NodeKey,
+    /// Fingerprints of its master keys.
+    master_keys: Vec<String>,
     /// The certificate that it needs for clients, if the cluster issues it.
     server: Option<ServerCertificateRequest>,
 }
@@ -195,6 +204,9 @@ impl WaitingNode<'_> {
                 Ok(accepted) => return self.join(&accepted).map(|()| None),
                 Err(SetupError::NoAnswer(failures) | SetupError::Busy(failures)) => failures,
                 Err(SetupError::Refused(reason)) => return Ok(Some(Obstacle { reason, pause: REFUSAL_PAUSE })),
+                Err(SetupError::NeedsMasterKey(needed)) => {
+                    return Err(self.config.master_key.mismatch(&self.master_keys, &needed).into());
+                }
                 Err(error) => return Err(error.into()),
             },
         };
@@ -232,6 +244,7 @@ impl WaitingNode<'_> {
             address: self.config.peer.advertise.clone(),
             version: version().to_owned(),
             newest_level: NEWEST,
+            master_keys: self.master_keys.clone(),
             server: self.server.clone(),
         }
     }

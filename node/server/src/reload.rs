@@ -1,14 +1,17 @@
 //! Requests to reload: SIGHUP, as `systemctl reload` and tools that renew certificates send it.
 //!
-//! The tasks that watch certificates then check their files immediately. All other changes take effect after a restart,
-//! so the node only logs them, and checks whether it could start with them.
+//! The tasks that watch certificates then check their files immediately, and the node reads its master key again. All
+//! other changes take effect after a restart, so the node only logs them, and checks whether it could start with them.
 
 use crate::service_manager::{ServiceManager, ServiceState};
 use portolan_config::config::report::EffectiveSetting;
+use portolan_config::master_key::{MasterKeyError, MasterKeySource};
+use portolan_keyring::Keyring;
 use portolan_process::config_file;
 use portolan_process::error::CommandError;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -69,20 +72,25 @@ pub struct ConfigReloads {
 
 impl ConfigReloads {
     /// Awaits `serving`, and meanwhile checks the configuration after each request.
-    pub async fn answer_while<T>(&mut self, serving: impl Future<Output = T>, service: &ServiceManager) -> T {
+    pub async fn answer_while<T>(
+        &mut self,
+        serving: impl Future<Output = T>,
+        service: &ServiceManager,
+        keys: &Arc<Keyring>,
+    ) -> T {
         tokio::select! {
             result = serving => result,
-            () = self.answer(service) => std::future::pending().await,
+            () = self.answer(service, keys) => std::future::pending().await,
         }
     }
 
     /// Never returns.
-    async fn answer(&mut self, service: &ServiceManager) {
+    async fn answer(&mut self, service: &ServiceManager, keys: &Arc<Keyring>) {
         loop {
             self.requests.next().await;
             service.notify(ServiceState::Reloading);
-            let (path, started) = (self.path.clone(), self.started.clone());
-            let is_valid = tokio::task::spawn_blocking(move || check_configuration(&path, &started)).await;
+            let (path, started, keys) = (self.path.clone(), self.started.clone(), Arc::clone(keys));
+            let is_valid = tokio::task::spawn_blocking(move || check_configuration(&path, &started, &keys)).await;
             let status = if is_valid.unwrap_or(false) { SERVING } else { SERVING_WITH_INVALID_FILE };
             service.notify(ServiceState::Status(status));
             service.notify(ServiceState::Ready);
@@ -91,7 +99,7 @@ impl ConfigReloads {
 }
 
 /// Logs whether the node could start with its configuration as it is now, and which settings have changed.
-fn check_configuration(path: &Path, started: &[EffectiveSetting]) -> bool {
+fn check_configuration(path: &Path, started: &[EffectiveSetting], keys: &Keyring) -> bool {
     match config_file::load_for_restart(path) {
         Ok((config, settings)) => {
             for warning in &config.warnings {
@@ -103,7 +111,11 @@ fn check_configuration(path: &Path, started: &[EffectiveSetting]) -> bool {
             } else {
                 tracing::info!(changed, "reloading certificates; the changed settings take effect after a restart");
             }
-            true
+            let reloaded = reload_master_keys(&config.master_key, keys);
+            if let Err(error) = &reloaded {
+                tracing::warn!(%error, "the node keeps the master key in its memory and serves, but could not restart");
+            }
+            reloaded.is_ok()
         }
         Err(error) => {
             tracing::warn!(
@@ -115,10 +127,22 @@ fn check_configuration(path: &Path, started: &[EffectiveSetting]) -> bool {
     }
 }
 
-/// The keys whose values differ. Both lists have the same keys in the same order.
+/// Takes the keys of a source even if it lacks the one in use: that is how an operator replaces a lost key.
+fn reload_master_keys(source: &MasterKeySource, keys: &Keyring) -> Result<(), MasterKeyError> {
+    keys.set_masters(source.read()?);
+    let found = keys.master_fingerprints();
+    if !found.is_empty() {
+        tracing::info!(fingerprints = found.join(", "), "read the master key from {source}");
+    }
+    let missing = keys.protected_by().filter(|needed| !found.contains(needed));
+    missing.map_or(Ok(()), |needed| Err(source.mismatch(&found, &needed)))
+}
+
+/// The changed keys that need a restart. Both lists have the same keys in the same order.
 fn changed_keys(before: &[EffectiveSetting], after: &[EffectiveSetting]) -> String {
     let changed = before.iter().zip(after).filter(|(before, after)| before.value != after.value);
-    changed.map(|(_, after)| after.key.as_str()).collect::<Vec<_>>().join(", ")
+    let keys = changed.map(|(_, after)| after.key.as_str());
+    keys.filter(|key| !key.starts_with("encryption.")).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use portolan_cli::client::NodeClient;
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_config::config::report::{EffectiveSetting, SettingOrigin};
 use portolan_config::config::{ConfigProblem, ConfigProblems, NodeConfig, SettingSource, misspelt};
+use portolan_config::master_key::MasterKeySource;
 use portolan_process::config_file;
 use portolan_process::error::CommandError;
 use portolan_server::listeners::NodeTls;
@@ -49,15 +50,21 @@ async fn check(args: &ConfigCheckArgs) -> Result<(), CommandError> {
     Ok(print_line(&format!("{file}: valid{}", warnings.collect::<String>()))?)
 }
 
-/// Loads a configuration, and reports certificates with which the node would not start as one of its problems.
+/// Loads a configuration, and reports key files with which the node would not start as one of its problems.
 fn load_as_at_start(path: &Path) -> Result<NodeConfig, CommandError> {
     let config = config_file::load_for_service(path)?;
+    let invalid = |key: &str, allowed| {
+        let problem = ConfigProblem { source: SettingSource::Missing, key: key.to_owned(), value: None, allowed };
+        CommandError::Config { path: path.to_owned(), problems: ConfigProblems(vec![problem]) }
+    };
+    // A key command is not run, because it may need the identity of the service.
+    if let MasterKeySource::File(_) = config.master_key
+        && let Err(error) = config.master_key.read()
+    {
+        return Err(invalid("encryption.key_file", error.to_string()));
+    }
     match NodeTls::check(&config) {
-        Err(CommandError::Tls { table, reason }) => {
-            let problem =
-                ConfigProblem { source: SettingSource::Missing, key: table.to_owned(), value: None, allowed: reason };
-            Err(CommandError::Config { path: path.to_owned(), problems: ConfigProblems(vec![problem]) })
-        }
+        Err(CommandError::Tls { table, reason }) => Err(invalid(table, reason)),
         checked => checked.map(|()| config),
     }
 }

@@ -22,6 +22,8 @@ const TOKEN_TTL_MS: u64 = 86_400_000;
 /// # Errors
 /// Fails if the data folder or the configuration is in use, or a file cannot be written.
 pub(crate) fn run(args: &InitArgs) -> Result<(), CommandError> {
+    // Otherwise only the start of the node would fail.
+    args.node.master_key.source().read()?;
     let node = NewNode::prepare(&args.node, true)?;
     let id = ulid::Ulid::new().to_string();
     let authority = create_authority(args, &id)?;

@@ -33,6 +33,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn run(args: &JoinArgs) -> Result<(), CommandError> {
     let token: JoinToken = args.token.concat().parse().map_err(SetupError::Token)?;
     let region = args.region.clone().or_else(|| token.region.clone()).ok_or(SetupError::NoRegion)?;
+    let source = args.node.master_key.source();
+    let master_keys = source.read()?.fingerprints();
     let node = NewNode::prepare(&args.node, false)?;
     let peer_address = node.peer_address(resolve(&token.seeds).await)?;
     node.check_ports(&peer_address)?;
@@ -48,9 +50,13 @@ pub(crate) async fn run(args: &JoinArgs) -> Result<(), CommandError> {
         address: peer_address.clone(),
         version: version().to_owned(),
         newest_level: NEWEST,
+        master_keys,
         server: join::request_server_certificate(&node.trust, server_names).map_err(SetupError::Trust)?,
     };
-    let accepted = ask_while_reachable(&token, &key, &call).await?;
+    let accepted = ask_while_reachable(&token, &key, &call).await.map_err(|error| match error {
+        CommandError::Setup(SetupError::NeedsMasterKey(needed)) => source.mismatch(&call.master_keys, &needed).into(),
+        other => other,
+    })?;
 
     node.begin(join::setup_task(&accepted))?;
     join::save_certificates(&node.trust, &accepted).map_err(SetupError::Trust)?;

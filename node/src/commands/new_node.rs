@@ -3,13 +3,14 @@
 mod config_text;
 mod start;
 
-use config_text::ConfigText;
 pub(super) use config_text::toml_path;
+use config_text::{ConfigText, encryption_table};
 use portolan_cli::cli::NewNodeArgs;
 use portolan_cli::commands::terminal::print_line;
 use portolan_config::config::{NodeConfig, PEER_PORT, is_name, is_unspecified, node_name};
 use portolan_config::data_dir::{self, DEFAULT_CONFIG};
 use portolan_config::durable_file;
+use portolan_config::master_key::MasterKeyError;
 use portolan_config::own_address::{host_name, outside_address, server_names, source_address};
 use portolan_meta::id::NodeId;
 use portolan_meta::row::NodeRole;
@@ -58,6 +59,10 @@ impl<'a> NewNode<'a> {
         let name = args.name.clone().map_or_else(default_name, Ok)?;
         let absolute = |path: &Path| std::path::absolute(path).map_err(SetupError::file(path));
         let (data_dir, config) = (absolute(args.data_dir())?, absolute(&args.config_file())?);
+        let source = args.master_key.source();
+        if let Some(reason) = source.misplacement(&data_dir) {
+            return Err(MasterKeyError::File(source, format!("it {reason}")).into());
+        }
         data_dir::create(&data_dir).map_err(SetupError::file(&data_dir))?;
         let folder = DataDir::lock(&data_dir).map_err(SetupError::Store)?;
         let setup = NodeSetup::load(&data_dir).map_err(SetupError::file(&data_dir))?;
@@ -213,7 +218,7 @@ impl<'a> NewNode<'a> {
             ops: self.args.ops,
             tls: renewed.or_else(|| self.args.tls_cert.as_deref().zip(self.args.tls_key.as_deref())),
         };
-        text.render()
+        text.render() + &encryption_table(&self.args.master_key.source())
     }
 
     /// Whether systemd can run the node.

@@ -11,7 +11,7 @@ use portolan_server::reload::{ConfigReloads, ReloadRequests, SERVING};
 use portolan_server::restart::start_again;
 use portolan_server::service_manager::{ServiceManager, ServiceState};
 use portolan_server::telemetry::Telemetry;
-use portolan_server::{condition, enrollment, heap};
+use portolan_server::{condition, enrollment, heap, master_key};
 use std::time::Duration;
 
 /// Time after which the service manager considers the node started, although it still waits for other nodes or copies
@@ -86,11 +86,12 @@ async fn serve(
     let stop_limit = config.maintenance_wait + config.shutdown + EXIT_TIME;
     service.notify(ServiceState::Status("starting; see the log"));
     let start = Box::pin(async {
-        enrollment::run(&config, telemetry.renderer(), &token).await?;
-        RunningNode::start(config, &args.config, telemetry.renderer(), &token).await
+        let keys = master_key::open_keyring(&config).await?;
+        enrollment::run(&config, &keys, telemetry.renderer(), &token).await?;
+        Ok((RunningNode::start(config, &args.config, keys.clone(), telemetry.renderer(), &token).await?, keys))
     });
-    let mut node = match service.notify_if_slow(MAX_REPORTED_START, ServiceState::Ready, start).await {
-        Ok(node) => node,
+    let (mut node, keys) = match service.notify_if_slow(MAX_REPORTED_START, ServiceState::Ready, start).await {
+        Ok(started) => started,
         // A stop was requested while the node was waiting for a cluster or for its peers.
         Err(CommandError::Interrupted) => return Ok(()),
         Err(error) => {
@@ -103,7 +104,7 @@ async fn serve(
     };
     service.notify(ServiceState::Status(SERVING));
     service.notify(ServiceState::Ready);
-    let mut ended = reloads.answer_while(Box::pin(node.run_until(&token)), service).await;
+    let mut ended = reloads.answer_while(Box::pin(node.run_until(&token)), service, &keys).await;
     if let Err(CommandError::Restart(restart)) = ended
         && restart.is_abrupt
     {

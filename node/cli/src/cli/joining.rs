@@ -4,6 +4,7 @@ use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, node};
 use clap::{Args, Subcommand};
 use portolan_config::config::{VALID_NAME, is_host_and_port, is_name};
 use portolan_config::data_dir::{DEFAULT_CONFIG, DEFAULT_DATA_DIR};
+use portolan_config::master_key::{CREDENTIALS_DIRECTORY, MasterKeySource};
 use portolan_meta::row::NodeRole;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -54,6 +55,25 @@ pub struct ClusterSecretArgs {
     pub(crate) file: Option<PathBuf>,
 }
 
+/// The source of the master key for a command.
+#[derive(Clone, Debug, Default, Args)]
+pub struct MasterKeyArgs {
+    /// File with the master key for encryption at rest
+    #[arg(long, value_name = "FILE", conflicts_with = "key_command")]
+    key_file: Option<PathBuf>,
+    /// Shell command that prints the master key, for example from a KMS
+    #[arg(long, value_name = "COMMAND")]
+    key_command: Option<String>,
+}
+
+impl MasterKeyArgs {
+    /// The source in the options, or else the credential that systemd has given to this process.
+    pub fn source(&self) -> MasterKeySource {
+        let file = self.key_file.as_ref().map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()));
+        MasterKeySource::choose(file, self.key_command.clone(), std::env::var_os(CREDENTIALS_DIRECTORY).map(Into::into))
+    }
+}
+
 /// Settings of a new node.
 #[derive(Debug, Args)]
 pub struct NewNodeArgs {
@@ -93,6 +113,8 @@ pub struct NewNodeArgs {
     /// Private key for --tls-cert (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
+    #[command(flatten)]
+    pub master_key: MasterKeyArgs,
     /// Do not start the systemd unit of the node; print the command that runs the node in the foreground
     #[arg(long)]
     pub no_service: bool,

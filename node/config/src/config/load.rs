@@ -1,6 +1,7 @@
 //! Reads the tables of settings from a TOML text and from `PORTOLAN_TABLE_KEY` variables. Each key is parsed
 //! separately, so that all problems can be reported together, each with its line.
 
+use super::master_key::CREDENTIALS_DIRECTORY;
 use super::nearest::nearest;
 use super::problem::{ConfigProblems, SettingSource};
 use super::text::{SYNTAX, explain, line_of};
@@ -12,11 +13,12 @@ use super::variables::{
 use serde::Deserialize;
 use serde::de::{self, DeserializeOwned, Deserializer, Visitor};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use toml::Value;
 use toml::de::DeTable;
 
 /// The tables of a configuration, in the order of the documentation.
-pub(crate) const TABLES: [&str; 15] = [
+pub(crate) const TABLES: [&str; 16] = [
     "node",
     "cluster",
     "public",
@@ -32,6 +34,7 @@ pub(crate) const TABLES: [&str; 15] = [
     "auth",
     "audit",
     "scan",
+    "encryption",
 ];
 
 /// Checks the value of a key, and returns the error of serde.
@@ -63,6 +66,8 @@ pub(crate) struct Settings {
     has_no_text: bool,
     /// Name of this machine; empty if the environment lacks it.
     host_name: String,
+    /// The folder with the credentials from systemd.
+    pub(super) credentials: Option<PathBuf>,
     /// Variables that look like settings, but have no effect.
     ignored: Vec<String>,
     warnings: Vec<String>,
@@ -134,6 +139,9 @@ impl Settings {
     }
 
     fn read_variable(&mut self, name: &str, value: &str) {
+        if name == CREDENTIALS_DIRECTORY {
+            self.credentials = Some(value.into());
+        }
         if name == HOST_NAME {
             value.clone_into(&mut self.host_name);
             return;
@@ -297,7 +305,9 @@ impl Settings {
             let known = self.known.get(table).cloned().unwrap_or_default();
             for (key, entry) in entries {
                 let allowed = unknown_name("key", &key, known.iter().copied());
-                self.problems.add(entry.source.clone(), format!("{table}.{key}"), entry.written(), allowed);
+                // The value may be the master key.
+                let value = entry.written().filter(|_| table != "encryption");
+                self.problems.add(entry.source.clone(), format!("{table}.{key}"), value, allowed);
             }
         }
         if self.has_no_text {

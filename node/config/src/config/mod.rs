@@ -2,8 +2,10 @@
 //! The node validates all settings before it binds a port, and reports all problems together.
 
 mod check;
+mod encryption;
 mod enrollment;
 mod load;
+pub mod master_key;
 mod nearest;
 mod pem;
 mod problem;
@@ -25,6 +27,7 @@ pub use variables::HOST_NAME;
 pub(crate) use variables::{PREFIX, variable_of};
 
 use load::{EmptyTable, Settings};
+use master_key::MasterKeySource;
 use portolan_api::ProxyNetwork;
 use portolan_consensus::TimingProfile;
 use portolan_meta::id::NodeId;
@@ -33,7 +36,7 @@ use portolan_trust::TrustPaths;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use tables::{ClusterTable, NodeTable, OpsTable, PeerTable, ProcessLimits, PublicTable};
+use tables::{ClusterTable, EncryptionTable, NodeTable, OpsTable, PeerTable, ProcessLimits, PublicTable};
 
 /// Default interval between checks for a renewed public certificate. A check reads two small files from the page cache,
 /// and certificates are usually renewed days before they expire.
@@ -72,6 +75,8 @@ pub struct NodeConfig {
     pub bootstrap_report: Duration,
     /// `[auth]`.
     pub auth: portolan_auth::AuthConfig,
+    /// `[encryption]`, or the credential from systemd.
+    pub master_key: MasterKeySource,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
@@ -147,13 +152,14 @@ impl NodeConfig {
         check::public(&mut settings, &tables.public, &tables.auth);
         check::audit(&mut settings, &tables.registry);
         check::peer(&mut settings, &tables.peer, &tables.peer_limits.seeds, own_files.as_ref());
+        let master_key = encryption::check(&mut settings, &tables.encryption, tables.node.data_dir.as_deref());
         let profile_is_set = settings.is_set("cluster.profile");
         let config = tables.resolve(profile_is_set);
         check_listeners(&mut settings, config.as_ref());
         let warnings = settings.warnings();
         let problems = settings.finish();
         match config {
-            Some(config) if problems.0.is_empty() => Ok(Self { warnings, ..config }),
+            Some(config) if problems.0.is_empty() => Ok(Self { master_key, warnings, ..config }),
             _ => Err(problems),
         }
     }
@@ -195,6 +201,7 @@ struct ConfigTables {
     process: ProcessLimits,
     replication: portolan_replication::ReplicationConfig,
     auth: portolan_auth::AuthConfig,
+    encryption: EncryptionTable,
 }
 
 impl ConfigTables {
@@ -220,6 +227,7 @@ impl ConfigTables {
             process: settings.take("limits"),
             replication: settings.take("replication"),
             auth: settings.take("auth"),
+            encryption: settings.take("encryption"),
         }
     }
 
@@ -280,6 +288,7 @@ impl ConfigTables {
             leave: Duration::from_millis(self.process.leave_ms),
             bootstrap_report: Duration::from_millis(self.process.bootstrap_report_ms),
             auth: self.auth,
+            master_key: MasterKeySource::Unset,
             warnings: Vec::new(),
         })
     }

@@ -18,7 +18,7 @@ A node reads one TOML file: `portolan serve --config FILE`. `portolan cluster in
 - The node checks the whole file before it opens a port, and reports everything that is wrong with it.
 - Times and sizes take a unit (`"20s"`, `"4MiB"`), or are plain numbers in the unit that ends the name of their key.
 - An environment variable overrides each key: `PORTOLAN_PUBLIC_LISTEN` stands for `listen` in `[public]`.
-- A change takes effect after a restart. Renewed certificates need none.
+- A change takes effect after a restart. Renewed certificates and `[encryption]` need none.
 - `portolan config check` checks a file as a node does at its start. `portolan config show` prints every setting with
   its value and its origin, and `--changed` leaves out the defaults. For `/etc/portolan/portolan.toml`, both also read
   the variables of the service, in its systemd unit and in `/etc/default/portolan`.
@@ -55,6 +55,7 @@ fn about(table: &str) -> &'static str {
         "audit" => "The audit log of this node. There is none while the mode of the cluster is `open`.",
         "scan" => "[Vulnerability scans](scanning.md) on this node.",
         "replication" => "Copies between nodes and regions.",
+        "encryption" => "The source of the [master key](encryption.md). The node reads it at a start and at a reload.",
         other => panic!("the table {other} needs a description"),
     }
 }

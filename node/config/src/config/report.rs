@@ -5,7 +5,7 @@
 
 use super::load::{Settings, fields_of};
 use super::problem::{SettingSource, secret_in};
-use super::tables::{ClusterTable, NodeTable, OpsTable, PeerTable, ProcessLimits, PublicTable};
+use super::tables::{ClusterTable, EncryptionTable, NodeTable, OpsTable, PeerTable, ProcessLimits, PublicTable};
 use super::{ConfigTables, NodeConfig, units};
 use portolan_registry::RegistryConfig;
 use serde::de::DeserializeOwned;
@@ -154,6 +154,7 @@ pub(super) fn groups() -> Vec<SettingsGroup> {
         SettingsGroup::new("audit", &registry.audit),
         SettingsGroup::new("scan", &registry.scan),
         SettingsGroup::new("replication", &portolan_replication::ReplicationConfig::default()),
+        SettingsGroup::new("encryption", &EncryptionTable::default()),
     ]
 }
 

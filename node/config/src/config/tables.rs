@@ -111,6 +111,17 @@ pub(crate) struct OpsTable {
     pub(crate) listen: Option<SocketAddr>,
 }
 
+/// `[encryption]`: the source of the master key.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct EncryptionTable {
+    /// Absolute path of a file with master keys, one per line, outside of the data folder. Without this and
+    /// `key_command`, the node uses the systemd credential `master-key` if there is one.
+    pub(crate) key_file: Option<PathBuf>,
+    /// Command for `/bin/sh -c` that prints the keys within 30 seconds, instead of `key_file`.
+    pub(crate) key_command: Option<String>,
+}
+
 /// Keys of `[limits]` that belong to this binary. The others belong to the crate for the registry.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -209,6 +209,7 @@ fn join_call(name: &str) -> JoinCall {
         address: "127.0.0.1:7000".to_owned(),
         version: "0.2.0".to_owned(),
         newest_level: 2,
+        master_keys: Vec::new(),
         server: None,
     }
 }

@@ -18,6 +18,9 @@ pub enum SetupError {
         .0.display()
     )]
     OtherSetup(PathBuf),
+    /// The node lacks the master key with this fingerprint.
+    #[error("the cluster admits only nodes with the master key {0}")]
+    NeedsMasterKey(String),
     /// The configuration file exists.
     #[error("{} exists already; move it away, or write another file with --config", .0.display())]
     ConfigExists(PathBuf),
@@ -105,6 +108,7 @@ impl SetupError {
         match self {
             Self::FolderInUse(_)
             | Self::OtherSetup(_)
+            | Self::NeedsMasterKey(_)
             | Self::ConfigExists(_)
             | Self::OperatorAuthority { .. }
             | Self::Token(_)

@@ -111,6 +111,7 @@ where
         match tokio::time::timeout(patience, requests.next()).await {
             Ok(Some((_, Ok(JoinReply::Accepted(accepted))))) => return Ok(accepted),
             Ok(Some((_, Ok(JoinReply::Refused(reason))))) => return Err(SetupError::Refused(reason)),
+            Ok(Some((_, Ok(JoinReply::NeedsMasterKey(key))))) => return Err(SetupError::NeedsMasterKey(key)),
             Ok(Some((member, Err(error)))) => {
                 is_busy |= matches!(error, PeerError::Busy | PeerError::Starting);
                 failures.push(format!("  {member}: {error}"));

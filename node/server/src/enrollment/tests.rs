@@ -38,7 +38,8 @@ async fn the_founder_creates_a_cluster_in_an_empty_folder_only() {
     std::fs::create_dir(restoring(&data)).unwrap();
     let enroll = async |names: &str| {
         let metrics = PrometheusBuilder::new().build_recorder().handle();
-        run(&config(folder.path(), names), metrics, &CancellationToken::new()).await.unwrap();
+        let keys = portolan_keyring::Keyring::open(&data);
+        run(&config(folder.path(), names), &keys, metrics, &CancellationToken::new()).await.unwrap();
         FolderIdentity::load(&data).unwrap().unwrap()
     };
     let identity = enroll("[\"a.example.org\"]").await;

@@ -8,6 +8,7 @@ use portolan_config::config::{is_host_and_port, is_name, is_unspecified};
 use portolan_consensus::{Freshness, StateView};
 use portolan_meta::command::{Admission, Command, JoinCommand};
 use portolan_meta::id::NodeId;
+use portolan_meta::keyring::keyring;
 use portolan_meta::level::level;
 use portolan_meta::membership::{check_admission, member, members, node_key, token};
 use portolan_meta::outcome::{JoinRefusal, Outcome};
@@ -42,6 +43,8 @@ const SHOWN: usize = 80;
 enum JoinFailure {
     /// An operator has to change something.
     Refused(String),
+    /// The node lacks the master key with this fingerprint.
+    NeedsMasterKey(String),
     /// The request has no valid token, so it may come from a stranger.
     Uninvited(String),
     /// The address has sent too many such requests.
@@ -93,6 +96,9 @@ impl AdmissionHandler {
             let reason =
                 format!("version {found} of the new node is too old for the cluster; install version {required}");
             return Err(JoinFailure::Refused(reason));
+        }
+        if let Some(row) = state.read(keyring)?.encryption.filter(|row| !call.master_keys.contains(&row.master_key)) {
+            return Err(JoinFailure::NeedsMasterKey(row.master_key));
         }
         let authority = issuing_authority(&state)?;
         self.check_address(&call.address, newcomer.key).await?;
@@ -262,6 +268,7 @@ impl TrustHandler for AdmissionHandler {
             let (reason, guesser) = match self.admit(newcomer, call).await {
                 Ok(accepted) => return Ok(JoinReply::Accepted(accepted)),
                 Err(JoinFailure::Failed(error)) => return Err(error),
+                Err(JoinFailure::NeedsMasterKey(key)) => return Ok(JoinReply::NeedsMasterKey(key)),
                 Err(JoinFailure::Blocked(reason)) => return Ok(JoinReply::Refused(reason)),
                 Err(JoinFailure::Uninvited(reason)) => (reason, Some(remote)),
                 Err(JoinFailure::Refused(reason)) => (reason, None),
@@ -304,6 +311,7 @@ mod tests {
             address: "node-a.example.org:7000".to_owned(),
             version: "0.2.0".to_owned(),
             newest_level: 2,
+            master_keys: Vec::new(),
             server: Some(ServerCertificateRequest { public_key: "key".into(), names }),
         }
     }

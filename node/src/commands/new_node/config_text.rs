@@ -1,5 +1,6 @@
 //! The text of a new configuration, with comments about the settings that operators change first.
 
+use portolan_config::master_key::MasterKeySource;
 use portolan_meta::row::NodeRole;
 use portolan_trust::TrustPaths;
 use std::fmt::Write;
@@ -69,6 +70,16 @@ impl ConfigText<'_> {
              # mode = \"enforce\"            # instead: this node demands a role for each request\n"
         )
     }
+}
+
+/// The table `[encryption]`; empty if the source needs no setting.
+pub(super) fn encryption_table(source: &MasterKeySource) -> String {
+    let setting = match source {
+        MasterKeySource::Unset | MasterKeySource::Credential(_) => return String::new(),
+        MasterKeySource::File(path) => format!("key_file = {}", toml_path(path)),
+        MasterKeySource::Command(command) => format!("key_command = {}", toml::Value::String(command.clone())),
+    };
+    format!("\n[encryption]                    # the source of the master key\n{setting}\n")
 }
 
 /// A path as a TOML string.
