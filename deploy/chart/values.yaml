@@ -34,6 +34,11 @@ tls:
   # Portolan cluster issues the certificate.
   existingSecret: ""
 
+encryption:
+  # Name of a Secret whose entry `master-key` has the master key. `portolan cluster encryption set` then begins the
+  # encryption at rest. The chart never creates this key, because all encrypted data is lost with it.
+  existingSecret: ""
+
 auth:
   # `enforce` demands a role for each request. With `open`, every client may push, pull and delete.
   mode: enforce

@@ -94,6 +94,9 @@ one. One address would not be enough: its pod would create a second cluster if i
 {{- if ($values.scan).image }}
 {{- $_ := set $environment "PORTOLAN_SCAN_TRIVY" "/opt/trivy/trivy" }}
 {{- end }}
+{{- if ($values.encryption).existingSecret }}
+{{- $_ := set $environment "PORTOLAN_ENCRYPTION_KEY_FILE" "/etc/portolan/encryption/master-key" }}
+{{- end }}
 {{- if not $values.tls.enabled }}
 {{- $_ := set $environment "PORTOLAN_PUBLIC_PLAIN_HTTP" "true" }}
 {{- $_ := set $environment "PORTOLAN_SERVER" "http://localhost:5000" }}
@@ -183,6 +186,12 @@ volumes:
   {{- if (.root.Values.scan).image }}
   - {name: trivy, emptyDir: {}}
   {{- end }}
+  {{- with (.root.Values.encryption).existingSecret }}
+  - name: encryption
+    secret:
+      secretName: {{ . | quote }}
+      defaultMode: 0440
+  {{- end }}
   {{- with .root.Values.extraVolumes }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
@@ -225,6 +234,9 @@ securityContext:
 {{- end }}
 {{- if (.Values.scan).image }}
 - {name: trivy, mountPath: /opt/trivy, readOnly: true}
+{{- end }}
+{{- if (.Values.encryption).existingSecret }}
+- {name: encryption, mountPath: /etc/portolan/encryption, readOnly: true}
 {{- end }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}

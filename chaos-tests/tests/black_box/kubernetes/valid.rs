@@ -12,7 +12,7 @@ const WITHIN: Duration = Duration::from_secs(30);
 const ALL: [&str; 16] = [
     "regions[0].name=no,regions[0].replicas=1",
     "secret.existing=portolan",
-    "tls.existingSecret=registry",
+    "tls.existingSecret=registry,encryption.existingSecret=master",
     "tls.names={*.example.org}",
     "ingress.enabled=true,ingress.host=*.example.org,ingress.className=nginx,ingress.tlsSecret=registry",
     "serviceMonitor.enabled=true",
@@ -29,7 +29,7 @@ const ALL: [&str; 16] = [
 ];
 
 /// Texts in the objects for these options, and their number. Pods are those of a node and of the Job.
-const RENDERED: [(&str, usize); 12] = [
+const RENDERED: [(&str, usize); 15] = [
     ("jobLabel: app.kubernetes.io/name", 1),
     ("limits: {cpu:", 1),
     ("proxy-request-buffering: \"off\"", 1),
@@ -42,6 +42,9 @@ const RENDERED: [(&str, usize); 12] = [
     ("name: EXTRA", 2),
     ("mountPath: /etc/ca", 2),
     ("name: prepare", 2),
+    ("secretName: \"master\"", 2),
+    ("mountPath: /etc/portolan/encryption,", 2),
+    ("/etc/portolan/encryption/master-key", 2),
 ];
 
 /// Values that the chart refuses, with a part of the message.
