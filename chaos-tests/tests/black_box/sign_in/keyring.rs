@@ -59,8 +59,9 @@ async fn check_all(directory: &Directory, cluster: &Cluster) -> Result<Value> {
     let mut report = Value::Null;
     for node in cluster.running() {
         cluster.wait_writable(node).await?;
-        let complete = json!({"node": cluster.nodes()[node].name, "missing_keys": [], "erasing": false});
-        let has_keys = |report: &Value| report["nodes"].as_array().is_some_and(|nodes| nodes.contains(&complete));
+        let complete = json!([cluster.nodes()[node].name, [], false]);
+        let is_complete = |own: &Value| json!([own["node"], own["missing_keys"], own["erasing"]]) == complete;
+        let has_keys = |report: &Value| report["nodes"].as_array().is_some_and(|nodes| nodes.iter().any(is_complete));
         report =
             wait_for(cluster, node, "encryption", |report| report["rotating"] == false && has_keys(report)).await?;
         assert_eq!((sign_in(directory, cluster, node).await?, &report["sealed"]), (202, &json!(1)), "{node}");
@@ -125,6 +126,7 @@ async fn keys_rotate_under_load_and_survive_kills_a_lost_file_and_a_recovery() -
     assert_eq!(sign_in(&directory, &cluster, 0).await?, 202);
     cluster.restart(1)?;
     keys.push(check_all(&directory, &cluster).await?);
+    cluster.wait_down(0, 2, WITHIN).await?;
     let stolen = &cluster.nodes()[2].name;
     let advice =
         cluster.command(0, &["cluster", "remove", stolen, "--lost", "--compromised", "--yes", "--wait"]).await?;
