@@ -52,14 +52,13 @@ mod writer;
 
 pub use batch::WholeBlob;
 pub use chunked::{ChunkReader, ChunkedPart, PartChunk};
-pub use conversion::OutdatedFile;
 pub use layout::PartKind;
 pub use part::{Part, PartReader, SealFailure};
 pub use parts::{PartInfo, Parts};
 pub use protection::SealedFile;
 pub use reader::BlobReader;
 pub use scrub_progress::ScrubProgress;
-pub use stored::{BlobFileUsage, StoredFile};
+pub use stored::{BlobFileUsage, OutdatedFile, StoredFile};
 pub use stream::BlobStream;
 pub use sums::{CHUNK_BYTES, table_digest};
 pub use writer::PartWriter;

@@ -9,31 +9,20 @@ use super::data_file::{DataFile, FileTail};
 use super::forms::{in_form, is_encrypted, is_outdated};
 use super::layout::{self, PartKind};
 use super::progress::PartProgress;
+use super::stored::OutdatedFile;
 use crate::error::StoreError;
 use crate::files;
 use portolan_keyring::Keyring;
-use portolan_meta::id::FileId;
 use portolan_meta::keyring::KeyringRow;
 use portolan_oci::{Algorithm, Digest};
 use std::fs::FileTimes;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use ulid::Ulid;
 
 /// Number of bytes that are converted at a time.
 const PIECE_BYTES: usize = 1 << 20;
-
-/// A blob file that has to be converted.
-#[derive(Clone, Debug)]
-pub struct OutdatedFile {
-    pub digest: Digest,
-    pub file: FileId,
-    /// Length on the disk. At least 1, so that a total of 0 means no files.
-    pub bytes: u64,
-    path: PathBuf,
-    is_quarantined: bool,
-}
 
 impl Blobs {
     /// Returns the data keys of this node.

@@ -2,6 +2,7 @@
 
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 /// A new blob file.
@@ -24,4 +25,15 @@ pub struct BlobFileUsage {
     pub size: u64,
     /// Time of the last recorded use ([`crate::BlobReader::record_use`]), or of a later read.
     pub used_at: SystemTime,
+}
+
+/// A blob file that has to be converted.
+#[derive(Clone, Debug)]
+pub struct OutdatedFile {
+    pub digest: Digest,
+    pub file: FileId,
+    /// Length on the disk. At least 1, so that a total of 0 means no files.
+    pub bytes: u64,
+    pub(super) path: PathBuf,
+    pub(super) is_quarantined: bool,
 }
