@@ -155,7 +155,7 @@ async fn a_drain_survives_restarts_and_can_be_cancelled_halfway() -> Result<()> 
 
     // The absent node should get some of the copies, so the drain cannot end.
     cluster.kill(absent).await?;
-    cluster.wait_member(observer, absent, WITHIN, |member| member["state"] == "down").await?;
+    cluster.wait_down(observer, absent, WITHIN).await?;
     let accepted = change(&cluster, observer, drained, "drain").await?.map_err(|refused| refused.reason)?;
     let copies = accepted["node"]["copies_left"].as_u64().ok_or("the response has no number of copies")?;
     let is_halfway = |member: &Value| {

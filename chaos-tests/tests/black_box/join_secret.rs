@@ -1,6 +1,6 @@
 //! Nodes that share a secret and get into a cluster without a command, as containers do.
 
-use crate::operator_cli::{portolan, program, run};
+use crate::operator_cli::{CommandOutput, portolan, program, run};
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, wait};
@@ -171,10 +171,13 @@ async fn containers_become_one_cluster_in_any_order_and_a_lost_volume_creates_no
     nodes[0].start()?;
     nodes[0].wait_reason(&["the cluster has a member named eu1", "portolan cluster remove eu1 --lost"]).await?;
     assert!(!nodes[0].has_cluster(), "a second cluster");
-    nodes[1].wait_nodes(|members| members.iter().any(|node| node["name"] == "eu1" && node["state"] != "up")).await?;
     let token = nodes[1].folder.join("data/admin.token").display().to_string();
     let remove = ["cluster", "remove", "eu1", "--lost", "--yes", "--server", &nodes[1].public, "--token-file", &token];
-    portolan(&remove).await?.success_output()?;
+    // The cluster refuses until a leader has recorded that the old node is down.
+    wait::until("the removal of the lost node", WITHIN, async || {
+        portolan(&remove).await.and_then(CommandOutput::success_output).map_err(|error| error.to_string())
+    })
+    .await?;
     nodes[0].wait_ready().await?;
     nodes[0].registry().pull_and_compare(REPO, "v1", &image).await?;
     nodes[1].wait_nodes(|members| members.len() == 3).await

@@ -199,7 +199,9 @@ async fn three_regions_join_and_a_dead_node_is_replaced_under_its_name() -> Resu
     assert_eq!(used["tokens"][0]["uses_left"], 0, "{used}");
 
     nodes[1].kill().await?;
-    nodes[0].report_until("/api/v1/nodes", |report| report["nodes"][1]["state"] != "up").await?;
+    // Without a leader, the state follows the pings, and is not recorded yet.
+    let is_recorded = |report: &Value| !report["leader"].is_null() && report["nodes"][1]["state"] != "up";
+    nodes[0].report_until("/api/v1/cluster", is_recorded).await?;
     let output = nodes[0].administer(&["cluster", "replace", "us1"]).await?;
     let commands = join_commands(&output);
     assert!(commands.len() == 1 && commands[0].ends_with(&["--name", "us1"]), "{output}");

@@ -279,7 +279,7 @@ async fn blobs_on_lost_disks_are_unavailable_until_the_disks_are_given_up() -> R
     assert_eq!(cluster.registry(AP).get(&layer).await?.status(), StatusCode::SERVICE_UNAVAILABLE);
 
     for node in [EU, US] {
-        cluster.wait_member(AP, node, WITHIN, |member| member["state"] != "up").await?;
+        cluster.wait_down(AP, node, WITHIN).await?;
         let name = cluster.nodes()[node].name.clone();
         cluster.command(AP, &["cluster", "remove", &name, "--lost", "--yes"]).await?;
     }

@@ -157,6 +157,23 @@ impl Cluster {
         .await
     }
 
+    /// Waits until the cluster has committed that a member is down or out, which `remove --lost` requires. The report
+    /// of the member is no proof: without a leader it follows the pings, and returns to `up` after the election.
+    ///
+    /// # Errors
+    /// After the time limit.
+    pub async fn wait_down(&self, at: usize, member: usize, within: Duration) -> crate::Result<()> {
+        let name = self.nodes[member].name.as_str();
+        wait::until(&format!("{name} to be down"), within, async || {
+            let (_, text) = self.request(at, Method::GET, "cluster", None).await.map_err(|error| error.to_string())?;
+            let status: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+            let row = status["nodes"].as_array().into_iter().flatten().find(|row| row["name"] == name);
+            let is_down = row.is_some_and(|row| row["state"] == "down" || row["state"] == "out");
+            if is_down && !status["leader"].is_null() { Ok(()) } else { Err(text) }
+        })
+        .await
+    }
+
     /// Waits until a node is no longer a member, by the report of another one.
     ///
     /// # Errors

@@ -45,7 +45,7 @@ async fn an_acknowledged_push_survives_all_disks_of_its_region_and_a_new_node_co
     cluster.lose_disk(0)?;
     minio.proxy.take_counts();
 
-    cluster.wait_member(1, 0, WITHIN, |member| member["state"] == "down").await?;
+    cluster.wait_down(1, 0, WITHIN).await?;
     cluster.wait_writable(1).await?;
     cluster.command(1, &["cluster", "remove", &cluster.nodes()[0].name, "--lost", "--yes", "--wait"]).await?;
     check_unavailable(&cluster, 1, &local).await?;

@@ -90,9 +90,7 @@ impl Operator {
 
     /// Waits until the cluster has noticed the silence of a node.
     pub(super) async fn wait_down(&self, node: usize) -> Result<()> {
-        let observer = self.observer()?;
-        self.cluster.wait_member(observer, node, WITHIN, |member| member["state"] == "down").await?;
-        Ok(())
+        self.cluster.wait_down(self.observer()?, node, WITHIN).await
     }
 
     /// Waits until the status has the line that the section quotes. `…` stands for any text.
