@@ -247,7 +247,7 @@ pub struct ScanSettings {
     pub trivy: Option<PathBuf>,
     /// Number of images that the node scans at the same time, at most 64.
     pub jobs: usize,
-    /// Folder for the layers of running scans, such as a tmpfs. Without it, they are in the data folder.
+    /// Folder for the layers of running scans, such as a tmpfs. Default: the data folder, unless disks are encrypted.
     pub work_dir: Option<PathBuf>,
     /// Time limit of one run of Trivy.
     pub timeout_ms: u64,

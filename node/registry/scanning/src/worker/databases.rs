@@ -119,7 +119,14 @@ impl DatabaseKeeper {
         if state.reader.is_cut_off() || state.reader.local().read(level)? < SCANNING {
             return Ok(());
         }
-        let (settings, hindrance) = (state.reader.local().read(scan::settings)?, self.hindrance().await);
+        let settings = state.reader.local().read(scan::settings)?;
+        let hindrance = if self.node.needs_work_dir()? {
+            // Jobs from before the encryption lose their files. Usually there are none.
+            let _ = fs::remove_dir_all(&self.node.jobs).await;
+            Some("disks are encrypted, but a scan writes plain layers; set scan.work_dir to a tmpfs".to_owned())
+        } else {
+            self.hindrance().await
+        };
         // A new node announces itself before it loads a database, so that the owners of images are known early.
         if let Some(settings) = settings.as_ref().filter(|_| hindrance.is_none() && known.is_some()) {
             for ((slot, kind), name) in

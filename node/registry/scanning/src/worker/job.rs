@@ -84,6 +84,9 @@ impl JobRunner {
             let Some(databases) = self.databases.ready().filter(|ready| Some(ready.revision) == revision) else {
                 return Ok(Some(IDLE_PAUSE));
             };
+            if self.node.needs_work_dir()? {
+                return Ok(Some(CHECK_INTERVAL));
+            }
             let job = ScanJob { node: &self.node, databases: &databases, target, row: row.as_ref() };
             let (result, database) = match &step {
                 ScanStep::Wait(pause) => return Ok(Some(*pause)),
@@ -104,6 +107,7 @@ impl JobRunner {
                 Ok(true) => {}
                 Ok(false) => return Ok(Some(CHECK_INTERVAL)),
                 Err(WorkError::Cluster(error)) => return Err(error),
+                Err(WorkError::Trivy(_)) if self.node.needs_work_dir()? => return Ok(Some(CHECK_INTERVAL)),
                 Err(WorkError::Trivy(error)) => {
                     tracing::warn!(%error, digest = %target.image, "cannot scan an image");
                     let conditions = (databases.revision, database);
@@ -119,11 +123,14 @@ impl JobRunner {
         }
     }
 
-    /// Returns once scanning is disabled, or the image is gone or must leave this region. That ends the job, and removes
-    /// its folder.
+    /// Returns once scanning is disabled, or the image is gone or must leave this region or disk. That ends the job, and
+    /// removes its folder.
     async fn until_unwanted(&self, target: ScanTarget) -> Result<Option<Duration>, RegistryError> {
         loop {
             sleep(CHECK_INTERVAL).await;
+            if self.node.needs_work_dir()? {
+                return Ok(Some(CHECK_INTERVAL));
+            }
             let region = self.node.setup.region.clone();
             let is_wanted = self.node.read(move |view, _| {
                 let context = ScanContext::read(view)?;

@@ -23,11 +23,13 @@ use feeder::QueueFeeder;
 use job::JobRunner;
 use portolan_meta::row::NodeRole;
 use portolan_workers::WorkerSet;
-use setup::ScanningNode;
+use setup::{JOBS, ScanningNode};
 use std::sync::Arc;
 
 /// Returns false if this node does not scan.
 pub(crate) fn start(setup: WorkerSetup, workers: &WorkerSet) -> bool {
+    // A killed node leaves plain layers here, and may return with `scan.work_dir`, or without Trivy.
+    let _ = std::fs::remove_dir_all(setup.data_dir.join(JOBS));
     let Some(program) = setup.config.trivy.clone().filter(|path| !path.as_os_str().is_empty()) else { return false };
     if setup.layers.consensus.role() != NodeRole::Full {
         tracing::warn!("scan.trivy has no effect, because only a full node scans");

@@ -1,6 +1,7 @@
 //! What the parts of the worker share.
 
 use portolan_meta::id::NodeId;
+use portolan_meta::keyring::{EncryptionScope, keyring};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::config::{ScanSettings, ms};
 use portolan_registry_base::error::RegistryError;
@@ -14,6 +15,8 @@ use std::sync::Arc;
 
 /// Space that a scan leaves free on a disk.
 pub(super) const RESERVE_BYTES: u64 = 32 << 20;
+/// The place of jobs in the data folder.
+pub(super) const JOBS: &str = "scan/jobs";
 
 /// The node, for the scanner.
 pub struct WorkerSetup {
@@ -75,7 +78,7 @@ impl ScanningNode {
             id: setup.layers.consensus.node(),
             trivy: Trivy { program: absolute(program), limits },
             databases: absolute(setup.data_dir.join("scan/databases")),
-            jobs: absolute(own.unwrap_or_else(|| setup.data_dir.join("scan/jobs"))),
+            jobs: absolute(own.unwrap_or_else(|| setup.data_dir.join(JOBS))),
             setup,
         }
     }
@@ -88,6 +91,13 @@ impl ScanningNode {
         let StateServices { reader, long_reads, .. } = &self.setup.state;
         let (state, now_ms) = (reader.local(), reader.now_ms());
         Ok(long_reads.run(move || state.read(|view| read(view, now_ms))).await??)
+    }
+
+    /// Whether a job would write plain layers into a data folder whose blobs are encrypted.
+    pub(super) fn needs_work_dir(&self) -> Result<bool, ViewError> {
+        let encryption = self.setup.state.reader.local().read(keyring)?.encryption;
+        let is_encrypted = encryption.is_some_and(|row| row.scopes.contains(&EncryptionScope::Disks));
+        Ok(is_encrypted && self.setup.config.work_dir.is_none())
     }
 
     /// Fails unless some bytes fit into a folder.
