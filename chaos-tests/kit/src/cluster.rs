@@ -2,11 +2,13 @@
 //! or they join with tokens, as on machines of their own.
 
 mod admin;
+mod encryption;
 mod joining;
 mod launch;
 mod machines;
 mod refused;
 
+pub use encryption::{KEY_FILE, MasterKeyFile};
 pub use launch::{AdminLogin, Node, READY_WITHIN};
 pub use machines::{Machines, fast_changes};
 pub use refused::Refused;

@@ -28,6 +28,13 @@ pub struct BlobFile {
     pub digest: String,
 }
 
+impl BlobFile {
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.path.extension().is_some_and(|ending| ending == "enc")
+    }
+}
+
 /// The blob files of a data folder, ordered by path, without checksum files.
 ///
 /// # Errors

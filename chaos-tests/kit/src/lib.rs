@@ -11,7 +11,7 @@
 //! - [`content`] generates content from a seed, [`study`] draws sizes and popularity as in production, and
 //!   [`large_blob`] pushes and pulls blobs that do not fit into memory;
 //! - [`metrics`] and [`process`] read the metrics and the resource usage of nodes, [`data_folder`] their files, and
-//!   [`state_hash`] compares their metadata;
+//!   [`state_hash`] compares their metadata; [`samples`] searches files for pushed bytes;
 //! - [`forget`] is a disk that loses unsynced data, and [`tmpfs`] mounts small disks;
 //! - [`allocations`] counts the allocations of nodes;
 //! - [`wan`] emulates a WAN between network namespaces, and [`geo`] runs a cluster on it;
@@ -46,6 +46,7 @@ pub mod podman;
 pub mod ports;
 pub mod process;
 pub mod report;
+pub mod samples;
 mod seed;
 mod shim;
 pub mod state_hash;

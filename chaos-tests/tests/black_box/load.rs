@@ -23,6 +23,7 @@ pub(crate) struct Load {
     in_service: RwLock<BTreeMap<usize, Registry>>,
     /// When each image was acknowledged.
     pushed: Mutex<Vec<Instant>>,
+    failed_pushes: Mutex<Vec<String>>,
     stop: AtomicBool,
 }
 
@@ -31,7 +32,7 @@ impl Load {
     pub(crate) async fn start(cluster: &Cluster, repo: &'static str) -> Result<Self> {
         let in_service = cluster.running().into_iter().map(|node| (node, cluster.registry(node))).collect();
         let (pushed, stop) = (Mutex::default(), AtomicBool::new(false));
-        let load = Self { repo, in_service: RwLock::new(in_service), pushed, stop };
+        let load = Self { repo, in_service: RwLock::new(in_service), pushed, failed_pushes: Mutex::default(), stop };
         load.push(0).await?;
         Ok(load)
     }
@@ -42,7 +43,8 @@ impl Load {
             let in_service = self.in_service.read().await;
             let (node, registry) = nth(&in_service, number);
             let pushed = registry.push(self.repo, &tag, &image).await;
-            pushed.map_err(|error| format!("{tag} at node {node}: {error}"))
+            let pushed = pushed.map_err(|error| format!("{tag} at node {node}: {error}"));
+            pushed.inspect_err(|error| self.failed_pushes.lock().push(error.clone()))
         })
         .await?;
         self.pushed.lock().push(Instant::now());
@@ -99,6 +101,11 @@ impl Load {
             self.pull(node, registry, number).await?;
         }
         Ok(pushed)
+    }
+
+    /// The errors of the pushes that were repeated.
+    pub(crate) fn failed_pushes(&self) -> Vec<String> {
+        self.failed_pushes.lock().clone()
     }
 
     /// Longest time between two acknowledged pushes.

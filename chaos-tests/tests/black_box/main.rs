@@ -21,6 +21,7 @@ mod dev;
 mod disk;
 mod drains;
 mod drill;
+mod encryption;
 mod faults;
 mod forgetting;
 mod geo;

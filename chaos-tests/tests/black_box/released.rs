@@ -10,13 +10,15 @@ mod joined;
 mod recording;
 pub(crate) mod world;
 
+use crate::encryption::shared::check_encrypted;
 use crate::metrics::table;
 use crate::operator_cli::finish_upgrade;
 use description::Surface;
 use fixture::{Fixture, RELEASED};
-use portolan_test_kit::cluster::{Cluster, Options, PATIENT};
+use portolan_test_kit::cluster::{Cluster, MasterKeyFile, Options, PATIENT};
 use portolan_test_kit::data_folder::{BlobFile, blob_files};
 use portolan_test_kit::plain_http::http_builder;
+use portolan_test_kit::samples::Samples;
 use portolan_test_kit::{Result, state_hash, wait};
 use recording::{RecordedCommand, RecordedResponse};
 use reqwest::StatusCode;
@@ -74,11 +76,47 @@ async fn data_folders_of_released_versions_are_served_completely() -> Result<()>
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn encryption_converts_the_data_folders_of_released_versions_after_the_upgrade() -> Result<()> {
+    for commit in RELEASED {
+        let (fixture, folder, key) = (Fixture::read(commit)?, tempfile::tempdir()?, MasterKeyFile::create()?);
+        let options = options_at(fixture.unpack(folder.path())?, folder.path())?;
+        let cluster = Cluster::start(options.with_master_key(&key)).await?;
+        let mut samples = Samples::default();
+        samples.add("the open upload", &world::upload().bytes);
+        for file in blob_files(&cluster.nodes()[0].data)? {
+            // Configurations share text with manifests, which stay plain.
+            let layer = std::fs::read(file.path).ok().filter(|bytes| !bytes.is_ascii());
+            samples.add(&file.digest, &layer.unwrap_or_default());
+        }
+        samples.check_present(folder.path())?;
+        let refused = cluster.set_encryption("all").await.map_err(|error| error.to_string());
+        assert!(refused.as_ref().is_err_and(|error| error.contains("upgrade")), "{commit}: {refused:?}");
+
+        finish_upgrade(&cluster).await?;
+        cluster.set_encryption("all").await?;
+        check_encrypted(&cluster, &samples)?;
+        finish_upload(&cluster, &fixture.upload).await?;
+        let is_blob = |path: &str| path.contains("/blobs/") && !path.starts_with(VISIBLE_BY_PIN);
+        for released in fixture.answers.iter().filter(|released| is_blob(&released.path)) {
+            for node in cluster.running() {
+                let response = RecordedResponse::ask(&cluster.registry(node), &released.path).await?;
+                released.check(&response).map_err(|error| format!("{commit}, {}: {error}", released.path))?;
+            }
+        }
+    }
+    Ok(())
+}
+
 async fn start_at(now: SystemTime, folder: &Path) -> Result<Cluster> {
+    Cluster::start(options_at(now, folder)?).await
+}
+
+fn options_at(now: SystemTime, folder: &Path) -> Result<Options> {
     let mut environment = archive::clock_at(now)?;
     let settings = [PATIENT, ("PORTOLAN_DELETES_GC_INTERVAL_MS", "500")];
     environment.extend(settings.map(|(name, value)| (name, value.to_owned())));
-    Cluster::start(Options { folder: Some(folder.to_owned()), environment, ..Options::default() }).await
+    Ok(Options { folder: Some(folder.to_owned()), environment, ..Options::default() })
 }
 
 /// Files of blobs that no image needs, on all nodes.

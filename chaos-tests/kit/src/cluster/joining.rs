@@ -1,5 +1,6 @@
 //! Clusters that `portolan cluster init` creates, and that grow with join tokens.
 
+use super::encryption::KEY_FILE;
 use super::launch::{Node, READY_WITHIN};
 use super::machines::Machines;
 use super::{Cluster, Options};
@@ -241,6 +242,8 @@ impl Cluster {
         if !command.contains(&"--peer-address") {
             words.extend(["--peer-address", peer]);
         }
+        let key = self.setting(node, KEY_FILE).filter(|_| !command.iter().any(|word| word.starts_with("--key-")));
+        words.extend(key.iter().flat_map(|key| ["--key-file", key.as_str()]));
         tool::run(COMMAND_WITHIN, words[0], &words[1..]).await
     }
 

@@ -10,12 +10,12 @@ use std::path::Path;
 const IMAGES: u64 = 24;
 
 /// `docker://host:port/repo:tag` of a node.
-pub(super) fn reference(cluster: &Cluster, node: usize, name: &str) -> String {
+pub(crate) fn reference(cluster: &Cluster, node: usize, name: &str) -> String {
     format!("docker://{}", at(cluster, node, name))
 }
 
 /// Copies an image from a node to a folder, and compares every byte.
-pub(super) async fn pull_and_compare(cluster: &Cluster, node: usize, name: &str, image: &Image) -> Result<()> {
+pub(crate) async fn pull_and_compare(cluster: &Cluster, node: usize, name: &str, image: &Image) -> Result<()> {
     let home = Home::new()?;
     home.run("skopeo", &["copy", "--src-tls-verify=false", &reference(cluster, node, name), "dir:pulled"]).await?;
     compare(&home.path().join("pulled"), image)

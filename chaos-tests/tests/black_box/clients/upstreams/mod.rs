@@ -5,4 +5,4 @@ mod eviction;
 mod guards;
 mod migration;
 mod mirror_clients;
-pub(super) mod origin;
+pub(crate) mod origin;
