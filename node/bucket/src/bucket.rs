@@ -1,5 +1,6 @@
 //! Reads, lists and deletes objects.
 
+use crate::decrypt::{ObjectDecryptor, ObjectPieces};
 use crate::error::BucketError;
 use crate::names::{BLOBS, BucketUrl, ObjectKey, folder_of};
 use crate::provider::StoreClients;
@@ -10,21 +11,29 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStoreExt};
+use portolan_cipher::{KeyLookup, decrypt, plain_size, stored_size};
 use portolan_meta::storage::BucketOptions;
 use portolan_oci::Digest;
 use std::fmt::{self, Debug, Display, Formatter};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 const SIGNED_URL_LIFETIME: Duration = Duration::from_secs(10 * 60);
 /// The table of a blob of 5 TiB, the largest object of S3.
 const MAX_TABLE_BYTES: u64 = 80 << 20;
 
-/// An object with its size in bytes.
+/// An object with the number of its plain bytes: `u64::MAX` if it is encrypted and has an impossible length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedObject {
     pub key: ObjectKey,
     pub size: u64,
+}
+
+impl ListedObject {
+    fn new(key: ObjectKey, stored: u64) -> Self {
+        Self { key, size: key.id.key_number().map_or(stored, |_| plain_size(stored).unwrap_or(u64::MAX)) }
+    }
 }
 
 /// A prefix in a bucket. Each method returns [`BucketError::Request`] if one of its requests fails.
@@ -32,6 +41,7 @@ pub struct Bucket {
     url: BucketUrl,
     pub(crate) clients: StoreClients,
     pub(crate) deletes_singly: bool,
+    decryptor: ObjectDecryptor,
 }
 
 impl Debug for Bucket {
@@ -48,7 +58,13 @@ impl Bucket {
     pub fn open(url: &str, options: &BucketOptions, credentials: Option<&str>) -> Result<Self, BucketError> {
         let url = url.parse()?;
         let clients = StoreClients::new(&url, options, credentials)?;
-        Ok(Self { url, clients, deletes_singly: options.deletes_singly })
+        let decryptor = ObjectDecryptor::new(Arc::new(|_| None));
+        Ok(Self { url, clients, deletes_singly: options.deletes_singly, decryptor })
+    }
+
+    /// Provides the data keys for reading encrypted objects.
+    pub fn set_keys(&mut self, keys: KeyLookup) {
+        self.decryptor = ObjectDecryptor::new(keys);
     }
 
     pub(crate) fn path(&self, key: impl Display) -> Path {
@@ -56,11 +72,14 @@ impl Bucket {
     }
 
     /// Returns the size of an object, and the bytes that it has in `range`. Does not retry.
-    pub async fn read(
-        &self,
-        key: ObjectKey,
-        range: Range<u64>,
-    ) -> Result<(u64, BoxStream<'static, Result<Bytes, BucketError>>), BucketError> {
+    pub async fn read(&self, key: ObjectKey, range: Range<u64>) -> Result<(u64, ObjectPieces), BucketError> {
+        if key.id.key_number().is_none() {
+            return self.read_stored(key, range).await;
+        }
+        self.decryptor.read(key, range, |stored| self.read_stored(key, stored)).await
+    }
+
+    async fn read_stored(&self, key: ObjectKey, range: Range<u64>) -> Result<(u64, ObjectPieces), BucketError> {
         let (store, path) = (&self.clients.store, self.path(key));
         if !range.is_empty() {
             let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
@@ -77,10 +96,13 @@ impl Bucket {
         Ok((store.head(&path).await.map_err(failed("read"))?.size, stream::empty().boxed()))
     }
 
-    /// Returns the checksums of a blob. The caller must verify them: a damaged table is no error here.
+    /// Returns the checksums of a blob. The caller must verify them: a damaged plain table is no error here.
     pub async fn table(&self, key: ObjectKey) -> Result<Vec<u32>, BucketError> {
-        let path = self.path(ObjectKey::table(key.digest, key.id));
-        let table = self.read_whole(&path, MAX_TABLE_BYTES).await.map_err(failed("read"))?;
+        let key = ObjectKey::table(key.digest, key.id);
+        let mut table = self.read_whole(&self.path(key), stored_size(MAX_TABLE_BYTES)).await.map_err(failed("read"))?;
+        if key.id.key_number().is_some() {
+            table = decrypt(&key.to_string(), &table, &*self.decryptor.keys)?.into();
+        }
         Ok(table.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect())
     }
 
@@ -94,7 +116,7 @@ impl Bucket {
     #[must_use]
     pub fn list(&self, digest: Option<&Digest>) -> BoxStream<'static, Result<ListedObject, BucketError>> {
         let keys = self.keys(&digest.map_or_else(|| BLOBS.to_owned(), folder_of));
-        keys.try_filter_map(|(key, size)| ready(Ok(ObjectKey::parse(&key).map(|key| ListedObject { key, size }))))
+        keys.try_filter_map(|(key, size)| ready(Ok(ObjectKey::parse(&key).map(|key| ListedObject::new(key, size)))))
             .boxed()
     }
 

@@ -1,5 +1,6 @@
 //! Errors of buckets. Nodes commit their texts, so a repeated failure has the same text, and none has a secret.
 
+use portolan_meta::keyring::DataKeyId;
 use std::error::Error as StdError;
 use std::{io, iter};
 use thiserror::Error;
@@ -23,6 +24,10 @@ pub enum BucketError {
     Credentials(&'static str, &'static str),
     #[error("the node lacks the data key for the credentials of the bucket")]
     CredentialsUnreadable,
+    #[error("the node lacks the data key {} for an object; check `portolan cluster encryption status`", .0.0)]
+    UnknownKey(DataKeyId),
+    #[error("an object is damaged: {0}")]
+    Damaged(Box<dyn StdError + Send + Sync>),
     #[error("the cluster no longer uses the bucket")]
     Removed,
     /// The content of a write failed, not the bucket.

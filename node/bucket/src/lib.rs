@@ -8,12 +8,16 @@
 //! PREFIX/probe/                        objects that test the access
 //! ```
 //!
-//! Reading order: `names`, `credentials`, `error`, `transport`, `provider`, `bucket`, `write`, `marker`. `backups`
-//! opens the buckets of backups.
+//! If ID has a key number, the object and its table are in the format of `cipher`, named by the digest and by the key
+//! of the table. Callers see plain bytes and sizes.
+//!
+//! Reading order: `names`, `credentials`, `error`, `transport`, `provider`, `decrypt`, `bucket`, `write`, `marker`.
+//! `backups` opens the buckets of backups.
 
 mod backups;
 mod bucket;
 mod credentials;
+mod decrypt;
 mod error;
 mod marker;
 mod names;

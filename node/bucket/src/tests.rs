@@ -8,15 +8,18 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
+use portolan_keyring::DataKey;
 use portolan_meta::id::{FileId, NodeId};
 use portolan_meta::storage::BucketOptions;
 use portolan_oci::Digest;
 use std::io;
+use std::ops::Range;
 use std::process::Command;
 use std::sync::{Arc, mpsc};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
+const CHUNK: usize = 256 << 10;
 const KEYS: &str = "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hunter2";
 /// For clients that send no request.
 const UNUSED: &str = "http://127.0.0.1:1";
@@ -61,7 +64,7 @@ fn key() -> ObjectKey {
 
 async fn put(bucket: &Bucket, content: &[u8]) -> Result<(), BucketError> {
     let pieces: Vec<_> = content.chunks(300_007).map(Bytes::copy_from_slice).map(Ok).collect();
-    bucket.put(key(), content.len() as u64, stream::iter(pieces).boxed()).await
+    bucket.put(key(), content.len() as u64, stream::iter(pieces).boxed(), None).await
 }
 
 async fn listed(bucket: &Bucket) -> Vec<ListedObject> {
@@ -151,7 +154,7 @@ async fn content_that_fails_at_its_end_or_has_another_size_leaves_no_object() {
     for size in [5, 2 * SINGLE_PUT_BYTES] {
         for (length, end) in [(size, Err(io::Error::other("damaged"))), (size, Ok("x".into())), (4, Ok(Bytes::new()))] {
             let content = stream::iter([Ok(vec![0; length as usize].into()), end]);
-            assert!(matches!(bucket.put(key(), size, content.boxed()).await, Err(BucketError::Source(_))));
+            assert!(matches!(bucket.put(key(), size, content.boxed(), None).await, Err(BucketError::Source(_))));
             assert_eq!(listed(&bucket).await, []);
         }
     }
@@ -216,4 +219,60 @@ async fn a_range_beyond_a_truncated_object_returns_its_size() {
 async fn a_write_to_a_silent_server_ends() {
     let (bucket, _heads) = scripted(vec![(0, "")]).await;
     assert_eq!(put(&bucket, b"blob").await.unwrap_err().to_string(), "put failed: no response within 10 s");
+}
+
+/// A bucket with one encrypted object.
+async fn encrypted(content: &[u8]) -> (Bucket, ObjectKey) {
+    let (mut bucket, data_key) = (in_memory("s3://b/p"), DataKey::generate());
+    let key = ObjectKey { id: key().id.with_key_number(Some(2)), ..key() };
+    let pieces: Vec<_> = content.chunks(300_007).map(Bytes::copy_from_slice).map(Ok).collect();
+    bucket.put(key, content.len() as u64, stream::iter(pieces).boxed(), Some(&data_key)).await.unwrap();
+    assert!(matches!(read(&bucket, key, 0..0).await, Err(BucketError::UnknownKey(_))));
+    bucket.set_keys(Arc::new(move |_| Some(data_key.clone())));
+    (bucket, key)
+}
+
+async fn read(bucket: &Bucket, key: ObjectKey, range: Range<usize>) -> Result<(usize, Vec<u8>), BucketError> {
+    let (size, pieces) = bucket.read(key, range.start as u64..range.end as u64).await?;
+    Ok((size as usize, pieces.try_collect::<Vec<_>>().await?.concat()))
+}
+
+#[tokio::test]
+async fn encrypted_objects_have_plain_sizes_ranges_and_tables() {
+    let (pattern, part) = ((0..=250).collect::<Vec<u8>>().repeat(140_000), SINGLE_PUT_BYTES as usize);
+    for size in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, part, part + 1, 2 * part] {
+        let content = &pattern[..size];
+        let (bucket, key) = encrypted(content).await;
+        for range in [size.saturating_sub(1)..size, 0..size, size / 4..size / 2, size / 3..size, 0..size.min(CHUNK)] {
+            let found = read(&bucket, key, range.clone()).await.unwrap();
+            assert!(found.0 == size && found.1 == content[range.clone()], "{range:?} of {size}");
+        }
+        let sums = (size > part).then(|| content.chunks(CHUNK).map(crc32c::crc32c).collect());
+        assert_eq!(bucket.table(key).await.ok(), sums);
+        assert_eq!(listed(&bucket).await[0], ListedObject { key, size: size as u64 });
+    }
+}
+
+#[tokio::test]
+async fn a_flipped_swapped_or_cut_chunk_is_damage() {
+    let (bucket, key) = encrypted(&vec![7; 2 * CHUNK]).await;
+    let stored = bucket.read_whole(&bucket.path(key), u64::MAX).await.unwrap();
+    let changes: [fn(&mut Vec<u8>); 7] = [
+        |bytes| bytes[30] ^= 1,
+        |bytes| bytes[CHUNK + 500] ^= 1,
+        |bytes| *bytes.last_mut().unwrap() ^= 1,
+        |bytes| bytes[84..][..2 * (CHUNK + 28)].rotate_left(CHUNK + 28),
+        |bytes| bytes.truncate(bytes.len() - 28),
+        |bytes| bytes.truncate(CHUNK),
+        |bytes| bytes.truncate(10),
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        let mut bytes = stored.to_vec();
+        change(&mut bytes);
+        bucket.clients.store.put(&bucket.path(key), bytes.into()).await.unwrap();
+        assert!(matches!(read(&bucket, key, 0..2 * CHUNK).await, Err(BucketError::Damaged(_))), "case {case}");
+    }
+    let other = ObjectKey { digest: Digest::sha256_of(b"other"), ..key };
+    bucket.clients.store.put(&bucket.path(other), stored.into()).await.unwrap();
+    assert!(matches!(read(&bucket, other, CHUNK..CHUNK + 1).await, Err(BucketError::Damaged(_))));
 }

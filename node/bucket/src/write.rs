@@ -1,13 +1,15 @@
-//! Writes blobs within a memory budget, without copying their bytes.
+//! Writes blobs within a memory budget, without copying the bytes of plain ones.
 
 use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::names::ObjectKey;
 use crate::transport::failed;
 use bytes::Bytes;
-use futures::stream::BoxStream;
-use futures::{FutureExt, TryStreamExt};
+use futures::stream::{BoxStream, Fuse};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload, UploadPart};
+use portolan_cipher::{Encryptor, encrypt, stored_size};
+use portolan_keyring::DataKey;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +34,7 @@ const MULTIPART_BYTES: u64 = 2 * WINDOW_BYTES;
 
 impl Bucket {
     /// Writes a blob, and above [`SINGLE_PUT_BYTES`] its checksum table. The object appears last, and only after
-    /// `content` has ended without an error.
+    /// `content` has ended without an error. `data_key` encrypts both, and must be the key whose number is in the id.
     ///
     /// # Errors
     /// [`BucketError::Source`] if `content` fails or has another size.
@@ -41,9 +43,12 @@ impl Bucket {
         key: ObjectKey,
         size: u64,
         content: BoxStream<'_, io::Result<Bytes>>,
+        data_key: Option<&DataKey>,
     ) -> Result<(), BucketError> {
         let (store, path) = (Arc::clone(&self.clients.store), self.path(key));
-        let mut parts = PayloadSplitter { content, size, offset: 0, rest: Bytes::new(), sums: Vec::new() };
+        let encryptor = data_key.map(|data_key| Encryptor::new(data_key, &key.digest.to_string()));
+        let (content, rest, sums) = (content.fuse(), Bytes::new(), Vec::new());
+        let mut parts = PayloadSplitter { content, size, data_key, encryptor, received: 0, offset: 0, rest, sums };
         if size <= SINGLE_PUT_BYTES {
             let _memory = BUDGET.acquire_many(size as u32).await;
             let payload = parts.next(size).await?;
@@ -68,17 +73,20 @@ impl Bucket {
         mut parts: PayloadSplitter<'_>,
     ) -> Result<(), BucketError> {
         let (part_bytes, mut sending) = (part_bytes(parts.size), JoinSet::new());
-        while parts.offset < parts.size {
+        while !parts.has_ended() {
             sending.spawn(send(upload.put_part(parts.next(part_bytes).await?), "multipart put"));
-            while (parts.offset == parts.size || (sending.len() as u64 + 1) * part_bytes > WINDOW_BYTES)
+            while (parts.has_ended() || (sending.len() as u64 + 1) * part_bytes > WINDOW_BYTES)
                 && let Some(sent) = sending.join_next().await
             {
                 sent.map_err(interrupted)??;
             }
         }
-        let table: Vec<u8> = parts.sums.into_iter().flat_map(u32::to_le_bytes).collect();
-        let path = self.path(ObjectKey::table(key.digest, key.id));
-        self.clients.store.put(&path, table.into()).await.map_err(failed("put"))?;
+        let mut table: Vec<u8> = parts.sums.into_iter().flat_map(u32::to_le_bytes).collect();
+        let key = ObjectKey::table(key.digest, key.id);
+        if let Some(data_key) = parts.data_key {
+            table = encrypt(data_key, &key.to_string(), &table);
+        }
+        self.clients.store.put(&self.path(key), table.into()).await.map_err(failed("put"))?;
         upload.complete().await.map(drop).map_err(failed("multipart put"))
     }
 }
@@ -102,29 +110,38 @@ fn interrupted(error: JoinError) -> BucketError {
 
 /// Cuts a blob into the payloads of requests, and computes its table.
 struct PayloadSplitter<'a> {
-    content: BoxStream<'a, io::Result<Bytes>>,
+    content: Fuse<BoxStream<'a, io::Result<Bytes>>>,
     size: u64,
+    data_key: Option<&'a DataKey>,
+    /// Present until the end of the content.
+    encryptor: Option<Encryptor>,
+    /// Plain bytes in the table.
+    received: u64,
+    /// Stored bytes in the payloads so far.
     offset: u64,
     rest: Bytes,
     sums: Vec<u32>,
 }
 
 impl PayloadSplitter<'_> {
-    /// Returns the last payload only after the end of the content, because a source reports damage there.
+    fn stored(&self, plain: u64) -> u64 {
+        self.data_key.map_or(plain, |_| stored_size(plain))
+    }
+
+    fn has_ended(&self) -> bool {
+        self.offset == self.stored(self.size)
+    }
+
+    /// Returns the last payload only after the end of the content, because a source reports damage there. Payloads
+    /// grow by the overhead of the encryption, so that it adds no request.
     async fn next(&mut self, max_bytes: u64) -> Result<PutPayload, BucketError> {
-        let (end, mut pieces) = (self.size.min(self.offset + max_bytes), Vec::new());
+        let (end, mut pieces) = (self.stored(self.size).min(self.offset + self.stored(max_bytes)), Vec::new());
         while self.offset < end && self.has_more().await? {
-            let within = self.offset % CHUNK_BYTES;
-            let length = (end - self.offset).min(CHUNK_BYTES - within).min(self.rest.len() as u64);
-            let piece = self.rest.split_to(length as usize);
-            if self.size > SINGLE_PUT_BYTES {
-                let sum = self.sums.pop_if(|_| within > 0).unwrap_or(0);
-                self.sums.push(crc32c::crc32c_append(sum, &piece));
-            }
+            let length = (end - self.offset).min(CHUNK_BYTES).min(self.rest.len() as u64);
             self.offset += length;
-            pieces.push(piece);
+            pieces.push(self.rest.split_to(length as usize));
         }
-        if self.offset < end || (end == self.size && self.has_more().await?) {
+        if self.offset < end || (self.has_ended() && self.has_more().await?) {
             return Err(BucketError::Source(io::Error::other(format!("its size is not {} bytes", self.size))));
         }
         Ok(pieces.into_iter().collect())
@@ -132,9 +149,25 @@ impl PayloadSplitter<'_> {
 
     async fn has_more(&mut self) -> Result<bool, BucketError> {
         while self.rest.is_empty() {
-            let Some(piece) = self.content.try_next().await.map_err(BucketError::Source)? else { return Ok(false) };
-            self.rest = piece;
+            self.rest = if let Some(piece) = self.content.try_next().await.map_err(BucketError::Source)? {
+                self.add_to_table(&piece);
+                self.encryptor.as_mut().map(|encryptor| encryptor.update(&piece).into()).unwrap_or(piece)
+            } else {
+                let Some(encryptor) = self.encryptor.take() else { return Ok(false) };
+                encryptor.finish().into()
+            };
         }
         Ok(true)
+    }
+
+    fn add_to_table(&mut self, mut plain: &[u8]) {
+        while self.size > SINGLE_PUT_BYTES && !plain.is_empty() {
+            let within = self.received % CHUNK_BYTES;
+            let (piece, rest) = plain.split_at(plain.len().min((CHUNK_BYTES - within) as usize));
+            let sum = self.sums.pop_if(|_| within > 0).unwrap_or(0);
+            self.sums.push(crc32c::crc32c_append(sum, piece));
+            self.received += piece.len() as u64;
+            plain = rest;
+        }
     }
 }

@@ -52,10 +52,22 @@ impl PrincipalId {
 pub struct FileId(pub u128);
 
 impl FileId {
-    /// The id of an object in a bucket: a log index, 16 reserved bits, and 48 random ones.
+    /// The id of an object in a bucket: a log index, 16 bits for the number of its data key, and 48 random ones.
     #[must_use]
     pub const fn of_object(index: u64, random: u64) -> Self {
         Self((index as u128) << 64 | (random & ((1 << 48) - 1)) as u128)
+    }
+
+    /// Adds the number of its data key to the id of an object.
+    #[must_use]
+    pub fn with_key_number(self, number: Option<usize>) -> Self {
+        Self(self.0 | u128::from(number.unwrap_or(0) as u16) << 48)
+    }
+
+    /// The number of the data key of an object; `None` if it is plain.
+    #[must_use]
+    pub fn key_number(self) -> Option<usize> {
+        Some(usize::from((self.0 >> 48) as u16)).filter(|number| *number > 0)
     }
 
     /// The log index in the id of an object.

@@ -25,6 +25,7 @@ use crate::codec::read;
 use crate::family::Family;
 use crate::id::{FileId, StoreId};
 use crate::key;
+use crate::keyring::{EncryptionScope, KeyringRow};
 use crate::query;
 use crate::row::StoreRow;
 use crate::view::{View, ViewError};
@@ -67,6 +68,13 @@ pub fn details(view: &dyn View, store: StoreId) -> Result<BucketDetailsRow, View
 /// Returns the revision of the storage of a region; 0 without a bucket.
 pub fn revision(view: &dyn View, region: &str) -> Result<u64, ViewError> {
     Ok(buckets(view, region)?.iter().map(|(_, row)| row.revision).max().unwrap_or(0))
+}
+
+/// Whether the encryption settings demand another form of an object, and the nodes can write that form. The apply
+/// records no such object, so one pass converts a bucket.
+#[must_use]
+pub fn is_outdated(keys: &KeyringRow, id: FileId) -> bool {
+    keys.can_convert(EncryptionScope::Buckets) && !keys.accepts(EncryptionScope::Buckets, id.key_number())
 }
 
 /// Whether an object has no location and can never get one. The view may be arbitrarily old.

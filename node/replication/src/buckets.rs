@@ -3,8 +3,10 @@
 //! - `clients`: the connections, and what this node has observed.
 //! - `health`: probes them, and commits the result.
 //! - `reader`, `writer`: objects as a source, and as a target.
-//! - `upkeep`: deletes, lists and verifies objects.
+//! - `upkeep`: deletes, lists, verifies and converts objects.
+//! - `backlog`: the bytes that wait for their conversion.
 
+pub(crate) mod backlog;
 pub(crate) mod clients;
 pub(crate) mod health;
 pub(crate) mod reader;

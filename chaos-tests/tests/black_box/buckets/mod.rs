@@ -2,9 +2,9 @@
 
 mod changes;
 mod failures;
-mod moves;
-mod requests;
-mod restore;
+pub(crate) mod moves;
+pub(crate) mod requests;
+pub(crate) mod restore;
 mod settings;
 pub(crate) mod shared;
-mod upkeep;
+pub(crate) mod upkeep;

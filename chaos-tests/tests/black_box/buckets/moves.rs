@@ -23,7 +23,7 @@ struct MovingRegion {
 }
 
 /// Pushes new images and pulls earlier ones, except the first. It repeats no request.
-async fn run_load(registry: &Registry, images: &mut Vec<Image>, stop: &AtomicBool) -> Result<()> {
+pub(crate) async fn run_load(registry: &Registry, images: &mut Vec<Image>, stop: &AtomicBool) -> Result<()> {
     let mut pace = interval(Duration::from_millis(400));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for earlier in (1..).take_while(|_| !stop.load(Ordering::Acquire)) {

@@ -24,7 +24,7 @@ const REPO: &str = "team/app";
 const MIB: u64 = 1 << 20;
 
 /// Options for exact counts. A node that suspects the relay, or gives up on it, reads the bucket itself.
-fn counting_options(nodes: usize) -> Options {
+pub(crate) fn counting_options(nodes: usize) -> Options {
     let mut options = options(nodes, &[]);
     let settings = [
         ("PORTOLAN_CLUSTER_SUSPECT_PHI", "1000.0"),
@@ -120,11 +120,11 @@ async fn each_blob_is_written_once_and_read_once_per_region() -> Result<()> {
 }
 
 /// The counts without listings, because the first daily one may run at any time.
-fn take_counts(minio: &Minio) -> RequestCounts {
+pub(crate) fn take_counts(minio: &Minio) -> RequestCounts {
     RequestCounts { lists: 0, ..minio.proxy.take_counts() }
 }
 
-async fn check_range(cluster: &Cluster, node: usize, blob: &LargeBlob, range: Range<u64>) -> Result<()> {
+pub(crate) async fn check_range(cluster: &Cluster, node: usize, blob: &LargeBlob, range: Range<u64>) -> Result<()> {
     let url = format!("http://{}/v2/{REPO}/blobs/{}", cluster.nodes()[node].registry, blob.digest);
     let response = http_client().get(url).header("range", format!("bytes={}-{}", range.start, range.end - 1));
     let response = response.timeout(WITHIN).send().await?;
@@ -133,7 +133,7 @@ async fn check_range(cluster: &Cluster, node: usize, blob: &LargeBlob, range: Ra
     Ok(())
 }
 
-async fn pull(cluster: &Cluster, node: usize, blob: &LargeBlob) -> Result<()> {
+pub(crate) async fn pull(cluster: &Cluster, node: usize, blob: &LargeBlob) -> Result<()> {
     assert_eq!(blob.pull(&cluster.nodes()[node], REPO, async |_| {}).await?, PullOutcome::Complete);
     Ok(())
 }

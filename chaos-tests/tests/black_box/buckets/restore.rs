@@ -14,10 +14,10 @@ use tokio::process::Command;
 
 const REPO: &str = "team/app";
 /// A layer with several parts and a checksum table.
-const LARGE: usize = 17 << 20;
-const TAKE_OVER: [&str; 4] = ["--region", REGION, "--take-over", "--yes"];
+pub(crate) const LARGE: usize = 17 << 20;
+pub(crate) const TAKE_OVER: [&str; 4] = ["--region", REGION, "--take-over", "--yes"];
 
-fn restore(machine: &Machine, place: &Place, bucket: &[String], more: &[&str]) -> Command {
+pub(crate) fn restore(machine: &Machine, place: &Place, bucket: &[String], more: &[&str]) -> Command {
     let bucket: Vec<&str> = bucket.iter().map(String::as_str).collect();
     let mut command = machine.set_up(&[&["restore", &place.target][..], &bucket, more].concat(), &[]);
     command.stdin(Stdio::null()).kill_on_drop(true);

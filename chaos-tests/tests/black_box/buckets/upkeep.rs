@@ -18,17 +18,17 @@ const PURGE: [&str; 6] = ["image", "purge", IMAGE, "--reason", "a test", "--yes"
 const LOST_INDEX: u64 = 1 << 40;
 
 /// Writes an object that has no location, and returns its key.
-async fn put_orphan(minio: &Minio, blob: &Blob, index: u64) -> Result<String> {
+pub(crate) async fn put_orphan(minio: &Minio, blob: &Blob, index: u64) -> Result<String> {
     let key = format!("{REGION}/blobs/sha256/{}/{index:016x}0000{}", blob.digest.hex(), &blob.digest.hex()[..12]);
     minio.put(&key, &blob.bytes).await?;
     Ok(key)
 }
 
-async fn key_of(minio: &Minio, blob: &Blob) -> Result<String> {
+pub(crate) async fn key_of(minio: &Minio, blob: &Blob) -> Result<String> {
     Ok(objects_of(minio, &blob.digest).await?.pop().ok_or("the blob has no object")?.key)
 }
 
-async fn keys(minio: &Minio) -> Result<Vec<String>> {
+pub(crate) async fn keys(minio: &Minio) -> Result<Vec<String>> {
     Ok(minio.list(&format!("{REGION}/blobs/")).await?.into_iter().map(|object| object.key).collect())
 }
 
@@ -52,7 +52,7 @@ async fn wait_report(cluster: &Cluster, command: &[&str], holds: impl Fn(&Value)
 }
 
 /// Runs a scrub, and returns the numbers of checked and damaged copies at node 0.
-async fn scrub(cluster: &Cluster) -> Result<Value> {
+pub(crate) async fn scrub(cluster: &Cluster) -> Result<Value> {
     let report = cluster.portolan(0, &["scrub", "--now"]).await?;
     Ok(json!([report["nodes"][0]["checked"], report["nodes"][0]["damaged"]]))
 }

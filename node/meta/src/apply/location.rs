@@ -6,19 +6,20 @@ use crate::command::{DropReason, NewCopy};
 use crate::family::Family;
 use crate::id::{FileId, StoreId};
 use crate::key;
+use crate::keyring::keyring;
 use crate::limits;
 use crate::outcome::{Outcome, Refusal};
 use crate::placement::{Topology, is_surplus, may_store};
 use crate::query;
 use crate::row::{BlobState, ReclaimRow};
-use crate::storage::{BucketStage, details};
+use crate::storage::{BucketStage, details, is_outdated};
 use crate::view::ViewError;
 use portolan_oci::Digest;
 use portolan_sabotage::Sabotage;
 
 /// Records copies. Each one is accepted if the blob is Live with the same generation, the store has no other file of
 /// it, and a repository that shows it permits copies in that region. An object must also be in an active bucket, and not
-/// below its floor.
+/// below its floor or outdated. It replaces an outdated one.
 pub(super) fn add(tx: &mut ApplyTransaction<'_>, store: StoreId, found: &[NewCopy]) -> Result<Outcome, ViewError> {
     if found.len() > limits::LOCATIONS_PER_ADD {
         let what = "copies in one confirmation".to_owned();
@@ -32,16 +33,23 @@ pub(super) fn add(tx: &mut ApplyTransaction<'_>, store: StoreId, found: &[NewCop
     let (bucket, floor) = (topology.bucket(store), details(tx.view(), store)?.floor);
     // Sabotaged: records objects that a node may already have deleted.
     let floor = if portolan_sabotage::is(Sabotage::IgnoreFloor) { 0 } else { floor };
+    let keys = bucket.map(|_| keyring(tx.view())).transpose()?;
+    let is_outdated = |id: &FileId| keys.as_ref().is_some_and(|keys| is_outdated(keys, *id));
     let mut accepted = Vec::with_capacity(found.len());
     for copy in found {
         let blob = query::blob(tx.view(), &copy.digest)?;
         let is_current = blob.is_some_and(|row| row.state == BlobState::Live && row.generation == copy.generation);
         let existing = query::copy_in(tx.view(), &copy.digest, store)?;
-        let is_allowed = existing.is_none()
+        let is_allowed = existing.as_ref().is_none_or(is_outdated)
+            && !is_outdated(&copy.file)
             && bucket.is_none_or(|row| row.stage == BucketStage::Active && copy.file.index() >= floor)
             && !tx.must_unlink(store, copy.file)?
-            && may_store(tx.view(), &topology, &copy.digest, region)?;
+            && (existing.is_some() || may_store(tx.view(), &topology, &copy.digest, region)?);
         if is_current && is_allowed {
+            if let Some(old) = existing {
+                give_up(tx, store, &copy.digest, old)?;
+                tx.remove_location(&copy.digest, store, old);
+            }
             tx.add_location(&copy.digest, store, copy.file, copy.generation);
         } else if bucket.is_some() && existing != Some(copy.file) {
             give_up(tx, store, &copy.digest, copy.file)?;

@@ -69,6 +69,17 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &StorageCommand) ->
             _ => refused(Refusal::Storage(StorageRefusal::Changed)),
         },
         StorageCommand::Remove { store } => remove(tx, *store),
+        StorageCommand::ReportConversion { store, revision, is_complete } => {
+            if let Some(refusal) = tx.check_owner(*store)? {
+                return Ok(refusal);
+            }
+            let node = tx.proposer;
+            update_details(tx, *store, |row| {
+                let known = if *is_complete { &mut row.converted } else { row.switched.entry(node).or_default() };
+                *known = (*known).max(*revision);
+            })?;
+            Ok(Outcome::Done)
+        }
     }
 }
 

@@ -84,6 +84,10 @@ pub struct BucketDetailsRow {
     pub listing: BucketListing,
     /// After a restore has taken the bucket over, no orphan is deleted before this time.
     pub keeps_orphans_until_ms: u64,
+    /// For each node, the revision of the encryption settings that all its writes follow.
+    pub switched: BTreeMap<NodeId, u64>,
+    /// The revision of the encryption settings for which a listing has found no outdated object.
+    pub converted: u64,
 }
 
 /// A change of the buckets. `expected` is the [`crate::storage::revision`] of the region that the proposer has read.
@@ -108,6 +112,8 @@ pub enum StorageCommand {
     MarkEmptied { store: StoreId },
     /// Removes the rows of an emptied or abandoned bucket. The outcome is `MoreToDo` until none is left.
     Remove { store: StoreId },
+    /// Sets [`BucketDetailsRow::switched`] for the proposer, or with `is_complete` [`BucketDetailsRow::converted`].
+    ReportConversion { store: StoreId, revision: u64, is_complete: bool },
 }
 
 /// Reason why the storage of a region cannot change.

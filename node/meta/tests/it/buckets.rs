@@ -1,6 +1,7 @@
 //! Regions with a bucket, on the real apply. `races` is the model of their deletion rules.
 
 mod cluster;
+mod conversion;
 mod objects;
 mod placement;
 mod races;

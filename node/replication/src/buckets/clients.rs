@@ -3,12 +3,12 @@
 use crate::config::ReplicationConfig;
 use crate::locality::NodeLocality;
 use parking_lot::Mutex;
-use portolan_bucket::{Bucket, BucketError, BucketMarker};
+use portolan_bucket::{Bucket, BucketError, BucketMarker, ObjectKey};
 use portolan_consensus::{Consensus, ProposeError};
-use portolan_keyring::Keyring;
+use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::command::Command;
 use portolan_meta::id::{FileId, StoreId};
-use portolan_meta::keyring::sealed;
+use portolan_meta::keyring::{EncryptionScope, KeyringRow, keyring, sealed};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query;
 use portolan_meta::row::NodeRole;
@@ -16,7 +16,8 @@ use portolan_meta::storage::{self, BucketRow, BucketStage};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::io;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,22 +40,27 @@ pub(super) struct BucketContact {
 pub(crate) struct BucketClients {
     pub(crate) me: NodeLocality,
     pub(crate) consensus: Arc<Consensus>,
-    pub(crate) keyring: OnceLock<Arc<Keyring>>,
+    keyring: Arc<Keyring>,
     pub(super) contacts: Mutex<HashMap<StoreId, BucketContact>>,
     /// Objects that seemed missing or wrong, until they are verified.
     accused: Mutex<HashMap<FileId, (StoreId, Digest)>>,
-    /// The blobs whose objects this node is writing.
-    writes: Mutex<Vec<Weak<Digest>>>,
+    /// The objects that this node is writing.
+    writes: Mutex<Vec<Weak<ObjectKey>>>,
     max_accusations: usize,
     propose_timeout: Duration,
 }
 
 impl BucketClients {
-    pub(crate) fn new(config: &ReplicationConfig, me: &NodeLocality, consensus: &Arc<Consensus>) -> Arc<Self> {
+    pub(crate) fn new(
+        config: &ReplicationConfig,
+        me: &NodeLocality,
+        consensus: &Arc<Consensus>,
+        keyring: &Arc<Keyring>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             me: me.clone(),
             consensus: Arc::clone(consensus),
-            keyring: OnceLock::new(),
+            keyring: Arc::clone(keyring),
             contacts: Mutex::default(),
             accused: Mutex::default(),
             writes: Mutex::default(),
@@ -81,12 +87,14 @@ impl BucketClients {
         // From one view, so that credentials go only to the endpoint that they were given for.
         let read = self.consensus.local().read(|view| Ok((storage::details(view, store)?, sealed(view, &name)?)));
         let (details, stored) = read.map_err(|_: ViewError| BucketError::CredentialsUnreadable)?;
-        let plain = stored.and_then(|stored| self.keyring.get()?.decrypt(&name, &stored));
+        let plain = stored.and_then(|stored| self.keyring.decrypt(&name, &stored));
         let credentials = plain.as_ref().and_then(|plain| str::from_utf8(plain.expose()).ok());
         if credentials.is_none() && !details.options.machine_credentials {
             return Err(BucketError::CredentialsUnreadable);
         }
-        let bucket = Arc::new(Bucket::open(&row.url, &details.options, credentials)?);
+        let (mut bucket, keyring) = (Bucket::open(&row.url, &details.options, credentials)?, Arc::clone(&self.keyring));
+        bucket.set_keys(Arc::new(move |id| keyring.get(id)));
+        let bucket = Arc::new(bucket);
         self.update(store, |contact| contact.client = Some((row.revision, Arc::clone(&bucket))));
         Ok(bucket)
     }
@@ -129,16 +137,41 @@ impl BucketClients {
         self.accused.lock().remove(&id);
     }
 
-    /// Makes a purge of a blob wait as long as the returned value exists.
-    pub(super) fn begin_write(&self, digest: Digest) -> Arc<Digest> {
-        let (write, mut writes) = (Arc::new(digest), self.writes.lock());
-        writes.retain(|write| write.strong_count() > 0);
-        writes.push(Arc::downgrade(&write));
-        write
+    pub(super) fn key_row(&self) -> Result<KeyringRow, ViewError> {
+        self.consensus.local().read(keyring)
     }
 
-    pub(super) fn is_writing(&self, digest: &Digest) -> bool {
-        self.writes.lock().iter().any(|write| write.upgrade().as_deref() == Some(digest))
+    /// Whether an error means that an object is missing or wrong. A listed key that this node lacks is no damage.
+    pub(super) fn is_damage(&self, error: &BucketError) -> bool {
+        match error {
+            BucketError::UnknownKey(id) => self.key_row().is_ok_and(|keys| keys.listed().all(|listed| listed != id)),
+            BucketError::Damaged(_) => true,
+            _ => error.is_not_found(),
+        }
+    }
+
+    /// Chooses the name and the data key of a new object. Purges and conversions wait as long as the name exists.
+    pub(super) fn begin_write(
+        &self,
+        store: StoreId,
+        digest: Digest,
+    ) -> Result<(Arc<ObjectKey>, Option<DataKey>), BucketError> {
+        // Locked first, so that a conversion sees each write that has read the previous settings.
+        let mut writes = self.writes.lock();
+        let read = self.consensus.local().read(|view| Ok((storage::details(view, store)?.floor, keyring(view)?)));
+        let (floor, keys) = read.map_err(|error: ViewError| BucketError::Source(io::Error::other(error)))?;
+        let wanted = keys.file_key(EncryptionScope::Buckets);
+        let data_key = wanted.map(|id| self.keyring.get(id).ok_or_else(|| BucketError::UnknownKey(id.clone())));
+        // After a restore or a recovery, the floor may be ahead of the log.
+        let id = FileId::of_object(floor.max(*self.consensus.applied().borrow()), rand::random());
+        let write = Arc::new(ObjectKey::blob(digest, id.with_key_number(wanted.and_then(|id| keys.number_of(id)))));
+        writes.retain(|write| write.strong_count() > 0);
+        writes.push(Arc::downgrade(&write));
+        Ok((write, data_key.transpose()?))
+    }
+
+    pub(super) fn is_writing(&self, matches: impl Fn(&ObjectKey) -> bool) -> bool {
+        self.writes.lock().iter().filter_map(Weak::upgrade).any(|write| matches(&write))
     }
 
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {

@@ -5,6 +5,8 @@ use crate::holders::BlobRecord;
 use futures::{StreamExt, TryStreamExt};
 use portolan_bucket::{BucketError, ObjectKey};
 use portolan_meta::id::{FileId, StoreId};
+use portolan_meta::keyring::EncryptionScope;
+use portolan_meta::query;
 use portolan_meta::storage::BucketStage;
 use portolan_oci::Digest;
 use portolan_peer::{PeerError, RemoteBlob};
@@ -27,9 +29,26 @@ impl BucketClients {
         self.objects(record).into_iter().for_each(|(store, id)| self.accuse(store, digest, id));
     }
 
-    /// Reads a range of an object in one request. Each failure to open it is [`PeerError::NotFound`], so that a node
-    /// that reads through this one tries the next source without ejecting this node.
+    /// Reads a range of an object. Each failure to open it is [`PeerError::NotFound`], so that a node that reads
+    /// through this one tries the next source without ejecting this node.
     pub(crate) async fn read(
+        self: &Arc<Self>,
+        (store, mut id): (StoreId, FileId),
+        (digest, size): (Digest, u64),
+        range: Range<u64>,
+    ) -> Result<RemoteBlob, PeerError> {
+        loop {
+            let error = match self.read_object((store, id), (digest, size), range.clone()).await {
+                Ok(remote) => return Ok(remote),
+                Err(error) => error,
+            };
+            // A conversion may have replaced the object meanwhile.
+            let current = self.consensus.local().read(|view| query::copy_in(view, &digest, store));
+            id = current.ok().flatten().filter(|current| *current != id).ok_or(error)?;
+        }
+    }
+
+    async fn read_object(
         self: &Arc<Self>,
         (store, id): (StoreId, FileId),
         (digest, size): (Digest, u64),
@@ -39,7 +58,7 @@ impl BucketClients {
         let failed = move |error: BucketError| {
             debug!(%digest, %error, "cannot read an object");
             clients.note_failure(store);
-            if error.is_not_found() {
+            if clients.is_damage(&error) {
                 clients.accuse(store, digest, id);
             }
             PeerError::NotFound
@@ -66,7 +85,10 @@ impl BucketClients {
             is_on && record.size >= MIN_REDIRECT_BYTES && !self.is_failing(store) && !self.is_suspect((store, id))
         };
         let (store, id) = self.objects(record).into_iter().find(is_usable)?;
-        // Boxed, because the future of each pull would otherwise have its size.
-        Box::pin(self.get(store).ok()?.signed_url(ObjectKey::blob(digest, id))).await.ok()
+        // A client cannot decrypt an object, and a conversion deletes a plain one before its URL expires.
+        if id.key_number().is_some() || !self.key_row().ok()?.accepts(EncryptionScope::Buckets, None) {
+            return None;
+        }
+        self.get(store).ok()?.signed_url(ObjectKey::blob(digest, id)).await.ok()
     }
 }

@@ -1,15 +1,18 @@
-//! Keeps the objects of a bucket in line with the state: deletions, listings, the scrub, purges and the removal
-//! of a bucket that its region has left. One gateway does the periodic work. Two at a time only cost requests.
+//! Keeps the objects of a bucket in line with the state: deletions, listings, the scrub, conversions, purges and the
+//! removal of a bucket that its region has left. One gateway does the periodic work. Two at a time only cost requests.
 
+mod conversion;
 mod listing;
 mod objects;
 mod scrub;
 
+use super::backlog::BucketBacklog;
 use super::clients::BucketClients;
 use crate::config::ReplicationConfig;
 use crate::confirm::LocationCommitter;
 use crate::parts::FetchParts;
 use crate::unrecorded::is_collected;
+use conversion::{BucketConversion, ConversionPass};
 use futures::future::join_all;
 use futures::stream::iter;
 use futures::{StreamExt, TryStreamExt};
@@ -51,6 +54,9 @@ pub(crate) struct BucketUpkeep {
     checked: Mutex<HashMap<FileId, Instant>>,
     /// Emptied buckets with orphans that had to stay, each with the time of its listing and the pause after it.
     delayed: Mutex<HashMap<StoreId, (Instant, Duration)>>,
+    /// For each bucket and revision of the encryption settings.
+    conversions: tokio::sync::Mutex<HashMap<(StoreId, u64), ConversionPass>>,
+    pub(crate) backlog: BucketBacklog,
 }
 
 impl BucketUpkeep {
@@ -67,11 +73,14 @@ impl BucketUpkeep {
             scrub: ObjectScrub::new(config.scrub_bytes_per_second),
             checked: Mutex::default(),
             delayed: Mutex::default(),
+            conversions: tokio::sync::Mutex::default(),
+            backlog: BucketBacklog::default(),
         });
         workers.controller_of("bucket_deletion", &upkeep, Self::delete_marked);
         workers.controller_of("bucket_listing", &upkeep, Self::list_and_scrub);
         workers.controller_of("bucket_damage", &upkeep, Self::check_accused);
         workers.controller_of("bucket_removal", &upkeep, Self::remove_left);
+        workers.controller_of("bucket_conversion", &upkeep, Self::convert);
         upkeep
     }
 
@@ -127,6 +136,29 @@ impl BucketUpkeep {
             }
         }
         Ok(pause)
+    }
+
+    async fn convert(self: Arc<Self>) -> UpkeepStep {
+        let mut passes = self.conversions.lock().await;
+        // A step continues to the end of a pass, so that an error in each pass counts as a lasting one.
+        loop {
+            for (store, _) in self.own_buckets()? {
+                if let Some(conversion) = BucketConversion::of(&self.clients, store)? {
+                    conversion.report_writes(&self.clients, store).await?;
+                }
+            }
+            let mut continues = false;
+            for (objects, row) in &self.assigned_buckets()? {
+                let conversion = BucketConversion::of(&self.clients, objects.store)?;
+                let Some(conversion) = conversion.filter(|_| row.has_objects()) else { continue };
+                passes.retain(|(_, revision), _| *revision == conversion.revision);
+                let pass = passes.entry((objects.store, conversion.revision)).or_default();
+                continues |= conversion.advance(pass, (objects, row), &self.lister).await?;
+            }
+            if !continues {
+                return Ok(POLL);
+            }
+        }
     }
 
     /// Returns the time of a request for a scrub that a bucket still needs. One from before a move does not apply.
@@ -215,7 +247,8 @@ impl BucketUpkeep {
     /// Deletes all objects of collected blobs, and returns the blobs that still have some. Each full node does this,
     /// because nodes that disagree about the elected one would confirm a purge that none has carried out.
     pub(crate) async fn erase(&self, digests: &[Digest]) -> Result<Vec<Digest>, BucketUpkeepError> {
-        let mut remaining: Vec<_> = digests.iter().copied().filter(|digest| self.clients.is_writing(digest)).collect();
+        let mut remaining: Vec<_> =
+            digests.iter().copied().filter(|digest| self.clients.is_writing(|key| key.digest == *digest)).collect();
         for (store, _) in self.own_buckets()? {
             if digests.is_empty() || self.clients.is_failing(store) {
                 return Ok(digests.to_vec());

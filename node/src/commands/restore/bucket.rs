@@ -5,6 +5,7 @@
 
 use super::blobs::{PART_BYTES, PatientReader, RestoredBlobs, split_present};
 use super::decisions::OfflineState;
+use super::keys::activate_new_key;
 use crate::commands::backup::error::BackupError;
 use crate::commands::backup::progress::progress_bar;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -14,19 +15,19 @@ use portolan_cli::cli::RestoreArgs;
 use portolan_cli::commands::terminal::confirm;
 use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::codec::encode;
-use portolan_meta::command::Command;
 use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, StoreId};
-use portolan_meta::keyring::{KeyringCommand, keyring, sealed_key};
+use portolan_meta::keyring::{self, EncryptionScope, sealed_key};
 use portolan_meta::row::StoreRow;
 use portolan_meta::storage::{BucketDetailsRow, BucketOptions, BucketRow, credentials_name, details_key};
 use portolan_meta::view::{RowWrite, Writes};
 use portolan_meta::{key, query};
 use portolan_oci::{Digest, Hasher};
 use portolan_process::error::CommandError;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Time for which a cluster that took a bucket over keeps the objects that its backup does not know.
@@ -121,10 +122,19 @@ impl RestoreBucket {
         target: &BackupTarget,
         offline: &mut OfflineState<'_>,
         mut needed: Vec<StoredBlob>,
+        keyring: &Keyring,
     ) -> Result<RestoredBlobs, BackupError> {
         self.claim(&offline.state.read(query::cluster)?.map(|row| row.cluster_id).unwrap_or_default()).await?;
+        // Only listed keys, because other nodes will fetch no others.
+        let row = offline.state.read(keyring::keyring)?;
+        let keys: BTreeMap<_, _> = row.keys.iter().map(|(id, _)| (id.clone(), keyring.get(id))).collect();
+        self.bucket.set_keys(Arc::new(move |id| keys.get(id)?.clone()));
+        let wanted = row.file_key(EncryptionScope::Buckets);
+        let data_key =
+            wanted.map(|id| keyring.get(id).ok_or_else(|| BucketError::UnknownKey(id.clone()))).transpose()?;
+        let form = (wanted.and_then(|id| row.number_of(id)), data_key.as_ref());
         let sizes: HashMap<Digest, u64> = needed.iter().map(|blob| (blob.digest, blob.size)).collect();
-        let (mut listing, mut found, mut whole) = (self.bucket.list(None), HashMap::new(), None);
+        let (mut listing, mut found, mut whole) = (self.bucket.list(None), Vec::new(), None);
         while let Some(ListedObject { key, size }) = listing.try_next().await? {
             if key.id.index() > MAX_INDEX {
                 continue;
@@ -135,15 +145,17 @@ impl RestoreBucket {
             }
             // A table follows its object. The latest object wins, because it may have replaced a damaged one.
             if whole == Some((key.digest, key.id)) && (key.is_table || size <= SINGLE_PUT_BYTES) {
-                found.insert(key.digest, key.id);
+                found.push(ObjectKey::blob(key.digest, key.id));
             }
         }
+        let checks = stream::iter(found).map(|key| self.readable(key)).buffered(CONCURRENT_WRITES);
+        let found: HashMap<_, _> = checks.try_collect::<Vec<_>>().await?.into_iter().flatten().collect();
         needed.retain(|blob| !found.contains_key(&blob.digest));
         let (present, missing) = split_present(target, needed).await?;
         let mut restored = RestoredBlobs { reused: found.len(), files: found.into_iter().collect(), bytes: 0, missing };
         let progress = progress_bar(present.iter().map(|blob| blob.size).sum());
         let (this, reader, index) = (&*self, &PatientReader::new(target), offline.end.index);
-        let copies = present.into_iter().map(|blob| async move { (blob, this.copy(reader, blob, index).await) });
+        let copies = present.into_iter().map(|blob| async move { (blob, this.copy(reader, blob, index, form).await) });
         let mut copies = stream::iter(copies).buffer_unordered(CONCURRENT_WRITES);
         while let Some((blob, id)) = copies.next().await {
             restored.add(blob, id?);
@@ -153,12 +165,28 @@ impl RestoreBucket {
         Ok(restored)
     }
 
+    /// Returns an object unless its header names another key than those of the restored state. The number in the id
+    /// proves nothing: after the backup, the old cluster and each restore give the same numbers to different keys.
+    async fn readable(&self, key: ObjectKey) -> Result<Option<(Digest, FileId)>, BucketError> {
+        let mut pauses = RETRY_PAUSES_S.into_iter();
+        while key.id.key_number().is_some()
+            && let Some(error) = self.bucket.read(key, 0..0).await.err()
+        {
+            if error.is_not_found() || matches!(error, BucketError::UnknownKey(_) | BucketError::Damaged(_)) {
+                return Ok(None);
+            }
+            tokio::time::sleep(Duration::from_secs(pauses.next().ok_or(error)?)).await;
+        }
+        Ok(Some((key.digest, key.id)))
+    }
+
     /// Returns the id of the new object; `None` if the blob is damaged in the backup.
     async fn copy(
         &self,
         reader: &PatientReader<'_>,
         blob: StoredBlob,
         index: u64,
+        (key_number, data_key): (Option<usize>, Option<&DataKey>),
     ) -> Result<Option<FileId>, BackupError> {
         let (path, mut pauses) = (&blob_path(&blob.digest), RETRY_PAUSES_S.into_iter());
         loop {
@@ -178,8 +206,8 @@ impl RestoreBucket {
                     hasher.update(&piece);
                     Ok(Some((piece, (end, hasher))))
                 });
-            let id = FileId::of_object(index, rand::random());
-            match self.bucket.put(ObjectKey::blob(blob.digest, id), blob.size, content.boxed()).await {
+            let id = FileId::of_object(index, rand::random()).with_key_number(key_number);
+            match self.bucket.put(ObjectKey::blob(blob.digest, id), blob.size, content.boxed(), data_key).await {
                 Ok(()) => return Ok(Some(id)),
                 Err(BucketError::Source(error)) => return error.downcast::<BackupError>().map_or(Ok(None), Err),
                 Err(error) => tokio::time::sleep(Duration::from_secs(pauses.next().ok_or(error)?)).await,
@@ -188,21 +216,19 @@ impl RestoreBucket {
     }
 
     /// Returns the store and its rows. The credentials get a new data key, because the backup may have none.
-    pub(super) fn rows(&self, offline: &mut OfflineState<'_>, folder: &Path) -> Result<(StoreId, Writes), BackupError> {
+    pub(super) fn rows(
+        &self,
+        offline: &mut OfflineState<'_>,
+        keyring: &Keyring,
+    ) -> Result<(StoreId, Writes), BackupError> {
         let mut rows = Vec::new();
         if let Some(credentials) = &self.credentials {
-            let (key, name) = (DataKey::generate(), credentials_name(&self.row.region, &self.row.url));
+            let (key, name) = (activate_new_key(offline, keyring)?, credentials_name(&self.row.region, &self.row.url));
             rows.push(RowWrite::Put(
                 Family::Sys,
                 sealed_key(&name),
                 encode(&key.encrypt(&name, credentials.as_bytes())),
             ));
-            let add = KeyringCommand::AddKey { id: key.id(), replaces: offline.state.read(keyring)?.next };
-            for command in [KeyringCommand::Rotate { after_removal: None }, add, KeyringCommand::ActivateKey(key.id())]
-            {
-                offline.apply(&Command::Keyring(command))?;
-            }
-            Keyring::open(folder).add(vec![key]).map_err(BackupError::Replay)?;
         }
         let now_ms = offline.end.at_ms.max(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         let index = offline.end.index + 1;

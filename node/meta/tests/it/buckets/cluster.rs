@@ -3,6 +3,7 @@
 use crate::real_state::boot;
 use portolan_meta::command::{Command, DeletionCommand, DropReason, NewCopy, NodeBoot, Proposal, ProposalKey};
 use portolan_meta::id::{FileId, NodeId, StoreId};
+use portolan_meta::keyring::{DataKeyId, EncryptionScope, KeyringCommand, keyring};
 use portolan_meta::level::BUCKETS;
 use portolan_meta::limits::ROWS_PER_APPLY;
 use portolan_meta::memory::MemoryState;
@@ -109,6 +110,22 @@ impl ClusterState {
         self.run(3, Command::SetNodeState { node: NodeId(node), incarnation: 1, state });
     }
 
+    pub(super) fn set_encryption(&mut self, is_on: bool) {
+        let (master_key, scopes) =
+            ("master".to_owned(), is_on.then_some(EncryptionScope::Buckets).into_iter().collect());
+        let expected = keyring(&self.state).unwrap().encryption.map_or(0, |row| row.revision);
+        self.run(1, Command::Keyring(KeyringCommand::SetEncryption { master_key, scopes, expected }));
+    }
+
+    /// Activates a new data key.
+    pub(super) fn rotate(&mut self) {
+        let id = DataKeyId(self.index.to_string());
+        let add = KeyringCommand::AddKey { id: id.clone(), replaces: None, is_protected: true };
+        for command in [KeyringCommand::Rotate { after_removal: None }, add, KeyringCommand::ActivateKey(id)] {
+            self.run(1, Command::Keyring(command));
+        }
+    }
+
     /// Uploads a blob to the disk of a node. Its pin ends with the next entry.
     pub(super) fn push(&mut self, node: u64, content: &str) -> Digest {
         let (repo, digest) = ("app".parse().unwrap(), Digest::sha256_of(content.as_bytes()));
@@ -124,7 +141,9 @@ impl ClusterState {
     /// The copy that a writer with this view makes, if the blob exists.
     pub(super) fn new_copy(&self, digest: Digest, random: u64) -> Option<WrittenCopy> {
         let generation = query::blob(&self.state, &digest).unwrap()?.generation;
-        Some(WrittenCopy { digest, file: FileId::of_object(self.index, random), generation })
+        let keys = keyring(&self.state).unwrap();
+        let number = keys.file_key(EncryptionScope::Buckets).and_then(|id| keys.number_of(id));
+        Some(WrittenCopy { digest, file: FileId::of_object(self.index, random).with_key_number(number), generation })
     }
 
     /// Proposes a location, and returns whether it was accepted.

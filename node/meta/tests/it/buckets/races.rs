@@ -1,12 +1,13 @@
 //! Two nodes write and delete the objects of one blob, in random order. Each acts on an arbitrarily old view. Proposals
 //! and `DELETE` requests arrive late and repeatedly, and writers die. Meanwhile the blob is collected and pushed again,
-//! and the region leaves its bucket and returns to the same URL.
+//! the region leaves its bucket and returns to the same URL, and encryption is switched on and off.
 //!
 //! Every location must have its object at all times, and two listings must remove all other objects.
 
 use super::cluster::{ClusterState, REGION, URL, WrittenCopy, of_storage};
 use portolan_meta::command::{Command, DropReason};
 use portolan_meta::id::{FileId, StoreId};
+use portolan_meta::keyring::keyring;
 use portolan_meta::query;
 use portolan_meta::storage::{self, BucketStage, StorageCommand};
 use portolan_oci::Digest;
@@ -15,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
 
-const WALKS: u64 = 300;
+const WALKS: u64 = 400;
 const STEPS: usize = 300;
 const BLOB: &str = "blob";
 
@@ -39,6 +40,8 @@ impl BucketWalk {
     /// Returns the last state, or the first violation.
     fn run(seed: u64, records_before_put: bool) -> Result<Self, String> {
         let (mut cluster, _) = ClusterState::with_bucket();
+        cluster.set_encryption(false);
+        cluster.rotate();
         let mut walk = Self {
             random: StdRng::seed_from_u64(seed),
             records_before_put,
@@ -69,7 +72,7 @@ impl BucketWalk {
     }
 
     fn step(&mut self) {
-        match self.random.random_range(0..100) {
+        match self.random.random_range(0..103) {
             0..12 => self.views[0] = self.cluster.clone(),
             12..14 => self.views[1] = self.cluster.clone(),
             14..30 => self.act(0),
@@ -88,6 +91,7 @@ impl BucketWalk {
             92..96 => _ = self.cluster.push(1, BLOB),
             96 => self.cluster.collect(self.digest),
             97 => self.cluster.use_disks(&[]),
+            98..101 => self.cluster.set_encryption(self.random.random()),
             _ => _ = self.cluster.change(self.cluster.set_bucket(URL)),
         }
     }
@@ -96,7 +100,9 @@ impl BucketWalk {
     fn act(&mut self, at: usize) {
         let (view, node, digest) = (&self.views[at], at as u64 + 1, self.digest);
         let Some((store, row)) = storage::buckets(&view.state, REGION).unwrap().pop() else { return };
-        let command = match (self.random.random_range(0..8), row.stage, view.location(store, digest)) {
+        let keys = keyring(&view.state).unwrap();
+        let is_kept = |id: &FileId| row.stage != BucketStage::Active || !storage::is_outdated(&keys, *id);
+        let command = match (self.random.random_range(0..8), row.stage, view.location(store, digest).filter(is_kept)) {
             (0, ..) => of_storage(StorageCommand::RaiseFloor { store, floor: view.index, listing: None }),
             (1..4, ..) => {
                 let marks = query::reclaims(&view.state, store, None, usize::MAX).unwrap();

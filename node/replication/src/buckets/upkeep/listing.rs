@@ -7,10 +7,11 @@ use bytes::BytesMut;
 use futures::TryStreamExt;
 use portolan_bucket::{ListedObject, ObjectKey};
 use portolan_meta::id::StoreId;
+use portolan_meta::keyring::keyring;
 use portolan_meta::placement::{Topology, may_store, placement_status};
 use portolan_meta::query;
 use portolan_meta::recovery::is_settled;
-use portolan_meta::storage::{details, may_delete};
+use portolan_meta::storage::{details, is_outdated, may_delete};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use portolan_store::{CHUNK_BYTES, PartChunk, StoreError};
@@ -78,7 +79,12 @@ impl BucketLister {
                 ObjectVerdict::Keep => kept += 1,
                 ObjectVerdict::Discard => doomed.push(object.key),
                 ObjectVerdict::Rescue { generation } => {
-                    self.rescue(objects, &object, generation).await?;
+                    match self.rescue(objects, &object, generation).await {
+                        Err(BucketUpkeepError::Bucket(error)) if objects.clients.is_damage(&error) => {
+                            self.abandon_rescue(&object.key.digest, &error.to_string()).await?;
+                        }
+                        rescued => rescued?,
+                    }
                     kept += 1;
                 }
             }
@@ -114,12 +120,15 @@ impl BucketLister {
                 info!(%digest, "recovered a blob without a copy from an orphan in the bucket");
                 self.confirm.push(FinishedFile { digest, file: stored.file, generation, adopted: false });
             }
-            Err(error @ StoreError::DigestMismatch { .. }) => {
-                warn!(%digest, %error, "cannot recover a blob from an orphan; push its image again, or delete it");
-                self.parts.remove(&digest).await?;
-            }
+            Err(error @ StoreError::DigestMismatch { .. }) => self.abandon_rescue(&digest, &error.to_string()).await?,
             Err(error) => return Err(error.into()),
         }
+        Ok(())
+    }
+
+    async fn abandon_rescue(&self, digest: &Digest, error: &str) -> Result<(), BucketUpkeepError> {
+        warn!(%digest, error, "cannot recover a blob from an orphan; push its image again, or delete it");
+        self.parts.remove(digest).await?;
         Ok(())
     }
 }
@@ -154,7 +163,7 @@ fn judge(
     page: Vec<ListedObject>,
     (now_ms, writable): (u64, Option<u64>),
 ) -> Result<Vec<(ListedObject, ObjectVerdict)>, ViewError> {
-    let (topology, details) = (Topology::read(view)?, details(view, store)?);
+    let (topology, details, keys) = (Topology::read(view)?, details(view, store)?, keyring(view)?);
     let is_complete = is_settled(view, now_ms)? && details.keeps_orphans_until_ms <= now_ms;
     let region = topology.region_of(store).unwrap_or_default();
     let mut verdicts = Vec::new();
@@ -167,6 +176,7 @@ fn judge(
         }
         // An id beyond the log is from before a restore or a recovery, so no write of it is in progress.
         let is_final = may_delete(view, store, &digest, id)?
+            || is_outdated(&keys, id)
             || writable.is_none_or(|applied| id.index() > applied.max(details.floor));
         let blob = placement_status(view, &topology, &digest)?;
         let verdict = match blob.filter(|blob| blob.is_shown && !is_table && blob.size == object.size) {

@@ -36,6 +36,11 @@ pub(crate) enum BucketUpkeepError {
     Propose(#[from] ProposeError),
     #[error("the cluster refused a change of a bucket: {0}")]
     Refused(Box<Refusal>),
+    #[error(
+        "the bucket has unconverted orphans, which stay for a time after a recovery or a takeover, and while their \
+         blob has no other copy; wait, or push or delete the incomplete images"
+    )]
+    OutdatedOrphans,
 }
 
 async fn propose(clients: &BucketClients, command: Command) -> Result<Outcome, BucketUpkeepError> {
@@ -114,17 +119,17 @@ impl<'a> BucketObjects<'a> {
 
     /// Whether an object exists and has the bytes of its blob.
     pub(super) async fn is_intact(&self, key: ObjectKey, size: u64) -> Result<bool, BucketError> {
-        let mut pieces = match self.bucket.read(key, 0..size).await {
-            Ok((found, pieces)) if found == size => pieces,
-            Ok(_) => return Ok(false),
-            Err(error) if error.is_not_found() => return Ok(false),
-            Err(error) => return Err(error),
+        let check = async {
+            let (found, mut pieces) = self.bucket.read(key, 0..size).await?;
+            let mut hasher = Hasher::new(key.digest.algorithm());
+            while found == size
+                && let Some(piece) = pieces.try_next().await?
+            {
+                hasher.update(&piece);
+            }
+            Ok(found == size && hasher.finish() == key.digest)
         };
-        let mut hasher = Hasher::new(key.digest.algorithm());
-        while let Some(piece) = pieces.try_next().await? {
-            hasher.update(&piece);
-        }
-        Ok(hasher.finish() == key.digest)
+        check.await.or_else(|error| if self.clients.is_damage(&error) { Ok(false) } else { Err(error) })
     }
 
     /// Reads a suspect object again, and drops its location if it is missing or wrong. Returns whether it did.

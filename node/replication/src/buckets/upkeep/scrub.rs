@@ -5,7 +5,7 @@ use crate::scrub::{ScrubPace, rate};
 use crate::telemetry;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use portolan_bucket::ObjectKey;
+use portolan_bucket::{BucketError, ObjectKey};
 use portolan_meta::id::StoreId;
 use portolan_store::ScrubProgress;
 use std::collections::HashMap;
@@ -72,14 +72,17 @@ async fn count(objects: &BucketObjects<'_>) -> Result<u64, BucketUpkeepError> {
     }
 }
 
-/// Returns the size of an object; `None` if it is damaged, missing or unreadable. Fails in an outage.
+/// Returns the size of an object; `None` if it is damaged, missing or unreadable. Fails in an outage, and
+/// while this node lacks the key.
 async fn check(objects: &BucketObjects<'_>, key: ObjectKey) -> Result<Option<u64>, BucketUpkeepError> {
     let Some(size) = objects.recorded_size(key).await? else { return Ok(Some(0)) };
     if matches!(objects.is_intact(key, size).await, Ok(true)) {
         return Ok(Some(size));
     }
     match objects.drop_if_damaged(key).await {
-        Err(BucketUpkeepError::Bucket(error)) if !error.is_throttled() => {
+        Err(BucketUpkeepError::Bucket(error))
+            if !error.is_throttled() && !matches!(error, BucketError::UnknownKey(_)) =>
+        {
             objects.check_marker().await?;
             error!(digest = %key.digest, %error, "cannot read an object; check its permissions and storage class");
             Ok(None)
