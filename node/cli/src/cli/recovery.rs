@@ -1,7 +1,7 @@
 //! Arguments of the commands for backups, past tags, the check of blobs, drills and recoveries.
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, region};
-use super::joining::NewNodeArgs;
+use super::joining::{MasterKeyArgs, NewNodeArgs};
 use super::storage::BucketArgs;
 use clap::{Args, Subcommand};
 use portolan_backup::BucketAccess;
@@ -71,6 +71,8 @@ pub struct BackupArgs {
     #[arg(long, conflicts_with_all = ["every", "keep", "metadata_only", "verify", "list"])]
     pub retire: bool,
     #[command(flatten)]
+    pub master_key: MasterKeyArgs,
+    #[command(flatten)]
     pub query: QueryArgs,
 }
 
@@ -138,6 +140,8 @@ pub struct RecoverArgs {
     /// Do not ask for a confirmation
     #[arg(long)]
     pub yes: bool,
+    #[command(flatten)]
+    pub master_key: MasterKeyArgs,
     #[command(flatten)]
     pub query: QueryArgs,
 }

@@ -10,7 +10,7 @@ mod state;
 
 use super::repeat::{is_approved, print_results, repeat};
 use error::CompareError;
-use folder::{FolderImage, FolderManifest, LostFolder};
+use folder::{FolderImage, FolderManifest, LostFolder, data_keys};
 use indicatif::ProgressIterator;
 use live::{LiveRegistry, LostImage};
 use portolan_cli::cli::RecoverArgs;
@@ -53,7 +53,7 @@ struct FolderComparison {
 /// The folder cannot be read, the cluster does not answer, or something was not brought back.
 pub(super) async fn run(args: &RecoverArgs, path: &Path) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let live = LiveRegistry::open(&client).await?;
+    let mut live = LiveRegistry::open(&client).await?;
     let parts = LostFolder::open_all(path).await?;
     let state = LiveState::download(&client).await?.map(Arc::new);
     let found = FolderComparison::of(&parts, &live, state.as_ref()).await?;
@@ -61,6 +61,7 @@ pub(super) async fn run(args: &RecoverArgs, path: &Path) -> Result<(), CommandEr
     if found.is_empty() || !is_approved(args, "Bring them back to the cluster?")? {
         return Ok(());
     }
+    live.folder_keys = data_keys(path, &args.master_key).await?;
     found.bring_back(&parts, &live, &client).await?;
     if !args.query.json {
         print_line("The cluster has these now.")?;

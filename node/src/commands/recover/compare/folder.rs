@@ -1,8 +1,12 @@
 //! The data folder of a lost node.
 
 use super::error::CompareError;
+use crate::commands::backup::keys::CommandKeys;
 use bytes::Bytes;
+use portolan_cipher::KeyLookup;
+use portolan_cli::cli::MasterKeyArgs;
 use portolan_consensus::read_stopped_node;
+use portolan_keyring::Keyring;
 use portolan_meta::manifest_tree::{for_each_group, manifests_after};
 use portolan_meta::query;
 use portolan_meta::row::{Child, ChildKind, ManifestPlace};
@@ -13,6 +17,7 @@ use portolan_store::{DataDir, StoreConfig};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Number of rows per read of the state.
 const PAGE: usize = 1_000;
@@ -128,7 +133,7 @@ impl LostFolder {
         let files = places.into_iter().flatten().filter_map(|place| std::fs::read_dir(place.join(&folder)).ok());
         let is_blob = |path: &PathBuf| {
             let id = path.file_name().and_then(|name| name.to_str()?.strip_prefix(&digest.hex())?.strip_prefix('.'));
-            id.is_some_and(|id| id.len() == FILE_ID_CHARS)
+            id.is_some_and(|id| id.trim_end_matches(".enc").len() == FILE_ID_CHARS)
         };
         files.flatten().flatten().map(|file| file.path()).find(is_blob)
     }
@@ -143,6 +148,20 @@ impl LostFolder {
         });
         reading.await.map_err(io::Error::other).flatten().map_err(CommandError::file(&self.path))
     }
+}
+
+/// Reads the data keys of a data folder, or of the one around a part that its node has given up.
+///
+/// # Errors
+/// They are encrypted, and the master key is missing or wrong.
+pub(super) async fn data_keys(path: &Path, master_key: &MasterKeyArgs) -> Result<KeyLookup, CommandError> {
+    let folder = path.parent().filter(|_| !path.join("keyring").exists()).unwrap_or(path);
+    let mut keyring = Keyring::open(folder);
+    if let Some(needed) = keyring.locked_by() {
+        let keys = CommandKeys::of_backup(master_key).await?;
+        keyring = Keyring::open_with(folder, keys.masters.clone()).map_err(|_| keys.lacks(&needed))?;
+    }
+    Ok(Arc::new(move |id| keyring.get(id)))
 }
 
 fn has_state(path: &Path) -> bool {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{Method, Request, Response};
+use portolan_cipher::{Decryptor, KeyLookup};
 use portolan_cli::client::NodeClient;
 use portolan_cli::node_connection::NodeConnection;
 use portolan_cli::request::encode;
@@ -14,6 +15,7 @@ use portolan_process::error::CommandError;
 use portolan_registry::{RecoveryReport, TagHistory, TagMove, parse_moment};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
@@ -38,6 +40,8 @@ pub(super) struct LiveRegistry {
     pub(super) cluster_id: String,
     /// Since when images may be missing, by the clock of the cluster; 0 if it was never recovered.
     pub(super) recovered_ms: u64,
+    /// The data keys of the blob files that are pushed.
+    pub(super) folder_keys: KeyLookup,
     connection: NodeConnection,
     client: NodeClient,
     authorization: Option<String>,
@@ -51,7 +55,8 @@ impl LiveRegistry {
         let ((cluster, _), (recovery, _)) =
             (client.cluster().await?, client.read::<RecoveryReport>("/api/v1/recovery").await?);
         let recovered_ms = recovery.recovered_at.as_deref().and_then(parse_moment).unwrap_or(0);
-        Ok(Self { cluster_id: cluster.cluster_id, recovered_ms, connection, client: client.clone(), authorization })
+        let (cluster_id, client) = (cluster.cluster_id, client.clone());
+        Ok(Self { cluster_id, recovered_ms, folder_keys: Arc::new(|_| None), connection, client, authorization })
     }
 
     /// Returns those of the images and tags that the cluster lacks. A manifest with such a tag is not repeated.
@@ -134,9 +139,19 @@ impl LiveRegistry {
         let started = self.send(&action, Request::post(url.as_str()), Bytes::new()).await?;
         url = next(&url, &started).ok_or_else(|| self.connection.invalid_address())?;
         let mut file = File::open(path).await.map_err(CommandError::file(path))?;
+        let is_encrypted = path.extension().is_some_and(|ending| ending == "enc");
+        let mut decryptor = is_encrypted.then(|| Decryptor::new(&digest.to_string(), Arc::clone(&self.folder_keys)));
+        let unreadable = |error| CommandError::file(path)(std::io::Error::other(error));
         loop {
             let mut piece = Vec::new();
             (&mut file).take(PIECE_BYTES).read_to_end(&mut piece).await.map_err(CommandError::file(path))?;
+            let is_last = (piece.len() as u64) < PIECE_BYTES;
+            if let Some(decryptor) = &mut decryptor {
+                piece = decryptor.update(&piece).map_err(unreadable)?;
+            }
+            if let Some(decryptor) = decryptor.take_if(|_| is_last) {
+                piece.extend(decryptor.finish().map_err(unreadable)?);
+            }
             if piece.is_empty() {
                 break;
             }
