@@ -593,6 +593,16 @@ groups:
             Its uses fail with 503. `portolan cluster encryption status` names it.
           runbook: docs/encryption.md#lost-keys
 
+      - alert: PortolanEncryptionFailing
+        expr: max(portolan_warnings{warning="encryption_failing"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A node lacks the master key, or cannot convert its files.
+          description: >-
+            Its disk may still have plain blobs. `portolan cluster encryption status` names the node and the cause.
+          runbook: docs/encryption.md#failures
+
       - alert: PortolanIntentsExpiring
         expr: max(portolan_warnings{warning="intents_expiring"}) > 0
         for: 5m

@@ -12,7 +12,7 @@ use std::fmt::Write;
 use std::sync::{Arc, OnceLock};
 
 /// Query parameters of the admin API that say what a request is about. None of them contains a secret.
-const SUBJECTS: [&str; 16] = [
+const SUBJECTS: [&str; 18] = [
     "name",
     "image",
     "prefix",
@@ -29,6 +29,8 @@ const SUBJECTS: [&str; 16] = [
     "lost",
     "compromised",
     "below",
+    "master",
+    "rewrite",
 ];
 /// Longest text that a client chooses, in bytes.
 const DETAIL_BYTES: usize = 512;

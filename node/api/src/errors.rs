@@ -237,6 +237,12 @@ fn credential(error: &CredentialError) -> ErrorResponse {
         CredentialError::NoKey | CredentialError::Unreadable(_) => {
             ErrorResponse::unavailable(ErrorCode::Unavailable, RETRY_SOON)
         }
+        CredentialError::MastersDiffer { .. }
+        | CredentialError::MasterUnchanged(_)
+        | CredentialError::NeverEncrypted => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::NodeUnfit),
+        CredentialError::SettingsChanged => {
+            ErrorResponse::new(StatusCode::PRECONDITION_FAILED, ErrorCode::PreconditionFailed)
+        }
         CredentialError::File(_) => ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Unknown),
     }
 }

@@ -60,7 +60,11 @@ pub fn replace_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
     replace(path, &text, 0o600)
 }
 
-fn sync_folder(path: &Path) -> io::Result<()> {
+/// Makes the creation or removal of the file at `path` durable.
+///
+/// # Errors
+/// Fails if its folder cannot be synced.
+pub fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     File::open(folder.unwrap_or_else(|| Path::new(".")))?.sync_all()
 }

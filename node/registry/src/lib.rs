@@ -44,7 +44,10 @@ pub use portolan_registry_access::access::{
 };
 pub use portolan_registry_base::config::RegistryConfig;
 pub use portolan_registry_base::contents::ImageSearch;
-pub use portolan_registry_base::credentials::{DataKeysReport, EncryptionReport, NodeKeysReport};
+pub use portolan_registry_base::credentials::{
+    BucketConversionReport, DataKeysReport, EncryptedPlace, EncryptionReport, EncryptionRequest, NodeKeysReport,
+    RotationTarget,
+};
 pub use portolan_registry_base::error::{
     AccessChangeError, BodyError, CredentialError, DeletionError, EventError, GateError, LeaderChangeError,
     MemberChangeError, MemberObjection, PendingBlob, PolicyError, RegistryError, ScanError, StorageChangeError,

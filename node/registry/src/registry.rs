@@ -135,7 +135,7 @@ impl Registry {
         let (consensus, state) = (&layers.consensus, StateServices::start(&config, &layers, &tasks, &workers));
         let StateServices { reader, long_reads, regional, writer, fence, intents } = state.clone();
         let audit = AuditTrail::new(&config.audit, &access, &layers, &writer);
-        let credentials = CredentialStore::start(&layers, &access.data_dir, (&reader, &writer), &workers);
+        let credentials = CredentialStore::start(&layers, (&reader, &writer), &workers);
         let people = People::new(&layers, &reader, &writer, &credentials);
         let events = EventService::start(consensus, &state, &credentials, (&tasks, &leaving), &workers);
         let (content, signatures) = open_content(&config, &layers, state, (&tasks, &stop), &credentials);
@@ -341,6 +341,7 @@ fn failure_probes(
     vec![
         FailureProbe::new("users_missing", people, People::missing_users),
         FailureProbe::new("credentials_unreadable", credentials, CredentialStore::failure),
+        FailureProbe::new("encryption_failing", credentials, CredentialStore::conversion_failure),
         FailureProbe::new("intents_expiring", intents, IntentWaits::failure),
         FailureProbe::new("upstream_failing", upstreams, Upstreams::failure),
         FailureProbe::new("webhook_failing", events, EventService::failure),

@@ -223,6 +223,17 @@ impl Cluster {
         self.folders[index(node)].path()
     }
 
+    /// Gives a node master keys as a reload does, one for each number. Returns the fingerprint of the first one.
+    ///
+    /// # Panics
+    /// If the list is empty.
+    pub fn load_master_keys(&self, node: u64, numbers: &[u8]) -> String {
+        let lines: Vec<_> = numbers.iter().map(|number| format!("{number:064x}")).collect();
+        let keys = portolan_keyring::MasterKeys::parse(lines.join("\n").as_bytes()).expect("the keys are valid");
+        self.layers(node).blobs.keyring().set_masters(keys.clone());
+        keys.fingerprints().remove(0)
+    }
+
     /// Disconnects a node from all others.
     pub fn cut(&self, node: u64) {
         for other in (1..=self.setup.nodes).filter(|other| *other != node) {

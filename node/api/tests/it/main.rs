@@ -29,6 +29,7 @@ mod console_people;
 mod contracts;
 mod deletes;
 mod deletion_admin;
+mod encryption;
 mod errors;
 mod events;
 mod gates;

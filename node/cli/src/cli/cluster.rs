@@ -61,7 +61,7 @@ pub enum ClusterCommand {
     /// Show or replace the CA that signs the certificates of the nodes
     #[command(subcommand)]
     Trust(TrustCommand),
-    /// Show or replace the key that encrypts stored credentials
+    /// Manage encryption at rest and its keys
     #[command(subcommand)]
     Encryption(EncryptionCommand),
     /// Show the state of an upgrade, or finish it

@@ -282,6 +282,24 @@ fn storage_is_either_a_bucket_with_its_options_or_the_disks() {
     }
 }
 
+#[test]
+fn encryption_takes_known_scopes_and_one_kind_of_rotation() {
+    for (command, is_valid) in [
+        ("set all --yes --wait", true),
+        ("set none", true),
+        ("set buckets,backups --json", true),
+        ("rotate --master --wait", true),
+        ("set", false),
+        ("set disk", false),
+        ("set disks,", false),
+        ("set none,disks", false),
+        ("rotate --master --rewrite", false),
+    ] {
+        let line = format!("portolan cluster encryption {command}");
+        assert_eq!(Cli::try_parse_from(line.split_whitespace()).is_ok(), is_valid, "{line}");
+    }
+}
+
 fn check_invalid(arguments: &[&str]) {
     let error = Cli::try_parse_from(arguments).unwrap_err();
     assert_eq!(error.exit_code(), 2, "{arguments:?}");

@@ -1,41 +1,120 @@
-//! `portolan cluster encryption`: shows and replaces the key that encrypts credentials.
+//! `portolan cluster encryption`: encryption at rest, and its keys.
+
+mod progress;
 
 use super::admin_api::call;
-use super::formatting::minute;
-use super::terminal::{print_line, render_table, table};
-use crate::cli::EncryptionCommand;
+use super::formatting::{bytes, minute};
+use super::terminal::{confirm, print_line, print_report, render_marked_table, table};
+use crate::cli::{EncryptionCommand, QueryArgs};
 use crate::client::NodeClient;
-use portolan_api::endpoints::encryption::{READ_ENCRYPTION, ROTATE_DATA_KEY};
-use portolan_process::error::CommandError;
-use portolan_registry::{EncryptionReport, NodeKeysReport};
-use std::time::Duration;
+use portolan_api::endpoints::encryption::{ROTATE_DATA_KEY, SET_ENCRYPTION};
+use portolan_api::endpoints::scan::READ_SCANNING;
+use portolan_config::durable_file::sync_folder;
+use portolan_keyring::MasterKey;
+use portolan_process::error::{CommandError, UsageError};
+use portolan_registry::{EncryptedPlace, EncryptionReport, EncryptionRequest, NodeKeysReport, RotationTarget};
+use progress::{failures, read, remaining, wait_for};
+use std::fs::OpenOptions;
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 
-const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
+const KEY_LOSS: &str =
+    "If the master key is lost, everything encrypted is lost, backups included. Nobody can recover it.";
 
 /// Runs a subcommand.
 ///
 /// # Errors
-/// Fails if the node refuses the request or does not answer. `status` also fails if a credential is unreadable.
+/// Fails if the node refuses the request or does not answer. `status` also fails if a credential is unreadable, or a
+/// node cannot follow the settings.
 pub async fn run(command: &EncryptionCommand) -> Result<(), CommandError> {
-    let (query, endpoint, wait) = match command {
-        EncryptionCommand::Status(query) => (query, &READ_ENCRYPTION, false),
-        EncryptionCommand::Rotate { wait, query } => (query, &ROTATE_DATA_KEY, *wait),
-    };
-    let client = NodeClient::from_args(&query.server)?;
-    let (mut report, mut json) = call(&client, endpoint, &[], &()).await?;
-    let mut shown = String::new();
-    while wait && report.rotating {
-        let awaited = report.nodes.iter().filter(|node| node.missing_keys != Some(Vec::new()));
-        let awaited = awaited.map(|node| node.node.as_str()).collect::<Vec<_>>().join(", ");
-        if !awaited.is_empty() && awaited != shown {
-            eprintln!("portolan: waiting until these nodes have the new key, or are down: {awaited}");
-            shown = awaited;
+    match command {
+        EncryptionCommand::Status(query) => {
+            let report = read(&NodeClient::from_args(&query.server)?).await?;
+            print_report(&report, query.json, render)?;
+            let is_ok = report.data.unreadable.is_empty() && failures(&report.data).next().is_none();
+            if is_ok { Ok(()) } else { Err(CommandError::NeedsAttention) }
         }
-        tokio::time::sleep(UPDATE_INTERVAL).await;
-        (report, json) = call(&client, &READ_ENCRYPTION, &[], &()).await?;
+        EncryptionCommand::NewKey { file } => {
+            let fingerprint = write_key(file).map_err(CommandError::file(file))?;
+            Ok(print_line(&format!(
+                "wrote a master key with the fingerprint {fingerprint} to {}\n{KEY_LOSS}\n\
+                 Keep a copy outside the cluster, and give the key to each node, for example in encryption.key_file.",
+                file.display()
+            ))?)
+        }
+        EncryptionCommand::Set { scopes, yes, wait, query } => {
+            let client = NodeClient::from_args(&query.server)?;
+            if scopes.scopes.contains(&EncryptedPlace::Disks)
+                && call(&client, &READ_SCANNING, &[], &()).await.is_ok_and(|(scanning, _)| scanning.enabled)
+            {
+                eprintln!("portolan: with encrypted disks, only nodes that have scan.work_dir scan images");
+            }
+            approve_first_use(&client, scopes, *yes).await?;
+            let change = call(&client, &SET_ENCRYPTION, &[], scopes).await?;
+            finish(&client, query, change, wait.then_some(RotationTarget::AllFiles)).await
+        }
+        EncryptionCommand::Rotate { master, rewrite, wait, query } => {
+            let (target, flag) = match (master, rewrite) {
+                (true, _) => (RotationTarget::MasterKey, Some(("master", "true"))),
+                (_, true) => (RotationTarget::AllFiles, Some(("rewrite", "true"))),
+                _ => (RotationTarget::DataKey, None),
+            };
+            let client = NodeClient::from_args(&query.server)?;
+            let change = call(&client, &ROTATE_DATA_KEY, flag.as_slice(), &()).await?;
+            if *master {
+                eprintln!(
+                    "portolan: keep the old key until all nodes use the new one, and each target has a new backup"
+                );
+            }
+            finish(&client, query, change, wait.then_some(target)).await
+        }
     }
-    print_line(&if query.json { json.trim_end().to_owned() } else { render(&report) })?;
-    if matches!(command, EncryptionCommand::Status(_)) && !report.unreadable.is_empty() {
+}
+
+/// Creates a file with a new master key, and returns its fingerprint.
+fn write_key(path: &Path) -> io::Result<String> {
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let mut file = created.map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => io::Error::other("the file exists and may hold a key; choose another name"),
+        _ => error,
+    })?;
+    let key = MasterKey::generate();
+    writeln!(file, "{}", *key.export())?;
+    file.sync_all()?;
+    sync_folder(path)?;
+    Ok(key.fingerprint())
+}
+
+/// Warns and asks before the cluster begins to depend on a master key.
+async fn approve_first_use(client: &NodeClient, wanted: &EncryptionRequest, yes: bool) -> Result<(), CommandError> {
+    if read(client).await?.data.master_key.is_some() {
+        return Ok(());
+    }
+    let (preview, _) = call(client, &SET_ENCRYPTION, &[("dry_run", "true")], wanted).await?;
+    let Some(key) = preview.master_key else { return Ok(()) };
+    eprintln!("After this change, no node starts without the master key {key}, even after `set none`.\n{KEY_LOSS}");
+    if !yes && !io::stdin().is_terminal() {
+        return Err(CommandError::Usage(UsageError::NeedsYes));
+    }
+    let is_approved = yes || confirm("Does a copy of the key exist outside the cluster?")?;
+    if is_approved { Ok(()) } else { Err(CommandError::NotApproved) }
+}
+
+/// Prints the report of a change, or the one at the end of the awaited work.
+async fn finish(
+    client: &NodeClient,
+    query: &QueryArgs,
+    (change, json): (EncryptionReport, String),
+    awaited: Option<RotationTarget>,
+) -> Result<(), CommandError> {
+    let Some(target) = awaited else {
+        return Ok(print_line(&if query.json { json.trim_end().to_owned() } else { render(&change) })?);
+    };
+    let (report, is_done) = wait_for(client, &change, target).await?;
+    print_report(&report, query.json, render)?;
+    if !is_done {
+        eprintln!("portolan: stopped waiting, because another client has changed the encryption");
         return Err(CommandError::NeedsAttention);
     }
     Ok(())
@@ -45,12 +124,21 @@ fn render(report: &EncryptionReport) -> String {
     let key = report.active_key.as_ref().zip(report.active_since.as_ref());
     let key = key.map_or_else(|| "none yet".to_owned(), |(id, since)| format!("{id}, since {}", minute(since)));
     let rotation = if report.rotating { "; a rotation is in progress" } else { "" };
-    let mut nodes = table(&["NODE", "KEYS"]);
+    let mut nodes = table(&["NODE", "DATA KEYS", "MASTER KEYS", "TO CONVERT"]);
     for node in &report.nodes {
-        nodes.add_row([node.node.clone(), describe(node)]);
+        let pending = node.pending_bytes.map_or_else(|| "unknown".to_owned(), |size| bytes(size as f64));
+        nodes.add_row([node.node.clone(), describe(node), master_keys(node), pending]);
     }
-    let mut text =
-        format!("active key: {key}{rotation}\nencrypted credentials: {}\n\n{}", report.sealed, render_table(&nodes));
+    let conversion = if report.converting { remaining(report).join("; ") } else { "nothing pending".to_owned() };
+    let mut text = format!(
+        "encrypted at rest: {}\nconversion: {conversion}\nmetadata: not encrypted by Portolan\nmaster key: {}\n\
+         active key: {key}{rotation}\nencrypted credentials: {}\n\n{}",
+        report.scopes_text(),
+        report.master_key.as_deref().unwrap_or("none"),
+        report.sealed,
+        render_marked_table(&nodes, |row| report.nodes.get(row).is_some_and(|node| node.error.is_some()))
+    );
+    text.extend(failures(report).map(|failure| format!("\n\n{failure}")));
     if !report.unreadable.is_empty() {
         text.push_str(
             "\n\nif no stopped node has the missing keys, run `portolan cluster encryption rotate --wait`;\n",
@@ -69,6 +157,12 @@ fn describe(node: &NodeKeysReport) -> String {
     }
 }
 
+fn master_keys(node: &NodeKeysReport) -> String {
+    let mark =
+        |key: &String| if node.master_key.as_ref() == Some(key) { format!("{key} (in use)") } else { key.clone() };
+    node.loaded_master_keys.iter().map(mark).reduce(|all, next| all + ", " + &next).unwrap_or_else(|| "-".to_owned())
+}
+
 /// Lists credentials without a key, each with the command that sets it. A name begins with the noun of that command.
 #[must_use]
 pub fn render_unreadable(names: &[String]) -> String {
@@ -79,4 +173,27 @@ pub fn render_unreadable(names: &[String]) -> String {
         None => format!("  {name}, with `portolan {} set`", name.split('/').next().unwrap_or(name)),
     });
     format!("set these credentials again, because their keys are missing:\n{}", lines.collect::<Vec<_>>().join("\n"))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{EncryptionReport, render, write_key};
+    use portolan_keyring::MasterKeys;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_new_key_is_private_and_never_replaces_a_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("master.key");
+        let fingerprint = write_key(&path).unwrap();
+        assert!(write_key(&path).is_err());
+        assert_eq!(MasterKeys::parse(&std::fs::read(&path).unwrap()).unwrap().fingerprints(), [fingerprint]);
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn the_status_says_that_the_metadata_is_not_encrypted() {
+        assert!(render(&EncryptionReport::default()).contains("\nmetadata: not encrypted by Portolan\n"));
+    }
 }

@@ -9,7 +9,7 @@ mod map;
 use super::address::{ACTIVITY, REGIONS};
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{Tone, cards, counted, empty, live, mark, notice, section, size, table, with_commands};
+use super::parts::{Tone, cards, counted, empty, facts, live, mark, notice, section, size, table, with_commands};
 use super::refusal::PageRefusal;
 use super::serve::{PageResult, get_page, reasons};
 use super::state::{ConsoleSection, ConsoleState};
@@ -19,6 +19,7 @@ use losses::{MayOpen, failure, lost_blobs, unreadable};
 use map::{MOST_PLACES, MapLink, MapPlace, map};
 use maud::{Markup, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
+use portolan_api::endpoints::encryption::READ_ENCRYPTION;
 use portolan_api::endpoints::images::READ_REPLICATION;
 use portolan_api::endpoints::storage::READ_STORAGE;
 use portolan_api::query::encode;
@@ -46,6 +47,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     // The status has to appear even if the node cannot create the second report now.
     let losses: Result<RpoReport, PageRefusal> = call.api.read("rpo").await;
     let storage = call.api.call(&READ_STORAGE, &[("brief", "true")], &()).await.map(|report| report.regions);
+    let encryption = encryption_section(&call).await.unwrap_or_default();
     let may_open = |image: &str| call.may_call(&READ_REPLICATION.route, &format!("image={}", encode(image)));
     let pairs = region_pairs(&cluster);
     let content = html! {
@@ -54,6 +56,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (live("unreadable", &html! { @if let Ok(losses) = &losses { (unreadable(losses, &may_open)) } }))
         (live("regions", &section("Nodes and possible losses", &region_cards(&cluster, &losses, &may_open))))
         (live("storage", &storage_section(&storage.unwrap_or_default())))
+        (live("encryption", &encryption))
         (live("links", &html! { @if !pairs.is_empty() { (section("Connections", &connections(&cluster, &pairs))) } }))
     };
     Ok(ConsolePage::new("Regions", content).into())
@@ -97,6 +100,22 @@ fn storage_section(regions: &[RegionStorage]) -> Markup {
             (section("Storage", &table("Storage of the regions", &["Region", "Storage", "State"], &rows)))
         }
     }
+}
+
+/// The settings of encryption at rest, for admins of a cluster that has a master key.
+async fn encryption_section(call: &PageCall) -> Option<Markup> {
+    if !call.may_call(&READ_ENCRYPTION.route, "") {
+        return None;
+    }
+    let report = call.api.call(&READ_ENCRYPTION, &[("brief", "true")], &()).await.ok()?;
+    let master_key = report.master_key.as_ref()?;
+    let settings = [
+        ("Scopes", html! { (report.scopes_text()) }),
+        ("Metadata", html! { "not encrypted by Portolan" }),
+        ("Master key fingerprint", html! { code { (master_key) } }),
+        ("Conversion", with_commands("see `portolan cluster encryption status`")),
+    ];
+    Some(section("Encryption at rest", &facts(&settings)))
 }
 
 fn nodes_of<'r>(report: &'r ClusterReport, region: &str) -> Vec<&'r NodeReport> {

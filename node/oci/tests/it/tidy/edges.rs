@@ -36,6 +36,7 @@ const ALL: &[&str] = &[
     "oci",
     "meta",
     "keyring",
+    "cipher",
     "store",
     "trace",
     "sabotage",
@@ -83,18 +84,19 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/sabotage", "portolan-sabotage", &[]),
     imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
     imports("node/keyring", "portolan-keyring", &["meta"]),
+    imports("node/cipher", "portolan-cipher", &["meta", "keyring"]),
     // Only tests import it.
     imports("node/signing/fixtures", "portolan-signing-fixtures", &["oci"]),
     imports("node/signing", "portolan-signing", &["pem", "oci", "meta"]).and(&["signing-fixtures"]),
     imports("node/scan", "portolan-scan", &["units", "meta"]),
-    imports("node/store", "portolan-store", &["oci", "meta", "sabotage"]),
+    imports("node/store", "portolan-store", &["oci", "meta", "keyring", "cipher", "sabotage"]),
     imports("node/trace", "portolan-trace", &["pem", "https"]),
     imports("node/peer", "portolan-peer", &["pem", "proto", "trust", "oci", "meta", "trace", "sabotage"]),
     imports("node/auth", "portolan-auth", &["oci", "meta"]),
     imports("node/directory", "portolan-directory", &["https", "oci", "meta"]),
     imports("node/audit", "portolan-audit", &["https"]),
-    imports("node/bucket", "portolan-bucket", &["https", "oci", "meta"]),
-    imports("node/backup", "portolan-backup", &["oci", "bucket"]),
+    imports("node/bucket", "portolan-bucket", &["https", "oci", "meta", "keyring", "cipher"]),
+    imports("node/backup", "portolan-backup", &["oci", "keyring", "cipher", "bucket"]),
     imports("node/consensus", "portolan-consensus", &["workers", "oci", "meta", "store", "trace", "peer", "sabotage"]),
     imports(
         "node/replication",
@@ -149,7 +151,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports(
         "node/testing",
         "portolan-testing",
-        &["trust", "oci", "meta", "store", "peer", "auth", "consensus", "replication", "registry"],
+        &["trust", "oci", "meta", "keyring", "store", "peer", "auth", "consensus", "replication", "registry"],
     ),
     // `testing` is for its tests.
     imports(

@@ -2,13 +2,18 @@
 //! before it proposes.
 //!
 //! - `exchange`: members fetch the data keys from each other.
-//! - `store`: what use cases and operators call; `report`: its answers.
+//! - `store`: what use cases call. `admin`: what operators call; `report` and `progress`: its answers.
 //! - `upkeep`: creates and activates keys, and encrypts older values again.
 
+mod admin;
 mod exchange;
+mod progress;
 mod report;
 mod store;
 mod upkeep;
 
-pub use report::{DataKeysReport, EncryptionReport, NodeKeysReport};
+pub use admin::RotationTarget;
+pub use report::{
+    BucketConversionReport, DataKeysReport, EncryptedPlace, EncryptionReport, EncryptionRequest, NodeKeysReport,
+};
 pub use store::CredentialStore;

@@ -1,39 +1,34 @@
-//! Encrypts and decrypts credentials, and serves the operators of the keyring.
+//! Encrypts and decrypts credentials.
 
 use super::exchange::KeyExchange;
-use super::report::{DataKeysReport, EncryptionReport, NodeKeysReport};
+use super::report::DataKeysReport;
 use super::upkeep::{IDLE_PAUSE, KeyUpkeep, KeyringState};
 use crate::error::{CredentialError, RegistryError};
 use crate::layers::LowerLayers;
 use crate::state::{StateReader, StateWriter};
 use crate::tasks::unless_leaderless;
-use crate::timestamp::rfc3339;
-use futures::future::join_all;
 use parking_lot::Mutex;
 use portolan_keyring::PlainText;
 use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
-use portolan_meta::keyring::{KeyringCommand, Sealed, keyring, sealed};
+use portolan_meta::keyring::{EncryptionScope, KeyringCommand, Sealed, keyring, sealed};
 use portolan_meta::level::{KEYRING, level};
-use portolan_meta::query;
 use portolan_meta::view::View;
 use portolan_peer::QuestionHandlers;
 use portolan_workers::WorkerSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const MAX_CREDENTIAL_BYTES: usize = 16 << 10;
-const FEATURE: &str = "encrypted credentials";
 /// Interval at which a request looks for the first key.
 const KEY_POLL: Duration = Duration::from_millis(50);
 
 /// The encrypted credentials of the cluster.
 pub struct CredentialStore {
-    reader: Arc<StateReader>,
-    writer: StateWriter,
-    exchange: Arc<KeyExchange>,
+    pub(super) reader: Arc<StateReader>,
+    pub(super) writer: StateWriter,
+    pub(super) exchange: Arc<KeyExchange>,
     upkeep: Arc<KeyUpkeep>,
 }
 
@@ -41,12 +36,10 @@ impl CredentialStore {
     /// Reads the keys in the data folder, and starts their controller.
     pub fn start(
         layers: &LowerLayers,
-        data_dir: &Path,
         (reader, writer): (&Arc<StateReader>, &StateWriter),
         workers: &WorkerSet,
     ) -> Arc<Self> {
-        let exchange = KeyExchange::new(layers, data_dir);
-        layers.replication.set_keyring(&exchange.keys);
+        let exchange = KeyExchange::new(layers);
         let upkeep = Arc::new(KeyUpkeep {
             exchange: Arc::clone(&exchange),
             writer: writer.clone(),
@@ -90,39 +83,6 @@ impl CredentialStore {
         self.upkeep.unreadable.lock().chunks(8).next().map(|names| names.join(", "))
     }
 
-    /// Asks all members for their keys. Works without a leader.
-    pub async fn report(&self) -> Result<EncryptionReport, RegistryError> {
-        let local = self.reader.local();
-        if local.read(level)? < KEYRING {
-            return Err(RegistryError::LevelTooLow(FEATURE));
-        }
-        let state = &local.read(KeyringState::read)?;
-        let (used, keys) = (&state.keys_in_use(), &self.exchange.keys);
-        let nodes = local.read(query::nodes)?.into_iter().map(|node| async move {
-            let answer = self.exchange.check(node.id, used).await.ok();
-            NodeKeysReport {
-                node: node.name,
-                erasing: state.row.plain_until > answer.as_ref().map(|answer| answer.erased_until),
-                missing_keys: answer.map(|answer| answer.missing.into_iter().map(|id| id.0).collect()),
-            }
-        });
-        Ok(EncryptionReport {
-            active_key: state.row.active().map(|id| id.0.clone()),
-            active_since: state.row.keys.last().map(|(_, at_ms)| rfc3339(*at_ms)),
-            rotating: state.is_rotating(keys),
-            sealed: state.sealed.len(),
-            unreadable: state.unreadable(keys),
-            nodes: join_all(nodes).await,
-        })
-    }
-
-    /// Requests a new key.
-    pub async fn rotate(&self) -> Result<EncryptionReport, RegistryError> {
-        self.reader.at_level(KEYRING, FEATURE).await?;
-        self.writer.commit(Command::Keyring(KeyringCommand::Rotate { after_removal: None })).await?;
-        self.report().await
-    }
-
     /// Requests a new key for the time after the removal of a compromised member. Returns the credentials that it has.
     pub async fn rotate_after_removal(&self, node: NodeId, dry_run: bool) -> Result<Vec<String>, RegistryError> {
         if !dry_run && self.reader.local().read(level)? >= KEYRING {
@@ -135,7 +95,15 @@ impl CredentialStore {
 
     /// Returns the secret keys, for a backup.
     pub async fn export_keys(&self) -> Result<DataKeysReport, RegistryError> {
+        // A node that lags would allow a plain backup after a change that another node has acknowledged.
+        self.reader.confirm().await?;
         self.exchange.fetch_missing().await?;
-        Ok(DataKeysReport { keys: self.exchange.export(self.reader.local().read(keyring)?.listed()) })
+        let row = self.reader.local().read(keyring)?;
+        Ok(DataKeysReport {
+            keys: self.exchange.export(&row, row.listed()),
+            master_key: row.master_key().map(str::to_owned),
+            backup_key: row.file_key(EncryptionScope::Backups).map(|id| id.0.clone()),
+            encrypts_backups: !row.accepts(EncryptionScope::Backups, None),
+        })
     }
 }

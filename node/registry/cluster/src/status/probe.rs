@@ -7,6 +7,7 @@ use std::sync::Arc;
 pub(super) const PROBED: &[fn(String) -> Warning] = &[
     Warning::UsersMissing,
     Warning::CredentialsUnreadable,
+    Warning::EncryptionFailing,
     Warning::IntentsExpiring,
     Warning::UpstreamFailing,
     Warning::WebhookFailing,

@@ -208,6 +208,8 @@ pub enum Warning {
     IntentsExpiring(String),
     /// No node that answers has the keys of these credentials.
     CredentialsUnreadable(String),
+    /// A node lacks the master key, or cannot convert its files.
+    EncryptionFailing(String),
     /// A certificate expires soon.
     CertificateEnds(NodeCertificate),
     /// Secrets that were used recently end soon; the first one first.
@@ -383,6 +385,7 @@ kinds! {
     UpstreamFailing "upstream_failing" Warning,
     IntentsExpiring "intents_expiring" Warning,
     CredentialsUnreadable "credentials_unreadable" Warning,
+    EncryptionFailing "encryption_failing" Warning,
     SecretsEnd "secrets_end" Warning,
     OneMoreFailure "one_more_failure" Warning,
     ClockOff "clock_off" Warning,
@@ -450,6 +453,7 @@ impl Warning {
             | Self::UpstreamFailing(_)
             | Self::IntentsExpiring(_)
             | Self::CredentialsUnreadable(_)
+            | Self::EncryptionFailing(_)
             | Self::OneMoreFailure { .. }
             | Self::FewVoters { .. }
             | Self::RecoveryUnsettled { .. }

@@ -54,7 +54,7 @@ impl Warning {
             Self::WebhookFailing(_) => "portolan webhook ls",
             Self::UpstreamFailing(_) => "portolan upstream ls",
             Self::IntentsExpiring(_) => "portolan top",
-            Self::CredentialsUnreadable(_) => "portolan cluster encryption status",
+            Self::CredentialsUnreadable(_) | Self::EncryptionFailing(_) => "portolan cluster encryption status",
             Self::AuditFailing { .. } | Self::WorkerFailing { .. } => SHOW_LOG,
             Self::SecretsEnd(secrets) => return secrets.first().map(new_secret),
             Self::UnboundCertificates => "portolan cluster trust adopt",

@@ -38,6 +38,7 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::UpstreamFailing("hub: it answers 503".to_owned()),
         Warning::IntentsExpiring("ap-south-1".to_owned()),
         Warning::CredentialsUnreadable("provider/corp/bind_password".to_owned()),
+        Warning::EncryptionFailing("the disk is full".to_owned()),
         Warning::SecretsEnd(vec![EndingSecret { owner: "ci".to_owned(), is_of_robot: true, ends_ms: 86_400_000 }]),
         Warning::OneMoreFailure { answering: 2, voters: 3, missing: vec![silent()], joins },
         Warning::ClockOff { node: node(), offset_ms: -90_000 },

@@ -79,6 +79,7 @@ fn text(warning: &Warning) -> String {
         Warning::UpstreamFailing(text) => format!("upstream of {text}; see `{command}`"),
         Warning::IntentsExpiring(text) => format!("moves of local tags wait 4.4 s for {text}; check with `{command}`"),
         Warning::CredentialsUnreadable(text) => format!("no key for {text}; `{command}` shows the remedy"),
+        Warning::EncryptionFailing(text) => format!("encryption at rest fails: {text}; `{command}` names the nodes"),
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
         Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
         Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),
