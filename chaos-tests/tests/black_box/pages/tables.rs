@@ -127,7 +127,7 @@ pub(super) const PROGRAMS: [(&str, &str); 3] = [
 const SIGN_IN: &str = "it needs an identity provider; the tests `sign_in` start the providers";
 
 /// First words of commands that these tests do not run, with the reason and the place where they run.
-pub(super) const ELSEWHERE: [(&str, &str); 37] = [
+pub(super) const ELSEWHERE: [(&str, &str); 38] = [
     ("cargo test", "deploy/test.sh unit runs the same tests"),
     ("cargo clippy", "deploy/test.sh lint runs it"),
     ("cargo nextest", "it runs these tests"),
@@ -160,6 +160,7 @@ pub(super) const ELSEWHERE: [(&str, &str); 37] = [
     ("portolan webhook", "it needs a receiver; the tests `clients::webhooks` start some"),
     ("portolan upstream", "it needs another registry; the tests `clients::upstreams` start one"),
     ("portolan storage set", "it needs a bucket; the tests `buckets` start MinIO"),
+    ("portolan cluster encryption set", "the nodes need a master key; the tests `encryption` give them one"),
     ("portolan provider set", SIGN_IN),
     ("portolan group add", SIGN_IN),
     ("portolan role grant team ", SIGN_IN),
@@ -196,5 +197,5 @@ pub(super) const CHECKS: [(&str, &str, &str); 5] = [
 /// Programs of other projects. The commands of a missing one are skipped.
 pub(super) const OPTIONAL: [&str; 5] = ["apt-get", "fuser", "haproxy", "nginx", "promtool"];
 
-/// Languages of blocks that show the output of programs, or diagrams.
-pub(super) const OUTPUT: [&str; 3] = ["", "json", "text"];
+/// Languages of blocks that show the output of programs, or diagrams. `encryption::backups` runs the one in Python.
+pub(super) const OUTPUT: [&str; 4] = ["", "json", "python", "text"];
