@@ -56,6 +56,7 @@ set_up() {
     need curl curl
     need strace strace
     need haproxy haproxy
+    need /usr/lib/python3/dist-packages/cryptography/__init__.py python3-cryptography
     python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
     if wants_all_programs; then
         need dockerd docker.io

@@ -54,7 +54,7 @@ impl Machine {
         command
     }
 
-    async fn restore(&self, place: &Place, options: &[&str]) -> Result<CommandOutput> {
+    pub(crate) async fn restore(&self, place: &Place, options: &[&str]) -> Result<CommandOutput> {
         let command = [&["restore", &place.target, "--region", "eu"][..], options].concat();
         run(self.set_up(&command, &place.environment)).await
     }

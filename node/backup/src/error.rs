@@ -21,6 +21,9 @@ pub enum FileDefect {
     /// The digest does not match.
     #[error("its content has changed")]
     Content,
+    /// The header of an encrypted file names a key that the target does not have.
+    #[error("its header or its data key in keys/ is damaged or missing")]
+    Key,
 }
 
 /// The reason why a target cannot be used.
@@ -70,6 +73,9 @@ pub enum BackupTargetError {
         /// The cause.
         source: object_store::Error,
     },
+    /// The command lacks the master key that wraps a data key.
+    #[error("{path} in {place} needs the master key {fingerprint}")]
+    Locked { place: String, path: String, fingerprint: String },
     /// A newer version has written the description.
     #[error("{path} in {place} has the format {format}; install the version that wrote it, or a later one")]
     Newer {

@@ -9,6 +9,7 @@
 //! logs/AFTER-UNTIL.gz       the log entries after an index up to another one, in the same format as the state
 //! logs/AFTER-UNTIL.json     describes them; written last
 //! keys/ID                   a data key as a JSON string; written before the first description that needs it
+//! own-key.json              id of the key that encrypts this target while the cluster has no key for backups
 //! running/ID.json           a running command that writes here; removed at its end
 //! ```
 //!
@@ -19,9 +20,14 @@
 //! far as these are stored. So the lists of all backups and the descriptions of all entries name every blob that is
 //! needed.
 //!
-//! Reading order: [`record`], [`error`], [`target`] with `unfinished`, [`reader`], [`stored`].
+//! In an encrypted target, blobs and `.gz` files have the format of `portolan_cipher`, and the master key wraps the
+//! data keys. Descriptions stay readable, and have the sizes and digests of the plain bytes.
+//!
+//! Reading order: [`record`], [`error`], [`target`] with `unfinished` and `keys`, `encryption`, [`reader`], [`stored`].
 
+mod encryption;
 pub mod error;
+mod keys;
 pub mod reader;
 pub mod record;
 pub mod stored;
@@ -32,8 +38,9 @@ pub use error::{BackupTargetError, FileDefect};
 pub use portolan_bucket::BucketAccess;
 pub use reader::FileReader;
 pub use record::{
-    BackupFile, BackupRecord, FORMAT, LogRecord, MissingBlob, RunRecord, StoredBlob, TARGET_FILE, TargetRecord,
-    backup_folder, backup_format, backup_record_path, blob_path, digest_in, indexes_in, log_path, run_path,
+    BackupFile, BackupRecord, ENCRYPTED_FORMAT, FORMAT, LogRecord, MissingBlob, RunRecord, StoredBlob, TARGET_FILE,
+    TargetRecord, backup_folder, backup_format, backup_record_path, blob_path, digest_in, indexes_in, key_path,
+    log_path, run_path,
 };
 pub use stored::{StoredBackups, StoredLog, stored_backups, stored_log};
 pub use target::{BackupTarget, TargetWriter};

@@ -37,7 +37,13 @@ impl FileReader {
                 return Err(self.defect(FileDefect::Content));
             }
             // Nothing was read of an empty file.
-            return if self.file.size == 0 { self.check_size().await.map(|()| None) } else { Ok(None) };
+            if self.file.size == 0 {
+                self.check_size().await?;
+                if self.target.is_encrypted() {
+                    self.target.read_part(&self.file.path, 0..0).await?;
+                }
+            }
+            return Ok(None);
         }
         let end = self.file.size.min(self.offset + PART_BYTES);
         let part = match self.target.read_part(&self.file.path, self.offset..end).await {
@@ -57,7 +63,7 @@ impl FileReader {
 
     /// Explains why a part cannot be read.
     async fn check_size(&self) -> Result<(), BackupTargetError> {
-        let expected = self.file.size;
+        let expected = self.target.stored_size(self.file.size);
         match self.target.size(&self.file.path).await? {
             None => Err(self.defect(FileDefect::Missing)),
             Some(found) if found != expected => Err(self.defect(FileDefect::Size { found, expected })),
@@ -66,8 +72,7 @@ impl FileReader {
     }
 
     fn defect(&self, defect: FileDefect) -> BackupTargetError {
-        let (place, path) = (self.target.place().to_owned(), self.file.path.clone());
-        BackupTargetError::Defect { place, path, defect }
+        self.target.defect(&self.file.path, defect)
     }
 }
 

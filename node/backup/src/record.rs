@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 /// Version of the format of targets and log entries, and of backups up to level 2.
 pub const FORMAT: u32 = 1;
 
+/// Version of the format of encrypted targets, and the lowest one of their backups.
+pub const ENCRYPTED_FORMAT: u32 = 2;
+
 /// This software reads all versions of the format up to this one.
 pub(crate) const NEWEST_FORMAT: u32 = backup_format(3);
 
@@ -72,7 +75,7 @@ pub struct StoredBlob {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingBlob {
     pub digest: Digest,
-    /// An image that needs it, as `REPOSITORY:TAG` or `REPOSITORY@DIGEST`.
+    /// An image that needs it, as `REPOSITORY:TAG` or `REPOSITORY@DIGEST`. Empty in an encrypted target.
     pub image: String,
 }
 
@@ -126,6 +129,16 @@ pub fn backup_record_path(id: &str) -> String {
 #[must_use]
 pub fn log_path(after: u64, until: u64) -> String {
     format!("logs/{after:020}-{until:020}")
+}
+
+#[must_use]
+pub fn key_path(id: &str) -> String {
+    format!("keys/{id}")
+}
+
+/// Returns the name to which the header of an encrypted file binds it.
+pub(crate) fn encrypted_name(path: &str) -> String {
+    digest_in(path).map_or_else(|| path.to_owned(), |digest| digest.to_string())
 }
 
 /// Returns the path of the record of a running command.

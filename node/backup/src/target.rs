@@ -1,14 +1,17 @@
 //! A folder or a bucket with backups.
 
 use crate::error::BackupTargetError;
-use crate::record::{TARGET_FILE, TargetRecord};
+use crate::keys::TargetKeys;
+use crate::record::{TARGET_FILE, TargetRecord, encrypted_name};
 use crate::unfinished;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, WriteMultipart};
+use parking_lot::RwLock;
 use portolan_bucket::{BackupBucketError, BucketAccess, open_for_backups};
+use portolan_cipher::Encryptor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -32,6 +35,8 @@ const READ_ATTEMPTS: u32 = 2;
 pub struct BackupTarget {
     store: Arc<dyn ObjectStore>,
     place: String,
+    /// Present if the target is encrypted.
+    pub(crate) keys: Option<Arc<RwLock<TargetKeys>>>,
 }
 
 impl BackupTarget {
@@ -51,7 +56,7 @@ impl BackupTarget {
             Some(_) => return Err(BackupTargetError::Invalid(place.to_owned())),
             None => Arc::new(LocalFileSystem::new_with_prefix(place).map_err(failed)?.with_fsync(true)),
         };
-        Ok(Self { store, place: place.to_owned() })
+        Ok(Self { store, place: place.to_owned(), keys: None })
     }
 
     /// The target as the operator gave it.
@@ -89,7 +94,7 @@ impl BackupTarget {
     ///
     /// # Errors
     /// [`BackupTargetError::Unreadable`] if the target returns other files, but not this one; otherwise, it failed.
-    pub async fn read_part(&self, path: &str, range: Range<u64>) -> Result<Bytes, BackupTargetError> {
+    pub(crate) async fn read_stored(&self, path: &str, range: Range<u64>) -> Result<Bytes, BackupTargetError> {
         let mut failures = 0;
         loop {
             let source = match self.store.get_range(&path.into(), range.clone()).await {
@@ -159,9 +164,14 @@ impl BackupTarget {
     }
 
     /// Begins to write a file. It appears with [`TargetWriter::finish`].
+    ///
+    /// # Panics
+    /// The target is encrypted, and was only opened for reading.
     #[must_use]
     pub fn writer(&self, path: &str) -> TargetWriter {
+        let key = self.keys.as_ref().map(|keys| keys.read().active.clone().expect("a backup stores its keys first"));
         TargetWriter {
+            encryptor: key.map(|key| Box::new(Encryptor::new(&key, &encrypted_name(path)))),
             target: self.clone(),
             path: path.into(),
             part_bytes: PART_BYTES,
@@ -235,8 +245,8 @@ impl BackupTarget {
 }
 
 /// A file that is being written. Small files take one request, larger ones one for each part.
-#[derive(Debug)]
 pub struct TargetWriter {
+    encryptor: Option<Box<Encryptor>>,
     target: BackupTarget,
     path: ObjectPath,
     part_bytes: usize,
@@ -257,7 +267,7 @@ impl TargetWriter {
     /// Enlarges the parts if a file of this size would have too many.
     #[must_use]
     pub fn for_size(self, bytes: u64) -> Self {
-        let needed = usize::try_from(bytes.div_ceil(MAX_PARTS)).unwrap_or(usize::MAX);
+        let needed = usize::try_from(self.target.stored_size(bytes).div_ceil(MAX_PARTS)).unwrap_or(usize::MAX);
         Self { part_bytes: self.part_bytes.max(needed), ..self }
     }
 
@@ -266,6 +276,7 @@ impl TargetWriter {
     /// # Errors
     /// The target failed. Use [`Self::abort`] then.
     pub async fn write(&mut self, piece: Bytes) -> Result<(), BackupTargetError> {
+        let piece = self.encryptor.as_mut().map(|encryptor| encryptor.update(&piece).into()).unwrap_or(piece);
         if let Some(upload) = &mut self.upload {
             let in_flight = if self.part_bytes > PART_BYTES { 1 } else { PARTS_IN_FLIGHT };
             upload.wait_for_capacity(in_flight).await.map_err(|error| self.target.failed(error))?;
@@ -288,7 +299,13 @@ impl TargetWriter {
     ///
     /// # Errors
     /// The target failed. The file does not exist then, or is the earlier one.
-    pub async fn finish(self) -> Result<(), BackupTargetError> {
+    pub async fn finish(mut self) -> Result<(), BackupTargetError> {
+        if let Some(last) = self.encryptor.take().map(|encryptor| Bytes::from(encryptor.finish())) {
+            match &mut self.upload {
+                Some(upload) => upload.put(last),
+                None => self.first.push(last),
+            }
+        }
         let Self { target, path, first, upload, .. } = self;
         let finished = match upload {
             Some(upload) => upload.finish().await,
@@ -374,7 +391,7 @@ mod tests {
 
     fn on_bad_disk(folder: &Path, bad: &'static str) -> BackupTarget {
         let store = Arc::new(BadDisk(LocalFileSystem::new_with_prefix(folder).unwrap(), bad));
-        BackupTarget { store, place: "disk".to_owned() }
+        BackupTarget { store, place: "disk".to_owned(), keys: None }
     }
 
     impl Display for BadDisk {

@@ -21,10 +21,11 @@ mod run_lease;
 mod session;
 mod verify;
 
-use super::restore::{TrialResult, try_restore};
+use super::restore::try_restore;
 use create::{CreatedBackup, create_backup};
 use error::BackupError;
 use follower::LogFollower;
+use keys::{BackupKeys, CommandKeys};
 use place::open_target;
 use portolan_backup::{BackupTarget, stored_backups};
 use portolan_cli::cli::BackupArgs;
@@ -126,10 +127,11 @@ async fn open_session(
 ) -> Result<BackupSession, BackupError> {
     let mut pause = PAUSES[0];
     loop {
-        let opened =
-            BackupSession::open(client.clone(), target.clone(), (args.metadata_only, !args.without_keys), stop.clone())
-                .await;
-        let error = match opened {
+        let opening = async {
+            let (keys, target) = BackupKeys::open(args, client, target.clone()).await?;
+            BackupSession::open(client.clone(), target, (args.metadata_only, keys), stop.clone()).await
+        };
+        let error = match Box::pin(opening).await {
             Err(error) if args.every.is_some() && error.is_temporary() => error,
             opened => return opened,
         };
@@ -168,8 +170,9 @@ async fn back_up_at_interval(args: &BackupArgs, session: &BackupSession) -> Resu
         tokio::select! {
             () = sleep_until(next) => {}
             () = log.run(session) => {}
-            () = session.stop.cancelled() => {}
+            () = session.stop.cancelled() => break,
         }
+        session.keys.reload().await;
     }
     Ok(())
 }
@@ -206,7 +209,8 @@ async fn complete_backup(
     } else {
         None
     };
-    let restored = if args.restore { Some(unless_stopped(&session.stop, try_latest(args)).await?) } else { None };
+    let trial = try_restore(&session.target, TRIAL_IMAGES);
+    let restored = if args.restore { Some(unless_stopped(&session.stop, trial).await?) } else { None };
     let report = BackupReport::new(created, verified.as_ref(), restored.as_ref());
     print_output(&if args.query.json {
         serde_json::to_string(&report).map_err(|error| BackupError::Output(error.into()))?
@@ -265,8 +269,14 @@ async fn unless_stopped<T>(
 /// Verifies the latest backup of a cluster that does not answer. Fails in any case, because there is no new backup.
 async fn verify_latest(args: &BackupArgs, target: &BackupTarget, silence: ClientError) -> Result<(), BackupError> {
     let Some(latest) = stored_backups(target).await?.complete.into_iter().next() else { return Err(silence.into()) };
-    let verified = verify_backup(target, &latest, None).await?;
-    let restored = if args.restore { Some(try_latest(args).await?) } else { None };
+    let mut target = target.clone();
+    if target.detect_encryption().await? == Some(true) {
+        let keys = CommandKeys::of_backup(&args.master_key).await?;
+        target = target.unlocked(keys.masters.clone());
+        keys.stored(&target).await?;
+    }
+    let verified = verify_backup(&target, &latest, None).await?;
+    let restored = if args.restore { Some(try_restore(&target, TRIAL_IMAGES).await?) } else { None };
     print_output(&if args.query.json {
         serde_json::json!({ "id": latest.id, "verified": verified, "restored": restored }).to_string()
     } else {
@@ -274,10 +284,6 @@ async fn verify_latest(args: &BackupArgs, target: &BackupTarget, silence: Client
         format!("no new backup; the latest one is {}\n{}{trial}", latest.id, render_verification(&verified))
     })?;
     Err(silence.into())
-}
-
-async fn try_latest(args: &BackupArgs) -> Result<TrialResult, BackupError> {
-    try_restore(&args.target.target, args.target.access(), TRIAL_IMAGES).await
 }
 
 fn print_output(text: &str) -> Result<(), BackupError> {

@@ -8,12 +8,14 @@ mod bucket;
 mod cluster;
 mod data;
 mod decisions;
+mod keys;
 pub(super) mod metadata;
 mod plan;
 mod trial;
 
 use super::new_node::{NewNode, wait_for_service};
 use cluster::{RestoredCluster, restore_cluster};
+use keys::RestoreSource;
 use portolan_cli::cli::RestoreArgs;
 use portolan_cli::commands::decisions::{describe_loss, render_decisions};
 use portolan_cli::commands::encryption::render_unreadable;
@@ -31,8 +33,9 @@ const MAX_LISTED_IMAGES: usize = 20;
 /// # Errors
 /// The backup is damaged, the data folder is in use, or the target or the disk failed.
 pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
+    let source = Box::pin(RestoreSource::open(args)).await?;
     let node = NewNode::prepare(&args.node, true)?;
-    let restored = Box::pin(restore_cluster(args, &node, None)).await?;
+    let restored = Box::pin(restore_cluster(args, &source, &node, None)).await?;
     let has_service = node.has_service();
     if args.node.json {
         let mut summary = restored.cluster.start_for_script(node);

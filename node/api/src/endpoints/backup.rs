@@ -1,7 +1,7 @@
 //! `/api/v1/backup`: the state and the log of a node, for backups.
 
 use super::shared::{BAD_DELETION, BAD_REQUEST, NODE_KEPT};
-use crate::endpoint::ParameterKind::{NumberFrom, Text};
+use crate::endpoint::ParameterKind::{Flag, NumberFrom, Text};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, StreamReply};
 use crate::errors::ApiError;
 use axum::body::Body;
@@ -16,9 +16,9 @@ pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_BACKUP, &RECORD_BACKUP
 pub const READ_BACKUP: AdminEndpoint<StreamReply> =
     AdminRoute::new(&Method::GET, "backup", "readBackup", AdminRight::ADMINS)
         .summary("Get the whole state of the node, or its log after an index. `portolan backup` stores both.")
-        .takes(&[BACKUP_AFTER])
+        .takes(&[BACKUP_AFTER, ENCRYPTS])
         .returns(&[(200, "The frames of the state or of the log, for `portolan restore`.")])
-        .refuses(&[BAD_REQUEST])
+        .refuses(&[BAD_REQUEST, NODE_KEPT])
         .audited(AdminAudit::EveryRead)
         .handled_by(|call, (), ()| Box::pin(read(call)));
 
@@ -51,6 +51,8 @@ pub const RETIRE_BACKUP_TARGET: AdminEndpoint<BackupTargetsReport> =
 
 const BACKUP_AFTER: ApiParameter =
     ApiParameter::new("after", NumberFrom(0), "Get the log entries after this index instead of the state.");
+const ENCRYPTS: ApiParameter =
+    ApiParameter::new("encrypts", Flag, "The client keeps no plain copy. Required if the cluster encrypts backups.");
 const TARGET: ApiParameter =
     ApiParameter::new("target", Text, "The folder or the bucket.").required().example("/mnt/backup");
 
@@ -62,6 +64,9 @@ async fn read(call: AdminCall) -> Result<StreamReply, ApiError> {
     let source = &call.registry.recovery.backup;
     if !is_head {
         source.catch_up().await;
+    }
+    if !call.flag("encrypts")? {
+        source.permit_plain()?;
     }
     if after.is_some_and(|after| !source.has_log_after(after)) {
         return Err(invalid("is too old: the log no longer has the next entries; read the whole state instead"));

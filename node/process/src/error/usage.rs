@@ -8,6 +8,13 @@ pub enum UsageError {
     /// A region has an invalid name.
     #[error("--regions: invalid name {0:?}; use 1 to 58 lower-case letters, digits and inner hyphens")]
     RegionName(String),
+    /// A backup has to be encrypted, and this target is plain.
+    #[error("{0} has unencrypted backups, and this backup must be encrypted; use a new folder or prefix")]
+    PlainTarget(String),
+    #[error("{0} is encrypted; give its master key with --key-file or --key-command")]
+    EncryptedTarget(String),
+    #[error("--without-keys: an encrypted backup needs its data keys, which the master key protects; omit the option")]
+    EncryptionWithoutKeys,
     /// A region is given twice.
     #[error("--regions: duplicate region {0}")]
     DuplicateRegion(String),

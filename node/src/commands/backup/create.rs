@@ -6,12 +6,11 @@ use super::copier::BlobCopy;
 use super::error::BackupError;
 use super::follower::{LogFollower, LogMoment};
 use super::images::name_images;
-use super::keys::store_keys;
 use super::progress::progress_bar;
 use super::session::BackupSession;
 use portolan_backup::{
-    BackupFile, BackupRecord, StoredBlob, StoredLog, backup_folder, backup_format, backup_record_path, stored_backups,
-    stored_log,
+    BackupFile, BackupRecord, ENCRYPTED_FORMAT, StoredBlob, StoredLog, backup_folder, backup_format,
+    backup_record_path, stored_backups, stored_log,
 };
 use portolan_cli::commands::formatting::now_ms;
 use portolan_meta::archive::ArchiveDecoder;
@@ -28,6 +27,7 @@ pub(super) struct CreatedBackup {
     pub(super) record: BackupRecord,
     pub(super) blobs: BackupBlobs,
     pub(super) took: Duration,
+    pub(super) is_encrypted: bool,
 }
 
 #[derive(Default)]
@@ -58,6 +58,9 @@ pub(super) async fn create_backup(
         eprintln!("portolan: {node} knows no leader, so the backup may lack the latest changes of the other nodes");
     }
     session.copier.begin(&cluster);
+    if session.target.is_encrypted() {
+        session.keys.store(&session.client, &session.target).await?;
+    }
     let (state, contents) = store_state(session, &id).await?;
     let (Some(cluster), Some(index)) = (&contents.cluster, contents.index) else {
         return Err(BackupError::Truncated);
@@ -66,8 +69,9 @@ pub(super) async fn create_backup(
         let (place, found) = (session.target.place().to_owned(), session.cluster_id.clone());
         return Err(BackupError::OtherCluster { place, found, cluster: cluster.cluster_id.clone() });
     }
-    if session.has_keys && contents.level >= KEYRING {
-        store_keys(&session.client, &session.target).await?;
+    // The state may need keys that did not exist before it was read.
+    if contents.level >= KEYRING {
+        session.keys.store(&session.client, &session.target).await?;
     }
     let moment = LogMoment { epoch: cluster.epoch, index, at_ms: contents.clock_ms };
     log.begin(moment);
@@ -96,15 +100,20 @@ pub(super) async fn create_backup(
         missing,
         id,
     };
-    session.target.write_json(&backup_record_path(&record.id), &record).await?;
-    Ok(CreatedBackup { record, blobs, took: began.elapsed() })
+    let mut stored = record.clone();
+    if session.target.is_encrypted() {
+        stored.format = stored.format.max(ENCRYPTED_FORMAT);
+        stored.missing.iter_mut().for_each(|blob| blob.image.clear());
+    }
+    session.target.write_json(&backup_record_path(&record.id), &stored).await?;
+    Ok(CreatedBackup { record, blobs, took: began.elapsed(), is_encrypted: session.target.is_encrypted() })
 }
 
 /// Stores the state of the node, and evaluates it on the way.
 async fn store_state(session: &BackupSession, id: &str) -> Result<(BackupFile, StateContents), BackupError> {
     let path = format!("{}/state.gz", backup_folder(id));
     let stored = write_archive(&session.target, path, async |archive: &mut ArchiveWriter| {
-        let mut body = session.client.download("/api/v1/backup", 0).await?;
+        let mut body = session.client.download(&session.export_path(None), 0).await?;
         let (mut decoder, mut contents) = (ArchiveDecoder::default(), StateContents::default());
         while let Some(piece) = body.next().await {
             let piece = piece.map_err(|error| session.client.connection_error(error))?;
@@ -182,6 +191,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{BackupRecord, BackupSession, StateContents, backup_record_path, store_list};
+    use crate::commands::backup::keys::BackupKeys;
     use portolan_backup::{BackupTarget, FORMAT, log_path};
     use portolan_cli::client::NodeClient;
     use portolan_cli::fake_node::serve;
@@ -194,7 +204,9 @@ mod tests {
         let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let client = NodeClient::new(&address).unwrap();
         let session =
-            BackupSession::open(client, target.clone(), (false, false), CancellationToken::new()).await.unwrap();
+            BackupSession::open(client, target.clone(), (false, BackupKeys::Omitted), CancellationToken::new())
+                .await
+                .unwrap();
         let (contents, id) = (StateContents::default(), "a".to_owned());
         let list = store_list(&session, &id, &contents).await.unwrap();
         let previous = BackupRecord {

@@ -3,10 +3,11 @@
 use portolan_backup::BackupTargetError;
 use portolan_bucket::BucketError;
 use portolan_cli::client::ClientError;
+use portolan_config::master_key::MasterKeyError;
 use portolan_meta::archive::ArchiveError;
 use portolan_meta::codec::CodecError;
 use portolan_meta::view::ViewError;
-use portolan_process::error::CommandError;
+use portolan_process::error::{CommandError, UsageError};
 use portolan_store::StoreError;
 use portolan_units::rounded::size;
 use std::io;
@@ -29,6 +30,12 @@ pub(crate) enum BackupError {
     /// The target failed, or a file in it is damaged.
     #[error(transparent)]
     Target(#[from] BackupTargetError),
+    /// The master key is missing or wrong, or its source failed.
+    #[error(transparent)]
+    MasterKey(#[from] MasterKeyError),
+    /// The options do not fit the encryption of the target.
+    #[error(transparent)]
+    Usage(#[from] UsageError),
     /// The bucket of a restored region failed, or its options are invalid.
     #[error("cannot use the bucket")]
     Bucket(#[from] BucketError),
@@ -165,9 +172,10 @@ impl BackupError {
     }
 
     /// Whether the cluster or the target may respond later.
-    pub(crate) const fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Client(error) => error.is_temporary(),
+            Self::MasterKey(error) => !error.is_usage_error(),
             other => matches!(other, Self::Target(BackupTargetError::Store { .. })),
         }
     }
@@ -177,6 +185,8 @@ impl From<BackupError> for CommandError {
     fn from(error: BackupError) -> Self {
         match error {
             BackupError::Client(error) => Self::Client(error),
+            BackupError::MasterKey(error) => error.into(),
+            BackupError::Usage(error) => Self::Usage(error),
             BackupError::Interrupted => Self::Interrupted,
             BackupError::Output(error) => Self::Output(error),
             other => Self::Recovery(Box::new(other)),

@@ -3,7 +3,6 @@
 use super::archive::{ArchiveWriter, write_archive};
 use super::copier::{BlobCopy, WantedBlob};
 use super::error::BackupError;
-use super::keys::store_keys;
 use super::session::BackupSession;
 use bytes::Bytes;
 use indicatif::ProgressBar;
@@ -84,7 +83,7 @@ async fn store_entries(session: &BackupSession, end: &mut LogMoment) -> Result<b
     if session.client.cluster().await?.0.epoch != end.epoch {
         return Ok(false);
     }
-    let mut body = match session.client.download(&format!("/api/v1/backup?after={}", end.index), 0).await {
+    let mut body = match session.client.download(&session.export_path(Some(end.index)), 0).await {
         Err(ClientError::Refused { status: 400, .. }) => return Ok(false),
         body => body?,
     };
@@ -146,8 +145,9 @@ impl LogEntries {
 
     /// Stores the blobs, the entries and their description, in this order. Returns the new end.
     async fn store(mut self, session: &BackupSession) -> Result<LogMoment, BackupError> {
-        if session.has_keys && self.changes_keys {
-            store_keys(&session.client, &session.target).await?;
+        if self.changes_keys {
+            session.keys.reload().await;
+            session.keys.store(&session.client, &session.target).await?;
         }
         let digests: Vec<Digest> = self.blobs.keys().copied().collect();
         let is_wanted = |blob: &WantedBlob| !session.is_metadata_only && session.present_size(&blob.digest).is_none();
@@ -201,6 +201,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{BackupSession, Command, Digest, LogEntries, LogMoment};
+    use crate::commands::backup::keys::BackupKeys;
     use portolan_backup::BackupTarget;
     use portolan_cli::client::NodeClient;
     use portolan_cli::fake_node::{error_body, serve};
@@ -225,8 +226,13 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
             let client = NodeClient::new(&address).unwrap();
-            let opened =
-                BackupSession::open(client, target.clone(), (is_metadata_only, false), CancellationToken::new()).await;
+            let opened = BackupSession::open(
+                client,
+                target.clone(),
+                (is_metadata_only, BackupKeys::Omitted),
+                CancellationToken::new(),
+            )
+            .await;
             let session = opened.unwrap();
             let mut entries = LogEntries::new(LogMoment { epoch: 0, index: 4, at_ms: 6 });
             entries.add(5, proposal.clone().into()).unwrap();

@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 
 /// Folders of a target that contain images and secrets; see [`portolan_backup`].
-const PRIVATE: [&str; 3] = ["backups", "blobs", "logs"];
+const PRIVATE: [&str; 4] = ["backups", "blobs", "keys", "logs"];
 
 /// Opens the target of a new backup. Creates a folder, but not the one above it: that may be a disk that is not
 /// mounted. For the same reason, refuses a new folder on the disk with `data`, the data folder of a node.

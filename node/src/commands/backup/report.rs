@@ -25,6 +25,7 @@ pub(super) struct BackupReport<'a> {
     new_blobs: u64,
     new_bytes: u64,
     seconds: f64,
+    encrypted: bool,
     /// Blobs that the cluster could not return.
     missing: &'a [MissingBlob],
     /// The result of `--verify`.
@@ -39,7 +40,7 @@ impl<'a> BackupReport<'a> {
         verified: Option<&'a VerificationReport>,
         restored: Option<&'a TrialResult>,
     ) -> Self {
-        let CreatedBackup { record, blobs, took } = created;
+        let CreatedBackup { record, blobs, took, is_encrypted } = created;
         Self {
             id: &record.id,
             at: rfc3339(record.at_ms),
@@ -49,6 +50,7 @@ impl<'a> BackupReport<'a> {
             new_blobs: blobs.new_count,
             new_bytes: blobs.new_bytes,
             seconds: took.as_secs_f64(),
+            encrypted: *is_encrypted,
             missing: &record.missing,
             verified,
             restored,
@@ -57,7 +59,8 @@ impl<'a> BackupReport<'a> {
 
     /// The text for people.
     pub(super) fn render(&self, place: &str) -> String {
-        let mut text = format!("backup {} in {place}, with all changes until {}", self.id, self.at);
+        let kind = if self.encrypted { "encrypted backup" } else { "backup" };
+        let mut text = format!("{kind} {} in {place}, with all changes until {}", self.id, self.at);
         text.push_str(&format!("\n{}, {}", counted(self.blobs, "blob"), bytes(self.bytes as f64)));
         if self.new_blobs > 0 {
             let rate = bytes(self.new_bytes as f64 / self.seconds.max(0.001));
@@ -128,6 +131,7 @@ mod tests {
             new_blobs: 12,
             new_bytes: 240_000_000,
             seconds: 3.0,
+            encrypted: false,
             missing: &[],
             verified: None,
             restored: None,

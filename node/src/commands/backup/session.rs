@@ -2,11 +2,12 @@
 
 use super::copier::{BlobCopier, BlobCopy, WantedBlob};
 use super::error::BackupError;
+use super::keys::BackupKeys;
 use super::run_lease::RunLease;
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
-use portolan_backup::{BackupTarget, BackupTargetError, FORMAT, StoredBlob, TARGET_FILE, TargetRecord, digest_in};
+use portolan_backup::{BackupTarget, ENCRYPTED_FORMAT, FORMAT, StoredBlob, TARGET_FILE, TargetRecord};
 use portolan_cli::client::NodeClient;
 use portolan_oci::Digest;
 use std::collections::HashMap;
@@ -24,8 +25,7 @@ pub(super) struct BackupSession {
     pub(super) lease: RunLease,
     /// Whether the command leaves out the blobs.
     pub(super) is_metadata_only: bool,
-    /// Whether the backups contain the data keys.
-    pub(super) has_keys: bool,
+    pub(super) keys: BackupKeys,
     /// Cancelled when the command has to stop.
     pub(super) stop: CancellationToken,
     /// The blobs in the target, with their sizes.
@@ -40,21 +40,19 @@ impl BackupSession {
     pub(super) async fn open(
         client: NodeClient,
         target: BackupTarget,
-        (is_metadata_only, has_keys): (bool, bool),
+        (is_metadata_only, keys): (bool, BackupKeys),
         stop: CancellationToken,
     ) -> Result<Self, BackupError> {
         let cluster_id = client.cluster().await?.0.cluster_id;
         let place = target.place().to_owned();
         match target.read_json::<TargetRecord>(TARGET_FILE).await? {
-            Some(TargetRecord { format, .. }) if format > FORMAT => {
-                return Err(BackupTargetError::Newer { place, path: TARGET_FILE.to_owned(), format }.into());
-            }
             Some(TargetRecord { cluster_id: found, .. }) if found != cluster_id => {
                 return Err(BackupError::OtherCluster { place, found, cluster: cluster_id });
             }
             Some(_) => {}
             None => {
-                let record = TargetRecord { format: FORMAT, cluster_id: cluster_id.clone() };
+                let format = if target.is_encrypted() { ENCRYPTED_FORMAT } else { FORMAT };
+                let record = TargetRecord { format, cluster_id: cluster_id.clone() };
                 target.write_json(TARGET_FILE, &record).await?;
             }
         }
@@ -64,17 +62,13 @@ impl BackupSession {
             eprintln!("portolan: cannot remove what an interrupted command has left in {place}: {error}");
         }
         let copier = BlobCopier::new(&target, &client);
-        Ok(Self {
-            client,
-            target,
-            cluster_id,
-            copier,
-            lease,
-            is_metadata_only,
-            has_keys,
-            stop,
-            present: Mutex::default(),
-        })
+        Ok(Self { client, target, cluster_id, copier, lease, is_metadata_only, keys, stop, present: Mutex::default() })
+    }
+
+    /// Path and query of the request for the state, or for the log after an index.
+    pub(super) fn export_path(&self, after: Option<u64>) -> String {
+        let after = after.map(|index| format!("&after={index}")).unwrap_or_default();
+        format!("/api/v1/backup?encrypts={}{after}", self.target.is_encrypted())
     }
 
     /// Reads which blobs the target has.
@@ -82,8 +76,7 @@ impl BackupSession {
     /// # Errors
     /// The target failed.
     pub(super) async fn read_present(&self) -> Result<(), BackupError> {
-        let files = self.target.list("blobs").await?.into_iter();
-        let present = files.filter_map(|(path, size)| Some((digest_in(&path)?, size))).collect();
+        let present = self.target.blob_sizes().await?;
         *self.present.lock() = present;
         Ok(())
     }

@@ -4,10 +4,10 @@ use crate::commands::backup::error::BackupError;
 use crate::commands::backup::progress::progress_bar;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use portolan_backup::{BackupTarget, StoredBlob, blob_path, digest_in};
+use portolan_backup::{BackupTarget, StoredBlob, blob_path};
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
-use portolan_store::{Blobs, PartKind, SealFailure, StoreConfig, StoreError, WholeBlob};
+use portolan_store::{Blobs, PartKind, SealFailure, StoreError, WholeBlob};
 use portolan_units::rounded;
 use std::collections::HashMap;
 use std::ops::Range;
@@ -66,11 +66,11 @@ enum RestoreJob {
 /// The target or the disk failed, or the disk is too small.
 pub(super) async fn restore_blobs(
     target: &BackupTarget,
+    blobs: &Arc<Blobs>,
     data_dir: &Path,
     needed: Vec<StoredBlob>,
 ) -> Result<RestoredBlobs, BackupError> {
     let (found, missing) = split_present(target, needed).await?;
-    let blobs = &Blobs::open(data_dir, &StoreConfig::default())?;
     let needed_bytes: u64 = found.iter().map(|blob| blob.size).sum();
     let free_bytes = blobs.free_bytes()?.saturating_sub(blobs.reserve_bytes());
     if needed_bytes > free_bytes {
@@ -104,8 +104,7 @@ pub(super) async fn split_present(
     target: &BackupTarget,
     needed: Vec<StoredBlob>,
 ) -> Result<(Vec<StoredBlob>, Vec<Digest>), BackupError> {
-    let files = target.list("blobs").await?.into_iter();
-    let present: HashMap<Digest, u64> = files.filter_map(|(path, size)| Some((digest_in(&path)?, size))).collect();
+    let present = target.blob_sizes().await?;
     let has = |blob: &StoredBlob| present.get(&blob.digest) == Some(&blob.size);
     let (found, absent): (Vec<StoredBlob>, Vec<StoredBlob>) = needed.into_iter().partition(has);
     Ok((found, absent.iter().map(|blob| blob.digest).collect()))
@@ -248,12 +247,12 @@ mod tests {
         let absent = Digest::sha256_of(b"absent");
         needed.push(StoredBlob { digest: absent, size: 6 });
 
-        let mut restored = restore_blobs(&target, &data, needed).await.unwrap();
+        let blobs = Blobs::open(&data, &StoreConfig::default()).unwrap();
+        let mut restored = restore_blobs(&target, &blobs, &data, needed).await.unwrap();
         let mut missing = vec![Digest::sha256_of(&contents[3]), Digest::sha256_of(&contents[4]), absent];
         missing.sort();
         restored.missing.sort();
         assert_eq!((restored.missing, restored.bytes), (missing, LARGE_BYTES + 5));
-        let blobs = Blobs::open(&data, &StoreConfig::default()).unwrap();
         assert_eq!(restored.files.len(), 3);
         for (digest, file) in restored.files {
             blobs.verify_whole(&digest, file).unwrap();

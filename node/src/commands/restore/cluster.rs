@@ -2,11 +2,10 @@
 
 use super::bucket::RestoreBucket;
 use super::data::{RestoredData, restore_data};
+use super::keys::RestoreSource;
 use super::plan::{RestorePlan, choose, explain};
-use crate::commands::backup::error::BackupError;
 use crate::commands::init::NewCluster;
 use crate::commands::new_node::NewNode;
-use portolan_backup::BackupTarget;
 use portolan_cli::cli::RestoreArgs;
 use portolan_process::error::{CommandError, SetupError};
 use portolan_trust::Authority;
@@ -26,6 +25,7 @@ pub(super) struct RestoredCluster<'a> {
 /// The target or the disk failed, or the backup is damaged.
 pub(super) async fn restore_cluster<'a>(
     args: &'a RestoreArgs,
+    source: &RestoreSource,
     node: &NewNode<'_>,
     sample: Option<usize>,
 ) -> Result<RestoredCluster<'a>, CommandError> {
@@ -33,16 +33,14 @@ pub(super) async fn restore_cluster<'a>(
     let peer_address = node.peer_address(None)?;
     node.check_ports(&peer_address)?;
     node.check_client_certificate(&args.region, &peer_address)?;
-    let target = BackupTarget::open(&args.target.target, args.target.access());
-    let target = target.map_err(BackupError::from)?;
-    let plan = choose(&target, args.backup.as_deref(), args.at).await?;
+    let plan = choose(&source.target, args.backup.as_deref(), args.at).await?;
     let bucket = RestoreBucket::open(args)?;
     let id = ulid::Ulid::new().to_string();
-    let data = match restore_data(&target, &plan, (&node.restoring(), &id), args, bucket, sample).await {
+    let data = match restore_data(source, &plan, (&node.restoring(), &id), args, bucket, sample).await {
         Ok(data) => data,
         Err(error) => {
             node.end_restoration(false)?;
-            return Err(explain(&target, &plan.backup, plan.until_ms, error).await.into());
+            return Err(explain(&source.target, &plan.backup, plan.until_ms, error).await.into());
         }
     };
     let authority = Authority::create(&id, SystemTime::now()).map_err(SetupError::Trust)?;

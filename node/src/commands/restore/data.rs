@@ -3,6 +3,7 @@
 use super::blobs::restore_blobs;
 use super::bucket::RestoreBucket;
 use super::decisions::{DecisionChoice, OfflineState, find_lost};
+use super::keys::RestoreSource;
 use super::metadata::{
     SampledImage, blobs_of, count_tags, images_with, needed_blobs, open_to_everybody, raise_level, replay_entries,
     sample_images, write_rows,
@@ -10,13 +11,12 @@ use super::metadata::{
 use super::plan::{RestorePlan, choose};
 use crate::commands::backup::archive::read_archive;
 use crate::commands::backup::error::BackupError;
-use crate::commands::backup::keys::stored_keys;
 use portolan_backup::{BackupTarget, StoredBlob};
 use portolan_cli::cli::RestoreArgs;
 use portolan_consensus::{ReplayEnd, found_restored};
-use portolan_keyring::{DataKey, Keyring};
+use portolan_keyring::Keyring;
 use portolan_meta::access::settings;
-use portolan_meta::keyring::all_sealed;
+use portolan_meta::keyring::{all_sealed, keyring};
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::query;
 use portolan_meta::row::AccessMode;
@@ -70,14 +70,14 @@ pub(super) struct LaterDecisions {
 /// # Errors
 /// The target or the disk failed, or a file of the metadata is damaged.
 pub(super) async fn restore_data(
-    target: &BackupTarget,
+    source: &RestoreSource,
     plan: &RestorePlan,
     (folder, cluster_id): (&Path, &str),
     args: &RestoreArgs,
     mut bucket: Option<RestoreBucket>,
     sample: Option<usize>,
 ) -> Result<RestoredData, BackupError> {
-    let began = Instant::now();
+    let (began, target) = (Instant::now(), &source.target);
     let (state, mut end, stored_level) = restore_state(target, plan, folder).await?;
     let mut later = LaterDecisions::default();
     if sample.is_none() {
@@ -87,25 +87,20 @@ pub(super) async fn restore_data(
         check_region(&state, args)?;
     }
     let mode = state.read(settings)?.mode;
-    // A trial must not sign in anywhere.
-    let keys = if sample.is_none() { stored_keys(target).await? } else { Vec::new() };
-    let mut unreadable = install_keys(keys, folder, &state).await?;
+    let mut offline = OfflineState { state: &state, end };
+    let keys = Arc::new(source.install_keys(&mut offline, folder, sample.is_some()).await?);
+    let mut unreadable = unreadable_credentials(&keys, &state)?;
     let old_buckets: Vec<_> = state.read(query::stores)?.iter().filter_map(|(_, row)| row.bucket().cloned()).collect();
     // The founding drops their credentials.
     unreadable.retain(|name| old_buckets.iter().all(|old| *name != credentials_name(&old.region, &old.url)));
     let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
     let evaluated = Arc::clone(&state);
     let (tags, images, needed) = spawn_blocking(move || evaluate(&evaluated, sample)).await??;
-    let mut offline = OfflineState { state: &state, end };
-    let restored = match &mut bucket {
-        Some(bucket) => {
-            // The node needs its folders for the cache.
-            drop(Blobs::open(folder, &StoreConfig::default())?);
-            bucket.restore_blobs(target, &mut offline, needed).await?
-        }
-        None => restore_blobs(target, folder, needed).await?,
+    let restored = match (&mut bucket, open_blobs(folder, &keys, &state)?) {
+        (Some(bucket), _) => bucket.restore_blobs(target, &mut offline, needed, &keys).await?,
+        (None, blobs) => restore_blobs(target, &blobs, folder, needed).await?,
     };
-    let store = bucket.as_ref().map(|bucket| bucket.rows(&mut offline, folder)).transpose()?;
+    let store = bucket.as_ref().map(|bucket| bucket.rows(&mut offline, &keys)).transpose()?;
     let index = offline.end.index;
     let (folder, id, missing, files) = (folder.to_owned(), cluster_id.to_owned(), restored.missing, restored.files);
     let blobs = files.len();
@@ -229,13 +224,15 @@ fn evaluate(
 }
 
 /// Returns the names of the credentials that these keys do not decrypt.
-async fn install_keys(keys: Vec<DataKey>, folder: &Path, state: &StateDatabase) -> Result<Vec<String>, BackupError> {
-    let (folder, mut values) = (folder.to_owned(), state.read(all_sealed)?);
-    let installing = move || {
-        let keyring = Keyring::open(&folder);
-        keyring.add(keys).map_err(BackupError::Replay)?;
-        values.retain(|(name, value)| keyring.decrypt(name, value).is_none());
-        Ok(values.into_iter().map(|(name, _)| name).collect())
-    };
-    spawn_blocking(installing).await?
+fn unreadable_credentials(keys: &Keyring, state: &StateDatabase) -> Result<Vec<String>, BackupError> {
+    let values = state.read(all_sealed)?.into_iter();
+    Ok(values.filter(|(name, value)| keys.decrypt(name, value).is_none()).map(|(name, _)| name).collect())
+}
+
+/// Opens the blob store, which encrypts if the state requires it. A node with a bucket needs its folders for the cache.
+fn open_blobs(folder: &Path, keys: &Arc<Keyring>, state: &StateDatabase) -> Result<Arc<Blobs>, BackupError> {
+    let (blobs, row) =
+        (Blobs::open_with_keys(folder, &StoreConfig::default(), Arc::clone(keys))?, state.read(keyring)?);
+    blobs.follow(move || Some(row.clone()));
+    Ok(blobs)
 }

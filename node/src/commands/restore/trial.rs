@@ -1,14 +1,17 @@
 //! A trial of a backup: restores a cluster in a temporary folder, and pulls images from it.
 
 use super::cluster::restore_cluster;
+use super::keys::RestoreSource;
 use super::metadata::SampledImage;
 use crate::commands::backup::error::BackupError;
+use crate::commands::backup::keys::CommandKeys;
 use crate::commands::local_cluster::log_tail;
 use crate::commands::new_node::NewNode;
 use clap::Parser;
-use portolan_backup::BucketAccess;
+use portolan_backup::BackupTarget;
 use portolan_cli::cli::RestoreArgs;
 use portolan_cli::client::NodeClient;
+use portolan_keyring::{MasterKey, MasterKeys};
 use portolan_oci::{Digest, Hasher};
 use portolan_process::error::CommandError;
 use serde::Serialize;
@@ -35,6 +38,8 @@ const REMOVAL_REPETITIONS: usize = 5;
 const LOG_LINES: usize = 20;
 /// Variables of this machine that are for other nodes.
 const FOREIGN_VARIABLES: [&str; 2] = ["PORTOLAN_", "OTEL_"];
+/// Variable with the master key of the trial. No file has that key, so the blobs of a killed trial stay unreadable.
+const KEY_VARIABLE: &str = "TRIAL_MASTER_KEY";
 
 #[derive(Debug, Serialize)]
 pub(crate) struct TrialResult {
@@ -51,23 +56,22 @@ pub(crate) struct TrialResult {
 ///
 /// # Errors
 /// The restoration failed, or the restored node does not start.
-pub(crate) async fn try_restore(
-    place: &str,
-    access: BucketAccess<'_>,
-    sample: usize,
-) -> Result<TrialResult, BackupError> {
-    Box::pin(run_trial(place, access, sample)).await.map_err(|error| BackupError::Trial(Box::new(error)))
+pub(crate) async fn try_restore(target: &BackupTarget, sample: usize) -> Result<TrialResult, BackupError> {
+    Box::pin(run_trial(target, sample)).await.map_err(|error| BackupError::Trial(Box::new(error)))
 }
 
-async fn run_trial(place: &str, access: BucketAccess<'_>, sample: usize) -> Result<TrialResult, CommandError> {
+async fn run_trial(target: &BackupTarget, sample: usize) -> Result<TrialResult, CommandError> {
     let folder = TrialFolder::create()?;
-    let args = arguments(place, access, &folder.0).map_err(CommandError::file(&folder.0))?;
+    let args = arguments(target.place(), &folder.0).map_err(CommandError::file(&folder.0))?;
     let node = NewNode::prepare(&args.node, true)?;
-    let data = restore_cluster(&args, &node, Some(sample)).await?.data;
+    let master_key = MasterKey::generate().export();
+    let masters = MasterKeys::parse(master_key.as_bytes()).expect("an exported key is valid");
+    let source = RestoreSource { target: target.clone(), keys: CommandKeys { masters, ..CommandKeys::default() } };
+    let data = restore_cluster(&args, &source, &node, Some(sample)).await?.data;
     // The process of the node locks the folder.
     drop(node);
     let log = folder.0.join("node.log");
-    let mut process = start(&args.node.config_file(), &log).map_err(CommandError::file(&log))?;
+    let mut process = start(&args.node.config_file(), &log, &master_key).map_err(CommandError::file(&log))?;
     wait_ready(&args.node.ops.to_string(), &mut process, &log).await?;
     let client = NodeClient::new(&args.node.public.to_string())?;
     let mut result = TrialResult { tags: data.tags, pulled: Vec::new(), failed: Vec::new() };
@@ -114,7 +118,7 @@ struct TrialCommand {
 }
 
 /// What an operator would give for a node on free ports of this machine.
-fn arguments(place: &str, access: BucketAccess<'_>, folder: &Path) -> io::Result<RestoreArgs> {
+fn arguments(place: &str, folder: &Path) -> io::Result<RestoreArgs> {
     let listeners = (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
     let mut line: Vec<OsString> =
         ["restore", place, "--no-service", "--name", "trial", "--dir"].map(OsString::from).into();
@@ -123,15 +127,11 @@ fn arguments(place: &str, access: BucketAccess<'_>, folder: &Path) -> io::Result
         line.push(option.into());
         line.push(listener.local_addr()?.to_string().into());
     }
-    line.extend(access.machine_credentials.then(|| "--machine-credentials".into()));
-    if let Some(ca) = access.ca {
-        line.push("--target-ca".into());
-        line.push(ca.into());
-    }
+    line.extend(["--key-command".into(), format!("echo ${KEY_VARIABLE}").into()]);
     TrialCommand::try_parse_from(line).map(|command| command.args).map_err(io::Error::other)
 }
 
-fn start(config: &Path, log: &Path) -> io::Result<Child> {
+fn start(config: &Path, log: &Path, master_key: &str) -> io::Result<Child> {
     let output = File::create(log)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["serve", "--stop-on-stdin-eof", "--config"]).arg(config).kill_on_drop(true);
@@ -143,7 +143,7 @@ fn start(config: &Path, log: &Path) -> io::Result<Child> {
             command.env_remove(name);
         }
     }
-    command.spawn()
+    command.env(KEY_VARIABLE, master_key).spawn()
 }
 
 async fn wait_ready(ops: &str, process: &mut Child, log: &Path) -> Result<(), CommandError> {
@@ -192,14 +192,7 @@ mod tests {
 
     #[test]
     fn a_trial_has_addresses_and_files_of_its_own() {
-        let args = arguments(
-            "s3://b/p",
-            super::BucketAccess { ca: Some(Path::new("/ca.pem")), machine_credentials: true },
-            Path::new("/tmp/trial"),
-        )
-        .unwrap();
-        assert!(args.target.machine_credentials);
-        assert_eq!((args.target.target.as_str(), args.target.target_ca), ("s3://b/p", Some("/ca.pem".into())));
+        let args = arguments("s3://b/p", Path::new("/tmp/trial")).unwrap();
         assert_eq!(args.node.data_dir(), Path::new("/tmp/trial"));
         assert!(args.node.public.ip().is_loopback() && args.node.ops.ip().is_loopback() && args.node.no_service);
         assert!(args.node.peer_address.is_some_and(|address| address.starts_with("127.0.0.1:")));

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use portolan_consensus::{Consensus, Freshness};
 use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::command::RecoveryCommand;
+use portolan_meta::keyring::{EncryptionScope, keyring};
 use portolan_meta::recovery::backups;
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use schemars::JsonSchema;
@@ -100,6 +101,20 @@ impl BackupSource {
         if let Err(error) = self.consensus.view(Freshness::Linearizable { deadline }).await {
             tracing::warn!(%error, "no leader confirmed the state of this node; the backup may be out of date");
         }
+    }
+
+    /// Checks that a client may store a backup without encryption.
+    ///
+    /// # Errors
+    /// `Recovery` (the cluster encrypts its backups), `View`.
+    pub fn permit_plain(&self) -> Result<(), RegistryError> {
+        let settings = self.consensus.local().read(keyring)?.encryption;
+        if settings.is_some_and(|settings| settings.scopes.contains(&EncryptionScope::Backups)) {
+            let reason = "the cluster permits only encrypted backups; start `portolan backup` of the version that the \
+                          nodes run, with a new folder or prefix";
+            return Err(RegistryError::Recovery(reason.to_owned()));
+        }
+        Ok(())
     }
 
     /// Whether the log has all entries after this index.

@@ -53,7 +53,7 @@ pub(super) struct LastCopy {
 impl LiveState {
     /// Returns `None` if the client may not read the state.
     pub(super) async fn download(client: &NodeClient) -> Result<Option<Self>, CommandError> {
-        let mut body = match client.download("/api/v1/backup", 0).await {
+        let mut body = match client.download("/api/v1/backup?encrypts=true", 0).await {
             Err(ClientError::Refused { status: 401 | 403, .. } | ClientError::Unauthorized { .. }) => return Ok(None),
             body => body?,
         };

@@ -1,0 +1,74 @@
+//! The keyring of a restored cluster.
+
+use super::decisions::OfflineState;
+use crate::commands::backup::error::BackupError;
+use crate::commands::backup::keys::CommandKeys;
+use portolan_backup::BackupTarget;
+use portolan_cli::cli::RestoreArgs;
+use portolan_keyring::{DataKey, Keyring};
+use portolan_meta::command::Command;
+use portolan_meta::keyring::{EncryptionScope, KeyringCommand, keyring};
+use std::path::Path;
+
+/// A readable target, and the master keys of the new cluster.
+pub(super) struct RestoreSource {
+    pub(super) target: BackupTarget,
+    pub(super) keys: CommandKeys,
+}
+
+impl RestoreSource {
+    /// Opens the target, and checks the master key. Writes nothing.
+    pub(super) async fn open(args: &RestoreArgs) -> Result<Self, BackupError> {
+        let mut target = BackupTarget::open(&args.target.target, args.target.access())?;
+        let keys = CommandKeys::read(args.node.master_key.source()).await?;
+        if target.detect_encryption().await? == Some(true) {
+            target = target.unlocked(keys.masters.clone());
+        }
+        keys.stored(&target).await?;
+        Ok(Self { target, keys })
+    }
+
+    /// Creates the keyring. A state with a master key gets the first one of the source instead, because it may be from
+    /// before a replacement. It also gets a new data key for its blobs, because the backup may lack the active one.
+    pub(super) async fn install_keys(
+        &self,
+        offline: &mut OfflineState<'_>,
+        folder: &Path,
+        is_trial: bool,
+    ) -> Result<Keyring, BackupError> {
+        // A trial must not sign in anywhere.
+        let mut stored = if is_trial { Vec::new() } else { self.keys.stored(&self.target).await? };
+        let (row, masters) = (offline.state.read(keyring)?, &self.keys.masters);
+        let keys = Keyring::load(folder, masters.clone());
+        // The temporary folder gets no plain blobs of an encrypted backup.
+        let adds_disks = is_trial && self.target.is_encrypted();
+        if row.encryption.is_some() || adds_disks {
+            let master = masters.first().ok_or_else(|| self.keys.lacks(row.master_key().unwrap_or_default()))?;
+            let master_key = master.fingerprint();
+            keys.protect(&master_key).map_err(BackupError::Replay)?;
+            offline.apply(&Command::Keyring(KeyringCommand::ReplaceMaster(master_key.clone())))?;
+            if adds_disks {
+                let (scopes, expected) =
+                    ([EncryptionScope::Disks].into(), row.encryption.map_or(0, |row| row.revision));
+                offline.apply(&Command::Keyring(KeyringCommand::SetEncryption { master_key, scopes, expected }))?;
+            }
+            activate_new_key(offline, &keys)?;
+        } else {
+            // This keyring is plain, and would expose the target's own key and the keys of later states.
+            stored.retain(|key| row.listed().any(|id| *id == key.id()));
+        }
+        keys.add(stored).map_err(BackupError::Replay)?;
+        Ok(keys)
+    }
+}
+
+/// Creates a data key, and makes it the active one. Blocks.
+pub(super) fn activate_new_key(offline: &mut OfflineState<'_>, keys: &Keyring) -> Result<DataKey, BackupError> {
+    let (key, replaces) = (DataKey::generate(), offline.state.read(keyring)?.next);
+    keys.add(vec![key.clone()]).map_err(BackupError::Replay)?;
+    let add = KeyringCommand::AddKey { id: key.id(), replaces, is_protected: keys.protected_by().is_some() };
+    for command in [KeyringCommand::Rotate { after_removal: None }, add, KeyringCommand::ActivateKey(key.id())] {
+        offline.apply(&Command::Keyring(command))?;
+    }
+    Ok(key)
+}
