@@ -6,11 +6,12 @@ mod encryption;
 mod joining;
 mod launch;
 mod machines;
+mod master_key;
 mod refused;
 
-pub use encryption::{KEY_FILE, MasterKeyFile};
 pub use launch::{AdminLogin, Node, READY_WITHIN};
 pub use machines::{Machines, fast_changes};
+pub use master_key::{KEY_FILE, MasterKeyFile};
 pub use refused::Refused;
 
 use crate::binary::binary;

@@ -1,8 +1,8 @@
 //! Clusters that `portolan cluster init` creates, and that grow with join tokens.
 
-use super::encryption::KEY_FILE;
 use super::launch::{Node, READY_WITHIN};
 use super::machines::Machines;
+use super::master_key::KEY_FILE;
 use super::{Cluster, Options};
 use crate::{tool, wait};
 use futures::future::try_join_all;
