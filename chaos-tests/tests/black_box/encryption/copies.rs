@@ -6,7 +6,7 @@ use crate::scanning::fixtures::{findings, report, script, start, trivy_or_skip, 
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{Cluster, MasterKeyFile};
 use portolan_test_kit::data_folder::files_of;
-use portolan_test_kit::image::Image;
+use portolan_test_kit::image::{Blob, Image};
 use portolan_test_kit::samples::Samples;
 use std::path::Path;
 use tempfile::TempDir;
@@ -61,12 +61,15 @@ async fn a_plain_file_that_is_damaged_leaves_no_sample_in_the_quarantine() -> Re
     let (image, data) = (Image::seeded(1, &[600_000; 2]), &cluster.nodes()[0].data);
     let samples = Samples::of([&image]);
     cluster.registry(0).push(REPO, "v1", &image).await?;
-    for layer in &image.layers {
-        std::fs::write(&files_of(data, &layer.digest)?[0], [b"rot", &layer.bytes[3..]].concat())?;
-    }
-    // A pull finds the damage of the first layer, and the conversion that of the second.
-    assert!(cluster.registry(0).pull_and_compare(REPO, "v1", &image).await.is_err());
-    until("the quarantine", async || Ok(!samples.search(&data.join("quarantine"))?.is_empty())).await?;
+    let damage = |blob: &Blob| std::fs::write(&files_of(data, &blob.digest)?[0], [b"rot", &blob.bytes[3..]].concat());
+    // The scrub finds the damage of the first layer, and the conversion that of the second.
+    damage(&image.layers[0])?;
+    until("the quarantine", async || {
+        run(&cluster, "scrub --now").await?;
+        Ok(!samples.search(&data.join("quarantine"))?.is_empty())
+    })
+    .await?;
+    damage(&image.layers[1])?;
     cluster.set_encryption("disks").await?;
     check_encrypted(&cluster, &samples)
 }
