@@ -8,7 +8,7 @@
 //! The other files are shared: [`arguments`] has the text form of parameters, [`world`] the state that faults act on,
 //! and `effect` describes an effect for the report. `network` changes links, `fsync` ends the faults of a disk,
 //! `damage` damages metadata, `refusal` distinguishes a refusal from a crash, `synced` finds the part of a log that
-//! must not be lost, `processes` restarts nodes, and `members` changes members and votes.
+//! must not be lost, `processes` restarts nodes, `members` changes members and votes, and `encryption` the keys.
 
 pub mod arguments;
 mod end_leases;
@@ -21,9 +21,11 @@ mod cut;
 mod cut_one_way;
 mod damage_log;
 mod damage_snapshot;
+mod decrypt;
 mod demote;
 mod drain;
 mod empty_cache;
+mod encrypt;
 mod failing_fsync;
 mod flap;
 mod forget;
@@ -46,7 +48,9 @@ mod reorder;
 mod replace;
 mod restart;
 pub mod revoke;
+mod rewrite;
 mod rot;
+mod rotate;
 mod slow;
 mod slow_fsync;
 mod thin;
@@ -54,6 +58,7 @@ mod wipe;
 
 mod damage;
 mod effect;
+mod encryption;
 mod fsync;
 mod members;
 mod network;
@@ -66,7 +71,7 @@ pub use kind::Kind;
 pub use world::{World, sides};
 
 /// All kinds of faults, in the order of the documentation.
-pub static ALL: [Kind; 37] = [
+pub static ALL: [Kind; 41] = [
     Kind::of::<kill::Kill>(),
     Kind::of::<kill_all::KillAll>(),
     Kind::of::<pause::Pause>(),
@@ -97,6 +102,10 @@ pub static ALL: [Kind; 37] = [
     Kind::of::<bucket_outage::BucketOutage>(),
     Kind::of::<late_deletes::LateDeletes>(),
     Kind::of::<empty_cache::EmptyCache>(),
+    Kind::of::<encrypt::Encrypt>(),
+    Kind::of::<decrypt::Decrypt>(),
+    Kind::of::<rotate::Rotate>(),
+    Kind::of::<rewrite::Rewrite>(),
     Kind::of::<drain::Drain>(),
     Kind::of::<remove::Remove>(),
     Kind::of::<replace::Replace>(),

@@ -28,6 +28,7 @@
 //! | [`garbage_is_collected`] | P8: no node keeps a file of a blob that no image needs |
 //! | [`immutable_never_moves`] | P8: an immutable tag always names the same image |
 //! | [`usage_is_accurate`] | P9: the reported size of the repositories is that of their images |
+//! | [`no_plain_text`] | encryption: no file on an encrypted disk has pushed bytes |
 //!
 //! A call precedes another one only if its end is strictly smaller than the start of the other. If clients cannot know
 //! the order or the effect of calls (writes without a response, concurrent calls), the invariants accept every
@@ -49,6 +50,7 @@ pub mod no_denial_by_lag;
 pub mod no_false_404;
 pub mod no_leftovers;
 pub mod no_node_errors;
+pub mod no_plain_text;
 pub mod promised_blobs_are_accepted;
 pub mod pulls_go_on;
 pub mod read_your_push;
@@ -105,4 +107,5 @@ pub const ALL: &[&dyn Invariant] = &[
     &immutable_never_moves::ImmutableNeverMoves,
     &usage_is_accurate::UsageIsAccurate,
     &events_delivered::EventsDelivered,
+    &no_plain_text::NoPlainText,
 ];

@@ -13,6 +13,7 @@ mod garbage;
 mod histories;
 pub mod judge;
 mod leftovers;
+mod plain_text;
 mod pulls;
 mod testbed;
 mod usage;

@@ -85,6 +85,8 @@ pub struct Scenario {
     pub webhook: bool,
     /// Whether the first region keeps its blobs in a bucket. It needs loopback and `minio`.
     pub bucket: bool,
+    /// Whether the nodes have a master key. The faults have to leave the disks encrypted.
+    pub encryption: bool,
     /// Environment variables of every node.
     pub settings: Vec<(&'static str, String)>,
     /// Settings of repository prefixes for the admin API, in addition to those of the plan.
@@ -117,6 +119,7 @@ impl Scenario {
             access: false,
             webhook: false,
             bucket: false,
+            encryption: false,
             settings: vec![
                 ("PORTOLAN_CLUSTER_SNAPSHOT_LOG_BYTES", (512 << 10).to_string()),
                 ("PORTOLAN_UPLOADS_SESSION_TTL_MS", SESSION_TTL_MS.to_string()),

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub const CONTINENTS: &str = include_str!("../topologies/three-continents.toml");
 
 /// Names and seeds of the runs in CI, in order. With its seed, a run has every fault of its pool at least once.
-pub const CI: [(&str, u64); 10] = [
+pub const CI: [(&str, u64); 11] = [
     ("processes", 20_262_321),
     ("links", 20_292_043),
     ("disks", 20_262_321),
@@ -21,6 +21,7 @@ pub const CI: [(&str, u64); 10] = [
     ("deletion", 20_262_321),
     ("leases", 20_262_321),
     ("bucket", 20_262_321),
+    ("encryption", 20_262_321),
 ];
 
 /// Names of the runs that a soak test repeats.
@@ -44,7 +45,7 @@ const RESUME_OVER_WAN: Duration = Duration::from_secs(40);
 /// # Errors
 /// When the text form of a fault is invalid, which is an error in this file.
 pub fn all() -> crate::Result<Vec<Scenario>> {
-    let loopback = vec![kills()?, processes()?, disks()?, rot()?, access()?, deletion()?, bucket()?];
+    let loopback = vec![kills()?, processes()?, disks()?, rot()?, access()?, deletion()?, bucket()?, encryption()?];
     let wan = vec![
         links()?,
         wipe()?,
@@ -259,6 +260,30 @@ fn bucket() -> crate::Result<Scenario> {
         (56, 57, "empty-cache eu-west-2"),
     ])?;
     scenario.length = Duration::from_secs(60);
+    Ok(scenario)
+}
+
+fn encryption() -> crate::Result<Scenario> {
+    let mut scenario =
+        Scenario::loopback("encryption", "conversions and new keys, with kills, flipped bits, deletions");
+    (scenario.encryption, scenario.disk, scenario.bounds) = (true, Disk::Forgetting, bounds(RESUME_DURING_KILLS));
+    scenario.set("PORTOLAN_STORAGE_VERIFY_READS", "always".to_owned());
+    scenario.set("PORTOLAN_READS_CACHE_BYTES", "0".to_owned());
+    scenario.collect_after(Duration::from_secs(20), Duration::from_secs(4));
+    scenario.faults = Faults::listed(&[
+        (4, 9, "rot ap-south-1"),
+        (5, 6, "encrypt"),
+        (6, 8, "forget us-east-1"),
+        (11, 15, "kill ap-south-1"),
+        (12, 13, "rotate"),
+        (18, 19, "decrypt"),
+        (19, 21, "forget eu-west-1"),
+        (25, 26, "encrypt"),
+        (26, 27, "kill-all"),
+        (32, 38, "rot us-east-1"),
+        (34, 35, "rewrite"),
+        (35, 37, "forget ap-south-1"),
+    ])?;
     Ok(scenario)
 }
 
@@ -506,6 +531,7 @@ mod tests {
                 Need::JoinTokens => scenario.joins,
                 Need::AccessControl => scenario.access,
                 Need::Bucket => scenario.bucket,
+                Need::MasterKey => scenario.encryption,
             };
             for planned in &schedule.0 {
                 let arguments = planned.fault.arguments();

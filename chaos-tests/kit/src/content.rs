@@ -95,12 +95,27 @@ fn block(seed: u64, number: u64) -> Box<[u8]> {
     let mut bytes = vec![0; BLOCK];
     let mut state = mix_bits(seed ^ mix_bits(number)) | 1;
     for word in bytes.chunks_exact_mut(8) {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
+        state = next_word(state);
         word.copy_from_slice(&state.to_le_bytes());
     }
     bytes.into_boxed_slice()
+}
+
+fn next_word(mut word: u64) -> u64 {
+    word ^= word << 13;
+    word ^= word >> 7;
+    word ^ (word << 17)
+}
+
+/// Whether the bytes contain a part of any generated blob. Each word of a block determines the next one, so the search
+/// needs no seeds, and finds every part of 32 bytes or more.
+#[must_use]
+pub fn contains_generated(bytes: &[u8]) -> bool {
+    let (mut first, mut second) = (0_u64, 0_u64);
+    bytes.iter().any(|byte| {
+        (first, second) = ((first >> 8) | (second << 56), (second >> 8) | (u64::from(*byte) << 56));
+        first != 0 && next_word(first) == second
+    })
 }
 
 /// Distributes similar numbers over all 64 bits (the finalizer of SplitMix64).
@@ -114,7 +129,7 @@ pub fn mix_bits(number: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{BLOCK, Blob};
+    use super::{BLOCK, Blob, contains_generated};
 
     fn content(blob: Blob) -> Vec<u8> {
         blob.chunks(0..blob.size).flatten().collect()
@@ -154,6 +169,16 @@ mod tests {
                 bytes[from..].chunks(step).for_each(|chunk| comparison.update(chunk));
                 assert_eq!(comparison.first_difference(), wrong.map(|at| at as u64), "from {from} by {step}");
             }
+        }
+    }
+
+    #[test]
+    fn any_32_bytes_of_a_blob_are_found_among_other_bytes() {
+        let bytes = content(Blob::new(5, 2 * BLOCK as u64));
+        let other: Vec<u8> = bytes.iter().rev().take(999).chain(&[0; 99]).chain(&[255; 99]).copied().collect();
+        assert!(!contains_generated(&other));
+        for part in bytes[BLOCK - 64..BLOCK + 64].windows(32) {
+            assert!(contains_generated(&[&other, part, &other].concat()));
         }
     }
 

@@ -57,6 +57,8 @@ pub enum Need {
     AccessControl,
     /// A region with a bucket.
     Bucket,
+    /// Nodes with a master key.
+    MasterKey,
 }
 
 impl fmt::Display for Need {
@@ -70,6 +72,7 @@ impl fmt::Display for Need {
             Self::JoinTokens => "nodes that join with tokens",
             Self::AccessControl => "access control",
             Self::Bucket => "bucket",
+            Self::MasterKey => "master key",
         })
     }
 }
@@ -96,6 +99,8 @@ pub enum Reach {
     Rights,
     /// The bucket, which has one fault at a time.
     Bucket,
+    /// The keys and the form of the files, which clients must not notice.
+    Encryption,
     /// A property of the link between the two regions in the arguments, or of all links of one region.
     Links(LinkProperty),
     /// The links of the leader's region, which are cut. Any region may be it.

@@ -12,7 +12,7 @@ use rand::Rng;
 use rand::seq::IteratorRandom;
 use std::collections::BTreeSet;
 use std::fs::{self, File, FileTimes};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::Duration;
 
 /// Maximum number of damaged files.
@@ -27,6 +27,8 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
 /// A flipped bit.
 struct Bit {
     file: BlobFile,
+    /// The damaged file. A conversion may put an intact one in its place.
+    handle: File,
     offset: u64,
     mask: u8,
 }
@@ -60,13 +62,14 @@ impl FaultKind for Rot {
         chosen.sort();
         let mut bits: Vec<Bit> = Vec::new();
         for file in &chosen {
-            // The file was reclaimed, or is empty.
-            let Some(metadata) = fs::metadata(&file.path).ok().filter(|metadata| metadata.len() > 0) else { continue };
+            // The file was reclaimed or converted, or is empty.
+            let Ok(handle) = File::options().read(true).write(true).open(&file.path) else { continue };
+            let Some(metadata) = handle.metadata().ok().filter(|metadata| metadata.len() > 0) else { continue };
             for _ in 0..rng.random_range(1..=MAX_BITS) {
                 let (offset, mask) = (rng.random_range(0..metadata.len()), 1 << rng.random_range(0..8));
                 // A bit that is flipped twice would be unchanged.
                 if !bits.iter().any(|bit| bit.file == *file && (bit.offset, bit.mask) == (offset, mask)) {
-                    bits.push(Bit { file: file.clone(), offset, mask });
+                    bits.push(Bit { file: file.clone(), handle: handle.try_clone()?, offset, mask });
                 }
             }
         }
@@ -84,7 +87,7 @@ impl FaultKind for Rot {
     /// Flips the bits back in files whose damage no node has detected. Detected files are gone: waits until the node
     /// has the blob again, unless no repository needs it.
     async fn heal(flipped: FlippedBits, world: &mut World<'_>, effect: &mut Effect) -> Result<()> {
-        let detected: Vec<_> = flipped.bits.iter().filter(|bit| flip(bit).is_err()).collect();
+        let detected: Vec<_> = flipped.bits.iter().filter(|bit| !is_in_place(bit) || flip(bit).is_err()).collect();
         let data = &world.cluster.nodes()[flipped.node].data;
         let repaired = wait::until("the damaged files to be repaired", REPAIR_TIMEOUT, async || {
             let present = blob_files(data).map_err(|error| error.to_string())?;
@@ -112,11 +115,19 @@ fn redundant_files(world: &World<'_>, node: usize) -> Result<Vec<BlobFile>> {
     }
     let mut own = blob_files(&nodes[node].data)?;
     own.retain(|file| elsewhere.contains(&file.digest));
+    // A slow conversion must not spare the encrypted files.
+    if own.iter().any(BlobFile::is_encrypted) {
+        own.retain(BlobFile::is_encrypted);
+    }
     Ok(own)
 }
 
+fn is_in_place(bit: &Bit) -> bool {
+    matches!((fs::metadata(&bit.file.path), bit.handle.metadata()), (Ok(named), Ok(open)) if named.ino() == open.ino())
+}
+
 fn flip(bit: &Bit) -> std::io::Result<()> {
-    let file = File::options().read(true).write(true).open(&bit.file.path)?;
+    let file = &bit.handle;
     let times = file.metadata()?;
     let mut byte = [0];
     file.read_exact_at(&mut byte, bit.offset)?;

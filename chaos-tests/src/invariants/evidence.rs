@@ -141,6 +141,12 @@ pub struct FinalState {
     /// Empty if the scenario has no webhook.
     #[serde(default)]
     pub deliveries: Deliveries,
+    /// Number of files that were searched for pushed bytes. 0 if the scenario has no encryption.
+    #[serde(default)]
+    pub searched_files: usize,
+    /// The searched files that have pushed bytes, with the node and the path.
+    #[serde(default)]
+    pub plain_files: Vec<(usize, String)>,
 }
 
 impl Evidence {

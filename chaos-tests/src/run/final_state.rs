@@ -1,7 +1,7 @@
 //! Collects the state after the end of all faults. The steps share one time limit: a cluster that is not idle by then
 //! has a defect, and no later step could wait for its end either.
 
-use super::{ExpectedViolations, copies, garbage, histories, leftovers, pulls, usage};
+use super::{ExpectedViolations, copies, garbage, histories, leftovers, plain_text, pulls, usage};
 use crate::Result;
 use crate::faults::World;
 use crate::invariants::Evidence;
@@ -50,6 +50,12 @@ pub(super) async fn collect(
     }
     let remaining: Vec<usize> =
         (0..cluster.nodes().len()).filter(|node| !evidence.final_state.lost_nodes.contains(node)).collect();
+    // First, while abandoned uploads still exist.
+    if scenario.encryption && expected.need(&["no_plain_text"]) {
+        let searched = plain_text::search(&mut evidence.final_state, cluster, &remaining, timeout()).await;
+        let error = searched.err().map(|error| format!("the search for plain text failed: {error}"));
+        evidence.final_state.cluster_errors.extend(error);
+    }
     // The other nodes cannot create the copies of permanently lost nodes.
     let is_complete = evidence.final_state.lost_nodes.is_empty();
     if expected.need(&["no_leftovers"]) {

@@ -3,7 +3,7 @@
 use crate::Result;
 use crate::faults::clock;
 use crate::scenario::{Disk, Network, Scenario};
-use portolan_test_kit::cluster::{Cluster, Machines, Options, READY_WITHIN};
+use portolan_test_kit::cluster::{Cluster, KEY_FILE, Machines, MasterKeyFile, Options, READY_WITHIN};
 use portolan_test_kit::forget::Forgetting;
 use portolan_test_kit::geo::{self, Geo};
 use portolan_test_kit::tmpfs::Tmpfs;
@@ -32,6 +32,7 @@ pub(super) struct Testbed {
     nodes: Nodes,
     _disks: Vec<Tmpfs>,
     _folders: Vec<TempDir>,
+    _key: Option<MasterKeyFile>,
 }
 
 impl Testbed {
@@ -39,6 +40,8 @@ impl Testbed {
     pub(super) async fn start(scenario: &Scenario, report: &Path, keep: bool) -> Result<Self> {
         let (mut folders, mut disks, mut folder) = (Vec::new(), Vec::new(), None);
         let mut environment = scenario.settings.clone();
+        let key = scenario.encryption.then(MasterKeyFile::create).transpose()?;
+        environment.extend(key.iter().map(|key| (KEY_FILE, key.path().to_owned())));
         if scenario.clocks {
             let clocks = TempDir::with_prefix("portolan-clocks")?;
             let variables = clock::environment(clocks.path());
@@ -89,7 +92,7 @@ impl Testbed {
                 Nodes::Wan(Box::new(Geo::start(topology, plan).await?))
             }
         };
-        let mut testbed = Self { nodes, _disks: disks, _folders: folders };
+        let mut testbed = Self { nodes, _disks: disks, _folders: folders, _key: key };
         let cluster = testbed.parts().0;
         for node in 0..cluster.nodes().len() {
             cluster.wait_writable(node).await?;

@@ -34,6 +34,7 @@ pub fn cases() -> Result<Vec<SabotageCase>> {
         access()?,
         deletion()?,
         buckets()?,
+        encryption()?,
     ];
     Ok(all.into_iter().flatten().collect())
 }
@@ -423,6 +424,12 @@ fn buckets() -> Result<Vec<SabotageCase>> {
     let scenario = short("sabotage-object", "objects are recorded before they exist", Mix::writes(), &outage)?;
     let scenario = Scenario { bucket: true, ..scenario };
     Ok(vec![SabotageCase { name: "record-before-put", scenario, detected_by: &["copies_made"] }])
+}
+
+fn encryption() -> Result<Vec<SabotageCase>> {
+    let mut scenario = short("sabotage-state", "uploads keep plain bytes", Mix::writes(), &[(0, 1, "encrypt")])?;
+    (scenario.encryption, scenario.plan.pause) = (true, CALM);
+    Ok(vec![SabotageCase { name: "plain-state", scenario, detected_by: &["no_plain_text"] }])
 }
 
 fn events() -> Result<Vec<SabotageCase>> {

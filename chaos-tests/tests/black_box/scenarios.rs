@@ -86,6 +86,7 @@ mod holds {
         deletion "deletion",
         leases "leases",
         bucket "bucket",
+        encryption "encryption",
     ]);
 }
 
@@ -135,5 +136,6 @@ mod detects {
         expire_moved_tags "expire-moved-tags",
         trash_without_edges "trash-without-edges",
         record_before_put "record-before-put",
+        plain_state "plain-state",
     ]);
 }

@@ -56,6 +56,7 @@
 //! | `trash-without-edges` | P8 | none, short `uploads.pin_ms` | pulls of restored images |
 //! | `ignore-floor` | P1, P8 | delayed proposals | the model of a bucket in the tests of `meta` |
 //! | `record-before-put` | P1 | a bucket outage during pushes | the objects in the bucket |
+//! | `plain-state` | encryption | none, an open upload | a search of the data folders for its last bytes |
 //!
 //! Nodes keep small blobs in memory, which hides damaged and missing files. Set `reads.cache_bytes` to 0 to detect
 //! them.

@@ -256,11 +256,15 @@ pub enum Sabotage {
     ///
     /// Exposed by a bucket that fails during a push: the node drops the only copy from its disk.
     RecordBeforePut,
+
+    /// The `state` file of an encrypted upload is not encrypted. Anyone with the disk reads the last bytes of the
+    /// upload in it.
+    PlainState,
 }
 
 impl Sabotage {
     /// All variants.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 46] = [
         Self::AckBeforeQuorum,
         Self::AckBeforeCopies,
         Self::SkipFsync,
@@ -306,6 +310,7 @@ impl Sabotage {
         Self::ReplicatedWithoutCheck,
         Self::IgnoreFloor,
         Self::RecordBeforePut,
+        Self::PlainState,
     ];
 
     /// Returns the name for the environment variable and for the version.
@@ -357,6 +362,7 @@ impl Sabotage {
             Self::ReplicatedWithoutCheck => "replicated-without-check",
             Self::IgnoreFloor => "ignore-floor",
             Self::RecordBeforePut => "record-before-put",
+            Self::PlainState => "plain-state",
         }
     }
 }

@@ -1,0 +1,23 @@
+//! `encrypt`: switches encryption at rest on, until a `decrypt`. All nodes have to run.
+
+use super::arguments::{Arguments, Parameter};
+use super::effect::Effect;
+use super::encryption::change;
+use super::kind::{FaultKind, Need, Reach};
+use super::world::World;
+use crate::Result;
+
+pub(super) struct Encrypt;
+
+impl FaultKind for Encrypt {
+    const NAME: &'static str = "encrypt";
+    const EFFECT: &'static str = "the conversion of all files to encrypted ones";
+    const PARAMETERS: &'static [Parameter] = &[];
+    const NEEDS: &'static [Need] = &[Need::MasterKey];
+    const REACH: Reach = Reach::Encryption;
+    type Undo = ();
+
+    async fn inject(_arguments: &Arguments, world: &mut World<'_>) -> Result<(Effect, ())> {
+        change(world, &["set", "all", "--yes"]).await
+    }
+}
