@@ -9,7 +9,9 @@ use crate::buckets::shared as buckets;
 use parking_lot::{Mutex, MutexGuard};
 use portolan_test_kit::balancer::{Balancer, Entry};
 use portolan_test_kit::bucket::Minio;
-use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::cluster::{Cluster, MasterKeyFile, Options};
+use portolan_test_kit::data_folder::{BlobFile, blob_files};
+use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, seed, tool};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -143,6 +145,26 @@ async fn run_on_bucket(suite: Suite, test: &str) -> Result<()> {
     Ok(())
 }
 
+/// Runs a suite at three nodes with encrypted disks. They keep no blobs in memory, so that each read decrypts a file.
+async fn run_encrypted(suite: Suite, test: &str) -> Result<()> {
+    if !tool::installed_or_skip("haproxy", test) {
+        return Ok(());
+    }
+    let Some(program) = suite.program(test) else { return Ok(()) };
+    let key = MasterKeyFile::create()?;
+    let mut options = Options::patient().with_master_key(&key);
+    options.environment.push(("PORTOLAN_READS_CACHE_BYTES", "0".to_owned()));
+    let mut cluster = Cluster::start(options).await?;
+    cluster.set_encryption("all").await?;
+    run_with_all_nodes(suite, &program, &cluster, ("encrypted", "on encrypted disks")).await?;
+    // The suites delete their blobs.
+    cluster.registry(0).push("kept", "1", &Image::seeded(1, &[100])).await?;
+    let files = blob_files(&cluster.nodes()[0].data)?;
+    assert!(!files.is_empty() && files.iter().all(BlobFile::is_encrypted), "{files:?}");
+    cluster.stop().await?;
+    Ok(())
+}
+
 /// Runs a suite behind a load balancer, first with kills of followers, then with all nodes. Then every case must pass,
 /// also those that a kill has cut.
 async fn run_balanced(suite: Suite, test: &str) -> Result<()> {
@@ -152,20 +174,25 @@ async fn run_balanced(suite: Suite, test: &str) -> Result<()> {
     let Some(program) = suite.program(test) else { return Ok(()) };
     let mut cluster = Cluster::start(Options::patient()).await?;
     let KilledRuns { folder, runs, tally, kills } = run_with_kills(suite, &program, &mut cluster).await?;
-    run_with_all_nodes(suite, &program, &cluster).await?;
+    run_with_all_nodes(suite, &program, &cluster, ("balanced", "behind a balancer")).await?;
     write_summary(&folder, "while followers are killed", suite, runs, &tally, Some(kills))?;
     cluster.stop().await?;
     Ok(())
 }
 
-async fn run_with_all_nodes(suite: Suite, program: &Path, cluster: &Cluster) -> Result<()> {
-    let folder = reports("balanced", suite)?;
+async fn run_with_all_nodes(
+    suite: Suite,
+    program: &Path,
+    cluster: &Cluster,
+    (name, setting): (&str, &str),
+) -> Result<()> {
+    let folder = reports(name, suite)?;
     let balancer = Balancer::start(cluster.nodes(), &folder).await?;
     let runs = run_once(suite, program, balancer.address(), &folder).await?;
     let entries = balancer.entries().await?;
     let mut tally = Tally::default();
     runs.iter().for_each(|cases| tally.add(judge(cases, &entries, &[])));
-    write_summary(&folder, "behind a balancer", suite, runs.len(), &tally, None)?;
+    write_summary(&folder, setting, suite, runs.len(), &tally, None)?;
     keep_logs(cluster, &folder, check_run(suite, &folder, &runs, &tally).and_then(|()| check_distribution(&entries)))
 }
 
@@ -299,6 +326,12 @@ async fn the_main_branch_suite_passes_on_a_single_node() -> Result<()> {
 async fn both_suites_pass_on_a_bucket() -> Result<()> {
     run_on_bucket(Suite::Release, "conformance v1.1.1 on a bucket").await?;
     run_on_bucket(Suite::Main, "conformance main on a bucket").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_suites_pass_on_encrypted_disks() -> Result<()> {
+    run_encrypted(Suite::Release, "conformance v1.1.1 on encrypted disks").await?;
+    run_encrypted(Suite::Main, "conformance main on encrypted disks").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
