@@ -32,6 +32,9 @@ struct Arguments {
     /// Size of the largest blob, in MiB [default: 1024]
     #[arg(long)]
     largest_mib: Option<u64>,
+    /// Another binary of Portolan, such as an earlier one, to measure with plain disks in the scenario encryption.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
     /// File with the topology of the emulated WAN [default: three regions at 100 ms]
     #[arg(long)]
     topology: Option<PathBuf>,
@@ -103,6 +106,7 @@ fn plan(arguments: &Arguments) -> Plan {
         plan.set_repetitions(repetitions);
     }
     plan.largest_mib = arguments.largest_mib.unwrap_or(plan.largest_mib).max(1);
+    plan.baseline.clone_from(&arguments.baseline);
     plan
 }
 

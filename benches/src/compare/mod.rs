@@ -6,7 +6,7 @@
 //! - [`load`]: runs clients against a server; [`http`]: their connections;
 //! - [`ratio`]: relations between the servers, and goals; [`bench`] and [`row`]: common parts of the scenarios;
 //! - [`read`], [`package`] and [`small_images`], [`push`], [`tls`]: the default scenarios; [`images`], [`study`] and
-//!   [`replay`], [`listing`]: further ones; [`wan`]: those on the emulated WAN;
+//!   [`replay`], [`listing`], [`variants`]: further ones; [`wan`]: those on the emulated WAN;
 //! - [`table`], [`chart`] and [`page`]: tables and charts;
 //! - [`program`], [`options`] and [`topic`]: common parts of the programs.
 
@@ -35,6 +35,7 @@ pub mod table;
 pub mod target;
 pub mod tls;
 pub mod topic;
+pub mod variants;
 pub mod wan;
 
 use crate::peer::Program;
@@ -104,6 +105,9 @@ async fn scenarios(bench: &mut Bench, programs: &[Program]) -> Result<()> {
     }
     if bench.selection.includes("fsync-pushes") {
         push::with_fsync(bench).await?;
+    }
+    if bench.selection.includes("encryption") {
+        variants::encryption(bench).await?;
     }
     Ok(())
 }

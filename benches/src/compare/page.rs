@@ -42,7 +42,7 @@ pub fn draw(outcome: &Outcome) -> String {
         @if !near.is_empty() {
             h2 { "On one machine" }
             @if chart::compare_servers(near.iter().copied()) {
-                div class="key" { @for (_, class, name) in SERVERS { span { i class=(class) {} (name) } } }
+                (legend(&near))
             }
             @for chart in near { (section(chart)) }
         }
@@ -52,6 +52,13 @@ pub fn draw(outcome: &Outcome) -> String {
         }
     };
     Page { title: outcome.title, style: STYLE, script: "", content }.draw()
+}
+
+/// Names the colors of the servers that these charts have.
+fn legend(charts: &[&Chart]) -> Markup {
+    let has = |server: &str| charts.iter().flat_map(|chart| &chart.cases).any(|case| case.of(server).is_some());
+    let servers = SERVERS.into_iter().filter(|(server, ..)| has(server));
+    html! { div class="key" { @for (_, class, name) in servers { span { i class=(class) {} (name) } } } }
 }
 
 fn facts(outcome: &Outcome) -> Markup {

@@ -2,6 +2,7 @@
 
 use portolan_units::exact;
 use std::future::Future;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Names and descriptions of the default scenarios, in the order in which they run.
@@ -15,12 +16,13 @@ pub const DEFAULT: [(&str, &str); 6] = [
 ];
 
 /// Names and descriptions of the further scenarios on loopback, in the order in which they run.
-pub const FURTHER: [(&str, &str); 5] = [
+pub const FURTHER: [(&str, &str); 6] = [
     ("images", "push of images with five layers"),
     ("replay", "mixed load: 95 % reads, most of them for a few images"),
     ("tags", "tag PUT, and tags/list of all of them"),
     ("push-methods", "push of 1 MiB, 32 MiB and the largest: monolithic, chunked, streamed"),
     ("fsync-pushes", "the loads of pushes, beside a zot that fsyncs too"),
+    ("encryption", "blob GET with and without TLS, and pushes, beside a node with encrypted disks"),
 ];
 
 /// Names and descriptions of the scenarios on the emulated WAN.
@@ -38,6 +40,8 @@ pub struct Plan {
     pub repetitions: usize,
     /// Whether three nodes take part in all scenarios on loopback.
     pub three_nodes: bool,
+    /// Another binary of Portolan, which takes part in the scenario `encryption` with plain disks.
+    pub baseline: Option<PathBuf>,
     /// Warm-up of a loop, in milliseconds.
     pub warm_up_ms: u64,
     /// Measured duration of a loop, in milliseconds.
@@ -71,6 +75,7 @@ impl Plan {
         Self {
             repetitions: 3,
             three_nodes: false,
+            baseline: None,
             warm_up_ms: 200,
             window_ms: 700,
             commit_window_ms: 8_000,
@@ -108,7 +113,7 @@ impl Plan {
             replay_images: 6,
             replay_requests: 25,
             wan_images: 2,
-            loopback_seconds: 120,
+            loopback_seconds: 140,
             wan_seconds: 75,
             ..Self::full()
         }

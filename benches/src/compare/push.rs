@@ -95,7 +95,7 @@ pub async fn with_fsync(bench: &mut Bench) -> Result<()> {
 }
 
 /// Adds a chart for each of the [`loads`]. The first one has the note.
-fn add_charts(
+pub(super) fn add_charts(
     bench: &mut Bench,
     scenario: &'static str,
     title: &str,
@@ -133,16 +133,25 @@ pub async fn methods(bench: &mut Bench, programs: &[Program]) -> Result<()> {
     measure(bench, programs, &rows).await
 }
 
-/// Measures all loads in each repetition, with servers whose disks are empty.
 async fn measure(bench: &mut Bench, programs: &[Program], rows: &[(ChartId, String, PushLoad)]) -> Result<()> {
     let registries: Vec<Program> = programs.iter().copied().filter(|program| *program != Program::Nginx).collect();
+    let three_nodes = bench.plan.three_nodes;
+    measure_at(bench, async || Targets::start(&registries, three_nodes).await, rows).await
+}
+
+/// Measures all loads in each repetition, with servers whose disks are empty.
+pub(super) async fn measure_at(
+    bench: &mut Bench,
+    start: impl AsyncFn() -> Result<Targets>,
+    rows: &[(ChartId, String, PushLoad)],
+) -> Result<()> {
     for repetition in 0..bench.plan.repetitions {
         bench.prepare("servers with empty disks");
         if !bench.time_limit.allows(Duration::from_secs(10)) {
             bench.skip(format!("pushes from repetition {} on: the time limit was reached", repetition + 1));
             break;
         }
-        let targets = Targets::start(&registries, bench.plan.three_nodes).await?;
+        let targets = start().await?;
         bench.skip_all(&targets.failures);
         for (chart, case, load) in rows {
             let step = format!("push of {}, {case}", size_name(load.size_mib));

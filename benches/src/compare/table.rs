@@ -2,13 +2,18 @@
 
 use super::outcome::{Better, Chart};
 use super::ratio::{self, BEST_REGISTRY};
-use super::target::{NGINX, PORTOLAN_1};
+use super::target::{BASELINE, ENCRYPTED, NGINX, PORTOLAN_1};
 use portolan_test_kit::report::stats;
 use portolan_test_kit::report::table::plain;
 use portolan_test_kit::report::text_format::number;
 
-/// The servers to which the table relates Portolan, with the headers of the columns.
-const RATIOS: [(&str, &str); 2] = [(NGINX, "1 node / nginx"), (BEST_REGISTRY, "1 node / best registry")];
+/// The pairs of servers that the table relates, with the headers of the columns.
+const RATIOS: [((&str, &str), &str); 4] = [
+    ((PORTOLAN_1, NGINX), "1 node / nginx"),
+    ((PORTOLAN_1, BEST_REGISTRY), "1 node / best registry"),
+    ((ENCRYPTED, PORTOLAN_1), "encrypted / 1 node"),
+    ((PORTOLAN_1, BASELINE), "1 node / baseline"),
+];
 
 /// Returns tables for charts with the same targets, followed by the goals that are missed.
 #[must_use]
@@ -24,7 +29,10 @@ pub fn comparison(charts: &[Chart]) -> String {
 
 /// Returns a table in which each load has a row with the median of each target, and the ratios of Portolan to others.
 fn medians(charts: &[Chart], targets: &[&str]) -> String {
-    let header = ["load", "unit"].into_iter().chain(targets.iter().copied()).chain(RATIOS.map(|(_, column)| column));
+    let has = |chart: &Chart, pair| chart.cases.iter().any(|case| ratio::ratio(chart, case, pair).is_some());
+    let (pairs, ratios): (Vec<_>, Vec<_>) =
+        RATIOS.into_iter().filter(|(pair, _)| charts.iter().any(|chart| has(chart, *pair))).unzip();
+    let header = ["load", "unit"].into_iter().chain(targets.iter().copied()).chain(ratios);
     let header: Vec<&str> = header.collect();
     let columns = header.len();
     let mut table = plain(header, 2..columns);
@@ -36,8 +44,7 @@ fn medians(charts: &[Chart], targets: &[&str]) -> String {
                 Some(bar) => number(bar.median()),
                 None => String::new(),
             }));
-            let ratio = |other| ratio::ratio(chart, case, (PORTOLAN_1, other)).map_or_else(String::new, number);
-            row.extend(RATIOS.map(|(other, _)| ratio(other)));
+            row.extend(pairs.iter().map(|pair| ratio::ratio(chart, case, *pair).map_or_else(String::new, number)));
             table.add_row(row);
         }
     }

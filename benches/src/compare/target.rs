@@ -2,11 +2,12 @@
 
 use crate::certificate::Certificate;
 use crate::peer::{Peer, Program};
-use portolan_test_kit::cluster::{Cluster, Machines, Options};
+use portolan_test_kit::cluster::{Cluster, Machines, MasterKeyFile, Options};
 use portolan_test_kit::metrics::Metrics;
 use portolan_test_kit::{Result, process, wait};
 use serde_json::json;
 use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_rustls::rustls::ClientConfig;
@@ -15,6 +16,10 @@ use tokio_rustls::rustls::ClientConfig;
 pub const PORTOLAN_1: &str = "Portolan, 1 node";
 /// Portolan with three nodes in three regions. Clients use the first node.
 pub const PORTOLAN_3: &str = "Portolan, 3 nodes";
+/// Portolan with one node, which encrypts its disk.
+pub const ENCRYPTED: &str = "Portolan, encrypted";
+/// Another binary of Portolan with one node.
+pub const BASELINE: &str = "Portolan, baseline";
 /// Version 3 of the registry `distribution` with the file system driver.
 pub const DISTRIBUTION: &str = "distribution 3";
 /// zot with local storage.
@@ -78,9 +83,7 @@ impl Targets {
         let one = Cluster::start(Options { regions: vec!["solo"], ..Options::default() }).await?;
         let mut targets = Self::of_node(one);
         if three_nodes {
-            let three = Cluster::start(Options::default()).await?;
-            targets.all.push(of_cluster(PORTOLAN_3, &three, 0));
-            targets.clusters.push(three);
+            targets.add_cluster(PORTOLAN_3, Cluster::start(Options::default()).await?);
         }
         for program in programs {
             targets.add(*program, program.start().await, None);
@@ -103,20 +106,41 @@ impl Targets {
         Ok(targets)
     }
 
-    /// Restarts the single node with TLS.
+    /// Starts single nodes of Portolan: a plain one, an encrypted one, and a plain one of another binary, if any.
     ///
     /// # Errors
-    /// The node does not stop or start.
+    /// A node does not start, or refuses to encrypt.
+    pub async fn start_variants(key: &MasterKeyFile, baseline: Option<PathBuf>) -> Result<Self> {
+        let create = async |options| Cluster::create(Machines::loopback(&["solo"]), options).await;
+        let mut targets = Self::of_node(create(Options::default()).await?);
+        let encrypted = create(Options::default().with_master_key(key)).await?;
+        encrypted.set_encryption("disks").await?;
+        targets.add_cluster(ENCRYPTED, encrypted);
+        if baseline.is_some() {
+            targets.add_cluster(BASELINE, create(Options { program: baseline, ..Options::default() }).await?);
+        }
+        Ok(targets)
+    }
+
+    fn add_cluster(&mut self, name: &'static str, cluster: Cluster) {
+        self.all.push(of_cluster(name, &cluster, 0));
+        self.clusters.push(cluster);
+    }
+
+    /// Restarts the single nodes with TLS.
+    ///
+    /// # Errors
+    /// A node does not stop or start.
     pub async fn restart_with_tls(&mut self, certificate: &Certificate) -> Result<()> {
-        let cluster = &mut self.clusters[0];
-        cluster.terminate(0).await?;
-        let config = cluster.nodes()[0].data.join("portolan.toml");
-        let keys = format!("tls_cert = {}\ntls_key = {}", json!(certificate.file), json!(certificate.key_file));
-        fs::write(&config, fs::read_to_string(&config)?.replace("plain_http = true", &keys))?;
-        cluster.restart(0)?;
-        cluster.wait_writable(0).await?;
-        let (pids, tls) = (vec![cluster.pid(0)?.as_raw_nonzero().get()], Some(Arc::clone(&certificate.client)));
-        self.all[0] = Target { tls, pids, ..of_cluster(PORTOLAN_1, cluster, 0) };
+        for (cluster, target) in self.clusters.iter_mut().zip(&mut self.all) {
+            cluster.terminate(0).await?;
+            let config = cluster.nodes()[0].data.join("portolan.toml");
+            let keys = format!("tls_cert = {}\ntls_key = {}", json!(certificate.file), json!(certificate.key_file));
+            fs::write(&config, fs::read_to_string(&config)?.replace("plain_http = true", &keys))?;
+            cluster.restart(0)?;
+            cluster.wait_writable(0).await?;
+            *target = Target { tls: Some(Arc::clone(&certificate.client)), ..of_cluster(target.name, cluster, 0) };
+        }
         Ok(())
     }
 
@@ -177,7 +201,7 @@ pub fn of_cluster(name: &'static str, cluster: &Cluster, node: usize) -> Target 
         name,
         address: cluster.nodes()[node].registry.clone(),
         tls: None,
-        pids: cluster.nodes().iter().map(|node| node.pid).collect(),
+        pids: (0..cluster.nodes().len()).flat_map(|at| cluster.pid(at)).map(|pid| pid.as_raw_nonzero().get()).collect(),
         ops: cluster.nodes().iter().map(|node| node.ops.clone()).collect(),
     }
 }
