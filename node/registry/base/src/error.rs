@@ -443,6 +443,7 @@ impl From<StoreError> for RegistryError {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Full { .. } => Self::StorageFull,
+            StoreError::KeyMissing { .. } => CredentialError::NoKey.into(),
             other => Self::Store(Box::new(other)),
         }
     }
