@@ -42,12 +42,7 @@ pub(super) async fn collect(
     let (cluster, bucket) = (&*world.cluster, world.bucket);
     let (settle_timeout, started) = (scenario.settle_timeout, Instant::now());
     let timeout = || settle_timeout.saturating_sub(started.elapsed()).max(settle_timeout / MIN_SHARE);
-    // An unexpected exit is a finding. Waiting for a response would add nothing.
-    for node in (0..cluster.nodes().len()).filter(|node| !cluster.is_running(*node)) {
-        if evidence.final_state.lost_nodes.insert(node) {
-            evidence.final_state.node_errors.push((node, "the process exited unexpectedly".to_owned()));
-        }
-    }
+    record_exits(evidence, cluster);
     let remaining: Vec<usize> =
         (0..cluster.nodes().len()).filter(|node| !evidence.final_state.lost_nodes.contains(node)).collect();
     // First, while abandoned uploads still exist.
@@ -103,6 +98,15 @@ pub(super) async fn collect(
     }
     evidence.final_state.node_errors.extend(logged_errors(cluster)?);
     Ok(())
+}
+
+/// An unexpected exit is a finding. Waiting for a response would add nothing.
+fn record_exits(evidence: &mut Evidence, cluster: &Cluster) {
+    for node in (0..cluster.nodes().len()).filter(|node| !cluster.is_running(*node)) {
+        if evidence.final_state.lost_nodes.insert(node) {
+            evidence.final_state.node_errors.push((node, "the process exited unexpectedly".to_owned()));
+        }
+    }
 }
 
 /// The lines in the logs of all nodes that must not occur.

@@ -2,9 +2,9 @@
 
 mod backups;
 mod buckets;
-pub(crate) mod shared;
 mod copies;
 mod disks;
 mod files;
 mod master_key;
+pub(crate) mod shared;
 mod upload;
