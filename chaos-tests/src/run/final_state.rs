@@ -30,6 +30,9 @@ const FORBIDDEN_TEXTS: [&str; 2] = ["panicked at", "violated"];
 /// Maximum number of errors from the log of one node.
 const MAX_ERRORS: usize = 10;
 
+/// The invariants that need the final pulls.
+const PULLED: [&str; 4] = ["acknowledged_is_pullable", "acked_by_policy", "kept_is_pullable", "restored_is_complete"];
+
 /// Completes the evidence after a run, as far as the expected violations need it. `evidence.final_state` already has
 /// the lost nodes and earlier errors.
 pub(super) async fn collect(
@@ -73,8 +76,6 @@ pub(super) async fn collect(
         evidence.final_state.missing =
             Some(copies::missing(cluster, bucket, run_content, &acknowledged, timeout()).await?);
     }
-    const PULLED: [&str; 4] =
-        ["acknowledged_is_pullable", "acked_by_policy", "kept_is_pullable", "restored_is_complete"];
     if expected.need(&PULLED) {
         evidence.final_state.pulls = pulls::pull(cluster, &remaining, run_content, &acknowledged).await?;
     }
