@@ -3,7 +3,7 @@
 //! ```text
 //! portolan-backup.json      the cluster that the backups are of; written first
 //! blobs/ALGORITHM/xx/HEX    a blob, written once and shared by all backups
-//! backups/ID/state.gz       all rows of the state: gzip over the format of `portolan_meta::archive`
+//! backups/ID/state.gz       all rows of the state: gzip over the format of `portolan_meta_archive`
 //! backups/ID/blobs.gz       the blobs of the backup: one digest and its size per line
 //! backups/ID/backup.json    describes the backup; written last, so a backup without this file is incomplete
 //! logs/AFTER-UNTIL.gz       the log entries after an index up to another one, in the same format as the state

@@ -4,8 +4,8 @@ use crate::markers::LAST_APPLIED;
 use crate::types::{LogEntry, LogId, decode, index_of};
 use bytes::Bytes;
 use openraft::EntryPayload;
-use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::family::Family;
+use portolan_meta_archive::ArchiveFrame;
 use portolan_store::{MARKER_PREFIX, RaftLog, StateDatabase};
 use std::io;
 

@@ -15,11 +15,11 @@
 //! Reading order:
 //! - stored data: [`family`], [`key`], [`row`], [`id`];
 //! - changes: [`command`], [`outcome`], [`limits`], [`mod@level`];
-//! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests; backups of it: [`archive`];
+//! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests;
 //! - the effect of each command: [`mod@apply`];
 //! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`];
 //! - reads without a round trip: [`lease`]; other registries: [`upstream`]; buckets: [`mod@storage`];
-//! - the feed and its consumers: [`events`], [`mod@webhook`];
+//! - the feed and its consumers: [`events`], [`mod@webhook`]; usage: [`mod@stats`];
 //! - signers, gates and quarantines: [`mod@gate`]; vulnerabilities: [`mod@scan`];
 //! - deletion: [`mod@deletion`], [`lifecycle`], [`mod@immutable`], [`tag_pattern`];
 //! - what older data must not undo: [`decisions`];
@@ -30,7 +30,6 @@
 
 pub mod access;
 pub mod apply;
-pub mod archive;
 pub mod automatic;
 pub mod codec;
 pub mod command;
@@ -63,6 +62,7 @@ pub mod recovery;
 pub mod row;
 pub mod scan;
 pub mod source_network;
+pub mod stats;
 pub mod storage;
 pub mod tag_pattern;
 pub mod trust;

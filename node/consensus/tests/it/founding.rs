@@ -4,13 +4,13 @@ use crate::cluster::{Cluster, commit, deadline, digest, fast_config, repo};
 use portolan_consensus::{
     PreloadResult, folder_before, found_restored, give_up_folder, read_stopped_node, recover_folder, replay,
 };
-use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::founding::INDEX_GAP;
 use portolan_meta::id::{FileId, NodeId};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query;
 use portolan_meta::recovery::recovery;
 use portolan_meta::view::{RowWrite, View, Writes};
+use portolan_meta_archive::ArchiveFrame;
 use portolan_store::{StateDatabase, StoreConfig};
 use std::fs;
 use std::path::Path;

@@ -6,7 +6,7 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use portolan_backup::{BackupFile, BackupTarget, BackupTargetError, FileReader, StoredBlob, TargetWriter};
-use portolan_meta::archive::{ArchiveDecoder, ArchiveFrame};
+use portolan_meta_archive::{ArchiveDecoder, ArchiveFrame};
 use portolan_oci::{Algorithm, Hasher};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use tokio::sync::mpsc::{self, Receiver};

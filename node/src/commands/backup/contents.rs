@@ -3,12 +3,12 @@
 use super::copier::WantedBlob;
 use super::error::BackupError;
 use portolan_backup::StoredBlob;
-use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::codec::decode;
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key::{self, split_digest, split_number};
 use portolan_meta::row::{BlobRow, BlobState, ChildKind, ClusterRow, PinRow, RepoRow};
+use portolan_meta_archive::ArchiveFrame;
 use portolan_oci::{Digest, RepoName};
 use std::collections::HashMap;
 

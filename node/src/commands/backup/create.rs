@@ -13,8 +13,8 @@ use portolan_backup::{
     backup_record_path, stored_backups, stored_log,
 };
 use portolan_cli::commands::formatting::now_ms;
-use portolan_meta::archive::ArchiveDecoder;
 use portolan_meta::level::KEYRING;
+use portolan_meta_archive::ArchiveDecoder;
 use portolan_oci::Digest;
 use portolan_registry::rfc3339;
 use std::collections::BTreeMap;

@@ -4,11 +4,11 @@ use super::archive::{ArchiveFrames, read_archive};
 use super::contents::{StateContents, split_edge};
 use super::error::BackupError;
 use portolan_backup::{BackupFile, BackupTarget, MissingBlob};
-use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key::{split_digest, split_number};
 use portolan_meta::row::ChildKind;
+use portolan_meta_archive::ArchiveFrame;
 use portolan_oci::Digest;
 use std::collections::{BTreeMap, HashMap};
 

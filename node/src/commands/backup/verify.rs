@@ -160,13 +160,13 @@ mod tests {
         stored_backups, unlisted_blobs,
     };
     use portolan_backup::{FORMAT, MissingBlob, backup_format, backup_record_path};
-    use portolan_meta::archive::ArchiveFrame;
     use portolan_meta::codec::encode;
     use portolan_meta::family::Family;
     use portolan_meta::id::RepoId;
     use portolan_meta::key;
     use portolan_meta::level::NEWEST;
     use portolan_meta::row::{BlobRow, BlobState, ChildKind};
+    use portolan_meta_archive::ArchiveFrame;
 
     fn backup(missing: Vec<MissingBlob>) -> BackupRecord {
         let state = BackupFile { path: String::new(), size: 0, digest: Digest::sha256_of(b"") };

@@ -4,19 +4,23 @@ use crate::commands::backup::archive::ArchiveFrames;
 use crate::commands::backup::error::BackupError;
 use bytes::Bytes;
 use portolan_backup::StoredBlob;
+use portolan_cli::commands::formatting::now_ms;
 use portolan_consensus::{ReplayEnd, replay};
-use portolan_meta::archive::ArchiveFrame;
-use portolan_meta::codec::encode_proposal;
+use portolan_meta::codec::{encode, encode_proposal};
 use portolan_meta::command::{Command, Proposal, ProposalKey};
-use portolan_meta::deletion::is_referenced;
+use portolan_meta::deletion::{gc, is_referenced};
 use portolan_meta::family::Family;
+use portolan_meta::gate::quarantine;
 use portolan_meta::id::{NodeId, RepoId};
 use portolan_meta::key::{self, split_number};
 use portolan_meta::level::{NEWEST, level};
 use portolan_meta::manifest_tree::blobs_below;
+use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
-use portolan_meta::row::{BlobState, Child, ChildKind};
+use portolan_meta::row::{BlobState, Child, ChildKind, GcPauseRow, GcRow};
+use portolan_meta::upstream;
 use portolan_meta::view::{RowWrite, View, ViewError, Writes};
+use portolan_meta_archive::ArchiveFrame;
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry::ImageSearch;
 use portolan_store::{StateDatabase, StoreConfig};
@@ -31,13 +35,15 @@ const ROWS: usize = 1_000;
 const SEARCH_STEPS: usize = 1 << 20;
 /// Manifests that are examined for one blob.
 const MANIFESTS_ABOVE: usize = 256;
+/// Longer than any trial.
+const TRIAL_PAUSE_MS: u64 = 24 * 3_600_000;
 
 /// An image that a trial pulls.
 pub(super) struct SampledImage {
     pub(super) repo: RepoName,
     pub(super) tag: Tag,
     pub(super) digest: Digest,
-    /// All blobs below the manifest.
+    /// The blobs below the manifest that its repository has.
     pub(super) blobs: Vec<Digest>,
 }
 
@@ -98,13 +104,31 @@ pub(super) fn raise_level(state: &StateDatabase, end: ReplayEnd) -> Result<Repla
     replay(state, raises, None).map_err(BackupError::Replay)
 }
 
-/// Removes what refuses anonymous pulls.
+/// Lets a trial pull exactly the images of the backup: without credentials, without an upstream that moves tags or
+/// supplies missing blobs, and without retention rules that delete them meanwhile.
 ///
 /// # Errors
 /// The disk failed.
-pub(super) fn open_to_everybody(state: &StateDatabase) -> Result<(), BackupError> {
-    let rows = vec![RowWrite::Delete(Family::Sys, key::access::SETTINGS.to_vec())];
+pub(super) fn isolate_trial(state: &StateDatabase) -> Result<(), BackupError> {
+    let pause = Some(GcPauseRow { until_ms: now_ms() + TRIAL_PAUSE_MS, by: "trial".to_owned(), reason: String::new() });
+    let mut rows = vec![
+        RowWrite::Delete(Family::Sys, key::access::SETTINGS.to_vec()),
+        RowWrite::Put(Family::Sys, key::deletion::GC.to_vec(), encode(&GcRow { pause, ..state.read(gc)? })),
+    ];
+    let upstreams = state.read(upstream::upstreams)?;
+    rows.extend(upstreams.iter().map(|row| RowWrite::Delete(Family::Sys, upstream::settings_key(&row.prefix))));
     Ok(state.write(&Writes { rows, ..Writes::default() }, &[])?)
+}
+
+/// The prefixes whose import is unfinished or repeats.
+pub(super) fn active_imports(view: &dyn View) -> Result<Vec<RepoPrefix>, ViewError> {
+    let mut prefixes = Vec::new();
+    for row in upstream::upstreams(view)? {
+        if upstream::import(view, &row.prefix)?.is_some_and(|pass| pass.ended_ms.is_none() || pass.every_ms.is_some()) {
+            prefixes.push(row.prefix);
+        }
+    }
+    Ok(prefixes)
 }
 
 /// All blobs that an image or an upload needs.
@@ -157,22 +181,31 @@ pub(super) fn count_tags(view: &dyn View) -> Result<usize, ViewError> {
     Ok(count)
 }
 
-/// Selects images at equal distances in the list of all tags.
+/// Selects images at equal distances in the list of all tags. The next tag replaces one that a trial cannot pull.
 pub(super) fn sample_images(view: &dyn View, tags: usize, wanted: usize) -> Result<Vec<SampledImage>, ViewError> {
     let positions: BTreeSet<usize> = (0..wanted).map(|number| number * tags / wanted.max(1)).collect();
     let (mut images, mut position) = (Vec::new(), 0);
     for_each_tag(view, |repo, tag| {
         position += 1;
-        if !positions.contains(&(position - 1)) {
+        if images.len() >= positions.range(..position).count() {
             return Ok(());
         }
         let Some(name) = query::repo_name(view, repo)? else { return Ok(()) };
         let Some(row) = query::tag(view, &name, tag)? else { return Ok(()) };
+        if quarantine(view, &name, &row.digest)?.is_some() {
+            return Ok(());
+        }
         let manifest = Child { digest: row.digest, size: 0, kind: ChildKind::Manifest };
         // Images with more blobs than a push checks at once are too large for a sample.
-        if let Some(blobs) = blobs_below(view, repo, &[manifest])? {
-            images.push(SampledImage { repo: name, tag: tag.clone(), digest: row.digest, blobs });
+        let Some(listed) = blobs_below(view, repo, &[manifest])? else { return Ok(()) };
+        let (is_fetched, mut blobs) = (upstream::upstream_of(view, &name)?.is_some(), Vec::new());
+        for blob in listed {
+            // A cache stores a manifest before its blobs.
+            if !is_fetched || upstream::is_stored(view, &name, ChildKind::Blob, &blob)? {
+                blobs.push(blob);
+            }
         }
+        images.push(SampledImage { repo: name, tag: tag.clone(), digest: row.digest, blobs });
         Ok(())
     })?;
     Ok(images)

@@ -35,6 +35,7 @@ const ALL: &[&str] = &[
     "trust",
     "oci",
     "meta",
+    "meta-archive",
     "keyring",
     "cipher",
     "store",
@@ -83,6 +84,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/oci", "portolan-oci", &[]),
     imports("node/sabotage", "portolan-sabotage", &[]),
     imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
+    imports("node/meta/archive", "portolan-meta-archive", &["meta"]),
     imports("node/keyring", "portolan-keyring", &["meta"]),
     imports("node/cipher", "portolan-cipher", &["meta", "keyring"]),
     // Only tests import it.
@@ -97,7 +99,8 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/audit", "portolan-audit", &["https"]),
     imports("node/bucket", "portolan-bucket", &["https", "oci", "meta", "keyring", "cipher"]),
     imports("node/backup", "portolan-backup", &["oci", "keyring", "cipher", "bucket"]),
-    imports("node/consensus", "portolan-consensus", &["workers", "oci", "meta", "store", "trace", "peer", "sabotage"]),
+    imports("node/consensus", "portolan-consensus", &["workers", "oci", "meta", "store", "trace", "peer", "sabotage"])
+        .and(&["meta-archive"]),
     imports(
         "node/replication",
         "portolan-replication",
@@ -112,6 +115,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-deletion",
     ]),
     imports("node/registry/cluster", "portolan-registry-cluster", BELOW_REGISTRY).and(&[
+        "meta-archive",
         "bucket",
         "registry-base",
         "registry-access",

@@ -3,10 +3,10 @@
 use super::writer::RecoveryWriter;
 use bytes::Bytes;
 use portolan_consensus::{Consensus, Freshness};
-use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::command::RecoveryCommand;
 use portolan_meta::keyring::{EncryptionScope, keyring};
 use portolan_meta::recovery::backups;
+use portolan_meta_archive::ArchiveFrame;
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -123,7 +123,7 @@ impl BackupSource {
         self.consensus.status().purged <= index
     }
 
-    /// Sends the whole state, or the log entries after an index, in the format of [`portolan_meta::archive`]. The last
+    /// Sends the whole state, or the log entries after an index, in the format of [`portolan_meta_archive`]. The last
     /// piece is an error if the rest cannot be read. Ends early if the receiver is dropped.
     #[must_use]
     pub fn read(&self, log_after: Option<u64>) -> Receiver<io::Result<Bytes>> {

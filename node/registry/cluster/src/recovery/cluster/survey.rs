@@ -2,12 +2,12 @@
 
 use super::report::{SilentVoterReport, SurvivorReport};
 use portolan_consensus::{Consensus, ConsensusStatus, LogEnd};
-use portolan_meta::archive::ArchiveFrame;
 use portolan_meta::codec::decode_proposal;
 use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
 use portolan_meta::query;
 use portolan_meta::row::{NodeRole, NodeRow};
+use portolan_meta_archive::ArchiveFrame;
 use portolan_oci::Digest;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::affected_images;

@@ -9,8 +9,8 @@
 //! Numbers are big-endian. A family is its position in [`Family::ALL`], which never changes. Keys and values are those
 //! of the state, so later versions read them as they read their own rows. An archive without an end is truncated.
 
-use crate::family::Family;
 use bytes::{Buf, Bytes, BytesMut};
+use portolan_meta::family::Family;
 
 const ROW: u8 = b'r';
 const ENTRY: u8 = b'e';
@@ -33,7 +33,7 @@ pub enum ArchiveFrame {
     Entry {
         /// Its log index.
         index: u64,
-        /// The proposal, as in the log; see [`crate::codec::decode_proposal`].
+        /// The proposal, as in the log; see [`portolan_meta::codec::decode_proposal`].
         proposal: Bytes,
     },
     End {
