@@ -9,7 +9,6 @@
 mod commands;
 
 use anyhow::Context;
-use clap::Parser;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use portolan_cli::cli::{
@@ -30,7 +29,7 @@ type CommandFuture<'a> = LocalBoxFuture<'a, Result<(), CommandError>>;
 /// Runs the command of the command line. The exit code is 0 on success, 2 for wrong usage or configuration, else 1.
 #[must_use]
 pub fn main() -> ExitCode {
-    match run(&Cli::parse()) {
+    match run(&Cli::from_process()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let command_error = error.downcast_ref::<CommandError>();
@@ -68,6 +67,7 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Repo(RepoCommand::Ls(args)) => clients::repo::ls(args).boxed_local(),
         CliCommand::Repo(RepoCommand::Show(args)) => clients::repo::show(args).boxed_local(),
         CliCommand::Repo(RepoCommand::Set(args)) => clients::repo::set(args).boxed_local(),
+        CliCommand::Repo(RepoCommand::Stats(args)) => clients::stats::run(args).boxed_local(),
         CliCommand::Repo(RepoCommand::Usage(args)) => clients::usage::run(args).boxed_local(),
         CliCommand::Image(ImageCommand::Status(args)) => clients::image::status(args).boxed_local(),
         CliCommand::Image(ImageCommand::Wait(args)) => clients::image::wait(args).boxed_local(),

@@ -27,13 +27,13 @@ unexpected-methods = ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"]
 expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "429", "5xx"]
 # A schema cannot say that a text is a key or a cursor, or that one value has to fit another.
 [[operations]]
-include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers)"
+include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers|stats)"
 checks.positive_data_acceptance.expected-statuses = ["2xx", "3xx", "400", "401", "403", "404", "409", "412", "429", "5xx"]
 "#;
 const CLUSTER: &str = "/api/v1/cluster";
 const DESCRIPTION: &str = "/api/v1/openapi.json";
 /// Paths that only support reads.
-const READ_ONLY: [&str; 13] = [
+const READ_ONLY: [&str; 17] = [
     CLUSTER,
     "/api/v1/trust",
     "/api/v1/nodes",
@@ -43,6 +43,10 @@ const READ_ONLY: [&str; 13] = [
     "/api/v1/history",
     "/api/v1/rpo",
     "/api/v1/search",
+    "/api/v1/highlights",
+    "/api/v1/stats",
+    "/api/v1/stats/trend",
+    "/api/v1/stats/sizes",
     "/api/v1/folders",
     "/api/v1/tags",
     "/api/v1/images",

@@ -5,10 +5,12 @@ use crate::concurrency::ConcurrencyLimits;
 use crate::external_url::external_url;
 use crate::query::Query;
 use axum::body::Body;
+use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{HeaderName, Method};
 use portolan_auth::Identity;
 use portolan_registry::Registry;
+use portolan_registry::stats::UseCounter;
 use std::sync::Arc;
 
 /// A request that has passed routing and the permission check.
@@ -30,6 +32,12 @@ pub(crate) struct AuthorizedRequest {
 impl AuthorizedRequest {
     pub(crate) fn is_head(&self) -> bool {
         self.parts.method == Method::HEAD
+    }
+
+    /// The counter of the usage statistics. `None` for the requests of the console, of backups and of drills.
+    pub(crate) fn counter(&self) -> Option<&Arc<UseCounter>> {
+        let is_own = self.parts.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"portolan/"));
+        (!is_own).then_some(&self.registry.pull_times.counter)
     }
 
     /// `None` if the header is missing or not text.

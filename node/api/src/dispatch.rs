@@ -212,6 +212,11 @@ fn handle_permitted(
     let (registry, transfers) = (Arc::clone(&state.api.registry), Arc::clone(&state.transfers));
     let https = state.api.https;
     let mut call = AuthorizedRequest { registry, transfers, parts, query, body, identity, is_public, detail, https };
+    if matches!(action, Action::ReadBlob { .. })
+        && let Some(counter) = call.counter()
+    {
+        meter.count_blob(counter);
+    }
     async move {
         let (pace, _slot) = admit(state, &action, client.ip(), &mut call).await?;
         // Only the frequent reads are part of the future of each request. The others are larger by far, and have their

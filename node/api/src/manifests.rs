@@ -11,7 +11,9 @@ use portolan_auth::Scope;
 use portolan_oci::media_type::is_unknown_manifest;
 use portolan_oci::{Reference, RepoName, Tag};
 use portolan_registry::config::TAGS_PER_PUSH;
+use portolan_registry::stats::ManifestRequest;
 use portolan_registry::{BodyError, DeletionError, ManifestPush, RegistryError, Role, WriteOrigin};
+use std::collections::BTreeSet;
 
 pub(crate) async fn read(
     call: &mut AuthorizedRequest,
@@ -32,7 +34,13 @@ pub(crate) async fn read(
         call.registry.pull_times.record(repo, digest, is_part_of_push(call, repo));
     }
     let manifest = found?;
-    let mut response = if headers::is_not_modified(&call.parts.headers, &manifest.digest) {
+    let is_unchanged = headers::is_not_modified(&call.parts.headers, &manifest.digest);
+    if let Some(counter) = call.counter() {
+        let bytes = if is_unchanged { 0 } else { manifest.bytes.len() as u64 };
+        let request = if call.is_head() { ManifestRequest::Head } else { ManifestRequest::Get { bytes } };
+        counter.count_manifest(repo, &manifest.digest, tag_of(reference), request);
+    }
+    let mut response = if is_unchanged {
         headers::empty(StatusCode::NOT_MODIFIED)
     } else {
         let length = manifest.bytes.len();
@@ -49,6 +57,13 @@ pub(crate) async fn read(
     headers::content(response.headers_mut(), &manifest.digest);
     headers::stale(response.headers_mut(), manifest.stale);
     Ok(response)
+}
+
+const fn tag_of(reference: &Reference) -> Option<&Tag> {
+    match reference {
+        Reference::Tag(tag) => Some(tag),
+        Reference::Digest(_) => None,
+    }
 }
 
 /// Whether the client asks for the manifest because it wants to push it. containerd does that with an access token for
@@ -70,7 +85,7 @@ pub(crate) async fn put(
         return Err(ApiError::TooManyTags { limit: TAGS_PER_PUSH });
     }
     let content_type = call.header(&CONTENT_TYPE).map(str::to_owned);
-    let by = call.identity.to_string();
+    let (by, counter) = (call.identity.to_string(), call.counter().cloned());
     let config = call.registry.config();
     let (limit, idle_ms) = (config.limits.manifest_bytes, config.uploads.idle_timeout_ms);
     let bytes = read_request_body(call.body, limit, idle_ms).await.map_err(|error| match error {
@@ -91,6 +106,11 @@ pub(crate) async fn put(
     };
     call.detail.add(&[("gate", &gates)]);
     let answer = answer?;
+    if let Some(counter) = counter {
+        for tag in tags.iter().chain(tag_of(&reference)).collect::<BTreeSet<_>>() {
+            counter.count_manifest(&repo, &answer.digest, Some(tag), ManifestRequest::Put);
+        }
+    }
     let mut response = headers::empty(StatusCode::CREATED);
     let out = response.headers_mut();
     answer.warnings.iter().for_each(|warning| headers::warn(out, warning));

@@ -12,6 +12,7 @@ use http::{Method, Request, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use portolan_auth::Action;
 use portolan_oci::RepoName;
+use portolan_registry::stats::UseCounter;
 use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,6 +46,8 @@ struct MeterFacts {
     subject: OnceLock<Arc<RequestSubject>>,
     /// Bytes of the request body that have arrived.
     received: AtomicU64,
+    /// Set if the response is a blob whose bytes count for the usage statistics.
+    counter: OnceLock<Arc<UseCounter>>,
     metrics: Arc<RequestMetrics>,
 }
 
@@ -79,6 +82,11 @@ impl MeterInput {
         if self.0.subject.set(subject).is_ok() {
             self.0.metrics.in_flight(handler).increment(1.0);
         }
+    }
+
+    /// Counts the response for its repository when it ends, because the client may abort the download.
+    pub(crate) fn count_blob(&self, counter: &Arc<UseCounter>) {
+        self.0.counter.get_or_init(|| Arc::clone(counter));
     }
 
     /// Counts the bytes of the request body.
@@ -126,7 +134,8 @@ impl RequestMeter {
         metrics: Arc<RequestMetrics>,
     ) -> Self {
         let announced = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-        let facts = MeterFacts { subject: OnceLock::new(), received: AtomicU64::new(0), metrics };
+        let facts =
+            MeterFacts { subject: OnceLock::new(), received: AtomicU64::new(0), counter: OnceLock::new(), metrics };
         Self {
             id,
             client,
@@ -167,12 +176,17 @@ fn method_label(method: &Method) -> &'static str {
 impl Drop for RequestMeter {
     fn drop(&mut self) {
         let duration = self.begun.elapsed();
-        let MeterFacts { subject, received, metrics } = &*self.input.0;
+        let MeterFacts { subject, received, counter, metrics } = &*self.input.0;
         let (subject, received) = (subject.get(), received.load(Ordering::Relaxed));
         let status = self.status.map_or(CLIENT_GONE, |status| status.as_u16());
         let handler = subject.map_or("unknown", |subject| subject.handler);
         if subject.is_some() {
             metrics.in_flight(handler).decrement(1.0);
+        }
+        if let Some(counter) = counter.get().filter(|_| self.sent > 0 && status < 300)
+            && let Some(repo) = subject.and_then(|subject| subject.repo.as_ref())
+        {
+            counter.count_blob(repo, self.sent);
         }
         metrics.traffic.ended(status >= 500);
         let labels = RequestLabels { handler, method: method_label(&self.method), status };

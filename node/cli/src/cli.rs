@@ -11,6 +11,7 @@ mod dev;
 mod encryption;
 mod events;
 mod gates;
+mod help;
 mod image;
 mod joining;
 mod login;
@@ -35,7 +36,7 @@ pub use audit::AuditArgs;
 pub(crate) use audit::{AccessReportArgs, AuditCommand, AuditShowArgs, AuditVerifyArgs};
 pub(crate) use bandwidth::BandwidthRate;
 pub use bandwidth::{BandwidthCommand, BandwidthSetArgs};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 pub use client_config::ClientConfigArgs;
 pub(crate) use client_config::ContainerTool;
 pub use cluster::{
@@ -72,7 +73,7 @@ pub use recovery::{
     TagRollbackArgs,
 };
 pub(crate) use repo::InheritableSetting;
-pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs};
+pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs, RepoStatsArgs};
 pub use scan::{
     ExceptionArgs, ExceptionCommand, SandboxArgs, ScanAction, ScanFindArgs, ScanShowArgs, ScannedImageArgs,
 };
@@ -90,6 +91,15 @@ pub struct Cli {
     pub command: CliCommand,
 }
 
+impl Cli {
+    /// Parses the arguments of this process. Exits after wrong usage, and after the help, which groups the commands.
+    #[must_use]
+    pub fn from_process() -> Self {
+        let mut command = help::with_groups(Self::command());
+        Self::from_arg_matches(&command.get_matches_mut()).unwrap_or_else(|error| error.format(&mut command).exit())
+    }
+}
+
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum CliCommand {
@@ -102,10 +112,10 @@ pub enum CliCommand {
     Cluster(ClusterCommand),
     /// Show a live view of nodes, regions, lag, request rates and links
     Top(TopArgs),
-    /// Manage placement, durability, retention and quotas of repositories
+    /// Show pulls and sizes of repositories, and manage their placement, retention and quotas
     #[command(subcommand)]
     Repo(RepoCommand),
-    /// Show the replication status of an image, protect it from deletion, or remove it permanently
+    /// Show the replication of an image; verify, promote, hold, quarantine or purge it
     #[command(subcommand)]
     Image(ImageCommand),
     /// List tags, show their history, and roll them back

@@ -23,7 +23,7 @@ const MAX_ERROR_BYTES: usize = 64 << 10;
 /// Maximum number of redirects that a read follows.
 const MAX_REDIRECTS: usize = 10;
 /// Name of the command line in logs and in the audit log.
-const USER_AGENT: &str = concat!("portolan/", env!("CARGO_PKG_VERSION"));
+pub const USER_AGENT: &str = concat!("portolan/", env!("CARGO_PKG_VERSION"));
 /// Part of the TLS error about a response that is not TLS.
 const NOT_TLS: &str = "InvalidContentType";
 

@@ -10,6 +10,7 @@ use crate::row::{
     VoterSettingsRow, WriteIntent,
 };
 use crate::scan::ScanCommand;
+use crate::stats::StatsCommand;
 use crate::storage::StorageCommand;
 use crate::upstream::UpstreamChange;
 use crate::webhook::{WebhookChange, WebhookName};
@@ -242,6 +243,8 @@ pub enum Command {
     Scan(Box<ScanCommand>),
     /// Changes the buckets. Requires level 3.
     Storage(Box<StorageCommand>),
+    /// Records stored sizes, or rolls old counts up. Requires level 3.
+    Stats(StatsCommand),
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -299,6 +302,7 @@ impl Command {
             Self::MoveTags { .. } => "MoveTags",
             Self::Scan(_) => "Scan",
             Self::Storage(_) => "Storage",
+            Self::Stats(_) => "Stats",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

@@ -30,7 +30,7 @@ pub const NODE_FAMILIES: [Family; 6] =
     [Family::Nodes, Family::Stores, Family::Loc, Family::LocByStore, Family::Reclaim, Family::Dedupe];
 
 /// Prefixes of the rows about nodes in `sys`.
-const NODE_ROWS: [&[u8]; 19] = [
+const NODE_ROWS: [&[u8]; 21] = [
     key::BACKUPS,
     key::STARTS,
     key::MEMBERS,
@@ -50,6 +50,8 @@ const NODE_ROWS: [&[u8]; 19] = [
     key::access::AUDIT_HEADS,
     key::deletion::PULL_REPORTS,
     key::deletion::PURGES,
+    crate::stats::BATCHES,
+    crate::scan::SCANNER,
 ];
 
 /// Number of ids of nodes that a recovery skips, because the lost part may have given them to others.

@@ -31,7 +31,7 @@
 //! | 3 | [`crate::events`] and [`mod@crate::webhook`] |
 //! | 3 | signers, gates and quarantines: [`mod@crate::gate`]; releases: [`crate::command::Command::MoveTags`] |
 //! | 3 | vulnerability scans, and the regions of pulls: [`mod@crate::scan`] |
-//! | 3 | buckets: [`mod@crate::storage`] |
+//! | 3 | buckets: [`mod@crate::storage`]; usage statistics: [`mod@crate::stats`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 
 use crate::command::RecoveryCommand;
@@ -67,6 +67,8 @@ pub const SIGNING: u32 = 3;
 
 /// Introduces vulnerability scans, and the regions of pulls.
 pub const SCANNING: u32 = 3;
+/// Introduces usage statistics.
+pub const STATS: u32 = 3;
 /// Introduces buckets as stores.
 pub const BUCKETS: u32 = 3;
 /// Introduces read leases, regional blob checks, and the calls with which any node reads in one round trip.

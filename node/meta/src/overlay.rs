@@ -193,8 +193,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::SetNodeState { node, .. } => keys.push((Family::Nodes, key::node(*node))),
         Command::CommitBlob { repo, digest, store, .. } => {
             keys.push((Family::Stores, key::store(*store)));
-            keys.push((Family::Repos, key::repo(repo)));
-            keys.push((Family::Blobs, key::blob(digest)));
+            keys.extend([(Family::Repos, key::repo(repo)), (Family::Blobs, key::blob(digest))]);
         }
         Command::AddLocations { store, found } => {
             keys.push((Family::Stores, key::store(*store)));
@@ -221,6 +220,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::Keyring(_)
         | Command::Upstream { .. }
         | Command::Feed(_)
+        | Command::Stats(_)
         | Command::Webhook { .. }
         | Command::Gate(_)
         | Command::MoveTags { .. }

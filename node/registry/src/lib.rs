@@ -18,15 +18,18 @@
 //! - `scanning`: vulnerability scans, their reports, and the search in them.
 //! - `gates`: signatures, gates, promotion and quarantine.
 //! - `catalog`, in this crate: search, folders of repositories, pages of tags, and the parts of an image.
+//! - [`stats`], in this crate: pulls, pushes, bytes served, and stored sizes.
 
 mod catalog;
 pub mod gates;
 mod registry;
 pub mod scanning;
+pub mod stats;
 
 pub use catalog::{
-    CatalogAnswer, ConfigReport, CopyState, FolderSummary, FoldersReport, FoundTag, ImageCatalog, ImageDetails,
-    LayerReport, PlatformReport, ReferrerReport, SearchReport, TagRegion, TagSummary, TagsQuery, TagsReport,
+    CatalogAnswer, ConfigReport, CopyState, CriticalRepo, FolderSummary, FoldersReport, FoundTag, HighlightsReport,
+    ImageCatalog, ImageDetails, LayerReport, PlatformReport, RecentPush, ReferrerReport, SearchReport, TagRegion,
+    TagSummary, TagsQuery, TagsReport,
 };
 pub use portolan_meta::command::ManifestMatch;
 pub use portolan_meta::id::PrincipalId;

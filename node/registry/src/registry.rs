@@ -1,6 +1,7 @@
 //! The use cases of one node, their start and their shutdown.
 
 use crate::catalog::ImageCatalog;
+use crate::stats::UsageStats;
 use portolan_consensus::{StateHash, StateHashError};
 use portolan_peer::QuestionHandlers;
 use portolan_registry_access::access::{AccessAdmin, AccessControl, AccessSetup, AuditTrail, People};
@@ -70,6 +71,8 @@ pub struct Registry {
     pub lifecycle: LifecycleAdmin,
     /// The size of repositories.
     pub usage: Arc<UsageReports>,
+    /// Usage statistics.
+    pub stats: UsageStats,
     /// The pulls through this node.
     pub pull_times: Arc<PullTimes>,
     /// Lists of tags, repositories and referrers, and the history of tags.
@@ -158,6 +161,7 @@ impl Registry {
         Arc::new(Self {
             catalog: ImageCatalog::new(&reader, &long_reads, &pulls, &signatures),
             storage: StorageAdmin::new(&layers, &content.state, &credentials),
+            stats: UsageStats::start(&layers, &content.state, &workers),
             gates: GateServices::new(content, signatures, &pushes, &upstreams),
             scans,
             pulls,

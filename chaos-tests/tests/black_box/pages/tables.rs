@@ -34,6 +34,7 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
         "docs/metrics.md",
         "docs/audit.md",
         "docs/deletion.md",
+        "docs/usage.md",
         "docs/console.md",
         "docs/encryption.md",
         "docs/access.md",
@@ -96,7 +97,7 @@ pub(super) const THREE_MACHINES: PageGroup = PageGroup {
 
 /// The cluster of `docs/testing.md`.
 pub(super) const EMULATED_WAN: PageGroup = PageGroup {
-    pages: &["CONTRIBUTING.md", "docs/testing.md"],
+    pages: &["CONTRIBUTING.md", "docs/testing.md", "docs/soak.md"],
     machines: &[""],
     registry: "10.77.1.1:5001",
     engine: None,
@@ -107,7 +108,8 @@ pub(super) const GROUPS: [&PageGroup; 3] = [&ONE_MACHINE, &THREE_MACHINES, &EMUL
 
 /// Pages whose commands other tests type: `runbook`, because each section needs a cluster of its own, and
 /// `clients`, which has cosign and oras.
-pub(super) const RUNBOOK: [&str; 4] = ["docs/backup.md", "docs/recovery.md", "docs/scanning.md", "docs/signing.md"];
+pub(super) const RUNBOOK: [&str; 5] =
+    ["docs/backup.md", "docs/recovery.md", "docs/scanning.md", "docs/signing.md", "docs/tutorial.md"];
 
 /// Commands that run until Ctrl-C, with a part of their output when the reader may continue.
 pub(super) const SERVERS: [(&str, &str); 3] = [

@@ -30,6 +30,7 @@ pub mod rpo;
 pub mod scan;
 pub mod scrub;
 mod shared;
+pub mod stats;
 pub mod storage;
 pub mod tokens;
 pub mod trust;
@@ -54,6 +55,7 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
     ("repos", "Placement, durability and tag reads of repositories.", &[repos::ENDPOINTS]),
     ("images", "Locations of images, including their child manifests, signatures and SBOMs.", &[images::ENDPOINTS]),
     ("catalog", "Search, folders of repositories, pages of tags, and the parts of an image.", &[catalog::ENDPOINTS]),
+    ("stats", "Pulls, pushes, bytes served, and stored sizes.", &[stats::ENDPOINTS]),
     ("tags", "History of tags.", &[history::ENDPOINTS]),
     (
         "gates",

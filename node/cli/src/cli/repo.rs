@@ -1,9 +1,10 @@
 //! Arguments of the commands about repositories.
 
-use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, region};
+use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, region, repo_prefix};
 use super::deletion::{LifecycleArgs, UsageArgs};
 use clap::{Args, Subcommand, ValueEnum};
-use portolan_meta::policy::{BlobChecks, PartitionContract, Regions};
+use portolan_api::endpoints::stats::{GROUPINGS, first_day};
+use portolan_meta::policy::{BlobChecks, PartitionContract, Regions, RepoPrefix};
 use portolan_registry::TagReadsSetting;
 use portolan_units::parse;
 
@@ -18,6 +19,32 @@ pub enum RepoCommand {
     Set(Box<RepoSetArgs>),
     /// Show the size of repositories, and how much of it deleting them would free
     Usage(UsageArgs),
+    /// Show pulls, pushes and bytes served
+    Stats(RepoStatsArgs),
+}
+
+/// Arguments of `portolan repo stats`.
+#[derive(Debug, Args)]
+pub struct RepoStatsArgs {
+    /// Prefix in whole name components [default: all repositories]
+    #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true, value_parser = repo_prefix)]
+    pub(crate) prefix: RepoPrefix,
+    /// Number of days including today, or the first day in UTC, such as 2026-12-01
+    #[arg(long, value_name = "DAYS|DATE", default_value = "30d", value_parser = since)]
+    pub(crate) since: String,
+    /// Grouping of the rows
+    #[arg(long, value_name = "GROUP", default_value = "repo", value_parser = GROUPINGS)]
+    pub(crate) by: String,
+    /// Print the result as CSV
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) csv: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+/// Keeps the text, because the clock of the cluster decides which day it is.
+fn since(text: &str) -> Result<String, &'static str> {
+    first_day(text, 0).map(|_| text.to_owned())
 }
 
 /// Arguments of `portolan repo show`.

@@ -39,6 +39,7 @@ pub mod rpo;
 pub mod scan;
 pub mod scrub;
 pub mod secrets;
+pub mod stats;
 pub mod status;
 pub mod storage;
 pub mod tag;

@@ -48,6 +48,7 @@ mod repair;
 mod replica;
 mod scan;
 mod scanned;
+mod stats;
 mod storage;
 mod tag;
 #[cfg(test)]
@@ -58,7 +59,7 @@ mod upstream;
 mod webhook;
 
 use crate::command::{Command, Proposal};
-use crate::level::{BUCKETS, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, UPSTREAMS};
+use crate::level::{BUCKETS, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, STATS, UPSTREAMS};
 use crate::outcome::{Outcome, Refusal};
 use crate::query;
 use crate::view::{View, ViewError, Writes};
@@ -149,6 +150,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::MoveTags { moves, by } => level::from(tx, SIGNING, |tx| release::move_tags(tx, moves, by)),
         Command::Scan(command) => level::from(tx, SCANNING, |tx| scan::change(tx, command)),
         Command::Storage(command) => level::from(tx, BUCKETS, |tx| storage::change(tx, command)),
+        Command::Stats(command) => level::from(tx, STATS, |tx| stats::change(tx, command)),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }

@@ -95,6 +95,9 @@ fn remove_member(tx: &mut ApplyTransaction<'_>, id: NodeId, row: MemberRow) -> R
     if scan::scanners(tx.view())?.contains_key(&id) {
         tx.delete(Family::Sys, scan::scanner_key(id));
     }
+    if tx.view().get(Family::Sys, &crate::stats::batch_key(id))?.is_some() {
+        tx.delete(Family::Sys, crate::stats::batch_key(id));
+    }
     for (replaced, row) in replacements(tx.view())? {
         if replaced == id || row.node == id {
             tx.delete(Family::Sys, key::replacement(replaced));

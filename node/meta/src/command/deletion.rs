@@ -3,6 +3,7 @@
 use crate::id::{NodeId, RepoId};
 use crate::policy::RepoPrefix;
 use crate::row::{GcPauseRow, HoldRow, LifecycleRow, ManifestPlace, RetentionRule};
+use crate::stats::CountBatch;
 use portolan_oci::{Digest, RepoName, Tag};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -102,6 +103,9 @@ pub enum DeletionCommand {
         pushed: Vec<ManifestPlace>,
         /// Time until which the node has now reported all uses, by the state's clock.
         reported_ms: u64,
+        /// Requires level 3.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        counts: Option<CountBatch>,
     },
     /// Records a purge before an image leaves the trash, so that every node can continue it. At most
     /// [`crate::limits::PURGES`] are recorded; a further one replaces the oldest.

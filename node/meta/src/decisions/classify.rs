@@ -83,6 +83,7 @@ pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn Vie
         | Command::MoveTags { .. }
         | Command::Upstream { .. }
         | Command::Feed(_)
+        | Command::Stats(_)
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }
         | Command::RepairEdges { .. }

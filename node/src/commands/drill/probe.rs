@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header};
 use portolan_cli::client::{ClientError, NodeClient};
-use portolan_cli::node_connection::client_for;
+use portolan_cli::node_connection::{USER_AGENT, client_for};
 use portolan_cli::request::encode;
 use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_oci::media_type::{OCI_CONFIG, OCI_MANIFEST};
@@ -246,6 +246,8 @@ impl ProbeConnection<'_> {
 
     /// Sends a request, and returns the response if it is a success.
     async fn send(&self, request: http::request::Builder, body: Bytes) -> Result<Response<Bytes>, ProbeError> {
+        // The user agent keeps probes out of the usage statistics.
+        let request = request.header(header::USER_AGENT, USER_AGENT);
         let request = match &self.authorization {
             Some(authorization) => request.header(header::AUTHORIZATION, authorization),
             None => request,

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use data_encoding::BASE64;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, WARNING};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, USER_AGENT, WARNING};
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use tower::ServiceExt;
 #[derive(Clone)]
 pub(crate) struct ApiClient {
     api: Router,
-    /// `Host`, and `Authorization` for another identity.
+    /// `Host`, `User-Agent`, and `Authorization` for another identity.
     headers: HeaderMap,
     /// The identity, and what the middleware knows about the request for the page, such as its id and the address of
     /// its client.
@@ -44,7 +44,9 @@ pub(crate) struct ApiResponse {
 impl ApiClient {
     /// `host` and `extensions`: those of the request for the page.
     pub(crate) fn new(api: Router, host: &str, extensions: Extensions, identity: Arc<Identity>) -> Self {
-        let headers = HeaderMap::from_iter([(HOST, headers::text(host))]);
+        // The user agent keeps these requests out of the usage statistics.
+        let headers =
+            HeaderMap::from_iter([(HOST, headers::text(host)), (USER_AGENT, headers::text("portolan/console"))]);
         Self { api, headers, extensions, warnings: Arc::default() }.with_identity(identity)
     }
 

@@ -23,7 +23,7 @@ pub(super) mod trash;
 use super::tx::{ApplyTransaction, refused};
 use crate::command::DeletionCommand;
 use crate::deletion::is_ready;
-use crate::level::{DECISIONS, DELETION, level};
+use crate::level::{DECISIONS, DELETION, STATS, level};
 use crate::outcome::{DeletionRefusal, Outcome, Refusal};
 use crate::view::ViewError;
 
@@ -39,8 +39,11 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &DeletionCommand) -
         DeletionCommand::Hold { repo, digests, name, hold } => settings::hold(tx, repo, digests, (name, hold)),
         DeletionCommand::Release { repo, digests, name } => settings::release(tx, repo, digests, name),
         DeletionCommand::Pause(pause) => settings::pause(tx, pause.as_ref()),
-        DeletionCommand::RecordPulls { pulled, pushed, reported_ms } => {
-            settings::record_pulls(tx, pulled, pushed, *reported_ms)
+        DeletionCommand::RecordPulls { pulled, pushed, reported_ms, counts } => {
+            match (settings::record_pulls(tx, pulled, pushed, *reported_ms)?, counts) {
+                (Outcome::Done, Some(batch)) => super::level::from(tx, STATS, |tx| super::stats::count(tx, batch)),
+                (outcome, _) => Ok(outcome),
+            }
         }
         _ if !is_ready(tx.view())? => refused(Refusal::Deletion(DeletionRefusal::NotReady)),
         DeletionCommand::Expire { repo, images, rules, rule, as_of_ms } => {

@@ -31,5 +31,6 @@ mod repair;
 mod rights;
 mod scans;
 mod settings;
+mod stats;
 mod trust;
 mod world;

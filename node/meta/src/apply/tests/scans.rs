@@ -6,6 +6,7 @@ use crate::command::{Command, DeletionCommand, Proposal, PutManifest};
 use crate::decisions::{Remedy, lacking, unknown};
 use crate::events::{self, EventType};
 use crate::family::Family;
+use crate::founding::restored;
 use crate::gate::{GateChange, GateCommand, GateEvidence, GateProof, GateRow, TagEvidence};
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::RepoPrefix;
@@ -13,7 +14,7 @@ use crate::query;
 use crate::row::ManifestPlace;
 use crate::scan::{
     self, ExceptionName, ExceptionRow, FindingSeverity, MatchRow, SCOPE_MS, SbomRow, ScanCommand, ScanDatabase,
-    ScanEvidence, ScanSettingsRow, ScanTarget, SeverityRule, TagName,
+    ScanEvidence, ScanSettingsRow, ScanTarget, ScannerRow, SeverityRule, TagName,
 };
 use crate::view::View;
 use bytes::Bytes;
@@ -88,6 +89,16 @@ impl World {
 }
 
 #[test]
+fn a_restored_cluster_has_the_settings_but_not_the_scanning_nodes() {
+    let mut world = World::scanning();
+    assert_eq!(world.scan(ScanCommand::SetScanner(Some(ScannerRow::default()))), Outcome::Done);
+    let mut new = world.state.clone();
+    new.write(&restored(&new, "new").unwrap());
+    assert_eq!([&world.state, &new].map(|state| scan::scanners(state).unwrap().len()), [1, 0]);
+    assert!(scan::settings(&new).unwrap().is_some());
+}
+
+#[test]
 fn the_first_sbom_wins_and_only_the_current_database_replaces_a_report() {
     let mut world = World::scanning();
     world.record_sbom("one", None);
@@ -127,7 +138,8 @@ fn the_rows_go_with_the_last_repository_and_no_late_result_brings_them_back() {
     let rows = |world: &World| world.state.scan(Family::Sys, b"meta.scan.", None, 100).unwrap().len();
     for (name, remaining) in [("app", 4), ("copy", 1)] {
         let place = world.place_of(name);
-        let pulls = DeletionCommand::RecordPulls { pulled: vec![place], pushed: Vec::new(), reported_ms: 0 };
+        let pulls =
+            DeletionCommand::RecordPulls { pulled: vec![place], pushed: Vec::new(), reported_ms: 0, counts: None };
         world.run(1, Command::Deletion(Box::new(pulls)));
         assert_eq!(scan::pull_days(&world.state, &place).unwrap().len(), 1);
         world

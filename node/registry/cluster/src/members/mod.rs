@@ -229,7 +229,7 @@ impl Members {
 }
 
 /// The space for blobs on each node that reports it.
-pub(crate) fn free_bytes(blobs: &Blobs, status: &ConsensusStatus) -> BTreeMap<NodeId, u64> {
+pub fn free_bytes(blobs: &Blobs, status: &ConsensusStatus) -> BTreeMap<NodeId, u64> {
     let free = |(id, progress): (&NodeId, &NodeProgress)| {
         let free = if *id == status.node {
             blobs.free_bytes().ok()

@@ -2,9 +2,10 @@
 //!
 //! `rules`: retention rules as text; `import`: those of other registries. `admin`: the settings, and what their rules
 //! would delete. `pulls`: the pulls through this node. `usage`: the size of repositories, and quotas. `report`:
-//! requests and responses.
+//! requests and responses. `counter`: the counts that `pulls` reports for the usage statistics.
 
 mod admin;
+mod counter;
 mod import;
 mod pulls;
 mod report;
@@ -13,6 +14,7 @@ pub mod usage;
 
 pub use admin::LifecycleAdmin;
 pub(crate) use admin::{repo_retention, tags_retention};
+pub use counter::{ManifestRequest, UseCounter};
 pub use import::{ImportedRules, import_rules};
 pub use pulls::PullTimes;
 pub use report::{

@@ -1,6 +1,7 @@
 //! The times at which images were last used. A pull writes nothing: each node remembers the images that were requested
-//! from it, and reports them together.
+//! from it, and reports them together. The reports also carry the counts of the usage statistics.
 
+use super::counter::UseCounter;
 use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_meta::codec;
@@ -38,6 +39,12 @@ const INTERVAL: Duration = Duration::from_secs(10 * 60);
 const TICK: Duration = Duration::from_secs(1);
 /// Time between two checks for the first pull of an image in this region, which a search for vulnerabilities shows.
 const FIRST_PULL_INTERVAL: Duration = Duration::from_secs(4);
+/// Time between two collections of the counts.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(3);
+/// Time between two reports while there are new counts.
+const COUNTS_INTERVAL: Duration = Duration::from_secs(10);
+/// The same if they need several log entries.
+const MANY_COUNTS_INTERVAL: Duration = Duration::from_secs(40);
 /// Time from the start of the node to the first report, and from a failed report to the next one.
 const RETRY: Duration = Duration::from_secs(10);
 /// Time for the last report before the node stops. A node without a leader must not delay its stop for long.
@@ -49,6 +56,7 @@ pub struct PullTimes {
     writer: StateWriter,
     /// The uses since the beginning of the last report.
     uses: Mutex<ImageUses>,
+    pub counter: Arc<UseCounter>,
 }
 
 type ImageKey = (RepoName, Digest);
@@ -146,7 +154,12 @@ impl ReportSchedule {
 
 impl PullTimes {
     pub fn new(consensus: &Arc<Consensus>, writer: &StateWriter) -> Arc<Self> {
-        Arc::new(Self { consensus: Arc::clone(consensus), writer: writer.clone(), uses: Mutex::default() })
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            writer: writer.clone(),
+            uses: Mutex::default(),
+            counter: Arc::default(),
+        })
     }
 
     /// Records a pull, or a push of an image that exists.
@@ -162,9 +175,14 @@ impl PullTimes {
         let mut schedule = ReportSchedule::new(Instant::now());
         // The uses of the current report, and of a failed one.
         let mut reported: Arc<ImageUses> = Arc::default();
-        let mut checked = Instant::now();
+        let (mut checked, mut collected) = (Instant::now(), Instant::now());
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            let mut is_urgent = self.uses.lock().is_urgent();
+            // Also without a leader, so that the counts keep their day.
+            if collected.elapsed() >= COLLECT_INTERVAL {
+                self.collect_counts().await;
+                collected = Instant::now();
+            }
+            let mut is_urgent = self.uses.lock().is_urgent() || self.are_counts_due(schedule.last);
             if checked.elapsed() >= FIRST_PULL_INTERVAL && self.can_report() {
                 is_urgent |= self.has_first_pulls().await.unwrap_or_default();
                 checked = Instant::now();
@@ -179,13 +197,27 @@ impl PullTimes {
             }
             schedule.reported(Instant::now(), report.is_err());
         }
+        self.collect_counts().await;
         let has_uses = !reported.images.is_empty() || !self.uses.lock().images.is_empty();
-        if has_uses
+        if (has_uses || self.counter.pending_batches() > 0)
             && self.can_report()
             && let Err(error) = self.report(&mut reported, Instant::now() + LAST_REPORT).await
         {
             tracing::debug!(%error, "cannot report the last pulls through this node");
         }
+    }
+
+    async fn collect_counts(&self) {
+        let (state, counter, now_ms) = (self.consensus.local(), Arc::clone(&self.counter), self.consensus.time().at_ms);
+        let task = tokio::task::spawn_blocking(move || state.read(|view| counter.collect(view, now_ms)));
+        if let Ok(Err(error)) = outcome(task).await {
+            tracing::warn!(%error, "cannot count the latest pulls through this node");
+        }
+    }
+
+    fn are_counts_due(&self, last_report: Instant) -> bool {
+        let batches = self.counter.pending_batches();
+        batches > 0 && last_report.elapsed() >= if batches == 1 { COUNTS_INTERVAL } else { MANY_COUNTS_INTERVAL }
     }
 
     fn can_report(&self) -> bool {
@@ -246,6 +278,9 @@ impl PullTimes {
             (rest, is_first) = (others, false);
         }
         *reported = Arc::default();
+        while self.counter.pending_batches() > 0 {
+            self.propose(&[], now_ms, deadline).await?;
+        }
         Ok(())
     }
 
@@ -257,9 +292,14 @@ impl PullTimes {
     ) -> Result<(), RegistryError> {
         let of_kind =
             |is_push: bool| images.iter().filter(|(_, pushed)| *pushed == is_push).map(|(place, _)| *place).collect();
-        let command = DeletionCommand::RecordPulls { pulled: of_kind(false), pushed: of_kind(true), reported_ms };
+        let counts = self.counter.batch(self.consensus.incarnation());
+        let command =
+            DeletionCommand::RecordPulls { pulled: of_kind(false), pushed: of_kind(true), reported_ms, counts };
         match self.writer.propose_until(Command::Deletion(Box::new(command)), deadline).await? {
-            Outcome::Done => Ok(()),
+            Outcome::Done => {
+                self.counter.confirm_batch();
+                Ok(())
+            }
             Outcome::Refused(refusal) => Err(refused(refusal)),
             _ => Err(RegistryError::Outcome("RecordPulls")),
         }
@@ -410,7 +450,8 @@ mod tests {
         };
         assert_eq!(unknown(&registry, PULL), UnknownUses { images: vec![(place, false)], known_ms: 0 });
         let reported_ms = registry.now_ms;
-        let record = DeletionCommand::RecordPulls { pulled: vec![place], pushed: Vec::new(), reported_ms };
+        let record =
+            DeletionCommand::RecordPulls { pulled: vec![place], pushed: Vec::new(), reported_ms, counts: None };
         registry.run(Command::Deletion(Box::new(record)));
         registry.now_ms += PULL_INTERVAL_MS - 1;
         assert_eq!(unknown(&registry, PULL), UnknownUses { images: Vec::new(), known_ms: reported_ms });

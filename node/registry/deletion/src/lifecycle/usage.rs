@@ -1,13 +1,14 @@
 //! The size of repositories, and quotas.
 //!
 //! `walk` measures the blobs below a prefix, `page` reads the manifests for that, `sample` limits its memory, and
-//! `quota` measures in the background.
+//! `quota` measures in the background. `sizes` measures everything for the usage statistics.
 
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 pub mod fixtures;
 mod page;
 mod quota;
 mod sample;
+mod sizes;
 mod walk;
 
 use super::report::UsageReport;
@@ -18,6 +19,7 @@ use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::state::{LongReads, StateReader};
 use quota::QuotaMeters;
 pub(super) use sample::BlobSample;
+pub use sizes::{MeasuredSizes, quota_sizes, repository_sizes};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use walk::UsageWalk;

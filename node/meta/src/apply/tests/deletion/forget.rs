@@ -139,7 +139,8 @@ fn what_is_still_pulled_after_the_deletion_of_its_image_stays() {
     world.put_ok(image("signature", &[], &[&signature]));
     let pull = |world: &mut World, names: &[&str]| {
         let pulled = names.iter().map(|name| place(world, name)).collect();
-        let command = DeletionCommand::RecordPulls { pulled, pushed: Vec::new(), reported_ms: world.now_ms };
+        let command =
+            DeletionCommand::RecordPulls { pulled, pushed: Vec::new(), reported_ms: world.now_ms, counts: None };
         assert_eq!(run(world, command), Outcome::Done);
     };
     assert_eq!(delete(&mut world, "all"), deleted(1));

@@ -48,7 +48,7 @@ pub(in crate::apply::tests) fn command([a, b, c]: [u8; 3], at_ms: u64) -> Deleti
         }
         14 => {
             let (pulled, pushed) = (places().take(4).collect(), places().skip(2).collect());
-            DeletionCommand::RecordPulls { pulled, pushed, reported_ms: at_ms }
+            DeletionCommand::RecordPulls { pulled, pushed, reported_ms: at_ms, counts: None }
         }
         _ => {
             let immutable = a.is_multiple_of(4).then(|| TagPattern::parse("v1").unwrap());

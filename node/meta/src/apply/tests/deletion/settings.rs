@@ -167,14 +167,14 @@ fn pulls_are_recorded_once_a_day_and_reports_never_go_back() {
     for (now_ms, reported_ms, pulled_ms, until_ms) in cases {
         world.now_ms = now_ms;
         let manifests = ["m", "unknown"].map(|name| place(&world, name)).to_vec();
-        let command = DeletionCommand::RecordPulls { pulled: manifests, pushed: Vec::new(), reported_ms };
+        let command = DeletionCommand::RecordPulls { pulled: manifests, pushed: Vec::new(), reported_ms, counts: None };
         assert_eq!(run(&mut world, command), Outcome::Done);
         assert_eq!((pulled(&world), reported(&world)[0]), (pulled_ms, (NodeId(1), until_ms)), "{now_ms}");
     }
     let manifests = vec![place(&world, "m"); limits::PULLS_PER_RECORD + 1];
-    let too_many = DeletionCommand::RecordPulls { pulled: Vec::new(), pushed: manifests, reported_ms: 0 };
+    let too_many = DeletionCommand::RecordPulls { pulled: Vec::new(), pushed: manifests, reported_ms: 0, counts: None };
     assert!(is_too_many(&run(&mut world, too_many)));
-    let report = DeletionCommand::RecordPulls { pulled: Vec::new(), pushed: Vec::new(), reported_ms: 0 };
+    let report = DeletionCommand::RecordPulls { pulled: Vec::new(), pushed: Vec::new(), reported_ms: 0, counts: None };
     assert_eq!(world.run(4, Command::Deletion(Box::new(report.clone()))), Outcome::Refused(Refusal::UnknownNode));
     assert_eq!(world.run(4, Command::NodeBoot(boot(4, "eu", 1))), Outcome::Done);
     assert_eq!(world.run(4, Command::Deletion(Box::new(report))), Outcome::Done);

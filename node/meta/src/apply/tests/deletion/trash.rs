@@ -163,7 +163,7 @@ fn a_rule_deletes_only_what_has_not_changed_since_it_was_evaluated() {
 
 fn record_pull(world: &mut World, manifest: &str) {
     let pulled = vec![place(world, manifest)];
-    let command = DeletionCommand::RecordPulls { pulled, pushed: Vec::new(), reported_ms: world.now_ms };
+    let command = DeletionCommand::RecordPulls { pulled, pushed: Vec::new(), reported_ms: world.now_ms, counts: None };
     assert_eq!(run(world, command), Outcome::Done);
 }
 

@@ -115,7 +115,8 @@ impl TestRegistry {
     pub fn pull(&mut self, repo: &str, image: &str) {
         let repo = portolan_meta::query::repo(&self.state, &repo.parse().unwrap()).unwrap().unwrap().id;
         let pulled = vec![ManifestPlace { repo, digest: digest(image) }];
-        let record = DeletionCommand::RecordPulls { pulled, pushed: Vec::new(), reported_ms: self.now_ms };
+        let record =
+            DeletionCommand::RecordPulls { pulled, pushed: Vec::new(), reported_ms: self.now_ms, counts: None };
         self.run(Command::Deletion(Box::new(record)));
     }
 

@@ -3,6 +3,7 @@
 use super::page::{ListedManifest, manifest_page};
 use super::sample::BlobSample;
 use crate::lifecycle::report::{RepoUsage, UsageReport};
+use portolan_consensus::StateView;
 use portolan_meta::deletion::{self, ManifestState, TrashEntry};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
@@ -17,6 +18,7 @@ use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::timestamp::rfc3339;
 use std::cmp::Reverse;
 use std::collections::{HashSet, VecDeque};
+use tokio_util::sync::CancellationToken;
 
 /// Number of manifests per step.
 const PAGE: usize = 256;
@@ -77,6 +79,14 @@ impl MeasuredImages {
         if uses.last_repo.replace(repo) != Some(repo) {
             uses.repos += 1;
         }
+    }
+
+    fn bytes(&self, view: &dyn View) -> Result<u64, ViewError> {
+        let mut bytes = 0;
+        for (digest, _) in self.blobs.iter().filter(|(_, uses)| uses.is_tagged || uses.is_untagged) {
+            bytes += query::blob(view, digest)?.map_or(0, |row| row.size);
+        }
+        Ok(self.blobs.estimate(bytes))
     }
 
     fn sizes(&self, view: &dyn View) -> Result<BlobSizes, ViewError> {
@@ -241,12 +251,25 @@ impl UsageWalk {
 
     /// Returns the total size of the blobs without the trash, after the last step.
     pub(super) fn bytes(&self, view: &dyn View) -> Result<u64, ViewError> {
-        let mut bytes = 0;
-        for (digest, _) in self.total.blobs.iter().filter(|(_, uses)| uses.is_tagged || uses.is_untagged) {
-            bytes += query::blob(view, digest)?.map_or(0, |row| row.size);
-        }
-        Ok(self.total.blobs.estimate(bytes))
+        self.total.bytes(view)
     }
+}
+
+/// Measures one repository without its trash. `None` if `stop` ends that.
+pub(super) fn repository_bytes(
+    state: &StateView,
+    name: RepoName,
+    id: RepoId,
+    stop: &CancellationToken,
+) -> Result<Option<u64>, ViewError> {
+    let (mut walk, mut total) = (RepoWalk::new(name, id, false), MeasuredImages::default());
+    while matches!(walk.next, NextPage::Manifests(_)) {
+        if stop.is_cancelled() {
+            return Ok(None);
+        }
+        state.read(|view| walk.step(view, &mut total))?;
+    }
+    state.read(|view| total.bytes(view)).map(Some)
 }
 
 /// The next page of a repository: manifests, and then the trash.
