@@ -1,4 +1,4 @@
-//! `/api/v1/search`, `folders`, `tags` and `images`: what people look for in a browser.
+//! `/api/v1/search`, `folders`, `highlights`, `tags` and `images`: what people look for in a browser.
 
 use super::shared::{AFTER, BAD_REQUEST, IMAGE, NO_SUCH_IMAGE, PREFIX_PATTERN, REPO_PATTERN};
 use crate::endpoint::ParameterKind::{Matching, NameMatching, NumberFrom, TextUpTo};
@@ -11,10 +11,12 @@ use http::Method;
 use portolan_auth::{Identity, Who};
 use portolan_oci::{PageSize, RepoName};
 use portolan_registry::{
-    FoldersReport, ImageDetails, ImageRef, Readable, RegistryError, SearchReport, TagsQuery, TagsReport,
+    FoldersReport, HighlightsReport, ImageDetails, ImageRef, Readable, RegistryError, SearchReport, TagsQuery,
+    TagsReport,
 };
 
-pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_SEARCH, &READ_FOLDERS, &READ_TAGS, &READ_IMAGES];
+pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] =
+    &[&READ_SEARCH, &READ_FOLDERS, &READ_HIGHLIGHTS, &READ_TAGS, &READ_IMAGES];
 
 pub const READ_SEARCH: AdminEndpoint<AgedReply<SearchReport>> =
     AdminRoute::new(&Method::GET, "search", "readSearch", AdminRight::EVERYBODY)
@@ -41,6 +43,22 @@ pub const READ_FOLDERS: AdminEndpoint<AgedReply<FoldersReport>> =
         .refuses(&[BAD_REQUEST])
         .expensive()
         .handled_by(|call, (), ()| Box::pin(read_folders(call)));
+
+pub const READ_HIGHLIGHTS: AdminEndpoint<HighlightsReport> =
+    AdminRoute::new(&Method::GET, "highlights", "readHighlights", AdminRight::EVERYBODY)
+        .summary("Get the latest pushes and the critical findings of the repositories that the client may read.")
+        .returns(&[(
+            200,
+            "The summary as this node knows it. It may lag by a second for each 1,000 repositories and tags, and by \
+             five minutes at most.",
+        )])
+        .expensive()
+        .handled_by(|call, (), ()| {
+            Box::pin(async move {
+                let readable = readable(&call)?;
+                Ok(call.registry.catalog.highlights(readable).await?)
+            })
+        });
 
 pub const READ_TAGS: AdminEndpoint<AgedReply<TagsReport>, (), RepoName> =
     AdminRoute::new(&Method::GET, "tags", "readTags", AdminRight::READERS)

@@ -19,7 +19,7 @@ mod telemetry;
 mod worker;
 
 pub use exceptions::{ScanEdit, ScanExceptions};
-pub use results::summaries;
+pub use results::{is_used, summaries};
 pub use search::{ScanQuery, SearchScope};
 pub use service::Scans;
 pub use severity::{GatedImage, judge, parse_severity_rule, severity_settings};

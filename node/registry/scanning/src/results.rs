@@ -194,7 +194,7 @@ pub(crate) fn row_text(view: &dyn View, kind: &[u8], image: &Digest) -> Result<R
 }
 
 /// Whether the cluster scans images, or still has results.
-pub(crate) fn is_used(view: &dyn View) -> Result<bool, ViewError> {
+pub fn is_used(view: &dyn View) -> Result<bool, ViewError> {
     Ok(scan::settings(view)?.is_some() || !view.scan(Family::Sys, scan::IMAGE, None, 1)?.is_empty())
 }
 

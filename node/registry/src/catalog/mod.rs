@@ -2,7 +2,7 @@
 //!
 //! `report`: requests and responses. `ranked`: the order of tags. `fields`: manifests and configurations as JSON.
 //! `search` and `folders` find names. `copies` and `attached` describe images; `tags` has a page of them, and `details`
-//! a single one. `configs`: configurations, which are blobs.
+//! a single one. `configs`: configurations, which are blobs. `highlights`: latest pushes and critical findings.
 
 mod attached;
 mod configs;
@@ -10,6 +10,7 @@ mod copies;
 mod details;
 mod fields;
 mod folders;
+mod highlights;
 mod ranked;
 mod report;
 mod search;
@@ -17,6 +18,7 @@ mod tags;
 
 use configs::{IMAGE_TIME, ImageConfigs, LIST_TIME};
 use details::ImageParts;
+use highlights::HighlightCache;
 use portolan_consensus::StateView;
 use portolan_meta::id::RepoId;
 use portolan_meta::policy::RepoPrefix;
@@ -30,8 +32,9 @@ use portolan_registry_base::state::{FreshView, LongReads, Staleness, StateReader
 use portolan_registry_content::pull::{Pulls, missing_manifest};
 use portolan_registry_gates::SignatureChecks;
 pub use report::{
-    ConfigReport, CopyState, FolderSummary, FoldersReport, FoundTag, ImageDetails, LayerReport, PlatformReport,
-    ReferrerReport, SearchReport, TagRegion, TagSummary, TagsQuery, TagsReport,
+    ConfigReport, CopyState, CriticalRepo, FolderSummary, FoldersReport, FoundTag, HighlightsReport, ImageDetails,
+    LayerReport, PlatformReport, RecentPush, ReferrerReport, SearchReport, TagRegion, TagSummary, TagsQuery,
+    TagsReport,
 };
 use search::SearchWords;
 use std::sync::Arc;
@@ -50,6 +53,7 @@ pub struct ImageCatalog {
     reader: Arc<StateReader>,
     long_reads: Arc<LongReads>,
     configs: ImageConfigs,
+    highlights: HighlightCache,
     signatures: Arc<SignatureChecks>,
 }
 
@@ -61,7 +65,8 @@ impl ImageCatalog {
         signatures: &Arc<SignatureChecks>,
     ) -> Self {
         let (reader, long_reads) = (Arc::clone(reader), Arc::clone(long_reads));
-        Self { reader, long_reads, configs: ImageConfigs::new(pulls), signatures: Arc::clone(signatures) }
+        let (configs, highlights) = (ImageConfigs::new(pulls), HighlightCache::default());
+        Self { reader, long_reads, configs, highlights, signatures: Arc::clone(signatures) }
     }
 
     /// Finds at most `n` repositories and `n` tags whose names contain all words of a text, and images by the beginning
@@ -92,6 +97,14 @@ impl ImageCatalog {
     ) -> Result<CatalogAnswer<FoldersReport>, RegistryError> {
         let (prefix, after, readable) = (prefix.clone(), after.map(str::to_owned), prefixes(readable));
         self.read_all(move |view| folders::folders(view, &prefix, after.as_deref(), n, &readable)).await
+    }
+
+    /// The latest pushes and the critical findings, from the state of this node.
+    ///
+    /// # Errors
+    /// `View`.
+    pub async fn highlights(&self, readable: Readable) -> Result<HighlightsReport, RegistryError> {
+        self.highlights.report(&self.reader, &self.long_reads, prefixes(readable)).await
     }
 
     /// A page of the tags of a repository, with their images.

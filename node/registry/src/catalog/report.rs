@@ -62,6 +62,51 @@ pub struct FolderSummary {
     pub below: u64,
 }
 
+/// A summary of the repositories that the client may read. Tags of signatures do not count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Highlights")]
+pub struct HighlightsReport {
+    /// Number of repositories.
+    pub repositories: u64,
+    /// Number of their tags.
+    pub tags: u64,
+    /// Up to six tags that changed last, the latest first.
+    pub pushes: Vec<RecentPush>,
+    /// Number of repositories in which a tag has a critical finding. Exceptions hide none.
+    pub critical_repositories: u64,
+    /// Up to six of them, first the one in which such a tag changed last.
+    pub critical: Vec<CriticalRepo>,
+}
+
+/// A tag that changed recently.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecentPush {
+    /// Name of the repository.
+    pub repository: String,
+    /// The tag.
+    pub tag: String,
+    /// Total size of the blobs of its image in bytes.
+    pub bytes: u64,
+    /// Time of the change by the cluster's clock, in UTC, in the format of RFC 3339.
+    #[schemars(extend("format" = "date-time"))]
+    pub pushed_at: String,
+    /// Identity that changed the tag.
+    pub pushed_by: String,
+    /// The copies in each region, as in the list of tags.
+    pub regions: Vec<TagRegion>,
+}
+
+/// A repository with critical findings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CriticalRepo {
+    /// Name of the repository.
+    pub repository: String,
+    /// Number of tags with a critical finding.
+    pub tags: u64,
+    /// The one that changed last.
+    pub latest_tag: String,
+}
+
 /// The requested page of tags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagsQuery {

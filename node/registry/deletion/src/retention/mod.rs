@@ -341,7 +341,8 @@ pub fn manifests_in(
     })
 }
 
-fn tags_in(view: &dyn View, repo: RepoId, after: Option<&Tag>, limit: usize) -> Result<Vec<TagEntry>, ViewError> {
+/// Returns a page of the tags of a repository with their rows.
+pub fn tags_in(view: &dyn View, repo: RepoId, after: Option<&Tag>, limit: usize) -> Result<Vec<TagEntry>, ViewError> {
     let after = after.map(|tag| key::tag(repo, tag));
     list(view, Family::Tags, &key::tags(repo), after.as_deref(), limit, |rest, row| {
         Some((std::str::from_utf8(rest).ok()?.parse().ok()?, row))
