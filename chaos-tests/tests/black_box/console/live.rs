@@ -1,9 +1,10 @@
-//! A list that follows the cluster while somebody looks at it.
+//! Pages that follow the cluster while somebody looks at them.
 
+use super::pages::{LAPTOP, PHONE, axe_or_skip, problems_on};
 use super::setup::{REPO, WITHIN, sign_in_admin, start, url};
 use portolan_test_kit::Result;
 use portolan_test_kit::browser::{self, Browser, Screen};
-use portolan_test_kit::cluster::Options;
+use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
 
 /// Length of the beginning of a digest that pages show.
@@ -37,5 +38,30 @@ async fn an_open_list_shows_new_images_except_in_selected_rows() -> Result<()> {
     browser.wait_for("#message", "Rows were added or removed").await?;
     browser.click("#message a").await?;
     browser.wait_for("#tag-v99", &digest[..SHOWN]).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_push_and_pull_fill_an_open_overview() -> Result<()> {
+    if !browser::installed_or_skip("the_first_push_and_pull_fill_an_open_overview") {
+        return Ok(());
+    }
+    let cluster = Cluster::start(Options { regions: vec!["solo"], access: true, ..Options::patient() }).await?;
+    let browser = Browser::start(LAPTOP).await?;
+    sign_in_admin(&browser, &cluster).await?;
+    browser.open(&url(&cluster, 0, "/ui/")).await?;
+    browser.wait_for("main", "docker push").await?;
+    let (registry, image) = (cluster.admin_registry(0, WITHIN), Image::seeded(1, &[10_000]));
+    registry.push(REPO, "v1", &image).await?;
+    registry.get(&format!("/v2/{REPO}/manifests/v1")).await?.error_for_status()?;
+    browser.wait_for("#pulls", "1 pull in 30 days").await?;
+
+    browser.click("#pulls summary").await?;
+    registry.push(REPO, "v2", &image).await?;
+    browser.wait_for("#pushes", "team/shop:v2").await?;
+    assert!(browser.text("#pulls").await?.contains("solo: 1"), "a refresh has closed the numbers");
+    drop(browser);
+    let (pages, axe) = (["/ui/", "/ui/repos/team/shop"].map(|page| (page, "1 pull in 30 days")), axe_or_skip()?);
+    assert_eq!(problems_on(PHONE, &cluster, &pages, axe.as_deref()).await?, [""; 0]);
     Ok(())
 }

@@ -32,7 +32,7 @@ const LAYOUT: &str = r#"
         const wide = [...document.querySelectorAll("body *")].filter(isWide).map((element) => element.outerHTML);
         problems.push(`wider than the screen: ${wide.map((html) => html.slice(0, 100)).join(" ")}`);
     }
-    if (document.querySelector(".map")?.getBoundingClientRect().bottom > innerHeight) {
+    if (document.querySelector("div#map .map")?.getBoundingClientRect().bottom > innerHeight) {
         problems.push("the map is higher than the screen");
     }
     const ruler = document.createElement("canvas").getContext("2d");

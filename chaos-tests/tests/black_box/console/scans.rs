@@ -7,7 +7,8 @@ use portolan_test_kit::Result;
 use portolan_test_kit::browser::{self, Browser};
 use portolan_test_kit::cluster::Options;
 
-const PAGES: [(&str, &str); 6] = [
+const PAGES: [(&str, &str); 7] = [
+    ("/ui/", "Critical findings in 1 repository: team/app:v1"),
     ("/ui/repos/team/app", "1 critical"),
     ("/ui/images/team/app:v1", HOSTILE),
     ("/ui/images/team/app:java", "--java-database"),

@@ -25,8 +25,9 @@ pub(super) const WRITER: (&str, &str) = ("writer", "correct horse");
 pub(super) const READER: (&str, &str) = ("reader", "battery staple");
 
 /// Every page, with a text that it shows to an admin at any width.
-pub(super) const PAGES: [(&str, &str); 28] = [
-    ("/ui/", "library"),
+pub(super) const PAGES: [(&str, &str); 29] = [
+    ("/ui/", "team/shop:latest"),
+    ("/ui/repos/", "library"),
     ("/ui/?q=shop+v1.10", "team/shop:v1.10"),
     ("/ui/repos/team", "team/web"),
     ("/ui/repos/team/shop", "docker pull"),

@@ -13,7 +13,7 @@ const CONNECTION: &str = "/ui/connection";
 const ELSEWHERE: &str = "<small>at a node with a leader</small>";
 
 /// Loads a page until it has these texts.
-async fn page_with(client: &Client, address: &str, expected: &[&str]) -> String {
+pub(crate) async fn page_with(client: &Client, address: &str, expected: &[&str]) -> String {
     until(async || {
         let response = client.get(address).await;
         let (status, text) = (response.status(), response.text().await.unwrap());
@@ -24,7 +24,7 @@ async fn page_with(client: &Client, address: &str, expected: &[&str]) -> String 
 }
 
 /// Starts three regions with users, in which a node notices soon that it has no leader.
-async fn three_regions() -> Server {
+pub(crate) async fn three_regions() -> Server {
     let mut setup = Setup { nodes: 3, ..Setup::default() };
     setup.registry.reads.linearizable_timeout_ms = LEADERLESS_READ_MS;
     Server::with_access(setup).await

@@ -89,7 +89,7 @@ async fn pages_offer_what_the_person_may_see_and_change() {
     }
     for (name, expected) in [("root", [true; 3]), ("bob", [true, true, false]), ("eve", [true, false, false])] {
         let browser = Browser::sign_in(&server, name).await;
-        let first = browser.get("/ui/").await.expect(200, &["aria-current=\"true\">Images<"]);
+        let first = browser.get("/ui/repos/").await.expect(200, &["aria-current=\"true\">Images<"]);
         let found = first.has(["\"/ui/repos/pub\"", "\"/ui/repos/team\"", "\"/ui/repos/secret\""]);
         assert_eq!(found, expected, "{name}");
         let found = browser.get("/ui/?q=1").await.expect(200, &[]);

@@ -64,7 +64,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// A command to copy. If this node is cut off, also where it works.
-fn offered(command: &str, is_cut_off: bool) -> Markup {
+pub(crate) fn offered(command: &str, is_cut_off: bool) -> Markup {
     let needs_leader =
         command.starts_with("portolan ") && !WITHOUT_LEADER.iter().any(|known| command.starts_with(known));
     html! { (copyable(command)) @if is_cut_off && needs_leader { " " small { "at a node with a leader" } } }

@@ -129,6 +129,7 @@ mod tests {
                 check(colours, &[front], &[ground], TEXT);
             }
             check(colours, &["edge", "accent"], &["ground", "surface"], LINE);
+            check(colours, &["series0", "series1", "series2", "series3", "series4", "series5"], &["surface"], LINE);
         }
     }
 }

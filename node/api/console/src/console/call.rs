@@ -1,5 +1,6 @@
 //! A request for a page, with the person who sends it.
 
+use super::address::HOME;
 use super::client::ApiClient;
 use super::copy_queues::CopyQueues;
 use super::refusal::PageRefusal;
@@ -105,6 +106,11 @@ impl PageCall {
     /// Whether an address is that of this page, or of one above it.
     pub(crate) fn is_at(&self, address: &str) -> bool {
         self.path.starts_with(address)
+    }
+
+    /// Whether this page is the overview. The search and the list of repositories share its path.
+    pub(crate) fn is_overview(&self) -> bool {
+        self.path == HOME && ["q", "after"].iter().all(|key| self.query.get(key).is_none())
     }
 
     /// Host and port for commands such as `docker login`.

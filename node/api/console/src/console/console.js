@@ -53,10 +53,11 @@ document.addEventListener("keydown", (event) => {
   search.focus();
 });
 
-// Whether the person has selected a text or a box in this part.
+// Whether the person has selected a text or a box in this part, has opened its details, or is about to click a link.
 function isInUse(part) {
   const selection = getSelection();
-  return part.querySelector("input:checked") || (!selection.isCollapsed && selection.containsNode(part, true));
+  const used = part.querySelector("input:checked, details[open], section.card a:hover");
+  return used || (!selection.isCollapsed && selection.containsNode(part, true));
 }
 
 // Replaces the content of a part. The same link or button keeps the focus.

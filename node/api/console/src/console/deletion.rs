@@ -1,6 +1,6 @@
 //! The deletion of tags and images: first a list of what goes, then the result.
 
-use super::address::{DELETE, HOME, repo, trash};
+use super::address::{DELETE, REPOS, repo, trash};
 use super::call::PageCall;
 use super::client::ApiClient;
 use super::frame::ConsolePage;
@@ -64,7 +64,7 @@ fn back_to<'r>(repos: impl Iterator<Item = &'r str>) -> Markup {
 }
 
 fn nothing_selected() -> ConsolePage {
-    let advice = html! { p { "Select tags on the page of a repository. " a href=(HOME) { "Show the repositories" } } };
+    let advice = html! { p { "Select tags on the page of a repository. " a href=(REPOS) { "Show the repositories" } } };
     ConsolePage::new(TITLE, empty("No tags are selected.", &advice))
 }
 

@@ -89,7 +89,7 @@ fn document(title: &str, body: &Markup) -> String {
 
 /// Pages of a section whose addresses do not begin with that of its first page.
 const OTHER_PAGES: &[(&str, &[&str])] =
-    &[(HOME, &[REPOS, IMAGES, DELETE, TRASH, SETTINGS]), (USERS, &[ROBOTS, GROUPS, ROLES])];
+    &[(REPOS, &[IMAGES, DELETE, TRASH, SETTINGS]), (USERS, &[ROBOTS, GROUPS, ROLES])];
 
 /// The sections that the person may open.
 fn navigation(call: &PageCall) -> Markup {
@@ -109,7 +109,11 @@ fn navigation(call: &PageCall) -> Markup {
 fn is_open(call: &PageCall, section: &str) -> bool {
     let mut others = OTHER_PAGES.iter().filter(|(address, _)| *address == section).flat_map(|(_, others)| *others);
     // All addresses begin with that of the first page.
-    let is_own = if section == HOME { is_home(call) } else { call.is_at(section) };
+    let is_own = match section {
+        HOME => call.is_overview(),
+        REPOS if is_home(call) => !call.is_overview(),
+        _ => call.is_at(section),
+    };
     is_own || others.any(|address| call.is_at(address))
 }
 

@@ -1,35 +1,37 @@
-//! The first page: all repositories, and the search.
+//! All repositories, and the search. With `q` or `after`, the address of the overview leads here.
 
-use super::address::{HOME, image, repo, settings, with_query};
+use super::address::{HOME, REPOS, image, repo, settings, with_query};
 use super::call::PageCall;
 use super::frame::ConsolePage;
+use super::overview;
 use super::parts::{Tone, digest, empty, next_page, notice, section, table};
 use super::refusal::PageRefusal;
-use super::repo_parts::{first_push, folder_table, image_link, may_push};
+use super::repo_parts::{folder_table, image_link, no_repositories};
 use super::serve::{PageResult, get_page};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
 use axum::Router;
 use maud::{Markup, html};
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
-use portolan_registry::{FoldersReport, FoundTag, RepoPrefix, Role, SearchReport};
+use portolan_registry::{FoldersReport, FoundTag, SearchReport};
 use std::sync::Arc;
 
-pub(crate) const SECTION: ConsoleSection = ConsoleSection { title: "Images", address: HOME, needs: None };
+pub(crate) const SECTION: ConsoleSection = ConsoleSection { title: "Images", address: REPOS, needs: None };
 
 /// Number of folders on a page.
 const FOLDERS: &str = "60";
 /// Maximum number of repositories in a search, and of tags.
 const FOUND: &str = "30";
-/// Repository of the first image in the advice for an empty registry.
-const FIRST_REPO: &str = "team/app";
 
 pub(crate) fn routes() -> Router<ConsoleState> {
-    Router::new().route(HOME, get_page(show))
+    Router::new().route(HOME, get_page(show)).route(REPOS, get_page(show))
 }
 
-/// `GET /ui/[?q=][&after=]`.
+/// `GET /ui/[?q=][&after=]`, and the same at `/ui/repos/`.
 async fn show(call: Arc<PageCall>) -> PageResult {
+    if call.is_overview() {
+        return Ok(overview::page(&call).await.into());
+    }
     let text = without_host(call.query.get("q").unwrap_or_default().trim(), call.host());
     let page = if text.is_empty() { all_repositories(&call).await? } else { search(&call, text).await? };
     Ok(page.into())
@@ -40,35 +42,17 @@ async fn all_repositories(call: &PageCall) -> Result<ConsolePage, PageRefusal> {
     let report: FoldersReport =
         call.api.read(&with_query("folders?prefix=", &[("n", FOLDERS), ("after", after)])).await?;
     let content = if report.folders.is_empty() && after.is_empty() {
-        let first = first_repo(call).await;
-        let advice = html! { p { "A repository appears with its first image." } (first_push(call, &first)) };
-        empty("There are no repositories that you may see.", &advice)
+        no_repositories(call).await
     } else {
         html! {
             (folder_table(&report.folders))
-            @if let Some(next) = &report.next { (next_page(&with_query(HOME, &[("after", next)]))) }
+            @if let Some(next) = &report.next { (next_page(&with_query(REPOS, &[("after", next)]))) }
             @if call.may_call(&READ_LIFECYCLE.route, "prefix=") {
                 p { a href=(settings("")) { "Settings and size of all repositories" } }
             }
         }
     };
     Ok(ConsolePage::new("Images", content))
-}
-
-/// The repository for the first image: one that the person may push to, if there is any.
-async fn first_repo(call: &PageCall) -> String {
-    let example = FIRST_REPO.to_owned();
-    if may_push(call, &example) {
-        return example;
-    }
-    let prefixes = call.registry.principals.prefixes_with(&call.identity, Role::Writer).await.unwrap_or_default();
-    prefixes.iter().map(repo_in).find(|name| may_push(call, name)).unwrap_or(example)
-}
-
-/// An example of a repository in a prefix. One such as `team/app` is probably a repository itself.
-fn repo_in(prefix: &RepoPrefix) -> String {
-    let prefix = prefix.as_str();
-    if prefix.contains('/') { prefix.to_owned() } else { format!("{prefix}/app") }
 }
 
 /// A reference without the host of this registry. People copy references from their commands and manifests.
@@ -117,7 +101,7 @@ fn found_row(found: &FoundTag, host: &str, now_ms: u64) -> Vec<Markup> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FoundTag, RepoPrefix, SearchReport, repo_in, results, without_host};
+    use super::{FoundTag, SearchReport, results, without_host};
     use portolan_oci::Digest;
 
     #[test]
@@ -145,14 +129,6 @@ mod tests {
         let nothing = SearchReport { repositories: Vec::new(), tags: Vec::new(), truncated: false };
         let html = results(&nothing, "eu.reg:5000", 0).into_string();
         assert!(html.contains("Nothing found.") && !html.contains("<table"), "{html}");
-    }
-
-    #[test]
-    fn the_first_image_belongs_to_a_prefix_or_is_below_it() {
-        for (prefix, expected) in [("infra", "infra/app"), ("infra/proxy", "infra/proxy")] {
-            let prefix = RepoPrefix::parse(prefix).expect("a prefix");
-            assert_eq!(repo_in(&prefix), expected);
-        }
     }
 
     #[test]

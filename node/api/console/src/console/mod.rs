@@ -11,12 +11,13 @@
 //! address and works without a script; the script copies texts, and refreshes the parts that change.
 //!
 //! In reading order: `state`, `address`, `session`, `same_origin`, `refusal`, `client`, `call`, `times`, `parts`,
-//! `gzip`, `assets`, `frame`, `serve`; then the pages:
+//! `charts`, `gzip`, `assets`, `frame`, `serve`; then the pages:
 //!
 //! - images: `home`, `repository`, `deletion` and `trash`, with `repo_parts`, which they share; `image` and `settings`;
 //! - scans: `findings` of an image, and the search in `vulnerabilities`;
 //! - people: `sign_in`, `account`, `principals`, `roles` and `welcome`;
-//! - the cluster: `regions`, `activity` with `copy_queues`, and `audit`.
+//! - the cluster: `regions`, `activity` with `copy_queues`, and `audit`;
+//! - `overview`: the first page, with parts of the others.
 
 mod account;
 mod activity;
@@ -24,6 +25,7 @@ mod address;
 mod assets;
 mod audit;
 mod call;
+mod charts;
 mod client;
 mod copy_queues;
 mod deletion;
@@ -32,6 +34,7 @@ mod frame;
 mod gzip;
 mod home;
 mod image;
+mod overview;
 mod parts;
 mod principals;
 mod refusal;
@@ -69,6 +72,7 @@ use std::sync::Arc;
 
 /// The navigation, in its order.
 const SECTIONS: &[ConsoleSection] = &[
+    overview::SECTION,
     home::SECTION,
     vulnerabilities::SECTION,
     regions::SECTION,

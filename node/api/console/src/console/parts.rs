@@ -77,6 +77,11 @@ pub(crate) fn cards(cards: &[Markup]) -> Markup {
     html! { div.cards { @for card in cards { div.card { (card) } } } }
 }
 
+/// A section in a card.
+pub(crate) fn panel(title: &str, content: &Markup) -> Markup {
+    html! { section.card { h2 { (title) } (content) } }
+}
+
 /// Names with their values.
 pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
     html! { dl.facts { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } } }
@@ -194,6 +199,11 @@ pub(crate) fn copy_button(text: &str) -> Markup {
 /// How much of something is used, such as a quota.
 pub(crate) fn meter(label: &str, used: u64, total: u64) -> Markup {
     html! { meter min="0" max=(total.max(1)) high=(total / 10 * 9) value=(used) aria-label=(label) { (label) } }
+}
+
+/// A number with separators.
+pub(crate) fn number(value: u64) -> String {
+    portolan_units::rounded::grouped(&value.to_string())
 }
 
 /// A size in decimal units.

@@ -16,7 +16,7 @@ use super::state::{ConsoleSection, ConsoleState};
 use super::times::duration;
 use axum::Router;
 use losses::{MayOpen, failure, lost_blobs, unreadable};
-use map::{MOST_PLACES, MapLink, MapPlace, map};
+use map::{MOST_PLACES, MapLink, MapPlace, compact_map, map};
 use maud::{Markup, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_api::endpoints::encryption::READ_ENCRYPTION;
@@ -52,7 +52,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let pairs = region_pairs(&cluster);
     let content = html! {
         (live("status", &status(&cluster)))
-        (live("map", &picture(&cluster, losses.as_ref().ok(), &pairs)))
+        (live("map", &picture(&cluster, losses.as_ref().ok(), &pairs, map)))
         (live("unreadable", &html! { @if let Ok(losses) = &losses { (unreadable(losses, &may_open)) } }))
         (live("regions", &section("Nodes and possible losses", &region_cards(&cluster, &losses, &may_open))))
         (live("storage", &storage_section(&storage.unwrap_or_default())))
@@ -63,7 +63,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// Whether the cluster works, and which failures it survives.
-fn status(report: &ClusterReport) -> Markup {
+pub(crate) fn status(report: &ClusterReport) -> Markup {
     let tone = match &report.health {
         OpenEnum::Known(ClusterHealth::Ok) => Tone::Good,
         OpenEnum::Known(ClusterHealth::Critical) => Tone::Bad,
@@ -78,6 +78,19 @@ fn status(report: &ClusterReport) -> Markup {
         @if warnings > 0 { p { a href=(ACTIVITY) { (counted(warnings as u64, "warning")) ", and what to do" } } }
     };
     notice(tone, &content)
+}
+
+/// The picture for the overview, and a list for the screens and clusters that have no picture.
+pub(crate) fn summary(report: &ClusterReport) -> Markup {
+    html! {
+        (picture(report, None, &region_pairs(report), compact_map))
+        ul.bars {
+            @for region in &report.tolerance.regions {
+                @let (tone, nodes) = answering(&nodes_of(report, &region.region));
+                li { strong { (region.region) } " " (mark(tone, &nodes)) }
+            }
+        }
+    }
 }
 
 /// Where each region stores its blobs. Empty for a cluster without a bucket.
@@ -167,7 +180,7 @@ fn region_card(
         ul {
             @for node in nodes.iter().take(LISTED_NODES) { li { (node_line(node, report.leader == Some(node.id))) } }
             @if let Some(more) = nodes.len().checked_sub(LISTED_NODES).filter(|more| *more > 0) {
-                li { "and " (more) " more: " code { "portolan cluster status" } " lists them" }
+                li { "and " (more) " more: " code { "portolan cluster status --verbose" } " lists them" }
             }
         }
         @if nodes.iter().any(|node| node.answers) { (failure(region, report.leader.is_some(), losses, may_open)) }
@@ -245,7 +258,12 @@ fn round_trip(rtt_ms: f64) -> String {
     if rtt_ms < 9.95 { format!("{rtt_ms:.1} ms") } else { format!("{rtt_ms:.0} ms") }
 }
 
-fn picture(report: &ClusterReport, losses: Option<&RpoReport>, pairs: &[RegionPair<'_>]) -> Markup {
+fn picture(
+    report: &ClusterReport,
+    losses: Option<&RpoReport>,
+    pairs: &[RegionPair<'_>],
+    draw: fn(&[MapPlace<'_>], &[MapLink]) -> Markup,
+) -> Markup {
     let regions = &report.tolerance.regions;
     if !(2..=MOST_PLACES).contains(&regions.len()) {
         return html! {};
@@ -262,7 +280,7 @@ fn picture(report: &ClusterReport, losses: Option<&RpoReport>, pairs: &[RegionPa
         MapLink { ends: pair.ends, tone, text }
     };
     let places: Vec<_> = regions.iter().map(|region| map_place(report, region, losses)).collect();
-    map(&places, &pairs.iter().map(link).collect::<Vec<_>>())
+    draw(&places, &pairs.iter().map(link).collect::<Vec<_>>())
 }
 
 fn map_place<'r>(report: &ClusterReport, region: &'r RegionFailureReport, losses: Option<&RpoReport>) -> MapPlace<'r> {
@@ -295,7 +313,7 @@ fn connections(report: &ClusterReport, pairs: &[RegionPair<'_>]) -> Markup {
     html! {
         (table("Connections between regions", &["Regions", "Round trip", "On its way", "Oldest blob"], &rows))
         @if pairs.len() > rows.len() {
-            p { "The list is not complete: " code { "portolan cluster status" } " has all regions." }
+            p { "The list is not complete: " code { "portolan cluster status --verbose" } " has all regions." }
         }
         @if let Some(asked) = asked { p { small { "As the node " (asked.name) " knows it." } } }
     }

@@ -1,8 +1,8 @@
 //! Parts that the pages about repositories share, and what their forms have in common.
 
-use super::address::{HOME, LOGIN, REPOS, TRASH, image, repo, settings, trash, with_query};
+use super::address::{LOGIN, REPOS, TRASH, image, repo, settings, trash, with_query};
 use super::call::PageCall;
-use super::parts::{Tone, command, copy_button, counted, crumbs, mark, notice, table, tabs};
+use super::parts::{Tone, command, copy_button, counted, crumbs, empty, mark, notice, panel, table, tabs};
 use super::refusal::PageRefusal;
 use super::serve::reasons;
 use http::StatusCode;
@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use portolan_api::query::Query;
 use portolan_auth::Action;
 use portolan_oci::ParseError;
-use portolan_registry::{AccessMode, FolderSummary, ImageRef};
+use portolan_registry::{AccessMode, FolderSummary, ImageRef, RepoPrefix, Role};
 
 /// Maximum number of images in a form.
 const MOST_IMAGES: usize = 100;
@@ -18,6 +18,8 @@ const MOST_IMAGES: usize = 100;
 const MOST_NAMES: usize = 10;
 /// The API counts no further repositories below a folder.
 const MOST_BELOW: u64 = 1_000;
+/// Repository of the first image in the advice for an empty registry.
+const FIRST_REPO: &str = "team/app";
 
 /// What happened to an image of a form.
 pub(crate) type ImageOutcome<T> = (ImageRef, Result<T, PageRefusal>);
@@ -27,7 +29,7 @@ pub(crate) type ImageOutcome<T> = (ImageRef, Result<T, PageRefusal>);
 pub(crate) fn path(name: &str, page: Option<&str>) -> Markup {
     let ends = name.match_indices('/').map(|(end, _)| end).chain((!name.is_empty()).then_some(name.len()));
     let folders = ends.map(|end| (name[..end].rsplit('/').next().unwrap_or_default(), repo(&name[..end])));
-    let first = [("Images", HOME.to_owned())];
+    let first = [("Images", REPOS.to_owned())];
     let entries = first.into_iter().chain(folders).chain(page.map(|page| (page, String::new())));
     crumbs(&entries.collect::<Vec<_>>())
 }
@@ -60,8 +62,35 @@ fn folder_contents(folder: &FolderSummary) -> String {
     }
 }
 
+/// Instead of an empty list of repositories: how to push the first image.
+pub(crate) async fn no_repositories(call: &PageCall) -> Markup {
+    let first = first_repo(call).await;
+    let (none, advice) = ("There are no repositories that you may see.", first_push(call, &first));
+    if may_push(call, &first) {
+        panel("Push your first image", &html! { p { (none) } (advice) })
+    } else {
+        empty(none, &advice)
+    }
+}
+
+/// The repository for the first image: one that the person may push to, if there is any.
+async fn first_repo(call: &PageCall) -> String {
+    let example = FIRST_REPO.to_owned();
+    if may_push(call, &example) {
+        return example;
+    }
+    let prefixes = call.registry.principals.prefixes_with(&call.identity, Role::Writer).await.unwrap_or_default();
+    prefixes.iter().map(repo_in).find(|name| may_push(call, name)).unwrap_or(example)
+}
+
+/// An example of a repository in a prefix. One such as `team/app` is probably a repository itself.
+fn repo_in(prefix: &RepoPrefix) -> String {
+    let prefix = prefix.as_str();
+    if prefix.contains('/') { prefix.to_owned() } else { format!("{prefix}/app") }
+}
+
 /// Whether the person may push to a repository now.
-pub(crate) fn may_push(call: &PageCall, name: &str) -> bool {
+fn may_push(call: &PageCall, name: &str) -> bool {
     let action = |image: ImageRef| Action::PutManifest { repo: image.repo, reference: image.reference };
     first_image(name).parse::<ImageRef>().is_ok_and(|image| call.may(&action(image)))
 }
@@ -161,15 +190,16 @@ pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Markup>]) -> Re
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        AccessMode, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, StatusCode, folder_contents,
-        general_refusal, html, image_link, listed, outcome_table, path, push_commands, selected_images,
+        AccessMode, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, RepoPrefix, StatusCode,
+        folder_contents, general_refusal, html, image_link, listed, outcome_table, path, push_commands, repo_in,
+        selected_images,
     };
 
     #[test]
     fn the_way_to_a_page_has_a_link_to_each_folder() {
         let html = path("team/app", Some("Deleted images")).into_string();
         for expected in [
-            "<a href=\"/ui/\">Images</a>",
+            "<a href=\"/ui/repos/\">Images</a>",
             "<a href=\"/ui/repos/team\">team</a>",
             "<a href=\"/ui/repos/team/app\">app</a>",
             "<span aria-current=\"page\">Deleted images</span>",
@@ -178,6 +208,14 @@ mod tests {
         }
         assert!(path("team/app", None).into_string().contains("<span aria-current=\"page\">app</span>"));
         assert_eq!(path("", Some("Settings")).into_string().matches("<li>").count(), 2);
+    }
+
+    #[test]
+    fn the_first_image_belongs_to_a_prefix_or_is_below_it() {
+        for (prefix, expected) in [("infra", "infra/app"), ("infra/proxy", "infra/proxy")] {
+            let prefix = RepoPrefix::parse(prefix).expect("a prefix");
+            assert_eq!(repo_in(&prefix), expected);
+        }
     }
 
     #[test]

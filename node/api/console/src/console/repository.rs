@@ -2,10 +2,11 @@
 
 use super::address::{DELETE, REPOS, repo, settings, trash, with_query};
 use super::call::PageCall;
+use super::charts::{PERIOD, SINCE, pulls_chart};
 use super::frame::ConsolePage;
 use super::parts::{
-    Tone, command, counted, cut, empty, field, filter, live_table, mark, next_page, remove, section, select_all,
-    select_row, short_digest, size, submit, unbroken,
+    Tone, command, counted, cut, empty, field, filter, live_table, mark, next_page, number, remove, section,
+    select_all, select_row, short_digest, size, submit, unbroken,
 };
 use super::refusal::PageRefusal;
 use super::repo_parts::{first_push, folder_table, image_link, path, pull_command, views};
@@ -19,9 +20,11 @@ use http::StatusCode;
 use maud::{Markup, html};
 use portolan_api::endpoints::catalog::READ_TAGS;
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
+use portolan_api::endpoints::stats::{READ_STATS, READ_TREND};
 use portolan_api::query::encode;
 use portolan_auth::Action;
 use portolan_oci::{RepoName, Tag};
+use portolan_registry::stats::StatsReport;
 use portolan_registry::{CopyState, FoldersReport, OpenEnum, TagRegion, TagSummary, TagsReport};
 use std::sync::Arc;
 
@@ -42,7 +45,7 @@ const ON_ITS_WAY: &str = "on its way";
 const MISSING: &str = "missing";
 const STREAMED: &str = "streamed";
 
-const COLUMNS: [&str; 7] = ["Tag", "Digest", "Content", "Size", "Pushed", "Last pull", "Copies"];
+const COLUMNS: [&str; 8] = ["Tag", "Digest", "Content", "Size", "Pushed", "Pulls", "Last pull", "Copies"];
 
 pub(crate) fn routes() -> Router<ConsoleState> {
     Router::new().route(&format!("{REPOS}{{*name}}"), get_page(show))
@@ -75,9 +78,12 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         None if folders.is_none() => Some(call.api.read(&tags_target(&query)).await?),
         tags => tags,
     };
+    let (trend, pulls) = Box::pin(read_pulls(&call, &query, tags.is_some())).await;
     let list = match &tags {
         Some(report) if report.tags.is_empty() => no_tags(&call, &query),
-        Some(report) => tag_list(&query, report, (call.host(), call.registry.now_ms()), may_delete(&call, report)),
+        Some(report) => {
+            tag_list(&query, report, pulls.as_ref(), (call.host(), call.registry.now_ms()), may_delete(&call, report))
+        }
         None if call.may_call(&READ_LIFECYCLE.route, &format!("prefix={}", encode(query.name))) => {
             html! { p { a href=(settings(query.name)) { "Settings and size of the repositories below" } } }
         }
@@ -89,10 +95,35 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (path(query.name, None))
         @if let Some(source) = source { p { "Upstream: " code { (source) } } }
         @if tags.is_some() { (views(query.name, REPOS)) }
+        (trend)
         (list)
         @if let Some(folders) = folders { (folder_list(query.name, folders, tags.is_some())) }
     };
     Ok(ConsolePage::new(query.name, content).into())
+}
+
+/// The trend of a repository or a folder, and the pulls of the tags. The page is useful without them.
+async fn read_pulls(call: &PageCall, query: &TagListQuery<'_>, is_repository: bool) -> (Markup, Option<StatsReport>) {
+    let (mut chart, subject) = (html! {}, (if is_repository { "repo" } else { "prefix" }, query.name));
+    if !call.may_call(&READ_TREND.route, &format!("{}={}", subject.0, encode(query.name))) {
+        return (chart, None);
+    }
+    if query.is_from_start()
+        && let Ok(trend) = call.api.call(&READ_TREND, &[subject, SINCE], &()).await
+        && !trend.regions.is_empty()
+    {
+        chart = html! { div.card.trend { (pulls_chart(&trend)) } };
+    }
+    if !is_repository {
+        return (chart, None);
+    }
+    (chart, call.api.call(&READ_STATS, &[subject, SINCE, ("by", "tag")], &()).await.ok())
+}
+
+/// Returns `None` if the report ends before the tag.
+fn pulls_of(report: &StatsReport, reference: &str) -> Option<u64> {
+    let has_all = !report.truncated || report.rows.last().is_some_and(|last| last.pulls == 0);
+    report.rows.iter().find(|row| row.key == reference).map(|row| row.pulls).or(has_all.then_some(0))
 }
 
 fn tags_target(query: &TagListQuery<'_>) -> String {
@@ -165,8 +196,14 @@ fn may_delete(call: &PageCall, report: &TagsReport) -> bool {
     first.is_some_and(|(repo, tag)| call.may(&Action::DeleteTag { repo, tag }))
 }
 
-fn tag_list(query: &TagListQuery<'_>, report: &TagsReport, (host, now_ms): (&str, u64), may_delete: bool) -> Markup {
-    let rows: Vec<_> = report.tags.iter().map(|tag| tag_row(report, tag, (host, now_ms), may_delete)).collect();
+fn tag_list(
+    query: &TagListQuery<'_>,
+    report: &TagsReport,
+    pulls: Option<&StatsReport>,
+    (host, now_ms): (&str, u64),
+    may_delete: bool,
+) -> Markup {
+    let rows: Vec<_> = report.tags.iter().map(|tag| tag_row(report, tag, pulls, (host, now_ms), may_delete)).collect();
     let tags = live_table("Tags", &COLUMNS, &rows);
     let address = repo(query.name);
     html! {
@@ -196,6 +233,7 @@ fn tag_list(query: &TagListQuery<'_>, report: &TagsReport, (host, now_ms): (&str
 fn tag_row(
     report: &TagsReport,
     tag: &TagSummary,
+    pulls: Option<&StatsReport>,
     (host, now_ms): (&str, u64),
     may_delete: bool,
 ) -> (String, Vec<Markup>) {
@@ -208,12 +246,14 @@ fn tag_row(
         @if let Some(scan) = tag.scan.as_ref().filter(|_| tag.artifact_type.is_none()) { " " (summary_mark(scan)) }
     };
     let pulled = tag.pulled_at.as_ref().map_or_else(|| html! { "–" }, |at| time(at, now_ms));
+    let pulls = pulls.and_then(|report| pulls_of(report, &reference));
     let cells = vec![
         name,
         short_digest(&tag.digest.to_string()),
         tag_content(tag),
         html! { (size(tag.bytes)) },
         time(&tag.pushed_at, now_ms),
+        html! { @if let Some(pulls) = pulls { (number(pulls)) } @else { "–" } },
         pulled,
         copies(&tag.regions),
     ];
@@ -236,7 +276,7 @@ fn tag_content(tag: &TagSummary) -> Markup {
 }
 
 /// The copies in each region, or a summary of them if there are many regions.
-fn copies(regions: &[TagRegion]) -> Markup {
+pub(crate) fn copies(regions: &[TagRegion]) -> Markup {
     let states: Vec<_> = regions.iter().map(|region| (region.region.as_str(), copy_state(&region.copies))).collect();
     if states.len() <= REGIONS {
         return html! {
@@ -270,7 +310,10 @@ fn legend(tags: &[TagSummary]) -> Markup {
     let states = [(Tone::Good, THERE), (Tone::Busy, ON_ITS_WAY), (Tone::Bad, MISSING), (Tone::Idle, STREAMED)];
     let is_missing = |tag: &TagSummary| tag.regions.iter().any(|region| region.copies == CopyState::Missing);
     html! {
-        p { "Copies in each region: " @for (tone, word) in states { (mark(tone, word)) " " } }
+        p {
+            "Pulls cover the last " (PERIOD) ". Copies in each region: "
+            @for (tone, word) in states { (mark(tone, word)) " " }
+        }
         @if tags.iter().any(is_missing) {
             p { "Of a missing image, a part has no copy in any region. Push the image again." }
         }
@@ -313,7 +356,7 @@ mod tests {
     fn list(tags: Vec<TagSummary>, text: &str, may_delete: bool) -> String {
         let query = TagListQuery { name: "team/app", text, after: "" };
         let report = TagsReport { repository: "team/app".to_owned(), total: 70, tags, next: Some("v1".to_owned()) };
-        tag_list(&query, &report, ("eu.reg:5000", 0), may_delete).into_string()
+        tag_list(&query, &report, None, ("eu.reg:5000", 0), may_delete).into_string()
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(super) const MOST_PLACES: usize = 8;
 /// Size of the picture. The style sheet scales it.
 const WIDTH: f64 = 960.0;
 const HEIGHT: f64 = 600.0;
+const COMPACT_WIDTH: f64 = 720.0;
 /// Size of a region.
 const PLACE_WIDTH: f64 = 200.0;
 const PLACE_HEIGHT: f64 = 116.0;
@@ -88,18 +89,32 @@ impl MapArea {
 
 /// Draws at most [`MOST_PLACES`] regions.
 pub(super) fn map(places: &[MapPlace<'_>], links: &[MapLink]) -> Markup {
-    let areas = place_areas(places.len());
+    draw(places, links, &place_areas(places.len()), WIDTH)
+}
+
+/// Draws two or three regions closer together, so that they are readable in half of a page.
+pub(super) fn compact_map(places: &[MapPlace<'_>], links: &[MapLink]) -> Markup {
+    let centres: &[(f64, f64)] = match places.len() {
+        2 => &[(245.0, 300.0), (715.0, 300.0)],
+        3 => &[(245.0, 300.0), (715.0, 210.0), (715.0, 390.0)],
+        _ => return map(places, links),
+    };
+    let areas = centres.iter().map(|&(x, y)| MapArea { x, y, width: PLACE_WIDTH, height: PLACE_HEIGHT });
+    draw(places, links, &areas.collect::<Vec<_>>(), COMPACT_WIDTH)
+}
+
+fn draw(places: &[MapPlace<'_>], links: &[MapLink], areas: &[MapArea], width: f64) -> Markup {
     let top = areas.iter().map(|area| area.top()).fold(HEIGHT, f64::min) - MARGIN;
-    let view = format!("0 {top} {WIDTH} {}", HEIGHT - 2.0 * top);
+    let view = format!("{} {top} {width} {}", (WIDTH - width) / 2.0, HEIGHT - 2.0 * top);
     // Without a closing tag, a browser would put the next element of a picture into this one.
     html! {
-        svg.map viewBox=(view) role="img" aria-label=(description(places)) {
+        svg.map.compact[width < WIDTH] viewBox=(view) role="img" aria-label=(description(places)) {
             @for link in links {
                 @let [from, to] = link.ends.map(|end| areas[end]);
                 line class={ "link " (link.tone.class()) } x1=(from.x) y1=(from.y) x2=(to.x) y2=(to.y) {}
             }
-            @for (place, area) in places.iter().zip(&areas) { (draw_place(place, *area)) }
-            @for (area, text) in labels(&areas, links) {
+            @for (place, area) in places.iter().zip(areas) { (draw_place(place, *area)) }
+            @for (area, text) in labels(areas, links) {
                 rect.label x=(area.left()) y=(area.top()) width=(area.width) height=(area.height) rx="8" {}
                 text x=(area.x) y=(area.y) text-anchor="middle" dominant-baseline="central" { (text) }
             }
@@ -110,10 +125,11 @@ pub(super) fn map(places: &[MapPlace<'_>], links: &[MapLink]) -> Markup {
 fn draw_place(place: &MapPlace<'_>, area: MapArea) -> Markup {
     let name: String = place.name.chars().take(LONGEST_NAME).collect();
     let width = (name.chars().count() > NORMAL_NAME).then_some(PLACE_WIDTH - 24.0);
-    let top = area.top();
+    // Without the line of the leader, the others move to the middle.
+    let top = area.top() + if place.has_leader { 0.0 } else { 10.0 };
     html! {
-        rect class={ "place " (place.tone.class()) } x=(area.left()) y=(top) width=(area.width) height=(area.height)
-            rx="12" {}
+        rect class={ "place " (place.tone.class()) } x=(area.left()) y=(area.top()) width=(area.width)
+            height=(area.height) rx="12" {}
         text.name x=(area.x) y=(top + 32.0) text-anchor="middle" textLength=[width] lengthAdjust="spacingAndGlyphs" {
             (name)
         }

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-use super::{connections, node_details, node_state, picture, region_cards, region_pairs, round_trip, status};
+use super::{connections, map, node_details, node_state, picture, region_cards, region_pairs, round_trip, status};
 use crate::console::parts::Tone;
 use crate::console::refusal::PageRefusal;
 use http::StatusCode;
@@ -82,7 +82,7 @@ fn connections_have_their_round_trip_and_the_blobs_on_their_way() {
     {
         assert!(text.contains(words), "{words}: {text}");
     }
-    let map = picture(&report, None, &pairs).into_string();
+    let map = picture(&report, None, &pairs, map).into_string();
     assert!(
         map.contains(">84 ms · 1.2 GB on its way</text>") && map.matches(">no answer</text>").count() == 2,
         "{map}"
@@ -97,7 +97,7 @@ fn clusters_with_one_region_or_very_many_have_no_picture() {
         let mut report = report();
         let region = report.tolerance.regions[0].clone();
         report.tolerance.regions = vec![region; regions];
-        assert_eq!(picture(&report, None, &region_pairs(&report)).into_string(), "", "{regions}");
+        assert_eq!(picture(&report, None, &region_pairs(&report), map).into_string(), "", "{regions}");
     }
 }
 
