@@ -124,6 +124,8 @@ async fn cluster_status_shows_every_node_and_the_leader() -> Result<()> {
         assert!(table.contains(&node.name), "{table}");
     }
     assert!(!table.contains('\x1b'), "only a terminal gets colors");
+    let verbose = tool::run(WITHIN, program, &["cluster", "status", "--verbose", "--server", &server]).await?;
+    assert!(verbose.contains("CERTIFICATES END") && !table.contains("CERTIFICATES END"), "{table}\n{verbose}");
     cluster.stop().await?;
     Ok(())
 }

@@ -15,6 +15,9 @@ use std::time::Duration;
 pub struct StatusArgs {
     #[command(flatten)]
     pub(crate) query: QueryArgs,
+    /// Also show reasons for votes, certificates, round trips, and the order in which each region reads from nodes
+    #[arg(long, short)]
+    pub(crate) verbose: bool,
     /// Keep the view up to date until q or Ctrl-C; without a terminal, print a line for each change
     #[arg(long)]
     pub(crate) watch: bool,

@@ -32,7 +32,11 @@ pub async fn status(args: &StatusArgs) -> Result<(), CommandError> {
         return watch(client, args).await;
     }
     let (report, json) = client.cluster().await?;
-    print_line(&if args.query.json { json.trim_end().to_owned() } else { join_lines(&view::lines(&report)) })?;
+    if args.query.json {
+        print_line(json.trim_end())?;
+    } else {
+        print_line(&join_lines(&view::lines(&report, args.verbose)))?;
+    }
     if needs_attention(&report) { Err(CommandError::NeedsAttention) } else { Ok(()) }
 }
 
@@ -40,7 +44,7 @@ async fn watch(client: NodeClient, args: &StatusArgs) -> Result<(), CommandError
     let mut client = FailoverClient::new(client);
     let first = client.ask().await?;
     if !args.query.json && io::stdout().is_terminal() {
-        return screen::show(client, first, args.interval).await;
+        return screen::show(client, first, args.interval, args.verbose).await;
     }
     let mut log = ChangeLog::default();
     let mut updates = futures::stream::iter([Ok(first)]).chain(client.updates(args.interval)).boxed();

@@ -26,18 +26,24 @@ struct StatusView {
     /// Number of lines that are scrolled away.
     skipped: usize,
     palette: Palette,
+    verbose: bool,
 }
 
 /// Shows the status until a key or a signal ends the view.
 ///
 /// # Errors
 /// Fails if the terminal cannot be used.
-pub(super) async fn show(client: FailoverClient, first: StatusUpdate, interval: Duration) -> Result<(), CommandError> {
+pub(super) async fn show(
+    client: FailoverClient,
+    first: StatusUpdate,
+    interval: Duration,
+    verbose: bool,
+) -> Result<(), CommandError> {
     let signals = ExitSignals::watch()?;
     let mut screen = Screen::open()?;
     let mut keys = KeyReader::start()?;
     let palette = Palette { colours: colours() };
-    let view = StatusView { update: first, received: Instant::now(), error: None, skipped: 0, palette };
+    let view = StatusView { update: first, received: Instant::now(), error: None, skipped: 0, palette, verbose };
     let result = run(&mut screen, &mut keys, signals, client.updates(interval).boxed(), view).await;
     drop(keys);
     drop(screen);
@@ -81,7 +87,7 @@ impl StatusView {
     fn draw(&mut self, area: Rect, buffer: &mut Buffer) {
         let (width, rows) = (usize::from(area.width), usize::from(area.height).saturating_sub(1));
         let mut text = self.error_lines(width);
-        text.extend(lines(&self.update.report).iter().flat_map(|line| line.wrapped(width)));
+        text.extend(lines(&self.update.report, self.verbose).iter().flat_map(|line| line.wrapped(width)));
         self.skipped = self.skipped.min(text.len().saturating_sub(rows));
         let below = text.len().saturating_sub(self.skipped + rows);
         let visible = text.iter().skip(self.skipped).take(rows);
@@ -135,7 +141,7 @@ mod tests {
         let report = serde_json::from_value(report).unwrap();
         let update = StatusUpdate { report, json: String::new(), server: "here:5000".to_owned() };
         let palette = Palette { colours: true };
-        StatusView { update, received: Instant::now(), error: None, skipped: 0, palette }
+        StatusView { update, received: Instant::now(), error: None, skipped: 0, palette, verbose: false }
     }
 
     fn draw(view: &mut StatusView, width: u16, height: u16) -> Vec<String> {
@@ -162,7 +168,7 @@ mod tests {
         assert!(draw(&mut view, 80, 12)[11].contains("more lines"));
         view.skipped = usize::MAX;
         let text = draw(&mut view, 80, 12);
-        assert_eq!(text[10], "warning: problem number 40");
+        assert!(text.contains(&"warning: problem number 40".to_owned()) && text[10].contains("--verbose"), "{text:?}");
         assert!(view.skipped < 100 && !text[11].contains("more lines"), "{text:?}");
         for height in 0..3 {
             assert_eq!(draw(&mut view, 80, height).len(), usize::from(height));

@@ -1,23 +1,34 @@
-//! Renders the status of the cluster: first whether it works, then its nodes, changes and warnings.
+//! Renders the status of the cluster: first whether it works, then its problems, changes and nodes.
 
 use crate::commands::status::{is_shown_as_operation, leader, operation_end, words};
 use crate::commands::terminal::{Colour, StyledLine, align_right, table, table_lines};
 use comfy_table::Cell;
 use portolan_meta::row::{MemberIntent, NodeState};
+use portolan_registry::warnings::Severity;
 use portolan_registry::{
     CertificateReport, ClusterReport, HealthReport, HealthState, IssueReport, NodeReport, OpenEnum, OrderReport,
 };
 use portolan_units::rounded::ago;
 use std::collections::BTreeSet;
 
-/// Renders the status.
-pub(super) fn lines(report: &ClusterReport) -> Vec<StyledLine> {
-    let mut sections =
-        vec![summary(report), facts(report), nodes(report), details(report), operations(report), warnings(report)];
-    if !report.region_links.is_empty() {
-        sections.push(matrix(report));
+/// Silent links that the short status names.
+const MAX_SILENT_LINKS: usize = 8;
+
+/// Renders the status. Without `verbose`, a healthy node takes one line, and a region none.
+pub(super) fn lines(report: &ClusterReport, verbose: bool) -> Vec<StyledLine> {
+    let (mut problems, notices) = problems_and_notices(report);
+    problems.extend(silent_links(report));
+    let mut sections = vec![summary(report), problems, operations(report), facts(report), nodes(report), notices];
+    if verbose {
+        sections.push(details(report));
+        if !report.region_links.is_empty() {
+            sections.push(matrix(report));
+        }
+        sections.extend(report.orders.iter().map(|order| reader_order(report, order)));
+    } else {
+        let hint = "--verbose adds reasons for votes, certificates, round trips and read orders";
+        sections.push(vec![StyledLine::new(hint, Some(Colour::Quiet)).into_sentence()]);
     }
-    sections.extend(report.orders.iter().map(|order| reader_order(report, order)));
     sections.retain(|section| !section.is_empty());
     sections.join(&StyledLine::default())
 }
@@ -51,15 +62,47 @@ fn facts(report: &ClusterReport) -> Vec<StyledLine> {
     lines
 }
 
+/// The nodes, those with a problem first. The failure detector gets a column only while it avoids a node.
 fn nodes(report: &ClusterReport) -> Vec<StyledLine> {
-    let mut rows = table(&[
-        "ID", "NAME", "ADDRESS", "REGION", "ZONE", "ROLE", "VOTES", "STATE", "APPLIED", "LAG", "SEEN", "VERSION",
-    ]);
-    for node in &report.nodes {
-        rows.add_row(row(node));
+    let has_problem = |node: &NodeReport| {
+        let is_about_node =
+            |issue: &IssueReport| issue.severity != Severity::Notice && issue.node.as_ref() == Some(&node.name);
+        state(node) != "up" || is_unhealthy(node) || report.issues.iter().any(is_about_node)
+    };
+    let (affected, others): (Vec<&NodeReport>, Vec<_>) = report.nodes.iter().partition(|node| has_problem(node));
+    let shows_health = report.nodes.iter().any(is_unhealthy);
+    let mut headers =
+        vec!["ID", "NAME", "ADDRESS", "REGION", "ZONE", "ROLE", "VOTES", "STATE", "APPLIED", "LAG", "SEEN", "VERSION"];
+    headers.extend(shows_health.then_some("HEALTH"));
+    let mut rows = table(&headers);
+    for node in affected.iter().chain(&others) {
+        let mut cells = row(node);
+        cells.extend(shows_health.then(|| Cell::new(health(&node.health))));
+        rows.add_row(cells);
     }
     align_right(&mut rows, [0, 8, 9, 10]);
-    table_lines(&rows, |row| report.nodes.get(row).is_some_and(|node| state(node) != "up"))
+    table_lines(&rows, |row| row < affected.len())
+}
+
+fn is_unhealthy(node: &NodeReport) -> bool {
+    node.health.state.is_reported() && node.health.state != HealthState::Ok
+}
+
+/// The links between regions without a round trip. A broken link between two other regions causes no warning.
+fn silent_links(report: &ClusterReport) -> Option<StyledLine> {
+    // Only voters ping every node, so other regions may just lack a measurement.
+    let pings_all = |region: &str| report.nodes.iter().any(|node| node.voter && node.answers && node.region == region);
+    let mut silent = report
+        .region_links
+        .iter()
+        .filter(|link| link.rtt_ms.is_none() && link.from != link.to && pings_all(&link.from));
+    let named: Vec<String> =
+        silent.by_ref().take(MAX_SILENT_LINKS).map(|link| format!("{} to {}", link.from, link.to)).collect();
+    let text = match silent.count() {
+        0 => named.join(", "),
+        more => format!("{}, and {more} more", named.join(", ")),
+    };
+    (!named.is_empty()).then(|| StyledLine::new("silent links: ", Some(Colour::Bad)).with(text, None).into_sentence())
 }
 
 /// Why each node votes, and when its certificates end. Older nodes do not send the first.
@@ -104,8 +147,8 @@ fn operations(report: &ClusterReport) -> Vec<StyledLine> {
     table_lines(&rows, |_| false)
 }
 
-/// The warnings with their severity, without the one in the first line. Older nodes do not send the severity.
-fn warnings(report: &ClusterReport) -> Vec<StyledLine> {
+/// The issues with their severity, without the one in the first line. Older nodes do not send the severity.
+fn problems_and_notices(report: &ClusterReport) -> (Vec<StyledLine>, Vec<StyledLine>) {
     let line = |severity: &str, text: &str| {
         StyledLine::new(format!("{severity}:"), Some(colour_of(severity)))
             .with(" ", None)
@@ -113,12 +156,16 @@ fn warnings(report: &ClusterReport) -> Vec<StyledLine> {
             .into_sentence()
     };
     if !report.health.is_reported() {
-        return report.warnings.iter().map(|warning| line("warning", warning)).collect();
+        return (report.warnings.iter().map(|warning| line("warning", warning)).collect(), Vec::new());
     }
     let is_shown_above =
         |issue: &IssueReport| report.summary == issue.text || is_shown_as_operation(issue, &report.operations);
-    let others = report.issues.iter().filter(|issue| !is_shown_above(issue));
-    others.map(|issue| line(&issue.severity.to_string(), &issue.text)).collect()
+    let (mut problems, mut notices) = (Vec::new(), Vec::new());
+    for issue in report.issues.iter().filter(|issue| !is_shown_above(issue)) {
+        let lines = if issue.severity == Severity::Notice { &mut notices } else { &mut problems };
+        lines.push(line(&issue.severity.to_string(), &issue.text));
+    }
+    (problems, notices)
 }
 
 fn colour_of(severity: &str) -> Colour {
@@ -190,7 +237,6 @@ fn reader_order(report: &ClusterReport, order: &OrderReport) -> Vec<StyledLine> 
         ]);
     }
     align_right(&mut rows, [2]);
-    let is_unhealthy = |node: &NodeReport| node.health.state.is_reported() && node.health.state != HealthState::Ok;
     table_lines(&rows, |row| nodes.get(row).is_some_and(|node| is_unhealthy(node)))
 }
 
@@ -239,9 +285,60 @@ mod tests {
     use crate::commands::status::needs_attention;
     use crate::commands::terminal::join_lines;
     use portolan_registry::ClusterReport;
+    use serde_json::{Value, json};
 
     fn render(report: &ClusterReport) -> String {
-        join_lines(&lines(report))
+        join_lines(&lines(report, true))
+    }
+
+    /// The report of 27 healthy nodes, with the notices that such a cluster may have.
+    fn large_report(regions: u64) -> Value {
+        let region = |number: u64| format!("r{}", number % regions);
+        let node = |id: u64| {
+            json!({"id": id, "name": format!("node-{id}"), "region": region(id), "role": "full", "voter": id <= regions,
+                "state": "up", "version": "1", "vote_reason": "a reason", "health": {"state": "ok"}})
+        };
+        let link = |pair: u64| json!({"from": region(pair / regions), "to": region(pair), "rtt_ms": 80.0});
+        let order = |number: u64| json!({"region": region(number), "nodes": (1..=27).collect::<Vec<u64>>()});
+        let notices = ["no_backup", "unbound_certificates", "critical_region", "even_voters", "one_full_node"]
+            .map(|name| json!({"name": name, "severity": "notice", "text": name}));
+        json!({"cluster_id": "c", "epoch": 0, "term": 1, "leader": 1, "health": "ok", "summary": "pushes work",
+            "tolerance": {"summary": "any node", "regions": [{"region": "r0", "stops_pushes": false, "lost_blobs": 1}]},
+            "nodes": (1..=27).map(node).collect::<Value>(), "issues": notices,
+            "region_links": (0..regions * regions).map(link).collect::<Value>(),
+            "orders": (0..regions).map(order).collect::<Value>()})
+    }
+
+    #[test]
+    fn twenty_seven_healthy_nodes_fit_fifty_lines_and_verbose_has_the_rest() {
+        for regions in [3, 9, 27] {
+            let report = serde_json::from_value(large_report(regions)).unwrap();
+            let (short, verbose) = (join_lines(&lines(&report, false)), render(&report));
+            assert!(short.lines().count() <= 50 && !short.contains("silent"), "{short}");
+            assert!((1..=27).all(|id| short.contains(&format!(" node-{id} "))), "{short}");
+            for header in ["BECAUSE", "CERTIFICATES END", "ROUND TRIP", "A READER IN r2", "HEALTH"] {
+                assert!(verbose.contains(header) && !short.contains(header), "{header}\n{short}");
+            }
+        }
+    }
+
+    #[test]
+    fn problems_and_their_nodes_come_first() {
+        let mut report = large_report(9);
+        report["issues"][0] = json!({"name": "disk_full", "severity": "critical", "node": "node-20", "text": "full"});
+        report["issues"][1] = json!({"name": "new", "severity": "unheard", "text": "of a newer node"});
+        report["nodes"][24]["health"] = json!({"state": "suspect", "phi": 9.3});
+        report["nodes"][26]["state"] = json!("down");
+        // The pair 18 begins in r2, which then has no voter.
+        report["nodes"][1]["voter"] = json!(false);
+        for pair in (0..10).chain([18]) {
+            report["region_links"][pair]["rtt_ms"] = Value::Null;
+        }
+        let text = join_lines(&lines(&serde_json::from_value(report).unwrap(), false));
+        let start = "pushes work\n\ncritical: full\nunheard: of a newer node\nsilent links: r0 to r1, ";
+        assert!(text.starts_with(start), "{text}");
+        let order = ["r8, and 1 more", " node-20 ", " node-25 ", "suspect phi 9.3", " node-27 ", " node-1 ", "notice:"];
+        assert!(order.map(|words| text.find(words).unwrap()).is_sorted(), "{text}");
     }
 
     #[test]
@@ -253,9 +350,9 @@ mod tests {
              "applied":null,"lag":null,"last_seen_ms":250000,"version":"0.1.0"}],
             "warnings":["one copy only in eu"]}"#;
         let text = render(&serde_json::from_str(report).unwrap());
-        assert!(text.starts_with("cluster c   epoch 0   term 3   leader us-east-1\n"), "{text}");
+        assert!(text.contains("\ncluster c   epoch 0   term 3   leader us-east-1\n"), "{text}");
         assert!(text.contains("4 min ago"), "{text}");
-        assert!(text.ends_with("warning: one copy only in eu"), "{text}");
+        assert!(text.starts_with("warning: one copy only in eu"), "{text}");
         let lines: Vec<&str> = text.lines().filter(|line| line.contains(" full ")).collect();
         assert_eq!(lines[0].find("full"), lines[1].find("full"), "{text}");
     }
@@ -334,8 +431,7 @@ mod tests {
             nodes.join(",")
         );
         let text = render(&serde_json::from_str(&report).unwrap());
-        let (_, tables) = text.split_once("\n\n").unwrap().1.split_once("\n\n").unwrap();
-        let lines: Vec<&str> = tables.lines().map(str::trim).collect();
+        let lines: Vec<&str> = text.lines().map(str::trim).skip_while(|line| !line.starts_with("ROUND")).collect();
         let expected = [
             "ROUND TRIP ms    ap  eu      us",
             "ap             0.71   ·       ·",
