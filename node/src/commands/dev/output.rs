@@ -6,6 +6,7 @@ use portolan_cli::client::NodeClient;
 use portolan_cli::commands::status::leader;
 use portolan_cli::commands::terminal::{Colour, paint, table};
 use serde::Serialize;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -76,11 +77,12 @@ pub(crate) async fn ready_table(nodes: &[NodePlan], took: Duration, admin: Optio
     format!("{title}\n\n{}", rows.trim_fmt())
 }
 
-/// Commands that the user can try next.
+/// The address of the console, and commands that the user can try next.
 pub(crate) fn hints(nodes: &[NodePlan], data: &Path, demo_image: Option<&str>, admin: Option<&DevAdmin>) -> String {
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else {
         return String::new();
     };
+    let sign_in = if admin.is_some() { "        (sign in with the name and secret below)" } else { "" };
     let (first, last, last_name) = (docker_host(first), docker_host(last), &last.name);
     let demo = demo_image
         .map_or_else(String::new, |image| format!("  docker pull {last}/{image} && docker run --rm {last}/{image}\n"));
@@ -94,7 +96,8 @@ pub(crate) fn hints(nodes: &[NodePlan], data: &Path, demo_image: Option<&str>, a
         }
     }
     format!(
-        "\nTry:\n{login}{demo}  docker pull busybox && docker tag busybox {first}/try/busybox && \
+        "\nConsole: http://{first}/ui/{sign_in}\n\n\
+         Try:\n{login}{demo}  docker pull busybox && docker tag busybox {first}/try/busybox && \
          docker push {first}/try/busybox\n  \
          docker pull {last}/try/busybox        (from {last_name})\n  \
          portolan cluster status --server {first}\n\n\
@@ -103,9 +106,14 @@ pub(crate) fn hints(nodes: &[NodePlan], data: &Path, demo_image: Option<&str>, a
     )
 }
 
-/// The host of a node in docker's commands: its clients use plain HTTP for `localhost`.
+/// The host of a node in docker's commands: its clients use plain HTTP for `localhost`. That name does not reach
+/// other loopback addresses.
 fn docker_host(node: &NodePlan) -> String {
-    if node.public.ip().is_loopback() { format!("localhost:{}", node.public.port()) } else { node.public.to_string() }
+    if node.public.ip() == Ipv4Addr::LOCALHOST || node.public.ip() == Ipv6Addr::LOCALHOST {
+        format!("localhost:{}", node.public.port())
+    } else {
+        node.public.to_string()
+    }
 }
 
 #[cfg(test)]
@@ -146,6 +154,9 @@ mod tests {
         for (admin, expected) in [(Some(&admin), true), (None, false)] {
             let hints = hints(&nodes, std::path::Path::new("/data"), None, admin);
             assert_eq!(hints.contains(login), expected, "{hints}");
+            assert!(hints.starts_with("\nConsole: http://localhost:5001/ui/"), "{hints}");
         }
+        let nodes = nodes.map(|node| NodePlan { public: "127.0.0.9:6001".parse().unwrap(), ..node });
+        assert!(hints(&nodes, std::path::Path::new("/data"), None, None).contains("http://127.0.0.9:6001/ui/\n"));
     }
 }
