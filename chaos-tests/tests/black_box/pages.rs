@@ -5,7 +5,7 @@
 pub(crate) mod markdown;
 mod reader;
 mod tables;
-mod terminal;
+pub(crate) mod terminal;
 mod wan;
 mod workspace;
 

@@ -16,7 +16,7 @@ const WITHIN: Duration = Duration::from_secs(300);
 const DONE: &str = "the command has succeeded";
 
 /// A bash with its output in a file. Dropping it kills its processes.
-pub(super) struct Terminal {
+pub(crate) struct Terminal {
     shell: Child,
     input: ChildStdin,
     log: PathBuf,
@@ -26,7 +26,7 @@ pub(super) struct Terminal {
 
 impl Terminal {
     /// Opens a terminal with these environment variables only.
-    pub(super) fn open(folder: &Path, log: PathBuf, environment: &[(&str, String)]) -> Result<Self> {
+    pub(crate) fn open(folder: &Path, log: PathBuf, environment: &[(&str, String)]) -> Result<Self> {
         let output = File::create(&log)?;
         let mut shell = Command::new("bash")
             .args(["-euo", "pipefail"])
@@ -47,7 +47,7 @@ impl Terminal {
     ///
     /// # Errors
     /// With its output, when it fails or exceeds the time limit.
-    pub(super) async fn run(&mut self, command: &str) -> Result<()> {
+    pub(crate) async fn run(&mut self, command: &str) -> Result<()> {
         self.enter(command).await?;
         self.wait_for(DONE).await
     }
@@ -56,7 +56,7 @@ impl Terminal {
     ///
     /// # Errors
     /// When bash has ended.
-    pub(super) async fn enter(&mut self, command: &str) -> Result<()> {
+    pub(crate) async fn enter(&mut self, command: &str) -> Result<()> {
         // The braces keep the command from reading the next one, and let `export` take effect.
         let line = format!("{{ {command}\n}} </dev/null\necho '{DONE}'\n");
         Ok(self.input.write_all(line.as_bytes()).await?)
@@ -66,7 +66,7 @@ impl Terminal {
     ///
     /// # Errors
     /// With the output, when the command fails before or exceeds the time limit.
-    pub(super) async fn wait_for(&mut self, text: &str) -> Result<()> {
+    pub(crate) async fn wait_for(&mut self, text: &str) -> Result<()> {
         let (shell, log, seen) = (&mut self.shell, &self.log, self.seen);
         let output = wait::until("the command", WITHIN, || {
             // In this order, so that the output of an ended command is complete.
@@ -87,7 +87,7 @@ impl Terminal {
     ///
     /// # Errors
     /// When it exceeds the time limit.
-    pub(super) async fn interrupt(mut self) -> Result<()> {
+    pub(crate) async fn interrupt(mut self) -> Result<()> {
         self.signal(Signal::INT);
         // bash has ended if the signal has ended its command.
         let _ = self.input.write_all(b"exit\n").await;
