@@ -39,7 +39,7 @@ pub const DAY_MS: u64 = 24 * 3_600_000;
 pub const SCOPE_MS: u64 = 30 * DAY_MS;
 
 pub(crate) const SETTINGS: &[u8] = b"meta.scan.settings";
-const SCANNER: &[u8] = b"meta.scan.node";
+pub(crate) const SCANNER: &[u8] = b"meta.scan.node";
 pub const IMAGE: &[u8] = b"meta.scan.image";
 pub const PACKAGES: &[u8] = b"meta.scan.packages";
 pub const FINDINGS: &[u8] = b"meta.scan.findings";

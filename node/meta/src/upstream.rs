@@ -37,7 +37,8 @@ pub(crate) const REVISION: &[u8] = b"meta.upstream.revision";
 pub(crate) const SETTINGS: &[u8] = b"meta.upstream.settings";
 pub(crate) const IMPORTS: &[u8] = b"meta.upstream.import.";
 
-pub(crate) fn settings_key(prefix: &RepoPrefix) -> Vec<u8> {
+#[must_use]
+pub fn settings_key(prefix: &RepoPrefix) -> Vec<u8> {
     [SETTINGS, prefix.as_str().as_bytes()].concat()
 }
 

@@ -21,6 +21,7 @@ use portolan_cli::commands::decisions::{describe_loss, render_decisions};
 use portolan_cli::commands::encryption::render_unreadable;
 use portolan_cli::commands::formatting::{bytes, counted};
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
+use portolan_meta::policy::RepoPrefix;
 use portolan_process::error::CommandError;
 use portolan_registry::rfc3339;
 pub(super) use trial::{TrialResult, try_restore};
@@ -48,6 +49,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         }
         summary["unreadable"] = restored.data.unreadable.as_slice().into();
         summary["paused_webhooks"] = restored.data.webhooks.as_slice().into();
+        summary["cancelled_imports"] = restored.data.imports.iter().map(RepoPrefix::as_str).collect();
         summary["access_mode"] = restored.data.mode.name().into();
         summary["decisions"] = serde_json::json!(restored.data.later.decisions);
         summary["not_examined"] = restored.data.later.not_examined.as_slice().into();
@@ -94,6 +96,12 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
     if !data.webhooks.is_empty() {
         text.push_str("\n\nall webhooks are paused; unless this is a rehearsal, resume them:");
         text.extend(data.webhooks.iter().map(|name| format!("\n  portolan webhook resume {name}")));
+    }
+    if !data.imports.is_empty() {
+        text.push_str(
+            "\n\nall imports are cancelled; unless this is a rehearsal, start them with their earlier options:",
+        );
+        text.extend(data.imports.iter().map(|at| format!("\n  portolan upstream import {} …", at.as_argument())));
     }
     if !data.unreadable.is_empty() {
         text.push_str(&format!("\n\n{}", render_unreadable(&data.unreadable)));

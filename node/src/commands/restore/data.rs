@@ -5,8 +5,8 @@ use super::bucket::RestoreBucket;
 use super::decisions::{DecisionChoice, OfflineState, find_lost};
 use super::keys::RestoreSource;
 use super::metadata::{
-    SampledImage, blobs_of, count_tags, images_with, needed_blobs, open_to_everybody, raise_level, replay_entries,
-    sample_images, write_rows,
+    SampledImage, active_imports, blobs_of, count_tags, images_with, isolate_trial, needed_blobs, raise_level,
+    replay_entries, sample_images, write_rows,
 };
 use super::plan::{RestorePlan, choose};
 use crate::commands::backup::archive::read_archive;
@@ -18,6 +18,7 @@ use portolan_keyring::Keyring;
 use portolan_meta::access::settings;
 use portolan_meta::keyring::{all_sealed, keyring};
 use portolan_meta::level::{DECISIONS, level};
+use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::AccessMode;
 use portolan_meta::storage::{BucketRow, credentials_name};
@@ -50,6 +51,8 @@ pub(super) struct RestoredData {
     pub(super) unreadable: Vec<String>,
     /// The webhooks, which are paused.
     pub(super) webhooks: Vec<String>,
+    /// The prefixes whose imports are cancelled.
+    pub(super) imports: Vec<RepoPrefix>,
     /// URL of the bucket with the blobs, and the number of those that it already had.
     pub(super) bucket: Option<(String, usize)>,
     pub(super) old_buckets: Vec<BucketRow>,
@@ -94,6 +97,7 @@ pub(super) async fn restore_data(
     // The founding drops their credentials.
     unreadable.retain(|name| old_buckets.iter().all(|old| *name != credentials_name(&old.region, &old.url)));
     let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
+    let imports = state.read(active_imports)?;
     let evaluated = Arc::clone(&state);
     let (tags, images, needed) = spawn_blocking(move || evaluate(&evaluated, sample)).await??;
     let restored = match (&mut bucket, open_blobs(folder, &keys, &state)?) {
@@ -129,6 +133,7 @@ pub(super) async fn restore_data(
         later,
         unreadable,
         webhooks,
+        imports,
         bucket,
         old_buckets,
     })
@@ -219,7 +224,7 @@ fn evaluate(
     let Some(wanted) = sample else { return Ok((tags, Vec::new(), state.read(needed_blobs)?)) };
     let images = state.read(|view| sample_images(view, tags, wanted))?;
     let needed = state.read(|view| blobs_of(view, &images))?;
-    open_to_everybody(state)?;
+    isolate_trial(state)?;
     Ok((tags, images, needed))
 }
 
