@@ -28,7 +28,7 @@ const SET: [&str; 5] = ["cluster", "encryption", "set", "buckets", "--yes"];
 const REWRITE: [&str; 5] = ["cluster", "encryption", "rotate", "--rewrite", "--wait"];
 
 /// Fails unless all objects and tables are encrypted, and free of samples.
-async fn check_encrypted(minio: &Minio, samples: &Samples) -> Result<()> {
+pub(crate) async fn check_encrypted(minio: &Minio, samples: &Samples) -> Result<()> {
     for key in keys(minio).await? {
         assert!(&key.rsplit('/').next().unwrap_or_default()[16..20] != "0000", "{key} has no key number");
         // The nodes may have deleted the object of a second writer meanwhile.

@@ -1,7 +1,7 @@
 //! Encryption at rest.
 
 mod backups;
-mod buckets;
+pub(crate) mod buckets;
 mod copies;
 mod disks;
 mod files;
