@@ -109,7 +109,7 @@ write_config() {
     ],
     "Entrypoint": ["/usr/bin/portolan"],
     "Cmd": ["serve"],
-    "WorkingDir": "/",
+    "WorkingDir": "/var/lib/portolan",
     "Volumes": {"/var/lib/portolan": {}},
     "ExposedPorts": {"5000/tcp": {}, "7000/tcp": {}, "9100/tcp": {}},
     "Healthcheck": {

@@ -1,6 +1,7 @@
 //! Installs Portolan as its users do: the Debian package on machines with systemd, and the image in containers. All of
 //! them share the network of their test, and use the default ports if they can.
 
+mod demo;
 mod image;
 mod service;
 mod upgrade;
