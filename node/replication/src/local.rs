@@ -30,7 +30,7 @@ use tracing::{debug, error, info, warn};
 /// Opens local files, and verifies those that were reported as damaged.
 pub(crate) struct LocalFiles {
     store: StoreId,
-    blobs: Arc<Blobs>,
+    pub(crate) blobs: Arc<Blobs>,
     consensus: Arc<Consensus>,
     /// Reported files: `None` while one is being verified, then the time until which further reports are ignored.
     accused: Mutex<HashMap<FileId, Option<Instant>>>,

@@ -63,7 +63,7 @@ pub use stream::BlobStream;
 pub use sums::{CHUNK_BYTES, table_digest};
 pub use writer::PartWriter;
 
-use crate::config::StoreConfig;
+use crate::config::{StoreConfig, VerifyReads};
 use crate::error::StoreError;
 use crate::files;
 use crate::gauges::approximate;
@@ -387,6 +387,12 @@ impl Blobs {
     /// Fails if the system call fails.
     pub fn free_bytes(&self) -> Result<u64, StoreError> {
         self.shared.space.free_bytes()
+    }
+
+    /// Whether each pull has to read and verify its file, so that no copy in memory may replace that.
+    #[must_use]
+    pub fn verifies_each_read(&self) -> bool {
+        matches!(self.shared.config.verify_reads, VerifyReads::Always)
     }
 
     /// Returns the reserve in bytes. Blobs are written only while at least this much is free.

@@ -3,6 +3,7 @@
 use crate::access_audit::expect_line;
 use crate::admin::{accepted, post, send};
 use crate::support::{ADMIN_TOKEN, Client, LEADERLESS_READ_MS, Server, assert_error, header};
+use portolan_oci::Digest;
 use portolan_testing::Setup;
 use reqwest::Response;
 use serde_json::{Value, json};
@@ -118,5 +119,21 @@ async fn encryption_needs_a_finished_upgrade() {
         let response = send(&server.client(1), method, target, &json!({"scopes": ["disks"]})).await;
         assert_refused(response, "portolan cluster upgrade finish").await;
     }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_small_encrypted_blob_is_read_from_the_disk_only_once() {
+    let server = Server::with(Setup::default()).await;
+    let (client, digest) = (server.client(1).with_token(ADMIN_TOKEN), Digest::sha256_of(b"config"));
+    server.cluster.load_master_keys(1, &[1]);
+    accepted(set(&client, &["disks"]).await).await;
+    converted(&client).await;
+    let push = client.request("POST", &format!("/v2/a/blobs/uploads/?digest={digest}")).body("config");
+    assert_eq!(push.send().await.unwrap().status(), 201);
+    let pull = async || client.get(&format!("/v2/a/blobs/{digest}")).await.text().await.unwrap();
+    assert_eq!(pull().await, "config");
+    std::fs::remove_dir_all(server.cluster.folder(1).join("blobs/sha256").join(&digest.hex()[..2])).unwrap();
+    assert_eq!(pull().await, "config");
     server.stop().await;
 }
