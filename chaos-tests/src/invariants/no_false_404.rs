@@ -6,7 +6,10 @@ use super::evidence::{Evidence, Invariant, LEASE_MICROS, Violation};
 use super::facts::Facts;
 use super::losses;
 use super::tags::tags;
-use crate::history::{Call, Record};
+use crate::history::{Call, Micros, Record};
+
+/// Time after a fault in which a node may still be recorded as down, in microseconds.
+const RETURN_MICROS: u64 = 5_000_000;
 
 /// See the module.
 pub struct NoFalse404;
@@ -41,7 +44,7 @@ impl Invariant for NoFalse404 {
                     let push = facts
                         .blob_pushes((repo, digest), record.start, record.end)
                         .into_iter()
-                        .find(|push| !may_miss(evidence, repo, record, push));
+                        .find(|push| !may_miss(evidence, repo, record, push) && !may_be_down(evidence, record, push));
                     let push = push.filter(|push| losses::copy_survives(evidence, push.end, 1));
                     (push, format!("{repo}@{digest}"))
                 }
@@ -68,6 +71,19 @@ fn may_miss(evidence: &Evidence, repo: &str, head: &Record, push: &Record) -> bo
         && region(head) != region(push)
         && head.start.0 < push.end.0 + LEASE_MICROS
 }
+
+/// Whether the push is only an upload, and a fault has affected its node, a link or the bucket. `HEAD` then asks for
+/// another upload if no other node has a copy yet.
+fn may_be_down(evidence: &Evidence, head: &Record, push: &Record) -> bool {
+    let Call::PutBlob { hops, .. } = &push.call else { return false };
+    let since = Micros(head.start.0.saturating_sub(RETURN_MICROS));
+    evidence.events.iter().filter(|event| event.overlaps(since, head.end)).any(|event| {
+        let mut affected = event.nodes.iter().chain(&event.minority);
+        affected.any(|node| *node == push.node || hops.contains(node))
+            || ["cut", "cut-one-way", "flap", "bucket-outage"].contains(&event.kind.as_str())
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::fixtures::{
@@ -115,6 +131,17 @@ mod tests {
         wipe.wiped = vec![0];
         evidence.events.push(wipe);
         passes(&NoFalse404, &evidence);
+    }
+
+    #[test]
+    fn head_may_miss_only_an_upload_whose_node_is_down() {
+        for (push, killed, violations) in [(put_blob("b", 9), 0, 0), (put_blob("b", 9), 1, 1), (put("m"), 0, 1)] {
+            let mut evidence = with_blob(evidence([push.at(0, 1), head_blob("b", 404).on(2).at(5, 6)]));
+            evidence.bounds.unreferenced_lifetime = 1_000_000;
+            evidence.events.push(event("kill", 2, Some(9)));
+            evidence.events[0].nodes = vec![killed];
+            assert_eq!(NoFalse404.check(&evidence).len(), violations);
+        }
     }
 
     #[test]

@@ -32,6 +32,7 @@ mod kill_loop;
 mod kubernetes;
 mod load;
 mod lost_majority;
+mod lost_upload;
 mod membership;
 mod memory;
 mod metrics;

@@ -38,6 +38,7 @@ use bytes::Bytes;
 use portolan_consensus::Consensus;
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::placement::Topology;
+use portolan_meta::row::Location;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName};
 use portolan_peer::{BlobHandler, PeerError, Peers};
@@ -204,6 +205,12 @@ impl Replication {
         self.opener.open(digest, Some(record), range, false).await
     }
 
+    /// See [`Blobs::verifies_each_read`].
+    #[must_use]
+    pub fn verifies_each_read(&self) -> bool {
+        self.serve.local.blobs.verifies_each_read()
+    }
+
     /// Opens a whole blob whose bytes the caller has in memory, and has verified against the digest.
     #[must_use]
     pub fn open_in_memory(&self, bytes: Bytes) -> OpenedBlob {
@@ -255,6 +262,19 @@ impl Replication {
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.consensus.time().at_ms
+    }
+
+    /// Whether one of these copies is on this node, or in a store that is not down. Reads nothing for an own copy.
+    ///
+    /// # Errors
+    /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
+    pub fn has_live_copy(&self, copies: &[Location]) -> Result<bool, ViewError> {
+        let own = StoreId::from(self.consensus.node());
+        if copies.iter().any(|copy| copy.store == own) {
+            return Ok(true);
+        }
+        let topology = self.consensus.local().read(|view| Topology::read(view))?;
+        Ok(copies.iter().any(|copy| topology.serves(copy.store)))
     }
 
     /// Returns the handler for blob calls of other nodes.

@@ -101,7 +101,7 @@ impl Pulls {
     }
 
     /// The metadata of a blob on which a push may rely: the repository shows it for long enough, and at least one copy
-    /// is left. Writes nothing.
+    /// is left. Unless an image of the repository lists the blob, that copy must not be down. Writes nothing.
     ///
     /// # Errors
     /// `BlobUnknown` (also if no copy is left or the pin of the blob ends soon, because a push of the blob helps),
@@ -132,8 +132,11 @@ impl Pulls {
                 return Ok(row.map(|row| row.size));
             }
             let blob = self.cache.blob(view, repo, digest)?;
-            let promised = blob.filter(|blob| is_promised(blob.until_ms, until_ms));
-            Ok(promised.map(|blob| blob.record.size))
+            let Some(blob) = blob.filter(|blob| is_promised(blob.until_ms, until_ms)) else { return Ok(None) };
+            // Copies on nodes that are down stay recorded, but count for no push, so the client has to upload the blob
+            // again. The blob of an image stays known, because pulls ask for it too.
+            let is_usable = blob.until_ms.is_none() || self.replication.has_live_copy(&blob.record.locations)?;
+            Ok(is_usable.then_some(blob.record.size))
         };
         let size = self.find_by_digest(lookup, confirm).await?;
         Ok(BlobStat { size: size.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))? })
@@ -235,9 +238,9 @@ impl Pulls {
     }
 
     /// Reads a small blob from the disk of this node into memory, and keeps it. Leaves other sources as they are, and
-    /// files that have to be verified now: `storage.verify_reads` may require that for every pull.
+    /// all files if `storage.verify_reads` requires a check for every pull.
     async fn read_small(&self, digest: &Digest, opened: OpenedBlob) -> OpenedBlob {
-        if opened.source != BlobSource::Local || !matches!(opened.direct, Some(DirectContent::File(_))) {
+        if opened.source != BlobSource::Local || self.replication.verifies_each_read() {
             return opened;
         }
         let OpenedBlob { size, parts, source, stream, .. } = opened;

@@ -45,6 +45,7 @@ use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
+use portolan_meta::view::ViewError;
 use portolan_oci::{Algorithm, Digest, RepoName};
 use portolan_peer::{UploadAction, UploadHandler};
 use portolan_registry_base::config::RegistryConfig;
@@ -232,7 +233,8 @@ impl Uploads {
     }
 
     /// Makes a blob visible in `repo` if one of the repositories `from` shows it. Returns whether one does. The caller
-    /// has checked that the client may pull from them.
+    /// has checked that the client may pull from them. A blob without a live copy is not mounted, so that the caller
+    /// uploads it again.
     ///
     /// # Errors
     /// `NoQuorum`.
@@ -244,6 +246,10 @@ impl Uploads {
         digest: &Digest,
     ) -> Result<bool, RegistryError> {
         self.admission.admit(origin, WriteKind::Mount, repo).await?;
+        // A promotion has no bytes to upload. Its manifest waits for the copies instead.
+        if origin != WriteOrigin::Promotion && !from.is_empty() && self.needs_upload(digest)? {
+            return Ok(false);
+        }
         for from in from {
             let (repo, from, pin_ms) = (repo.clone(), from.clone(), self.pin_ms);
             match self.writer.propose(Command::MountBlob { repo, from, digest: *digest, pin_ms }).await? {
@@ -254,6 +260,15 @@ impl Uploads {
             }
         }
         Ok(false)
+    }
+
+    /// Whether all copies of a blob are lost or down. The apply decides about a blob that this node does not know yet.
+    fn needs_upload(&self, digest: &Digest) -> Result<bool, ViewError> {
+        let state = self.layers.consensus.local();
+        match state.read(|view| query::blob(view, digest)?.map(|_| query::locations(view, digest)).transpose())? {
+            Some(copies) => Ok(!self.layers.replication.has_live_copy(&copies)?),
+            None => Ok(false),
+        }
     }
 
     /// Repositories that show a blob, as far as this node knows, for a mount request that names no source. Returns at
