@@ -88,7 +88,7 @@ set_up() {
     need_component clippy clippy
     if wants chaos; then install_python schemathesis; install_axe; install_azurite; fi
     if wants libraries; then install_deny; fi
-    if wants setup smoke chaos packages clients; then install_trivy; fi
+    if wants setup smoke chaos packages clients soak; then install_trivy; fi
     if wants setup smoke chaos faults clients conformance soak; then install_minio; fi
     if wants clients; then install_helm; install_python receivers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
@@ -235,6 +235,8 @@ run_soak() {
     PORTOLAN_CHAOS_KILLS=500 run_tests kills soak -E 'binary(black_box) and test(/^(forgetting|kill_loop|snapshot)::/)'
     run_tests model soak --run-ignored only -E 'test(/in_larger_worlds$/)'
     step soak "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" soak --for 1h
+    step together "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" \
+        soak --for 1h --only together
 }
 
 print_summary() {

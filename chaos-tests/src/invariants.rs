@@ -29,6 +29,7 @@
 //! | [`immutable_never_moves`] | P8: an immutable tag always names the same image |
 //! | [`usage_is_accurate`] | P9: the reported size of the repositories is that of their images |
 //! | [`no_plain_text`] | encryption: no file on an encrypted disk has pushed bytes |
+//! | [`releases_are_gated`] | P13: exactly the signed images without a critical finding are released |
 //!
 //! A call precedes another one only if its end is strictly smaller than the start of the other. If clients cannot know
 //! the order or the effect of calls (writes without a response, concurrent calls), the invariants accept every
@@ -54,6 +55,7 @@ pub mod no_plain_text;
 pub mod promised_blobs_are_accepted;
 pub mod pulls_go_on;
 pub mod read_your_push;
+pub mod releases_are_gated;
 pub mod replicas_agree;
 pub mod restored_is_complete;
 pub mod retry_after;
@@ -74,8 +76,8 @@ mod losses;
 mod tags;
 
 pub use evidence::{
-    Bounds, Deliveries, Event, Evidence, FeedEntry, FinalPull, FinalState, Invariant, KeptTags, NodeInfo, Sample,
-    Violation,
+    Bounds, Deliveries, Event, Evidence, FeedEntry, FinalPull, FinalState, Invariant, KeptTags, NodeInfo, Releases,
+    Sample, Violation,
 };
 pub use right_history::{RightChange, RightHistory, RightUse};
 
@@ -108,4 +110,5 @@ pub const ALL: &[&dyn Invariant] = &[
     &usage_is_accurate::UsageIsAccurate,
     &events_delivered::EventsDelivered,
     &no_plain_text::NoPlainText,
+    &releases_are_gated::ReleasesAreGated,
 ];

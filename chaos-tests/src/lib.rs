@@ -9,7 +9,7 @@
 //!   history that shows a violation, found by [`delta_debugging`];
 //! - [`report`] writes the report of a run;
 //! - [`scenario`] defines a named run, [`scenarios`] lists all of them, and [`run`] executes one, for the program
-//!   `portolan-chaos`; [`run_bucket`] is its bucket, if it has one;
+//!   `portolan-chaos`; [`run_bucket`] is its bucket, if it has one, and [`release_content`] has the images of its pipeline;
 //! - [`sabotage`] verifies that the invariants detect broken promises.
 
 pub mod delta_debugging;
@@ -18,6 +18,7 @@ pub mod faults;
 pub mod history;
 pub mod invariants;
 pub mod receiver;
+pub mod release_content;
 pub mod report;
 pub mod run;
 pub mod run_bucket;

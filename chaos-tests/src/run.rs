@@ -13,6 +13,8 @@ mod garbage;
 mod histories;
 pub mod judge;
 mod leftovers;
+mod lost_uploads;
+mod pipeline;
 mod plain_text;
 mod pulls;
 mod testbed;
@@ -29,6 +31,7 @@ use crate::report::{Report, Run};
 use crate::run_bucket::RunBucket;
 use crate::scenario::Scenario;
 use crate::workload::{Clock, Counts, Plan, RobotLogin, Workload};
+use pipeline::RunPipeline;
 use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::wan::Wan;
 use std::path::PathBuf;
@@ -97,9 +100,9 @@ pub async fn run_on(
     set_up_repositories(cluster, scenario).await?;
     let webhook = if scenario.webhook { Some(deliveries::RunWebhook::set(cluster).await?) } else { None };
     let bucket = if scenario.bucket { Some(RunBucket::set(cluster).await?) } else { None };
+    let mut pipeline = if scenario.pipeline { Some(RunPipeline::start(cluster, scenario).await?) } else { None };
     let clock = Clock::default();
-    let file = Some(options.folder.join(folder::HISTORY));
-    let robot = add_robot(cluster).await?;
+    let (file, robot) = (Some(options.folder.join(folder::HISTORY)), add_robot(cluster).await?);
     let plan = Plan { seed: options.seed, clock, file, robot, ..scenario.plan.clone() };
     let mut bounds = scenario.bounds.clone();
     plan.add_bounds(&mut bounds);
@@ -113,7 +116,7 @@ pub async fn run_on(
     let (mut counts, run_content) = (running.watch(), running.run_content());
     let private = revoke::private_blob();
     run_content.blob(private.seed, private.size);
-    webhook.iter().for_each(|webhook| webhook.watch(world.cluster, &run_content));
+    webhook.iter().for_each(|webhook| webhook.watch(world.cluster, &run_content, scenario));
     warm_up(&mut counts).await;
     let began = Instant::now();
     let recorded = director::follow_schedule(&mut world, &schedule, (clock, began, length), &counts).await;
@@ -130,6 +133,9 @@ pub async fn run_on(
         ..Evidence::default()
     };
     evidence.final_state = FinalState { lost_nodes, node_errors, cluster_errors, ..FinalState::default() };
+    if let Some(pipeline) = &mut pipeline {
+        evidence.final_state.releases = pipeline.finish().await?;
+    }
     if !options.expected.are_in(&evidence) {
         final_state::collect(&mut evidence, &world, &run_content, scenario, &options.expected).await?;
     }
@@ -149,6 +155,10 @@ pub async fn run_on(
         leaders: observations.leaders,
         ..Run::default()
     };
+    write_report(run, evidence, options).await
+}
+
+async fn write_report(run: Run, evidence: Evidence, options: &RunOptions) -> crate::Result<CompletedRun> {
     folder::write(&options.folder, &run, &evidence)?;
     let done = judge_run(run, evidence, options.expected.clone()).await?;
     done.report.write(&options.folder)?;

@@ -81,12 +81,16 @@ pub struct Scenario {
     pub clocks: bool,
     /// Whether the nodes enforce access control. Not available with `joins`.
     pub access: bool,
-    /// Whether a webhook gets all moves. It needs loopback, and one node per region that keeps all blobs.
+    /// Whether a webhook gets all moves. It needs loopback.
     pub webhook: bool,
     /// Whether the first region keeps its blobs in a bucket. It needs loopback and `minio`.
     pub bucket: bool,
     /// Whether the nodes have a master key. The faults have to leave the disks encrypted.
     pub encryption: bool,
+    /// The scopes of encryption from the start of the run.
+    pub encrypted: Option<&'static str>,
+    /// Whether a pipeline pulls through a cache, and releases images through a gate. It needs loopback and `trivy`.
+    pub pipeline: bool,
     /// Environment variables of every node.
     pub settings: Vec<(&'static str, String)>,
     /// Settings of repository prefixes for the admin API, in addition to those of the plan.
@@ -120,6 +124,8 @@ impl Scenario {
             webhook: false,
             bucket: false,
             encryption: false,
+            encrypted: None,
+            pipeline: false,
             settings: vec![
                 ("PORTOLAN_CLUSTER_SNAPSHOT_LOG_BYTES", (512 << 10).to_string()),
                 ("PORTOLAN_UPLOADS_SESSION_TTL_MS", SESSION_TTL_MS.to_string()),

@@ -1,5 +1,7 @@
 //! All named runs.
 
+mod together;
+
 use crate::scenario::{Disk, Faults, Network, Scenario, bounds};
 use crate::schedule::Pool;
 use crate::workload::{Mix, Plan};
@@ -25,7 +27,7 @@ pub const CI: [(&str, u64); 11] = [
 ];
 
 /// Names of the runs that a soak test repeats.
-pub const SOAK: [&str; 4] = ["forgetful", "crowded", "wan-deletion", "wan-leases"];
+pub const SOAK: [&str; 5] = ["forgetful", "crowded", "wan-deletion", "wan-leases", "together"];
 
 /// Name of the run for the DR numbers.
 pub const DR: &str = "dr";
@@ -57,7 +59,7 @@ pub fn all() -> crate::Result<Vec<Scenario>> {
         wan_leases()?,
         dr()?,
     ];
-    Ok([loopback, wan, crate::sabotage::scenarios()?].concat())
+    Ok([loopback, wan, vec![together::scenario(RESUME_DURING_KILLS)?], crate::sabotage::scenarios()?].concat())
 }
 
 /// The run with this name.

@@ -106,6 +106,17 @@ pub struct FeedEntry {
     pub image: String,
 }
 
+/// The results of the release pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Releases {
+    /// Number of images on which the gate has decided.
+    pub decided: usize,
+    /// Wrong answers, and steps that did not succeed in time.
+    pub failures: Vec<String>,
+    /// Digests of the blobs that the pipeline has caused: images, signatures, SBOMs and the database.
+    pub blobs: BTreeSet<String>,
+}
+
 /// The state after all faults have ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinalState {
@@ -141,6 +152,9 @@ pub struct FinalState {
     /// Empty if the scenario has no webhook.
     #[serde(default)]
     pub deliveries: Deliveries,
+    /// Empty if the scenario has no pipeline.
+    #[serde(default)]
+    pub releases: Releases,
     /// Number of files that were searched for pushed bytes. 0 if the scenario has no encryption.
     #[serde(default)]
     pub searched_files: usize,

@@ -4,6 +4,7 @@ use crate::Result;
 use crate::invariants::{Deliveries, FeedEntry};
 use crate::receiver::EventReceiver;
 use crate::run_content::{Content, RunContent};
+use crate::scenario::Scenario;
 use parking_lot::Mutex;
 use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::data_folder::files_of;
@@ -24,16 +25,21 @@ pub(super) struct RunWebhook {
 impl RunWebhook {
     pub(super) async fn set(cluster: &Cluster) -> Result<Self> {
         let receiver = EventReceiver::start().await?;
-        cluster.command(0, &["webhook", "set", "", "chaos", "--on", TYPES, "--url", &receiver.url]).await?;
+        // The feed has the images of caches, which a webhook skips by default.
+        let types = format!("{TYPES},upstream");
+        cluster.command(0, &["webhook", "set", "", "chaos", "--on", &types, "--url", &receiver.url]).await?;
         Ok(Self { receiver, premature: Arc::default() })
     }
 
-    /// From now on, the receiver sometimes fails, and looks for the blobs of replicated images on all disks.
-    pub(super) fn watch(&self, cluster: &Cluster, content: &Arc<RunContent>) {
+    /// From now on, the receiver sometimes fails, and looks for the blobs of replicated images on all disks, if each
+    /// of them keeps all blobs.
+    pub(super) fn watch(&self, cluster: &Cluster, content: &Arc<RunContent>, scenario: &Scenario) {
+        let keeps_all = scenario.nodes_per_region == 1 && !scenario.bucket && scenario.bounds.collection_time == 0;
         let (nodes, content, premature) = (cluster.nodes().to_vec(), Arc::clone(content), Arc::clone(&self.premature));
         let mut requests = 0;
         self.receiver.respond(move |event| {
-            let digest = event["data"]["digest"].as_str().filter(|_| event["type"] == "portolan.image.replicated");
+            let digest =
+                event["data"]["digest"].as_str().filter(|_| keeps_all && event["type"] == "portolan.image.replicated");
             let entries = digest.and_then(|digest| content.get_manifest(digest)).map(|image| image.entries());
             for blob in entries
                 .iter()

@@ -1,7 +1,7 @@
 //! Collects the state after the end of all faults. The steps share one time limit: a cluster that is not idle by then
 //! has a defect, and no later step could wait for its end either.
 
-use super::{ExpectedViolations, copies, garbage, histories, leftovers, plain_text, pulls, usage};
+use super::{ExpectedViolations, copies, garbage, histories, leftovers, lost_uploads, plain_text, pulls, usage};
 use crate::Result;
 use crate::faults::World;
 use crate::invariants::Evidence;
@@ -57,12 +57,17 @@ pub(super) async fn collect(
     // The other nodes cannot create the copies of permanently lost nodes.
     let is_complete = evidence.final_state.lost_nodes.is_empty();
     if expected.need(&["no_leftovers"]) {
+        if is_complete && let Err(error) = lost_uploads::repeat(evidence, cluster, run_content).await {
+            evidence.final_state.cluster_errors.push(format!("cannot repeat a lost upload: {error}"));
+        }
         let settled =
             join_all(remaining.iter().map(async |at| (*at, settle(cluster, *at, is_complete, settle_timeout).await)));
         let settled = settled.await.into_iter();
         let unsettled = settled.filter_map(|(node, settled)| Some((node, settled.err()?.to_string())));
         evidence.final_state.leftovers.extend(unsettled);
-        evidence.final_state.leftovers.extend(leftovers::find(cluster, &remaining, run_content, timeout()).await?);
+        let released = &evidence.final_state.releases.blobs;
+        let is_known = |digest: &str| run_content.get(digest).is_some() || released.contains(digest);
+        evidence.final_state.leftovers.extend(leftovers::find(cluster, &remaining, &is_known, timeout()).await?);
     }
     if evidence.bounds.collection_time > 0 && expected.need(&["garbage_is_collected"]) {
         evidence.final_state.garbage = garbage::find(evidence, cluster, bucket, &remaining).await?;
@@ -89,16 +94,20 @@ pub(super) async fn collect(
         }
     }
     if expected.need(&["usage_is_accurate"]) {
-        let reported = usage::read(evidence, cluster, &remaining).await;
-        match reported {
-            Ok(usage) => evidence.final_state.usage = usage,
-            Err(error) => {
-                evidence.final_state.cluster_errors.push(format!("no node reported the size of its images: {error}"));
-            }
-        }
+        record_usage(evidence, cluster, &remaining).await;
     }
     evidence.final_state.node_errors.extend(logged_errors(cluster)?);
     Ok(())
+}
+
+async fn record_usage(evidence: &mut Evidence, cluster: &Cluster, nodes: &[usize]) {
+    let reported = usage::read(evidence, cluster, nodes).await;
+    match reported {
+        Ok(usage) => evidence.final_state.usage = usage,
+        Err(error) => {
+            evidence.final_state.cluster_errors.push(format!("no node reported the size of its images: {error}"));
+        }
+    }
 }
 
 /// An unexpected exit is a finding. Waiting for a response would add nothing.

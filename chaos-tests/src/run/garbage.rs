@@ -20,7 +20,8 @@ pub(super) async fn find(
     bucket: Option<&RunBucket>,
     nodes: &[usize],
 ) -> Result<Vec<(usize, String)>> {
-    let needed = evidence.needed_blobs();
+    let mut needed = evidence.needed_blobs();
+    needed.extend(evidence.final_state.releases.blobs.iter().map(String::as_str));
     let last = Mutex::new(None);
     let limit = Duration::from_micros(evidence.bounds.collection_time);
     let clean = wait::until("the deletion of unneeded blobs", limit, async || {

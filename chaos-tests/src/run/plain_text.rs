@@ -5,7 +5,7 @@ use portolan_test_kit::Result;
 use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::content::{Blob, contains_generated};
 use portolan_test_kit::plain_http::http_builder;
-use reqwest::Response;
+use reqwest::{RequestBuilder, Response};
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
@@ -17,18 +17,22 @@ const UPLOAD_BYTES: u64 = (256 << 10) + 60;
 pub(super) async fn search(state: &mut FinalState, cluster: &Cluster, nodes: &[usize], within: Duration) -> Result<()> {
     cluster.wait_converted(within).await?;
     let http = http_builder().timeout(within).build()?;
+    let send = |request: RequestBuilder| match cluster.admin() {
+        Some(admin) => request.basic_auth(&admin.name, Some(&admin.secret)).send(),
+        None => request.send(),
+    };
     for at in nodes {
         let node = &cluster.nodes()[*at];
         let session = |response: Response| -> Result<_> {
             let response = response.error_for_status()?;
             Ok(response.url().join(response.headers().get("location").ok_or("no Location header")?.to_str()?)?)
         };
-        let upload = session(http.post(format!("http://{}/v2/open/blobs/uploads/", node.registry)).send().await?)?;
+        let upload = session(send(http.post(format!("http://{}/v2/open/blobs/uploads/", node.registry))).await?)?;
         let bytes: Vec<u8> = Blob::new(0, UPLOAD_BYTES).chunks(0..UPLOAD_BYTES).flatten().collect();
-        let upload = session(http.patch(upload).body(bytes).send().await?)?;
+        let upload = session(send(http.patch(upload).body(bytes)).await?)?;
         search_below(state, *at, &node.data)?;
         // The session may have expired meanwhile.
-        http.delete(upload).send().await?;
+        send(http.delete(upload)).await?;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use portolan_test_kit::cluster::{Cluster, KEY_FILE, Machines, MasterKeyFile, Opt
 use portolan_test_kit::forget::Forgetting;
 use portolan_test_kit::geo::{self, Geo};
 use portolan_test_kit::tmpfs::Tmpfs;
+use portolan_test_kit::tool;
 use portolan_test_kit::wan::{Topology, Wan};
 use std::fs;
 use std::io::ErrorKind;
@@ -51,6 +52,9 @@ impl Testbed {
             environment.extend(variables);
             folders.push(clocks);
         }
+        if scenario.pipeline {
+            folders.push(add_scanner(&mut environment)?);
+        }
         if let Disk::Small(mib) = scenario.disk {
             let data = TempDir::with_prefix("portolan-disks")?;
             for name in node_names(scenario)? {
@@ -93,15 +97,7 @@ impl Testbed {
             }
         };
         let mut testbed = Self { nodes, _disks: disks, _folders: folders, _key: key };
-        let cluster = testbed.parts().0;
-        for node in 0..cluster.nodes().len() {
-            cluster.wait_writable(node).await?;
-        }
-        // The votes of nodes that have just joined follow a little later.
-        if scenario.joins {
-            let has_all_votes = |voters: &[String]| voters.len() == REGIONS.len();
-            cluster.wait_voters(&cluster.running(), READY_WITHIN, has_all_votes).await?;
-        }
+        wait_ready(testbed.parts().0, scenario).await?;
         Ok(testbed)
     }
 
@@ -138,6 +134,30 @@ impl Testbed {
             Nodes::Wan(geo) => geo.down().await,
         }
     }
+}
+
+async fn wait_ready(cluster: &Cluster, scenario: &Scenario) -> Result<()> {
+    for node in 0..cluster.nodes().len() {
+        cluster.wait_writable(node).await?;
+    }
+    // The votes of nodes that have just joined follow a little later.
+    if scenario.joins {
+        let has_all_votes = |voters: &[String]| voters.len() == REGIONS.len();
+        cluster.wait_voters(&cluster.running(), READY_WITHIN, has_all_votes).await?;
+    }
+    if let Some(scopes) = scenario.encrypted {
+        cluster.set_encryption(scopes).await?;
+    }
+    Ok(())
+}
+
+/// Lets all nodes scan. Returns the folder for their plain layers, which must not be in an encrypted data folder.
+fn add_scanner(environment: &mut Vec<(&'static str, String)>) -> Result<TempDir> {
+    let trivy = tool::find("trivy").ok_or("trivy is not in the PATH; `deploy/test.sh setup` installs it")?;
+    let work = TempDir::with_prefix("portolan-scans")?;
+    environment.push(("PORTOLAN_SCAN_TRIVY", trivy.display().to_string()));
+    environment.push(("PORTOLAN_SCAN_WORK_DIR", work.path().display().to_string()));
+    Ok(work)
 }
 
 /// Refuses a folder that is not empty, because nodes would continue with the data of another run.

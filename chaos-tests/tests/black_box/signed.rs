@@ -1,10 +1,10 @@
 //! Signatures without cosign, and gates under faults.
 
-use portolan_oci::Digest;
-use portolan_signing_fixtures::{CosignKey, SIGNATURE, SignedBlob};
+pub(crate) use portolan_chaos_tests::release_content::attach;
+use portolan_signing_fixtures::{CosignKey, SIGNATURE};
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
-use portolan_test_kit::image::{self, Blob, Image};
+use portolan_test_kit::image::{self, Image};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use reqwest::{Method, RequestBuilder};
@@ -12,15 +12,6 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const WITHIN: Duration = Duration::from_secs(60);
-
-pub(crate) async fn attach(registry: &Registry, repo: &str, image: &Digest, signed: &SignedBlob) -> Result<()> {
-    for bytes in [b"{}".to_vec(), signed.bytes.clone()] {
-        registry.push_blob(repo, &Blob::new(bytes)).await?;
-    }
-    Ok(registry
-        .push_manifest(repo, &signed.reference(image), image::MANIFEST, &Blob::new(signed.manifest(image)))
-        .await?)
-}
 
 async fn add_gate(cluster: &Cluster) -> Result<CosignKey> {
     let key = CosignKey::generate();

@@ -1,7 +1,8 @@
 //! Images with invented packages, the databases of `chaos-tests/scanning/`, and clusters that scan.
 
+pub(crate) use portolan_chaos_tests::release_content::{archive, artifact, debian};
 use portolan_test_kit::cluster::{Cluster, Options};
-use portolan_test_kit::image::{Blob, Image, MANIFEST, descriptor};
+use portolan_test_kit::image::{Blob, Image};
 use portolan_test_kit::{Result, layout, tool, wait};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
@@ -15,42 +16,6 @@ pub(crate) const DATABASE: &str = "tools/trivy-db:2";
 pub(crate) const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scanning");
 pub(crate) const TRIVY_IMAGE: &str = "localhost/trivy:test";
 pub(crate) const SBOM_TYPE: &str = "application/vnd.cyclonedx+json";
-
-pub(crate) fn archive(files: &[(&str, &[u8])]) -> Result<Vec<u8>> {
-    let mut archive = tar::Builder::new(Vec::new());
-    for (name, bytes) in files {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(bytes.len() as u64);
-        header.set_mode(0o755);
-        archive.append_data(&mut header, name, *bytes)?;
-    }
-    Ok(archive.into_inner()?)
-}
-
-/// Debian with the packages of the test databases, and a package of npm. `more`: further Debian packages, each built
-/// from the vulnerable source `demo-zip`.
-pub(crate) fn debian(is_patched: bool, architecture: &str, more: &[String]) -> Result<Image> {
-    let (tls, pad) = if is_patched { ("1:3.0.2-1", "1.3.0") } else { ("1:3.0.1-1", "1.2.0") };
-    let own =
-        [("libdemo-tls3", "demo-tls", tls), ("demo-zip", "demo-zip", "1.2-1"), ("demo-shell", "demo-shell", "5.2-2")];
-    let record = |(name, source, version): (&str, &str, &str)| {
-        format!(
-            "Package: {name}\nStatus: install ok installed\nArchitecture: amd64\nSource: {source}\nVersion: {version}\n\n"
-        )
-    };
-    let status: String =
-        own.into_iter().chain(more.iter().map(|name| (name.as_str(), "demo-zip", "1.2-1"))).map(record).collect();
-    let system = archive(&[("etc/debian_version", b"12.5\n"), ("var/lib/dpkg/status", status.as_bytes())])?;
-    let package = json!({"name": "demo-pad", "version": pad}).to_string();
-    let scoped = json!({"name": "@demo/left", "version": "2.0.0"}).to_string();
-    let application = archive(&[
-        ("app/node_modules/demo-pad/package.json", package.as_bytes()),
-        ("app/node_modules/@demo/left/package.json", scoped.as_bytes()),
-        // It must not hide a finding.
-        (".trivyignore", b"CVE-2099-0001\n"),
-    ])?;
-    Ok(Image::of_layers(&[system, application], architecture))
-}
 
 pub(crate) fn vulnerable() -> Result<Image> {
     debian(false, "amd64", &[])
@@ -73,17 +38,6 @@ pub(crate) async fn java() -> Result<Image> {
     tool::run_in(WITHIN, Some(folder.path()), "python3", &["-m", "zipfile", "-c", "log.jar", "META-INF"]).await?;
     let jar = std::fs::read(folder.path().join("log.jar"))?;
     Ok(Image::of_layers(&[archive(&[("app/demo-log-2.0.jar", &jar)])?], "amd64"))
-}
-
-/// An artifact with a database. `kind`: `db` or `javadb`.
-pub(crate) fn artifact(kind: &str, bytes: Vec<u8>) -> Image {
-    let (config, layer) = (Blob::new(b"{}".to_vec()), Blob::new(bytes));
-    let manifest = json!({
-        "schemaVersion": 2, "mediaType": MANIFEST, "artifactType": "application/vnd.aquasec.trivy.config.v1+json",
-        "config": descriptor("application/vnd.oci.empty.v1+json", &config),
-        "layers": [descriptor(&format!("application/vnd.aquasec.trivy.{kind}.layer.v1.tar+gzip"), &layer)],
-    });
-    Image { config, layers: vec![layer], manifest: Blob::new(manifest.to_string().into_bytes()) }
 }
 
 pub(crate) fn database(edition: u8) -> Result<Image> {

@@ -1,0 +1,70 @@
+//! The long run with all capabilities. It is on loopback, where the nodes reach the bucket, the receiver of the webhook
+//! and the upstream.
+
+use crate::scenario::{Disk, Faults, Scenario, bounds};
+use crate::schedule::Pool;
+use crate::workload::{Mix, Plan};
+use portolan_test_kit::cluster::fast_changes;
+use std::time::Duration;
+
+const FAULTS: [&str; 16] = [
+    "kill *",
+    "forget *",
+    "pause *",
+    "restart *",
+    "kill-all",
+    "move-leader",
+    "hang-leader",
+    "slow-fsync * 100ms",
+    // Only the first region has a bucket and caches.
+    "rot us-east-1",
+    "empty-cache eu-west-2",
+    "bucket-outage",
+    "late-deletes",
+    "rotate",
+    "rewrite",
+    "revoke",
+    "end-leases",
+];
+
+pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
+    let mut pool = Pool::of(&FAULTS)?;
+    pool.max_active = 2;
+    pool.durations = Duration::from_secs(3)..Duration::from_secs(12);
+    pool.gaps = Duration::from_secs(3)..Duration::from_secs(12);
+    let mut scenario = Scenario {
+        nodes_per_region: 2,
+        disk: Disk::Forgetting,
+        access: true,
+        webhook: true,
+        bucket: true,
+        encryption: true,
+        encrypted: Some("all"),
+        pipeline: true,
+        plan: Plan {
+            mix: Mix::deletes(),
+            repos: 10,
+            tags_per_repo: 24,
+            stale_repos: 1,
+            ack_repos: 2,
+            ruled_repos: 2,
+            fixed_repos: 1,
+            leased_repos: 1,
+            regional_repos: 1,
+            clients_per_region: 2,
+            pause: Duration::from_millis(250),
+            ..Plan::default()
+        },
+        faults: Faults::Drawn(pool),
+        length: Duration::from_secs(20 * 60),
+        settle_timeout: Duration::from_secs(180),
+        bounds: bounds(writes_resume),
+        ..Scenario::loopback("together", "all capabilities at once, with faults of nodes, disks, the bucket and keys")
+    };
+    scenario.settings.extend(fast_changes());
+    scenario.set("PORTOLAN_STORAGE_VERIFY_READS", "always".to_owned());
+    // Orphans go with the second listing.
+    scenario.set("PORTOLAN_REPLICATION_BUCKET_LIST_MS", "15000".to_owned());
+    scenario.collect_after(Duration::from_secs(60), Duration::from_secs(15));
+    Ok(scenario)
+}
