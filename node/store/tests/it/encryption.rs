@@ -190,6 +190,14 @@ async fn an_upload_keeps_its_acknowledged_bytes_through_interruptions_and_conver
     }
 }
 
+#[tokio::test]
+async fn an_unsynced_upload_keeps_the_bytes_after_its_last_whole_chunk() {
+    let (disk, bytes) = (SwitchedDisk::new(1), noise(CHUNK + 40));
+    drop(disk.begin(&bytes).preserve_async().await.unwrap());
+    assert!(!disk.reveals(&bytes));
+    assert_eq!(disk.uploads().open("a").unwrap().reader().read_at(CHUNK as u64, 99).unwrap(), bytes[CHUNK..]);
+}
+
 #[test]
 fn an_upload_from_before_the_switch_is_converted_while_idle_or_noticed_when_it_ends() {
     let (disk, bytes) = (SwitchedDisk::new(0), noise(CHUNK + 40));
