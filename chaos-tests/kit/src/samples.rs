@@ -1,4 +1,4 @@
-//! Searches files for samples of pushed bytes, to tell whether they are stored as plain text.
+//! Searches files for samples of pushed bytes, to check whether they are stored as plain text.
 
 use crate::image::Image;
 use memchr::memmem::Finder;

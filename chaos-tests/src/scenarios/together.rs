@@ -59,7 +59,7 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
         length: Duration::from_secs(20 * 60),
         settle_timeout: Duration::from_secs(180),
         bounds: bounds(writes_resume),
-        ..Scenario::loopback("together", "all capabilities at once, with faults of nodes, disks, the bucket and keys")
+        ..Scenario::loopback("together", "all capabilities enabled, with faults of nodes, disks, the bucket and keys")
     };
     scenario.settings.extend(fast_changes());
     scenario.set("PORTOLAN_STORAGE_VERIFY_READS", "always".to_owned());

@@ -11,7 +11,7 @@ fn content(size: usize) -> Vec<u8> {
     (0..251).cycle().take(size).collect()
 }
 
-/// Decrypts at once and in pieces, which have to agree.
+/// Decrypts whole and in pieces, which have to agree.
 fn read(key: &DataKey, name: &str, stored: &[u8]) -> Result<Vec<u8>, CipherError> {
     let key = key.clone();
     let keys: KeyLookup = Arc::new(move |id| Some(key.clone()).filter(|key| key.id() == *id));

@@ -29,7 +29,7 @@ static FILES: LazyLock<[ValidFile; 8]> = LazyLock::new(|| {
     })
 });
 
-/// Only the unchanged file decrypts, at once or in pieces, and no reader returns a wrong byte before it fails.
+/// Only the unchanged file decrypts, whole or in pieces, and no reader returns a wrong byte before it fails.
 pub(crate) fn check(input: &[u8]) {
     let [file, piece] = [0, 1].map(|at| usize::from(input.get(at).copied().unwrap_or(0)));
     let file = &FILES[file % SIZES.len()];

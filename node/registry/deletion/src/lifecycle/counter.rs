@@ -122,7 +122,7 @@ impl UseCounter {
         // The new maps have room for as many targets, so that steady traffic allocates nothing.
         let sizes = self.shards.each_ref().map(|shard| shard.0.lock().len());
         let mut taken = sizes.map(HashMap::with_capacity);
-        // All at once: otherwise a `GET` could be collected before its `HEAD`.
+        // All shards together: otherwise a `GET` could be collected before its `HEAD`.
         for (mut shard, map) in self.shards.each_ref().map(|shard| shard.0.lock()).into_iter().zip(&mut taken) {
             std::mem::swap(&mut *shard, map);
         }

@@ -74,7 +74,7 @@ impl BucketConversion {
         Ok(())
     }
 
-    /// Does the next step. Returns whether another one should follow at once.
+    /// Does the next step. Returns whether another one should follow immediately.
     pub(super) async fn advance(
         &self,
         pass: &mut ConversionPass,
