@@ -1,5 +1,6 @@
 //! Keeps the databases of this node equal to their tags, and reports to the cluster whether this node can scan.
 
+use super::leftovers::{remove_jobs, remove_jobs_or_warn};
 use super::setup::{ScanningNode, WorkError};
 use crate::exceptions::propose;
 use bytes::{Buf, Bytes};
@@ -122,8 +123,10 @@ impl DatabaseKeeper {
         let settings = state.reader.local().read(scan::settings)?;
         let hindrance = if self.node.needs_work_dir()? {
             // Jobs from before the encryption lose their files. Usually there are none.
-            let _ = fs::remove_dir_all(&self.node.jobs).await;
-            Some("disks are encrypted, but a scan writes plain layers; set scan.work_dir to a tmpfs".to_owned())
+            let jobs = self.node.jobs.clone();
+            let failure = outcome(spawn_blocking(move || remove_jobs(&jobs))).await?;
+            let reason = "disks are encrypted, but a scan writes plain layers; set scan.work_dir to a tmpfs";
+            Some(failure.map_or_else(|| reason.to_owned(), |failure| format!("{reason}; {failure}")))
         } else {
             self.hindrance().await
         };
@@ -175,10 +178,11 @@ impl DatabaseKeeper {
             let is_used = |path: &PathBuf| slots.iter().flat_map(|slot| &slot.folder).any(|used| used.path == *path);
             let databases =
                 std::fs::read_dir(&node.databases).into_iter().flatten().flatten().map(|entry| entry.path());
-            for path in databases.filter(|path| !is_used(path)).chain([node.jobs.clone()]) {
-                // Usually there is no such folder.
+            for path in databases.filter(|path| !is_used(path)) {
+                // An unused database only takes space, and the next start retries.
                 let _ = std::fs::remove_dir_all(path);
             }
+            remove_jobs_or_warn(&node.jobs);
             slots
         };
         outcome(spawn_blocking(adopt)).await.unwrap_or_default()

@@ -5,11 +5,13 @@
 //! events, requests, a walk over all manifests ──▶ feeder ──▶ queue ──▶ job ──▶ SBOM, report or failure
 //! ```
 //!
-//! `setup`: what all parts share. `plan`: the next step for an image. `steps`: those that run Trivy.
+//! `setup`: what all parts share. `plan`: the next step for an image. `steps`: those that run Trivy. `leftovers`:
+//! the files of interrupted jobs.
 
 mod databases;
 mod feeder;
 mod job;
+mod leftovers;
 mod plan;
 mod queue;
 mod setup;
@@ -29,7 +31,7 @@ use std::sync::Arc;
 /// Returns false if this node does not scan.
 pub(crate) fn start(setup: WorkerSetup, workers: &WorkerSet) -> bool {
     // A killed node leaves plain layers here, and may return with `scan.work_dir`, or without Trivy.
-    let _ = std::fs::remove_dir_all(setup.data_dir.join(JOBS));
+    leftovers::remove_jobs_or_warn(&setup.data_dir.join(JOBS));
     let Some(program) = setup.config.trivy.clone().filter(|path| !path.as_os_str().is_empty()) else { return false };
     if setup.layers.consensus.role() != NodeRole::Full {
         tracing::warn!("scan.trivy has no effect, because only a full node scans");
