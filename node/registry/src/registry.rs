@@ -212,7 +212,7 @@ impl Registry {
         workers.spawn("token_keys", Arc::clone(&self.access).run_until(stop()));
         workers.spawn("people", Arc::clone(&self.people).run_until(stop()));
         workers.spawn(AUDIT_WORKER, Arc::clone(&self.audit).run_until(Arc::clone(&self.access), stop()));
-        workers.spawn("pull_times", Arc::clone(&self.pull_times).run_until(stop()));
+        workers.spawn("pull_times", Arc::clone(&self.pull_times).run_until(self.leaving.clone(), stop()));
         Arc::clone(&self.gc).start(workers);
         self
     }

@@ -55,6 +55,9 @@ const HANDOVER_HEARTBEATS: u32 = 3;
 /// Time limit for the commit of pushes whose clients have disconnected, after all other requests have ended.
 const DISCONNECTED_PUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Minimum time between the end of readiness and a requested stop.
+const LAST_REPORTS_WINDOW: Duration = Duration::from_millis(300);
+
 /// Slower steps of a stop are logged.
 const SLOW_STEP: Duration = Duration::from_secs(1);
 
@@ -234,6 +237,15 @@ impl RunningNode {
         tracing::info!(leave_ms = leave.as_millis() as u64, "no longer ready; serving until load balancers notice");
         let never = CancellationToken::new();
         tokio::time::timeout(leave, self.run_until(&never)).await.unwrap_or(Ok(()))
+    }
+
+    /// Keeps the quorum for a moment, so that nodes that stop together can report their last pulls.
+    pub async fn wait_for_last_reports(&mut self) {
+        self.registry.leave();
+        let since = *self.times.leaving_since.get_or_insert_with(Instant::now);
+        if self.consensus.status().nodes.len() > 1 {
+            tokio::time::sleep_until(since + LAST_REPORTS_WINDOW.min(self.times.shutdown / 10)).await;
+        }
     }
 
     /// Stops the parts of the node in reverse order, within the configured time limit.

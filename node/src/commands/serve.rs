@@ -125,6 +125,9 @@ async fn serve(
         };
     }
     service.notify(ServiceState::Status("stopping"));
+    if ended.is_ok() {
+        node.wait_for_last_reports().await;
+    }
     let stopped = node.stop().await;
     ended.and(stopped)
 }

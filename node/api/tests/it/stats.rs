@@ -116,6 +116,19 @@ async fn a_region_without_a_leader_reports_later_and_a_restarted_node_continues(
 }
 
 #[tokio::test]
+async fn a_node_reports_while_it_leaves_and_when_it_stops() {
+    let mut server = Server::start().await;
+    server.client(1).push_image("app", "v1", 1).await;
+    server.cluster.registry(1).leave();
+    fetch(&server.client(1), "GET", "app/manifests/v1").await;
+    until_pulls(&server.client(1), "by=repo", &[1]).await;
+    fetch(&server.client(1), "GET", "app/manifests/v1").await;
+    server.restart(1).await;
+    until_pulls(&server.client(1), "by=repo", &[2]).await;
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn the_reports_wait_for_the_end_of_an_upgrade() {
     let server = Server::with(Setup { level: 2, ..Setup::default() }).await;
     for report in ["stats", "stats/trend", "stats/sizes"] {

@@ -3,6 +3,7 @@
 //! A request only increments numbers in the shard of its thread. Every few seconds the node collects the shards, reads
 //! the state to decide which requests were pulls, and keeps the counts until the cluster has confirmed them.
 
+use super::shards::ThreadMaps;
 use parking_lot::Mutex;
 use portolan_meta::deletion::{active_parents, attached_tag, stored_manifest};
 use portolan_meta::level::{STATS, level};
@@ -13,18 +14,12 @@ use portolan_meta::stats::{self, CountBatch, CountsKey, STATS_PER_COMMAND, UseCo
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-const SHARDS: usize = 32;
 /// Maximum number of different targets in a shard between two collections.
 const MAX_TARGETS: usize = 50_000;
 /// Number of unreported counts from which on new ones lose their tag. From twice as many on, they are dropped.
 const MAX_UNREPORTED: usize = 100_000;
-
-static THREADS: AtomicUsize = AtomicUsize::new(0);
-thread_local! {
-    static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
-}
 
 /// A successful request for a manifest.
 #[derive(Clone, Copy, Debug)]
@@ -47,15 +42,10 @@ struct RequestTally {
     bytes: u64,
 }
 
-/// Aligned, so that two threads do not share a cache line.
-#[derive(Default)]
-#[repr(align(128))]
-struct CounterShard(Mutex<HashMap<RequestTarget, RequestTally>>);
-
 /// The counts of this node that the cluster has not confirmed yet.
 #[derive(Default)]
 pub struct UseCounter {
-    shards: Box<[CounterShard; SHARDS]>,
+    shards: ThreadMaps<RequestTarget, RequestTally>,
     has_dropped: AtomicBool,
     /// Requests never take this lock.
     unreported: Mutex<UnreportedCounts>,
@@ -88,7 +78,7 @@ impl UseCounter {
     }
 
     fn count(&self, target: RequestTarget, change: impl FnOnce(&mut RequestTally)) {
-        let mut shard = self.shards[SHARD.with(|shard| *shard)].0.lock();
+        let mut shard = self.shards.lock();
         if shard.len() < MAX_TARGETS || shard.contains_key(&target) {
             change(shard.entry(target).or_default());
         } else {
@@ -119,15 +109,9 @@ impl UseCounter {
     }
 
     fn take_requests(&self) -> BTreeMap<RequestTarget, RequestTally> {
-        // The new maps have room for as many targets, so that steady traffic allocates nothing.
-        let sizes = self.shards.each_ref().map(|shard| shard.0.lock().len());
-        let mut taken = sizes.map(HashMap::with_capacity);
-        // All shards together: otherwise a `GET` could be collected before its `HEAD`.
-        for (mut shard, map) in self.shards.each_ref().map(|shard| shard.0.lock()).into_iter().zip(&mut taken) {
-            std::mem::swap(&mut *shard, map);
-        }
         let mut requests = BTreeMap::<_, RequestTally>::new();
-        for (target, tally) in taken.into_iter().flatten() {
+        // All shards together: otherwise a `GET` could be collected before its `HEAD`.
+        for (target, tally) in self.shards.take().into_iter().flatten() {
             let total = requests.entry(target).or_default();
             total.gets += tally.gets;
             total.heads += tally.heads;

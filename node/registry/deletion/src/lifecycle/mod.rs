@@ -2,7 +2,8 @@
 //!
 //! `rules`: retention rules as text; `import`: those of other registries. `admin`: the settings, and what their rules
 //! would delete. `pulls`: the pulls through this node. `usage`: the size of repositories, and quotas. `report`:
-//! requests and responses. `counter`: the counts that `pulls` reports for the usage statistics.
+//! requests and responses. `counter`: the counts that `pulls` reports for the usage statistics. `shards`: the maps in
+//! which both record requests.
 
 mod admin;
 mod counter;
@@ -10,6 +11,7 @@ mod import;
 mod pulls;
 mod report;
 mod rules;
+mod shards;
 pub mod usage;
 
 pub use admin::LifecycleAdmin;

@@ -2,6 +2,7 @@
 //! from it, and reports them together. The reports also carry the counts of the usage statistics.
 
 use super::counter::UseCounter;
+use super::shards::ThreadMaps;
 use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_meta::codec;
@@ -33,6 +34,8 @@ use tokio_util::sync::CancellationToken;
 const MAX_IMAGES: usize = 100_000;
 /// Number of images at which a report does not wait any longer.
 const MANY_IMAGES: usize = MAX_IMAGES / 2;
+/// Maximum number of images whose repeated pulls one thread recognizes.
+const MAX_IMAGES_PER_THREAD: usize = 7_000;
 /// Time between two reports. Shorter if a retention rule is about a shorter time.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Time between two checks whether a report is due.
@@ -54,8 +57,7 @@ const LAST_REPORT: Duration = Duration::from_millis(500);
 pub struct PullTimes {
     consensus: Arc<Consensus>,
     writer: StateWriter,
-    /// The uses since the beginning of the last report.
-    uses: Mutex<ImageUses>,
+    uses: RecentUses,
     pub counter: Arc<UseCounter>,
 }
 
@@ -117,6 +119,36 @@ impl ImageUses {
     }
 }
 
+/// The uses since the beginning of the last report.
+#[derive(Default)]
+struct RecentUses {
+    all: Mutex<ImageUses>,
+    /// The pulls that each thread has added to `all`, so that a repeated pull does not take its lock.
+    pulled: ThreadMaps<ImageKey, ()>,
+}
+
+impl RecentUses {
+    fn record(&self, image: ImageKey, is_push: bool) {
+        let mut pulled = self.pulled.lock();
+        if !is_push {
+            if pulled.contains_key(&image) {
+                return;
+            }
+            if pulled.len() < MAX_IMAGES_PER_THREAD {
+                pulled.insert(image.clone(), ());
+            }
+        }
+        self.all.lock().record(image, ImageUse { is_pulled: !is_push, is_pushed: is_push });
+    }
+
+    fn take(&self) -> ImageUses {
+        let uses = std::mem::take(&mut *self.all.lock());
+        // In the other order, a pull between the two steps would hide its image from the whole next report.
+        drop(self.pulled.take());
+        uses
+    }
+}
+
 /// Decides when a report is due.
 struct ReportSchedule {
     /// The last report, or the start of the node.
@@ -157,32 +189,33 @@ impl PullTimes {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             writer: writer.clone(),
-            uses: Mutex::default(),
+            uses: RecentUses::default(),
             counter: Arc::default(),
         })
     }
 
     /// Records a pull, or a push of an image that exists.
     pub fn record(&self, repo: &RepoName, manifest: &Digest, is_push: bool) {
-        let image = (repo.clone(), *manifest);
-        self.uses.lock().record(image, ImageUse { is_pulled: !is_push, is_pushed: is_push });
+        self.uses.record((repo.clone(), *manifest), is_push);
     }
 
-    /// Reports the uses to the cluster at an interval, and once more at the end.
-    pub async fn run_until(self: Arc<Self>, stop: CancellationToken) {
+    /// Reports the uses to the cluster at an interval, and once more at the end. A leaving node reports immediately and
+    /// then at each tick, because the cluster has no leader at the end if all nodes stop together. `leaving` must be
+    /// a child of `stop`.
+    pub async fn run_until(self: Arc<Self>, leaving: CancellationToken, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut schedule = ReportSchedule::new(Instant::now());
         // The uses of the current report, and of a failed one.
         let mut reported: Arc<ImageUses> = Arc::default();
         let (mut checked, mut collected) = (Instant::now(), Instant::now());
-        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        while leaving.run_until_cancelled(ticks.tick()).await.is_some() {
             // Also without a leader, so that the counts keep their day.
             if collected.elapsed() >= COLLECT_INTERVAL {
                 self.collect_counts().await;
                 collected = Instant::now();
             }
-            let mut is_urgent = self.uses.lock().is_urgent() || self.are_counts_due(schedule.last);
+            let mut is_urgent = self.uses.all.lock().is_urgent() || self.are_counts_due(schedule.last);
             if checked.elapsed() >= FIRST_PULL_INTERVAL && self.can_report() {
                 is_urgent |= self.has_first_pulls().await.unwrap_or_default();
                 checked = Instant::now();
@@ -191,17 +224,26 @@ impl PullTimes {
                 continue;
             }
             let report = self.report(&mut reported, self.writer.deadline());
-            let Some(report) = stop.run_until_cancelled(report).await else { break };
+            let Some(report) = leaving.run_until_cancelled(report).await else { break };
             if let Err(error) = &report {
                 tracing::debug!(%error, "cannot report the pulls through this node; it will retry");
             }
             schedule.reported(Instant::now(), report.is_err());
         }
+        ticks.reset_immediately();
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            self.collect_counts().await;
+            stop.run_until_cancelled(self.report_news(&mut reported, self.writer.deadline())).await;
+        }
         self.collect_counts().await;
-        let has_uses = !reported.images.is_empty() || !self.uses.lock().images.is_empty();
+        self.report_news(&mut reported, Instant::now() + LAST_REPORT).await;
+    }
+
+    async fn report_news(&self, reported: &mut Arc<ImageUses>, deadline: Instant) {
+        let has_uses = !reported.images.is_empty() || !self.uses.all.lock().images.is_empty();
         if (has_uses || self.counter.pending_batches() > 0)
             && self.can_report()
-            && let Err(error) = self.report(&mut reported, Instant::now() + LAST_REPORT).await
+            && let Err(error) = self.report(reported, deadline).await
         {
             tracing::debug!(%error, "cannot report the last pulls through this node");
         }
@@ -229,7 +271,7 @@ impl PullTimes {
     /// Whether the cluster scans images, and does not know that this region has pulled one of them today.
     async fn has_first_pulls(&self) -> Result<bool, RegistryError> {
         let (state, node, now_ms) = (self.consensus.local(), self.consensus.node(), self.consensus.time().at_ms);
-        let pulled = std::mem::take(&mut self.uses.lock().unchecked);
+        let pulled = std::mem::take(&mut self.uses.all.lock().unchecked);
         if pulled.is_empty() || state.read(scan::settings)?.is_none() {
             return Ok(false);
         }
@@ -256,10 +298,8 @@ impl PullTimes {
     async fn report(&self, reported: &mut Arc<ImageUses>, deadline: Instant) -> Result<(), RegistryError> {
         // All uses before this time are in the report.
         let now_ms = self.consensus.time().at_ms;
-        // Pulls wait for this lock, so nothing else happens meanwhile.
-        let new = std::mem::take(&mut *self.uses.lock());
         let merged = Arc::make_mut(reported);
-        merged.extend(new);
+        merged.extend(self.uses.take());
         if std::mem::take(&mut merged.is_incomplete) {
             tracing::warn!(
                 "clients used more than {MAX_IMAGES} images since the last report; some uses are not recorded"
@@ -368,8 +408,8 @@ fn unknown_uses(view: &dyn View, node: NodeId, uses: &ImageUses, now_ms: u64) ->
 mod tests {
     use super::{
         Command, DeletionCommand, Duration, ImageKey, ImageUse, ImageUses, Instant, MANY_IMAGES, MAX_IMAGES,
-        ManifestPlace, NodeId, PULL_INTERVAL_MS, ReportSchedule, UnknownUses, accepts_reports, query, shortest_rule,
-        unknown_uses,
+        MAX_IMAGES_PER_THREAD, ManifestPlace, NodeId, PULL_INTERVAL_MS, RecentUses, ReportSchedule, UnknownUses,
+        accepts_reports, query, shortest_rule, unknown_uses,
     };
     use crate::lifecycle::rules::parse_rule;
     use crate::lifecycle::usage::fixtures::{TestRegistry, digest};
@@ -398,6 +438,23 @@ mod tests {
         assert_eq!((failed.images.len(), failed.is_incomplete), (MAX_IMAGES, true));
         failed.record(key("b", "0"), PUSH);
         assert!(failed.images[&key("b", "0")].is_pushed, "a known image can still be updated");
+    }
+
+    #[test]
+    fn a_repeated_pull_is_in_each_report_and_hides_no_other_use() {
+        let uses = RecentUses::default();
+        for _ in 0..2 {
+            for (repo, is_push) in [("a", false), ("a", false), ("a", true), ("b", true), ("b", false), ("c", false)] {
+                uses.record(key(repo, "1"), is_push);
+            }
+            let (images, both) = (uses.take().images, ImageUse { is_pulled: true, is_pushed: true });
+            assert_eq!(["a", "b", "c"].map(|repo| images[&key(repo, "1")]), [both, both, PULL]);
+        }
+        for image in 0..=MAX_IMAGES_PER_THREAD {
+            uses.record(key("a", &image.to_string()), false);
+        }
+        assert_eq!(uses.pulled.lock().len(), MAX_IMAGES_PER_THREAD);
+        assert_eq!(uses.take().images.len(), MAX_IMAGES_PER_THREAD + 1);
     }
 
     #[test]
