@@ -4,6 +4,7 @@
 use super::copies::CopyFinder;
 use super::ranked::FirstEntries;
 use super::report::{CriticalRepo, HighlightsReport, RecentPush};
+use portolan_consensus::StateView;
 use portolan_meta::access::catalog;
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::id::RepoId;
@@ -58,7 +59,7 @@ impl HighlightCache {
         let (state, max_age_ms) = (reader.local(), Arc::clone(&self.max_age_ms));
         let max_age = Duration::from_millis(max_age_ms.load(Ordering::Relaxed));
         let pass = move || {
-            let repos = state.read(read_repos)?;
+            let repos = read_repos(&state)?;
             let rows: u64 = repos.iter().map(|repo| 1 + repo.tags).sum();
             max_age_ms.store(rows.saturating_sub(UNCACHED_ROWS).min(MAX_AGE_MS), Ordering::Relaxed);
             Ok::<_, ViewError>(repos)
@@ -69,15 +70,16 @@ impl HighlightCache {
     }
 }
 
-fn read_repos(view: &dyn View) -> Result<Arc<[RepoHighlights]>, ViewError> {
-    let (has_scans, mut repos, mut last) = (scanning::is_used(view)?, Vec::new(), None);
+/// Takes a snapshot per repository, because a long-lived one would hold back compaction.
+fn read_repos(state: &StateView) -> Result<Arc<[RepoHighlights]>, ViewError> {
+    let (has_scans, mut repos, mut last) = (state.read(scanning::is_used)?, Vec::new(), None);
     loop {
-        let page = catalog(view, &[RepoPrefix::default()], last.as_ref(), PAGE)?;
+        let page = state.read(|view| catalog(view, &[RepoPrefix::default()], last.as_ref(), PAGE))?;
         last = page.get(PAGE - 1).cloned();
         for name in page {
-            if let Some(row) = query::repo(view, &name)? {
-                repos.push(read_repo(view, name, row.id, has_scans)?);
-            }
+            repos.extend(state.read(|view| {
+                query::repo(view, &name)?.map(|row| read_repo(view, name, row.id, has_scans)).transpose()
+            })?);
         }
         if last.is_none() {
             return Ok(repos.into());

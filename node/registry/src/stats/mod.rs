@@ -78,8 +78,9 @@ impl UsageStats {
     /// # Errors
     /// `LevelTooLow`, `View`.
     pub async fn sizes(&self, readable: Readable, is_observer: bool, n: usize) -> Result<SizesReport, RegistryError> {
-        let free = is_observer.then(|| free_bytes(&self.layers.blobs, &self.layers.consensus.status()));
+        let layers = self.layers.clone();
         self.read(move |view, today| {
+            let free = is_observer.then(|| free_bytes(&layers.blobs, &layers.consensus.status()));
             Ok(SizesReport {
                 repositories: sizes::largest(view, &readable, today, n)?,
                 quotas: sizes::quotas(view, if is_observer { &Readable::All } else { &readable }, today)?,

@@ -11,6 +11,7 @@ use portolan_meta::stats::{self, STATS_PER_COMMAND, SizeKind, StatsCommand};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::StateServices;
+use portolan_registry_base::tasks::unless_leaderless;
 use portolan_registry_deletion::lifecycle::usage::{MeasuredSizes, quota_sizes, repository_sizes};
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -39,12 +40,7 @@ pub(super) fn start(consensus: &Arc<Consensus>, state: &StateServices, workers: 
     let upkeep = Arc::new(StatsUpkeep { consensus, state, stop, measured: AtomicU64::new(0) });
     workers.controller("usage_stats", MIN_PAUSE, move || {
         let upkeep = Arc::clone(&upkeep);
-        async move {
-            match upkeep.step().await {
-                Err(RegistryError::NoQuorum | RegistryError::Stopping) => Ok(MIN_PAUSE),
-                result => result,
-            }
-        }
+        async move { unless_leaderless(upkeep.step().await.map(Some)).map(|pause| pause.unwrap_or(MIN_PAUSE)) }
     });
 }
 
