@@ -1,5 +1,7 @@
 //! Usage statistics count what a real client does.
 
+use super::containerd::start_containerd;
+use super::docker::start_engine;
 use super::skopeo::reference;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
@@ -38,6 +40,44 @@ async fn an_index_with_its_platform_counts_once_in_the_region_of_the_pull() -> R
     assert!(first["key"] == cluster.nodes()[2].region && first["pulls"] == 2, "{regions}");
     let table = cluster.command(1, &["repo", "stats", "--by", "tag"]).await?;
     assert!(table.lines().any(|line| line.split_whitespace().take(3).eq(["team/app:v1", "3", "1"])), "{table}");
+    cluster.stop().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn docker_and_containerd_count_once_also_at_an_edge_node() -> Result<()> {
+    const NAME: &str = "docker_and_containerd_count_once_also_at_an_edge_node";
+    let programs = ["skopeo", "dockerd", "containerd", "ctr"];
+    if !programs.into_iter().all(|program| tool::installed_or_skip(program, NAME)) || !tool::root_or_skip(NAME) {
+        return Ok(());
+    }
+    let (regions, arguments) = (vec!["eu", "us", "ap", "edge"], ["--edge", "edge"].map(str::to_owned).into());
+    let mut cluster = Cluster::start(Options { regions, arguments, ..Options::patient() }).await?;
+    let home = Home::new()?;
+    layout::write_index(&home.path().join("multi"), &[(Image::seeded(1, &[1_000]), "amd64")], "v1")?;
+    let target = reference(&cluster, 0, "team/app:v1");
+    home.run("skopeo", &["copy", "--all", "--dest-tls-verify=false", "oci:multi:v1", &target]).await?;
+
+    let [at_full, at_edge] = [1_usize, 3].map(|node| format!("{}/team/app:v1", cluster.nodes()[node].registry));
+    let docker = start_engine("{}").await?;
+    let host = format!("--host=unix://{}", docker.home().path().join("socket").display());
+    docker.home().run("docker", &[host.as_str(), "pull", "--platform=linux/amd64", &at_full]).await?;
+    docker.stop().await?;
+    let containerd = start_containerd().await?;
+    let pull = ["--address=socket", "images", "pull", "--plain-http", "--snapshotter=native", "--platform=linux/amd64"];
+    containerd.home().run("ctr", &[&pull[..], &[at_edge.as_str()]].concat()).await?;
+    containerd.stop().await?;
+
+    for (by, row) in
+        [("region", "us,1,0,"), ("region", "edge,1,0,"), ("tag", "team/app:v1,2,1,"), ("repo", "team/app,2,1,")]
+    {
+        let command = ["repo", "stats", "--by", by, "--csv"];
+        wait::until(row, Duration::from_secs(90), async || {
+            let csv = cluster.command(0, &command).await.map_err(|error| error.to_string())?;
+            if csv.lines().any(|line| line.starts_with(row)) { Ok(()) } else { Err(csv) }
+        })
+        .await?;
+    }
     cluster.stop().await?;
     Ok(())
 }
