@@ -83,12 +83,11 @@ pub fn grouped(digits: &str) -> String {
     text
 }
 
-/// A number with its noun: `1 blob`, `1,204 blobs`, `2 repositories`. A noun that ends with `y` must have a consonant
-/// before it.
+/// A number with its noun: `1 blob`, `1,204 blobs`, `2 repositories`, `3 days`.
 #[must_use]
 pub fn counted(number: u64, noun: &str) -> String {
     let digits = grouped(&number.to_string());
-    match noun.strip_suffix('y') {
+    match noun.strip_suffix('y').filter(|stem| !stem.ends_with(['a', 'e', 'o', 'u'])) {
         _ if number == 1 => format!("{digits} {noun}"),
         Some(stem) => format!("{digits} {stem}ies"),
         None => format!("{digits} {noun}s"),

@@ -194,6 +194,8 @@ fn a_noun_matches_its_number() {
         (41_203_007, "image", "41,203,007 images"),
         (1, "repository", "1 repository"),
         (2, "repository", "2 repositories"),
+        (3, "day", "3 days"),
+        (0, "key", "0 keys"),
     ] {
         assert_eq!(rounded::counted(number, noun), text);
     }
