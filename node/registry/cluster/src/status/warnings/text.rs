@@ -99,7 +99,8 @@ fn unbound_certificates(command: &str) -> String {
 
 fn one_full_node_left(regions: &[String]) -> String {
     format!(
-        "only one full node is up in {}: a push there is acknowledged with one copy until another full node is up",
+        "only one full node is up in {}: a push there is acknowledged with one copy, unless its repository requires \
+         more",
         regions.join(", ")
     )
 }
@@ -147,8 +148,8 @@ fn node_out(silent: &SilentNode, stores_blobs: bool, command: &str) -> String {
 fn one_full_node(regions: &[String], command: &str) -> String {
     let remedy = if command.is_empty() { String::new() } else { format!("; to add a node, run `{command}`") };
     format!(
-        "only one full node in {}: a push there is acknowledged with one copy until other nodes have fetched \
-         it{remedy}",
+        "only one full node in {}: a push there is acknowledged with one copy, unless its repository requires \
+         more{remedy}",
         regions.join(", ")
     )
 }
