@@ -92,10 +92,12 @@ fn is_unhealthy(node: &NodeReport) -> bool {
 fn silent_links(report: &ClusterReport) -> Option<StyledLine> {
     // Only voters ping every node, so other regions may just lack a measurement.
     let pings_all = |region: &str| report.nodes.iter().any(|node| node.voter && node.answers && node.region == region);
+    // The links to a failed region would crowd out those that only this line reveals.
+    let answers = |region: &str| report.nodes.iter().any(|node| node.answers && node.region == region);
     let mut silent = report
         .region_links
         .iter()
-        .filter(|link| link.rtt_ms.is_none() && link.from != link.to && pings_all(&link.from));
+        .filter(|link| link.rtt_ms.is_none() && link.from != link.to && pings_all(&link.from) && answers(&link.to));
     let named: Vec<String> =
         silent.by_ref().take(MAX_SILENT_LINKS).map(|link| format!("{} to {}", link.from, link.to)).collect();
     let text = match silent.count() {
@@ -320,6 +322,17 @@ mod tests {
                 assert!(verbose.contains(header) && !short.contains(header), "{header}\n{short}");
             }
         }
+    }
+
+    #[test]
+    fn the_links_to_a_failed_region_are_not_listed() {
+        let mut report = large_report(27);
+        report["nodes"][0]["answers"] = json!(false);
+        for pair in [1, 2] {
+            report["region_links"][pair]["rtt_ms"] = Value::Null;
+        }
+        let text = render(&serde_json::from_value(report).unwrap());
+        assert!(text.contains("\nsilent links: r0 to r2\n"), "{text}");
     }
 
     #[test]
