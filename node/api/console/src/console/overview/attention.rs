@@ -141,6 +141,7 @@ pub(super) const fn prefix_name(prefix: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::{OverviewReports, SizeTrend, SizesReport, Tone, attention, fill_text, urgency};
+    use serde_json::{from_value, json};
 
     fn quota(bytes: u64, full_in_days: Option<u64>) -> SizeTrend {
         SizeTrend { name: "team".to_owned(), bytes, limit_bytes: Some(5_000), full_in_days, ..SizeTrend::default() }
@@ -158,6 +159,25 @@ mod tests {
         ] {
             assert_eq!((urgency(&quota(bytes, days)), fill_text(&quota(bytes, days)).as_str()), (tone, text));
         }
+    }
+
+    #[test]
+    fn a_failing_upstream_appears_once_with_its_error() {
+        let cluster = json!({"epoch": 0, "term": 1, "leader": 1, "asked": 1, "nodes": [],
+            "issues": [{"name": "upstream_failing", "severity": "warning", "text": "upstream of hub fails"}]});
+        let cluster = Some(Ok(from_value(cluster).expect("a status")));
+        let mut reports = OverviewReports { cluster, ..OverviewReports::default() };
+        assert!(attention(&reports, false).into_string().contains("upstream of hub fails"));
+
+        let upstream = |prefix: &str, state: &str, error: Option<&str>| {
+            json!({"prefix": prefix, "url": "https://example.com", "migrate": false, "ending": false, "state": state,
+                "error": error})
+        };
+        let upstreams = [upstream("hub", "failing", Some("<h1>502")), upstream("quay", "ok", None)];
+        reports.upstreams = Some(Ok(from_value(json!({"upstreams": upstreams})).expect("a list")));
+        let html = attention(&reports, false).into_string();
+        assert!(html.contains("\"/ui/activity\">https://example.com for hub</a>: &lt;h1&gt;502"), "{html}");
+        assert_eq!(html.matches("<li>").count(), 1, "{html}");
     }
 
     #[test]
