@@ -21,7 +21,7 @@ use crate::console::signatures;
 use axum::Router;
 use bytes::Bytes;
 use futures::join;
-use http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, USER_AGENT};
+use http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use http::{Method, StatusCode};
 use lists::ShownLists;
 use maud::{Markup, html};
@@ -150,9 +150,7 @@ async fn point_tag(
     before: Option<&Digest>,
 ) -> Result<(), PageRefusal> {
     let manifests = format!("/v2/{}/manifests", image.repo);
-    // The statistics do not count the reads of this client as pulls.
-    let own = [(USER_AGENT, concat!("portolan/", env!("CARGO_PKG_VERSION")))];
-    let found = call.api.send(Method::GET, &format!("{manifests}/{earlier}"), &own, Bytes::new()).await?;
+    let found = call.api.send(Method::GET, &format!("{manifests}/{earlier}"), &[], Bytes::new()).await?;
     let media_type = found.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (condition, expected) = match before {
         Some(before) => (IF_MATCH, format!("\"{before}\"")),
