@@ -39,7 +39,7 @@ async fn each_person_sees_the_pulls_sizes_and_problems_of_their_repositories() {
     let page = page_with(&server.client(1), OVERVIEW, &["pub/base:1<"]).await;
     assert_eq!(["team", "secret", "Pulls", "Not available"].map(|text| page.contains(text)), [false; 4], "{page}");
     let (bob, trend) = (server.as_user(1, "bob"), ">2 pulls in 30 days<");
-    page_with(&bob, "/ui/repos/team", &[trend]).await;
+    page_with(&bob, "/ui/repos/team", &[trend, "\"Pulls\"><div>2<"]).await;
     let page = page_with(&bob, "/ui/repos/team/app", &[trend]).await;
     let tags = page.split("<tr id=\"tag-").skip(1);
     let pulls: Vec<_> = tags.map(|row| (&row[..1], &row.split_once("\"Pulls\"><div>").unwrap().1[..1])).collect();

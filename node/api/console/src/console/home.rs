@@ -45,7 +45,7 @@ async fn all_repositories(call: &PageCall) -> Result<ConsolePage, PageRefusal> {
         no_repositories(call).await
     } else {
         html! {
-            (folder_table(&report.folders))
+            (folder_table(&report.folders, None))
             @if let Some(next) = &report.next { (next_page(&with_query(REPOS, &[("after", next)]))) }
             @if call.may_call(&READ_LIFECYCLE.route, "prefix=") {
                 p { a href=(settings("")) { "Settings and size of all repositories" } }

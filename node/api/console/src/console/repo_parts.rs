@@ -2,7 +2,7 @@
 
 use super::address::{LOGIN, REPOS, TRASH, image, repo, settings, trash, with_query};
 use super::call::PageCall;
-use super::parts::{Tone, command, copy_button, counted, crumbs, empty, mark, notice, panel, table, tabs};
+use super::parts::{Tone, command, copy_button, counted, crumbs, empty, mark, notice, number, panel, table, tabs};
 use super::refusal::PageRefusal;
 use super::serve::reasons;
 use http::StatusCode;
@@ -10,6 +10,7 @@ use maud::{Markup, html};
 use portolan_api::query::Query;
 use portolan_auth::Action;
 use portolan_oci::ParseError;
+use portolan_registry::stats::StatsReport;
 use portolan_registry::{AccessMode, FolderSummary, ImageRef, RepoPrefix, Role};
 
 /// Maximum number of images in a form.
@@ -44,12 +45,24 @@ pub(crate) fn views(name: &str, current: &str) -> Markup {
     tabs("Pages about the repository", &entries)
 }
 
-/// Folders and repositories with links to them.
-pub(crate) fn folder_table(folders: &[FolderSummary]) -> Markup {
+/// Folders and repositories with links to them. `pulls`: a report by repository.
+pub(crate) fn folder_table(folders: &[FolderSummary], pulls: Option<&StatsReport>) -> Markup {
+    // The sums of a truncated report would be too low.
+    let pulls = pulls.filter(|report| !report.truncated);
     let row = |folder: &FolderSummary| {
-        vec![html! { a href=(repo(&folder.name)) { (folder.name) } }, html! { (folder_contents(folder)) }]
+        let link = html! { a href=(repo(&folder.name)) { (folder.name) } };
+        let mut cells = vec![link, html! { (folder_contents(folder)) }];
+        cells.extend(pulls.map(|report| html! { (number(folder_pulls(report, &folder.name))) }));
+        cells
     };
-    table("Repositories", &["Name", "Contents"], &folders.iter().map(row).collect::<Vec<_>>())
+    let columns: &[&str] = if pulls.is_some() { &["Name", "Contents", "Pulls"] } else { &["Name", "Contents"] };
+    table("Repositories", columns, &folders.iter().map(row).collect::<Vec<_>>())
+}
+
+/// The pulls of a repository and of those below it.
+fn folder_pulls(report: &StatsReport, name: &str) -> u64 {
+    let is_inside = |key: &str| key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    report.rows.iter().filter(|row| is_inside(&row.key)).map(|row| row.pulls).sum()
 }
 
 fn folder_contents(folder: &FolderSummary) -> String {
@@ -191,9 +204,25 @@ pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Markup>]) -> Re
 mod tests {
     use super::{
         AccessMode, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, RepoPrefix, StatusCode,
-        folder_contents, general_refusal, html, image_link, listed, outcome_table, path, push_commands, repo_in,
-        selected_images,
+        folder_contents, folder_table, general_refusal, html, image_link, listed, outcome_table, path, push_commands,
+        repo_in, selected_images,
     };
+    use portolan_registry::stats::{StatsEntry, StatsReport};
+
+    #[test]
+    fn a_folder_has_the_pulls_of_its_repositories_if_all_are_known() {
+        let rows = [("team/app", 1_000), ("team/apple", 20), ("team/app/db", 3)].map(|(key, pulls)| StatsEntry {
+            key: key.to_owned(),
+            pulls,
+            ..StatsEntry::default()
+        });
+        let folders = [FolderSummary { name: "team/app".to_owned(), is_repository: true, below: 1 }];
+        let mut report = StatsReport { rows: rows.into(), truncated: false };
+        let html = folder_table(&folders, Some(&report)).into_string();
+        assert!(html.contains("\"Pulls\"><div>1,003<"), "{html}");
+        report.truncated = true;
+        assert!(!folder_table(&folders, Some(&report)).into_string().contains("Pulls"));
+    }
 
     #[test]
     fn the_way_to_a_page_has_a_link_to_each_folder() {

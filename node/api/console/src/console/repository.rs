@@ -97,12 +97,12 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         @if tags.is_some() { (views(query.name, REPOS)) }
         (trend)
         (list)
-        @if let Some(folders) = folders { (folder_list(query.name, folders, tags.is_some())) }
+        @if let Some(folders) = folders { (folder_list(query.name, folders, pulls.as_ref(), tags.is_some())) }
     };
     Ok(ConsolePage::new(query.name, content).into())
 }
 
-/// The trend of a repository or a folder, and the pulls of the tags. The page is useful without them.
+/// The trend of a repository or a folder, and the pulls of its tags or repositories. The page is useful without them.
 async fn read_pulls(call: &PageCall, query: &TagListQuery<'_>, is_repository: bool) -> (Markup, Option<StatsReport>) {
     let (mut chart, subject) = (html! {}, (if is_repository { "repo" } else { "prefix" }, query.name));
     if !call.may_call(&READ_TREND.route, &format!("{}={}", subject.0, encode(query.name))) {
@@ -114,10 +114,8 @@ async fn read_pulls(call: &PageCall, query: &TagListQuery<'_>, is_repository: bo
     {
         chart = html! { div.card.trend { (pulls_chart(&trend)) } };
     }
-    if !is_repository {
-        return (chart, None);
-    }
-    (chart, call.api.call(&READ_STATS, &[subject, SINCE, ("by", "tag")], &()).await.ok())
+    let grouping = if is_repository { "tag" } else { "repo" };
+    (chart, call.api.call(&READ_STATS, &[subject, SINCE, ("by", grouping)], &()).await.ok())
 }
 
 /// Returns `None` if the report ends before the tag.
@@ -160,7 +158,8 @@ fn if_known<T>(report: Result<T, PageRefusal>) -> Result<Option<T>, PageRefusal>
     }
 }
 
-fn folder_list(name: &str, report: FoldersReport, has_tags: bool) -> Markup {
+/// With `has_tags`, `pulls` is about the tags, and says nothing about this list.
+fn folder_list(name: &str, report: FoldersReport, pulls: Option<&StatsReport>, has_tags: bool) -> Markup {
     let FoldersReport { mut folders, mut next, .. } = report;
     if has_tags && folders.len() > FOLDERS_BESIDE_TAGS {
         folders.truncate(FOLDERS_BESIDE_TAGS);
@@ -169,7 +168,7 @@ fn folder_list(name: &str, report: FoldersReport, has_tags: bool) -> Markup {
     section(
         "Repositories below",
         &html! {
-            (folder_table(&folders))
+            (folder_table(&folders, pulls.filter(|_| !has_tags)))
             @if let Some(next) = next {
                 p { a href=(with_query(&repo(name), &[("below", &next)])) { "More repositories" } }
             }
