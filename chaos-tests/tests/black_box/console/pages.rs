@@ -38,7 +38,7 @@ const LAYOUT: &str = r#"
     const ruler = document.createElement("canvas").getContext("2d");
     for (const cell of document.querySelectorAll("td[data-label]")) {
         const { content, font, width } = getComputedStyle(cell, "::before");
-        if (content === "none") break;
+        if (content === "none") continue;
         ruler.font = font;
         const isBroken = (word) => ruler.measureText(word).width > parseFloat(width) + 1;
         if (cell.dataset.label.split(" ").some(isBroken)) problems.push(`no room for the label ${cell.dataset.label}`);

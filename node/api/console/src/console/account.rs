@@ -109,8 +109,11 @@ fn own_roles(report: &PrincipalReport, roles: &GrantsReport, table: &Markup) -> 
             (table)
         }
         p {
-            "You also have the roles of:"
-            @for name in others.take(ROWS) { " " a href=(with_query(ROLES, &[("principal", name)])) { (name) } }
+            "You also have the roles of: "
+            @for (at, name) in others.take(ROWS).enumerate() {
+                @if at > 0 { ", " }
+                a href=(with_query(ROLES, &[("principal", name)])) { (name) }
+            }
         }
     }
 }

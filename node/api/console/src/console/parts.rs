@@ -118,8 +118,9 @@ fn cells(columns: &[&str], row: &[Markup]) -> Markup {
             @if at == 0 {
                 th scope="row" role="rowheader" data-label=(column) { (cell) }
             } @else {
-                // On narrow screens, a cell is a grid of its label and this element.
-                td role="cell" data-label=(column) { div { (cell) } }
+                // On narrow screens, a cell is a grid of its label and this element. A dash is not worth a line.
+                @let class = (cell.0 == "–").then_some("absent");
+                td class=[class] role="cell" data-label=(column) { div { (cell) } }
             }
         }
     }
@@ -354,6 +355,13 @@ mod tests {
             assert!(html.contains(expected), "{expected}: {html}");
         }
         assert_eq!(html.matches("role=\"cell\" data-label=\"Size\"><div>x</div></td>").count(), 2, "{html}");
+    }
+
+    #[test]
+    fn a_cell_without_a_value_is_marked_for_narrow_screens() {
+        let row = (String::new(), vec![html! { "v1" }, html! { "–" }, html! { "eu – us" }]);
+        let html = live_table("Tags", &["Tag", "Pulls", "Regions"], &[row]).into_string();
+        assert!(html.contains("<td class=\"absent\"") && html.matches("absent").count() == 1, "{html}");
     }
 
     #[test]

@@ -84,7 +84,7 @@ pub(crate) fn status(report: &ClusterReport) -> Markup {
 pub(crate) fn summary(report: &ClusterReport) -> Markup {
     html! {
         (picture(report, None, &region_pairs(report), compact_map))
-        ul.bars {
+        ul.places {
             @for region in &report.tolerance.regions {
                 @let (tone, nodes) = answering(&nodes_of(report, &region.region));
                 li { strong { (region.region) } " " (mark(tone, &nodes)) }
@@ -180,7 +180,7 @@ fn region_card(
         ul {
             @for node in nodes.iter().take(LISTED_NODES) { li { (node_line(node, report.leader == Some(node.id))) } }
             @if let Some(more) = nodes.len().checked_sub(LISTED_NODES).filter(|more| *more > 0) {
-                li { "and " (more) " more: " code { "portolan cluster status --verbose" } " lists them" }
+                li { "and " (more) " more: " code { "portolan cluster status" } " lists them" }
             }
         }
         @if nodes.iter().any(|node| node.answers) { (failure(region, report.leader.is_some(), losses, may_open)) }

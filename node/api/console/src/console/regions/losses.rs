@@ -30,7 +30,7 @@ pub(super) fn failure(
     };
     html! {
         p {
-            "If it failed now: "
+            "If it failed now: " br;
             @if let Some(pushes) = pushes { (pushes) " " }
             @if blobs == 0 {
                 (mark(Tone::Good, "nothing lost"))
