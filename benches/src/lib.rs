@@ -8,7 +8,7 @@
 //!
 //! - [`report`]: collects and prints results;
 //! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
-//! - [`transfer`]: pushes and pulls of large blobs;
+//! - [`transfer`]: pushes and pulls of large blobs; [`token`]: access tokens of robots and users;
 //! - [`scenario`] and [`bucket`]: the scenarios of `portolan-bench`;
 //! - [`compare`]: the scenarios of `portolan-compare`;
 //! - [`geo`]: the scenarios of `portolan-geo`;
@@ -30,4 +30,5 @@ pub mod peer;
 pub mod recovery;
 pub mod report;
 pub mod scenario;
+pub mod token;
 pub mod transfer;

@@ -171,11 +171,11 @@ impl Peer {
             format!(" ssl; ssl_protocols TLSv1.3; ssl_certificate {file}; ssl_certificate_key {key_file}")
         });
         // Portolan has the same send buffer for clients on its own machine, and closes no connection after a number of
-        // requests.
+        // requests. It keeps small content in memory, so nginx may keep its files open.
         let text = format!(
             "daemon off; worker_processes auto; pid {root}/pid; error_log {root}/error.log;\n\
              events {{ worker_connections 1024; }}\n\
-             http {{ access_log off; sendfile on; keepalive_requests 1000000000;\n\
+             http {{ access_log off; sendfile on; keepalive_requests 1000000000; open_file_cache max=1000;\n\
              client_body_temp_path {root}/body; proxy_temp_path {root}/proxy;\n\
              fastcgi_temp_path {root}/f; uwsgi_temp_path {root}/u; scgi_temp_path {root}/s;\n\
              server {{ listen {address} sndbuf=256k{tls}; root {root}/data; }} }}\n"

@@ -2,11 +2,11 @@
 //! the first request after each change shows the cost.
 
 use super::plan::AccessPlan;
-use super::token;
 use crate::compare::bench::Bench;
 use crate::compare::http::{Check, Connection};
 use crate::compare::load::Meter;
 use crate::compare::outcome::Better;
+use crate::token;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use hyper::Method;
 use portolan_test_kit::Result;

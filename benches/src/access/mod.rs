@@ -1,13 +1,12 @@
 //! Measures access control. Reading order:
 //!
-//! - [`plan`]: size of the load; [`token`]: access tokens of robots and users;
+//! - [`plan`]: size of the load;
 //! - [`rates`], [`groups`] and [`revoke`]: the scenarios.
 
 pub mod groups;
 pub mod plan;
 pub mod rates;
 pub mod revoke;
-pub mod token;
 
 use crate::compare::bench::Bench;
 use plan::AccessPlan;

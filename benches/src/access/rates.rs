@@ -1,12 +1,12 @@
 //! Measures manifest reads in the modes `open` and `enforce`, side by side in one cluster.
 
 use super::plan::AccessPlan;
-use super::token;
 use crate::compare::bench::{Bench, ChartId};
 use crate::compare::http::{Check, Connection};
 use crate::compare::load::{self, Client, Kind, Meter, Until};
 use crate::compare::outcome::Better;
 use crate::compare::target::{Target, of_cluster};
+use crate::token;
 use hyper::Method;
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{Cluster, Options};

@@ -1,11 +1,11 @@
 //! Measures how fast a revocation reaches another region.
 
 use super::plan::AccessPlan;
-use super::token;
 use crate::compare::bench::Bench;
 use crate::compare::outcome::Better;
 use crate::compare::wan::unavailable;
 use crate::geo::site::TOPOLOGY;
+use crate::token;
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::plain_http::http_client;

@@ -32,7 +32,7 @@ struct Arguments {
     /// Size of the largest blob, in MiB [default: 1024]
     #[arg(long)]
     largest_mib: Option<u64>,
-    /// Another binary of Portolan, such as an earlier one, to measure with plain disks in the scenario encryption.
+    /// Another binary of Portolan, such as an earlier one, to measure in the same run; not on the WAN.
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// File with the topology of the emulated WAN [default: three regions at 100 ms]

@@ -2,7 +2,9 @@
 
 use super::outcome::{self, Better, Chart};
 use super::ratio;
-use super::target::{BASELINE, DISTRIBUTION, DOCKER_REGISTRY, ENCRYPTED, NGINX, PORTOLAN_1, PORTOLAN_3, ZOT};
+use super::target::{
+    BASELINE, BASELINE_3, DISTRIBUTION, DOCKER_REGISTRY, ENCRYPTED, NGINX, PORTOLAN_1, PORTOLAN_3, ZOT,
+};
 use maud::{Markup, html};
 use portolan_test_kit::report::bars::{Bar, Bars, Group};
 use portolan_test_kit::report::lane::series;
@@ -14,11 +16,12 @@ use portolan_test_kit::report::text_format::number;
 const BUSY: f64 = 0.9;
 
 /// The targets that the page distinguishes by color: name, CSS class and description.
-pub const SERVERS: [(&str, &str, &str); 8] = [
+pub const SERVERS: [(&str, &str, &str); 9] = [
     (PORTOLAN_1, "one", "Portolan, 1 node"),
     (PORTOLAN_3, "three", "Portolan, 3 nodes (all on this machine)"),
     (ENCRYPTED, "encrypted", "Portolan, 1 node with an encrypted disk"),
     (BASELINE, "baseline", "Portolan, 1 node of another binary"),
+    (BASELINE_3, "baseline", "Portolan, 3 nodes of another binary"),
     (NGINX, "static", "nginx, the same content as static files"),
     (DISTRIBUTION, "distribution", "distribution 3, file system"),
     (ZOT, "zot", "zot, file system"),

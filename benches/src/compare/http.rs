@@ -68,10 +68,10 @@ impl Connection {
         Self { address: address.to_owned(), tls: None, authorization: None, open: None }
     }
 
-    /// Creates a connection to a target, with TLS if it requires that.
+    /// Creates a connection to a target, with TLS and a token if it requires them.
     #[must_use]
     pub fn to(target: &Target) -> Self {
-        Self { tls: target.tls.clone(), ..Self::new(&target.address) }
+        Self { tls: target.tls.clone(), authorization: target.authorization.clone(), ..Self::new(&target.address) }
     }
 
     /// Sends an access token with every request.

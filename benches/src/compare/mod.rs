@@ -5,13 +5,14 @@
 //! - [`target`]: starts the servers; [`host`]: properties of the machine; [`memory`]: its free memory;
 //! - [`load`]: runs clients against a server; [`http`]: their connections;
 //! - [`ratio`]: relations between the servers, and goals; [`bench`] and [`row`]: common parts of the scenarios;
-//! - [`read`], [`package`] and [`small_images`], [`push`], [`tls`]: the default scenarios; [`images`], [`study`] and
-//!   [`replay`], [`listing`], [`variants`]: further ones; [`wan`]: those on the emulated WAN;
+//! - [`read`], [`package`] and [`small_images`], [`push`], [`enforced`], [`tls`]: the default scenarios; [`images`],
+//!   [`study`] and [`replay`], [`listing`], [`variants`]: further ones; [`wan`]: those on the emulated WAN;
 //! - [`table`], [`chart`] and [`page`]: tables and charts;
 //! - [`program`], [`options`] and [`topic`]: common parts of the programs.
 
 pub mod bench;
 pub mod chart;
+pub mod enforced;
 pub mod host;
 pub mod http;
 pub mod images;
@@ -69,7 +70,7 @@ pub async fn loopback(plan: &Plan, selection: &ScenarioSelection) -> (Part, Vec<
 async fn scenarios(bench: &mut Bench, programs: &[Program]) -> Result<()> {
     if WITH_SHARED_SERVERS.iter().any(|name| bench.selection.includes(name)) {
         bench.prepare("the servers");
-        let targets = Targets::start(programs, bench.plan.three_nodes).await?;
+        let targets = Targets::start(programs, bench.plan.three_nodes, bench.plan.baseline.clone()).await?;
         bench.skip_all(&targets.failures);
         if bench.selection.includes("manifests") {
             read::manifests(bench, &targets).await;
@@ -97,6 +98,9 @@ async fn scenarios(bench: &mut Bench, programs: &[Program]) -> Result<()> {
     if bench.selection.includes("cluster") {
         read::cluster(bench).await?;
     }
+    if bench.selection.includes("enforced") {
+        enforced::reads(bench).await?;
+    }
     if bench.selection.includes("tls") {
         tls::reads(bench).await?;
     }
@@ -115,7 +119,7 @@ async fn scenarios(bench: &mut Bench, programs: &[Program]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::plan::{DEFAULT, Plan};
-    use super::{push, read, small_images, tls};
+    use super::{enforced, push, read, small_images, tls};
     use crate::peer::Program;
 
     /// Duration of a start and a stop of all servers.
@@ -143,6 +147,7 @@ mod tests {
                 repetitions * (START + registries * size * (1.0 / PUSH + 1.0 / VERIFY))
             }
             "cluster" => START + rows(read::CLUSTER_ROWS.len(), 2.0),
+            "enforced" => START + rows(enforced::ROWS, 2.0),
             // Only Portolan gets a push, and is twice as fast as the slowest server.
             "tls" => START + rows(1 + tls::READERS.len(), 2.0) + plan.largest_mib as f64 * (0.5 / PUSH + 2.0 / VERIFY),
             other => panic!("no estimate for {other}"),

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Names and descriptions of the default scenarios, in the order in which they run.
-pub const DEFAULT: [(&str, &str); 6] = [
+pub const DEFAULT: [(&str, &str); 7] = [
     ("manifests", "manifest GET and HEAD, by tag and by digest"),
     ("blobs", "blob GET of 4 KiB, 10 MiB and the largest, with up to 64 readers"),
     ("small-images", "push of images with three layers of 4 KiB"),
     ("pushes", "push of 1 MiB, 100 MiB and the largest"),
     ("cluster", "manifest GET at one of three nodes"),
+    ("enforced", "manifest and small blob GET with access control, beside nginx"),
     ("tls", "manifest and blob GET over TLS, beside nginx"),
 ];
 
@@ -40,7 +41,7 @@ pub struct Plan {
     pub repetitions: usize,
     /// Whether three nodes take part in all scenarios on loopback.
     pub three_nodes: bool,
-    /// Another binary of Portolan, which takes part in the scenario `encryption` with plain disks.
+    /// Another binary of Portolan, which takes part in the scenarios on loopback.
     pub baseline: Option<PathBuf>,
     /// Warm-up of a loop, in milliseconds.
     pub warm_up_ms: u64,

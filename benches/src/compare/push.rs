@@ -135,8 +135,8 @@ pub async fn methods(bench: &mut Bench, programs: &[Program]) -> Result<()> {
 
 async fn measure(bench: &mut Bench, programs: &[Program], rows: &[(ChartId, String, PushLoad)]) -> Result<()> {
     let registries: Vec<Program> = programs.iter().copied().filter(|program| *program != Program::Nginx).collect();
-    let three_nodes = bench.plan.three_nodes;
-    measure_at(bench, async || Targets::start(&registries, three_nodes).await, rows).await
+    let (three_nodes, baseline) = (bench.plan.three_nodes, bench.plan.baseline.clone());
+    measure_at(bench, async || Targets::start(&registries, three_nodes, baseline.clone()).await, rows).await
 }
 
 /// Measures all loads in each repetition, with servers whose disks are empty.

@@ -7,19 +7,20 @@ use super::outcome::Better;
 use super::plan::Plan;
 use super::ratio::{BEST_REGISTRY, Limit};
 use super::row::{self, Row};
-use super::target::{NGINX, PORTOLAN_1, PORTOLAN_3, Target, Targets, ZOT};
+use super::target::{BASELINE_3, NGINX, PORTOLAN_1, PORTOLAN_3, Target, Targets, ZOT};
 use crate::transfer::{self, Payload};
 use bytes::Bytes;
 use hyper::Method;
 use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
+use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::report::text_format::plural;
 use portolan_units::exact;
 use std::time::Duration;
 
-const REPO: &str = "compare/read";
-const TAG: &str = "v1";
+pub(super) const REPO: &str = "compare/read";
+pub(super) const TAG: &str = "v1";
 
 /// Method, reference and number of clients of each row.
 pub(super) const MANIFEST_ROWS: [(Method, Reference, usize); 6] = [
@@ -97,7 +98,11 @@ pub async fn manifests(bench: &mut Bench, targets: &Targets) {
 /// A cluster does not start or stop.
 pub async fn cluster(bench: &mut Bench) -> Result<()> {
     bench.prepare("three nodes");
-    let targets = Targets::start(&[], true).await?;
+    let baseline = bench.plan.baseline.clone();
+    let mut targets = Targets::start(&[], true, None).await?;
+    if baseline.is_some() {
+        targets.add_cluster(BASELINE_3, Cluster::start(Options { program: baseline, ..Options::default() }).await?);
+    }
     let image = Image::seeded(2, &[10_000]);
     let ready = prepare_manifest(bench, "cluster", &targets, &image).await;
     let mut note = "The clients use one of three nodes, which share the cores of this machine. A read by tag needs the \

@@ -2,17 +2,18 @@
 
 use super::outcome::{Better, Chart};
 use super::ratio::{self, BEST_REGISTRY};
-use super::target::{BASELINE, ENCRYPTED, NGINX, PORTOLAN_1};
+use super::target::{BASELINE, BASELINE_3, ENCRYPTED, NGINX, PORTOLAN_1, PORTOLAN_3};
 use portolan_test_kit::report::stats;
 use portolan_test_kit::report::table::plain;
 use portolan_test_kit::report::text_format::number;
 
 /// The pairs of servers that the table relates, with the headers of the columns.
-const RATIOS: [((&str, &str), &str); 4] = [
+const RATIOS: [((&str, &str), &str); 5] = [
     ((PORTOLAN_1, NGINX), "1 node / nginx"),
     ((PORTOLAN_1, BEST_REGISTRY), "1 node / best registry"),
     ((ENCRYPTED, PORTOLAN_1), "encrypted / 1 node"),
     ((PORTOLAN_1, BASELINE), "1 node / baseline"),
+    ((PORTOLAN_3, BASELINE_3), "3 nodes / baseline"),
 ];
 
 /// Returns tables for charts with the same targets, followed by the goals that are missed.

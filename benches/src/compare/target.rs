@@ -2,6 +2,7 @@
 
 use crate::certificate::Certificate;
 use crate::peer::{Peer, Program};
+use hyper::header::HeaderValue;
 use portolan_test_kit::cluster::{Cluster, Machines, MasterKeyFile, Options};
 use portolan_test_kit::metrics::Metrics;
 use portolan_test_kit::{Result, process, wait};
@@ -20,6 +21,8 @@ pub const PORTOLAN_3: &str = "Portolan, 3 nodes";
 pub const ENCRYPTED: &str = "Portolan, encrypted";
 /// Another binary of Portolan with one node.
 pub const BASELINE: &str = "Portolan, baseline";
+/// Another binary of Portolan with three nodes.
+pub const BASELINE_3: &str = "Portolan, baseline, 3 nodes";
 /// Version 3 of the registry `distribution` with the file system driver.
 pub const DISTRIBUTION: &str = "distribution 3";
 /// zot with local storage.
@@ -47,6 +50,8 @@ pub struct Target {
     pub address: String,
     /// Settings of the clients, if the server requires TLS.
     pub tls: Option<Arc<ClientConfig>>,
+    /// The header `Authorization` of the clients, if the server requires one.
+    pub authorization: Option<HeaderValue>,
     /// Process ids of the server.
     pub pids: Vec<i32>,
     /// Addresses of the nodes' metrics, `host:port`. Empty for other servers than Portolan.
@@ -65,6 +70,7 @@ pub struct Usage {
 }
 
 /// All running servers, as targets for the load.
+#[derive(Default)]
 pub struct Targets {
     clusters: Vec<Cluster>,
     peers: Vec<(Program, Peer)>,
@@ -74,14 +80,13 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// Starts one node of Portolan, a cluster of three nodes if it takes part, and the servers for comparison, all with
-    /// empty folders. The nodes write their log to a file.
+    /// Starts one node of Portolan, a node of another binary and a cluster of three nodes if they take part, and the
+    /// servers for comparison, all with empty folders. The nodes write their log to a file.
     ///
     /// # Errors
     /// Portolan does not start.
-    pub async fn start(programs: &[Program], three_nodes: bool) -> Result<Self> {
-        let one = Cluster::start(Options { regions: vec!["solo"], ..Options::default() }).await?;
-        let mut targets = Self::of_node(one);
+    pub async fn start(programs: &[Program], three_nodes: bool, baseline: Option<PathBuf>) -> Result<Self> {
+        let mut targets = Self::of_single_nodes(Cluster::start, baseline).await?;
         if three_nodes {
             targets.add_cluster(PORTOLAN_3, Cluster::start(Options::default()).await?);
         }
@@ -91,38 +96,58 @@ impl Targets {
         Ok(targets)
     }
 
-    fn of_node(one: Cluster) -> Self {
-        let all = vec![of_cluster(PORTOLAN_1, &one, 0)];
-        Self { all, clusters: vec![one], peers: Vec::new(), failures: Vec::new() }
-    }
-
-    /// Starts nginx with TLS, and one node of Portolan, which accepts plain HTTP until [`Self::restart_with_tls`].
-    ///
-    /// # Errors
-    /// Portolan does not start.
-    pub async fn start_for_tls(certificate: &Certificate) -> Result<Self> {
-        let mut targets = Self::of_node(Cluster::create(Machines::loopback(&["solo"]), Options::default()).await?);
-        targets.add(Program::Nginx, Peer::nginx(Some(certificate)).await, Some(Arc::clone(&certificate.client)));
-        Ok(targets)
-    }
-
-    /// Starts single nodes of Portolan: a plain one, an encrypted one, and a plain one of another binary, if any.
-    ///
-    /// # Errors
-    /// A node does not start, or refuses to encrypt.
-    pub async fn start_variants(key: &MasterKeyFile, baseline: Option<PathBuf>) -> Result<Self> {
-        let create = async |options| Cluster::create(Machines::loopback(&["solo"]), options).await;
-        let mut targets = Self::of_node(create(Options::default()).await?);
-        let encrypted = create(Options::default().with_master_key(key)).await?;
-        encrypted.set_encryption("disks").await?;
-        targets.add_cluster(ENCRYPTED, encrypted);
+    /// Starts a node of Portolan, and in the same way one of another binary, if any.
+    async fn of_single_nodes(
+        start: impl AsyncFn(Options) -> Result<Cluster>,
+        baseline: Option<PathBuf>,
+    ) -> Result<Self> {
+        let options = |program| Options { regions: vec!["solo"], program, ..Options::default() };
+        let mut targets = Self::default();
+        targets.add_cluster(PORTOLAN_1, start(options(None)).await?);
         if baseline.is_some() {
-            targets.add_cluster(BASELINE, create(Options { program: baseline, ..Options::default() }).await?);
+            targets.add_cluster(BASELINE, start(options(baseline)).await?);
         }
         Ok(targets)
     }
 
-    fn add_cluster(&mut self, name: &'static str, cluster: Cluster) {
+    /// Starts single nodes of Portolan that enforce access control, and nginx.
+    ///
+    /// # Errors
+    /// Portolan does not start.
+    pub async fn start_enforcing(baseline: Option<PathBuf>) -> Result<Self> {
+        let start = async |options: Options| Cluster::start(Options { access: true, ..options }).await;
+        let mut targets = Self::of_single_nodes(start, baseline).await?;
+        targets.add(Program::Nginx, Program::Nginx.start().await, None);
+        Ok(targets)
+    }
+
+    /// Starts nginx with TLS, and single nodes of Portolan, which accept plain HTTP until [`Self::restart_with_tls`].
+    ///
+    /// # Errors
+    /// Portolan does not start.
+    pub async fn start_for_tls(certificate: &Certificate, baseline: Option<PathBuf>) -> Result<Self> {
+        let mut targets = Self::of_single_nodes(create_node, baseline).await?;
+        targets.add(Program::Nginx, Peer::nginx(Some(certificate)).await, Some(Arc::clone(&certificate.client)));
+        Ok(targets)
+    }
+
+    /// Starts single nodes of Portolan: a plain one, a plain one of another binary, if any, and an encrypted one.
+    ///
+    /// # Errors
+    /// A node does not start, or refuses to encrypt.
+    pub async fn start_variants(key: &MasterKeyFile, baseline: Option<PathBuf>) -> Result<Self> {
+        let mut targets = Self::of_single_nodes(create_node, baseline).await?;
+        let encrypted = create_node(Options::default().with_master_key(key)).await?;
+        encrypted.set_encryption("disks").await?;
+        targets.add_cluster(ENCRYPTED, encrypted);
+        Ok(targets)
+    }
+
+    pub(super) fn clusters(&self) -> &[Cluster] {
+        &self.clusters
+    }
+
+    pub(super) fn add_cluster(&mut self, name: &'static str, cluster: Cluster) {
         self.all.push(of_cluster(name, &cluster, 0));
         self.clusters.push(cluster);
     }
@@ -157,7 +182,7 @@ impl Targets {
             Program::DockerRegistry => DOCKER_REGISTRY,
         };
         let (address, pids) = (peer.address.clone(), process::with_children(pid));
-        self.all.push(Target { name, address, tls, pids, ops: Vec::new() });
+        self.all.push(Target { name, address, tls, pids, ..Target::default() });
         self.peers.push((program, peer));
     }
 
@@ -194,6 +219,11 @@ impl Targets {
     }
 }
 
+/// Creates a node as an operator does, so that its configuration can be changed.
+async fn create_node(options: Options) -> Result<Cluster> {
+    Cluster::create(Machines::loopback(&["solo"]), options).await
+}
+
 /// Returns a cluster as a target whose clients use the given node.
 #[must_use]
 pub fn of_cluster(name: &'static str, cluster: &Cluster, node: usize) -> Target {
@@ -201,6 +231,7 @@ pub fn of_cluster(name: &'static str, cluster: &Cluster, node: usize) -> Target 
         name,
         address: cluster.nodes()[node].registry.clone(),
         tls: None,
+        authorization: None,
         pids: (0..cluster.nodes().len()).flat_map(|at| cluster.pid(at)).map(|pid| pid.as_raw_nonzero().get()).collect(),
         ops: cluster.nodes().iter().map(|node| node.ops.clone()).collect(),
     }

@@ -37,7 +37,7 @@ struct TlsReads {
 pub async fn reads(bench: &mut Bench) -> Result<()> {
     bench.prepare("servers with TLS");
     let certificate = Certificate::create()?;
-    let mut targets = Targets::start_for_tls(&certificate).await?;
+    let mut targets = Targets::start_for_tls(&certificate, bench.plan.baseline.clone()).await?;
     bench.skip_all(&targets.failures);
     let rows = store(bench, &targets).await;
     targets.restart_with_tls(&certificate).await?;
