@@ -52,8 +52,16 @@ fn render_csv(rows: &[StatsEntry], by: &str) -> String {
 /// Quotes as in RFC 4180. An apostrophe keeps a spreadsheet from reading a name as a formula or a number.
 fn csv_field(key: &str, is_date: bool) -> String {
     let is_safe = key.starts_with(|first: char| first.is_alphabetic() || (is_date && first.is_ascii_digit()));
-    let text = if is_safe { key.to_owned() } else { format!("'{key}") };
+    let text = if is_safe && !is_spreadsheet_value(key) { key.to_owned() } else { format!("'{key}") };
     if text.contains([',', ';', '"', '\t', '\r', '\n']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
+}
+
+/// Whether a spreadsheet would convert a name that begins with a letter, such as `true` or `dec-1`.
+fn is_spreadsheet_value(name: &str) -> bool {
+    const MONTHS: &str = "january february march april may june july august september october november december";
+    let word = name.trim_end_matches(|c: char| c.is_ascii_digit() || "-./:".contains(c));
+    let is_date = (3..name.len()).contains(&word.len()) && MONTHS.split(' ').any(|month| month.starts_with(word));
+    is_date || matches!(name, "true" | "false")
 }
 
 #[cfg(test)]
@@ -62,10 +70,12 @@ mod tests {
 
     #[test]
     fn a_name_stays_text_in_a_spreadsheet() {
-        for key in ["=1+1", "+1", "-a1", "@sum(a1)", " =1", "1e5", "12/24", "007"] {
+        for key in ["=1+1", "+1", "-a1", "@sum(a1)", " =1", "1e5", "12/24", "007", "true", "dec-1", "sept2", "may/5"] {
             assert_eq!(csv_field(key, false), format!("'{key}"));
         }
-        assert_eq!(csv_field("team/app:v1", false), "team/app:v1");
+        for key in ["team/app:v1", "app-1", "may", "decoder-1"] {
+            assert_eq!(csv_field(key, false), key);
+        }
         assert_eq!(csv_field("a\",=1", false), "\"a\"\",=1\"");
         assert_eq!(csv_field("2026-12-24", true), "2026-12-24");
     }
