@@ -6,7 +6,8 @@
 //! in parallel, and a layer succeeds even if its copies are late. The copies then usually exist before the client puts
 //! the manifest, the only request that fails without them.
 
-use portolan_meta::placement::{Topology, ack_policy};
+use portolan_meta::placement::Topology;
+use portolan_meta::policies;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
@@ -53,9 +54,10 @@ impl CopyWaits {
     /// Whether pushes require copies in several regions, and enough regions can store them now.
     fn needs_other_regions(&self, repo: &RepoName) -> Result<bool, ViewError> {
         self.layers.consensus.local().read(|view| {
+            let policy = policies::effective(view, repo)?;
+            // By default one region suffices, so most uploads need not read all nodes and stores.
+            let Some(ack) = policy.ack.filter(|ack| ack.regions > 1) else { return Ok(false) };
             let topology = Topology::read(view)?;
-            let policy = topology.policies().of(repo);
-            let ack = ack_policy(&topology, &policy, self.layers.consensus.node());
             let has_bucket = |region: &str| topology.active_bucket(region).is_some_and(|(id, _)| topology.serves(id));
             let can_store = |region: &&str| {
                 policy.regions.places_copies_in(region)
@@ -63,7 +65,7 @@ impl CopyWaits {
                         || topology.full_nodes_up(region) >= usize::try_from(ack.copies).unwrap_or(1))
             };
             let capable = topology.regions().filter(can_store).count();
-            Ok(ack.regions > 1 && capable >= usize::try_from(ack.regions).unwrap_or(usize::MAX))
+            Ok(capable >= usize::try_from(ack.regions).unwrap_or(usize::MAX))
         })
     }
 }
