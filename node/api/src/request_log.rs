@@ -32,20 +32,14 @@ pub fn set_request_log(log: RequestLog) {
 }
 
 /// The fields of the line, in their order.
-#[derive(Serialize)]
 pub(crate) struct LoggedRequest<'r> {
     pub(crate) request_id: &'r str,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) client: Option<SocketAddr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) forwarded_for: Option<IpAddr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) user_agent: Option<&'r str>,
     pub(crate) method: &'r str,
     pub(crate) path: &'r str,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) repo: Option<&'r RepoName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reference: Option<&'r str>,
     pub(crate) status: u16,
     pub(crate) duration_ms: u64,
@@ -54,13 +48,37 @@ pub(crate) struct LoggedRequest<'r> {
     pub(crate) cut_short: bool,
 }
 
-/// The line without time and level.
-#[derive(Serialize)]
-struct RequestEvent<'r> {
-    message: &'static str,
-    #[serde(flatten)]
-    request: &'r LoggedRequest<'r>,
-    target: &'static str,
+/// A JSON object that has its first field. `serde_json` would examine each byte of each name and text on its own.
+struct JsonFields(Vec<u8>);
+
+impl JsonFields {
+    #[inline]
+    fn name(&mut self, name: &'static str) {
+        self.0.extend_from_slice(b",\"");
+        self.0.extend_from_slice(name.as_bytes());
+        self.0.extend_from_slice(b"\":");
+    }
+
+    #[inline]
+    fn value(&mut self, name: &'static str, value: Option<impl Serialize>) {
+        let Some(value) = value else { return };
+        self.name(name);
+        // Writing texts and numbers to memory cannot fail.
+        let _ = serde_json::to_writer(&mut self.0, &value);
+    }
+
+    #[inline]
+    fn text(&mut self, name: &'static str, text: Option<&str>) {
+        let Some(text) = text else { return };
+        // Without an early exit, the compiler examines many bytes with each instruction.
+        if text.bytes().fold(false, |found, byte| found | matches!(byte, ..b' ' | b'"' | b'\\')) {
+            return self.value(name, Some(text));
+        }
+        self.name(name);
+        self.0.push(b'"');
+        self.0.extend_from_slice(text.as_bytes());
+        self.0.push(b'"');
+    }
 }
 
 impl LoggedRequest<'_> {
@@ -73,11 +91,24 @@ impl LoggedRequest<'_> {
     }
 
     fn to_json(&self) -> Vec<u8> {
-        let mut line = Vec::with_capacity(LINE_BYTES);
-        let event = RequestEvent { message: "request", request: self, target: REQUEST_LOG_TARGET };
-        // Writing texts and numbers to memory cannot fail.
-        let _ = serde_json::to_writer(&mut line, &event);
-        line
+        let mut line = JsonFields(Vec::with_capacity(LINE_BYTES));
+        line.0.extend_from_slice(b"{\"message\":\"request\"");
+        line.text("request_id", Some(self.request_id));
+        line.value("client", self.client);
+        line.value("forwarded_for", self.forwarded_for);
+        line.text("user_agent", self.user_agent);
+        line.text("method", Some(self.method));
+        line.text("path", Some(self.path));
+        line.text("repo", self.repo.map(RepoName::as_str));
+        line.text("reference", self.reference);
+        line.value("status", Some(self.status));
+        line.value("duration_ms", Some(self.duration_ms));
+        line.value("received_bytes", Some(self.received_bytes));
+        line.value("sent_bytes", Some(self.sent_bytes));
+        line.value("cut_short", Some(self.cut_short));
+        line.text("target", Some(REQUEST_LOG_TARGET));
+        line.0.push(b'}');
+        line.0
     }
 
     fn trace(&self) {
@@ -165,7 +196,9 @@ mod tests {
             cut_short: false,
             ..short
         };
-        for request in [short, long] {
+        let agents: Vec<String> = ('\0'..='\u{ff}').map(|c| format!("agent {c}")).collect();
+        let with_agents = agents.iter().map(|agent| LoggedRequest { user_agent: Some(agent), ..short });
+        for request in with_agents.chain([LoggedRequest { ..short }, long]) {
             let (traced, json) = (traced(&request), String::from_utf8(request.to_json()).unwrap());
             let (_, fields) = traced.split_once("\"level\":\"INFO\",").unwrap();
             assert_eq!(format!("{{{fields}"), format!("{json}\n"));

@@ -1,11 +1,13 @@
 //! The metrics of requests, with the names that existing dashboards use. They keep the handle of each series, because a
 //! search by labels takes longer than the rest of the measurement.
 
+use foldhash::fast::RandomState;
 use metrics::{
     Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 use parking_lot::RwLock;
 use portolan_registry::TrafficCounters;
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +31,8 @@ const HANDLERS: [&str; 12] = [
 pub(crate) struct RequestMetrics {
     /// Totals for the reports of the node.
     pub(crate) traffic: Arc<TrafficCounters>,
-    in_flight: HashMap<&'static str, Gauge>,
-    finished: RwLock<HashMap<RequestLabels, FinishedRequests>>,
+    in_flight: HashMap<&'static str, Gauge, RandomState>,
+    finished: RwLock<HashMap<RequestLabels, FinishedRequests, RandomState>>,
 }
 
 /// The labels of a finished request.
@@ -75,12 +77,12 @@ impl RequestMetrics {
         for (_, gauge) in &in_flight {
             gauge.increment(0.0);
         }
-        Self { traffic, in_flight: in_flight.into(), finished: RwLock::default() }
+        Self { traffic, in_flight: in_flight.into_iter().collect(), finished: RwLock::default() }
     }
 
     /// Number of requests in progress with this handler.
-    pub(crate) fn in_flight(&self, handler: &'static str) -> Gauge {
-        self.in_flight.get(handler).cloned().unwrap_or_else(|| in_flight(handler))
+    pub(crate) fn in_flight(&self, handler: &'static str) -> Cow<'_, Gauge> {
+        self.in_flight.get(handler).map_or_else(|| Cow::Owned(in_flight(handler)), Cow::Borrowed)
     }
 
     /// Records a finished request with the sizes of both bodies in bytes.

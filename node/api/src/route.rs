@@ -10,6 +10,9 @@ use http::Method;
 use portolan_auth::Action;
 use portolan_oci::{Digest, ParseError, Reference, RepoName};
 
+/// Few paths have more segments.
+const USUAL_SEGMENTS: usize = 8;
+
 /// Why a request has no action.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
@@ -31,8 +34,12 @@ pub enum RouteError {
 
 /// The action of a request below `/v2/`. `rest` is the path after the prefix, still percent-encoded.
 pub(crate) fn registry(method: &Method, rest: &str, query: &Query) -> Result<Action, RouteError> {
-    let segments = segments(rest);
-    let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
+    let decoded = rest.contains('%').then(|| segments(rest));
+    let mut segments: Vec<&str> = Vec::with_capacity(USUAL_SEGMENTS);
+    match &decoded {
+        Some(decoded) => segments.extend(decoded.iter().map(|segment| &**segment)),
+        None => segments.extend(rest.split('/')),
+    }
     // The last segments decide, because a repository may have a name such as "blobs/uploads".
     match segments.as_slice() {
         [""] => read_only(method, Action::Base),

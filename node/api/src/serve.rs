@@ -12,9 +12,9 @@ use crate::linger::{LingerLimits, LingeringClose, RequestBody};
 use crate::service::PortService;
 use crate::stall::WriteDeadline;
 use axum::body::Body;
-use futures::future::BoxFuture;
-use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::future::{BoxFuture, Either};
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{FutureExt, Stream, StreamExt};
 use http::header::CONNECTION;
 use http::{HeaderValue, Request, Response, Version};
 use hyper::body::Incoming;
@@ -23,7 +23,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use sendfile::SendfileIo;
 use std::convert::Infallible;
-use std::future::poll_fn;
+use std::future::{Ready, poll_fn, ready};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -87,6 +87,8 @@ pub(crate) struct ClientNames(pub(crate) Arc<[String]>);
 
 /// A connection with any byte stream. With a type parameter, hyper would be compiled for each kind of stream.
 type AnyConnection = AcceptedConnection<Box<dyn ConnectionIo>>;
+
+type BegunResponse = Either<Ready<Response<Body>>, BoxFuture<'static, Response<Body>>>;
 
 struct HttpServer {
     service: Arc<dyn PortService>,
@@ -204,17 +206,27 @@ fn builder(limits: ServeLimits) -> Builder<TokioExecutor> {
 }
 
 impl HttpServer {
-    /// Handles one request. The client has to use another connection for its next one if this node leaves, or, over
+    /// Begins to handle a request. Most reads need not wait for anything, and are complete on return. Their request is
+    /// then dropped before hyper reads from the connection again, which would otherwise need a new buffer.
+    fn begin(&self, request: Request<RequestBody<Incoming>>) -> (Version, BegunResponse) {
+        let version = request.version();
+        // Over HTTP/2, each request has a task, so that one connection can use several cores.
+        let is_quick = version < Version::HTTP_2 && request.method().is_safe();
+        let mut response = self.service.answer(request.map(Body::new));
+        let complete = if is_quick { response.as_mut().now_or_never() } else { None };
+        (version, complete.map_or(Either::Right(response), |complete| Either::Left(ready(complete))))
+    }
+
+    /// Finishes one request. The client has to use another connection for its next one if this node leaves, or, over
     /// HTTP/1, if the request failed before its body was read: the client need not send the rest (RFC 9110, section
     /// 10.1.1).
     async fn answer(
-        self: Arc<Self>,
-        request: Request<RequestBody<Incoming>>,
+        &self,
+        (version, response): (Version, BegunResponse),
         activity: &ConnectionActivity,
         traffic: &ConnectionTraffic,
     ) -> Response<Body> {
-        let version = request.version();
-        let mut response = self.service.answer(request.map(Body::new)).await;
+        let mut response = response.await;
         let leaving = self.stop.leaving.is_cancelled();
         if version >= Version::HTTP_2 {
             if leaving {
@@ -224,6 +236,20 @@ impl HttpServer {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
+    }
+
+    /// Waits for a timeout. Returns `None` if the connection should begin to end before that.
+    async fn interruption(
+        &self,
+        activity: &ConnectionActivity,
+        is_ending: bool,
+        timeouts: ConnectionTimeouts,
+    ) -> Option<TimeoutReason> {
+        tokio::select! {
+            biased;
+            () = self.ending(activity), if !is_ending => None,
+            why = activity.overdue(timeouts) => Some(why),
+        }
     }
 
     /// Returns once the connection should end after the requests in progress.
@@ -259,19 +285,20 @@ async fn connection(server: Arc<HttpServer>, accepted: AnyConnection, slot: Owne
         if let Some(files) = files.as_ref().filter(|_| request.version() < Version::HTTP_2) {
             request.extensions_mut().insert(files.clone());
         }
-        let request = request.map(|body| RequestBody::new(body, Arc::clone(&traffic)));
-        async move { Ok::<_, Infallible>(active_request.follow(server.answer(request, &activity, &traffic).await)) }
+        let begun = server.begin(request.map(|body| RequestBody::new(body, Arc::clone(&traffic))));
+        async move { Ok::<_, Infallible>(active_request.follow(server.answer(begun, &activity, &traffic).await)) }
     });
     let mut connection = std::pin::pin!(server.builder.serve_connection(TokioIo::new(io), service));
     let (mut ending, mut timeouts) = (false, server.timeouts);
     let ended = loop {
+        // Polled only after its own wake-ups, not with each request.
+        let mut interruption = FuturesUnordered::from_iter([server.interruption(&activity, ending, timeouts)]);
         tokio::select! {
             // A request that has arrived is read before the connection may end.
             biased;
             ended = poll_fn(|cx| poll_then_finish(|| connection.as_mut().poll(cx))) => break ended,
-            () = server.ending(&activity), if !ending => {}
-            why = activity.overdue(timeouts) => {
-                if ending || why == TimeoutReason::Head {
+            why = interruption.select_next_some() => {
+                if let Some(why) = why.filter(|why| ending || *why == TimeoutReason::Head) {
                     tracing::debug!(?why, "connection closed after a timeout");
                     return;
                 }

@@ -43,7 +43,7 @@ impl LineFields {
 /// Appends the line after `head` to `text`, with these fields, and returns its own head.
 pub(crate) fn append(text: &mut Vec<u8>, head: ChainHead, fields: &impl Serialize) -> io::Result<ChainHead> {
     let (begin, sequence) = (text.len(), head.sequence + 1);
-    write!(text, "{{\"seq\":{sequence},\"prev\":\"{}\"", HEXLOWER.encode(&head.hash))?;
+    write!(text, "{{\"seq\":{sequence},\"prev\":\"{}\"", HEXLOWER.encode_mut_str(&head.hash, &mut [0; 64]))?;
     let brace = text.len();
     if let Err(error) = serde_json::to_writer(&mut *text, fields) {
         text.truncate(begin);

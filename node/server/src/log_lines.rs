@@ -28,6 +28,31 @@ struct WaitingLines {
     bytes: Vec<u8>,
     /// Whether the thread that writes them has ended.
     is_closed: bool,
+    head: LineHead,
+}
+
+/// Time and level in the format of `tracing`. Within a second, only six digits change.
+#[derive(Default)]
+struct LineHead {
+    second: Option<u64>,
+    text: Vec<u8>,
+}
+
+impl LineHead {
+    const END: &str = "\",\"level\":\"INFO\",";
+
+    fn at(&mut self, since_epoch: Duration) -> &[u8] {
+        if self.second != Some(since_epoch.as_secs()) {
+            self.second = Some(since_epoch.as_secs());
+            let time = humantime::format_rfc3339_micros(UNIX_EPOCH + since_epoch);
+            self.text = format!("\"timestamp\":\"{time}{}", Self::END).into_bytes();
+        }
+        let (end, mut micros) = (self.text.len() - Self::END.len() - "Z".len(), since_epoch.subsec_micros());
+        for digit in self.text[end - 6..end].iter_mut().rev() {
+            (*digit, micros) = (b'0' + (micros % 10) as u8, micros / 10);
+        }
+        &self.text
+    }
 }
 
 /// Its lock is taken before the waiting lines are, so that all lines keep their order.
@@ -49,12 +74,12 @@ impl LogLines {
 
     /// Adds the line of a request. `event` is a JSON object without time and level.
     pub(crate) fn write_request(&self, event: &[u8]) {
-        // The format of `tracing`, which takes longer for it. A time before 1970 has no such format.
-        let time = humantime::format_rfc3339_micros(SystemTime::now().max(UNIX_EPOCH));
-        let head = format!("\"timestamp\":\"{time}\",\"level\":\"INFO\",");
+        // A time before 1970 cannot be formatted.
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut waiting = self.waiting.lock();
-        let is_first = waiting.bytes.is_empty();
-        self.add(&mut waiting.bytes, head.as_bytes(), event);
+        let WaitingLines { bytes, head, .. } = &mut *waiting;
+        let is_first = bytes.is_empty();
+        self.add(bytes, head.at(now), event);
         waiting.bytes.push(b'\n');
         let may_wait = !waiting.is_closed && waiting.bytes.len() < WAITING_BYTES;
         drop(waiting);
@@ -140,7 +165,7 @@ impl Drop for LogThread {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-    use super::{LogLines, LogThread, WAITING_BYTES};
+    use super::{LineHead, LogLines, LogThread, WAITING_BYTES};
     use serde_json::Value;
     use std::io::{self, Write};
     use std::sync::Arc;
@@ -200,6 +225,15 @@ mod tests {
         let shape: String = time.chars().map(|c| if c.is_ascii_digit() { '0' } else { c }).collect();
         assert_eq!(shape, "0000-00-00T00:00:00.000000Z");
         assert_eq!(rest, ",\"level\":\"INFO\",\"message\":\"request\"}\n");
+    }
+
+    #[test]
+    fn the_time_is_exact_within_and_across_seconds() {
+        let mut head = LineHead::default();
+        for (micros, time) in [(7, "00.000007"), (987_650, "00.987650"), (1_000_020, "01.000020"), (3, "00.000003")] {
+            let expected = format!("\"timestamp\":\"1970-01-01T00:00:{time}Z\",\"level\":\"INFO\",");
+            assert_eq!(String::from_utf8_lossy(head.at(Duration::from_micros(micros))), expected);
+        }
     }
 
     #[test]

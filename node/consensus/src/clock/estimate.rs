@@ -33,6 +33,8 @@ pub(super) struct TimeEstimator {
     members: usize,
     peers: BTreeMap<NodeId, PeerClockReading>,
     last: Option<TimeEstimate>,
+    /// The last result of [`Self::expiry_time_ms`] with its arguments. Many requests need it within a millisecond.
+    expiry: Option<((ClockReading, u64), u64)>,
 }
 
 /// Clock reading of a peer, and the boot time at which it arrived.
@@ -53,15 +55,17 @@ struct TimeEstimate {
 
 impl TimeEstimator {
     pub(super) fn new(members: usize) -> Self {
-        Self { members: members.max(1), peers: BTreeMap::new(), last: None }
+        Self { members: members.max(1), peers: BTreeMap::new(), last: None, expiry: None }
     }
 
     pub(super) fn set_members(&mut self, members: usize) {
         self.members = members.max(1);
+        self.expiry = None;
     }
 
     pub(super) fn record_peer(&mut self, node: NodeId, clock: PeerClock, now: ClockReading) {
         self.peers.insert(node, PeerClockReading { clock, boot_ms: now.boot_ms });
+        self.expiry = None;
     }
 
     pub(super) fn time(&mut self, now: ClockReading, state_ms: u64) -> ClusterTime {
@@ -131,8 +135,13 @@ impl TimeEstimator {
 
     /// See [`crate::Consensus::expiry_time_ms`].
     pub(super) fn expiry_time_ms(&mut self, now: ClockReading, state_ms: u64) -> u64 {
+        if let Some((_, at_ms)) = self.expiry.filter(|(arguments, _)| *arguments == (now, state_ms)) {
+            return at_ms;
+        }
         let at_ms = self.time(now, state_ms).at_ms;
-        if self.knows_majority(now) { at_ms } else { at_ms.max(now.wall_ms) }
+        let at_ms = if self.knows_majority(now) { at_ms } else { at_ms.max(now.wall_ms) };
+        self.expiry = Some(((now, state_ms), at_ms));
+        at_ms
     }
 
     /// Returns the last estimate if the clocks of a majority agreed. Peers must not adopt one that may be wrong.

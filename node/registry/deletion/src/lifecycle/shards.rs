@@ -1,5 +1,6 @@
 //! Maps that every request uses. Each thread has its own, so requests do not wait for each other.
 
+use foldhash::fast::RandomState;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,8 +13,8 @@ thread_local! {
     static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
 }
 
-/// Uses the randomly seeded hash of the caches, because SipHash is slow for a name and a digest.
-type ShardEntries<K, V> = HashMap<K, V, lru::DefaultHasher>;
+/// The default hash is slow for a name and a digest.
+type ShardEntries<K, V> = HashMap<K, V, RandomState>;
 
 /// Aligned, so that two threads do not share a cache line.
 #[repr(align(128))]
@@ -37,7 +38,7 @@ impl<K, V> ThreadMaps<K, V> {
     pub(super) fn take(&self) -> [ShardEntries<K, V>; SHARDS] {
         // The new maps have room for as many entries, so that steady traffic allocates nothing.
         let sizes = self.0.each_ref().map(|shard| shard.0.lock().len());
-        let mut taken = sizes.map(|size| HashMap::with_capacity_and_hasher(size, lru::DefaultHasher::default()));
+        let mut taken = sizes.map(|size| HashMap::with_capacity_and_hasher(size, RandomState::default()));
         for (mut shard, map) in self.0.each_ref().map(|shard| shard.0.lock()).into_iter().zip(&mut taken) {
             std::mem::swap(&mut *shard, map);
         }

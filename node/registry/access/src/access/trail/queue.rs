@@ -135,7 +135,10 @@ impl EventQueue {
     }
 
     pub(super) fn take(&self) -> QueuedBatch {
-        std::mem::take(&mut *self.waiting.lock())
+        let mut waiting = self.waiting.lock();
+        // Otherwise requests would copy the next events several times, while others wait for the lock.
+        let events = Vec::with_capacity(waiting.events.len().next_power_of_two());
+        std::mem::replace(&mut *waiting, QueuedBatch { events, ..QueuedBatch::default() })
     }
 }
 
