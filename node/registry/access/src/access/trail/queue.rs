@@ -12,11 +12,12 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 /// Number of events that may wait for the writer. Further ones are counted and lost.
-const CAPACITY: usize = 4_096;
+const CAPACITY: usize = 10_240;
 /// Number of waiting events from which on refusals are lost, so that nobody can hide a change behind many of them.
-const REFUSALS_UNTIL: usize = 3_072;
-/// Number of waiting events from which on permitted reads are lost.
-const READS_UNTIL: usize = 2_048;
+const REFUSALS_UNTIL: usize = 9_216;
+/// Number of waiting events from which on permitted reads are lost. They also wait while the writer syncs, and two
+/// cores serve 4,000 reads in a tenth of a second.
+const READS_UNTIL: usize = 8_192;
 /// Number of waiting events at which the writer starts early.
 const WRITE_AT: usize = 1_024;
 /// Interval at which the writer takes the events.
