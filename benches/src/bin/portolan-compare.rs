@@ -107,6 +107,10 @@ fn plan(arguments: &Arguments) -> Plan {
     }
     plan.largest_mib = arguments.largest_mib.unwrap_or(plan.largest_mib).max(1);
     plan.baseline.clone_from(&arguments.baseline);
+    if plan.baseline.is_some() {
+        // One more server takes part in each row.
+        plan.loopback_seconds = plan.loopback_seconds.saturating_add(plan.loopback_seconds / 2);
+    }
     plan
 }
 
