@@ -40,6 +40,9 @@ fn blobs(cluster: &Cluster) -> Result<Contents> {
 
 /// Encrypts the cluster, and gives each node a copy of an image. Also returns the fingerprint of the master key.
 async fn encrypt(cluster: &Cluster) -> Result<(Image, String)> {
+    // The change abandons a key that is not active yet. No node fetches such a key again, so its line would stay under
+    // a lost master key.
+    cluster.wait_encryption(WITHIN, |report| report["active_key"].is_string()).await?;
     cluster.set_encryption("all").await?;
     let image = Image::seeded(1, &[300_000]);
     cluster.registry(0).push(REPO, "v1", &image).await?;
