@@ -6,9 +6,12 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # shellcheck source=deploy/env.sh
 . deploy/env.sh
+# shellcheck source=deploy/tools.sh
+. deploy/tools.sh
 commit="${1:?usage: record.sh COMMIT}"
 need_build
 prepare_build
+mkdir -p "$tools" && install_trivy
 build_released "$commit" || {
     echo "commit $commit is not in this clone, or does not build" >&2
     exit 1

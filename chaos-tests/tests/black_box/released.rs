@@ -4,6 +4,7 @@
 
 pub(crate) mod administration;
 mod archive;
+pub(crate) mod capabilities;
 mod description;
 pub(crate) mod fixture;
 mod joined;
@@ -78,7 +79,8 @@ async fn data_folders_of_released_versions_are_served_completely() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn encryption_converts_the_data_folders_of_released_versions_after_the_upgrade() -> Result<()> {
-    for commit in RELEASED {
+    // Later releases have encryption themselves.
+    for commit in RELEASED.into_iter().take(2) {
         let (fixture, folder, key) = (Fixture::read(commit)?, tempfile::tempdir()?, MasterKeyFile::create()?);
         let options = options_at(fixture.unpack(folder.path())?, folder.path())?;
         let cluster = Cluster::start(options.with_master_key(&key)).await?;
@@ -209,5 +211,6 @@ fn metrics_of_released_versions_keep_their_names_kinds_and_labels() -> Result<()
 async fn record() -> Result<()> {
     let folder = std::env::var_os("PORTOLAN_RELEASED_FOLDER").ok_or("PORTOLAN_RELEASED_FOLDER is not set")?;
     fixture::record(Path::new(&folder)).await?;
-    joined::record(Path::new(&folder)).await
+    joined::record(Path::new(&folder)).await?;
+    capabilities::record(Path::new(&folder)).await
 }

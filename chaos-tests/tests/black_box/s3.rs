@@ -1,11 +1,13 @@
-//! A server with the API of S3, for the tests of backups. Its buckets are folders.
+//! A server with the API of S3, for tests that read or record the files of a bucket.
 
 use portolan_test_kit::Result;
 use portolan_test_kit::faulty_server::FaultyServer;
 use s3s::auth::SimpleAuth;
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s_fs::FileSystem;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const BUCKET: &str = "backups";
 const PREFIX: &str = "cluster";
@@ -26,6 +28,10 @@ impl BucketServer {
         let files = FileSystem::new(folder).map_err(|error| format!("{error:?}"))?;
         let mut service = S3ServiceBuilder::new(files);
         service.set_auth(SimpleAuth::from_single(KEY, SECRET));
+        // Nodes that open recorded data have the clock of the recording.
+        let mut config = S3Config::default();
+        config.presigned_url_max_skew_time_secs = u32::MAX;
+        service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
         Ok(Self { http: FaultyServer::start(service.build()).await?, folder: folder.to_owned() })
     }
 
@@ -37,6 +43,11 @@ impl BucketServer {
     /// The folder with the files of that target.
     pub(crate) fn files(&self) -> PathBuf {
         self.folder.join(BUCKET).join(PREFIX)
+    }
+
+    /// The content of a file for `--credentials-file`.
+    pub(crate) fn credentials() -> String {
+        format!("AWS_ACCESS_KEY_ID={KEY}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")
     }
 
     /// Variables with which `portolan` reaches the bucket.

@@ -12,6 +12,7 @@ mod load;
 
 use crate::operator_cli::{finish_upgrade, portolan};
 use crate::released::administration::{Round, add_admin};
+use crate::released::capabilities::RecordedCluster;
 use crate::released::fixture::RELEASED;
 use crate::released::world;
 use load::Load;
@@ -91,6 +92,21 @@ async fn a_joined_cluster_returns_to_the_latest_release_until_the_upgrade_is_fin
     let refusal = Cluster::restore(machines, options(), &[&target]).await.err().ok_or("the release has restored it")?;
     assert!(refusal.to_string().contains("format"), "{refusal}");
     cluster.stop().await?;
+    Ok(())
+}
+
+/// Both versions read and write the same encrypted files and objects, and send the same webhook.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_with_a_bucket_and_encryption_returns_to_the_latest_release() -> Result<()> {
+    let commit = RELEASED[RELEASED.len() - 1];
+    let Some(released) = binary_or_skip(commit) else { return Ok(()) };
+    let mut recorded = RecordedCluster::start(commit, Some(released.clone())).await?;
+    recorded.check_reports().await?;
+    let steps = [Version::Current, Version::Released, Version::Current].map(|to| [0, 1, 2].map(|node| (node, to)));
+    upgrade(&mut recorded.cluster, &released, steps.as_flattened()).await?;
+    recorded.check_content().await?;
+    recorded.check_work_continues().await?;
+    recorded.cluster.stop().await?;
     Ok(())
 }
 

@@ -26,15 +26,15 @@ pub(crate) const EVENTS_PER_TRIM: usize = 1_024;
 /// Lets one log entry remove many events.
 const TRIM_DELAY_MS: u64 = 3_600_000;
 
-pub(crate) const RANGE: &[u8] = b"meta.event.range";
+pub const RANGE: &[u8] = b"meta.event.range";
 const ROWS: &[u8] = b"meta.event.row";
 const PENDING: &[u8] = b"meta.event.pending";
 
-pub(crate) fn event_key(number: u64) -> Vec<u8> {
+pub fn event_key(number: u64) -> Vec<u8> {
     [ROWS, &number.to_be_bytes()].concat()
 }
 
-pub(crate) fn pending_key(repo: &RepoName, tag: &Tag) -> Vec<u8> {
+pub fn pending_key(repo: &RepoName, tag: &Tag) -> Vec<u8> {
     [PENDING, format!("{repo}\0{tag}").as_bytes()].concat()
 }
 

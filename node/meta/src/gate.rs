@@ -34,25 +34,25 @@ use std::collections::BTreeSet;
 const SIGNER: &[u8] = b"meta.signer.settings";
 const GATE: &[u8] = b"meta.gate";
 const QUARANTINE: &[u8] = b"meta.quarantine.digest";
-pub(crate) const QUARANTINE_COUNT: &[u8] = b"meta.quarantine.count";
+pub const QUARANTINE_COUNT: &[u8] = b"meta.quarantine.count";
 
 fn signer_keys(prefix: &RepoPrefix) -> Vec<u8> {
     [SIGNER, prefix.as_str().as_bytes(), &[0]].concat()
 }
 
-pub(crate) fn signer_key(name: &SignerName) -> Vec<u8> {
+pub fn signer_key(name: &SignerName) -> Vec<u8> {
     [&signer_keys(&name.prefix), name.name.as_bytes()].concat()
 }
 
-pub(crate) fn root_key(SignerName { prefix, name }: &SignerName) -> Vec<u8> {
+pub fn root_key(SignerName { prefix, name }: &SignerName) -> Vec<u8> {
     format!("meta.signer.root{prefix}\0{name}").into()
 }
 
-pub(crate) fn gate_key(prefix: &RepoPrefix) -> Vec<u8> {
+pub fn gate_key(prefix: &RepoPrefix) -> Vec<u8> {
     [GATE, prefix.as_str().as_bytes()].concat()
 }
 
-pub(crate) fn quarantine_key(digest: &Digest) -> Vec<u8> {
+pub fn quarantine_key(digest: &Digest) -> Vec<u8> {
     [QUARANTINE, digest.to_string().as_bytes()].concat()
 }
 

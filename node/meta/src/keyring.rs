@@ -23,7 +23,7 @@ use crate::row::ProviderRow;
 use crate::view::{View, ViewError};
 
 /// Not `meta.keyring`, which would be among the [`key::NODE_KEYS`].
-pub(crate) const KEYRING: &[u8] = b"meta.encryption";
+pub const KEYRING: &[u8] = b"meta.encryption";
 const SEALED: &[u8] = b"meta.sealed";
 /// Maximum number of data keys. They are never deleted, because old backups and logs need them.
 pub const MAX_KEYS: usize = 1_024;

@@ -45,11 +45,11 @@ pub(crate) const MAX_INTENTS: usize = 1_024;
 pub(crate) const ALL_REPOS: RepoId = RepoId(0);
 
 const INTENTS: &[u8] = b"meta.lease.intent";
-pub(crate) const DEPARTURE: &[u8] = b"meta.lease.departure";
+pub const DEPARTURE: &[u8] = b"meta.lease.departure";
 
-pub(crate) type IntentsRow = BTreeMap<u64, u64>;
+pub type IntentsRow = BTreeMap<u64, u64>;
 
-pub(crate) fn intents_key(repo: RepoId) -> Vec<u8> {
+pub fn intents_key(repo: RepoId) -> Vec<u8> {
     [INTENTS, &repo.0.to_be_bytes()].concat()
 }
 

@@ -38,8 +38,8 @@ pub const DAY_MS: u64 = 24 * 3_600_000;
 /// An image without a tag or a hold is scanned for this time after its last use.
 pub const SCOPE_MS: u64 = 30 * DAY_MS;
 
-pub(crate) const SETTINGS: &[u8] = b"meta.scan.settings";
-pub(crate) const SCANNER: &[u8] = b"meta.scan.node";
+pub const SETTINGS: &[u8] = b"meta.scan.settings";
+pub const SCANNER: &[u8] = b"meta.scan.node";
 pub const IMAGE: &[u8] = b"meta.scan.image";
 pub const PACKAGES: &[u8] = b"meta.scan.packages";
 pub const FINDINGS: &[u8] = b"meta.scan.findings";
@@ -52,7 +52,7 @@ pub fn image_key(kind: &[u8], image: &Digest) -> Vec<u8> {
     [kind, &key::blob(image)].concat()
 }
 
-pub(crate) fn scanner_key(node: NodeId) -> Vec<u8> {
+pub fn scanner_key(node: NodeId) -> Vec<u8> {
     [SCANNER, &node.0.to_be_bytes()].concat()
 }
 
@@ -65,7 +65,7 @@ fn exception_keys(prefix: &RepoPrefix, id: &str) -> Vec<u8> {
     [EXCEPTION, format!("{prefix}\0{}\0", id.to_ascii_uppercase()).as_bytes()].concat()
 }
 
-pub(crate) fn exception_key(name: &ExceptionName) -> Vec<u8> {
+pub fn exception_key(name: &ExceptionName) -> Vec<u8> {
     [&exception_keys(&name.prefix, &name.id), name.only.as_str().as_bytes()].concat()
 }
 

@@ -23,7 +23,7 @@ pub const DAYS: &[u8] = b"meta.stats.day";
 pub const TAGS: &[u8] = b"meta.stats.tag";
 pub const MONTHS: &[u8] = b"meta.stats.month";
 const SIZES: &[u8] = b"meta.stats.size";
-pub(crate) const BATCHES: &[u8] = b"meta.stats.batch";
+pub const BATCHES: &[u8] = b"meta.stats.batch";
 pub const KEPT_DAYS: u64 = 90;
 /// Maximum number of counts or sizes in one command.
 pub const STATS_PER_COMMAND: usize = 256;
@@ -43,7 +43,7 @@ pub fn split_counts_key<'k>(table: &[u8], key: &'k [u8]) -> Result<(u64, RepoId,
     Ok((day, RepoId(repo), tag))
 }
 
-pub(crate) fn batch_key(node: NodeId) -> Vec<u8> {
+pub fn batch_key(node: NodeId) -> Vec<u8> {
     [BATCHES, &node.0.to_be_bytes()].concat()
 }
 

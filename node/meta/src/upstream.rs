@@ -33,36 +33,36 @@ pub const UPSTREAM_AUTHOR: &str = "upstream:";
 /// Maximum number of upstreams.
 pub const MAX_UPSTREAMS: usize = 64;
 
-pub(crate) const REVISION: &[u8] = b"meta.upstream.revision";
-pub(crate) const SETTINGS: &[u8] = b"meta.upstream.settings";
-pub(crate) const IMPORTS: &[u8] = b"meta.upstream.import.";
+pub const REVISION: &[u8] = b"meta.upstream.revision";
+pub const SETTINGS: &[u8] = b"meta.upstream.settings";
+pub const IMPORTS: &[u8] = b"meta.upstream.import.";
 
 #[must_use]
 pub fn settings_key(prefix: &RepoPrefix) -> Vec<u8> {
     [SETTINGS, prefix.as_str().as_bytes()].concat()
 }
 
-pub(crate) fn pending_keys(prefix: &RepoPrefix) -> Vec<u8> {
+pub fn pending_keys(prefix: &RepoPrefix) -> Vec<u8> {
     format!("meta.upstream.pending{}\0", prefix.as_str()).into()
 }
 
-pub(crate) fn pending_key(prefix: &RepoPrefix, repo: &RepoName, digest: &Digest) -> Vec<u8> {
+pub fn pending_key(prefix: &RepoPrefix, repo: &RepoName, digest: &Digest) -> Vec<u8> {
     [pending_keys(prefix), format!("{repo}@{digest}").into()].concat()
 }
 
-pub(crate) fn gone_key(repo: RepoId, tag: &Tag) -> Vec<u8> {
+pub fn gone_key(repo: RepoId, tag: &Tag) -> Vec<u8> {
     [b"meta.upstream.gone".into(), key::tag(repo, tag)].concat()
 }
 
-pub(crate) fn deleted_key(repo: RepoId, digest: &Digest) -> Vec<u8> {
+pub fn deleted_key(repo: RepoId, digest: &Digest) -> Vec<u8> {
     [b"meta.upstream.deleted".into(), key::manifest(repo, digest)].concat()
 }
 
-pub(crate) fn import_key(prefix: &RepoPrefix) -> Vec<u8> {
+pub fn import_key(prefix: &RepoPrefix) -> Vec<u8> {
     [IMPORTS, b"pass", prefix.as_str().as_bytes()].concat()
 }
 
-pub(crate) fn list_keys(prefix: &RepoPrefix) -> Vec<u8> {
+pub fn list_keys(prefix: &RepoPrefix) -> Vec<u8> {
     [IMPORTS, b"list", prefix.as_str().as_bytes(), &[0]].concat()
 }
 

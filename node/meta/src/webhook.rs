@@ -24,15 +24,15 @@ pub(crate) const MAX_PER_PREFIX: usize = 16;
 pub(crate) const LOGGED_ATTEMPTS: u64 = 100;
 const SETTINGS: &[u8] = b"meta.webhook.settings";
 
-pub(crate) fn settings_key(WebhookName { prefix, name }: &WebhookName) -> Vec<u8> {
+pub fn settings_key(WebhookName { prefix, name }: &WebhookName) -> Vec<u8> {
     [SETTINGS, prefix.as_str().as_bytes(), &[0], name.as_bytes()].concat()
 }
 
-pub(crate) fn progress_key(id: u64) -> Vec<u8> {
+pub fn progress_key(id: u64) -> Vec<u8> {
     [&b"meta.webhook.progress"[..], &id.to_be_bytes()].concat()
 }
 
-pub(crate) fn attempt_keys(id: u64) -> Vec<u8> {
+pub fn attempt_keys(id: u64) -> Vec<u8> {
     [&b"meta.webhook.attempt"[..], &id.to_be_bytes()].concat()
 }
 

@@ -1,7 +1,9 @@
-//! The work of an operator, with the features of level 2: accounts, providers, retention, the trash and holds.
+//! The work of an operator: accounts, providers, retention, the trash, holds, gates and webhooks.
 
 use super::fixture::WITHIN;
 use super::recording::RecordedCommand;
+use portolan_chaos_tests::release_content::attach;
+use portolan_signing_fixtures::{CosignKey, SIGNATURE};
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{AdminLogin, Cluster};
 use portolan_test_kit::image::Image;
@@ -9,9 +11,10 @@ use portolan_test_kit::plain_http::http_client;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-/// Commands that change something, then those that show it. TEAM is a new name in each round, and SECRET a file with
-/// [`PROVIDER_SECRET`]. `_` stands for a space within an argument. No node contacts the providers.
-const COMMANDS: [&str; 44] = [
+/// Commands that change something, then those that show it. TEAM is a new name in each round, SECRET a file with
+/// [`PROVIDER_SECRET`], and KEY one with the key that has signed `v1`. `_` stands for a space within an argument. No
+/// node contacts the providers.
+const COMMANDS: &[&str] = &[
     "user add TEAM-dev --secret",
     "user add TEAM-former --secret",
     "user set TEAM-former --disable",
@@ -59,6 +62,34 @@ const COMMANDS: [&str; 44] = [
     "gc status",
     "scrub",
     "audit verify",
+    // From 0.3 on.
+    "repo set TEAM/leased --tag-reads local --blob-checks regional",
+    "repo set TEAM/imported --retention keep_whole_images --retention untagged_30d --yes",
+    "webhook set TEAM ci --url http://127.0.0.1:1/hook --tags v*",
+    "webhook pause TEAM ci",
+    "webhook set TEAM former --url http://127.0.0.1:1/hook --format chat",
+    "webhook pause TEAM former",
+    "webhook resume TEAM former",
+    "webhook rm TEAM former",
+    "signer set TEAM release --key KEY",
+    "signer set TEAM former --key KEY",
+    "signer rm TEAM former",
+    "gate set TEAM/prod --signed-by release",
+    "gate set TEAM/former --signed-by release --rehearse",
+    "gate rm TEAM/former",
+    "image promote TEAM/app:v1 TEAM/prod/app:v1 TEAM/app:v1 TEAM/prod/app:stable",
+    "image promote TEAM/app:pr-1 TEAM/prod/app:hotfix --override an_outage",
+    "image quarantine TEAM/prod/app:hotfix --reason a_backdoor --yes",
+    "scan exception set TEAM CVE-2099-0001 --for 30d --reason not_reachable",
+    "scan exception set TEAM CVE-2099-0002 --for 30d --reason not_reachable",
+    "scan exception rm TEAM CVE-2099-0002",
+    "webhook ls TEAM",
+    "webhook log TEAM ci",
+    "signer ls TEAM",
+    "gate ls TEAM",
+    "image verify TEAM/prod/app:v1",
+    "image quarantined TEAM",
+    "scan exception ls TEAM",
 ];
 const PROVIDER_SECRET: &str = "the secret of a recorded provider";
 
@@ -104,14 +135,18 @@ impl Round {
                 http_client().delete(url).basic_auth(name, Some(secret)).send().await?.error_for_status()?;
             }
         }
-        let secret = tempfile::NamedTempFile::new()?;
+        let (key, released) = (CosignKey::generate(), Image::seeded(seed_of(&format!("{repo}:v1")), &[700]).manifest);
+        attach(&registry, &repo, &released.digest, &key.bundle(&released.digest, SIGNATURE)).await?;
+        let (secret, key_file) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
         std::fs::write(&secret, PROVIDER_SECRET)?;
+        std::fs::write(&key_file, key.public())?;
         let argument = |word: &str| match word {
             "SECRET" => secret.path().display().to_string(),
+            "KEY" => key_file.path().display().to_string(),
             word => word.replace("TEAM", team).replace('_', " "),
         };
         let mut outputs = Vec::new();
-        for line in COMMANDS.into_iter().filter(|line| is_wanted(line)) {
+        for line in COMMANDS.iter().copied().filter(|line| is_wanted(line)) {
             let arguments: Vec<String> = line.split(' ').map(argument).collect();
             outputs
                 .push((line, cluster.portolan(at, &arguments.iter().map(String::as_str).collect::<Vec<_>>()).await?));

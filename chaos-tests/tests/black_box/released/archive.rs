@@ -50,6 +50,13 @@ pub(super) fn unpack(archive: &Path, folder: &Path, age: Duration) -> Result<Sys
     Ok(now)
 }
 
+/// Arguments for a cluster that set the clock of its nodes, and of the commands that set them up.
+pub(super) fn launcher_at(now: SystemTime) -> Result<Vec<String>> {
+    let launcher =
+        clock_at(now)?.iter().fold("env".to_owned(), |words, (name, value)| format!("{words} {name}={value}"));
+    Ok(vec!["--launcher".to_owned(), launcher])
+}
+
 /// Variables that set the clock of a node. With the real clock, results would change as the recorded certificates, holds
 /// and trash expire.
 pub(super) fn clock_at(now: SystemTime) -> Result<Vec<(&'static str, String)>> {

@@ -49,10 +49,7 @@ impl JoinedFixture {
     /// Unpacks the files of a version, and returns the options for a cluster in the subfolder `data`.
     fn unpack(commit: &str, data: &str) -> Result<(Self, TempDir, Options)> {
         let (recorded, root) = (folder(commit), tempfile::tempdir()?);
-        let clock = archive::clock_at(archive::unpack(&recorded.join("joined.tar.gz"), root.path(), AGE)?)?;
-        // A launcher also reaches the commands that set up a node.
-        let launcher = clock.iter().fold("env".to_owned(), |words, (name, value)| format!("{words} {name}={value}"));
-        let arguments = vec!["--launcher".to_owned(), launcher];
+        let arguments = archive::launcher_at(archive::unpack(&recorded.join("joined.tar.gz"), root.path(), AGE)?)?;
         let options = Options { folder: Some(root.path().join(data)), arguments, ..Options::patient() };
         Ok((serde_json::from_slice(&std::fs::read(recorded.join("joined.json"))?)?, root, options))
     }
@@ -72,7 +69,7 @@ impl JoinedFixture {
     }
 }
 
-async fn check_answers(cluster: &Cluster, node: usize, answers: &[RecordedResponse]) -> Result<()> {
+pub(super) async fn check_answers(cluster: &Cluster, node: usize, answers: &[RecordedResponse]) -> Result<()> {
     let registry = cluster.admin_registry(node, WITHIN);
     for released in answers {
         let response = RecordedResponse::ask(&registry, &released.path).await?;

@@ -549,8 +549,11 @@ fn operation_ids_are_unique_and_stay_as_released() {
     };
     let current = ids(description());
     assert_eq!(current.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len(), current.len());
-    let released = include_str!("../../../../chaos-tests/released/c9531511/openapi.json");
-    for operation in ids(serde_json::from_str(released).unwrap()) {
+    let released = [
+        include_str!("../../../../chaos-tests/released/c9531511/openapi.json"),
+        include_str!("../../../../chaos-tests/released/6d68b630/openapi.json"),
+    ];
+    for operation in released.into_iter().flat_map(|text| ids(serde_json::from_str(text).unwrap())) {
         assert!(current.contains(&operation), "{operation:?}");
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use toml::Value;
 
 /// Files of each released version. Together they have every key of that version.
-const RELEASED: [[(&str, &str); 3]; 2] = [
+const RELEASED: [[(&str, &str); 3]; 3] = [
     [
         ("e2c0929/every-key.toml", include_str!("../../../../chaos-tests/released/e2c0929/config/every-key.toml")),
         ("e2c0929/readme.toml", include_str!("../../../../chaos-tests/released/e2c0929/config/readme.toml")),
@@ -16,6 +16,11 @@ const RELEASED: [[(&str, &str); 3]; 2] = [
         ("c9531511/every-key.toml", include_str!("../../../../chaos-tests/released/c9531511/config/every-key.toml")),
         ("c9531511/joining.toml", include_str!("../../../../chaos-tests/released/c9531511/config/joining.toml")),
         ("c9531511/init.toml", include_str!("../../../../chaos-tests/released/c9531511/config/init.toml")),
+    ],
+    [
+        ("6d68b630/every-key.toml", include_str!("../../../../chaos-tests/released/6d68b630/config/every-key.toml")),
+        ("6d68b630/joining.toml", include_str!("../../../../chaos-tests/released/6d68b630/config/joining.toml")),
+        ("6d68b630/init.toml", include_str!("../../../../chaos-tests/released/6d68b630/config/init.toml")),
     ],
 ];
 

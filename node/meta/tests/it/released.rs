@@ -11,27 +11,28 @@ use portolan_meta::codec::{decode_outcome, decode_proposal, encode, encode_outco
 use portolan_meta::command::Command;
 use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, NodeId, PrincipalId, RepoId, StoreId};
-use portolan_meta::key;
 use portolan_meta::policy::{PolicyRow, RepoPrefix};
 use portolan_meta::row::{
     self, BandwidthRow, BlobRow, ChildKind, ClusterRow, DedupeRow, LocationRow, ManifestRow, NodeRow, PinRow,
     ReclaimRow, ReferrerRow, RepoRow, StagedRow, StoreRow, TagHistoryRow, TagRow,
 };
+use portolan_meta::{events, gate, key, keyring, lease, scan, stats, storage, upstream, webhook};
 use portolan_oci::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One file for each released version, with what it adds to the earlier ones.
-const RELEASED: [&str; 2] = [
+const RELEASED: [&str; 3] = [
     include_str!("../../../../chaos-tests/released/e2c0929/stored.txt"),
     include_str!("../../../../chaos-tests/released/c9531511/stored.txt"),
+    include_str!("../../../../chaos-tests/released/6d68b630/stored.txt"),
 ];
 
 /// Decodes a value and encodes it again.
 type Rewrite = fn(&[u8]) -> Result<Vec<u8>, String>;
 
-const TYPES: [(&str, Rewrite); 55] = [
+const TYPES: &[(&str, Rewrite)] = &[
     ("Proposal", |bytes| {
         decode_proposal(bytes).map(|value| encode_proposal(&value)).map_err(|error| error.to_string())
     }),
@@ -89,6 +90,34 @@ const TYPES: [(&str, Rewrite); 55] = [
     ("TrashRow", rewrite::<row::TrashRow>),
     ("TrustRow", rewrite::<row::TrustRow>),
     ("VoterSettingsRow", rewrite::<row::VoterSettingsRow>),
+    ("AttemptRow", rewrite::<webhook::AttemptRow>),
+    ("BackupRow", rewrite::<row::BackupRow>),
+    ("BucketDetailsRow", rewrite::<storage::BucketDetailsRow>),
+    ("CountBatchId", rewrite::<(u64, u64)>),
+    ("CountsRow", rewrite::<stats::CountsRow>),
+    ("DecisionRow", rewrite::<row::DecisionRow>),
+    ("DeliveryRow", rewrite::<webhook::DeliveryRow>),
+    ("EventRow", rewrite::<events::EventRow>),
+    ("ExceptionRow", rewrite::<scan::ExceptionRow>),
+    ("FeedRange", rewrite::<events::FeedRange>),
+    ("GateRow", rewrite::<gate::GateRow>),
+    ("ImportList", rewrite::<Vec<String>>),
+    ("ImportRow", rewrite::<upstream::ImportRow>),
+    ("IntentsRow", rewrite::<lease::IntentsRow>),
+    ("KeyringRow", rewrite::<keyring::KeyringRow>),
+    ("PendingManifest", rewrite::<upstream::PendingManifest>),
+    ("PullDays", rewrite::<BTreeMap<String, u64>>),
+    ("Quarantines", rewrite::<Vec<gate::QuarantineRow>>),
+    ("ScanRow", rewrite::<scan::ScanRow>),
+    ("ScanSettingsRow", rewrite::<scan::ScanSettingsRow>),
+    ("ScanTarget", rewrite::<scan::ScanTarget>),
+    ("ScannerRow", rewrite::<scan::ScannerRow>),
+    ("Sealed", rewrite::<keyring::Sealed>),
+    ("SeverityRule", rewrite::<scan::SeverityRule>),
+    ("SignerRow", rewrite::<gate::SignerRow>),
+    ("SizeHistory", rewrite::<stats::SizeHistory>),
+    ("UpstreamRow", rewrite::<upstream::UpstreamRow>),
+    ("WebhookRow", rewrite::<webhook::WebhookRow>),
 ];
 
 fn rewrite<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -185,6 +214,61 @@ fn keys_of_level_2() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
+/// The same for the keys of level 3.
+fn keys_of_level_3() -> Vec<(&'static str, Vec<u8>)> {
+    let (node, repo, digest) = (NodeId(3), RepoId(5), Digest::sha256_of(b"a"));
+    let (name, tag, prefix) = ("team/app".parse().unwrap(), "v1".parse().unwrap(), RepoPrefix::parse("team").unwrap());
+    let signer = gate::SignerName { prefix: prefix.clone(), name: "release".to_owned() };
+    let hook = webhook::WebhookName { prefix: prefix.clone(), name: "ci".to_owned() };
+    let only = RepoPrefix::parse("team/app").unwrap();
+    let exception = scan::ExceptionName { prefix: prefix.clone(), id: "cve-2099-0001".to_owned(), only };
+    let decision = row::Decision::Removal(PrincipalId(7));
+    vec![
+        ("decision", decision.key(key::DECISIONS)),
+        ("undone", decision.key(key::UNDONE)),
+        ("backups", key::BACKUPS.to_vec()),
+        ("deletion.pull_days", key::deletion::pull_days(&row::ManifestPlace { repo, digest })),
+        ("events.range", events::RANGE.to_vec()),
+        ("events.event", events::event_key(9)),
+        ("events.pending", events::pending_key(&name, &tag)),
+        ("gate.signer", gate::signer_key(&signer)),
+        ("gate.root", gate::root_key(&signer)),
+        ("gate.gate", gate::gate_key(&prefix)),
+        ("gate.quarantine", gate::quarantine_key(&digest)),
+        ("gate.quarantine_count", gate::QUARANTINE_COUNT.to_vec()),
+        ("keyring", keyring::KEYRING.to_vec()),
+        ("keyring.sealed", keyring::sealed_key("provider/corp/client_secret")),
+        ("lease.intents", lease::intents_key(repo)),
+        ("lease.departure", lease::DEPARTURE.to_vec()),
+        ("scan.settings", scan::SETTINGS.to_vec()),
+        ("scan.scanner", scan::scanner_key(node)),
+        ("scan.image", scan::image_key(scan::IMAGE, &digest)),
+        ("scan.packages", scan::image_key(scan::PACKAGES, &digest)),
+        ("scan.findings", scan::image_key(scan::FINDINGS, &digest)),
+        ("scan.request", scan::image_key(scan::REQUEST, &digest)),
+        ("scan.title", scan::title_key("CVE-2099-0001")),
+        ("scan.exception", scan::exception_key(&exception)),
+        ("stats.day", stats::counts_key(stats::DAYS, 9, repo, "")),
+        ("stats.tag", stats::counts_key(stats::TAGS, 9, repo, "v1")),
+        ("stats.month", stats::counts_key(stats::MONTHS, 9, repo, "")),
+        ("stats.batch", stats::batch_key(node)),
+        ("stats.repository_size", stats::size_key(stats::SizeKind::Repository, "team/app")),
+        ("stats.quota_size", stats::size_key(stats::SizeKind::Quota, "team")),
+        ("stats.region_size", stats::size_key(stats::SizeKind::Region, "eu")),
+        ("storage.details", storage::details_key(StoreId(9))),
+        ("upstream.revision", upstream::REVISION.to_vec()),
+        ("upstream.settings", upstream::settings_key(&prefix)),
+        ("upstream.pending", upstream::pending_key(&prefix, &name, &digest)),
+        ("upstream.gone", upstream::gone_key(repo, &tag)),
+        ("upstream.deleted", upstream::deleted_key(repo, &digest)),
+        ("upstream.import", upstream::import_key(&prefix)),
+        ("upstream.list", upstream::list_keys(&prefix)),
+        ("webhook.settings", webhook::settings_key(&hook)),
+        ("webhook.progress", webhook::progress_key(9)),
+        ("webhook.attempts", webhook::attempt_keys(9)),
+    ]
+}
+
 /// The lines of a file, each as type and bytes.
 fn lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
     file.lines().filter(|line| !line.starts_with('#')).map(|line| line.split_once(' ').unwrap())
@@ -238,7 +322,7 @@ fn later_fields_of_released_types_are_encoded_only_with_a_value() {
 
 #[test]
 fn keys_and_column_families_match_released_versions() {
-    let keys = [keys(), keys_of_level_2()].concat();
+    let keys = [keys(), keys_of_level_2(), keys_of_level_3()].concat();
     for file in RELEASED {
         let released: Vec<_> =
             lines(file).filter_map(|(name, text)| Some((name.strip_prefix("key.")?, text))).collect();

@@ -1,0 +1,97 @@
+//! What the recording and the tests share: names, the servers around the cluster, and commands.
+
+use crate::released::recording::RecordedCommand;
+use crate::s3::BucketServer;
+use portolan_chaos_tests::receiver::EventReceiver;
+use portolan_test_kit::Result;
+use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::wan::proxy::{Faults, Proxy};
+use reqwest::StatusCode;
+use std::path::Path;
+
+/// Paths in the recorded folder.
+pub(super) const MASTER_KEY: &str = "master.key";
+pub(super) const BACKUP: &str = "backup";
+const BUCKETS: &str = "buckets";
+
+/// The node of `us-east`, the region with the bucket.
+pub(super) const BUCKET_NODE: usize = 1;
+/// The tags whose events the receiver of the webhook has refused.
+pub(super) const BACKLOG: [&str; 3] = ["b2", "b3", "b4"];
+/// A header of the webhook, which the cluster stores encrypted.
+pub(super) const RECEIVER_LOGIN: &str = "Bearer recorded";
+
+/// The state names these addresses, so they are the same in each run. Only these tests use their IP address.
+pub(super) const BUCKET_ADDRESS: &str = "127.3.0.1:9000";
+pub(super) const RECEIVER_ADDRESS: &str = "127.3.0.1:9001";
+pub(super) const ORIGIN_ADDRESS: &str = "127.3.0.1:9002";
+
+/// Commands that work on the finished recording. ROOT stands for its folder.
+const COMMANDS: [&str; 15] = [
+    "upstream set hub --url http://127.3.0.1:9002 --check 1h",
+    "upstream ls",
+    "upstream set former --url http://127.3.0.1:9002",
+    "upstream rm former --yes",
+    "webhook test builds ci",
+    "webhook redeliver builds ci --since 1h",
+    "gate check prod",
+    "scan show staging/app:patched",
+    "scan find --cve CVE-2099-0001",
+    "scan find --package demo-zip",
+    "repo stats counted --by tag",
+    "storage status",
+    "cluster encryption rotate --wait",
+    "cluster encryption status",
+    "backup ROOT/backup --same-disk --key-file ROOT/master.key --verify",
+];
+
+/// The bucket, and the receiver of the webhook, which refuses events at first.
+pub(super) struct Servers {
+    pub(super) bucket: BucketServer,
+    pub(super) receiver: EventReceiver,
+    _proxies: [Proxy; 2],
+}
+
+/// The registry behind the cache.
+pub(super) struct Origin {
+    pub(super) cluster: Cluster,
+    _proxy: Proxy,
+}
+
+impl Servers {
+    pub(super) async fn start(root: &Path) -> Result<Self> {
+        let (bucket, receiver) = (BucketServer::start(&root.join(BUCKETS)).await?, EventReceiver::start().await?);
+        receiver.respond(|_| StatusCode::SERVICE_UNAVAILABLE);
+        let receives_at = receiver.url.split('/').nth(2).ok_or("the receiver has no address")?;
+        let proxies = [
+            forward(BUCKET_ADDRESS, &bucket.http.address().to_string()).await?,
+            forward(RECEIVER_ADDRESS, receives_at).await?,
+        ];
+        Ok(Self { bucket, receiver, _proxies: proxies })
+    }
+}
+
+impl Origin {
+    pub(super) async fn start() -> Result<Self> {
+        let cluster = Cluster::start(Options { regions: vec!["origin"], ..Options::patient() }).await?;
+        let proxy = forward(ORIGIN_ADDRESS, &cluster.nodes()[0].registry).await?;
+        Ok(Self { cluster, _proxy: proxy })
+    }
+}
+
+async fn forward(fixed: &str, target: &str) -> Result<Proxy> {
+    let proxy = Proxy::bind(fixed.parse()?, target.parse()?, Faults::default()).await;
+    Ok(proxy.map_err(|error| format!("cannot listen at {fixed}: {error}"))?)
+}
+
+/// Runs [`COMMANDS`] while the origin runs and the receiver accepts events.
+pub(super) async fn run_commands(cluster: &Cluster, root: &Path) -> Result<Vec<RecordedCommand>> {
+    let mut calls = Vec::new();
+    for line in COMMANDS {
+        let arguments: Vec<String> =
+            line.split(' ').map(|word| word.replace("ROOT", &root.to_string_lossy())).collect();
+        let output = cluster.portolan(0, &arguments.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+        calls.push(RecordedCommand::of(line, &output));
+    }
+    Ok(calls)
+}
