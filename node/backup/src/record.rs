@@ -10,7 +10,7 @@ pub const FORMAT: u32 = 1;
 pub const ENCRYPTED_FORMAT: u32 = 2;
 
 /// This software reads all versions of the format up to this one.
-pub(crate) const NEWEST_FORMAT: u32 = backup_format(3);
+pub(crate) const NEWEST_FORMAT: u32 = backup_format(4);
 
 /// Version of the format of a backup whose state has this committed level. The layout is the same, but software that
 /// does not know the level must refuse the backup: it would apply other rules to the state.

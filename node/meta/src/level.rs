@@ -3,7 +3,7 @@
 //! During a rolling upgrade, nodes of two versions apply the same log and must hold the same state. So apply depends on
 //! the level, never on the binary: a command, row, limit or placement rule that the previous version does not know
 //! requires the level that introduces it. The leader raises the level when all members support it. After that, older
-//! versions are refused. Levels 1 and 2 are released, so their rules never change: new rules belong to level 3.
+//! versions are refused. Levels 1 to 3 are released, so their rules never change: new rules belong to level 4.
 //!
 //! | level | introduces |
 //! |---|---|
@@ -33,6 +33,7 @@
 //! | 3 | vulnerability scans, and the regions of pulls: [`mod@crate::scan`] |
 //! | 3 | buckets: [`mod@crate::storage`]; usage statistics: [`mod@crate::stats`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
+//! | 4 | the rules of version 0.4, which are those of level 3 so far |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -45,7 +46,7 @@ use crate::view::{View, ViewError};
 pub const RELEASED: u32 = 1;
 
 /// The highest level that this software supports. It also supports all earlier ones.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 
 /// Introduces [`crate::row::RetentionRule::WholeImages`].
 pub const WHOLE_IMAGES: u32 = 3;

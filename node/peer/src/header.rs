@@ -226,7 +226,7 @@ fn number<T: FromStr>(headers: &HeaderMap, key: &str) -> Result<T, Rejection> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-    use super::{check_addressee, read_identity, write_addressee, write_identity};
+    use super::{PROTOCOL_VERSION, check_addressee, read_identity, write_addressee, write_identity};
     use crate::identity::{AcknowledgedPosition, ExpectedIdentity, FolderHistory, LogPosition, PeerIdentity};
     use crate::rejection::RejectionKind;
     use http::{HeaderMap, HeaderValue};
@@ -268,8 +268,8 @@ mod tests {
             (2, Some(3), 2, true),
             (2, Some(2), 2, true),
             (2, Some(2), 3, false),
-            (3, Some(4), 2, true),
-            (4, Some(5), 2, false),
+            (PROTOCOL_VERSION, Some(PROTOCOL_VERSION + 1), 2, true),
+            (PROTOCOL_VERSION + 1, Some(PROTOCOL_VERSION + 2), 2, false),
         ];
         for (oldest, newest, accepted_from, is_accepted) in cases {
             let mut headers = HeaderMap::new();

@@ -208,7 +208,10 @@ async fn a_key_option_encrypts_the_backups_of_a_plain_cluster() -> Result<()> {
     if let Some(released) = binary_or_skip("c9531511") {
         for current in [place.command(&old, &[]), machine.set_up(&["restore", &place.target], &[])] {
             let output = Command::new(&released).args(current.as_std().get_args()).output().await?;
-            assert!(String::from_utf8_lossy(&output.stderr).contains("has the format 2"), "{output:?}");
+            assert!(
+                String::from_utf8_lossy(&output.stderr).contains("install the version that wrote it"),
+                "{output:?}"
+            );
         }
     }
     machine.restore(&place, &["--key-file", new.path()]).await?.success_output()?;
