@@ -21,5 +21,6 @@ mkdir -p "$folder/config"
 git show "$commit:node/api/openapi.json" >"$folder/openapi.json"
 git show "$commit:deploy/METRICS.md" >"$folder/METRICS.md"
 PORTOLAN_BIN="$released" PORTOLAN_RELEASED_FOLDER="$folder" \
-    cargo test --locked --workspace --test black_box -- --ignored --exact released::record
+    cargo test --locked --workspace --features portolan-chaos-tests/s3-server \
+    --test black_box -- --ignored --exact released::record
 echo "$folder has data folders and descriptions. README.md beside it says what to add."

@@ -2,12 +2,7 @@
 
 use portolan_test_kit::Result;
 use portolan_test_kit::faulty_server::FaultyServer;
-use s3s::auth::SimpleAuth;
-use s3s::config::{S3Config, StaticConfigProvider};
-use s3s::service::S3ServiceBuilder;
-use s3s_fs::FileSystem;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 const BUCKET: &str = "backups";
 const PREFIX: &str = "cluster";
@@ -25,14 +20,7 @@ impl BucketServer {
     /// Serves a bucket below a folder.
     pub(crate) async fn start(folder: &Path) -> Result<Self> {
         std::fs::create_dir_all(folder.join(BUCKET))?;
-        let files = FileSystem::new(folder).map_err(|error| format!("{error:?}"))?;
-        let mut service = S3ServiceBuilder::new(files);
-        service.set_auth(SimpleAuth::from_single(KEY, SECRET));
-        // Nodes that open recorded data have the clock of the recording.
-        let mut config = S3Config::default();
-        config.presigned_url_max_skew_time_secs = u32::MAX;
-        service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
-        Ok(Self { http: FaultyServer::start(service.build()).await?, folder: folder.to_owned() })
+        Ok(Self { http: serve(folder).await?, folder: folder.to_owned() })
     }
 
     /// The target of a backup in the bucket.
@@ -59,4 +47,24 @@ impl BucketServer {
             ("AWS_ENDPOINT_URL", format!("http://{}", self.http.address())),
         ]
     }
+}
+
+#[cfg(feature = "s3-server")]
+async fn serve(folder: &Path) -> Result<FaultyServer> {
+    use s3s::config::{S3Config, StaticConfigProvider};
+    use std::sync::Arc;
+
+    let files = s3s_fs::FileSystem::new(folder).map_err(|error| format!("{error:?}"))?;
+    let mut service = s3s::service::S3ServiceBuilder::new(files);
+    service.set_auth(s3s::auth::SimpleAuth::from_single(KEY, SECRET));
+    // Nodes that open recorded data have the clock of the recording.
+    let mut config = S3Config::default();
+    config.presigned_url_max_skew_time_secs = u32::MAX;
+    service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+    FaultyServer::start(service.build()).await
+}
+
+#[cfg(not(feature = "s3-server"))]
+async fn serve(_: &Path) -> Result<FaultyServer> {
+    Err("this test needs an S3 server; run it with `--features portolan-chaos-tests/s3-server`".into())
 }
