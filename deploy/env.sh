@@ -41,12 +41,15 @@ can_install() {
     command -v apt-get >/dev/null 2>&1 && { [ "$(id -u)" -eq 0 ] || command -v sudo >/dev/null 2>&1; }
 }
 
-# install_packages: installs the missing packages, or ends the script.
+# install_packages: installs the missing packages, or ends the script. Without apt-get it only lists them: they may be
+# installed at other paths, and the compiler or a test names what is really missing.
 install_packages() {
     if [ "${#missing_packages[@]}" -eq 0 ]; then return 0; fi
     if ! command -v apt-get >/dev/null 2>&1; then
-        echo "This is not a Debian system. Install the programs of these Debian packages: ${missing_packages[*]}" >&2
-        exit 1
+        echo "This system has no apt-get, and the files of these Debian packages were not found: ${missing_packages[*]}" >&2
+        echo "Continuing. If a step fails, install the corresponding packages of your distribution." >&2
+        missing_packages=()
+        return 0
     fi
     if ! can_install; then
         echo "Debian packages are missing, and sudo is not installed. Run this as root:" >&2
@@ -83,7 +86,10 @@ need_build() {
     need clang clang
     need '/usr/lib/llvm-*/lib/libclang*.so*' libclang-dev
     need ccache ccache
-    export CC="${CC:-ccache gcc}" CXX="${CXX:-ccache g++}"
+    # Without apt-get, a missing ccache stays missing.
+    if command -v ccache >/dev/null 2>&1 || command -v apt-get >/dev/null 2>&1; then
+        export CC="${CC:-ccache gcc}" CXX="${CXX:-ccache g++}"
+    fi
 }
 
 # need_component COMMAND COMPONENT: installs a component of the Rust toolchain if it is missing.

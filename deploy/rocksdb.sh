@@ -55,6 +55,10 @@ compile_rocksdb() {
 prepare_rocksdb() {
     local crate folder machine="${2:-$(uname -m)}"
     if [ -n "${ROCKSDB_LIB_DIR:-}" ] || [ "$(uname -s)" != Linux ]; then return 0; fi
+    if ! command -v clang++ >/dev/null 2>&1; then
+        echo "clang++ is not installed; cargo compiles RocksDB file by file, which takes longer" >&2
+        return 0
+    fi
     cargo fetch --locked --quiet || return 0
     crate="$(crate_folder librocksdb-sys)"
     folder="$HOME/.cache/portolan/rocksdb/${crate##*/}-$machine-clang$(clang -dumpversion)${1:-}"

@@ -7,7 +7,8 @@
 #   deploy/test.sh format lint     only these steps; there are also demo, and soak for long runs
 #   deploy/test.sh setup           only installs, so that plain cargo and editors share the build of this script
 #
-# A skipped test fails the run, unless PORTOLAN_ALLOW_SKIP names it. docs/testing.md describes the steps.
+# A skipped test fails the run, unless PORTOLAN_ALLOW_SKIP names it. Without micromamba, the default tier skips two
+# tests, and says so first. docs/testing.md describes the steps.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 # shellcheck source=deploy/env.sh
@@ -47,6 +48,11 @@ wants_all_programs() { wants chaos faults packages clients; }
 
 set_up() {
     need_build
+    if wants chaos faults packages clients conformance soak; then
+        announce_skips full
+    elif wants setup smoke; then
+        announce_skips default
+    fi
     need ip iproute2
     need pgrep procps
     need busybox busybox-static
@@ -110,13 +116,15 @@ step() {
 }
 
 # All test programs. They always have the quick build, also if the node that they test is optimized.
-# `--tests` and `--all-targets` would omit the black-box tests.
-targets=(--locked --workspace --lib --bins --test '*')
+# `--tests` and `--all-targets` would omit the black-box tests, and `--bins` would add programs without tests.
+workspace=(--locked --workspace)
+if wants chaos upgrade; then workspace+=(--features portolan-chaos-tests/s3-server); fi
+targets=("${workspace[@]}" --lib --bin portolan-tag-writer --test '*')
 
 # Without `-D warnings`, because clippy would check all crates again after a plain `cargo clippy`. Cargo repeats the
 # warnings of the crates that are checked already.
 run_lint() {
-    local clippy=(cargo clippy --locked --workspace --color never)
+    local clippy=(cargo clippy "${workspace[@]}" --color never)
     { "${clippy[@]}" --all-targets && "${clippy[@]}" --test black_box; } 2>&1 | tee "$logs/clippy.txt" &&
         ! grep -q '^warning' "$logs/clippy.txt"
 }
@@ -249,6 +257,7 @@ print_summary() {
         sed -nE 's/^ *<testcase name="([^"]*)".* time="([0-9.]*)".*/\2 s  \1/p' "${results[@]}" | sort -rn | head -10
         echo
         step skips deploy/test-skips.sh "${results[@]}"
+        if [ -n "$announced_skips" ]; then echo "$announced_skips"; fi
     fi
     grep -hE '^ +(TRY [0-9]+ )?(FLAKY|FAIL|TIMEOUT|TMT|SIGTERM|ABORT) ' "$logs"/*.log | sort -u
     echo

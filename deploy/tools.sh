@@ -7,6 +7,7 @@
 #   install_helm             helm from conda-forge, where micromamba is installed
 #   install_trivy            the same for Trivy
 #   install_minio            the same for MinIO, an S3 server
+#   announce_skips TIER      says which tests lack these two programs; the default tier may skip them
 #   install_azurite          the emulator of Azure Storage, where npm is installed
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
 #                            they are written in Go
@@ -14,7 +15,7 @@
 #   install_go_servers       builds the missing registries for benches/compare, which takes minutes too
 #
 # If a program cannot be installed, its tests or measurements are skipped. The summary says so, and a skipped test
-# fails the run.
+# fails the run, unless announce_skips has allowed it.
 
 # wheel FOLDER REQUIREMENTS-FILE...: installs Python wheels into a folder of their own.
 wheel() {
@@ -115,7 +116,7 @@ install_trivy() {
     if install_from_conda "$tools/trivy-package" trivy=0.70.0; then
         ln -sf trivy-package/bin/trivy "$tools/trivy"
     elif ! command -v trivy >/dev/null 2>&1; then
-        echo "cannot install Trivy without micromamba; put version 0.70.0 on PATH, or its tests will be skipped" >&2
+        echo "cannot install Trivy with micromamba; put version 0.70.0 on PATH, or its tests will be skipped" >&2
     fi
 }
 
@@ -124,8 +125,36 @@ install_minio() {
     if install_from_conda "$tools/minio-package" minio-server=2025.01.20; then
         ln -sf minio-package/bin/minio "$tools/minio"
     elif ! command -v minio >/dev/null 2>&1; then
-        echo "cannot install MinIO without micromamba; put release 2025-01-20 on PATH, or its tests will be skipped" >&2
+        echo "cannot install MinIO with micromamba; put release 2025-01-20 on PATH, or its tests will be skipped" >&2
     fi
+}
+
+# Programs that only micromamba installs, each with its test in the default tier.
+from_conda=(
+    "minio buckets::requests::each_blob_is_written_once_and_read_once_per_region"
+    "trivy scanning::reports::an_image_is_read_once_and_a_new_database_reads_no_layer"
+)
+announced_skips=
+
+# announce_skips default|full: prints and remembers which tests cannot run without micromamba. The default tier needs
+# only Debian and Rust, so it may skip them.
+announce_skips() {
+    local entry program test missing=() lines=()
+    if command -v micromamba >/dev/null 2>&1; then return 0; fi
+    for entry in "${from_conda[@]}"; do
+        read -r program test <<<"$entry"
+        if command -v "$program" >/dev/null 2>&1; then continue; fi
+        missing+=("$program") lines+=("  $test (needs $program)")
+        if [ "$1" = default ]; then export PORTOLAN_ALLOW_SKIP="${PORTOLAN_ALLOW_SKIP:-},($program is not installed)"; fi
+    done
+    if [ "${#missing[@]}" -eq 0 ]; then return 0; fi
+    if [ "$1" = default ]; then
+        lines=("Without micromamba, the default tier skips these tests:" "${lines[@]}")
+    else
+        lines=("Without micromamba, all tests that need these programs are skipped, which fails the run: ${missing[*]}")
+    fi
+    announced_skips="$(printf '%s\n' "${lines[@]}" "To run them, install micromamba as docs/testing.md describes.")"
+    echo "$announced_skips"
 }
 
 install_azurite() {

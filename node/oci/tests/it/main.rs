@@ -4,5 +4,6 @@
 
 mod replay;
 mod shared_build;
+mod setup;
 mod skips;
 mod tidy;
