@@ -13,9 +13,10 @@ use portolan_meta::command::{Command, ManifestBytes, Proposal, ProposalKey, PutM
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
 use portolan_meta::outcome::Outcome;
+use portolan_meta::query;
 use portolan_meta::row::ManifestRow;
 use portolan_meta::view::{RowWrite, View, Writes};
-use portolan_meta::{apply, query};
+use portolan_meta_apply::apply;
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_store::{DataDir, StateDatabase, StoreConfig};
 use serde_json::{Map, Value};

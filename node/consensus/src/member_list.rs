@@ -155,12 +155,12 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
     use super::{MemberList, NodeId, StaticMember};
-    use portolan_meta::apply::apply;
     use portolan_meta::command::{Command, ListedMember, MembershipCommand, Proposal, ProposalKey};
     use portolan_meta::level::NEWEST;
     use portolan_meta::memory::MemoryState;
     use portolan_meta::outcome::Outcome;
     use portolan_meta::row::{MemberIntent, NodeRole};
+    use portolan_meta_apply::apply;
 
     fn listed(id: u64) -> StaticMember {
         StaticMember {

@@ -20,9 +20,9 @@ use sha2::{Digest as _, Sha256};
 
 /// Maximum number of tags in one [`FeedCommand::MarkReplicated`].
 pub const MARKS_PER_COMMAND: usize = 256;
-pub(crate) const KEPT_MS: u64 = 7 * 24 * 3_600_000;
-pub(crate) const KEPT_EVENTS: u64 = 500_000;
-pub(crate) const EVENTS_PER_TRIM: usize = 1_024;
+pub const KEPT_MS: u64 = 7 * 24 * 3_600_000;
+pub const KEPT_EVENTS: u64 = 500_000;
+pub const EVENTS_PER_TRIM: usize = 1_024;
 /// Lets one log entry remove many events.
 const TRIM_DELAY_MS: u64 = 3_600_000;
 
@@ -42,7 +42,7 @@ pub fn pending_key(repo: &RepoName, tag: &Tag) -> Vec<u8> {
 type AppendedRows = [(Vec<u8>, Vec<u8>); 2];
 
 /// Gives an event its id and its time.
-pub(crate) fn appended(view: &dyn View, event: &mut EventRow) -> Result<AppendedRows, ViewError> {
+pub fn appended(view: &dyn View, event: &mut EventRow) -> Result<AppendedRows, ViewError> {
     let range = range(view)?;
     event.id = EventId { number: range.last.number + 1, ..range.last };
     if range.last.number == 0 || event.kind == EventType::ClusterRecovered {

@@ -125,7 +125,7 @@ pub fn quarantines(
     Ok((ordered.collect(), next))
 }
 
-pub(crate) fn quarantine_count(view: &dyn View) -> Result<usize, ViewError> {
+pub fn quarantine_count(view: &dyn View) -> Result<usize, ViewError> {
     Ok(read(view, Family::Sys, QUARANTINE_COUNT)?.unwrap_or(0))
 }
 

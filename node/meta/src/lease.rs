@@ -40,9 +40,9 @@ pub const LEASE_EXPIRY: Duration = Duration::from_millis(4_400);
 /// Age at which an intent counts as abandoned. A proposer that returns later begins again.
 const ABANDONED_AFTER_MS: u64 = 30_000;
 /// Maximum number of open intents of one repository, and of repositories in one removal of abandoned ones.
-pub(crate) const MAX_INTENTS: usize = 1_024;
+pub const MAX_INTENTS: usize = 1_024;
 /// Stands for all repositories. No repository has this id, because log indices begin at 1.
-pub(crate) const ALL_REPOS: RepoId = RepoId(0);
+pub const ALL_REPOS: RepoId = RepoId(0);
 
 const INTENTS: &[u8] = b"meta.lease.intent";
 pub const DEPARTURE: &[u8] = b"meta.lease.departure";
@@ -53,11 +53,11 @@ pub fn intents_key(repo: RepoId) -> Vec<u8> {
     [INTENTS, &repo.0.to_be_bytes()].concat()
 }
 
-pub(crate) fn intents(view: &dyn View, repo: RepoId) -> Result<IntentsRow, ViewError> {
+pub fn intents(view: &dyn View, repo: RepoId) -> Result<IntentsRow, ViewError> {
     Ok(read(view, Family::Sys, &intents_key(repo))?.unwrap_or_default())
 }
 
-pub(crate) const fn is_abandoned(opened_ms: u64, now_ms: u64) -> bool {
+pub const fn is_abandoned(opened_ms: u64, now_ms: u64) -> bool {
     now_ms.saturating_sub(opened_ms) >= ABANDONED_AFTER_MS
 }
 

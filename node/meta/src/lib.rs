@@ -1,4 +1,5 @@
-//! The metadata state machine: `(view, command) -> (writes, outcome)`.
+//! The data of the metadata state machine, `(view, command) -> (writes, outcome)`. Its rules are in the crate
+//! `portolan-meta-apply`.
 //!
 //! This crate is pure: no clock, no randomness, no IO, no async. Time and ids travel in the command, so that all nodes
 //! that apply the same log hold the same state.
@@ -16,7 +17,6 @@
 //! - stored data: [`family`], [`key`], [`row`], [`id`];
 //! - changes: [`command`], [`outcome`], [`limits`], [`mod@level`];
 //! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests;
-//! - the effect of each command: [`mod@apply`];
 //! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`];
 //! - reads without a round trip: [`lease`]; other registries: [`upstream`]; buckets: [`mod@storage`];
 //! - the feed and its consumers: [`events`], [`mod@webhook`]; usage: [`mod@stats`];
@@ -29,7 +29,6 @@
 //! - changes without a client, for the audit log: [`automatic`].
 
 pub mod access;
-pub mod apply;
 pub mod automatic;
 pub mod codec;
 pub mod command;
@@ -70,5 +69,4 @@ pub mod upstream;
 pub mod view;
 pub mod webhook;
 
-pub use apply::apply;
 pub use overlay::Overlay;

@@ -119,7 +119,7 @@ pub fn upstreams(view: &dyn View) -> Result<Vec<UpstreamRow>, ViewError> {
 }
 
 /// Returns the prefix of a migration in which a gate would refuse tags.
-pub(crate) fn migration_under(view: &dyn View, gate: &GateRow) -> Result<Option<RepoPrefix>, ViewError> {
+pub fn migration_under(view: &dyn View, gate: &GateRow) -> Result<Option<RepoPrefix>, ViewError> {
     Ok(upstreams(view)?.into_iter().filter(|row| row.migrates).map(|row| row.prefix).find(|at| gate.is_enforced_in(at)))
 }
 
@@ -164,7 +164,7 @@ pub fn followed_tag(view: &dyn View, row: &UpstreamRow, repo: &RepoName, tag: &T
     Ok(FollowedTag { digest: last.digest, revision, is_local, is_gone: is_gone(view, repo.id, tag, revision)? })
 }
 
-pub(crate) fn is_gone(view: &dyn View, repo: RepoId, tag: &Tag, revision: u64) -> Result<bool, ViewError> {
+pub fn is_gone(view: &dyn View, repo: RepoId, tag: &Tag, revision: u64) -> Result<bool, ViewError> {
     Ok(read(view, Family::Sys, &gone_key(repo, tag))? == Some(revision))
 }
 

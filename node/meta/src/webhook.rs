@@ -18,10 +18,10 @@ use crate::family::Family;
 use crate::query::list;
 use crate::view::{View, ViewError};
 
-pub(crate) const MAX_WEBHOOKS: usize = 256;
-pub(crate) const MAX_PER_PREFIX: usize = 16;
+pub const MAX_WEBHOOKS: usize = 256;
+pub const MAX_PER_PREFIX: usize = 16;
 /// Number of successful, and of failed attempts in the log of a webhook.
-pub(crate) const LOGGED_ATTEMPTS: u64 = 100;
+pub const LOGGED_ATTEMPTS: u64 = 100;
 const SETTINGS: &[u8] = b"meta.webhook.settings";
 
 pub fn settings_key(WebhookName { prefix, name }: &WebhookName) -> Vec<u8> {

@@ -42,7 +42,7 @@ impl Rows {
         self.index += 1;
         let key = ProposalKey { node: NodeId(node), incarnation: 1, sequence: self.index, settled_below: 0 };
         let proposal = Proposal { key, at_ms: self.index, command };
-        let (writes, outcome) = portolan_meta::apply(&self.state, self.index, &proposal).unwrap();
+        let (writes, outcome) = portolan_meta_apply::apply(&self.state, self.index, &proposal).unwrap();
         self.state.write(&writes);
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
         outcome

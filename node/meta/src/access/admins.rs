@@ -15,7 +15,7 @@ const PAGE: usize = 100;
 
 /// Whether an enabled user or robot has the role `admin` itself and without an end, and no missing identity provider
 /// keeps it from signing in.
-pub(crate) fn has_admin(view: &dyn View) -> Result<bool, ViewError> {
+pub fn has_admin(view: &dyn View) -> Result<bool, ViewError> {
     let mut after: Option<Vec<u8>> = None;
     loop {
         let page = list(view, Family::Sys, key::ADMINS, after.as_deref(), PAGE, |rest, ()| {

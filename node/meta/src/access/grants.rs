@@ -35,7 +35,7 @@ pub struct GrantEntry {
 }
 
 /// Whether a role or a secret with this end is still valid.
-pub(crate) fn lasts(until_ms: Option<u64>, now_ms: u64) -> bool {
+pub fn lasts(until_ms: Option<u64>, now_ms: u64) -> bool {
     until_ms.is_none_or(|until_ms| now_ms < until_ms)
 }
 

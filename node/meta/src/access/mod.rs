@@ -9,11 +9,11 @@ mod grants;
 mod principals;
 mod settings;
 
-pub(crate) use admins::has_admin;
+pub use admins::has_admin;
 pub use catalog::catalog;
-pub(crate) use grants::lasts;
+pub use grants::lasts;
 pub use grants::{FoundGrant, GrantEntry, find_grant, grant_refusal, grants, readable};
-pub(crate) use principals::is_enabled;
+pub use principals::is_enabled;
 pub use principals::{
     active_until_ms, activity, external, principal, principal_id, principal_name, principals, subjects,
 };

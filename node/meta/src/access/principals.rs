@@ -114,7 +114,7 @@ pub fn active_until_ms(
 }
 
 /// Whether the grants of a principal count. Those of built-in principals always do.
-pub(crate) fn is_enabled(view: &dyn View, id: PrincipalId) -> Result<bool, ViewError> {
+pub fn is_enabled(view: &dyn View, id: PrincipalId) -> Result<bool, ViewError> {
     let is_built_in = BUILT_IN.iter().any(|(built_in, _)| *built_in == id);
     Ok(is_built_in || principal(view, id)?.is_some_and(|row| row.is_enabled))
 }

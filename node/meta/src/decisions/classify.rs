@@ -27,7 +27,7 @@ use portolan_oci::{Digest, RepoName};
 type Decisions = Result<Vec<Decision>, ViewError>;
 
 /// Returns the decisions of a command that has changed the state `before` to `after`.
-pub(crate) fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> Decisions {
+pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> Decisions {
     match command {
         // Nodes follow the providers and their own schedules again.
         Command::Access(command) if command.author == Author::Node => Ok(Vec::new()),

@@ -17,7 +17,7 @@ use crate::limits::DECISION_KEPT_MS;
 use crate::query::{self, list};
 use crate::row::{Decision, DecisionRow};
 use crate::view::{View, ViewError};
-pub(crate) use classify::decisions_of;
+pub use classify::decisions_of;
 pub use inferred::inferred;
 use portolan_oci::{Digest, RepoName};
 pub use remedy::Remedy;
@@ -107,7 +107,7 @@ fn is_known(view: &dyn View, row: &DecisionRow) -> Result<bool, ViewError> {
 }
 
 /// Whether the state may forget a decision.
-pub(crate) fn is_over(row: &DecisionRow, now_ms: u64) -> bool {
+pub fn is_over(row: &DecisionRow, now_ms: u64) -> bool {
     let until_ms = match &row.decision {
         Decision::Hold { hold: Some(hold), .. } => hold.until_ms,
         Decision::Pause(Some(pause)) => Some(pause.until_ms),
@@ -115,7 +115,3 @@ pub(crate) fn is_over(row: &DecisionRow, now_ms: u64) -> bool {
     };
     until_ms.unwrap_or(u64::MAX).min(row.at_ms.saturating_add(DECISION_KEPT_MS)) <= now_ms
 }
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-mod tests;

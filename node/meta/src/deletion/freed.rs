@@ -21,7 +21,7 @@ pub struct FreedSpace {
 }
 
 /// The hour of a time. The state has one row for each hour in which blobs were collected.
-pub(crate) fn freed_hour(at_ms: u64) -> u64 {
+pub fn freed_hour(at_ms: u64) -> u64 {
     at_ms / HOUR_MS
 }
 

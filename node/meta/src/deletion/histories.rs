@@ -38,6 +38,6 @@ pub fn old_histories(view: &dyn View, after: Option<&(RepoId, Tag)>, limit: usiz
 }
 
 /// Whether a tag was deleted so long ago that its history can go. `latest` is its latest move.
-pub(crate) fn is_history_over(latest: &TagHistoryRow, now_ms: u64) -> bool {
+pub fn is_history_over(latest: &TagHistoryRow, now_ms: u64) -> bool {
     latest.digest.is_none() && latest.at_ms.saturating_add(TAG_HISTORY_MS) <= now_ms
 }

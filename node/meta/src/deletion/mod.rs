@@ -18,14 +18,14 @@ mod references;
 mod trash;
 mod uses;
 
-pub(crate) use freed::freed_hour;
+pub use freed::freed_hour;
 pub use freed::{FreedSpace, freed_space};
-pub(crate) use histories::is_history_over;
+pub use histories::is_history_over;
 pub use histories::{OldHistories, old_histories};
 pub use holds::{held, holds, holds_in};
-pub(crate) use names::attached_tag_stem;
+pub use names::attached_tag_stem;
 pub use names::{all_repos_below, attached_tag, repos_below};
-pub(crate) use purges::{is_purge_over, recorded_purges};
+pub use purges::{is_purge_over, recorded_purges};
 pub use purges::{purged_blobs, unfinished_purges};
 pub use references::{BlobReference, ExpiredPins, expired_pins, is_referenced, references};
 pub use trash::{

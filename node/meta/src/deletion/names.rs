@@ -24,7 +24,7 @@ pub fn attached_tag(tag: &Tag) -> Option<Digest> {
 }
 
 /// Returns the tag that begins all tags for which [`attached_tag`] returns this image.
-pub(crate) fn attached_tag_stem(image: &Digest) -> Option<Tag> {
+pub fn attached_tag_stem(image: &Digest) -> Option<Tag> {
     let is_named_in_tags = image.algorithm() == Algorithm::Sha256;
     is_named_in_tags.then(|| format!("sha256-{}", image.hex()).parse().ok())?
 }

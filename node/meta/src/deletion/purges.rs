@@ -30,7 +30,7 @@ pub fn purged_blobs(view: &dyn View, image: &ManifestPlace) -> Result<Vec<(Diges
 }
 
 /// Returns all recorded purges, also those that can no longer be continued.
-pub(crate) fn recorded_purges(view: &dyn View) -> Result<Vec<(ManifestPlace, PurgeRow)>, ViewError> {
+pub fn recorded_purges(view: &dyn View) -> Result<Vec<(ManifestPlace, PurgeRow)>, ViewError> {
     list(view, Family::Sys, &key::deletion::purges(), None, limits::PURGES, |rest, row| {
         let (repo, rest) = key::split_number(rest)?;
         let (digest, _) = key::split_digest(rest)?;
@@ -38,6 +38,6 @@ pub(crate) fn recorded_purges(view: &dyn View) -> Result<Vec<(ManifestPlace, Pur
     })
 }
 
-pub(crate) fn is_purge_over(row: &PurgeRow, now_ms: u64) -> bool {
+pub fn is_purge_over(row: &PurgeRow, now_ms: u64) -> bool {
     row.requested_ms.saturating_add(limits::PURGE_MS) <= now_ms
 }

@@ -26,7 +26,7 @@ pub enum ManifestState {
 
 impl ManifestState {
     /// Returns the key of the row of a manifest in this state.
-    pub(crate) fn key(self, place: &ManifestPlace) -> Vec<u8> {
+    pub fn key(self, place: &ManifestPlace) -> Vec<u8> {
         match self {
             Self::Active => key::manifest(place.repo, &place.digest),
             Self::Trashed => key::deletion::trashed_manifest(place),

@@ -90,7 +90,7 @@ impl GateRow {
     }
 
     /// Whether it refuses tags at or below a prefix.
-    pub(crate) fn is_enforced_in(&self, prefix: &RepoPrefix) -> bool {
+    pub fn is_enforced_in(&self, prefix: &RepoPrefix) -> bool {
         !self.rehearses && (self.prefix.contains(prefix) || prefix.contains(&self.prefix))
     }
 

@@ -103,17 +103,17 @@ fn check_members(view: &dyn View, token: &TokenRow, admission: &Admission) -> Re
 }
 
 /// Name of a member whose replacement has taken over its name.
-pub(crate) fn replaced_name(name: &str, id: NodeId) -> String {
+pub fn replaced_name(name: &str, id: NodeId) -> String {
     format!("{name}-replaced-{id}")
 }
 
 /// Whether a member does not answer, or has never started.
-pub(crate) fn is_silent(view: &dyn View, id: NodeId) -> Result<bool, ViewError> {
+pub fn is_silent(view: &dyn View, id: NodeId) -> Result<bool, ViewError> {
     Ok(node(view, id)?.is_none_or(|node| matches!(node.state, NodeState::Down | NodeState::Out)))
 }
 
 /// Whether a member was admitted with a join token, but has not started within [`limits::ADMISSION_MS`].
-pub(crate) fn is_overdue(view: &dyn View, id: NodeId, row: &MemberRow) -> Result<bool, ViewError> {
+pub fn is_overdue(view: &dyn View, id: NodeId, row: &MemberRow) -> Result<bool, ViewError> {
     let is_late = clock_ms(view)? >= row.changed_ms.saturating_add(limits::ADMISSION_MS);
     Ok(is_late && node_key(view, id)?.is_some() && node(view, id)?.is_none())
 }

@@ -42,7 +42,7 @@ pub fn forgettable_copies(
 }
 
 /// Returns the intent for the node of a store, or a refusal unless the node is silent and leaves the cluster.
-pub(crate) fn check_forgettable(
+pub fn check_forgettable(
     view: &dyn View,
     topology: &Topology,
     store: StoreId,
@@ -57,7 +57,7 @@ pub(crate) fn check_forgettable(
 }
 
 /// Whether a copy on a silent node may be forgotten.
-pub(crate) fn may_forget(
+pub fn may_forget(
     view: &dyn View,
     topology: &Topology,
     intent: MemberIntent,

@@ -10,10 +10,10 @@ mod query;
 mod tokens;
 
 pub use admission::{AdmissionCheck, check_admission, follow_up_of_admissions};
-pub(crate) use admission::{is_overdue, is_silent, replaced_name};
+pub use admission::{is_overdue, is_silent, replaced_name};
 pub use forget::{ForgettableCopies, forgettable_copies};
-pub(crate) use forget::{check_forgettable, may_forget};
-pub(crate) use query::remains;
+pub use forget::{check_forgettable, may_forget};
+pub use query::remains;
 pub use query::{
     admissible_members, copies_left, has_remains, is_list_position, maintenance, member, members, removed_node,
     removed_nodes, voter_settings,

@@ -59,7 +59,7 @@ pub fn removed_nodes(view: &dyn View) -> Result<Vec<(NodeId, RemovedNodeRow)>, V
 }
 
 /// Prefixes of the rows that a removed node leaves behind: marks of dropped files, and stored outcomes.
-pub(crate) fn remains(id: NodeId) -> [(Family, Vec<u8>); 2] {
+pub fn remains(id: NodeId) -> [(Family, Vec<u8>); 2] {
     [(Family::Reclaim, key::reclaims(StoreId::from(id))), (Family::Dedupe, key::dedupe_window(id))]
 }
 

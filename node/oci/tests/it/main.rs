@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod replay;
-mod shared_build;
 mod setup;
+mod shared_build;
 mod skips;
 mod tidy;

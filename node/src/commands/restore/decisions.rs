@@ -129,7 +129,7 @@ impl OfflineState<'_> {
             // No node has this id, so the proposals of nodes stay distinct.
             let key = ProposalKey { node: NodeId(0), incarnation: 2, sequence: index, settled_below: index };
             let proposal = Proposal { key, at_ms: self.end.at_ms, command: command.clone() };
-            let (_, outcome) = self.state.read(|view| portolan_meta::apply(view, index, &proposal))?;
+            let (_, outcome) = self.state.read(|view| portolan_meta_apply::apply(view, index, &proposal))?;
             let entry = Ok((index, encode_proposal(&proposal).into()));
             self.end = replay(self.state, std::iter::once(entry), None).map_err(BackupError::Replay)?;
             if !matches!(outcome, Outcome::MoreToDo | Outcome::Deletion(DeletionProgress { is_complete: false, .. })) {

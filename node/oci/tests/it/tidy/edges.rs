@@ -84,6 +84,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/oci", "portolan-oci", &[]),
     imports("node/sabotage", "portolan-sabotage", &[]),
     imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
+    imports("node/meta/apply", "portolan-meta-apply", &["oci", "meta", "sabotage"]),
     imports("node/meta/archive", "portolan-meta-archive", &["meta"]),
     imports("node/keyring", "portolan-keyring", &["meta"]),
     imports("node/cipher", "portolan-cipher", &["meta", "keyring"]),
@@ -100,7 +101,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/bucket", "portolan-bucket", &["https", "oci", "meta", "keyring", "cipher"]),
     imports("node/backup", "portolan-backup", &["oci", "keyring", "cipher", "bucket"]),
     imports("node/consensus", "portolan-consensus", &["workers", "oci", "meta", "store", "trace", "peer", "sabotage"])
-        .and(&["meta-archive"]),
+        .and(&["meta-apply", "meta-archive"]),
     imports(
         "node/replication",
         "portolan-replication",
@@ -108,7 +109,8 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     ),
     imports("node/registry/base", "portolan-registry-base", BELOW_REGISTRY),
     imports("node/registry/access", "portolan-registry-access", BELOW_REGISTRY).and(&["registry-base"]),
-    imports("node/registry/deletion", "portolan-registry-deletion", BELOW_REGISTRY).and(&["registry-base"]),
+    imports("node/registry/deletion", "portolan-registry-deletion", BELOW_REGISTRY)
+        .and(&["meta-apply", "registry-base"]),
     imports("node/registry/content", "portolan-registry-content", BELOW_REGISTRY).and(&[
         "registry-base",
         "registry-access",
@@ -169,14 +171,14 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/process", "portolan-process", ALL).and(&["config"]),
     imports("node/server", "portolan-server", ALL).and(&["api-console", "config", "process"]),
     imports("node/cli", "portolan-cli", ALL).and(&["config", "process"]),
-    imports("node", "portolan", ALL).and(&["scan", "config", "process", "server", "cli"]),
+    imports("node", "portolan", ALL).and(&["meta-apply", "scan", "config", "process", "server", "cli"]),
     // The tests and benchmarks of whole processes do not import the crates of the node.
     imports("chaos-tests/kit", "portolan-test-kit", &["units", "oci"]),
     imports("chaos-tests", "portolan-chaos-tests", &["units", "oci", "test-kit", "signing-fixtures"]),
     imports("chaos-tests/sabotaged", "portolan-sabotaged", &["portolan", "sabotage"]),
     imports("benches", "portolan-benches", &["units", "oci", "test-kit"]),
     // Writes the state of a stopped node for them.
-    imports("benches/tag-writer", "portolan-tag-writer", &["oci", "meta", "store"]),
+    imports("benches/tag-writer", "portolan-tag-writer", &["oci", "meta", "meta-apply", "store"]),
 ];
 
 /// Finds crates that are missing in the table or in another folder, and imports that the table does not permit.
@@ -195,9 +197,10 @@ pub(crate) fn forbidden_imports(tree: &Tree) -> Vec<Violation> {
             let is_internal = dependency == "portolan" || dependency.starts_with("portolan-");
             let short_name = dependency.strip_prefix("portolan-").unwrap_or(&dependency);
             let is_linked = manifest.get("dependencies").is_some_and(|linked| linked.get(&dependency).is_some());
-            // The tests of `api` serve the pages, too.
-            let is_for_tests =
-                !is_linked && (short_name == "features" || (folder, short_name) == ("node/api", "api-console"));
+            // Tests prepare states with the apply, and those of `api` serve the pages, too.
+            let is_for_tests = !is_linked
+                && (["features", "meta-apply"].contains(&short_name)
+                    || (folder, short_name) == ("node/api", "api-console"));
             if is_internal && !is_for_tests && !entry.all().contains(&short_name) {
                 report(format!("{name} may not import {dependency}; it may import {:?}", entry.all()));
             }
@@ -225,6 +228,8 @@ mod tests {
             ("chaos-tests", "portolan-chaos-tests", "[dependencies]\nportolan.workspace = true", 1),
             ("node/meta", "portolan-meta", "[dev-dependencies]\nportolan-features.workspace = true", 0),
             ("node/meta", "portolan-meta", "[dependencies]\nportolan-features.workspace = true", 1),
+            ("node/store", "portolan-store", "[dev-dependencies]\nportolan-meta-apply.workspace = true", 0),
+            ("node/store", "portolan-store", "[dependencies]\nportolan-meta-apply.workspace = true", 1),
             ("node/new", "portolan-new", "", 1),
             ("node/oci", "portolan-other", "", 1),
         ];

@@ -109,12 +109,12 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
     use super::{MemberIntent, MemberOverview, NodeId, VotePreference};
-    use portolan_meta::apply::apply;
     use portolan_meta::command::{Command, ListedMember, MembershipCommand, NodeBoot, Proposal, ProposalKey};
     use portolan_meta::level::NEWEST;
     use portolan_meta::memory::MemoryState;
     use portolan_meta::outcome::Outcome;
     use portolan_meta::row::NodeRole;
+    use portolan_meta_apply::apply;
     use portolan_registry_base::fixtures::cluster_status;
 
     const REGIONS: [&str; 5] = ["eu", "us", "ap", "eu", "us"];

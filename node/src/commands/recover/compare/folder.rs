@@ -244,7 +244,7 @@ mod tests {
         for (index, command) in (1..).zip(commands) {
             let key = ProposalKey { node: NodeId(1), incarnation: 1, sequence: index, settled_below: 0 };
             let proposal = Proposal { key, at_ms: index * 1_000, command };
-            let (writes, outcome) = portolan_meta::apply(&state.latest(), index, &proposal).unwrap();
+            let (writes, outcome) = portolan_meta_apply::apply(&state.latest(), index, &proposal).unwrap();
             assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
             state.write(&writes, &[]).unwrap();
         }

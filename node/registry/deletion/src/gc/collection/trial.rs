@@ -5,10 +5,11 @@
 //! same request without `dry_run` would do.
 
 use portolan_consensus::{Consensus, StateView};
+use portolan_meta::Overlay;
 use portolan_meta::command::{Command, DeletionCommand, Proposal, ProposalKey};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::view::{View, ViewError, Writes};
-use portolan_meta::{Overlay, apply};
+use portolan_meta_apply::apply;
 
 /// The state of this node, to which commands can be applied in memory.
 pub(super) struct TrialState {

@@ -49,7 +49,7 @@ impl TestRegistry {
         self.index += 1;
         let key = ProposalKey { node: NodeId(1), incarnation: 1, sequence: self.index, settled_below: self.index };
         let proposal = Proposal { key, at_ms: self.now_ms, command };
-        let (writes, outcome) = portolan_meta::apply(&self.state, self.index, &proposal).unwrap();
+        let (writes, outcome) = portolan_meta_apply::apply(&self.state, self.index, &proposal).unwrap();
         assert!(!matches!(outcome, Outcome::Refused(_)), "{proposal:?}: {outcome:?}");
         self.state.write(&writes);
     }

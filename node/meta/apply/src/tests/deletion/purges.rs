@@ -1,0 +1,94 @@
+//! Records of unfinished purges.
+
+use super::super::world::{World, digest, tag};
+use super::run;
+use portolan_meta::command::DeletionCommand;
+use portolan_meta::deletion::{purged_blobs, unfinished_purges};
+use portolan_meta::family::Family;
+use portolan_meta::founding::restored;
+use portolan_meta::id::{NodeId, RepoId};
+use portolan_meta::key;
+use portolan_meta::limits;
+use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::row::ManifestPlace;
+use portolan_meta::view::View;
+use std::collections::BTreeSet;
+
+fn image(name: &str) -> ManifestPlace {
+    ManifestPlace { repo: RepoId(7), digest: digest(name) }
+}
+
+fn begin(world: &mut World, name: &str, part: u16, blobs: &[&str]) -> Outcome {
+    let blobs = blobs.iter().map(|blob| (digest(blob), blob.len() as u64)).collect();
+    run(world, DeletionCommand::BeginPurge { image: image(name), tag: Some(tag("leak")), part, blobs })
+}
+
+fn update(world: &mut World, name: &str, nodes: &[u64], is_complete: bool) {
+    let nodes = nodes.iter().copied().map(NodeId).collect();
+    let command = DeletionCommand::UpdatePurge { image: image(name), nodes, is_complete };
+    assert_eq!(run(world, command), Outcome::Done);
+}
+
+/// The unfinished purges.
+fn unfinished(world: &World) -> BTreeSet<ManifestPlace> {
+    unfinished_purges(&world.state, world.now_ms).unwrap().into_iter().map(|(image, _)| image).collect()
+}
+
+/// The number of rows about purges.
+fn rows(world: &World) -> usize {
+    world.state.scan(Family::Sys, key::deletion::PURGES, None, usize::MAX).unwrap().len()
+}
+
+#[test]
+fn a_purge_is_recorded_until_no_node_has_anything_left() {
+    let mut world = World::ready();
+    assert_eq!(begin(&mut world, "m", 0, &["a", "bc"]), Outcome::Done);
+    assert_eq!(begin(&mut world, "m", 1, &["def"]), Outcome::Done);
+    let waiting = |world: &World| {
+        let purges = unfinished_purges(&world.state, world.now_ms).unwrap();
+        let [(found, row)] = &purges[..] else { panic!("{purges:?}") };
+        assert_eq!((*found, row.tag.clone(), row.requested_ms), (image("m"), Some(tag("leak")), world.now_ms));
+        row.nodes.iter().map(|node| node.0).collect::<Vec<_>>()
+    };
+    assert_eq!(waiting(&world), [1, 2, 3], "no node has confirmed anything yet");
+    let blobs = [(digest("a"), 1), (digest("bc"), 2), (digest("def"), 3)];
+    assert_eq!(purged_blobs(&world.state, &image("m")).unwrap(), blobs);
+    world.now_ms += 5;
+    update(&mut world, "m", &[3], false);
+    assert_eq!(waiting(&world), [3]);
+
+    let mut new = world.state.clone();
+    new.write(&restored(&new, "new").unwrap());
+    assert!(unfinished_purges(&new, world.now_ms).unwrap().is_empty(), "a restored cluster has other nodes");
+
+    update(&mut world, "m", &[], true);
+    assert_eq!(rows(&world), 0);
+    update(&mut world, "m", &[3], false);
+    assert_eq!(rows(&world), 0, "a slower request must not record a completed purge again");
+}
+
+#[test]
+fn the_number_and_the_age_of_recorded_purges_are_limited() {
+    let mut world = World::ready();
+    let too_many = vec!["x"; limits::BLOBS_PER_COLLECT + 1];
+    for (part, blobs) in [(0, &too_many[..]), (limits::PURGE_PARTS, &["x"])] {
+        let outcome = begin(&mut world, "m", part, blobs);
+        assert!(matches!(outcome, Outcome::Refused(Refusal::TooMany { .. })), "{outcome:?}");
+    }
+    let names: Vec<String> = (0..=limits::PURGES).map(|number| format!("m{number}")).collect();
+    for name in &names {
+        world.now_ms += 1;
+        assert_eq!(begin(&mut world, name, 0, &["x"]), Outcome::Done);
+    }
+    let expected: BTreeSet<_> = names[1..].iter().map(|name| image(name)).collect();
+    assert_eq!(unfinished(&world), expected, "the last one must replace the oldest");
+    assert_eq!(begin(&mut world, &names[1], 1, &["y"]), Outcome::Done);
+    assert_eq!(unfinished(&world), expected, "a known purge needs no room");
+
+    world.now_ms += limits::PURGE_MS;
+    assert!(unfinished(&world).is_empty());
+    let before = rows(&world);
+    assert_eq!(begin(&mut world, "new", 0, &["x"]), Outcome::Done);
+    assert_eq!(unfinished(&world), BTreeSet::from([image("new")]));
+    assert!(rows(&world) < before, "old rows must disappear");
+}

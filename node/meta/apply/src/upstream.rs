@@ -1,0 +1,258 @@
+//! Changes of upstreams, and what they fetch.
+
+use super::gate;
+use super::keyring::set_sealed;
+use super::tx::{ApplyTransaction, refused};
+use super::{children, manifest, tag};
+use portolan_meta::codec::read;
+use portolan_meta::command::PutManifest;
+use portolan_meta::deletion::repos_below;
+use portolan_meta::events::EventCause;
+use portolan_meta::family::Family;
+use portolan_meta::gate::{TagEvidence, gates, quarantine_within};
+use portolan_meta::immutable::immutable;
+use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::query;
+use portolan_meta::row::{Child, ChildKind};
+use portolan_meta::upstream::{
+    self, ImportProgress, ImportRow, MAX_UPSTREAMS, PendingManifest, UPSTREAM_AUTHOR, UpstreamChange, UpstreamRow,
+};
+use portolan_meta::view::{View, ViewError};
+use portolan_oci::{Digest, RepoName, Tag};
+
+/// Number of failures and of conflicts that a pass lists, and of rows that one apply deletes.
+const MAX_LISTED: usize = 1_000;
+
+fn conflict(reason: impl Into<String>) -> Result<Outcome, ViewError> {
+    refused(Refusal::Upstream(reason.into()))
+}
+
+pub(super) fn change(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    change: &UpstreamChange,
+) -> Result<Outcome, ViewError> {
+    let known: Option<UpstreamRow> = read(tx.view(), Family::Sys, &upstream::settings_key(prefix))?;
+    match (change, known) {
+        (UpstreamChange::Set { row, credentials }, known) => {
+            if let Some(reason) = objection(tx.view(), row)? {
+                return conflict(reason);
+            }
+            // A pass proves nothing about other names or another registry.
+            if known.as_ref().is_some_and(|old| {
+                (&old.origin, &old.namespace, &old.only, old.migrates)
+                    != (&row.origin, &row.namespace, &row.only, row.migrates)
+            }) {
+                cancel_import(tx, prefix)?;
+            }
+            set_sealed(tx, &upstream::credential_name(prefix), credentials.as_ref());
+            store(
+                tx,
+                &UpstreamRow { id: known.map_or(tx.index, |known| known.id), revision: tx.index, ..(**row).clone() },
+            );
+        }
+        (_, None) => return conflict("the upstream has been removed"),
+        (UpstreamChange::SetTrouble { revision, error }, Some(row)) => {
+            if row.revision == *revision {
+                store(tx, &UpstreamRow { trouble: error.clone().map(|error| (tx.now_ms, error)), ..row });
+            }
+        }
+        (UpstreamChange::End, Some(row)) if row.migrates => {
+            store_import(tx, prefix, ImportRow { is_last: true, began_ms: tx.now_ms, ..ImportRow::default() });
+        }
+        (UpstreamChange::End, Some(row)) => {
+            cancel_import(tx, prefix)?;
+            store(tx, &UpstreamRow { is_ending: true, ..row });
+        }
+        (UpstreamChange::Remove { force }, Some(row)) => return remove(tx, &row, *force),
+        (UpstreamChange::Follow { repo, tag, revision, to, evidence }, Some(row)) => {
+            return follow(tx, &row, (repo, tag, *revision), to.as_ref(), evidence.as_ref());
+        }
+        (UpstreamChange::Settle(manifests), _) => {
+            for (repo, digest) in manifests.iter().take(MAX_LISTED) {
+                if upstream::missing_children(tx.view(), prefix, repo, digest)?.is_empty() {
+                    tx.delete(Family::Sys, upstream::pending_key(prefix, repo, digest));
+                }
+            }
+        }
+        (UpstreamChange::CancelImport, _) => cancel_import(tx, prefix)?,
+        (UpstreamChange::SetImportList { part, lines }, _) => {
+            tx.put(Family::Sys, [upstream::list_keys(prefix), vec![*part]].concat(), lines);
+        }
+        (UpstreamChange::BeginPass { revision, .. } | UpstreamChange::RecordPass { revision, .. }, _)
+            if upstream::import(tx.view(), prefix)?.unwrap_or_default().revision != *revision =>
+        {
+            return conflict("the import has been changed meanwhile; retry");
+        }
+        (UpstreamChange::BeginPass { every_ms, .. }, _) => {
+            store_import(tx, prefix, ImportRow { every_ms: *every_ms, began_ms: tx.now_ms, ..ImportRow::default() });
+        }
+        (UpstreamChange::RecordPass { step, is_done, .. }, _) => {
+            return record_pass(tx, prefix, step.clone(), *is_done);
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// Eviction must never reach a pushed image, now or after the end of a migration.
+fn objection(view: &dyn View, row: &UpstreamRow) -> Result<Option<String>, ViewError> {
+    let all = upstream::upstreams(view)?;
+    let others = || all.iter().filter(|other| other.prefix != row.prefix);
+    if others().count() >= MAX_UPSTREAMS {
+        return Ok(Some(format!("the limit of {MAX_UPSTREAMS} upstreams is reached; remove one first")));
+    }
+    let evicts = |cache: &UpstreamRow, inner: &UpstreamRow| {
+        !cache.migrates && inner.migrates && cache.prefix.contains(&inner.prefix)
+    };
+    let is_same = |one: &Option<String>, other: &Option<String>| one.is_some() && one == other;
+    for other in others() {
+        let name = other.prefix.as_str();
+        if evicts(row, other) || evicts(other, row) {
+            return Ok(Some(format!("a migration cannot be inside a cache; choose a prefix apart from {name:?}")));
+        }
+        if is_same(&row.mirror_of, &other.mirror_of) || is_same(&row.mirror_host, &other.mirror_host) {
+            return Ok(Some(format!("the upstream of {name:?} has the same mirror name; change one of them")));
+        }
+    }
+    if let Some(gate) = gates(view)?.iter().find(|gate| row.migrates && gate.is_enforced_in(&row.prefix)) {
+        return Ok(Some(format!(
+            "pulls write tags during a migration, which the gate {:?} cannot check; set that gate with --rehearse, or \
+             migrate to another prefix and promote",
+            gate.prefix.as_str()
+        )));
+    }
+    let is_cache = all.iter().any(|known| !known.migrates && known.prefix.contains(&row.prefix));
+    let pushed = repos_below(view, &row.prefix, None, 1)?.pop().filter(|_| !row.migrates && !is_cache);
+    Ok(pushed.map(|(name, _)| {
+        format!("{name} has images, which a cache would evict; choose an empty prefix, or use --migrate")
+    }))
+}
+
+fn store(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow) {
+    let index = tx.index;
+    tx.put(Family::Sys, upstream::settings_key(&row.prefix), row);
+    tx.put(Family::Sys, upstream::REVISION.to_vec(), &index);
+}
+
+fn remove(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, force: bool) -> Result<Outcome, ViewError> {
+    let prefix = &row.prefix;
+    let has_passed = upstream::import(tx.view(), prefix)?
+        .is_some_and(|pass| pass.is_last && pass.ended_ms.is_some() && pass.progress.failed.is_empty());
+    if !(force || row.is_ending || has_passed && upstream::pending(tx.view(), prefix, None, 1)?.is_empty()) {
+        return conflict("some images are not complete yet");
+    }
+    if tx.delete_below(&upstream::pending_keys(prefix), MAX_LISTED)? == MAX_LISTED {
+        return Ok(Outcome::MoreToDo);
+    }
+    cancel_import(tx, prefix)?;
+    set_sealed(tx, &upstream::credential_name(prefix), None);
+    store(tx, row);
+    tx.delete(Family::Sys, upstream::settings_key(prefix));
+    Ok(Outcome::Done)
+}
+
+fn store_import(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix, row: ImportRow) {
+    tx.put(Family::Sys, upstream::import_key(prefix), &ImportRow { revision: tx.index, ..row });
+}
+
+fn cancel_import(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix) -> Result<(), ViewError> {
+    tx.delete(Family::Sys, upstream::import_key(prefix));
+    tx.delete_below(&upstream::list_keys(prefix), MAX_LISTED).map(drop)
+}
+
+fn record_pass(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    step: ImportProgress,
+    is_done: bool,
+) -> Result<Outcome, ViewError> {
+    let row = upstream::import(tx.view(), prefix)?.unwrap_or_default();
+    let progress = ImportProgress {
+        repositories: row.progress.repositories + step.repositories,
+        tags: row.progress.tags + step.tags,
+        bytes: row.progress.bytes.saturating_add(step.bytes),
+        failed: row.progress.failed.into_iter().chain(step.failed).take(MAX_LISTED).collect(),
+        conflicts: row.progress.conflicts.into_iter().chain(step.conflicts).take(MAX_LISTED).collect(),
+        ..step
+    };
+    store_import(tx, prefix, ImportRow { progress, ended_ms: is_done.then_some(tx.now_ms), ..row });
+    Ok(Outcome::Revised(tx.index))
+}
+
+fn follow(
+    tx: &mut ApplyTransaction<'_>,
+    row: &UpstreamRow,
+    (name, tag, revision): (&RepoName, &Tag, u64),
+    to: Option<&Digest>,
+    evidence: Option<&TagEvidence>,
+) -> Result<Outcome, ViewError> {
+    let known = upstream::followed_tag(tx.view(), row, name, tag)?;
+    let Some(repo) = query::repo(tx.view(), name)?.filter(|_| known.revision == revision && !known.is_local) else {
+        return Ok(Outcome::Done);
+    };
+    let Some(digest) = to else {
+        tx.put(Family::Sys, upstream::gone_key(repo.id, tag), &revision);
+        return Ok(Outcome::Done);
+    };
+    if !upstream::is_stored(tx.view(), name, ChildKind::Manifest, digest)? {
+        return refused(Refusal::UnknownManifest);
+    }
+    let tags = std::slice::from_ref(tag);
+    if let Some(evidence) = evidence
+        && let Some(refusal) = gate::objection(tx.view(), (name, digest), tags, evidence)?
+    {
+        return refused(refusal);
+    }
+    tx.delete(Family::Sys, upstream::gone_key(repo.id, tag));
+    if immutable(tx.view(), (name, repo.id), tags, digest)?.is_none()
+        && quarantine_within(tx.view(), name, digest)?.is_none()
+    {
+        tx.cause = EventCause::Upstream;
+        tag::point(tx, repo.id, tag, Some(digest), UPSTREAM_AUTHOR)?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Puts the manifest of a client, except into a cache.
+pub(super) fn put_pushed(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Outcome, ViewError> {
+    match upstream::upstream_of(tx.view(), &put.repo)? {
+        None => manifest::put(tx, put),
+        Some(row) if row.migrates => put_awaited(tx, put),
+        Some(_) => conflict(format!("{} has become a cache; push to another repository", put.repo)),
+    }
+}
+
+/// Puts a manifest with those of its children that the repository has. `put.absent` has the ones that it may lack.
+pub(super) fn put_fetched(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Outcome, ViewError> {
+    let Some(row) = upstream::upstream_of(tx.view(), &put.repo)?.filter(|row| !row.is_ending) else {
+        return conflict("the upstream has been removed");
+    };
+    if upstream::is_deleted(tx.view(), &row, &put.repo, &put.digest)? {
+        return refused(Refusal::UnknownManifest);
+    }
+    let repo = tx.repo_or_new(&put.repo)?;
+    let absent = children::unknown_children(tx, repo.id, &put.children)?;
+    let (mut needed, children): (Vec<Child>, _) =
+        put.children.iter().cloned().partition(|child| absent.contains(&child.digest));
+    needed.retain(|child| !put.absent.contains(&child.digest) && (row.migrates || child.kind == ChildKind::Blob));
+    if !needed.is_empty() {
+        let pending = PendingManifest { repo: put.repo.clone(), digest: put.digest, children: needed };
+        tx.put(Family::Sys, upstream::pending_key(&row.prefix, &put.repo, &put.digest), &pending);
+    }
+    tx.cause = EventCause::Upstream;
+    // The upstream still has the image, so nothing waits for copies.
+    put_awaited(tx, &PutManifest { children, absent, is_durable: true, ..put.clone() })
+}
+
+fn put_awaited(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Outcome, ViewError> {
+    let outcome = manifest::put(tx, put)?;
+    if let Outcome::ManifestPut { repo } = outcome {
+        children::add_awaited_manifest(
+            tx,
+            repo,
+            &Child { digest: put.digest, size: put.size, kind: ChildKind::Manifest },
+        )?;
+    }
+    Ok(outcome)
+}
