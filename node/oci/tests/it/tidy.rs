@@ -5,6 +5,7 @@
 mod circles;
 mod edges;
 mod engines;
+mod keys;
 mod layout;
 mod length;
 mod modules;
@@ -22,7 +23,7 @@ use tree::{Tree, Violation};
 type Rule = fn(&Tree) -> Vec<Violation>;
 
 /// All rules with their titles.
-const RULES: [(&str, Rule); 12] = [
+const RULES: [(&str, Rule); 13] = [
     ("crate length", length::long_crates),
     ("file length", length::long_files),
     ("function length", length::long_functions),
@@ -34,6 +35,7 @@ const RULES: [(&str, Rule); 12] = [
     ("ignored tests without a reason", words::ignored_without_reason),
     ("glob imports", words::glob_imports),
     ("shared type names", names::shared_type_names),
+    ("overlapping keys", keys::overlapping_keys),
     ("unknown top-level entries", layout::unknown_entries),
 ];
 
