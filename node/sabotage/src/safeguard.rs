@@ -1,11 +1,12 @@
 //! The safeguards that can be removed, and their names.
 
-use std::fmt;
 use std::str::FromStr;
+use strum::{Display, IntoStaticStr, VariantArray};
 
 /// A removed safeguard. Each description has the broken promises of `node/ARCHITECTURE.md`, and the load and fault that
 /// expose it to clients. On loopback, with three nodes in three regions, this takes seconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Sabotage {
     /// Acknowledges pushes before a majority has them: a push of a manifest that takes longer than 300 ms gets `201`
     /// without an outcome. P1, P2.
@@ -250,7 +251,8 @@ pub enum Sabotage {
     ReplicatedWithoutCheck,
     /// The apply records an object whose id is below the floor of its bucket. P1, P8.
     ///
-    /// Exposed by a proposal that arrives after another node has deleted its object.
+    /// Exposed by a proposal that arrives after another node has deleted its object. The model of a bucket in the tests
+    /// of the apply detects it.
     IgnoreFloor,
     /// A node records the location of an object before its `PUT` has ended. P1.
     ///
@@ -263,113 +265,10 @@ pub enum Sabotage {
 }
 
 impl Sabotage {
-    /// All variants.
-    pub const ALL: [Self; 46] = [
-        Self::AckBeforeQuorum,
-        Self::AckBeforeCopies,
-        Self::SkipFsync,
-        Self::TagReadWithoutBarrier,
-        Self::ReadIndexWithoutAnnounced,
-        Self::ForgetKeptRows,
-        Self::GuessUnknown,
-        Self::TrustPeerBytes,
-        Self::CompleteUnproven,
-        Self::ServeRot,
-        Self::ForgetEdges,
-        Self::DeleteWithoutFence,
-        Self::TrustEvidence,
-        Self::NoDedupe,
-        Self::RetryUnderNewSequence,
-        Self::SnapshotWithoutApplied,
-        Self::ResumeOffByOne,
-        Self::LeaveUploads,
-        Self::DropWakeUps,
-        Self::StaleUnmarked,
-        Self::TakeOldCopies,
-        Self::DropLastCopies,
-        Self::DropVotesFirst,
-        Self::AcceptRemoved,
-        Self::ReuseTokens,
-        Self::RevokeWithoutFence,
-        Self::MountWithoutRight,
-        Self::TrustTokenScopes,
-        Self::CollectReferenced,
-        Self::CollectPinned,
-        Self::PromiseExpiringPins,
-        Self::UnlinkByDigest,
-        Self::UnlinkUnapplied,
-        Self::SkipReclaims,
-        Self::ExpireMovedTags,
-        Self::TrashWithoutEdges,
-        Self::MoveWithoutWait,
-        Self::ReadIgnoresIntent,
-        Self::LeaseFromReply,
-        Self::SettingWithoutIntent,
-        Self::BarrierWithoutVotes,
-        Self::CursorBeforeDelivery,
-        Self::ReplicatedWithoutCheck,
-        Self::IgnoreFloor,
-        Self::RecordBeforePut,
-        Self::PlainState,
-    ];
-
-    /// Returns the name for the environment variable and for the version.
+    /// The name for the environment variable, such as `skip-fsync`.
     #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::AckBeforeQuorum => "ack-before-quorum",
-            Self::AckBeforeCopies => "ack-before-copies",
-            Self::SkipFsync => "skip-fsync",
-            Self::TagReadWithoutBarrier => "tag-read-without-barrier",
-            Self::ReadIndexWithoutAnnounced => "read-index-without-announced",
-            Self::ForgetKeptRows => "forget-kept-rows",
-            Self::GuessUnknown => "guess-unknown",
-            Self::TrustPeerBytes => "trust-peer-bytes",
-            Self::CompleteUnproven => "complete-unproven",
-            Self::ServeRot => "serve-rot",
-            Self::ForgetEdges => "forget-edges",
-            Self::DeleteWithoutFence => "delete-without-fence",
-            Self::TrustEvidence => "trust-evidence",
-            Self::NoDedupe => "no-dedupe",
-            Self::RetryUnderNewSequence => "retry-under-new-sequence",
-            Self::SnapshotWithoutApplied => "snapshot-without-applied",
-            Self::ResumeOffByOne => "resume-off-by-one",
-            Self::LeaveUploads => "leave-uploads",
-            Self::DropWakeUps => "drop-wake-ups",
-            Self::StaleUnmarked => "stale-unmarked",
-            Self::TakeOldCopies => "take-old-copies",
-            Self::DropLastCopies => "drop-last-copies",
-            Self::DropVotesFirst => "drop-votes-first",
-            Self::AcceptRemoved => "accept-removed",
-            Self::ReuseTokens => "reuse-tokens",
-            Self::RevokeWithoutFence => "revoke-without-fence",
-            Self::MountWithoutRight => "mount-without-right",
-            Self::TrustTokenScopes => "trust-token-scopes",
-            Self::CollectReferenced => "collect-referenced",
-            Self::CollectPinned => "collect-pinned",
-            Self::PromiseExpiringPins => "promise-expiring-pins",
-            Self::UnlinkByDigest => "unlink-by-digest",
-            Self::UnlinkUnapplied => "unlink-unapplied",
-            Self::SkipReclaims => "skip-reclaims",
-            Self::ExpireMovedTags => "expire-moved-tags",
-            Self::TrashWithoutEdges => "trash-without-edges",
-            Self::MoveWithoutWait => "move-without-wait",
-            Self::ReadIgnoresIntent => "read-ignores-intent",
-            Self::LeaseFromReply => "lease-from-reply",
-            Self::SettingWithoutIntent => "setting-without-intent",
-            Self::BarrierWithoutVotes => "barrier-without-votes",
-            Self::CursorBeforeDelivery => "cursor-before-delivery",
-            Self::ReplicatedWithoutCheck => "replicated-without-check",
-            Self::IgnoreFloor => "ignore-floor",
-            Self::RecordBeforePut => "record-before-put",
-            Self::PlainState => "plain-state",
-        }
-    }
-}
-
-impl fmt::Display for Sabotage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 
@@ -385,28 +284,29 @@ impl FromStr for Sabotage {
     type Err = UnknownSabotage;
 
     fn from_str(name: &str) -> Result<Self, UnknownSabotage> {
-        let sabotage = Self::ALL.into_iter().find(|sabotage| sabotage.name() == name);
+        let sabotage = Self::VARIANTS.iter().copied().find(|sabotage| sabotage.name() == name);
         sabotage.ok_or_else(|| UnknownSabotage { given: name.to_owned() })
     }
 }
 
 fn known_names() -> String {
-    Sabotage::ALL.map(Sabotage::name).join(", ")
+    Sabotage::VARIANTS.iter().map(|sabotage| sabotage.name()).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Sabotage, UnknownSabotage};
+    use super::{Sabotage, UnknownSabotage, VariantArray};
     use std::collections::BTreeSet;
 
     #[test]
     fn names_are_unique_and_can_be_parsed() {
-        for sabotage in Sabotage::ALL {
+        for &sabotage in Sabotage::VARIANTS {
             assert_eq!(sabotage.name().parse(), Ok(sabotage));
             assert_eq!(sabotage.to_string(), sabotage.name());
         }
-        let names: BTreeSet<_> = Sabotage::ALL.map(Sabotage::name).into();
-        assert_eq!(names.len(), Sabotage::ALL.len());
+        assert_eq!(Sabotage::SkipFsync.name(), "skip-fsync");
+        let names: BTreeSet<_> = Sabotage::VARIANTS.iter().map(|sabotage| sabotage.name()).collect();
+        assert_eq!(names.len(), Sabotage::VARIANTS.len());
     }
 
     #[test]
@@ -415,7 +315,7 @@ mod tests {
             assert_eq!(given.parse::<Sabotage>(), Err(UnknownSabotage { given: given.to_owned() }));
         }
         let message = UnknownSabotage { given: "x".to_owned() }.to_string();
-        for sabotage in Sabotage::ALL {
+        for &sabotage in Sabotage::VARIANTS {
             assert!(message.contains(sabotage.name()), "{message}");
         }
     }

@@ -53,11 +53,12 @@ fn is_selected(sabotage: Sabotage) -> bool {
 mod tests {
     use super::{Sabotage, UnknownSabotage, arm, is, parse};
     use std::ffi::OsStr;
+    use strum::VariantArray;
 
     #[test]
     fn the_variable_selects_at_most_one_known_sabotage() {
         assert_eq!(parse(None), Ok(None));
-        for sabotage in Sabotage::ALL {
+        for &sabotage in Sabotage::VARIANTS {
             assert_eq!(parse(Some(OsStr::new(sabotage.name()))), Ok(Some(sabotage)));
         }
         for given in ["", "none", "skip-fsync,serve-rot"] {
@@ -71,7 +72,13 @@ mod tests {
     fn only_an_armed_process_has_the_selected_sabotage() {
         const EXPECTED: &str = "PORTOLAN_SABOTAGE_EXPECTED";
         let active = || {
-            Sabotage::ALL.into_iter().filter(|sabotage| is(*sabotage)).map(Sabotage::name).collect::<Vec<_>>().join(" ")
+            Sabotage::VARIANTS
+                .iter()
+                .copied()
+                .filter(|sabotage| is(*sabotage))
+                .map(Sabotage::name)
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         assert_eq!(active(), "", "nothing is armed yet");
         if let Some(expected) = std::env::var_os(EXPECTED) {
@@ -80,7 +87,7 @@ mod tests {
             return;
         }
         let name = std::thread::current().name().expect("tests have names").to_owned();
-        for selected in Sabotage::ALL.map(Some).into_iter().chain([None]) {
+        for selected in Sabotage::VARIANTS.iter().copied().map(Some).chain([None]) {
             let mut child = std::process::Command::new(std::env::current_exe().expect("the path of the test binary"));
             child.args(["--exact", &name]).env_remove(super::VARIABLE);
             child.env(EXPECTED, selected.map_or("", Sabotage::name));
