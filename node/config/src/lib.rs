@@ -1,11 +1,10 @@
 //! The configuration of a node, and the files and addresses that it names. Nothing here starts a node.
 //!
 //! [`config`] reads and checks it, [`data_dir`] and [`peer_files`] open its files, and [`own_node`] finds the node of
-//! this machine. [`text_file`] reads the files of operators, and [`durable_file`] writes files that survive a crash.
+//! this machine. [`text_file`] reads the files of operators.
 
 pub mod config;
 pub mod data_dir;
-pub mod durable_file;
 pub mod own_address;
 pub mod own_node;
 pub mod peer_files;

@@ -1,7 +1,6 @@
 //! The logins that docker stores: in its configuration file, or with the credential helper that this file names.
 
 use data_encoding::BASE64;
-use portolan_config::durable_file;
 use serde_json::{Map, Value, json};
 use std::fs::DirBuilder;
 use std::io;
@@ -128,7 +127,7 @@ impl DockerConfig {
         }
         // The file may be a link into a repository of settings.
         let path = self.path.canonicalize().unwrap_or_else(|_| self.path.clone());
-        durable_file::replace_json(&path, &self.content)
+        portolan_durable::replace_json(&path, &self.content)
     }
 
     /// The program that has the login for a registry; `None` if the file itself has it.

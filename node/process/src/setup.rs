@@ -1,7 +1,6 @@
 //! `setup.json`: what is prepared for the first start of a node, by `portolan cluster init` or `portolan cluster join`,
 //! or by the node itself. The first start removes the file once the cluster has registered it.
 
-use portolan_config::durable_file;
 pub use portolan_consensus::KnownMember;
 use portolan_meta::row::AuthorityRow;
 use serde::{Deserialize, Serialize};
@@ -68,7 +67,7 @@ impl NodeSetup {
     /// # Errors
     /// Fails if the file cannot be read or is damaged.
     pub fn load(data_dir: &Path) -> io::Result<Option<Self>> {
-        durable_file::load_json(&data_dir.join(FILE))
+        portolan_durable::load_json(&data_dir.join(FILE))
     }
 
     /// Writes the file; durable on return.
@@ -76,7 +75,7 @@ impl NodeSetup {
     /// # Errors
     /// Fails if the file cannot be written.
     pub fn save(&self, data_dir: &Path) -> io::Result<()> {
-        durable_file::replace_json(&data_dir.join(FILE), self)
+        portolan_durable::replace_json(&data_dir.join(FILE), self)
     }
 
     /// Removes the file from a data folder, if it exists.
@@ -84,7 +83,7 @@ impl NodeSetup {
     /// # Errors
     /// Fails if the file cannot be removed.
     pub fn remove(data_dir: &Path) -> io::Result<()> {
-        durable_file::remove(&data_dir.join(FILE))
+        portolan_durable::remove(&data_dir.join(FILE))
     }
 
     /// Whether the first start creates the cluster.

@@ -8,7 +8,6 @@ use crate::folder_history::MemberAnswers;
 use futures::future::join_all;
 use portolan_api::StartProgress;
 use portolan_config::config::NodeConfig;
-use portolan_config::durable_file;
 use portolan_consensus::{ContestStep, EpochContest, RecoveryTask, give_up_folder, recover_folder, reported_epochs};
 use portolan_meta::id::NodeId;
 use portolan_peer::{HelloCall, Member, PeerIdentity, Peers};
@@ -39,11 +38,11 @@ pub(crate) fn restart_with(task: Option<&RecoveryTask>, data_dir: &Path, restart
 }
 
 fn save(task: &RecoveryTask, data_dir: &Path) -> io::Result<()> {
-    durable_file::replace_json(&data_dir.join(FILE), task)
+    portolan_durable::replace_json(&data_dir.join(FILE), task)
 }
 
 fn load(data_dir: &Path) -> io::Result<Option<RecoveryTask>> {
-    durable_file::load_json(&data_dir.join(FILE))
+    portolan_durable::load_json(&data_dir.join(FILE))
 }
 
 /// Completes the task that an earlier process of this node has left, if there is one. Call this before the data folder
@@ -75,7 +74,7 @@ pub(crate) async fn resume(
         save(&task, data_dir).map_err(file_error())?;
         change_folder(task, (config, config_path), folder.node_id).await?;
     }
-    durable_file::remove(&data_dir.join(FILE)).map_err(file_error())
+    portolan_durable::remove(&data_dir.join(FILE)).map_err(file_error())
 }
 
 /// Asks the other members whether one of them recovers the cluster as well. Returns what this node has to do, or `None`

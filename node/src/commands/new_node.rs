@@ -9,7 +9,6 @@ use portolan_cli::cli::NewNodeArgs;
 use portolan_cli::commands::terminal::print_line;
 use portolan_config::config::{NodeConfig, PEER_PORT, is_name, is_unspecified, node_name};
 use portolan_config::data_dir::{self, DEFAULT_CONFIG};
-use portolan_config::durable_file;
 use portolan_config::master_key::MasterKeyError;
 use portolan_config::own_address::{host_name, outside_address, server_names, source_address};
 use portolan_meta::id::NodeId;
@@ -195,7 +194,7 @@ impl<'a> NewNode<'a> {
         if let Some(folder) = self.config.parent() {
             std::fs::create_dir_all(folder).map_err(SetupError::file(folder))?;
         }
-        durable_file::replace(&self.config, text.as_bytes(), 0o644).map_err(SetupError::file(&self.config))?;
+        portolan_durable::replace(&self.config, text.as_bytes(), 0o644).map_err(SetupError::file(&self.config))?;
         NodeConfig::parse(&text, [])
             .map_err(|problems| CommandError::Config { path: self.config.clone(), problems })?;
         self.folder.finish(member.cluster_id, member.id)?;

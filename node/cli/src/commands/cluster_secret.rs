@@ -2,7 +2,6 @@
 
 use super::terminal::print_line;
 use crate::cli::ClusterSecretArgs;
-use portolan_config::durable_file;
 use portolan_process::error::CommandError;
 use portolan_trust::JoinSecret;
 use std::io;
@@ -30,7 +29,7 @@ fn write_if_missing(path: &Path, secret: &str) -> io::Result<bool> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;
     }
-    durable_file::replace(path, format!("{secret}\n").as_bytes(), 0o600)?;
+    portolan_durable::replace(path, format!("{secret}\n").as_bytes(), 0o600)?;
     Ok(true)
 }
 

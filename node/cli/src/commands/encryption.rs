@@ -9,7 +9,7 @@ use crate::cli::{EncryptionCommand, QueryArgs};
 use crate::client::NodeClient;
 use portolan_api::endpoints::encryption::{ROTATE_DATA_KEY, SET_ENCRYPTION};
 use portolan_api::endpoints::scan::READ_SCANNING;
-use portolan_config::durable_file::sync_folder;
+use portolan_durable::sync_folder;
 use portolan_keyring::MasterKey;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{EncryptedPlace, EncryptionReport, EncryptionRequest, NodeKeysReport, RotationTarget};

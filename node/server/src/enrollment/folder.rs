@@ -3,7 +3,6 @@
 //! `setup.json` comes first, and `identity.json` last. Without the latter the folder belongs to no node, so an
 //! interrupted setup can be repeated.
 
-use portolan_config::durable_file;
 use portolan_meta::id::NodeId;
 use portolan_process::error::SetupError;
 use portolan_process::setup::{NodeSetup, SetupTask};
@@ -33,7 +32,7 @@ impl NewNodeFolder {
     /// Fails if a file cannot be written.
     pub fn begin(&self, config: &Path, task: SetupTask) -> Result<(), SetupError> {
         // The certificates of an earlier attempt are about to change.
-        durable_file::remove(&self.path().join(IDENTITY)).map_err(SetupError::file(self.path()))?;
+        portolan_durable::remove(&self.path().join(IDENTITY)).map_err(SetupError::file(self.path()))?;
         let setup = NodeSetup { config: config.to_owned(), task };
         setup.save(self.path()).map_err(SetupError::file(self.path()))
     }

@@ -6,7 +6,6 @@ use portolan_cli::commands::admin_api::{ChangeRequest, request_change};
 use portolan_cli::commands::principals::SECRETS;
 use portolan_cli::commands::roles::grant_everywhere;
 use portolan_cli::credentials::ClientCredential;
-use portolan_config::durable_file;
 use portolan_process::error::CommandError;
 use portolan_registry::{
     AccessChanged, AccessMode, AccessReport, AccessSettings, PrincipalChange, PrincipalRequest, Role, SecretRequest,
@@ -41,12 +40,12 @@ impl DevAdmin {
     /// Fails if the file is damaged or cannot be read.
     pub(crate) fn load(data: &Path) -> Result<Option<Self>, CommandError> {
         let path = file(data);
-        durable_file::load_json(&path).map_err(CommandError::file(&path))
+        portolan_durable::load_json(&path).map_err(CommandError::file(&path))
     }
 
     fn save(&self, data: &Path) -> Result<(), CommandError> {
         let path = file(data);
-        durable_file::replace_json(&path, self).map_err(CommandError::file(&path))
+        portolan_durable::replace_json(&path, self).map_err(CommandError::file(&path))
     }
 
     /// The credentials of the admin.

@@ -1,6 +1,5 @@
 //! Configuration files of container tools: a script that writes them, or the files themselves.
 
-use portolan_config::durable_file;
 use portolan_process::error::CommandError;
 use std::fmt::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -72,7 +71,7 @@ pub(super) fn write_changed(folder: &Path, below: &str, configs: &[ToolConfig]) 
         if let Some(parent) = path.parent() {
             std::fs::create_dir_all(parent).map_err(CommandError::file(parent))?;
         }
-        durable_file::replace(&path, file.content.as_bytes(), file.mode).map_err(CommandError::file(&path))?;
+        portolan_durable::replace(&path, file.content.as_bytes(), file.mode).map_err(CommandError::file(&path))?;
         written.push(path);
     }
     Ok(written)

@@ -30,6 +30,7 @@ const fn imports(folder: &'static str, name: &'static str, allowed: &'static [&'
 const ALL: &[&str] = &[
     "proto",
     "units",
+    "durable",
     "pem",
     "https",
     "trust",
@@ -77,6 +78,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/features", "portolan-features", &[]),
     imports("proto", "portolan-proto", &[]),
     imports("node/units", "portolan-units", &[]),
+    imports("node/durable", "portolan-durable", &[]),
     imports("node/workers", "portolan-workers", &[]),
     imports("node/pem", "portolan-pem", &[]),
     imports("node/https", "portolan-https", &["pem"]),
