@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// Replaces a file, which then has these permissions. Durable on return.
@@ -12,8 +12,17 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// Fails if a file cannot be written or renamed, or the folder cannot be synced.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    replace_through(".new", path, content, mode)
+}
+
+/// [`replace`] with another suffix for the temporary file. A caller keeps its suffix, so that it removes the file that
+/// a crash of an earlier version has left.
+///
+/// # Errors
+/// Those of [`replace`].
+pub fn replace_through(suffix: &str, path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
+    temporary.push(suffix);
     let temporary = PathBuf::from(temporary);
     // A file that a crash has left may have other permissions.
     remove(&temporary)?;
@@ -24,6 +33,19 @@ pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     file.sync_all()?;
     std::fs::rename(&temporary, path)?;
     sync_folder(path)
+}
+
+/// Replaces a file that only its owner may read, and creates its folder if necessary. Durable on return.
+///
+/// # Errors
+/// Those of [`replace`], or the folder cannot be created.
+pub fn replace_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    let folder = folder_of(path);
+    if !folder.exists() {
+        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        sync_folder(folder)?;
+    }
+    replace(path, content, 0o600)
 }
 
 /// Removes a file, if it exists. Durable on return.
@@ -38,16 +60,23 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Reads a file; `None` if it does not exist.
+///
+/// # Errors
+/// Fails if the file cannot be read.
+pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        content => content.map(Some),
+    }
+}
+
 /// Reads a JSON file; `None` if it does not exist.
 ///
 /// # Errors
 /// Fails if the file cannot be read or is damaged.
 pub fn load_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    match std::fs::read(path) {
-        Ok(text) => Ok(Some(serde_json::from_slice(&text)?)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(read(path)?.map(|text| serde_json::from_slice(&text)).transpose()?)
 }
 
 /// Replaces a JSON file, which only its owner can then read. Durable on return.
@@ -65,15 +94,18 @@ pub fn replace_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
 /// # Errors
 /// Fails if its folder cannot be synced.
 pub fn sync_folder(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or_else(|| Path::new(".")))?.sync_all()
+    File::open(folder_of(path))?.sync_all()
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-    use super::{PermissionsExt, remove, replace};
+    use super::{PermissionsExt, read, remove, replace, replace_private, replace_through};
 
     #[test]
     fn a_replaced_file_has_the_new_content_and_permissions() {
@@ -90,5 +122,24 @@ mod tests {
         remove(&path).unwrap();
         remove(&path).unwrap();
         assert!(!path.exists());
+    }
+
+    #[test]
+    fn the_remains_of_a_crash_go_under_the_suffix_of_the_caller() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("key.tmp"), "an earlier key").unwrap();
+        replace_through(".tmp", &folder.path().join("key"), b"new", 0o600).unwrap();
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_private_file_gets_a_private_folder() {
+        let root = tempfile::tempdir().unwrap();
+        let (folder, path) = (root.path().join("keys"), root.path().join("keys/token"));
+        assert_eq!(read(&path).unwrap(), None);
+        replace_private(&path, b"secret").unwrap();
+        assert_eq!(read(&path).unwrap().unwrap(), b"secret");
+        let modes = [folder, path].map(|path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [0o700, 0o600]);
     }
 }

@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 const FILE: &str = "keyring";
-const NEW_FILE: &str = "keyring.new";
 
 #[derive(Clone)]
 enum KeyringForm {
@@ -140,12 +139,7 @@ impl Keyring {
         let unread = old.lines().filter(|line| WrappedKey::parse(line).is_some_and(is_unread)).map(str::to_owned);
         // With two line breaks, no damaged byte joins two keys.
         let text: String = keys.values().map(|key| master.wrap(key)).chain(unread).map(|line| line + "\n\n").collect();
-        let new = self.folder.join(NEW_FILE);
-        let mut file = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(new, self.folder.join(FILE))?;
-        File::open(&self.folder)?.sync_all()?;
+        portolan_durable::replace(&self.folder.join(FILE), text.as_bytes(), 0o600)?;
         *self.keys.write() = keys;
         *self.form.write() = KeyringForm::Protected(fingerprint.to_owned());
         Ok(())

@@ -6,9 +6,8 @@ use crate::certificate::CertificateFacts;
 use crate::error::TrustError;
 use crate::key::NodeKey;
 use crate::paths::{FOLDER, TrustPaths};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 #[cfg(test)]
@@ -206,19 +205,18 @@ impl TrustFolder {
 
     fn write(&self, path: &Path, text: &str, mode: u32) -> Result<(), TrustError> {
         let written = fs::create_dir_all(&self.folder)
-            .and_then(|()| replace(path, text, mode))
+            .and_then(|()| portolan_durable::replace_through(".tmp", path, text.as_bytes(), mode))
             // The folder itself may be new too.
-            .and_then(|()| self.folder.ancestors().take(2).try_for_each(sync));
+            .and_then(|()| portolan_durable::sync_folder(&self.folder));
         written.map_err(|source| TrustError::File { action: "write", path: path.to_owned(), source })
     }
 
     fn remove(&self, path: &Path) -> Result<(), TrustError> {
-        match fs::remove_file(path).and_then(|()| sync(&self.folder)) {
-            Err(source) if source.kind() != ErrorKind::NotFound => {
-                Err(TrustError::File { action: "remove", path: path.to_owned(), source })
-            }
-            _ => Ok(()),
-        }
+        portolan_durable::remove(path).map_err(|source| TrustError::File {
+            action: "remove",
+            path: path.to_owned(),
+            source,
+        })
     }
 }
 
@@ -249,24 +247,4 @@ fn read(path: &Path) -> Result<Option<String>, TrustError> {
         Err(source) if source.kind() == ErrorKind::NotFound => Ok(None),
         Err(source) => Err(TrustError::File { action: "read", path: path.to_owned(), source }),
     }
-}
-
-/// Replaces a file atomically. Its name is not durable yet.
-fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".tmp");
-    // The remains of a crash may have another mode.
-    if let Err(error) = fs::remove_file(&temporary)
-        && error.kind() != ErrorKind::NotFound
-    {
-        return Err(error);
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)
-}
-
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }

@@ -82,13 +82,13 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/workers", "portolan-workers", &[]),
     imports("node/pem", "portolan-pem", &[]),
     imports("node/https", "portolan-https", &["pem"]),
-    imports("node/trust", "portolan-trust", &["pem"]),
+    imports("node/trust", "portolan-trust", &["durable", "pem"]),
     imports("node/oci", "portolan-oci", &[]),
     imports("node/sabotage", "portolan-sabotage", &[]),
     imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
     imports("node/meta/apply", "portolan-meta-apply", &["oci", "meta", "sabotage"]),
     imports("node/meta/archive", "portolan-meta-archive", &["meta"]),
-    imports("node/keyring", "portolan-keyring", &["meta"]),
+    imports("node/keyring", "portolan-keyring", &["durable", "meta"]),
     imports("node/cipher", "portolan-cipher", &["meta", "keyring"]),
     // Only tests import it.
     imports("node/signing/fixtures", "portolan-signing-fixtures", &["oci"]),
@@ -110,7 +110,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         &["workers", "oci", "meta", "keyring", "bucket", "store", "peer", "consensus", "sabotage"],
     ),
     imports("node/registry/base", "portolan-registry-base", BELOW_REGISTRY),
-    imports("node/registry/access", "portolan-registry-access", BELOW_REGISTRY).and(&["registry-base"]),
+    imports("node/registry/access", "portolan-registry-access", BELOW_REGISTRY).and(&["durable", "registry-base"]),
     imports("node/registry/deletion", "portolan-registry-deletion", BELOW_REGISTRY)
         .and(&["meta-apply", "registry-base"]),
     imports("node/registry/content", "portolan-registry-content", BELOW_REGISTRY).and(&[

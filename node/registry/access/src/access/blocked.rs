@@ -1,7 +1,6 @@
 //! Secrets that were revoked at this node while it had no leader. The node refuses them immediately, and informs the
 //! cluster later. A file keeps them over a restart.
 
-use super::keys::private_file;
 use parking_lot::Mutex;
 use portolan_meta::id::PrincipalId;
 use serde::{Deserialize, Serialize};
@@ -69,12 +68,12 @@ impl BlockedSecrets {
     }
 
     fn save(&self, secrets: &BTreeSet<BlockedSecret>) -> io::Result<()> {
-        private_file::replace(&self.path, &serde_json::to_vec(secrets)?)
+        portolan_durable::replace_private(&self.path, &serde_json::to_vec(secrets)?)
     }
 }
 
 fn load(path: &Path) -> io::Result<BTreeSet<BlockedSecret>> {
-    match private_file::read(path)? {
+    match portolan_durable::read(path)? {
         Some(content) => Ok(serde_json::from_slice(&content)?),
         None => Ok(BTreeSet::new()),
     }

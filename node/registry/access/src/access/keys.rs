@@ -1,7 +1,5 @@
 //! The key with which this node signs tokens. It never leaves the data folder; the public key is a row.
 
-pub(super) mod private_file;
-
 use super::cache::AccessRows;
 use portolan_auth::TokenKey;
 use portolan_meta::access;
@@ -125,7 +123,7 @@ impl TokenKeys {
     async fn load(&self) -> Option<OwnKey> {
         let path = self.path.clone();
         let read =
-            move || private_file::read(&path).map_err(|source| StoreError::Io { action: "reading", path, source });
+            move || portolan_durable::read(&path).map_err(|source| StoreError::Io { action: "reading", path, source });
         let loaded = match blocking(read).await {
             Ok(None) => return None,
             Ok(Some(content)) => TokenKey::from_pkcs8(self.node, &content).map_err(|error| error.to_string()),
@@ -146,7 +144,7 @@ impl TokenKeys {
         let (path, key) = (self.path.clone(), Arc::new(TokenKey::generate(self.node)));
         let stored = Arc::clone(&key);
         let write = move || {
-            let written = private_file::replace(&path, stored.pkcs8());
+            let written = portolan_durable::replace_private(&path, stored.pkcs8());
             written.map_err(|source| StoreError::Io { action: "writing", path, source })
         };
         blocking(write).await?;
