@@ -4,10 +4,7 @@ use crate::identity::Defect;
 use crate::scope::Scope;
 use portolan_meta::row::Role;
 use portolan_oci::ErrorCode;
-use std::time::{Duration, UNIX_EPOCH};
-
-/// The latest time with a year of four digits, in milliseconds since the Unix epoch.
-const LAST_MOMENT_MS: u64 = 253_402_300_799_999;
+use portolan_units::time::iso_day;
 
 /// The reason why an action was refused. No message says whether the repository exists.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -78,7 +75,7 @@ impl AccessDenied {
 fn sign_in_message(defect: Option<&Defect>) -> String {
     match defect {
         None => "sign in first".to_owned(),
-        Some(Defect::Ended { at_ms }) => format!("the secret ended on {}; ask for a new one", day(*at_ms)),
+        Some(Defect::Ended { at_ms }) => format!("the secret ended on {}; ask for a new one", iso_day(*at_ms)),
         Some(Defect::Disabled) => {
             "this account is disabled, or its identity provider no longer confirms it; ask an admin".to_owned()
         }
@@ -89,14 +86,6 @@ fn sign_in_message(defect: Option<&Defect>) -> String {
         Some(Defect::WrongClaims { reason }) => format!("the identity token does not count: {reason}"),
         Some(_) => "wrong name, password or secret".to_owned(),
     }
-}
-
-/// The day of a time, such as `2026-12-18`.
-fn day(at_ms: u64) -> String {
-    let moment = UNIX_EPOCH + Duration::from_millis(at_ms.min(LAST_MOMENT_MS));
-    let mut text = humantime::format_rfc3339_seconds(moment).to_string();
-    text.truncate("2026-12-18".len());
-    text
 }
 
 #[cfg(test)]

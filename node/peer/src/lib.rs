@@ -13,7 +13,6 @@
 mod append;
 mod blob;
 mod blob_batch;
-pub mod calendar;
 pub mod certificate;
 pub mod config;
 mod convert;

@@ -64,7 +64,6 @@ pub use portolan_registry_base::settings::{
     ReposAnswer, ReposReport, SettingsChange, SettingsOrigin, TagReadsSetting,
 };
 pub use portolan_registry_base::state::Staleness;
-pub use portolan_registry_base::timestamp::{parse_moment, rfc3339};
 pub use portolan_registry_base::{config, error};
 pub use portolan_registry_cluster::admin::{
     ClusterAdmin, LeaderChange, LeaderChangeRequest, LeaderReport, UpgradeBlocker, UpgradeReport, UpgradeRequest,

@@ -10,11 +10,12 @@ use portolan_meta::outcome::{NodeConflict, Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::row::{NodeRole, TokenRow};
 use portolan_meta::view::ViewError;
-use portolan_peer::{IdentityTable, Peers, calendar};
+use portolan_peer::{IdentityTable, Peers};
 use portolan_process::error::CommandError;
 use portolan_process::setup::{ExpectedToken, NodeSetup};
 use portolan_store::{FolderIdentity, StateDatabase};
 use portolan_trust::KeyFingerprint;
+use portolan_units::time;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,7 +154,7 @@ pub(crate) fn copy_identities(table: &IdentityTable, state: &StateDatabase) -> R
         }
         for (node, row) in removed_nodes(view)? {
             let at = i64::try_from(row.at_ms / 1_000).unwrap_or(i64::MAX);
-            table.remove(node, &format!("by {} on {}", row.by, calendar::date(at)));
+            table.remove(node, &format!("by {} on {}", row.by, time::date(at)));
         }
         Ok(())
     })

@@ -8,9 +8,10 @@ use crate::task_group::TaskGroup;
 use portolan_config::config::NodeConfig;
 use portolan_config::peer_files::{PeerCertificateFiles, PeerFileSelection};
 use portolan_peer::tls::SERVER_NAME;
-use portolan_peer::{PeerTlsAcceptor, PeerTlsConnector, PeerTrust, TlsMaterial, calendar};
+use portolan_peer::{PeerTlsAcceptor, PeerTlsConnector, PeerTrust, TlsMaterial};
 use portolan_process::error::chain;
 use portolan_trust::{CertificateFacts, certified_keys};
+use portolan_units::time;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::server::WebPkiClientVerifier;
@@ -140,7 +141,7 @@ fn record_validity(material: &TlsMaterial) {
     recorder::record_validity("peer_ca", validity("peer_ca", &material.ca).as_ref());
     let own = validity("peer", &material.cert);
     recorder::record_validity("peer", own.as_ref());
-    let valid_until = own.map_or_else(|| "unknown".to_owned(), |own| calendar::date(own.not_after.timestamp()));
+    let valid_until = own.map_or_else(|| "unknown".to_owned(), |own| time::date(own.not_after.timestamp()));
     tracing::info!(valid_until, "new connections between nodes use a renewed certificate");
 }
 

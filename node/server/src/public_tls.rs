@@ -6,8 +6,8 @@
 
 use crate::recorder;
 use crate::reload::ReloadRequests;
-use portolan_peer::calendar;
 use portolan_process::error::{CommandError, chain};
+use portolan_units::time;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
@@ -276,7 +276,7 @@ impl PublicTls {
         self.current.send_replace(certificate.server);
         let validity = recorder::validity_of("public", &certificate.certificates);
         recorder::record_validity("public", validity.as_ref());
-        let expiry_date = |validity: Validity| calendar::date(validity.not_after.timestamp());
+        let expiry_date = |validity: Validity| time::date(validity.not_after.timestamp());
         let valid_until = validity.map_or_else(|| "unknown".to_owned(), expiry_date);
         tracing::info!(cert = %self.files.cert.display(), valid_until, "the public port serves a renewed certificate");
     }
@@ -288,7 +288,7 @@ fn validate_renewal(pair: &CertificatePair) -> Result<UsableCertificate, String>
     let certificate = pair.parse()?;
     match recorder::validity_of("public", &certificate.certificates) {
         Some(Validity { not_after, .. }) if not_after < ASN1Time::now() => {
-            Err(format!("it expired on {}", calendar::date(not_after.timestamp())))
+            Err(format!("it expired on {}", time::date(not_after.timestamp())))
         }
         _ => Ok(certificate),
     }

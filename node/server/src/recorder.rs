@@ -6,8 +6,9 @@ use parking_lot::Mutex;
 use portolan_config::config::NodeConfig;
 use portolan_config::peer_files::PeerFileSelection;
 use portolan_consensus::LocalNode;
-use portolan_peer::{CertificateDates, calendar};
+use portolan_peer::CertificateDates;
 use portolan_process::error::CommandError;
+use portolan_units::time;
 use rustls_pki_types::CertificateDer;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -103,7 +104,7 @@ pub(crate) fn record_certificates(config: &NodeConfig) {
         };
         record_validity(purpose, Some(&validity));
         if validity.not_after < ASN1Time::now() {
-            let expiry_date = calendar::date(validity.not_after.timestamp());
+            let expiry_date = time::date(validity.not_after.timestamp());
             tracing::warn!(path = %path.display(), "the {purpose} certificate expired on {expiry_date}; replace it");
         }
     }

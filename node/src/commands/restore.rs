@@ -23,7 +23,7 @@ use portolan_cli::commands::formatting::{bytes, counted};
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_meta::policy::RepoPrefix;
 use portolan_process::error::CommandError;
-use portolan_registry::rfc3339;
+use portolan_units::time::rfc3339;
 pub(super) use trial::{TrialResult, try_restore};
 
 /// Images that are printed if blobs are missing. The JSON has more.

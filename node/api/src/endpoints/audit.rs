@@ -7,6 +7,7 @@ use crate::errors::ApiError;
 use http::Method;
 use portolan_oci::PageSize;
 use portolan_registry::{AuditFilter, AuditHeadsReport, AuditPage, DecisionKind, RepoPrefix};
+use portolan_units::time::parse_moment;
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_AUDIT, &READ_AUDIT_HEADS];
 
@@ -69,5 +70,5 @@ fn decision(text: &str) -> Result<DecisionKind, ApiError> {
 /// Parses a time in RFC 3339, in milliseconds since the Unix epoch.
 pub(super) fn time(key: &'static str, text: &str) -> Result<u64, ApiError> {
     let reason = "must be a time with Z or an offset, such as 2026-12-24T06:20:00Z";
-    AuditFilter::parse_time(text).ok_or_else(|| ApiError::Query { key, reason: reason.to_owned() })
+    parse_moment(text).ok_or_else(|| ApiError::Query { key, reason: reason.to_owned() })
 }

@@ -11,7 +11,8 @@ use crate::errors::ApiError;
 use crate::query::Query;
 use http::Method;
 use portolan_oci::{Reference, Tag};
-use portolan_registry::{ImageRef, PastTagsReport, TrashTarget, parse_moment};
+use portolan_registry::{ImageRef, PastTagsReport, TrashTarget};
+use portolan_units::time::parse_moment;
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_PAST_TAGS, &ROLL_BACK_TAGS];
 

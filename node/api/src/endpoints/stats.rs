@@ -9,8 +9,9 @@ use http::Method;
 use portolan_auth::Need;
 use portolan_oci::{PageSize, RepoName};
 use portolan_registry::stats::{DAY_MS, SizesReport, StatsGrouping, StatsReport, StatsSelection, TrendReport};
-use portolan_registry::{RepoPrefix, Role, parse_moment};
+use portolan_registry::{RepoPrefix, Role};
 use portolan_units::parse;
+use portolan_units::time::parse_moment;
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_STATS, &READ_TREND, &READ_SIZES];
 

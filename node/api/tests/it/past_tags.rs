@@ -3,8 +3,8 @@
 use crate::admin::{accepted, post, send};
 use crate::support::{ADMIN_TOKEN, Client, IMAGE, Server, assert_error, until_holds};
 use portolan_oci::Digest;
-use portolan_registry::parse_moment;
 use portolan_testing::Setup;
+use portolan_units::time::parse_moment;
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 

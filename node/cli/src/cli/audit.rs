@@ -2,8 +2,9 @@
 
 use super::arguments::{QueryArgs, node, repo_prefix};
 use clap::{Args, Subcommand};
-use portolan_registry::{AuditFilter, DecisionKind, RepoPrefix};
+use portolan_registry::{DecisionKind, RepoPrefix};
 use portolan_units::parse;
+use portolan_units::time::parse_moment;
 
 /// Arguments of `portolan audit`.
 #[derive(Debug, Args)]
@@ -94,7 +95,7 @@ impl Moment {
 
 pub(super) fn moment(text: &str) -> Result<Moment, String> {
     let age = || parse::milliseconds(text).ok().map(Moment::Ago);
-    let moment = AuditFilter::parse_time(text).map(Moment::At).or_else(age);
+    let moment = parse_moment(text).map(Moment::At).or_else(age);
     moment.ok_or_else(|| "expected an age such as 90m or 7d, or a time such as 2026-12-24T06:20:00Z".to_owned())
 }
 

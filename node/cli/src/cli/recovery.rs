@@ -6,7 +6,7 @@ use super::storage::BucketArgs;
 use clap::{Args, Subcommand};
 use portolan_backup::BucketAccess;
 use portolan_meta::limits::DRILL_MS;
-use portolan_registry::parse_moment;
+use portolan_units::time::parse_moment;
 use std::path::PathBuf;
 use std::time::Duration;
 

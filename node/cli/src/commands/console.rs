@@ -11,7 +11,8 @@ use portolan_config::text_file::read_text;
 use portolan_meta::id::NodeId;
 use portolan_process::admin::{candidate_folders, read_token};
 use portolan_process::error::CommandError;
-use portolan_registry::{AccessReport, rfc3339};
+use portolan_registry::AccessReport;
+use portolan_units::time::rfc3339;
 use serde_json::json;
 use url::Url;
 

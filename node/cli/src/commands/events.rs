@@ -6,7 +6,8 @@ use crate::cli::EventsArgs;
 use crate::client::NodeClient;
 use portolan_api::endpoints::events::LIST_EVENTS;
 use portolan_process::error::CommandError;
-use portolan_registry::{CloudEvent, EventsPage, rfc3339};
+use portolan_registry::{CloudEvent, EventsPage};
+use portolan_units::time::rfc3339;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -1,17 +1,15 @@
 //! Formats numbers and times for people: few digits, and a unit if there is one.
 
-use portolan_registry::AuditFilter;
 use portolan_units::rounded;
 pub use portolan_units::rounded::counted;
 pub use portolan_units::rounded::{short as age, size as bytes};
+use portolan_units::time::{DAY_MS, parse_moment};
+pub use portolan_units::time::{clock, minute};
+pub(crate) use portolan_units::time::{day, day_and_minute};
 use std::time::{Duration, SystemTime};
 
 /// Number of hexadecimal digits of an abbreviated digest.
 pub(super) const SHORT_DIGEST: usize = 12;
-const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// Within this time, a day needs no year.
-const HALF_A_YEAR_MS: u64 = 182 * DAY_MS;
 
 /// A count, or a rate of events: `0`, `0.4`, `12`, `1.2k`.
 pub(crate) fn count(number: f64) -> String {
@@ -31,55 +29,25 @@ pub(crate) fn round_trip(milliseconds: f64) -> String {
     format!("{milliseconds:.decimals$}")
 }
 
-/// Time of day of a time stamp in milliseconds since 1970.
-pub fn clock(at_ms: u64) -> String {
-    let seconds = at_ms / 1_000 % 86_400;
-    format!("{:02}:{:02}:{:02} UTC", seconds / 3_600, seconds / 60 % 60, seconds % 60)
-}
-
 /// The current time, in milliseconds since 1970.
 pub fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     milliseconds(now)
 }
 
-/// A time in RFC 3339, in UTC and without its seconds: `2026-12-24 15:04 UTC`.
-pub fn minute(time: &str) -> String {
-    time.get(..16).map_or_else(|| time.to_owned(), |minute| format!("{} UTC", minute.replace('T', " ")))
-}
-
-/// The day of a time in RFC 3339, in UTC: `24 Dec`, and with the year if it is far from now: `24 Dec 2027`.
-pub(crate) fn day(time: &str, now_ms: u64) -> String {
-    let mut parts = time.get(..10).unwrap_or_default().splitn(3, '-');
-    let (Some(year), Some(month), Some(day)) = (parts.next(), parts.next(), parts.next()) else {
-        return time.to_owned();
-    };
-    let month = month.parse::<usize>().ok().and_then(|month| MONTHS.get(month.checked_sub(1)?));
-    let Some(month) = month else { return time.to_owned() };
-    let is_near = AuditFilter::parse_time(time).is_some_and(|at| at.abs_diff(now_ms) < HALF_A_YEAR_MS);
-    let year = if is_near { String::new() } else { format!(" {year}") };
-    format!("{} {month}{year}", day.trim_start_matches('0'))
-}
-
-/// The same with the time of day: `24 Dec 15:04 UTC`.
-pub(crate) fn day_and_minute(time: &str, now_ms: u64) -> String {
-    let minute = time.get(11..16).map_or_else(String::new, |minute| format!(" {minute} UTC"));
-    format!("{}{minute}", day(time, now_ms))
-}
-
 /// The time between a time in RFC 3339 and now, in whole units: `2h`, `30d`. A text that is not a time stays as it is.
 pub(crate) fn distance(time: &str, now_ms: u64) -> String {
-    AuditFilter::parse_time(time).map_or_else(|| time.to_owned(), |at| age(at.abs_diff(now_ms)))
+    parse_moment(time).map_or_else(|| time.to_owned(), |at| age(at.abs_diff(now_ms)))
 }
 
 /// Whether a time in RFC 3339 is over.
 pub(crate) fn is_over(time: &str, now_ms: u64) -> bool {
-    AuditFilter::parse_time(time).is_some_and(|at| at <= now_ms)
+    parse_moment(time).is_some_and(|at| at <= now_ms)
 }
 
 /// The same as [`distance`] for a time that is accurate to a day: `today`, `30d`.
 pub(crate) fn distance_in_days(time: &str, now_ms: u64) -> String {
-    match AuditFilter::parse_time(time).map(|at| at.abs_diff(now_ms) / DAY_MS) {
+    match parse_moment(time).map(|at| at.abs_diff(now_ms) / DAY_MS) {
         Some(0) => "today".to_owned(),
         Some(days) => format!("{days}d"),
         None => time.to_owned(),

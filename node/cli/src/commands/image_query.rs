@@ -7,7 +7,8 @@ use crate::request::encode;
 use portolan_config::own_node::default_server;
 use portolan_oci::{Digest, ErrorCode, ParseError, Reference};
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{ImageRef, PastTagReport, PastTagsReport, parse_moment};
+use portolan_registry::{ImageRef, PastTagReport, PastTagsReport};
+use portolan_units::time::parse_moment;
 
 /// An image, and a client of the server to ask about it.
 pub(super) struct ImageQuery {

@@ -12,7 +12,8 @@ use futures::future::join_all;
 use portolan_api::endpoints::scrub::{READ_SCRUB, REQUEST_SCRUB};
 use portolan_meta::row::NodeRole;
 use portolan_process::error::CommandError;
-use portolan_registry::{AuditFilter, ScrubReport};
+use portolan_registry::ScrubReport;
+use portolan_units::time::parse_moment;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io;
@@ -163,7 +164,7 @@ fn render(overview: &ScrubOverview, now_ms: u64) -> String {
 
 /// The remaining time of the current pass at its speed so far; `None` if there is none, or if it has just begun.
 fn left_ms(node: &ScrubReport, now_ms: u64) -> Option<u64> {
-    let elapsed_ms = now_ms.saturating_sub(AuditFilter::parse_time(node.started_at.as_ref()?)?);
+    let elapsed_ms = now_ms.saturating_sub(parse_moment(node.started_at.as_ref()?)?);
     let left = node.copies.saturating_sub(node.checked);
     elapsed_ms.saturating_mul(left).checked_div(node.checked)
 }

@@ -11,7 +11,8 @@ use portolan_api::endpoints::webhooks::{
     TEST_WEBHOOK,
 };
 use portolan_process::error::CommandError;
-use portolan_registry::{WebhookLog, WebhookName, WebhookReport, WebhookSettings, WebhooksReport, rfc3339};
+use portolan_registry::{WebhookLog, WebhookName, WebhookReport, WebhookSettings, WebhooksReport};
+use portolan_units::time::rfc3339;
 use std::io::{self, Read};
 use std::path::Path;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 
 use super::material::{TlsError, provider};
 use super::signatures::verify_signatures;
-use crate::calendar;
 use crate::certificate::{CommittedKeys, ConnectedPeer, Newcomer};
 use crate::rejection_log::Throttle;
 use portolan_meta::id::NodeId;
 use portolan_trust::{CertificateFacts, CertifiedNode, KeyFingerprint, TrustError};
+use portolan_units::time;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -205,7 +205,7 @@ impl WrongTime {
 
 /// Formats a date of a certificate for people.
 pub(super) fn date(at: UnixTime) -> String {
-    calendar::date(i64::try_from(at.as_secs()).unwrap_or(i64::MAX))
+    time::date(i64::try_from(at.as_secs()).unwrap_or(i64::MAX))
 }
 
 /// Returns the public key of a certificate, as DER of SubjectPublicKeyInfo. It is the key with which rustls checks the

@@ -1,7 +1,7 @@
 //! What all use cases of the registry share. Other crates import it through `portolan_registry`.
 //!
 //! - [`config`], [`error`]: limits and errors. [`layers`]: the lower layers. [`tasks`]: work outside the future of a
-//!   request. [`open_enum`]: enum values in reports of other versions. [`timestamp`]: times in reports.
+//!   request. [`open_enum`]: enum values in reports of other versions.
 //! - [`state`]: reads of the required freshness, responses without a leader, and proposals.
 //! - [`contents`]: the manifests and blobs of an image, and the images that contain a blob.
 //! - [`image`]: the durability of an image in each region, and requests that wait for it.
@@ -21,4 +21,3 @@ pub mod settings;
 pub mod state;
 pub mod tasks;
 pub mod telemetry;
-pub mod timestamp;

@@ -15,7 +15,7 @@ use portolan_meta::view::View;
 use portolan_meta::webhook::{self, AttemptRow, PayloadFormat, WebhookChange, WebhookName, WebhookRow};
 use portolan_registry_base::error::{EventError, RegistryError};
 use portolan_registry_base::state::refused;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::time::Duration;
 use tokio::time::Instant;
 use url::Url;

@@ -10,6 +10,7 @@ use portolan_meta::placement::Topology;
 use portolan_meta::webhook::{self, DeliveryRow, WebhookName, WebhookRow};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::open_enum::OpenEnum;
+use portolan_units::time::DAY_MS;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,7 +20,6 @@ const PAUSE_FACTOR: u32 = 100;
 /// A receiver that restarts causes no warning.
 const TOLERATED_FAILURE_MS: u64 = 60_000;
 const TOLERATED_LAG_MS: u64 = 15 * 60_000;
-const DAY_MS: u64 = 24 * 3_600_000;
 
 impl EventService {
     /// Describes a webhook that needs attention.

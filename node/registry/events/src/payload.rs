@@ -4,7 +4,7 @@ use crate::report::{CloudEvent, EventData};
 use portolan_meta::events::{EventRow, EventType};
 use portolan_meta::scan::{FindingSeverity, ScanEvent};
 use portolan_meta::webhook::{PayloadFormat, WebhookRow};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use serde_json::{Value, json};
 
 pub(crate) fn test_id(revision: u64) -> String {

@@ -16,8 +16,8 @@ use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::state::{Staleness, StateServices};
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_registry_scanning::{parse_severity_rule, severity_settings};
+use portolan_units::time::rfc3339;
 use std::fmt::Display;
 
 /// Maximum number of requirements of a gate, and of signers in each.

@@ -15,7 +15,7 @@ use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{Staleness, StateServices};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::collections::BTreeSet;
 
 const MAX_REASON_BYTES: usize = 512;

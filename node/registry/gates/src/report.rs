@@ -3,9 +3,9 @@
 use portolan_meta::gate::{QuarantineRow, SignerTrust};
 use portolan_oci::Digest;
 use portolan_registry_base::open_enum::OpenEnum;
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_registry_scanning::report::SeveritySettings;
 use portolan_signing::{SignerError, key_trust};
+use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;

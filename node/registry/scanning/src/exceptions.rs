@@ -11,7 +11,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::RepoName;
 use portolan_registry_base::error::{RegistryError, ScanError};
 use portolan_registry_base::state::{Staleness, StateServices, refused};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::fmt::Display;
 
 const MAX_REASON_BYTES: usize = 512;

@@ -3,8 +3,8 @@
 use portolan_meta::scan::{FindingCounts, FindingSeverity, ScanDatabase};
 use portolan_oci::Digest;
 use portolan_registry_base::open_enum::OpenEnum;
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_units::exact;
+use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

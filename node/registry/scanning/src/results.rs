@@ -14,9 +14,9 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::ImageRef;
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_registry_content::pull::missing_manifest;
 use portolan_scan::RowText;
+use portolan_units::time::rfc3339;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

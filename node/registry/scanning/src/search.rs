@@ -16,8 +16,8 @@ use portolan_meta::scan::{self, DAY_MS, FINDINGS, PACKAGES};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_scan::Package;
+use portolan_units::time::{iso_day};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MANIFESTS_PER_READ: usize = 256;
@@ -244,7 +244,7 @@ impl WalkedImage<'_> {
                 holds.extend(hold_names(view, &place, now_ms)?);
             }
         }
-        let pull = |(region, day): (String, u64)| RegionPull { region, day: rfc3339(day * DAY_MS)[..10].to_owned() };
+        let pull = |(region, day): (String, u64)| RegionPull { region, day: iso_day(day * DAY_MS) };
         Ok(FoundImage {
             repo: self.repo.to_string(),
             digest: self.place.digest,

@@ -10,8 +10,8 @@ use portolan_meta::query::{self, Manifest};
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_registry_deletion::retention;
+use portolan_units::time::rfc3339;
 use serde_json::Value;
 
 /// Maximum number of entries in each list.

@@ -10,8 +10,8 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Algorithm, Digest, RepoName, Tag};
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_registry_deletion::retention::manifests_in;
+use portolan_units::time::rfc3339;
 
 /// Number of repositories or tags per read.
 const PAGE: usize = 1_024;

@@ -13,10 +13,10 @@ use portolan_meta::row::{ManifestPlace, ManifestRow, TagRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::open_enum::OpenEnum;
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_registry_deletion::retention;
 use portolan_registry_scanning as scanning;
 use portolan_replication::ObservedStates;
+use portolan_units::time::rfc3339;
 
 /// Number of tags per read.
 const PAGE: usize = 1_024;

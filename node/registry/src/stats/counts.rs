@@ -10,7 +10,7 @@ use portolan_meta::stats::{self, CountsRow, DAYS, KEPT_DAYS, MONTHS, TAGS, UseCo
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::RepoName;
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 

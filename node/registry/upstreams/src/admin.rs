@@ -14,12 +14,11 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::{DAY_MS, rfc3339};
 use std::sync::Arc;
 use std::time::Duration;
 use url::Url;
 
-const DAY_MS: u64 = 24 * 3_600_000;
 const HEALTH_WITHIN: Duration = Duration::from_secs(3);
 const MAX_SETTINGS_BYTES: usize = 64 << 10;
 const MAX_LINES: usize = 10_000;

@@ -7,10 +7,11 @@ use portolan_config::peer_files::PeerFileSelection;
 use portolan_meta::command::{Command, JoinCommand};
 use portolan_meta::membership::node_key;
 use portolan_meta::row::TrustRow;
-use portolan_peer::{CertifyCall, calendar};
+use portolan_peer::CertifyCall;
 use portolan_trust::{
     CertificateFacts, KeyFingerprint, NodeCredentials, NodeKey, TrustError, TrustFolder, certified_keys, renewal_time,
 };
+use portolan_units::time;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -221,5 +222,5 @@ fn normalized(hosts: &[String]) -> BTreeSet<String> {
 fn end_date(chain: &str) -> Result<String, TrustError> {
     let ends = CertificateFacts::from_pem(chain)?.not_after;
     let ends = ends.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    Ok(calendar::date(i64::try_from(ends).unwrap_or(i64::MAX)))
+    Ok(time::date(i64::try_from(ends).unwrap_or(i64::MAX)))
 }

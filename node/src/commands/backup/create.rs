@@ -16,7 +16,7 @@ use portolan_cli::commands::formatting::now_ms;
 use portolan_meta::level::KEYRING;
 use portolan_meta_archive::ArchiveDecoder;
 use portolan_oci::Digest;
-use portolan_registry::rfc3339;
+use portolan_units::time::rfc3339;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;

@@ -5,7 +5,7 @@ use portolan_backup::{BackupRecord, BackupTarget, stored_backups, stored_log};
 use portolan_cli::cli::BackupTargetArgs;
 use portolan_cli::commands::formatting::counted;
 use portolan_cli::commands::terminal::{print_line, render_table, table};
-use portolan_registry::rfc3339;
+use portolan_units::time::rfc3339;
 use serde::Serialize;
 
 /// The content of a target, as `--json` prints it.

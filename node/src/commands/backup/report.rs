@@ -6,7 +6,7 @@ use crate::commands::restore::TrialResult;
 use portolan_backup::MissingBlob;
 use portolan_cli::commands::formatting::{bytes, counted};
 use portolan_cli::commands::terminal::{render_table, table};
-use portolan_registry::rfc3339;
+use portolan_units::time::rfc3339;
 use serde::Serialize;
 
 /// Number of missing blobs that are printed. The JSON has all of them.

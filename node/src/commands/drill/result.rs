@@ -2,9 +2,9 @@
 
 use super::record::{Availability, Period, ProbeHistory, pull_failures};
 use portolan_cli::commands::formatting::{bytes, counted, grouped, milliseconds, prefix_label};
-use portolan_peer::calendar::iso_date;
 use portolan_registry::{DrillReport, RegionRpo};
 use portolan_units::rounded;
+use portolan_units::time::iso_date;
 use serde::Serialize;
 use std::time::Duration;
 

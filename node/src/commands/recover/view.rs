@@ -3,12 +3,10 @@
 use portolan_cli::commands::decisions::describe_loss;
 use portolan_cli::commands::formatting::{clock, counted, grouped, minute, now_ms};
 use portolan_cli::commands::terminal::{render_table, table};
-use portolan_registry::{RecoveryReport, SilentVoterReport, parse_moment};
+use portolan_registry::{RecoveryReport, SilentVoterReport};
 use portolan_units::rounded;
+use portolan_units::time::{DAY_MS, parse_moment};
 use std::time::Duration;
-
-/// Age up to which a time needs no date.
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// The survivors, what a recovery would keep, and how to begin it. `all_images`: whether to list all images that cannot
 /// be pulled.

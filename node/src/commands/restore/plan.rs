@@ -5,7 +5,7 @@ use crate::commands::backup::error::BackupError;
 use portolan_backup::{
     BackupFile, BackupRecord, BackupTarget, BackupTargetError, FileReader, StoredLog, stored_backups, stored_log,
 };
-use portolan_registry::rfc3339;
+use portolan_units::time::rfc3339;
 
 /// What is restored.
 pub(super) struct RestorePlan {

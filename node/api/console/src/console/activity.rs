@@ -15,8 +15,9 @@ use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
-    ClusterReport, GcReport, IssueReport, NodeReport, OpenEnum, OperationKind, OperationReport, UpstreamReport, rfc3339,
+    ClusterReport, GcReport, IssueReport, NodeReport, OpenEnum, OperationKind, OperationReport, UpstreamReport,
 };
+use portolan_units::time::rfc3339;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -18,7 +18,8 @@ use maud::{Markup, html};
 use portolan_api::query::encode;
 use portolan_auth::Action;
 use portolan_oci::{Reference, RepoName};
-use portolan_registry::{ImageDetails, ImageRef, LifecycleReport, rfc3339};
+use portolan_registry::{ImageDetails, ImageRef, LifecycleReport};
+use portolan_units::time::rfc3339;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -275,7 +276,7 @@ mod tests {
 
     #[test]
     fn the_end_of_the_restore_window_is_a_date() {
-        const DAY_MS: u64 = 86_400_000;
+        use portolan_units::time::DAY_MS;
         let html = window_list(&[("a".to_owned(), 7 * DAY_MS), ("b".to_owned(), 0)], DAY_MS).into_string();
         assert!(html.contains("1970-01-09 00:00 UTC (7 days)") && html.contains("cannot be restored"), "{html}");
     }

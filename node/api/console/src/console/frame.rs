@@ -9,7 +9,8 @@ use super::parts::{Tone, notice};
 use super::times::{duration, exact};
 use http::{Method, StatusCode};
 use maud::{DOCTYPE, Markup, html};
-use portolan_registry::{Registry, rfc3339};
+use portolan_registry::Registry;
+use portolan_units::time::rfc3339;
 
 /// A page without its frame.
 #[derive(Clone, Debug)]

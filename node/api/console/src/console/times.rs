@@ -1,10 +1,8 @@
 //! Times as people read them.
 
 use maud::{Markup, html};
-use portolan_registry::{AuditFilter, rfc3339};
-
-/// Length of `2026-12-24T06:20` in a time of RFC 3339.
-const MINUTES: usize = 16;
+pub(crate) use portolan_units::time::minute as exact;
+use portolan_units::time::parse_moment;
 
 /// The units of a duration, with their length in seconds.
 const UNITS: [(u64, &str); 6] =
@@ -12,19 +10,11 @@ const UNITS: [(u64, &str); 6] =
 
 /// How long ago a time of a report was, or in how long it is. The exact time is its title.
 pub(crate) fn time(at: &str, now_ms: u64) -> Markup {
-    let (text, title) = match AuditFilter::parse_time(at) {
-        Some(at_ms) => (relative(at_ms, now_ms), exact(&rfc3339(at_ms))),
+    let (text, title) = match parse_moment(at) {
+        Some(at_ms) => (relative(at_ms, now_ms), exact(at)),
         None => (at.to_owned(), at.to_owned()),
     };
     html! { time datetime=(at) title=(title) { (text) } }
-}
-
-/// A time of a report to the minute, such as `2026-12-24 06:20 UTC`.
-pub(crate) fn exact(at: &str) -> String {
-    match at.get(..MINUTES) {
-        Some(minutes) => format!("{} UTC", minutes.replace('T', " ")),
-        None => at.to_owned(),
-    }
 }
 
 /// A duration in its largest unit, such as `3 days`.

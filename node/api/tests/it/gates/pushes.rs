@@ -3,10 +3,11 @@
 use super::{admin, assert_denied, assert_entries, signed_by};
 use crate::support::{IMAGE, INDEX, Server, assert_error, descriptor, header, until, until_holds};
 use portolan_oci::Digest;
+use portolan_registry::RegistryConfig;
 use portolan_registry::config::ReadSettings;
-use portolan_registry::{RegistryConfig, rfc3339};
 use portolan_signing_fixtures::{CosignKey, IDENTITY, ISSUER, SIGNATURE, SignedBlob, SigstoreInstance};
 use portolan_testing::{Setup, config};
+use portolan_units::time::rfc3339;
 use serde_json::{Value, json};
 
 const SPDX: &str = "https://spdx.dev/Document";

@@ -3,7 +3,8 @@
 use super::entry::AuditEntry;
 use crate::client::{ClientError, NodeClient};
 use crate::request::encode;
-use portolan_registry::{AuditFilter, AuditHeadsReport, AuditPage, FormerMember, parse_moment};
+use portolan_registry::{AuditFilter, AuditHeadsReport, AuditPage, FormerMember};
+use portolan_units::time::parse_moment;
 use serde::Serialize;
 use std::collections::VecDeque;
 

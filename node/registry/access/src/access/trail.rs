@@ -38,7 +38,7 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::StateWriter;
 use portolan_registry_base::tasks::outcome;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use queue::EventQueue;
 use search::find_lines;
 use state::LogState;

@@ -2,8 +2,8 @@
 
 use super::exchange::CheckedKeys;
 use super::report::{BucketConversionReport, EncryptedPlace, EncryptionReport, NodeKeysReport};
-use crate::timestamp::rfc3339;
 use portolan_meta::keyring::KeyringRow;
+use portolan_units::time::rfc3339;
 
 /// Says so if a node with these master keys lacks that of the cluster.
 pub(super) fn missing_master(row: &KeyringRow, loaded: &[String]) -> Option<String> {

@@ -1,11 +1,11 @@
 //! The reasons why content was deleted, or cannot be deleted, restored or replaced.
 
 use super::settings::shown_prefix;
-use crate::timestamp::rfc3339;
 use portolan_meta::outcome::DeletionRefusal;
 use portolan_meta::policy::RepoPrefix;
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_units::rounded;
+use portolan_units::time::rfc3339;
 
 /// Why a request failed because of a deletion, or why a deletion or a restore failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -3,8 +3,7 @@
 use super::settings::shown_prefix;
 use portolan_meta::outcome::MembershipRefusal;
 use portolan_meta::policy::RepoPrefix;
-use portolan_peer::calendar;
-use portolan_units::rounded;
+use portolan_units::{rounded, time};
 
 /// Why a change of the members or of the voters was refused. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -175,7 +174,7 @@ pub enum MemberObjection {
 }
 
 fn removal_date(at_ms: u64) -> String {
-    calendar::date(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX))
+    time::date(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX))
 }
 
 /// The copies that a push waits for.

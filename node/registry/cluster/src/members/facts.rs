@@ -15,7 +15,7 @@ use portolan_meta::row::{
 };
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{MemberChangeError, RegistryError};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The members, and their condition as this node sees it.

@@ -17,7 +17,7 @@ use portolan_meta::row::{DrillRow, NodeRow, NodeState};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{StateWriter, refused};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -12,8 +12,8 @@ use portolan_meta::limits::ADMISSION_MS;
 use portolan_meta::row::{DrillRow, MemberIntent, MemberRow, NodeRow, NodeState, ReplacementRow, TokenRow};
 use portolan_peer::{NodeLoad, StateLoadProgress};
 use portolan_registry_base::open_enum::OpenEnum;
-use portolan_registry_base::timestamp::rfc3339;
 use portolan_units::rounded;
+use portolan_units::time::rfc3339;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

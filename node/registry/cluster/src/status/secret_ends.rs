@@ -9,12 +9,12 @@ use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{LongReads, StateReader};
 use portolan_registry_base::telemetry;
+use portolan_units::time::DAY_MS;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Time since the last use for which a secret counts as used.
 const USED_MS: u64 = 30 * DAY_MS;
 /// Time before the end of a secret from which on there is a warning.

@@ -11,8 +11,9 @@ use crate::members::Departure;
 use portolan_consensus::ConsensusStatus;
 use portolan_meta::id::NodeId;
 use portolan_meta::row::{MemberIntent, NodeRow};
-use portolan_peer::{CertificateDates, NodeLoad, calendar};
+use portolan_peer::{CertificateDates, NodeLoad};
 use portolan_replication::RegionLag;
+use portolan_units::time;
 use std::collections::BTreeMap;
 
 /// Whether pushes work, and how many more failures the cluster survives.
@@ -72,7 +73,7 @@ pub(crate) fn issue(warning: &Warning) -> IssueReport {
 }
 
 fn certificate_report(dates: &CertificateDates) -> CertificateReport {
-    CertificateReport { purpose: dates.purpose.clone(), ends: calendar::iso_date(dates.ends) }
+    CertificateReport { purpose: dates.purpose.clone(), ends: time::iso_date(dates.ends) }
 }
 
 pub(crate) fn lag_report(lag: RegionLag) -> LagReport {

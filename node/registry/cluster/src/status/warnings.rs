@@ -7,7 +7,7 @@
 mod remedy;
 pub(crate) mod text;
 
-use portolan_peer::calendar;
+use portolan_units::time;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display};
 use std::time::SystemTime;
@@ -73,7 +73,7 @@ pub struct SilentNode {
 impl SilentNode {
     /// The time of the last answer and the reason, for example ` since 02:14 UTC, connection refused`.
     fn details(&self) -> String {
-        let since = self.since.map(|at| format!(" since {}", calendar::moment(at, SystemTime::now())));
+        let since = self.since.map(|at| format!(" since {}", time::moment(at, SystemTime::now())));
         let reason = self.reason.as_ref().map(|reason| format!(", {reason}"));
         since.into_iter().chain(reason).collect()
     }

@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn the_end_of_a_move_is_known_only_while_it_advances() {
-        const DAY: u64 = 86_400_000;
+        use portolan_units::time::DAY_MS as DAY;
         for (then, now, expected) in [(4 << 50, 3 << 50, Some(3 * DAY)), (5, 5, None), (5, 6, None), (5, 0, None)] {
             assert_eq!(estimate_ms((DAY, then), (2 * DAY, now)), expected, "{then} {now}");
         }

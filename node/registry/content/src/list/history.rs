@@ -7,7 +7,7 @@ use portolan_meta::row::TagHistoryRow;
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{Staleness, StateReader};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::image::ImageRef;
-use portolan_registry_base::timestamp::rfc3339;
-
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+use portolan_units::time::{DAY_MS, rfc3339};
 
 /// If the manifest can be restored from the trash, the error says when it was deleted, and how to restore it.
 pub fn missing_manifest(view: &dyn View, repo: &RepoName, reference: &Reference) -> RegistryError {

@@ -18,7 +18,7 @@ use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{LongReads, StateReader, StateWriter, refused};
 use portolan_registry_base::tasks::outcome;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
 

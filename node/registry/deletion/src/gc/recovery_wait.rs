@@ -4,7 +4,7 @@ use portolan_meta::membership::members;
 use portolan_meta::recovery::recovery;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::DeletionError;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 
 /// The refusal that names the end of the wait; `None` if there is no wait.
 pub fn recovery_wait(view: &dyn View, now_ms: u64) -> Result<Option<DeletionError>, ViewError> {

@@ -12,7 +12,8 @@ use portolan_cli::node_connection::NodeConnection;
 use portolan_cli::request::encode;
 use portolan_oci::{Digest, RepoName};
 use portolan_process::error::CommandError;
-use portolan_registry::{RecoveryReport, TagHistory, TagMove, parse_moment};
+use portolan_registry::{RecoveryReport, TagHistory, TagMove};
+use portolan_units::time::parse_moment;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -225,7 +226,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
     use super::{Digest, FolderImage, TagMove, is_known};
-    use portolan_registry::rfc3339;
+    use portolan_units::time::rfc3339;
 
     #[test]
     fn a_tag_that_the_lost_part_has_returned_to_an_older_image_is_missing() {

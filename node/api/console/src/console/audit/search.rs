@@ -8,7 +8,8 @@ use crate::console::address::with_query;
 use crate::console::client::ApiClient;
 use crate::console::refusal::PageRefusal;
 use portolan_api::query::Query;
-use portolan_registry::{AuditFilter, AuditPage, rfc3339};
+use portolan_registry::{AuditPage};
+use portolan_units::time::{parse_moment, rfc3339};
 use std::ops::Range;
 
 /// Number of lines on a page.
@@ -68,7 +69,7 @@ impl<'q> AuditSearch<'q> {
         let text = |key: &str| query.get(key).unwrap_or_default().trim();
         let period = PERIODS.into_iter().find(|(name, ..)| *name == text("since"));
         let (period, _, length_ms) = period.unwrap_or(PERIODS[0]);
-        let until_ms = AuditFilter::parse_time(text("until")).unwrap_or(now_ms.saturating_add(1));
+        let until_ms = parse_moment(text("until")).unwrap_or(now_ms.saturating_add(1));
         Self {
             principal: text("principal"),
             repo: text("repo"),
@@ -156,14 +157,14 @@ impl<'q> AuditSearch<'q> {
 
 /// The position before a line; `None` if somebody has damaged it.
 fn position_of(line: &ShownAuditLine) -> Option<AuditPosition> {
-    let time_ms = AuditFilter::parse_time(&line.time)?;
+    let time_ms = parse_moment(&line.time)?;
     Some(AuditPosition { until_ms: time_ms.saturating_add(1), before: Some(line.seq?) })
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{ApiClient, AuditFilter, AuditPage, AuditSearch, Query, REQUESTS, ROWS, SPAN_REQUESTS, rfc3339};
+    use super::{ApiClient, AuditPage, AuditSearch, Query, REQUESTS, ROWS, SPAN_REQUESTS, rfc3339};
     use crate::console::address::AUDIT;
     use axum::Router;
     use axum::body::Body;
@@ -237,7 +238,7 @@ mod tests {
     /// A log whose newest lines are an hour old. Before that, it has a line every millisecond.
     async fn busy_log(request: Request) -> Response<Body> {
         let query = Query::of(request.uri());
-        let time = |key: &str| AuditFilter::parse_time(query.get(key).unwrap()).unwrap();
+        let time = |key: &str| super::parse_moment(query.get(key).unwrap()).unwrap();
         let (newest, after) = (NOW_MS - HOUR_MS, query.get("after").map_or(0, |after| after.parse().unwrap()));
         // The number of a line is its time.
         let found: Vec<u64> = (time("since").max(after + 1)..time("until").min(newest + 1)).take(10_000).collect();

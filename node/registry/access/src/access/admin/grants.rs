@@ -15,7 +15,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{BUILT_IN, GrantRow, Role};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
-use portolan_registry_base::timestamp::parse_moment;
+use portolan_units::time::parse_moment;
 use std::sync::Arc;
 
 /// Largest page of a list.

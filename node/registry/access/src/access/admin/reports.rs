@@ -10,7 +10,7 @@ use portolan_meta::row::{
     ExternalId, LdapRow, LdapSearch, OidcRow, PrincipalRow, ProviderRow, RoleGrant, SecretRow, WorkloadRow,
 };
 use portolan_meta::view::{View, ViewError};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 
 /// Length of a date such as `2026-12-24`.
 const DATE_LENGTH: usize = 10;

@@ -5,12 +5,11 @@ use parking_lot::Mutex;
 use portolan_meta::command::SecretUse;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::limits::USES_PER_RECORD;
+use portolan_units::time::DAY_MS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Length of a day, in milliseconds.
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Time between two records.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Number of uses that wait to be recorded. Further ones are recorded on the next day.

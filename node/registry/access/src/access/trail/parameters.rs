@@ -1,8 +1,7 @@
 //! The filter of a search as query parameters of `/api/v1/audit`.
 
 use crate::access::report::AuditFilter;
-use portolan_registry_base::timestamp::parse_moment;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 
 impl AuditFilter {
     /// Returns the query parameters, not encoded.
@@ -18,13 +17,6 @@ impl AuditFilter {
             ("until", self.until_ms.map(rfc3339)),
         ];
         given.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
-    }
-
-    /// Parses a day or a time, such as `2026-12-24` and `2026-12-24T06:20:00Z`, to milliseconds since the Unix
-    /// epoch.
-    #[must_use]
-    pub fn parse_time(text: &str) -> Option<u64> {
-        parse_moment(text)
     }
 }
 
@@ -53,19 +45,5 @@ mod tests {
         let expected = "after=7&n=5&principal=ci&repo=team&decision=late&since=1970-01-01T00:00:00.000Z&\
                         until=1970-01-01T00:00:01.000Z";
         assert_eq!(parameters.join("&"), expected);
-    }
-
-    #[test]
-    fn a_time_may_be_a_day() {
-        for (text, expected) in [
-            ("1970-01-02", Some(86_400_000)),
-            ("1970-01-01T00:00:01Z", Some(1_000)),
-            ("1970-01-01T00:00:01.042Z", Some(1_042)),
-            ("1969-12-31", None),
-            ("yesterday", None),
-            ("", None),
-        ] {
-            assert_eq!(AuditFilter::parse_time(text), expected, "{text:?}");
-        }
     }
 }

@@ -3,7 +3,7 @@
 use crate::access::report::AuditFilter;
 use portolan_audit::AuditLineReader;
 use portolan_meta::policy::RepoPrefix;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use serde::Deserialize;
 use std::io;
 use std::path::Path;

@@ -11,7 +11,7 @@ use portolan_consensus::Consensus;
 use portolan_meta::access;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::row::{BUILT_IN, Role};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::num::NonZeroUsize;

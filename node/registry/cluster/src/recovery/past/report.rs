@@ -1,7 +1,7 @@
 //! Reports about the tags of a moment in the past.
 
 use portolan_oci::Digest;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,7 @@ mod membership;
 mod recovery;
 
 use super::{EndingSecret, NamedNode, NodeCertificate, NodeDeparture, SilentNode, Warning};
-use portolan_peer::calendar;
-use portolan_units::exact;
+use portolan_units::{exact, time};
 use std::fmt::{self, Display};
 use std::time::{Duration, SystemTime};
 
@@ -171,7 +170,7 @@ fn leaving(departure: &NodeDeparture) -> String {
 }
 
 fn in_maintenance(node: &NamedNode, until: SystemTime, waiting: Option<&NamedNode>) -> String {
-    let until = calendar::moment(until, SystemTime::now());
+    let until = time::moment(until, SystemTime::now());
     let effect = match waiting {
         Some(waiting) => format!("{waiting} has received SIGTERM, and stops after that"),
         None => "other nodes that receive SIGTERM stop after that".to_owned(),
@@ -298,7 +297,7 @@ fn secrets_end(secrets: &[EndingSecret], command: &str) -> String {
 /// For example `ci (2025-11-21)`.
 fn ending_secret(secret: &EndingSecret) -> String {
     let ends_s = i64::try_from(secret.ends_ms / 1_000).unwrap_or(i64::MAX);
-    format!("{} ({})", secret.owner, calendar::iso_date(ends_s))
+    format!("{} ({})", secret.owner, time::iso_date(ends_s))
 }
 
 /// `command` is empty if an operator has to replace the file of the certificate.
@@ -323,7 +322,7 @@ fn certificate_ends(certificate: &NodeCertificate, ends: &str, command: &str) ->
         ),
         (_, false) => ("peer", "Replace peer.cert and peer.key; the node reloads them automatically".to_owned()),
     };
-    let date = calendar::date(certificate.ends);
+    let date = time::date(certificate.ends);
     format!("the {which} certificate of {} {ends} on {date}. {remedy}", certificate.node)
 }
 

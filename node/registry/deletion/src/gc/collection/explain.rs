@@ -11,7 +11,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::image::ImageRef;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 
 /// Maximum number of references of a blob in a report.
 const REFERENCES: usize = 1_000;

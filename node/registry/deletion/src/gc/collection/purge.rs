@@ -25,7 +25,7 @@ use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{ChangeFence, StateReader, StateWriter, refused};
 use portolan_registry_base::tasks::outcome;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;

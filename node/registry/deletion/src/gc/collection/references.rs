@@ -8,7 +8,7 @@ use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 
 /// Maximum number of names of images per repository in a report.
 const NAMES: usize = 3;

@@ -16,7 +16,7 @@ use portolan_meta::query;
 use portolan_meta::row::{GcRow, ManifestPlace, ManifestUseRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -12,7 +12,7 @@ use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, RepoRow, RetentionRule, TagEntry};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::RepoName;
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 
 /// Number of listed tags of each kind, unless the client wants all.
 const TAGS_PER_KIND: usize = 20;

@@ -9,7 +9,7 @@ use portolan_meta::row::{Child, ChildKind, ManifestPlace, NodeRole};
 use portolan_oci::{Digest, media_type};
 use std::collections::BTreeMap;
 
-pub const DAY: u64 = 24 * 60 * 60 * 1_000;
+pub use portolan_units::time::DAY_MS as DAY;
 
 /// A registry with one node. Content has the digest of its name.
 pub struct TestRegistry {

@@ -15,7 +15,7 @@ use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow, RepoRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
-use portolan_registry_base::timestamp::rfc3339;
+use portolan_units::time::rfc3339;
 use std::cmp::Reverse;
 use std::collections::{HashSet, VecDeque};
 use tokio_util::sync::CancellationToken;

@@ -1,13 +1,9 @@
 //! The texts of warnings after a recovery from a lost majority.
 
 use super::super::NamedNode;
-use portolan_peer::calendar;
-use portolan_registry_base::timestamp::rfc3339;
-use portolan_units::exact;
-use std::time::{Duration, SystemTime};
-
-/// From this age on, a time has its date.
-const DAY: Duration = Duration::from_secs(86_400);
+use portolan_units::time::{DAY, rfc3339};
+use portolan_units::{exact, time};
+use std::time::{SystemTime};
 
 /// A member of a recovered part of the cluster that this node does not belong to.
 pub(super) fn later_epoch(node: &NamedNode, command: &str) -> String {
@@ -22,7 +18,7 @@ pub(super) fn later_epoch(node: &NamedNode, command: &str) -> String {
 pub(super) fn unsettled(awaited: &[NamedNode], until: SystemTime, command: &str) -> String {
     if awaited.is_empty() {
         // It may be tomorrow.
-        let until = calendar::moment(until, until + DAY);
+        let until = time::moment(until, until + DAY);
         return format!(
             "all members have returned or left since the recovery of the cluster; the nodes delete no files until \
              {until}, so that you can push images again that only a returned node has; `portolan cluster recover \
