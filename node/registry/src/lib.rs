@@ -4,7 +4,7 @@
 //! `store`, and changes the state with proposals. Status codes and headers belong to `api`, Raft to `consensus`, gRPC
 //! to `peer`, files to `store`.
 //!
-//! [`Registry`] starts and stops the use cases, and has one field for each. They are in the crates of this folder,
+//! [`Registry`] starts and stops the use cases, and has one field for each; `assembly` builds them. They are in the crates of this folder,
 //! whose types this crate exports. A use case takes what it needs from those above it in this list, never the whole
 //! [`Registry`]:
 //!
@@ -20,6 +20,7 @@
 //! - `catalog`, in this crate: search, folders of repositories, pages of tags, and the parts of an image.
 //! - [`stats`], in this crate: pulls, pushes, bytes served, and stored sizes.
 
+mod assembly;
 mod catalog;
 pub mod gates;
 mod registry;

@@ -1,5 +1,6 @@
 //! The use cases of one node, their start and their shutdown.
 
+use crate::assembly::{AccessLayer, CapabilityLayer, ClusterLayer, ContentLayer, StateLayer};
 use crate::catalog::ImageCatalog;
 use crate::stats::UsageStats;
 use portolan_consensus::{StateHash, StateHashError};
@@ -11,22 +12,17 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::Images;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::settings::ReplicatedSettings;
-use portolan_registry_base::state::{ChangeFence, IntentWaits, RegionalChecks, StateServices};
-use portolan_registry_base::tasks::RequestTasks;
+use portolan_registry_base::state::{ChangeFence, RegionalChecks};
 use portolan_registry_base::telemetry;
 use portolan_registry_cluster::admin::ClusterAdmin;
-use portolan_registry_cluster::members::{DepartureTracker, Members};
+use portolan_registry_cluster::members::Members;
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
-use portolan_registry_cluster::status::{
-    FailureProbe, LoadMeter, Readiness, ReadinessCheck, StatusReports, TrafficCounters,
-};
+use portolan_registry_cluster::status::{Readiness, StatusReports, TrafficCounters};
 use portolan_registry_cluster::storage::StorageAdmin;
 use portolan_registry_cluster::tokens::JoinTokens;
 use portolan_registry_cluster::trust::TrustAdmin;
-use portolan_registry_content::admission::WriteAdmission;
 use portolan_registry_content::list::Lists;
-use portolan_registry_content::maintenance::ManifestMaintenance;
 use portolan_registry_content::pull::Pulls;
 use portolan_registry_content::push::Pushes;
 use portolan_registry_content::uploads::Uploads;
@@ -34,9 +30,9 @@ use portolan_registry_deletion::delete::Deletions;
 use portolan_registry_deletion::gc::{GarbageCollection, ImageHolds};
 use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageReports};
 use portolan_registry_events::EventService;
-use portolan_registry_gates::{GateEvaluator, GateServices, SignatureChecks};
-use portolan_registry_scanning::{Scans, WorkerSetup};
-use portolan_registry_upstreams::{UpstreamServices, Upstreams};
+use portolan_registry_gates::GateServices;
+use portolan_registry_scanning::Scans;
+use portolan_registry_upstreams::Upstreams;
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,73 +127,53 @@ impl Registry {
     /// # Panics
     /// Outside a tokio runtime.
     #[must_use]
-    pub fn start(config: RegistryConfig, layers: LowerLayers, access: AccessSetup) -> Arc<Self> {
+    pub fn start(config: RegistryConfig, layers: LowerLayers, setup: AccessSetup) -> Arc<Self> {
         telemetry::describe();
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let (leaving, workers) = (stop.child_token(), WorkerSet::new(&stop));
-        let (consensus, state) = (&layers.consensus, StateServices::start(&config, &layers, &tasks, &workers));
-        let StateServices { reader, long_reads, regional, writer, fence, intents } = state.clone();
-        let audit = AuditTrail::new(&config.audit, &access, &layers, &writer);
-        let credentials = CredentialStore::start(&layers, (&reader, &writer), &workers);
-        let people = People::new(&layers, &reader, &writer, &credentials);
-        let events = EventService::start(consensus, &state, &credentials, (&tasks, &leaving), &workers);
-        let (content, signatures) = open_content(&config, &layers, state, (&tasks, &stop), &credentials);
-        let scans = start_scans(&content, &access, &workers);
-        let access = AccessControl::new(access, &layers, (&reader, &writer), &people);
-        let UpstreamServices { admission, pulls, uploads, usage, pull_times, .. } = content.clone();
-        let upstreams = Upstreams::start(content.clone(), &workers);
-        let pushes = Arc::new(Pushes::new(&config, &layers, &reader, &writer, admission));
-        let (traffic, departures) = (Arc::default(), DepartureTracker::new(Arc::clone(consensus)));
-        let readiness = ReadinessCheck::new(&layers, &reader, config.reads.clone(), &leaving);
-        let maintenance = NodeMaintenance::new(Arc::clone(consensus));
-        let (load, watched) = (LoadMeter::new(&layers, &traffic, &uploads), (&departures, &maintenance, &audit));
-        let probes = failure_probes(&people, &credentials, &intents, &upstreams, &events);
-        let reports =
-            Arc::new(StatusReports::new(&layers, &reader, &long_reads, (load, readiness), watched, &workers, probes));
-        ManifestMaintenance::new(consensus.clone(), writer.clone(), config.uploads.sweep_interval_ms).start(&workers);
-        let gc = GarbageCollection::new(&layers, (&reader, &long_reads), (&writer, &fence), &config, &leaving);
-        workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
-        let trust = TrustAdmin::new(consensus, &reader, &writer);
+        let base = StateLayer::start(config, layers);
+        let content = ContentLayer::start(&base);
+        let capabilities = CapabilityLayer::start(&base, &content, &setup);
+        let access = AccessLayer::start(&base, setup);
+        let cluster = ClusterLayer::start(&base, &content, &access, &capabilities);
         Arc::new(Self {
-            catalog: ImageCatalog::new(&reader, &long_reads, &pulls, &signatures),
-            storage: StorageAdmin::new(&layers, &content.state, &credentials),
-            stats: UsageStats::start(&layers, &content.state, &workers),
-            gates: GateServices::new(content, signatures, &pushes, &upstreams),
-            scans,
-            pulls,
-            uploads,
-            upstreams,
-            events,
-            pushes,
-            deletions: Deletions::new(Arc::clone(&reader), writer.clone(), fence.clone(), &config),
-            gc,
-            holds: ImageHolds::new(consensus, (&reader, &long_reads), &writer),
-            lifecycle: LifecycleAdmin::new((&reader, &long_reads), (&writer, &fence)),
-            usage,
-            pull_times,
-            lists: Lists::new(Arc::clone(&reader), config.limits.clone()),
-            images: Images::new(&layers, &reader, &long_reads, &leaving),
-            settings: ReplicatedSettings::new(&layers, &reader, &long_reads, (&writer, &fence), &config.limits),
-            members: Members::new(&layers, (&reader, &long_reads, &writer), &departures, &trust, &credentials),
-            tokens: JoinTokens::new(&layers, &reader, &writer),
-            trust,
-            principals: AccessAdmin::new(&access, &people, &credentials, (&reader, &writer, &fence), &long_reads),
-            access,
-            people,
-            credentials,
-            audit,
-            reports,
-            recovery: RecoveryServices::new(&layers, (&reader, &long_reads), &writer, (&workers, &stop)),
-            admin: ClusterAdmin::new(Arc::clone(consensus), reader, writer),
-            maintenance,
-            layers,
-            config,
-            traffic,
-            regional,
-            tasks,
-            stop,
-            leaving,
-            workers,
+            pulls: content.shared.pulls,
+            uploads: content.shared.uploads,
+            pushes: content.pushes,
+            gates: capabilities.gates,
+            scans: capabilities.scans,
+            upstreams: capabilities.upstreams,
+            events: capabilities.events,
+            deletions: content.deletions,
+            gc: content.gc,
+            holds: content.holds,
+            lifecycle: content.lifecycle,
+            usage: content.shared.usage,
+            stats: capabilities.stats,
+            pull_times: content.shared.pull_times,
+            lists: content.lists,
+            images: content.images,
+            catalog: capabilities.catalog,
+            settings: content.settings,
+            members: cluster.members,
+            storage: cluster.storage,
+            tokens: cluster.tokens,
+            trust: cluster.trust,
+            access: access.control,
+            principals: access.principals,
+            people: access.people,
+            credentials: base.credentials,
+            audit: access.audit,
+            reports: cluster.reports,
+            admin: cluster.admin,
+            recovery: cluster.recovery,
+            maintenance: cluster.maintenance,
+            layers: base.layers,
+            config: base.config,
+            traffic: cluster.traffic,
+            regional: base.state.regional,
+            tasks: base.tasks,
+            stop: base.stop,
+            leaving: base.leaving,
+            workers: base.workers,
         })
         .with_workers()
     }
@@ -304,50 +280,4 @@ impl Registry {
         self.tasks.close();
         self.tasks.wait().await;
     }
-}
-
-/// Creates the services of blobs and manifests, which clients and upstreams share.
-fn open_content(
-    config: &RegistryConfig,
-    layers: &LowerLayers,
-    state: StateServices,
-    (tracker, stop): (&TaskTracker, &CancellationToken),
-    credentials: &Arc<CredentialStore>,
-) -> (UpstreamServices, Arc<SignatureChecks>) {
-    let tasks = RequestTasks::new(tracker.clone(), stop.clone());
-    let pulls = Arc::new(Pulls::new((&state.reader, &state.regional), &layers.replication, config));
-    let usage = UsageReports::new(&state.reader, &state.long_reads);
-    let signatures = SignatureChecks::new(&state.reader, &pulls, &tasks, tracker);
-    let admission =
-        WriteAdmission::new(&state.reader, &usage, Arc::new(GateEvaluator::new(&state.reader, &signatures)));
-    let uploads = Uploads::open(config, layers, &pulls, &state.writer, &tasks, admission.clone());
-    let pull_times = PullTimes::new(&layers.consensus, &state.writer);
-    let (config, layers, credentials) = (config.clone(), layers.clone(), Arc::clone(credentials));
-    (
-        UpstreamServices { config, layers, state, tasks, credentials, admission, pulls, uploads, usage, pull_times },
-        signatures,
-    )
-}
-
-fn start_scans(content: &UpstreamServices, node: &AccessSetup, workers: &WorkerSet) -> Arc<Scans> {
-    let UpstreamServices { config, layers, state, pulls, uploads, .. } = content.clone();
-    let AccessSetup { data_dir, node: name, region, .. } = node.clone();
-    Scans::start(WorkerSetup { config: config.scan, data_dir, name, region, layers, state, pulls, uploads }, workers)
-}
-
-fn failure_probes(
-    people: &Arc<People>,
-    credentials: &Arc<CredentialStore>,
-    intents: &Arc<IntentWaits>,
-    upstreams: &Arc<Upstreams>,
-    events: &Arc<EventService>,
-) -> Vec<FailureProbe> {
-    vec![
-        FailureProbe::new("users_missing", people, People::missing_users),
-        FailureProbe::new("credentials_unreadable", credentials, CredentialStore::failure),
-        FailureProbe::new("encryption_failing", credentials, CredentialStore::conversion_failure),
-        FailureProbe::new("intents_expiring", intents, IntentWaits::failure),
-        FailureProbe::new("upstream_failing", upstreams, Upstreams::failure),
-        FailureProbe::new("webhook_failing", events, EventService::failure),
-    ]
 }

@@ -7,7 +7,7 @@ use portolan_meta::level::NEWEST;
 use portolan_meta::query;
 use portolan_meta::row::NodeRow;
 use portolan_registry_base::error::{LeaderChangeError, RegistryError};
-use portolan_registry_base::state::{StateReader, StateWriter};
+use portolan_registry_base::state::{StateReader, StateServices, StateWriter};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -84,8 +84,8 @@ pub struct ClusterAdmin {
 }
 
 impl ClusterAdmin {
-    pub const fn new(consensus: Arc<Consensus>, reader: Arc<StateReader>, writer: StateWriter) -> Self {
-        Self { consensus, reader, writer }
+    pub fn new(consensus: Arc<Consensus>, state: &StateServices) -> Self {
+        Self { consensus, reader: Arc::clone(&state.reader), writer: state.writer.clone() }
     }
 
     /// The leader and the term, as far as this node knows.

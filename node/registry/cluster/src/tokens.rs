@@ -20,7 +20,7 @@ use portolan_meta::trust::trust;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{MemberChangeError, RegistryError, TokenRequestError};
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{StateReader, StateWriter, refused};
+use portolan_registry_base::state::{StateReader, StateServices, StateWriter, refused};
 use portolan_trust::{JoinToken, KeyFingerprint, TokenId, TokenSecret};
 use portolan_units::time::rfc3339;
 pub use report::{CreatedToken, TokenReport, TokenRequest, TokensReport};
@@ -38,7 +38,8 @@ pub struct JoinTokens {
 }
 
 impl JoinTokens {
-    pub fn new(layers: &LowerLayers, reader: &Arc<StateReader>, writer: &StateWriter) -> Self {
+    pub fn new(layers: &LowerLayers, state: &StateServices) -> Self {
+        let StateServices { reader, writer, .. } = state;
         Self { consensus: Arc::clone(&layers.consensus), reader: Arc::clone(reader), writer: writer.clone() }
     }
 

@@ -15,7 +15,7 @@ use portolan_meta::row::{TrustPhase, TrustRow};
 use portolan_meta::trust::trust;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{RegistryError, TrustChangeError};
-use portolan_registry_base::state::{StateReader, StateWriter, refused};
+use portolan_registry_base::state::{StateReader, StateServices, StateWriter, refused};
 use portolan_trust::KeyFingerprint;
 use portolan_units::time::rfc3339;
 pub use progress::trust_blockers;
@@ -58,7 +58,8 @@ impl TheftEffect {
 }
 
 impl TrustAdmin {
-    pub fn new(consensus: &Arc<Consensus>, reader: &Arc<StateReader>, writer: &StateWriter) -> Arc<Self> {
+    pub fn new(consensus: &Arc<Consensus>, state: &StateServices) -> Arc<Self> {
+        let StateServices { reader, writer, .. } = state;
         Arc::new(Self { consensus: Arc::clone(consensus), reader: Arc::clone(reader), writer: writer.clone() })
     }
 

@@ -5,7 +5,7 @@ use crate::gating::TagGates;
 use portolan_meta::upstream::upstream_of;
 use portolan_oci::RepoName;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
-use portolan_registry_base::state::StateReader;
+use portolan_registry_base::state::{StateReader, StateServices};
 use portolan_registry_deletion::lifecycle::UsageReports;
 use std::sync::Arc;
 
@@ -42,8 +42,8 @@ pub struct WriteAdmission {
 
 impl WriteAdmission {
     #[must_use]
-    pub fn new(reader: &Arc<StateReader>, usage: &Arc<UsageReports>, gates: Arc<dyn TagGates>) -> Self {
-        Self { usage: Arc::clone(usage), reader: Arc::clone(reader), gates }
+    pub fn new(state: &StateServices, usage: &Arc<UsageReports>, gates: Arc<dyn TagGates>) -> Self {
+        Self { usage: Arc::clone(usage), reader: Arc::clone(&state.reader), gates }
     }
 
     /// The match has no wildcard, so that a new origin or kind does not compile without a decision.

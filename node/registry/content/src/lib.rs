@@ -6,6 +6,7 @@
 //! - [`push`]: puts a manifest once its blobs are durable. [`maintenance`]: maintains manifests while this node is the
 //!   leader.
 //! - [`list`]: tags, repositories and referrers, and the history of a tag.
+//! - [`services`]: those of them that upstreams, scans and gates share.
 
 pub mod admission;
 pub mod gating;
@@ -13,4 +14,5 @@ pub mod list;
 pub mod maintenance;
 pub mod pull;
 pub mod push;
+pub mod services;
 pub mod uploads;

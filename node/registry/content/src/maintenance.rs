@@ -16,7 +16,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::manifest;
 use portolan_registry_base::config::ms;
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{StateWriter, refused};
+use portolan_registry_base::state::{StateServices, StateWriter, refused};
 use portolan_registry_base::tasks::{outcome, unless_leaderless};
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -41,8 +41,8 @@ pub struct ManifestMaintenance {
 
 impl ManifestMaintenance {
     /// `sweep_interval_ms`: pause between two checks for work, up to [`PAUSE`].
-    pub fn new(consensus: Arc<Consensus>, writer: StateWriter, sweep_interval_ms: u64) -> Self {
-        Self { consensus, writer, pause: PAUSE.min(ms(sweep_interval_ms.max(1))) }
+    pub fn new(consensus: Arc<Consensus>, state: &StateServices, sweep_interval_ms: u64) -> Self {
+        Self { consensus, writer: state.writer.clone(), pause: PAUSE.min(ms(sweep_interval_ms.max(1))) }
     }
 
     pub fn start(self, workers: &WorkerSet) {

@@ -14,7 +14,7 @@ use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::config::RegistryConfig;
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{ChangeFence, StateReader, StateWriter, refused};
+use portolan_registry_base::state::{ChangeFence, StateReader, StateServices, StateWriter, refused};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -39,14 +39,15 @@ pub struct Deletions {
 }
 
 impl Deletions {
-    pub const fn new(
-        reader: Arc<StateReader>,
-        writer: StateWriter,
-        fence: ChangeFence,
-        config: &RegistryConfig,
-    ) -> Self {
+    pub fn new(state: &StateServices, config: &RegistryConfig) -> Self {
         let (grace_ms, pin_ms) = (config.deletes.grace_ms, config.uploads.pin_ms);
-        Self { reader, writer, fence, grace_ms, pin_ms }
+        Self {
+            reader: Arc::clone(&state.reader),
+            writer: state.writer.clone(),
+            fence: state.fence.clone(),
+            grace_ms,
+            pin_ms,
+        }
     }
 
     /// Deletes a manifest and its tags if `reference` is a digest, or only a tag. Both can be restored for some time.

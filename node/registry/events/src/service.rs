@@ -44,7 +44,8 @@ impl EventService {
         consensus: &Arc<Consensus>,
         state: &StateServices,
         credentials: &Arc<CredentialStore>,
-        (tasks, leaving): (&TaskTracker, &CancellationToken),
+        tasks: &TaskTracker,
+        leaving: &CancellationToken,
         workers: &WorkerSet,
     ) -> Arc<Self> {
         telemetry::describe();

@@ -11,7 +11,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::manifest::{self, ManifestKind, ParsedManifest};
 use portolan_oci::{RepoName, Tag};
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::StateReader;
+use portolan_registry_base::state::{StateReader, StateServices};
 use portolan_registry_base::tasks::outcome;
 use portolan_registry_content::gating::{GateVerdict, TagGates, TagWrite};
 use portolan_registry_scanning::{GatedImage, judge};
@@ -45,8 +45,8 @@ impl TagGates for GateEvaluator {
 
 impl GateEvaluator {
     #[must_use]
-    pub fn new(reader: &Arc<StateReader>, signatures: &Arc<SignatureChecks>) -> Self {
-        Self { reader: Arc::clone(reader), signatures: Arc::clone(signatures) }
+    pub fn new(state: &StateServices, signatures: &Arc<SignatureChecks>) -> Self {
+        Self { reader: Arc::clone(&state.reader), signatures: Arc::clone(signatures) }
     }
 
     async fn check_locally(&self, write: &TagWrite<'_>) -> Result<GateVerdict, RegistryError> {

@@ -6,7 +6,8 @@ use crate::promotion::Promotions;
 use crate::quarantine::Quarantines;
 use crate::signatures::SignatureChecks;
 use portolan_registry_content::push::Pushes;
-use portolan_registry_upstreams::{UpstreamServices, Upstreams};
+use portolan_registry_content::services::ContentServices;
+use portolan_registry_upstreams::Upstreams;
 use std::sync::Arc;
 
 pub struct GateServices {
@@ -19,14 +20,14 @@ pub struct GateServices {
 impl GateServices {
     #[must_use]
     pub fn new(
-        UpstreamServices { state, admission, uploads, .. }: UpstreamServices,
+        ContentServices { state, admission, uploads, .. }: ContentServices,
         signatures: Arc<SignatureChecks>,
         pushes: &Arc<Pushes>,
         upstreams: &Arc<Upstreams>,
     ) -> Self {
         let (pushes, upstreams) = (Arc::clone(pushes), Arc::clone(upstreams));
         Self {
-            admin: GateAdmin::new(&state, GateEvaluator::new(&state.reader, &signatures)),
+            admin: GateAdmin::new(&state, GateEvaluator::new(&state, &signatures)),
             quarantines: Quarantines::new(&state),
             promotions: Promotions { state, admission, pushes, uploads, upstreams },
             signatures,

@@ -12,7 +12,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::ImageRef;
-use portolan_registry_base::state::{LongReads, Staleness, StateReader};
+use portolan_registry_base::state::{LongReads, Staleness, StateReader, StateServices};
 use portolan_registry_base::tasks::RequestTasks;
 use portolan_registry_content::pull::{Pulls, missing_manifest};
 use portolan_signing::{Signature, SignatureError, SignatureLayer, SignerVerifier};
@@ -45,14 +45,9 @@ pub struct SignatureChecks {
 
 impl SignatureChecks {
     #[must_use]
-    pub fn new(
-        reader: &Arc<StateReader>,
-        pulls: &Arc<Pulls>,
-        tasks: &RequestTasks,
-        tracker: &TaskTracker,
-    ) -> Arc<Self> {
+    pub fn new(state: &StateServices, pulls: &Arc<Pulls>, tasks: &RequestTasks, tracker: &TaskTracker) -> Arc<Self> {
         Arc::new(Self {
-            reader: Arc::clone(reader),
+            reader: Arc::clone(&state.reader),
             pulls: Arc::clone(pulls),
             tasks: tasks.clone(),
             slots: LongReads::new(SLOTS, tracker.clone()),

@@ -17,7 +17,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
 use portolan_scan::Package;
-use portolan_units::time::{iso_day};
+use portolan_units::time::iso_day;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MANIFESTS_PER_READ: usize = 256;

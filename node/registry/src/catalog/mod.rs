@@ -28,7 +28,7 @@ use portolan_oci::Digest;
 use portolan_registry_access::access::Readable;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::ImageRef;
-use portolan_registry_base::state::{FreshView, LongReads, Staleness, StateReader};
+use portolan_registry_base::state::{FreshView, LongReads, Staleness, StateReader, StateServices};
 use portolan_registry_content::pull::{Pulls, missing_manifest};
 use portolan_registry_gates::SignatureChecks;
 pub use report::{
@@ -58,13 +58,8 @@ pub struct ImageCatalog {
 }
 
 impl ImageCatalog {
-    pub(crate) fn new(
-        reader: &Arc<StateReader>,
-        long_reads: &Arc<LongReads>,
-        pulls: &Arc<Pulls>,
-        signatures: &Arc<SignatureChecks>,
-    ) -> Self {
-        let (reader, long_reads) = (Arc::clone(reader), Arc::clone(long_reads));
+    pub(crate) fn new(state: &StateServices, pulls: &Arc<Pulls>, signatures: &Arc<SignatureChecks>) -> Self {
+        let (reader, long_reads) = (Arc::clone(&state.reader), Arc::clone(&state.long_reads));
         let (configs, highlights) = (ImageConfigs::new(pulls), HighlightCache::default());
         Self { reader, long_reads, configs, highlights, signatures: Arc::clone(signatures) }
     }

@@ -7,13 +7,14 @@ use crate::report::{
     ImportFailure, ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
 };
 use crate::table::Upstreams;
-use crate::upstream::{Upstream, UpstreamServices, within};
+use crate::upstream::{Upstream, within};
 use futures::future::{BoxFuture, try_join_all};
 use portolan_meta::level::UPSTREAMS;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
+use portolan_registry_content::services::ContentServices;
 use portolan_units::time::{DAY_MS, rfc3339};
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +63,7 @@ impl Upstreams {
             let trial = Upstream::new(row.clone(), node);
             let question = SignInQuestion { row: row.clone(), credentials: login.clone(), are_kept: kept.is_some() };
             let tried = trial
-                .ask(&trial.resolvers()?, question, |own, question| async move { own.node.sign_in(question).await })
+                .ask(&trial.resolvers()?, question, |own, question| async move { question.answer(&own.node).await })
                 .await;
             row.realm = tried.map_err(|error| UpstreamError::invalid("upstream", error))?.1;
             let credentials = match login {
@@ -117,13 +118,11 @@ impl Upstreams {
     }
 }
 
-impl UpstreamServices {
-    pub(crate) async fn sign_in(
-        &self,
-        SignInQuestion { mut row, credentials, are_kept }: SignInQuestion,
-    ) -> Result<Option<String>, RegistryError> {
+impl SignInQuestion {
+    pub(crate) async fn answer(self, node: &ContentServices) -> Result<Option<String>, RegistryError> {
+        let Self { mut row, credentials, are_kept } = self;
         let client =
-            |row: &UpstreamRow| UpstreamClient::new(row, credentials.as_deref(), self.layers.consensus.cluster_id());
+            |row: &UpstreamRow| UpstreamClient::new(row, credentials.as_deref(), node.layers.consensus.cluster_id());
         let recorded = realm_origin(&row);
         row.realm = client(&row)?.find_realm().await?.map(String::from);
         if let Some(origin) = realm_origin(&row).filter(|origin| are_kept && Some(origin) != recorded.as_ref()) {

@@ -31,4 +31,4 @@ pub use report::{
     ImportFailure, ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
 };
 pub use table::Upstreams;
-pub use upstream::{Upstream, UpstreamServices};
+pub use upstream::Upstream;

@@ -1,14 +1,15 @@
 //! All upstreams on this node: which one a request belongs to, and their controller.
 
-use crate::questions::AboutUpstream;
+use crate::questions::{AboutUpstream, SignInQuestion};
 use crate::telemetry;
-use crate::upstream::{Upstream, UpstreamServices};
+use crate::upstream::Upstream;
 use parking_lot::{Mutex, RwLock};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::upstream;
 use portolan_oci::RepoName;
 use portolan_peer::{PeerQuestion, QuestionHandlers};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_content::services::ContentServices;
 use portolan_store::Stamp;
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -19,14 +20,14 @@ const WARN_AFTER_MS: u64 = 15 * 60 * 1_000;
 
 /// The caches and migrations of the cluster.
 pub struct Upstreams {
-    pub(crate) node: Arc<UpstreamServices>,
+    pub(crate) node: Arc<ContentServices>,
     /// A copy of the rows, so that a pull costs no further read.
     known: RwLock<(Vec<Arc<Upstream>>, Option<Stamp>)>,
     failure: Mutex<Option<String>>,
 }
 
 impl Upstreams {
-    pub fn start(node: UpstreamServices, workers: &WorkerSet) -> Arc<Self> {
+    pub fn start(node: ContentServices, workers: &WorkerSet) -> Arc<Self> {
         telemetry::describe();
         let upstreams = Arc::new(Self { node: Arc::new(node), known: RwLock::default(), failure: Mutex::default() });
         workers.controller_of("upstreams", &upstreams, |own| std::future::ready(own.upkeep()));
@@ -92,7 +93,7 @@ impl Upstreams {
         self.route(handlers, Upstream::list_here);
         self.route(handlers, Upstream::health_here);
         handlers.add(self, async |own, _, AboutUpstream(_, question)| {
-            Ok(own.node.sign_in(question).await.map_err(UpstreamError::from))
+            Ok(SignInQuestion::answer(question, &own.node).await.map_err(UpstreamError::from))
         });
     }
 

@@ -12,16 +12,8 @@ use portolan_meta::upstream::{self, UpstreamChange, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_peer::PeerQuestion;
-use portolan_registry_base::config::RegistryConfig;
-use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
-use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::StateServices;
-use portolan_registry_base::tasks::RequestTasks;
-use portolan_registry_content::admission::WriteAdmission;
-use portolan_registry_content::pull::Pulls;
-use portolan_registry_content::uploads::Uploads;
-use portolan_registry_deletion::lifecycle::{PullTimes, UsageReports};
+use portolan_registry_content::services::ContentServices;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -30,21 +22,6 @@ use tokio::sync::{Semaphore, watch};
 
 /// Time for which a client waits for something that is not stored.
 pub(crate) const MISS_WAIT: Duration = Duration::from_secs(20);
-
-/// What upstreams use of the rest of the registry.
-#[derive(Clone)]
-pub struct UpstreamServices {
-    pub config: RegistryConfig,
-    pub layers: LowerLayers,
-    pub state: StateServices,
-    pub tasks: RequestTasks,
-    pub credentials: Arc<CredentialStore>,
-    pub admission: WriteAdmission,
-    pub pulls: Arc<Pulls>,
-    pub uploads: Arc<Uploads>,
-    pub usage: Arc<UsageReports>,
-    pub pull_times: Arc<PullTimes>,
-}
 
 /// A blob that this node receives.
 #[derive(Clone)]
@@ -58,7 +35,7 @@ pub(crate) struct RunningDownload {
 /// An upstream with one revision of its settings. So `upstream set` ends all backoffs and remembered answers.
 pub struct Upstream {
     pub(crate) row: UpstreamRow,
-    pub(crate) node: Arc<UpstreamServices>,
+    pub(crate) node: Arc<ContentServices>,
     client: OnceLock<UpstreamClient>,
     pub(crate) resolving: Flights<Resolution>,
     pub(crate) resolved: Remembered<Resolution>,
@@ -76,7 +53,7 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    pub(crate) fn new(row: UpstreamRow, node: &Arc<UpstreamServices>) -> Arc<Self> {
+    pub(crate) fn new(row: UpstreamRow, node: &Arc<ContentServices>) -> Arc<Self> {
         Arc::new(Self {
             row,
             node: Arc::clone(node),

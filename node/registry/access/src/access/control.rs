@@ -32,7 +32,7 @@ use portolan_meta::view::ViewError;
 use portolan_oci::RepoName;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{StateReader, StateWriter, refused};
+use portolan_registry_base::state::{StateServices, StateWriter, refused};
 use portolan_registry_base::telemetry;
 use portolan_sabotage::Sabotage;
 use std::io;
@@ -61,12 +61,8 @@ pub struct AccessControl {
 }
 
 impl AccessControl {
-    pub fn new(
-        setup: AccessSetup,
-        layers: &LowerLayers,
-        (reader, writer): (&Arc<StateReader>, &StateWriter),
-        people: &Arc<People>,
-    ) -> Arc<Self> {
+    pub fn new(setup: AccessSetup, layers: &LowerLayers, state: &StateServices, people: &Arc<People>) -> Arc<Self> {
+        let StateServices { reader, writer, .. } = state;
         let consensus = &layers.consensus;
         let (node, cluster_id) = (consensus.node(), consensus.status().cluster_id);
         let rows = Arc::new(AccessRows::new(consensus, reader, BlockedSecrets::open(&setup.data_dir)));

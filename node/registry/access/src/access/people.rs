@@ -24,7 +24,7 @@ use portolan_directory::{DevicePoll, IssuerTokens, LdapDirectory, LdapUser, rand
 use portolan_meta::row::{ExternalId, OidcRow, PrincipalRow, ProviderRow};
 use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{StateReader, StateWriter};
+use portolan_registry_base::state::StateServices;
 pub(crate) use providers::with_secret;
 use providers::{ProviderClient, ProviderClients};
 use records::PersonRecords;
@@ -60,12 +60,8 @@ pub struct People {
 }
 
 impl People {
-    pub fn new(
-        layers: &LowerLayers,
-        reader: &Arc<StateReader>,
-        writer: &StateWriter,
-        credentials: &Arc<CredentialStore>,
-    ) -> Arc<Self> {
+    pub fn new(layers: &LowerLayers, state: &StateServices, credentials: &Arc<CredentialStore>) -> Arc<Self> {
+        let StateServices { reader, writer, .. } = state;
         let clients = Arc::new(ProviderClients::new(reader, credentials));
         let records = Arc::new(PersonRecords::new(&layers.consensus, reader, writer));
         let renewal = ProviderRenewal::new(reader, &clients, &records);

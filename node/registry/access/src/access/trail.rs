@@ -36,7 +36,7 @@ use portolan_meta::{access, query};
 use portolan_registry_base::config::AuditSettings;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::StateWriter;
+use portolan_registry_base::state::{StateServices, StateWriter};
 use portolan_registry_base::tasks::outcome;
 use portolan_units::time::rfc3339;
 use queue::EventQueue;
@@ -90,7 +90,12 @@ pub struct AuditTrail {
 }
 
 impl AuditTrail {
-    pub fn new(settings: &AuditSettings, setup: &AccessSetup, layers: &LowerLayers, writer: &StateWriter) -> Arc<Self> {
+    pub fn new(
+        settings: &AuditSettings,
+        setup: &AccessSetup,
+        layers: &LowerLayers,
+        state: &StateServices,
+    ) -> Arc<Self> {
         portolan_audit::describe();
         queue::describe();
         let folder = setup.data_dir.join(FOLDER);
@@ -116,7 +121,7 @@ impl AuditTrail {
             region: setup.region.clone(),
             consensus: Arc::clone(&layers.consensus),
             applied: layers.consensus.applied(),
-            writer: writer.clone(),
+            writer: state.writer.clone(),
             control: OnceLock::new(),
             queue: Arc::default(),
             searches: Arc::new(Semaphore::new(SEARCHES)),

@@ -5,7 +5,7 @@ use super::report::DataKeysReport;
 use super::upkeep::{IDLE_PAUSE, KeyUpkeep, KeyringState};
 use crate::error::{CredentialError, RegistryError};
 use crate::layers::LowerLayers;
-use crate::state::{StateReader, StateWriter};
+use crate::state::{StateReader, StateServices, StateWriter};
 use crate::tasks::unless_leaderless;
 use parking_lot::Mutex;
 use portolan_keyring::PlainText;
@@ -34,11 +34,8 @@ pub struct CredentialStore {
 
 impl CredentialStore {
     /// Reads the keys in the data folder, and starts their controller.
-    pub fn start(
-        layers: &LowerLayers,
-        (reader, writer): (&Arc<StateReader>, &StateWriter),
-        workers: &WorkerSet,
-    ) -> Arc<Self> {
+    pub fn start(layers: &LowerLayers, state: &StateServices, workers: &WorkerSet) -> Arc<Self> {
+        let StateServices { reader, writer, .. } = state;
         let exchange = KeyExchange::new(layers);
         let upkeep = Arc::new(KeyUpkeep {
             exchange: Arc::clone(&exchange),

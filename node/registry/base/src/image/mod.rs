@@ -11,7 +11,7 @@ mod transfers;
 
 use crate::error::RegistryError;
 use crate::layers::LowerLayers;
-use crate::state::{LongReads, Staleness, StateReader};
+use crate::state::{LongReads, Staleness, StateReader, StateServices};
 pub use affected::{MANIFESTS_ABOVE, STEPS, affected_images};
 use durability::{DurabilityGoal, ImageState};
 pub use durability::{replicated_in, required_copies};
@@ -55,12 +55,8 @@ pub struct Images {
 }
 
 impl Images {
-    pub fn new(
-        layers: &LowerLayers,
-        reader: &Arc<StateReader>,
-        long_reads: &Arc<LongReads>,
-        leaving: &CancellationToken,
-    ) -> Self {
+    pub fn new(layers: &LowerLayers, state: &StateServices, leaving: &CancellationToken) -> Self {
+        let StateServices { reader, long_reads, .. } = state;
         Self {
             reader: Arc::clone(reader),
             long_reads: Arc::clone(long_reads),

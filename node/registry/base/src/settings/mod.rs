@@ -10,7 +10,7 @@ mod repos;
 use crate::config::LimitSettings;
 use crate::error::{PolicyError, RegistryError};
 use crate::layers::LowerLayers;
-use crate::state::{ChangeFence, FreshView, LongReads, Staleness, StateReader, StateWriter, refused};
+use crate::state::{ChangeFence, FreshView, LongReads, Staleness, StateReader, StateServices, StateWriter, refused};
 pub use bandwidth::{BandwidthSetting, BandwidthSettings};
 pub use check::can_hold;
 use check::{ValidationContext, check};
@@ -49,13 +49,8 @@ pub struct ReplicatedSettings {
 }
 
 impl ReplicatedSettings {
-    pub fn new(
-        layers: &LowerLayers,
-        reader: &Arc<StateReader>,
-        long_reads: &Arc<LongReads>,
-        (writer, fence): (&StateWriter, &ChangeFence),
-        limits: &LimitSettings,
-    ) -> Self {
+    pub fn new(layers: &LowerLayers, state: &StateServices, limits: &LimitSettings) -> Self {
+        let StateServices { reader, long_reads, writer, fence, .. } = state;
         Self {
             consensus: Arc::clone(&layers.consensus),
             reader: Arc::clone(reader),

@@ -36,7 +36,7 @@ use portolan_oci::Digest;
 use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::{MemberChangeError, RegistryError};
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{LongReads, StateReader, StateWriter, refused};
+use portolan_registry_base::state::{LongReads, StateReader, StateServices, StateWriter, refused};
 use portolan_store::Blobs;
 pub use preview::MemberAction;
 use preview::{ChangePreview, MemberCheck};
@@ -74,11 +74,12 @@ pub struct ChangeOptions {
 impl Members {
     pub fn new(
         layers: &LowerLayers,
-        (reader, long_reads, writer): (&Arc<StateReader>, &Arc<LongReads>, &StateWriter),
+        state: &StateServices,
         departures: &Arc<DepartureTracker>,
         trust: &Arc<TrustAdmin>,
         credentials: &Arc<CredentialStore>,
     ) -> Self {
+        let StateServices { reader, long_reads, writer, .. } = state;
         Self {
             consensus: Arc::clone(&layers.consensus),
             blobs: Arc::clone(&layers.blobs),

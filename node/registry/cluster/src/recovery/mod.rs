@@ -16,7 +16,7 @@ pub use decisions::{DecisionAdmin, DecisionReport, DecisionsReport, DecisionsReq
 pub use drill::{DrillAdmin, DrillReport, DrillRequest};
 pub use past::{PastTagReport, PastTags, PastTagsReport};
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{LongReads, StateReader, StateWriter};
+use portolan_registry_base::state::StateServices;
 use portolan_workers::WorkerSet;
 pub use restart::{NodeRestart, RestartRequests};
 pub use scrub::{ScrubAdmin, ScrubReport};
@@ -42,12 +42,8 @@ pub struct RecoveryServices {
 
 impl RecoveryServices {
     /// Also starts the background work, which ends with `stop`.
-    pub fn new(
-        layers: &LowerLayers,
-        (reader, long_reads): (&Arc<StateReader>, &Arc<LongReads>),
-        writer: &StateWriter,
-        (workers, stop): (&WorkerSet, &CancellationToken),
-    ) -> Self {
+    pub fn new(layers: &LowerLayers, state: &StateServices, workers: &WorkerSet, stop: &CancellationToken) -> Self {
+        let StateServices { reader, long_reads, writer, .. } = state;
         let restarts = Arc::new(RestartRequests::new());
         let drills = DrillAdmin::new(&layers.consensus, writer, &restarts);
         let writer = &RecoveryWriter { reader: Arc::clone(reader), writer: writer.clone() };

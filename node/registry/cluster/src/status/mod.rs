@@ -44,7 +44,7 @@ use portolan_peer::{PeerHealth, Peers};
 use portolan_registry_access::access::AuditTrail;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{CachedResult, LongReads, StateReader};
+use portolan_registry_base::state::{CachedResult, LongReads, StateReader, StateServices};
 use portolan_replication::Replication;
 use portolan_workers::WorkerSet;
 pub use probe::FailureProbe;
@@ -118,16 +118,20 @@ struct StatusRows {
     has_manual_certificates: bool,
 }
 
+/// The parts of a node whose state its status reports.
+pub struct StatusSources {
+    pub load: LoadMeter,
+    pub readiness: ReadinessCheck,
+    pub departures: Arc<DepartureTracker>,
+    pub maintenance: Arc<NodeMaintenance>,
+    pub audit: Arc<AuditTrail>,
+    pub probes: Vec<FailureProbe>,
+}
+
 impl StatusReports {
-    pub fn new(
-        layers: &LowerLayers,
-        reader: &Arc<StateReader>,
-        long_reads: &Arc<LongReads>,
-        (load, readiness): (LoadMeter, ReadinessCheck),
-        (departures, maintenance, audit): (&Arc<DepartureTracker>, &Arc<NodeMaintenance>, &Arc<AuditTrail>),
-        workers: &WorkerSet,
-        probes: Vec<FailureProbe>,
-    ) -> Self {
+    pub fn new(layers: &LowerLayers, state: &StateServices, sources: StatusSources, workers: &WorkerSet) -> Self {
+        let StatusSources { load, readiness, departures, maintenance, audit, probes } = sources;
+        let StateServices { reader, long_reads, .. } = state;
         Self {
             consensus: Arc::clone(&layers.consensus),
             replication: Arc::clone(&layers.replication),
@@ -136,9 +140,9 @@ impl StatusReports {
             long_reads: Arc::clone(long_reads),
             load,
             readiness,
-            departures: Arc::clone(departures),
-            maintenance: Arc::clone(maintenance),
-            audit: Arc::clone(audit),
+            departures,
+            maintenance,
+            audit,
             probes,
             workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),

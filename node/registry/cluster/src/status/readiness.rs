@@ -7,7 +7,7 @@ use portolan_meta::row::{NodeRole, NodeRow};
 use portolan_registry_base::config::{ReadSettings, ms};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::StateReader;
+use portolan_registry_base::state::{StateReader, StateServices};
 use portolan_store::Blobs;
 use serde::Serialize;
 use std::sync::Arc;
@@ -50,14 +50,14 @@ pub struct ReadinessCheck {
 impl ReadinessCheck {
     pub fn new(
         layers: &LowerLayers,
-        reader: &Arc<StateReader>,
+        state: &StateServices,
         settings: ReadSettings,
         leaving: &CancellationToken,
     ) -> Self {
         Self {
             consensus: Arc::clone(&layers.consensus),
             blobs: Arc::clone(&layers.blobs),
-            reader: Arc::clone(reader),
+            reader: Arc::clone(&state.reader),
             settings,
             started: Instant::now(),
             leaving: leaving.clone(),

@@ -15,7 +15,7 @@ use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_access::access::Readable;
 use portolan_registry_base::config::LimitSettings;
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{FreshView, Staleness, StateReader};
+use portolan_registry_base::state::{FreshView, Staleness, StateReader, StateServices};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ pub struct Lists {
 }
 
 impl Lists {
-    pub const fn new(reader: Arc<StateReader>, limits: LimitSettings) -> Self {
-        Self { reader, limits }
+    pub fn new(state: &StateServices, limits: LimitSettings) -> Self {
+        Self { reader: Arc::clone(&state.reader), limits }
     }
 
     /// Tags of a repository after `last`: at most `n`, and at most `limits.page_entries`, which is the default.

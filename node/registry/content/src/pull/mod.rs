@@ -19,7 +19,7 @@ use portolan_meta::query;
 use portolan_oci::{ByteRanges, Digest, Reference, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{RegionalChecks, Staleness, StateReader};
+use portolan_registry_base::state::{RegionalChecks, Staleness, StateReader, StateServices};
 use portolan_replication::{
     BlobOpenError, BlobReadError, BlobRecord, BlobSource, DirectContent, OpenedBlob, Replication,
 };
@@ -67,11 +67,8 @@ pub struct Pulls {
 }
 
 impl Pulls {
-    pub fn new(
-        (reader, regional): (&Arc<StateReader>, &Arc<RegionalChecks>),
-        replication: &Arc<Replication>,
-        config: &RegistryConfig,
-    ) -> Self {
+    pub fn new(state: &StateServices, replication: &Arc<Replication>, config: &RegistryConfig) -> Self {
+        let StateServices { reader, regional, .. } = state;
         Self {
             reader: Arc::clone(reader),
             regional: Arc::clone(regional),

@@ -32,7 +32,7 @@ use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{StateReader, StateWriter, refused};
+use portolan_registry_base::state::{StateReader, StateServices, StateWriter, refused};
 use portolan_sabotage::Sabotage;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -96,10 +96,10 @@ impl Pushes {
     pub fn new(
         config: &RegistryConfig,
         layers: &LowerLayers,
-        reader: &Arc<StateReader>,
-        writer: &StateWriter,
+        state: &StateServices,
         admission: WriteAdmission,
     ) -> Self {
+        let StateServices { reader, writer, .. } = state;
         Self {
             admission,
             reader: Arc::clone(reader),

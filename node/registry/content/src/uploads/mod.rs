@@ -51,7 +51,7 @@ use portolan_peer::{UploadAction, UploadHandler};
 use portolan_registry_base::config::RegistryConfig;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{StateWriter, refused};
+use portolan_registry_base::state::{StateServices, StateWriter, refused};
 use portolan_registry_base::tasks::RequestTasks;
 use portolan_store::StoredFile;
 use replay::ReplayableBody;
@@ -85,10 +85,11 @@ impl Uploads {
         config: &RegistryConfig,
         layers: &LowerLayers,
         pulls: &Arc<Pulls>,
-        writer: &StateWriter,
+        state: &StateServices,
         tasks: &RequestTasks,
         admission: WriteAdmission,
     ) -> Arc<Self> {
+        let StateServices { writer, .. } = state;
         let (node, settings) = (layers.consensus.node(), &config.uploads);
         let files = UploadFiles::new(Arc::clone(&layers.blobs));
         let local = Arc::new(LocalUploads {

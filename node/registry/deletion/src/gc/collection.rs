@@ -49,7 +49,7 @@ use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::layers::LowerLayers;
-use portolan_registry_base::state::{CachedResult, ChangeFence, LongReads, StateReader, StateWriter, refused};
+use portolan_registry_base::state::{CachedResult, LongReads, StateReader, StateServices, refused};
 use portolan_registry_base::tasks::unless_leaderless;
 use portolan_registry_base::telemetry;
 use portolan_workers::WorkerSet;
@@ -104,11 +104,11 @@ pub struct GarbageCollection {
 impl GarbageCollection {
     pub fn new(
         layers: &LowerLayers,
-        (reader, long_reads): (&Arc<StateReader>, &Arc<LongReads>),
-        (writer, fence): (&StateWriter, &ChangeFence),
+        state: &StateServices,
         config: &RegistryConfig,
         leaving: &CancellationToken,
     ) -> Arc<Self> {
+        let StateServices { reader, long_reads, writer, fence, .. } = state;
         let (uploads, deletes) = (&config.uploads, &config.deletes);
         if uploads.pin_ms < uploads.commit_timeout_ms.saturating_mul(PIN_PER_COMMIT) {
             tracing::warn!(

@@ -16,7 +16,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::image::ImageRef;
-use portolan_registry_base::state::{LongReads, StateReader, StateWriter, refused};
+use portolan_registry_base::state::{LongReads, StateReader, StateServices, refused};
 use portolan_registry_base::tasks::outcome;
 use portolan_units::time::rfc3339;
 use std::sync::Arc;
@@ -48,11 +48,8 @@ struct HeldImages {
 }
 
 impl ImageHolds {
-    pub fn new(
-        consensus: &Arc<Consensus>,
-        (reader, long_reads): (&Arc<StateReader>, &Arc<LongReads>),
-        writer: &StateWriter,
-    ) -> Self {
+    pub fn new(consensus: &Arc<Consensus>, state: &StateServices) -> Self {
+        let StateServices { reader, long_reads, writer, .. } = state;
         Self {
             reader: Arc::clone(reader),
             long_reads: Arc::clone(long_reads),

@@ -15,7 +15,7 @@ use portolan_meta::row::{LifecycleRow, RetentionRule};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{DeletionError, RegistryError};
-use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateWriter, refused};
+use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateServices, StateWriter, refused};
 use std::sync::Arc;
 use verdicts::report_where;
 pub(crate) use verdicts::{repo_retention, tags_retention};
@@ -36,10 +36,8 @@ struct SettingsPreview {
 }
 
 impl LifecycleAdmin {
-    pub fn new(
-        (reader, long_reads): (&Arc<StateReader>, &Arc<LongReads>),
-        (writer, fence): (&StateWriter, &ChangeFence),
-    ) -> Self {
+    pub fn new(state: &StateServices) -> Self {
+        let StateServices { reader, long_reads, writer, fence, .. } = state;
         Self {
             reader: Arc::clone(reader),
             long_reads: Arc::clone(long_reads),

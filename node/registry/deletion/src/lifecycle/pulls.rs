@@ -21,7 +21,7 @@ use portolan_meta::scan::{self, DAY_MS};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{StateWriter, refused};
+use portolan_registry_base::state::{StateServices, StateWriter, refused};
 use portolan_registry_base::tasks::outcome;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -185,10 +185,10 @@ impl ReportSchedule {
 }
 
 impl PullTimes {
-    pub fn new(consensus: &Arc<Consensus>, writer: &StateWriter) -> Arc<Self> {
+    pub fn new(consensus: &Arc<Consensus>, state: &StateServices) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
-            writer: writer.clone(),
+            writer: state.writer.clone(),
             uses: RecentUses::default(),
             counter: Arc::default(),
         })

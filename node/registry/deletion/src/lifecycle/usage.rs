@@ -16,7 +16,7 @@ use portolan_meta::lifecycle::effective;
 use portolan_meta::policy::RepoPrefix;
 use portolan_oci::RepoName;
 use portolan_registry_base::error::{DeletionError, RegistryError};
-use portolan_registry_base::state::{LongReads, StateReader};
+use portolan_registry_base::state::{LongReads, StateReader, StateServices};
 use quota::QuotaMeters;
 pub(super) use sample::BlobSample;
 pub use sizes::{MeasuredSizes, quota_sizes, repository_sizes};
@@ -32,7 +32,8 @@ pub struct UsageReports {
 }
 
 impl UsageReports {
-    pub fn new(reader: &Arc<StateReader>, long_reads: &Arc<LongReads>) -> Arc<Self> {
+    pub fn new(state: &StateServices) -> Arc<Self> {
+        let StateServices { reader, long_reads, .. } = state;
         let quotas = QuotaMeters::new(reader, long_reads);
         Arc::new(Self { reader: Arc::clone(reader), long_reads: Arc::clone(long_reads), quotas })
     }

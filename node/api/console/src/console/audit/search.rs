@@ -8,7 +8,7 @@ use crate::console::address::with_query;
 use crate::console::client::ApiClient;
 use crate::console::refusal::PageRefusal;
 use portolan_api::query::Query;
-use portolan_registry::{AuditPage};
+use portolan_registry::AuditPage;
 use portolan_units::time::{parse_moment, rfc3339};
 use std::ops::Range;
 

@@ -11,7 +11,7 @@ use portolan_meta::command::AccessChange;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateWriter};
+use portolan_registry_base::state::{LongReads, StateReader, StateServices};
 use std::sync::Arc;
 
 /// Users, robots, groups, their roles, and identity providers.
@@ -28,9 +28,9 @@ impl AccessAdmin {
         control: &Arc<AccessControl>,
         people: &Arc<People>,
         credentials: &Arc<CredentialStore>,
-        (reader, writer, fence): (&Arc<StateReader>, &StateWriter, &ChangeFence),
-        long_reads: &Arc<LongReads>,
+        state: &StateServices,
     ) -> Self {
+        let StateServices { reader, writer, fence, long_reads, .. } = state;
         Self {
             changes: AccessChanges::new(control, writer, fence),
             people: Arc::clone(people),

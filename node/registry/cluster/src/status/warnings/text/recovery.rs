@@ -3,7 +3,7 @@
 use super::super::NamedNode;
 use portolan_units::time::{DAY, rfc3339};
 use portolan_units::{exact, time};
-use std::time::{SystemTime};
+use std::time::SystemTime;
 
 /// A member of a recovered part of the cluster that this node does not belong to.
 pub(super) fn later_epoch(node: &NamedNode, command: &str) -> String {
