@@ -23,13 +23,10 @@ pub(crate) async fn read(
 ) -> Result<Response<Body>, ApiError> {
     let is_public = call.is_public;
     let mut response = if headers::is_not_modified(&call.parts.headers, digest) {
-        call.registry.pulls.blob_stat(repo, digest).await?;
+        call.registry.repositories.blob_stat(repo, digest).await?;
         headers::empty(StatusCode::NOT_MODIFIED)
     } else if call.is_head() {
-        let stat = match call.registry.upstreams.of(repo)? {
-            Some(upstream) => upstream.blob_check(repo, digest).await?,
-            None => call.registry.pulls.blob_check(repo, digest).await?,
-        };
+        let stat = call.registry.repositories.blob_check(repo, digest).await?;
         blob_response(call, Body::empty(), stat.size)
     } else {
         open(call, repo, digest, has_rate_limit).await?
@@ -54,10 +51,7 @@ async fn open(
     // A bucket would compare `If-Range` with an `ETag` of its own.
     let may_redirect =
         !has_rate_limit && call.query.get("redirect") != Some("false") && !call.parts.headers.contains_key(IF_RANGE);
-    let opened = match call.registry.upstreams.of(repo)? {
-        Some(upstream) => upstream.blob_open(repo, digest, ranges.as_ref(), may_redirect).await?,
-        None => call.registry.pulls.blob_download(repo, digest, ranges.as_ref(), may_redirect).await?,
-    };
+    let opened = call.registry.repositories.blob_download(repo, digest, ranges.as_ref(), may_redirect).await?;
     let OpenedBlob { size, parts, source, stream, direct } = match opened {
         BlobDownload::Opened(opened) => opened,
         BlobDownload::Redirect(url) => {

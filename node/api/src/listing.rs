@@ -40,11 +40,7 @@ struct ReferrersIndex {
 pub(crate) async fn tags(call: AuthorizedRequest, repo: RepoName) -> Result<Response<Body>, ApiError> {
     let page = page(&call)?;
     let last: Option<Tag> = page.last.as_deref().map(str::parse).transpose()?;
-    let stored = call.registry.lists.tags(&repo, Some(page.n.get()), last.as_ref()).await;
-    let listing = match call.registry.upstreams.of(&repo)? {
-        Some(upstream) => upstream.tags(&repo, (page.n.get(), last.as_ref()), stored).await?,
-        None => stored?,
-    };
+    let listing = call.registry.repositories.tags(&repo, page.n.get(), last.as_ref()).await?;
     let next = next(listing.more, listing.entries.last(), &link_path(&call, format!("/v2/{repo}/tags/list")), &page);
     let mut response = json(&TagList { name: &repo, tags: listing.entries }, JSON);
     finish(&mut response, next, listing.stale);
@@ -73,10 +69,7 @@ pub(crate) async fn referrers(
     let (page, n) = (page(&call)?, call.query.get("n"));
     let last: Option<Digest> = page.last.as_deref().map(str::parse).transpose()?;
     let limit = n.map(|_| page.n.get());
-    let mut listing = call.registry.lists.referrers(&repo, &subject, artifact_type, limit, last.as_ref()).await?;
-    if let Some(upstream) = call.registry.upstreams.of(&repo)? {
-        listing = upstream.referrers((&repo, subject), (artifact_type, limit, last), listing).await;
-    }
+    let listing = call.registry.repositories.referrers(&repo, subject, artifact_type, limit, last).await?;
     let next = listing.entries.last().filter(|_| listing.more).map(|last| {
         let filter = artifact_type.map(|wanted| format!("&artifactType={}", encode(wanted))).unwrap_or_default();
         let n = n.map(|_| format!("n={}&", page.n.get())).unwrap_or_default();

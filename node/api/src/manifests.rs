@@ -12,7 +12,7 @@ use portolan_oci::media_type::is_unknown_manifest;
 use portolan_oci::{Reference, RepoName, Tag};
 use portolan_registry::config::TAGS_PER_PUSH;
 use portolan_registry::stats::ManifestRequest;
-use portolan_registry::{BodyError, DeletionError, ManifestPush, RegistryError, Role, WriteOrigin};
+use portolan_registry::{BodyError, DeletionError, ManifestPush, RegistryError, Role};
 use std::collections::BTreeSet;
 
 pub(crate) async fn read(
@@ -20,10 +20,7 @@ pub(crate) async fn read(
     repo: &RepoName,
     reference: &Reference,
 ) -> Result<Response<Body>, ApiError> {
-    let found = match call.registry.upstreams.of(repo)? {
-        Some(upstream) => upstream.manifest(repo, reference).await,
-        None => call.registry.pulls.manifest(repo, reference).await,
-    };
+    let found = call.registry.repositories.manifest(repo, reference).await;
     let used = match &found {
         Ok(manifest) => Some(&manifest.digest),
         // Somebody still uses the image, which can be restored.
@@ -95,10 +92,7 @@ pub(crate) async fn put(
     })?;
     let condition = headers::push_condition(&call.parts.headers);
     let push = ManifestPush { reference: reference.clone(), content_type, bytes, tags: tags.clone(), by, condition };
-    if let Some(upstream) = call.registry.upstreams.of(&repo)? {
-        upstream.before_push(&repo, &push).await?;
-    }
-    let answer = call.registry.pushes.put_manifest(WriteOrigin::Client, &repo, push).await;
+    let answer = call.registry.repositories.put_manifest(&repo, push).await;
     let gates = match &answer {
         Ok(answer) => answer.warnings.join(". "),
         Err(RegistryError::Gate(error)) => error.to_string(),
@@ -131,10 +125,7 @@ pub(crate) async fn delete(
     repo: RepoName,
     reference: Reference,
 ) -> Result<Response<Body>, ApiError> {
-    if let Some(upstream) = call.registry.upstreams.of(&repo)? {
-        upstream.before_delete(&repo, &reference).await?;
-    }
-    let deleted = call.registry.deletions.delete_manifest(&repo, &reference, &call.identity.to_string()).await?;
+    let deleted = call.registry.repositories.delete_manifest(&repo, &reference, &call.identity.to_string()).await?;
     Ok(deleted_response(&deleted.silent))
 }
 

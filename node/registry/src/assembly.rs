@@ -1,6 +1,7 @@
 //! Builds the use cases of one node in layers. Each layer takes what it needs from those before it.
 
 use crate::catalog::ImageCatalog;
+use crate::repositories::Repositories;
 use crate::stats::UsageStats;
 use portolan_registry_access::access::{AccessAdmin, AccessControl, AccessSetup, AuditTrail, People};
 use portolan_registry_base::config::RegistryConfig;
@@ -135,6 +136,7 @@ impl AccessLayer {
 
 /// The use cases that build on the content.
 pub(crate) struct CapabilityLayer {
+    pub(crate) repositories: Repositories,
     pub(crate) upstreams: Arc<Upstreams>,
     pub(crate) events: Arc<EventService>,
     pub(crate) scans: Arc<Scans>,
@@ -159,6 +161,13 @@ impl CapabilityLayer {
             uploads: Arc::clone(&shared.uploads),
         };
         Self {
+            repositories: Repositories {
+                pulls: Arc::clone(&shared.pulls),
+                pushes: Arc::clone(pushes),
+                lists: content.lists.clone(),
+                deletions: content.deletions.clone(),
+                upstreams: Arc::clone(&upstreams),
+            },
             events: EventService::start(&layers.consensus, state, credentials, tasks, leaving, workers),
             scans: Scans::start(scanner, workers),
             gates: GateServices::new(shared.clone(), Arc::clone(signatures), pushes, &upstreams),

@@ -17,6 +17,7 @@
 //! - `events`: the feed of events, and webhooks.
 //! - `scanning`: vulnerability scans, their reports, and the search in them.
 //! - `gates`: signatures, gates, promotion and quarantine.
+//! - [`Repositories`], in this crate: the content of a repository, whether it is stored or behind an upstream.
 //! - `catalog`, in this crate: search, folders of repositories, pages of tags, and the parts of an image.
 //! - [`stats`], in this crate: pulls, pushes, bytes served, and stored sizes.
 
@@ -24,6 +25,7 @@ mod assembly;
 mod catalog;
 pub mod gates;
 mod registry;
+mod repositories;
 pub mod scanning;
 pub mod stats;
 
@@ -120,3 +122,4 @@ pub use portolan_registry_upstreams::{
     UpstreamsReport,
 };
 pub use registry::Registry;
+pub use repositories::Repositories;

@@ -2,6 +2,7 @@
 
 use crate::assembly::{AccessLayer, CapabilityLayer, ClusterLayer, ContentLayer, StateLayer};
 use crate::catalog::ImageCatalog;
+use crate::repositories::Repositories;
 use crate::stats::UsageStats;
 use portolan_consensus::{StateHash, StateHashError};
 use portolan_peer::QuestionHandlers;
@@ -43,7 +44,9 @@ const AUDIT_WORKER: &str = "audit";
 
 /// The registry of one node.
 pub struct Registry {
-    /// Pulls of manifests and blobs.
+    /// The requests of clients for manifests, blobs, tags and referrers.
+    pub repositories: Repositories,
+    /// Pulls of stored manifests and blobs.
     pub pulls: Arc<Pulls>,
     /// Uploads and mounts of blobs.
     pub uploads: Arc<Uploads>,
@@ -135,6 +138,7 @@ impl Registry {
         let access = AccessLayer::start(&base, setup);
         let cluster = ClusterLayer::start(&base, &content, &access, &capabilities);
         Arc::new(Self {
+            repositories: capabilities.repositories,
             pulls: content.shared.pulls,
             uploads: content.shared.uploads,
             pushes: content.pushes,

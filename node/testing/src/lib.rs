@@ -38,7 +38,6 @@ const TIMEOUT_MS: u64 = 30_000;
 /// The admin token of all nodes.
 pub const ADMIN_TOKEN: &str = "s3cret";
 
-const CLUSTER: &str = "test";
 /// Name of the CA of the cluster, from which its key follows.
 const AUTHORITY: &str = "first";
 /// Name of the CA that replaces it.
@@ -59,6 +58,8 @@ pub fn config() -> RegistryConfig {
 /// Configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Setup {
+    /// A cluster refuses an upstream with its own id.
+    pub cluster_id: &'static str,
     /// Number of nodes. All are voters.
     pub nodes: u64,
     /// Whether all nodes are in one region. Otherwise each has its own.
@@ -80,6 +81,7 @@ pub struct Setup {
 impl Default for Setup {
     fn default() -> Self {
         Self {
+            cluster_id: "test",
             nodes: 1,
             one_region: false,
             level: level::NEWEST,
@@ -169,7 +171,9 @@ impl Cluster {
         first.consensus.initialize_if_first().await.expect("a fresh group can be initialised");
         // Must precede the boots, which would create the cluster at the newest level.
         let level = cluster.setup.level;
-        cluster.propose(Command::InitCluster { cluster_id: CLUSTER.to_owned(), epoch: 0, level }).await;
+        cluster
+            .propose(Command::InitCluster { cluster_id: cluster.setup.cluster_id.to_owned(), epoch: 0, level })
+            .await;
         if cluster.setup.has_authority && level >= level::TRUST {
             cluster.propose_authority(AuthorityCommand::Record(authority(AUTHORITY))).await;
         }
@@ -402,7 +406,7 @@ impl Cluster {
     async fn open(&mut self, node: u64) {
         self.starts[index(node)] += 1;
         let local = LocalNode {
-            cluster_id: CLUSTER.to_owned(),
+            cluster_id: self.setup.cluster_id.to_owned(),
             epoch: 0,
             id: NodeId(node),
             storage_uuid: format!("folder-{node}"),

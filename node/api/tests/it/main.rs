@@ -18,6 +18,7 @@ mod bad_clients;
 mod bad_days;
 mod bad_input;
 mod barred;
+mod caches;
 mod catalog;
 mod clients;
 mod conditions;

@@ -157,6 +157,11 @@ impl Server {
         Self::with(Setup::default()).await
     }
 
+    /// Another registry, as the upstream of a cache or a migration.
+    pub(crate) async fn start_upstream() -> Self {
+        Self::with(Setup { cluster_id: "upstream", ..Setup::default() }).await
+    }
+
     pub(crate) async fn with(setup: Setup) -> Self {
         recorder();
         let nodes = setup.nodes;

@@ -27,6 +27,7 @@ pub struct DeleteResult {
 }
 
 /// Deletions through this node.
+#[derive(Clone)]
 pub struct Deletions {
     reader: Arc<StateReader>,
     writer: StateWriter,

@@ -63,6 +63,7 @@ impl Promotions {
                 reader: &self.state.reader,
                 pushes: &self.pushes,
                 uploads: &self.uploads,
+                upstreams: &self.upstreams,
                 by: &release.by,
             };
             copy.run(&plan).await?;
@@ -81,12 +82,15 @@ impl Promotions {
         })
     }
 
-    /// A cache has only what clients have pulled.
-    async fn fetch(&self, PromotedPair { source, .. }: &PromotedPair) -> Result<(), RegistryError> {
-        match self.upstreams.of(&source.repo)? {
-            Some(upstream) => upstream.complete_image(&source.repo, &source.reference).await,
-            None => Ok(()),
+    /// A cache has only what clients have pulled, and a migration only the tags that it has imported.
+    async fn fetch(&self, pair: &PromotedPair) -> Result<(), RegistryError> {
+        if let Some(upstream) = self.upstreams.of(&pair.source.repo)? {
+            upstream.complete_image(&pair.source.repo, &pair.source.reference).await?;
         }
+        if let Some(upstream) = self.upstreams.of(&pair.repo)? {
+            upstream.before_move(&pair.repo, &pair.tag, pair.only_if.is_some()).await?;
+        }
+        Ok(())
     }
 
     /// Returns a verdict for each pair, unless there are failures. Before the copy, signatures in the sources count.

@@ -82,6 +82,22 @@ impl Upstream {
         Ok(entry.map(|entry| ForeignBlob { repo: repo.clone(), digest: *digest, size: entry.size }))
     }
 
+    /// Finds a blob that a download would find, without fetching it.
+    pub fn blob_stat<'a>(
+        self: Arc<Self>,
+        repo: &'a RepoName,
+        digest: &'a Digest,
+    ) -> BoxFuture<'a, Result<BlobStat, RegistryError>> {
+        Box::pin(async move {
+            match self.node.pulls.blob_stat(repo, digest).await {
+                Err(unknown @ RegistryError::BlobUnknown { .. }) => {
+                    self.awaited(repo, digest)?.map(|blob| BlobStat { size: blob.size }).ok_or(unknown)
+                }
+                stored => stored,
+            }
+        })
+    }
+
     /// Answers `HEAD`. In a migration, a client may skip its upload after that, so the blob has to be stored first.
     pub fn blob_check<'a>(
         self: Arc<Self>,
@@ -150,6 +166,38 @@ impl Upstream {
         })
     }
 
+    /// In a migration, fetches a tag before a promotion moves it, if that may forbid the move.
+    pub fn before_move<'a>(
+        self: Arc<Self>,
+        repo: &'a RepoName,
+        tag: &'a Tag,
+        has_condition: bool,
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
+        Box::pin(async move {
+            if !self.row.migrates {
+                return Ok(());
+            }
+            self.fetch_if_decisive(repo, &Reference::Tag(tag.clone()), has_condition).await
+        })
+    }
+
+    /// The apply knows only imported tags. So a tag that is immutable, or that a condition is about, has to arrive
+    /// before the write. The caller has made a barrier.
+    async fn fetch_if_decisive(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        reference: &Reference,
+        has_condition: bool,
+    ) -> Result<(), RegistryError> {
+        let immutable = self.read(|view| lifecycle::effective(view, repo))?.immutable;
+        let is_immutable =
+            matches!((reference, &immutable), (Reference::Tag(tag), Some(pattern)) if pattern.matches(tag));
+        if is_immutable || has_condition {
+            self.refresh(repo, reference, MISS_WAIT).await?;
+        }
+        Ok(())
+    }
+
     /// In a migration, fetches the tags that may forbid a push, and the children that only the old registry has.
     pub fn before_push<'a>(
         self: Arc<Self>,
@@ -161,13 +209,8 @@ impl Upstream {
                 return Ok(());
             }
             self.node.state.reader.linearizable().await?;
-            let immutable = self.read(|view| lifecycle::effective(view, repo))?.immutable;
             for reference in push.tags.iter().cloned().map(Reference::Tag).chain([push.reference.clone()]) {
-                let is_immutable =
-                    matches!((&reference, &immutable), (Reference::Tag(tag), Some(pattern)) if pattern.matches(tag));
-                if is_immutable || push.condition != PushCondition::default() {
-                    self.refresh(repo, &reference, MISS_WAIT).await?;
-                }
+                self.fetch_if_decisive(repo, &reference, push.condition != PushCondition::default()).await?;
             }
             let children = async {
                 let (manifests, _) =

@@ -1,6 +1,7 @@
 //! Signatures, gates, promotion and quarantine.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod migration;
 mod promotion;
 mod pushes;
 mod quarantine;

@@ -46,6 +46,7 @@ pub struct Referrer {
 }
 
 /// Lists of the content of repositories.
+#[derive(Clone)]
 pub struct Lists {
     reader: Arc<StateReader>,
     limits: LimitSettings,

@@ -11,6 +11,7 @@ use portolan_registry_base::state::StateReader;
 use portolan_registry_content::admission::WriteOrigin;
 use portolan_registry_content::push::{ManifestPush, PushCondition, Pushes};
 use portolan_registry_content::uploads::Uploads;
+use portolan_registry_upstreams::Upstreams;
 use std::collections::BTreeMap;
 
 const MOUNTS_AT_ONCE: usize = 256;
@@ -22,6 +23,7 @@ pub(super) struct ReleaseCopy<'a> {
     pub(super) reader: &'a StateReader,
     pub(super) pushes: &'a Pushes,
     pub(super) uploads: &'a Uploads,
+    pub(super) upstreams: &'a Upstreams,
     pub(super) by: &'a str,
 }
 
@@ -101,6 +103,10 @@ impl ReleaseCopy<'_> {
     ) -> Result<(), RegistryError> {
         let (content_type, bytes) = (Some(manifest.row.media_type.clone()), manifest.bytes.clone());
         let push = ManifestPush { reference, content_type, bytes, tags: Vec::new(), by: self.by.to_owned(), condition };
+        // In a migration, a list of signatures may exist only in the old registry so far.
+        if let (Reference::Tag(_), Some(upstream)) = (&push.reference, self.upstreams.of(to)?) {
+            upstream.before_push(to, &push).await?;
+        }
         Box::pin(self.pushes.put_manifest(WriteOrigin::Promotion, to, push)).await.map(drop)
     }
 }
