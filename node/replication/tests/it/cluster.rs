@@ -90,7 +90,7 @@ impl Plan {
 
     /// Transfers wait for withheld bytes for as long as the test withholds them.
     pub(crate) fn with_long_timeouts(self) -> Self {
-        Self { config: ReplicationConfig { stall_timeout_ms: 60_000, ..self.config }, ..self }
+        Self { config: ReplicationConfig { open_timeout_ms: 60_000, stall_timeout_ms: 60_000, ..self.config }, ..self }
     }
 }
 
