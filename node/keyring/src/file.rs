@@ -1,10 +1,11 @@
 //! The file `keyring` in the data folder: one key per line.
 //!
-//! Each line checks itself, so damage costs only the affected keys, which the node fetches again. Plain keys are only
+//! Each line checks itself, so damage costs only the affected keys, which the node fetches again. Plain keys are
 //! appended. With a master key, a rename replaces the file, and keeps the lines that no known master key decrypts.
 
 use crate::key::{DataKey, PlainText};
 use crate::master::{KeyImportError, MasterKeys, WrappedKey};
+use crate::pending::PendingKeys;
 use parking_lot::{Mutex, RwLock};
 use portolan_meta::keyring::{DataKeyId, Sealed};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ enum KeyringForm {
 
 /// The data keys that a node has on its disk.
 pub struct Keyring {
+    pub pending: PendingKeys,
     folder: PathBuf,
     keys: RwLock<BTreeMap<DataKeyId, DataKey>>,
     /// The master keys that the source has now.
@@ -79,8 +81,9 @@ impl Keyring {
             [Some(master)] if masters.get(master).is_some() => KeyringForm::Protected(master.to_owned()),
             _ => KeyringForm::Unprotected,
         };
+        let pending = PendingKeys::load(folder);
         let (folder, source, writing) = (folder.to_owned(), masters.clone().into(), Mutex::default());
-        Self { folder, keys: keys.into(), source, masters: masters.into(), form: form.into(), writing }
+        Self { pending, folder, keys: keys.into(), source, masters: masters.into(), form: form.into(), writing }
     }
 
     /// Takes the keys that the source has after a reload.
@@ -162,6 +165,24 @@ impl Keyring {
         file.sync_all()?;
         File::open(&self.folder)?.sync_all()?;
         self.keys.write().extend(keys.into_iter().map(|key| (key.id(), key)));
+        Ok(())
+    }
+
+    /// Removes keys that encrypt nothing, also if no known master key decrypts their lines. Blocks until that is durable.
+    ///
+    /// # Errors
+    /// The file cannot be read or replaced.
+    pub fn remove(&self, ids: &[DataKeyId]) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let is_removed = |line: &str| ids.iter().any(|DataKeyId(id)| line.split(':').next() == Some(id));
+        let old = read(&self.folder)?;
+        // With its whole capacity, the text leaves no copy of a plain key in freed memory.
+        let mut text = Zeroizing::new(String::with_capacity(2 * old.len() + 2));
+        for line in old.lines().filter(|line| !line.is_empty() && !is_removed(line)) {
+            text.extend([line, "\n\n"]);
+        }
+        portolan_durable::replace(&self.folder.join(FILE), text.as_bytes(), 0o600)?;
+        self.keys.write().retain(|id, _| !ids.contains(id));
         Ok(())
     }
 

@@ -1,10 +1,11 @@
 //! The data keys of a node, and the encryption of credentials with them. `registry/base` distributes the keys.
 //!
-//! Reading order: `key`, `master`, `file`.
+//! Reading order: `key`, `master`, `pending`, `file`.
 
 mod file;
 mod key;
 mod master;
+mod pending;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests;
@@ -12,3 +13,4 @@ mod tests;
 pub use file::Keyring;
 pub use key::{DataKey, PlainText, random};
 pub use master::{KeyImportError, MasterKey, MasterKeyFormatError, MasterKeys};
+pub use pending::PendingKeys;

@@ -96,3 +96,33 @@ fn no_change_of_the_master_key_loses_a_data_key() {
     assert_eq!((held(&load(&second.0), &keys), held(&load(&third.0), &keys)), (1, 1));
     assert_eq!(load(&third.0).protected_by(), Some(third.1));
 }
+
+#[test]
+fn a_removed_key_leaves_no_line_whether_it_is_plain_encrypted_or_unreadable() {
+    let master = MasterKey::generate();
+    let masters = || MasterKeys(vec![master.clone()]);
+    for (is_protected, has_master) in [(false, false), (true, true), (true, false)] {
+        let (folder, kept, removed) = (tempfile::tempdir().unwrap(), DataKey::generate(), DataKey::generate());
+        let keyring = Keyring::load(folder.path(), masters());
+        keyring.add(vec![kept.clone(), removed.clone()]).unwrap();
+        if is_protected {
+            keyring.protect(&master.fingerprint()).unwrap();
+        }
+        let keyring = if has_master { keyring } else { Keyring::open(folder.path()) };
+        keyring.remove(&[removed.id()]).unwrap();
+        assert!(keyring.get(&removed.id()).is_none());
+        assert!(!std::fs::read_to_string(folder.path().join("keyring")).unwrap().contains(&removed.id().0));
+        assert!(Keyring::load(folder.path(), masters()).get(&kept.id()).is_some());
+    }
+}
+
+#[test]
+fn pending_keys_survive_a_restart_and_leave_no_file() {
+    let (folder, ids) = (tempfile::tempdir().unwrap(), [DataKey::generate().id(), DataKey::generate().id()]);
+    let open = || Keyring::open(folder.path()).pending;
+    open().add(&ids, 7).unwrap();
+    open().settle(&ids[..1]).unwrap();
+    assert_eq!(open().all(), [(ids[1].clone(), 7)].into());
+    open().settle(&ids).unwrap();
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}

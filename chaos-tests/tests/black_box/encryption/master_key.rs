@@ -40,9 +40,6 @@ fn blobs(cluster: &Cluster) -> Result<Contents> {
 
 /// Encrypts the cluster, and gives each node a copy of an image. Also returns the fingerprint of the master key.
 async fn encrypt(cluster: &Cluster) -> Result<(Image, String)> {
-    // The change abandons a key that is not active yet. No node fetches such a key again, so its line would stay under
-    // a lost master key.
-    cluster.wait_encryption(WITHIN, |report| report["active_key"].is_string()).await?;
     cluster.set_encryption("all").await?;
     let image = Image::seeded(1, &[300_000]);
     cluster.registry(0).push(REPO, "v1", &image).await?;
@@ -182,6 +179,52 @@ async fn replaced_and_lost_keys_rewrite_no_blob() -> Result<()> {
         assert!(fs::read(&path).is_ok_and(|now| now == bytes), "{} has changed", path.display());
     }
     Ok(())
+}
+
+/// Waits until the keyring file of a node satisfies a condition, and returns its text.
+async fn wait_keyring(cluster: &Cluster, node: usize, holds: impl Fn(&str) -> bool) -> Result<String> {
+    wait::until("a change of the keyring", WITHIN, async || {
+        let text = fs::read_to_string(cluster.nodes()[node].data.join("keyring")).unwrap_or_default();
+        if holds(&text) { Ok(text) } else { Err(text) }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_the_encryption_abandons_leaves_no_line_even_if_the_master_key_is_lost() -> Result<()> {
+    let (key, folder) = (MasterKeyFile::create()?, tempfile::tempdir()?);
+    // The second node cannot store keys, so the first key is not activated.
+    let obstacle = folder.path().join("us-1/keyring.pending.new");
+    fs::create_dir_all(&obstacle)?;
+    let mut options = options(&REGIONS, &key);
+    options.folder = Some(folder.path().to_owned());
+    options.environment.push(("PORTOLAN_CLUSTER_OUT_AFTER_MS", "5000".to_owned()));
+    let cluster = &mut Cluster::start(options).await?;
+    if cluster.leader().await? == 1 {
+        cluster.command(0, &["cluster", "transfer-leader", "eu-1"]).await?;
+    }
+    let first: String = wait_keyring(cluster, 2, |text| text.contains(':')).await?.trim().chars().take(32).collect();
+    wait_keyring(cluster, 0, |text| text.contains(&first)).await?;
+
+    let [keys_file, pending_file] = ["keyring", "keyring.pending"].map(|name| cluster.nodes()[2].data.join(name));
+    let pending = fs::read(&pending_file)?;
+    cluster.command(0, &["cluster", "encryption", "set", "all", "--yes"]).await?;
+    fs::remove_dir(obstacle)?;
+    let (image, fingerprint) = encrypt(cluster).await?;
+    for node in cluster.running() {
+        wait_keyring(cluster, node, |text| !text.is_empty() && !text.contains(&first)).await?;
+    }
+
+    // As if the third node had stopped after it encrypted the line, and before it removed it.
+    cluster.kill(2).await?;
+    let line = format!("{first}:{fingerprint}:{}:{}\n", "00".repeat(12), "00".repeat(48));
+    fs::write(&keys_file, fs::read_to_string(&keys_file)? + &line)?;
+    fs::write(&pending_file, pending)?;
+
+    fs::write(key.path(), OTHER_KEY)?;
+    reload(cluster, "keeps the master key").await?;
+    replace(cluster).await?;
+    check_start(cluster, 2, &image).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

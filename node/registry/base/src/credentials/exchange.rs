@@ -151,7 +151,9 @@ impl KeyExchange {
     /// Saves keys that the row lists or will list, never in a weaker form than it demands.
     pub(super) async fn save(&self, row: &KeyringRow, new: Vec<DataKey>) -> Result<(), CredentialError> {
         self.protect(row).await?;
-        self.change_file(move |keys| keys.add(new)).await
+        let pending: Vec<DataKeyId> = new.iter().map(DataKey::id).filter(|id| row.number_of(id).is_none()).collect();
+        let epoch = self.consensus.status().epoch;
+        self.change_file(move |keys| keys.pending.add(&pending, epoch).and_then(|()| keys.add(new))).await
     }
 
     /// Encrypts the file with the master key of the row, unless that is done.
@@ -161,7 +163,7 @@ impl KeyExchange {
         self.change_file(move |keys| keys.protect(&master)).await
     }
 
-    async fn change_file(
+    pub(super) async fn change_file(
         &self,
         change: impl FnOnce(&Keyring) -> std::io::Result<()> + Send + 'static,
     ) -> Result<(), CredentialError> {

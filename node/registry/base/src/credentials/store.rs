@@ -39,6 +39,7 @@ impl CredentialStore {
         let exchange = KeyExchange::new(layers);
         let upkeep = Arc::new(KeyUpkeep {
             exchange: Arc::clone(&exchange),
+            reader: Arc::clone(reader),
             writer: writer.clone(),
             unreadable: Mutex::default(),
         });

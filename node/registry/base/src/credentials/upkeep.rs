@@ -1,9 +1,9 @@
-//! The controller of the data keys. Each node fetches keys and erases plain credentials. The leader takes one step of a
-//! rotation at a time: add a key, activate it, encrypt a value again.
+//! The controller of the data keys. Each node fetches keys, removes abandoned ones, and erases plain credentials. The
+//! leader takes one step of a rotation at a time: add a key, activate it, encrypt a value again.
 
 use super::exchange::KeyExchange;
 use crate::error::RegistryError;
-use crate::state::StateWriter;
+use crate::state::{StateReader, StateWriter};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use portolan_keyring::{DataKey, Keyring};
@@ -12,7 +12,7 @@ use portolan_meta::keyring::{DataKeyId, KeyringCommand, KeyringRow, Sealed, all_
 use portolan_meta::row::{NodeState, ProviderRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{access, level, query};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -65,8 +65,32 @@ impl KeyringState {
     }
 }
 
+/// What has become of the keys that a node stored before their activation.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct PendingVerdict {
+    /// The keys that are not pending any more.
+    settled: Vec<DataKeyId>,
+    /// Those of them that encrypt nothing.
+    abandoned: Vec<DataKeyId>,
+}
+
+impl PendingVerdict {
+    fn of(pending: BTreeMap<DataKeyId, u64>, row: &KeyringRow, epoch: u64) -> Self {
+        let mut verdict = Self::default();
+        for (id, stored_in) in pending.into_iter().filter(|(id, _)| row.next.as_ref() != Some(id)) {
+            // The part of the history that a recovery has lost may have activated the key.
+            if stored_in == epoch && row.number_of(&id).is_none() {
+                verdict.abandoned.push(id.clone());
+            }
+            verdict.settled.push(id);
+        }
+        verdict
+    }
+}
+
 pub(super) struct KeyUpkeep {
     pub(super) exchange: Arc<KeyExchange>,
+    pub(super) reader: Arc<StateReader>,
     pub(super) writer: StateWriter,
     /// The credentials whose keys no other node has shared.
     pub(super) unreadable: Mutex<Vec<String>>,
@@ -95,10 +119,30 @@ impl KeyUpkeep {
         }
         *self.unreadable.lock() = state.unreadable(keys);
         if !state.is_rotating(keys) || !consensus.status().is_leader() {
-            return Ok(false);
+            return self.settle_pending(&state.row).await.map(|()| false);
         }
         let Some(command) = self.next_command(&state).await? else { return Ok(false) };
         self.writer.commit(Command::Keyring(command)).await.map(|()| true)
+    }
+
+    /// Removes the keys that were never activated: a change of the settings, another leader or a lost proposal has
+    /// abandoned them. No node fetches such a key again, so its line would stay under a master key that is lost later.
+    async fn settle_pending(&self, local: &KeyringRow) -> Result<(), RegistryError> {
+        let pending = self.exchange.keys.pending.all();
+        if pending.keys().all(|id| local.next.as_ref() == Some(id)) {
+            return Ok(());
+        }
+        // A state that lags may not list a key that is active.
+        let row = self.reader.linearizable().await?.read(keyring)?;
+        let PendingVerdict { settled, abandoned } =
+            PendingVerdict::of(pending, &row, self.exchange.consensus.status().epoch);
+        let change = move |keys: &Keyring| {
+            if !abandoned.is_empty() {
+                keys.remove(&abandoned)?;
+            }
+            keys.pending.settle(&settled)
+        };
+        Ok(self.exchange.change_file(change).await?)
     }
 
     async fn next_command(&self, state: &KeyringState) -> Result<Option<KeyringCommand>, RegistryError> {
@@ -124,5 +168,22 @@ impl KeyUpkeep {
         let voters = nodes.iter().filter(|node| status.voters.contains(&node.id)).count();
         Ok(voters >= status.majority()
             && answers.into_iter().all(|answer| answer.is_ok_and(|keys| keys.missing.is_empty())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DataKeyId, KeyringRow, PendingVerdict};
+
+    #[test]
+    fn only_an_unlisted_key_of_this_epoch_is_abandoned() {
+        let id = |name: &str| DataKeyId(name.to_owned());
+        let row = KeyringRow { keys: vec![(id("active"), 1)], next: Some(id("next")), ..KeyringRow::default() };
+        let pending = [(id("active"), 5), (id("next"), 5), (id("unlisted"), 5), (id("of a lost history"), 0)];
+        let settled = ["active", "of a lost history", "unlisted"].map(id).into();
+        assert_eq!(
+            PendingVerdict::of(pending.into(), &row, 5),
+            PendingVerdict { settled, abandoned: vec![id("unlisted")] }
+        );
     }
 }
