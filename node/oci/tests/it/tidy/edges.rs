@@ -1,5 +1,4 @@
-//! Restricts the imports between the crates of the workspace to those in a table. `node/ARCHITECTURE.md` has the same
-//! table.
+//! Restricts the imports between the crates of the workspace to those in a table.
 
 use super::tree::{Tree, Violation, dependencies};
 
