@@ -31,6 +31,44 @@ pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[
     &REVOKE_SECRETS,
 ];
 
+/// The operations that users, robots and groups have in common, for clients that treat them alike.
+pub struct PrincipalEndpoints {
+    pub list: AdminEndpoint<PrincipalsReport>,
+    pub create: AdminEndpoint<PrincipalChange, PrincipalRequest>,
+    pub read: AdminEndpoint<PrincipalReport>,
+    pub change: AdminEndpoint<PrincipalChange, PrincipalSettings>,
+    pub remove: AdminEndpoint<PrincipalChange>,
+}
+
+impl PrincipalEndpoints {
+    #[must_use]
+    pub const fn of(kind: PrincipalKind) -> &'static Self {
+        match kind {
+            PrincipalKind::User => &Self {
+                list: LIST_USERS,
+                create: CREATE_USER,
+                read: READ_USER,
+                change: CHANGE_USER,
+                remove: REMOVE_USER,
+            },
+            PrincipalKind::Robot => &Self {
+                list: LIST_ROBOTS,
+                create: CREATE_ROBOT,
+                read: READ_ROBOT,
+                change: CHANGE_ROBOT,
+                remove: REMOVE_ROBOT,
+            },
+            PrincipalKind::Group => &Self {
+                list: LIST_GROUPS,
+                create: CREATE_GROUP,
+                read: READ_GROUP,
+                change: CHANGE_GROUP,
+                remove: REMOVE_GROUP,
+            },
+        }
+    }
+}
+
 pub const LIST_USERS: AdminEndpoint<PrincipalsReport> =
     AdminRoute::new(&Method::GET, "users", "listUsers", AdminRight::PRINCIPALS)
         .summary("List the users that the client may see.")

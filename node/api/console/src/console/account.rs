@@ -8,18 +8,17 @@ use super::parts::{command, empty, facts, form, hidden, password, section, submi
 use super::principals::credentials::{create_secret, new_secret, secret_fields, secrets_table};
 use super::principals::forms::{FormOutcome, changed};
 use super::principals::grants::grants_table;
-use super::principals::kinds::{REVOKE, address, target};
+use super::principals::kinds::{REVOKE, address, read_with_roles};
 use super::principals::rights::ManagedAccess;
 use super::refusal::PageRefusal;
 use super::serve::{PageResult, get_page, post_form};
 use super::state::ConsoleState;
 use axum::Router;
-use futures::try_join;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use maud::{Markup, html};
-use portolan_api::query::encode;
+use portolan_api::endpoints::principals::PrincipalEndpoints;
 use portolan_auth::PrincipalRef;
-use portolan_registry::{GrantsReport, PrincipalChange, PrincipalKind, PrincipalReport, PrincipalSettings};
+use portolan_registry::{GrantsReport, PrincipalKind, PrincipalReport, PrincipalSettings};
 use std::sync::Arc;
 
 /// Number of roles on the page.
@@ -65,7 +64,7 @@ async fn change(call: Arc<PageCall>) -> PageResult {
 async fn set_password(call: &PageCall, api: &ApiClient, own: &PrincipalRef) -> Result<ConsolePage, PageRefusal> {
     let password = call.form.get("password").map(str::to_owned);
     let settings = PrincipalSettings { password, ..PrincipalSettings::default() };
-    let change = api.change::<PrincipalChange>(Method::PUT, &target(own.kind, &own.name), &settings).await?;
+    let change = api.call(&PrincipalEndpoints::of(own.kind).change, &[("name", &own.name)]).body(&settings).await?;
     let content = html! {
         (changed(&html! { p { "Your password is changed. All of your sign-ins have ended." } }, &change.unconfirmed))
         p { a href=(with_query(LOGIN, &[("next", ACCOUNT)])) { "Sign in with the new password" } }
@@ -75,9 +74,7 @@ async fn set_password(call: &PageCall, api: &ApiClient, own: &PrincipalRef) -> R
 
 async fn page(call: &PageCall, own: &PrincipalRef, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
     let name = &*own.name;
-    let (account, granted) = (target(own.kind, name), format!("roles?n={ROWS}&principal={}", encode(name)));
-    let (report, roles) =
-        try_join!(call.api.read::<PrincipalReport>(&account), call.api.read::<GrantsReport>(&granted))?;
+    let (report, roles) = read_with_roles(call, own.kind, name).await?;
     let (managed, now_ms) = (ManagedAccess::of(call).await, call.registry.now_ms());
     // Robots cannot revoke their own secrets.
     let revocation = (own.kind == PrincipalKind::User).then(|| format!("{}{REVOKE}", address(own.kind, name)));

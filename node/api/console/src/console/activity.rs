@@ -5,18 +5,16 @@ use super::address::ACTIVITY;
 use super::call::PageCall;
 use super::frame::ConsolePage;
 use super::parts::{Tone, copyable, counted, empty, facts, live, mark, notice, section, size, table, with_commands};
-use super::refusal::PageRefusal;
 use super::serve::{PageResult, get_page, reasons};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::{duration, exact, time};
 use axum::Router;
 use maud::{Markup, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
+use portolan_api::endpoints::gc::READ_GC;
 use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_registry::warnings::Severity;
-use portolan_registry::{
-    ClusterReport, GcReport, IssueReport, NodeReport, OpenEnum, OperationKind, OperationReport, UpstreamReport,
-};
+use portolan_registry::{GcReport, IssueReport, NodeReport, OpenEnum, OperationKind, OperationReport, UpstreamReport};
 use portolan_units::time::rfc3339;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,15 +42,15 @@ pub(crate) fn routes() -> Router<ConsoleState> {
 
 /// `GET /ui/activity`.
 async fn show(call: Arc<PageCall>) -> PageResult {
-    let cluster: ClusterReport = call.api.call(&READ_CLUSTER, &[], &()).await?;
-    let collection: Result<GcReport, PageRefusal> = call.api.read("gc").await;
+    let cluster = call.api.call(&READ_CLUSTER, &[]).await?;
+    let collection = call.api.call(&READ_GC, &[]).await;
     let (now_ms, is_cut_off) = (call.registry.now_ms(), call.registry.access.is_cut_off());
     let interval_ms = (!is_cut_off).then_some(call.registry.config().deletes.gc_interval_ms);
     let collection = match &collection {
         Ok(report) => garbage_collection(report, now_ms, interval_ms),
         Err(refusal) => notice(Tone::Warning, &reasons(refusal)),
     };
-    let sources = call.api.call(&LIST_UPSTREAMS, &[], &()).await?.upstreams;
+    let sources = call.api.call(&LIST_UPSTREAMS, &[]).await?.upstreams;
     let copied_in = call.copy_queues.time_left(&cluster.nodes);
     let content = html! {
         (live("operations", &section("In progress", &operations(&cluster.operations, now_ms, is_cut_off))))

@@ -14,7 +14,7 @@ use axum::Router;
 use http::StatusCode;
 use line::ShownAuditLine;
 use maud::{Markup, html};
-use portolan_api::endpoints::audit::READ_AUDIT;
+use portolan_api::endpoints::audit::{READ_AUDIT, READ_AUDIT_HEADS};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_registry::{AccessMode, AuditHeadsReport, ClusterReport, DecisionKind, NodeReport};
 use search::{AuditSearch, FoundAuditLines, PERIODS};
@@ -43,8 +43,8 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         }
         Err(refusal) => return Err(refusal),
     };
-    let cluster: ClusterReport = call.api.call(&READ_CLUSTER, &[], &()).await?;
-    let heads: AuditHeadsReport = call.api.read("audit/heads").await?;
+    let cluster = call.api.call(&READ_CLUSTER, &[]).await?;
+    let heads = call.api.call(&READ_AUDIT_HEADS, &[]).await?;
     let asked = cluster.nodes.iter().find(|node| node.id == cluster.asked);
     let content = html! {
         @if let Some(asked) = asked { p { "Requests to the node " code { (asked.name) } ", the newest first." } }

@@ -135,8 +135,9 @@ impl PageCall {
     }
 
     /// [`Self::may`] for an operation of the admin API.
-    pub(crate) fn may_call(&self, route: &AdminRoute, query: &str) -> bool {
+    pub(crate) fn may_call(&self, route: &AdminRoute, parameters: &[(&'static str, &str)]) -> bool {
         let is_possible = route.method == Method::GET || !self.registry.access.is_cut_off();
-        is_possible && may_call(&self.registry, &self.identity, route, &Query::parse(query)).unwrap_or(false)
+        let query = Query::parse(route.target(parameters).split_once('?').map_or("", |(_, query)| query));
+        is_possible && may_call(&self.registry, &self.identity, route, &query).unwrap_or(false)
     }
 }

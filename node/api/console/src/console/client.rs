@@ -6,6 +6,7 @@ use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use data_encoding::BASE64;
+use futures::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, USER_AGENT, WARNING};
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt;
@@ -18,6 +19,7 @@ use portolan_auth::Identity;
 use portolan_oci::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use tower::ServiceExt;
 
@@ -39,6 +41,17 @@ pub(crate) struct ApiClient {
 pub(crate) struct ApiResponse {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
+}
+
+/// A request to the admin API for the report `T`. It can be awaited once it has its body `B`.
+#[must_use = "a request is only sent when it is awaited"]
+pub(crate) struct ApiRequest<'a, T, B = ()> {
+    client: &'a ApiClient,
+    method: Method,
+    target: String,
+    headers: Vec<(HeaderName, String)>,
+    body: Bytes,
+    types: PhantomData<fn(B) -> T>,
 }
 
 impl ApiClient {
@@ -67,43 +80,14 @@ impl ApiClient {
         client
     }
 
-    /// Calls an operation of the admin API, and returns its report.
-    pub(crate) async fn call<R: EndpointReply<Report: DeserializeOwned>, B: Serialize + Sync, S>(
+    /// Creates a request to an operation of the admin API.
+    pub(crate) fn call<R: EndpointReply, B, S>(
         &self,
         AdminEndpoint { route, .. }: &AdminEndpoint<R, B, S>,
-        parameters: &[(&str, &str)],
-        body: &B,
-    ) -> Result<R::Report, PageRefusal> {
-        let body = if route.body.is_some() { encode(body)? } else { Bytes::new() };
-        parse(&self.send(route.method.clone(), &route.target(parameters), &[(CONTENT_TYPE, JSON)], body).await?)
-    }
-
-    /// Reads a report of the admin API, such as `cluster` or `usage?prefix=team`.
-    pub(crate) async fn read<T: DeserializeOwned>(&self, target: &str) -> Result<T, PageRefusal> {
-        parse(&self.send(Method::GET, &format!("/api/v1/{target}"), &[], Bytes::new()).await?)
-    }
-
-    /// Sends a change to the admin API, and returns its report.
-    pub(crate) async fn change<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        target: &str,
-        body: &(impl Serialize + Sync),
-    ) -> Result<T, PageRefusal> {
-        parse(&self.send(method, &format!("/api/v1/{target}"), &[(CONTENT_TYPE, JSON)], encode(body)?).await?)
-    }
-
-    /// Replaces settings by the admin API. `read`: digest of those that the person has seen. If they have changed
-    /// since, the API refuses that with 412.
-    pub(crate) async fn replace<T: DeserializeOwned>(
-        &self,
-        target: &str,
-        read: &Digest,
-        body: &(impl Serialize + Sync),
-    ) -> Result<T, PageRefusal> {
-        let (target, condition) = (format!("/api/v1/{target}"), format!("\"{read}\""));
-        let headers = [(CONTENT_TYPE, JSON), (IF_MATCH, condition.as_str())];
-        parse(&self.send(Method::PUT, &target, &headers, encode(body)?).await?)
+        parameters: &[(&'static str, &str)],
+    ) -> ApiRequest<'_, R::Report, B> {
+        let (method, target) = (route.method.clone(), route.target(parameters));
+        ApiRequest { client: self, method, target, headers: Vec::new(), body: Bytes::new(), types: PhantomData }
     }
 
     /// Sends any request. An error response is a refusal.
@@ -146,12 +130,38 @@ impl ApiClient {
     }
 }
 
-fn encode(body: &impl Serialize) -> Result<Bytes, PageRefusal> {
-    serde_json::to_vec(body).map(Bytes::from).map_err(|error| internal(&error))
+impl<'a, T, B: Serialize> ApiRequest<'a, T, B> {
+    /// Sends this body as JSON.
+    pub(crate) fn body(self, body: &B) -> ApiRequest<'a, T> {
+        let Self { client, method, target, mut headers, .. } = self;
+        headers.push((CONTENT_TYPE, JSON.to_owned()));
+        let body = serde_json::to_vec(body).expect("all keys in a body of the admin API are texts").into();
+        ApiRequest { client, method, target, headers, body, types: PhantomData }
+    }
+
+    /// `read`: digest of the settings that the person has seen. If they have changed since, the API responds with 412.
+    pub(crate) fn if_match(mut self, read: &Digest) -> Self {
+        self.headers.push((IF_MATCH, format!("\"{read}\"")));
+        self
+    }
 }
 
-fn parse<T: DeserializeOwned>(response: &ApiResponse) -> Result<T, PageRefusal> {
-    serde_json::from_slice(&response.body).map_err(|error| internal(&error))
+impl<'a, T: DeserializeOwned + 'a> IntoFuture for ApiRequest<'a, T> {
+    type Output = Result<T, PageRefusal>;
+    type IntoFuture = BoxFuture<'a, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let headers: Vec<_> = self.headers.iter().map(|(name, value)| (name.clone(), value.as_str())).collect();
+            let response = self.client.send(self.method, &self.target, &headers, self.body).await?;
+            serde_json::from_slice(&response.body).map_err(|error| internal(&error))
+        })
+    }
+}
+
+/// The parameters that have a value. An empty field of a form stands for none.
+pub(crate) fn non_empty<'a>(parameters: &[(&'static str, &'a str)]) -> Vec<(&'static str, &'a str)> {
+    parameters.iter().copied().filter(|(_, value)| !value.is_empty()).collect()
 }
 
 /// The console does not understand the API of its own node: a defect.
@@ -169,7 +179,7 @@ fn warning_text(header: &HeaderValue) -> Option<String> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{ApiClient, ConsoleClient, Identity, PageRefusal};
+    use super::{ApiClient, Bytes, ConsoleClient, Identity, PageRefusal};
     use axum::Router;
     use axum::body::Body;
     use axum::extract::Request;
@@ -190,22 +200,26 @@ mod tests {
         response.body(Body::from(seen.to_string())).unwrap()
     }
 
+    async fn echoed(client: &ApiClient, method: Method, target: &str) -> Result<Value, PageRefusal> {
+        Ok(serde_json::from_slice(&client.send(method, target, &[], Bytes::new()).await?.body).unwrap())
+    }
+
     #[tokio::test]
     async fn a_request_has_the_client_and_the_identity_of_the_page() {
         let mut extensions = Extensions::new();
         extensions.insert(7_u8);
         let api = Router::new().fallback(echo);
         let client = ApiClient::new(api, "eu.reg", extensions, Identity::admin_token().into());
-        let seen: Value = client.read("cluster").await.unwrap();
+        let seen = echoed(&client, Method::GET, "/api/v1/cluster").await.unwrap();
         let expected = json!({
             "method": "GET", "path": "/api/v1/cluster", "host": "eu.reg", "authorization": null, "client": 7,
             "identity": "admin",
         });
         assert_eq!(seen, expected);
-        let seen: Value = client.with_password("a", "b").change(Method::PUT, "access", &json!({})).await.unwrap();
+        let seen = echoed(&client.with_password("a", "b"), Method::PUT, "/api/v1/access").await.unwrap();
         assert_eq!((seen["method"].as_str(), seen["authorization"].as_str()), (Some("PUT"), Some("Basic YTpi")));
         assert!(seen["identity"].is_null(), "the API verifies the password");
-        let refused = client.read::<Value>("cluster?403").await;
+        let refused = echoed(&client, Method::GET, "/api/v1/cluster?403").await;
         assert_eq!(refused, Err(PageRefusal::new(StatusCode::FORBIDDEN, "403 Forbidden")));
         assert_eq!(client.warnings(), ["beware"]);
     }

@@ -15,10 +15,11 @@ use bytes::Bytes;
 use futures::future::join_all;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
-use portolan_api::query::encode;
+use portolan_api::endpoints::catalog::READ_IMAGES;
+use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_auth::Action;
 use portolan_oci::{Reference, RepoName};
-use portolan_registry::{ImageDetails, ImageRef, LifecycleReport};
+use portolan_registry::{ImageDetails, ImageRef};
 use portolan_units::time::rfc3339;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,7 +71,7 @@ fn nothing_selected() -> ConsolePage {
 }
 
 async fn read_details(api: &ApiClient, image: &ImageRef) -> Result<ImageDetails, PageRefusal> {
-    api.read(&format!("images?image={}", encode(&image.to_string()))).await
+    api.call(&READ_IMAGES, &[("image", &image.to_string())]).await
 }
 
 /// How long deleted images can be restored in each repository, in milliseconds.
@@ -82,7 +83,7 @@ async fn restore_windows(
         found.iter().filter(|(_, details)| details.is_ok()).map(|(image, _)| &image.repo).collect();
     let mut windows = Vec::new();
     for repo in repos {
-        let settings: LifecycleReport = api.read(&format!("lifecycle?prefix={repo}")).await?;
+        let settings = api.call(&READ_LIFECYCLE, &[("prefix", repo.as_str())]).await?;
         windows.push((repo.to_string(), settings.effective.restore_ms.unwrap_or_default()));
     }
     Ok(windows)

@@ -94,7 +94,7 @@ const OTHER_PAGES: &[(&str, &[&str])] =
 
 /// The sections that the person may open.
 fn navigation(call: &PageCall) -> Markup {
-    let may_open = |needs| call.may_call(needs, "");
+    let may_open = |needs| call.may_call(needs, &[]);
     html! {
         nav aria-label="Sections" {
             @for section in call.sections.iter().filter(|section| section.needs.is_none_or(may_open)) {

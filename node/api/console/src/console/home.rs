@@ -2,6 +2,7 @@
 
 use super::address::{HOME, REPOS, image, repo, settings, with_query};
 use super::call::PageCall;
+use super::client::non_empty;
 use super::frame::ConsolePage;
 use super::overview;
 use super::parts::{Tone, digest, empty, next_page, notice, section, table};
@@ -12,8 +13,9 @@ use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
 use axum::Router;
 use maud::{Markup, html};
+use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_SEARCH};
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
-use portolan_registry::{FoldersReport, FoundTag, SearchReport};
+use portolan_registry::{FoundTag, SearchReport};
 use std::sync::Arc;
 
 pub(crate) const SECTION: ConsoleSection = ConsoleSection { title: "Images", address: REPOS, needs: None };
@@ -39,15 +41,16 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 
 async fn all_repositories(call: &PageCall) -> Result<ConsolePage, PageRefusal> {
     let after = call.query.get("after").unwrap_or_default();
-    let report: FoldersReport =
-        call.api.read(&with_query("folders?prefix=", &[("n", FOLDERS), ("after", after)])).await?;
+    let mut parameters = vec![("prefix", ""), ("n", FOLDERS)];
+    parameters.extend(non_empty(&[("after", after)]));
+    let report = call.api.call(&READ_FOLDERS, &parameters).await?;
     let content = if report.folders.is_empty() && after.is_empty() {
         no_repositories(call).await
     } else {
         html! {
             (folder_table(&report.folders, None))
             @if let Some(next) = &report.next { (next_page(&with_query(REPOS, &[("after", next)]))) }
-            @if call.may_call(&READ_LIFECYCLE.route, "prefix=") {
+            @if call.may_call(&READ_LIFECYCLE.route, &[("prefix", "")]) {
                 p { a href=(settings("")) { "Settings and size of all repositories" } }
             }
         }
@@ -61,7 +64,7 @@ fn without_host<'t>(text: &'t str, host: &str) -> &'t str {
 }
 
 async fn search(call: &PageCall, text: &str) -> Result<ConsolePage, PageRefusal> {
-    let report: SearchReport = call.api.read(&with_query("search", &[("q", text), ("n", FOUND)])).await?;
+    let report = call.api.call(&READ_SEARCH, &non_empty(&[("q", text), ("n", FOUND)])).await?;
     let content = results(&report, call.host(), call.registry.now_ms());
     Ok(ConsolePage::new(format!("Search for “{text}”"), content))
 }

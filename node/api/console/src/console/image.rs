@@ -25,8 +25,10 @@ use http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use http::{Method, StatusCode};
 use lists::ShownLists;
 use maud::{Markup, html};
+use portolan_api::endpoints::catalog::READ_IMAGES;
+use portolan_api::endpoints::history::READ_HISTORY;
+use portolan_api::endpoints::images::READ_REPLICATION;
 use portolan_api::endpoints::scan::READ_SCAN;
-use portolan_api::query::encode;
 use portolan_auth::Action;
 use portolan_oci::{Digest, ParseError, Reference};
 use portolan_registry::{ImageDetails, ImageRef, ImageReport, TagHistory};
@@ -123,7 +125,7 @@ async fn roll_back(call: Arc<PageCall>) -> PageResult {
         }
     }
     // After a refusal, the page has what the tag points to now.
-    let history: TagHistory = call.api.read(&about("history", &image)).await?;
+    let history = call.api.call(&READ_HISTORY, &[("image", &image.to_string())]).await?;
     let content = html! {
         (path(&image))
         @if let Some(refusal) = &refused {
@@ -215,13 +217,8 @@ fn invalid(error: &ParseError) -> PageRefusal {
     PageRefusal::new(StatusCode::BAD_REQUEST, error.to_string())
 }
 
-/// A report of the admin API about the image.
-fn about(report: &str, image: &ImageRef) -> String {
-    format!("{report}?image={}", encode(&image.to_string()))
-}
-
 async fn read_details(call: &PageCall, image: &ImageRef) -> Result<ImageDetails, PageRefusal> {
-    call.api.read(&about("images", image)).await
+    call.api.call(&READ_IMAGES, &[("image", &image.to_string())]).await
 }
 
 /// The findings from a position on. Empty in a cluster that has never scanned.
@@ -230,18 +227,18 @@ async fn scan(call: &PageCall, image: &ImageRef, after: usize) -> Result<Markup,
         return Ok(html! {});
     }
     let name = image.to_string();
-    let report = call.api.call(&READ_SCAN, &[("image", &name)], &()).await?;
+    let report = call.api.call(&READ_SCAN, &[("image", &name)]).await?;
     Ok(findings::findings(&report, (image.repo.as_str(), &name), after, call.registry.now_ms()))
 }
 
 async fn read_copies(call: &PageCall, image: &ImageRef) -> Result<ImageReport, PageRefusal> {
-    call.api.read(&about("replication", image)).await
+    call.api.call(&READ_REPLICATION, &[("image", &image.to_string())]).await
 }
 
 /// Only tags have a history.
 async fn read_history(call: &PageCall, image: &ImageRef) -> Result<Option<TagHistory>, PageRefusal> {
     match image.reference {
-        Reference::Tag(_) => call.api.read(&about("history", image)).await.map(Some),
+        Reference::Tag(_) => call.api.call(&READ_HISTORY, &[("image", &image.to_string())]).await.map(Some),
         Reference::Digest(_) => Ok(None),
     }
 }

@@ -21,8 +21,8 @@ use maud::{Markup, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_api::endpoints::encryption::READ_ENCRYPTION;
 use portolan_api::endpoints::images::READ_REPLICATION;
+use portolan_api::endpoints::rpo::READ_RPO;
 use portolan_api::endpoints::storage::READ_STORAGE;
-use portolan_api::query::encode;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
     ClusterHealth, ClusterReport, HealthState, LagReport, NodeReport, OpenEnum, RegionFailureReport, RegionStorage,
@@ -43,12 +43,12 @@ pub(crate) fn routes() -> Router<ConsoleState> {
 
 /// `GET /ui/regions`.
 async fn show(call: Arc<PageCall>) -> PageResult {
-    let cluster: ClusterReport = call.api.call(&READ_CLUSTER, &[], &()).await?;
+    let cluster = call.api.call(&READ_CLUSTER, &[]).await?;
     // The status has to appear even if the node cannot create the second report now.
-    let losses: Result<RpoReport, PageRefusal> = call.api.read("rpo").await;
-    let storage = call.api.call(&READ_STORAGE, &[("brief", "true")], &()).await.map(|report| report.regions);
+    let losses = call.api.call(&READ_RPO, &[]).await;
+    let storage = call.api.call(&READ_STORAGE, &[("brief", "true")]).await.map(|report| report.regions);
     let encryption = encryption_section(&call).await.unwrap_or_default();
-    let may_open = |image: &str| call.may_call(&READ_REPLICATION.route, &format!("image={}", encode(image)));
+    let may_open = |image: &str| call.may_call(&READ_REPLICATION.route, &[("image", image)]);
     let pairs = region_pairs(&cluster);
     let content = html! {
         (live("status", &status(&cluster)))
@@ -117,10 +117,10 @@ fn storage_section(regions: &[RegionStorage]) -> Markup {
 
 /// The settings of encryption at rest, for admins of a cluster that has a master key.
 async fn encryption_section(call: &PageCall) -> Option<Markup> {
-    if !call.may_call(&READ_ENCRYPTION.route, "") {
+    if !call.may_call(&READ_ENCRYPTION.route, &[]) {
         return None;
     }
-    let report = call.api.call(&READ_ENCRYPTION, &[("brief", "true")], &()).await.ok()?;
+    let report = call.api.call(&READ_ENCRYPTION, &[("brief", "true")]).await.ok()?;
     let master_key = report.master_key.as_ref()?;
     let settings = [
         ("Scopes", html! { (report.scopes_text()) }),

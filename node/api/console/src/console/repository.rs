@@ -3,6 +3,7 @@
 use super::address::{DELETE, REPOS, repo, settings, trash, with_query};
 use super::call::PageCall;
 use super::charts::{PERIOD, SINCE, pulls_chart};
+use super::client::non_empty;
 use super::frame::ConsolePage;
 use super::parts::{
     Tone, command, counted, cut, empty, field, filter, live_table, mark, next_page, number, remove, section,
@@ -18,10 +19,9 @@ use crate::console::signatures::state_mark;
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
-use portolan_api::endpoints::catalog::READ_TAGS;
+use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_TAGS};
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_api::endpoints::stats::{READ_STATS, READ_TREND};
-use portolan_api::query::encode;
 use portolan_auth::Action;
 use portolan_oci::{RepoName, Tag};
 use portolan_registry::stats::StatsReport;
@@ -75,7 +75,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let (folders, tags) = tokio::try_join!(read_folders(&call, &query, below), read_tags(&call, &query))?;
     let tags = match tags {
         // The API says why there is nothing.
-        None if folders.is_none() => Some(call.api.read(&tags_target(&query)).await?),
+        None if folders.is_none() => Some(request_tags(&call, &query).await?),
         tags => tags,
     };
     let (trend, pulls) = Box::pin(read_pulls(&call, &query, tags.is_some())).await;
@@ -84,7 +84,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         Some(report) => {
             tag_list(&query, report, pulls.as_ref(), (call.host(), call.registry.now_ms()), may_delete(&call, report))
         }
-        None if call.may_call(&READ_LIFECYCLE.route, &format!("prefix={}", encode(query.name))) => {
+        None if call.may_call(&READ_LIFECYCLE.route, &[("prefix", query.name)]) => {
             html! { p { a href=(settings(query.name)) { "Settings and size of the repositories below" } } }
         }
         None => html! {},
@@ -105,17 +105,17 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 /// The trend of a repository or a folder, and the pulls of its tags or repositories. The page is useful without them.
 async fn read_pulls(call: &PageCall, query: &TagListQuery<'_>, is_repository: bool) -> (Markup, Option<StatsReport>) {
     let (mut chart, subject) = (html! {}, (if is_repository { "repo" } else { "prefix" }, query.name));
-    if !call.may_call(&READ_TREND.route, &format!("{}={}", subject.0, encode(query.name))) {
+    if !call.may_call(&READ_TREND.route, &[subject]) {
         return (chart, None);
     }
     if query.is_from_start()
-        && let Ok(trend) = call.api.call(&READ_TREND, &[subject, SINCE], &()).await
+        && let Ok(trend) = call.api.call(&READ_TREND, &[subject, SINCE]).await
         && !trend.regions.is_empty()
     {
         chart = html! { div.card.trend { (pulls_chart(&trend)) } };
     }
     let grouping = if is_repository { "tag" } else { "repo" };
-    (chart, call.api.call(&READ_STATS, &[subject, SINCE, ("by", grouping)], &()).await.ok())
+    (chart, call.api.call(&READ_STATS, &[subject, SINCE, ("by", grouping)]).await.ok())
 }
 
 /// Returns `None` if the report ends before the tag.
@@ -124,16 +124,17 @@ fn pulls_of(report: &StatsReport, reference: &str) -> Option<u64> {
     report.rows.iter().find(|row| row.key == reference).map(|row| row.pulls).or(has_all.then_some(0))
 }
 
-fn tags_target(query: &TagListQuery<'_>) -> String {
-    with_query("tags", &[("repo", query.name), ("n", TAGS), ("q", query.text), ("after", query.after)])
+async fn request_tags(call: &PageCall, query: &TagListQuery<'_>) -> Result<TagsReport, PageRefusal> {
+    let parameters = [("repo", query.name), ("n", TAGS), ("q", query.text), ("after", query.after)];
+    call.api.call(&READ_TAGS, &non_empty(&parameters)).await
 }
 
 /// Returns `None` if the name is only a folder, or if the person may only read repositories below it.
 async fn read_tags(call: &PageCall, query: &TagListQuery<'_>) -> Result<Option<TagsReport>, PageRefusal> {
-    if !call.may_call(&READ_TAGS.route, &format!("repo={}", encode(query.name))) {
+    if !call.may_call(&READ_TAGS.route, &[("repo", query.name)]) {
         return Ok(None);
     }
-    if_known(call.api.read(&tags_target(query)).await)
+    if_known(request_tags(call, query).await)
 }
 
 /// Returns `None` if there are no repositories below. Later pages of the tags, and those with a filter, leave them out.
@@ -145,8 +146,8 @@ async fn read_folders(
     if !query.is_from_start() {
         return Ok(None);
     }
-    let target = with_query("folders", &[("prefix", query.name), ("n", FOLDERS), ("after", after)]);
-    let report: Option<FoldersReport> = if_known(call.api.read(&target).await)?;
+    let parameters = non_empty(&[("prefix", query.name), ("n", FOLDERS), ("after", after)]);
+    let report = if_known(call.api.call(&READ_FOLDERS, &parameters).await)?;
     Ok(report.filter(|report| !report.folders.is_empty()))
 }
 

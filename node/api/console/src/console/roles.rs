@@ -2,6 +2,7 @@
 
 use super::address::{ROLES, with_query};
 use super::call::PageCall;
+use super::client::non_empty;
 use super::frame::ConsolePage;
 use super::parts::{Tone, choice, field, filter, form, hidden, next_page, notice, remove, section, submit};
 use super::principals::credentials::{lifetime, lifetime_field};
@@ -13,16 +14,14 @@ use super::refusal::PageRefusal;
 use super::serve::{PageResult, get_page, post_form, reasons};
 use super::state::ConsoleState;
 use axum::Router;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use maud::{Markup, html};
-use portolan_api::query::encode;
-use portolan_registry::{
-    Explanation, GrantReport, GrantRequest, GrantsChange, GrantsReport, RepoAction, RepoPrefix, Role, UnknownRole,
-};
+use portolan_api::endpoints::roles::{self, EXPLAIN_ROLE, GRANT_ROLE, LIST_ROLES};
+use portolan_registry::{Explanation, GrantReport, GrantRequest, RepoAction, RepoPrefix, Role, UnknownRole};
 use std::sync::Arc;
 
 /// Rows of the table.
-const ROWS: usize = 50;
+const ROWS: &str = "50";
 
 pub(crate) fn routes() -> Router<ConsoleState> {
     Router::new()
@@ -38,7 +37,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 /// `POST /ui/roles`: grants a role.
 async fn grant(call: Arc<PageCall>) -> PageResult {
     let granted = match wanted(&call) {
-        Ok(wanted) => call.api.change::<GrantsChange>(Method::PUT, "roles", &wanted).await,
+        Ok(wanted) => call.api.call(&GRANT_ROLE, &[]).body(&wanted).await,
         Err(refusal) => Err(refusal),
     };
     let message = granted.map(|change| {
@@ -67,8 +66,8 @@ fn wanted(call: &PageCall) -> Result<GrantRequest, PageRefusal> {
 async fn page(call: &PageCall, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
     let asked = |name| call.query.get(name).unwrap_or_default().trim();
     let filters = [("principal", asked("principal")), ("prefix", asked("prefix"))];
-    let target = with_query(&format!("roles?n={ROWS}"), &[&filters[..], &[("after", asked("after"))]].concat());
-    let report = match call.api.read::<GrantsReport>(&target).await {
+    let parameters = [&[("n", ROWS)], &filters[..], &[("after", asked("after"))]].concat();
+    let report = match call.api.call(&LIST_ROLES, &non_empty(&parameters)).await {
         // The person can correct the filter.
         Err(refusal) if refusal.status != StatusCode::UNAUTHORIZED => Err(notice(Tone::Bad, &reasons(&refusal))),
         report => Ok(report?),
@@ -148,8 +147,7 @@ fn question(call: &PageCall) -> Markup {
 async fn explanation(call: &PageCall) -> Option<Markup> {
     let asked = |field| call.query.get(field).map(str::trim).filter(|value| !value.is_empty());
     let (who, action, repo) = (asked("who")?, asked("action")?, asked("repo")?);
-    let target = with_query("roles/explain", &[("principal", who), ("action", action), ("repo", repo)]);
-    Some(match call.api.read::<Explanation>(&target).await {
+    Some(match call.api.call(&EXPLAIN_ROLE, &[("principal", who), ("action", action), ("repo", repo)]).await {
         Ok(Explanation { allowed: true, reason, limited_secrets, .. }) => {
             let text = html! {
                 p { "Yes: " (reason) "." }
@@ -166,8 +164,8 @@ async fn explanation(call: &PageCall) -> Option<Markup> {
 async fn show_revocation(call: Arc<PageCall>) -> PageResult {
     let asked = |field| call.query.get(field).unwrap_or_default();
     let (principal, role, prefix) = (asked("principal"), asked("role"), asked("prefix"));
-    let target = with_query(&format!("roles?n={ROWS}"), &[("principal", principal), ("prefix", prefix)]);
-    let mut report = call.api.read::<GrantsReport>(&target).await?;
+    let parameters = non_empty(&[("n", ROWS), ("principal", principal), ("prefix", prefix)]);
+    let mut report = call.api.call(&LIST_ROLES, &parameters).await?;
     report.grants.retain(|grant| grant.prefix == prefix && grant.role.to_string() == role);
     let managed = ManagedAccess::of(&call).await;
     let content = html! {
@@ -193,10 +191,8 @@ async fn show_revocation(call: Arc<PageCall>) -> PageResult {
 
 /// `POST /ui/roles/revoke`.
 async fn revoke(call: Arc<PageCall>) -> PageResult {
-    let entered = |field| encode(call.form.get(field).unwrap_or_default());
-    let target =
-        format!("roles?principal={}&role={}&prefix={}", entered("principal"), entered("role"), entered("prefix"));
-    let revoked = call.api.change::<GrantsChange>(Method::DELETE, &target, &()).await;
+    let entered = ["principal", "role", "prefix"].map(|field| (field, call.form.get(field).unwrap_or_default()));
+    let revoked = call.api.call(&roles::REVOKE_ROLE, &entered).await;
     let message = revoked.map(|change| {
         let text = html! { @for grant in &change.grants { (undo(grant)) } };
         changed(&text, &change.unconfirmed)

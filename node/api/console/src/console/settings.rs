@@ -25,6 +25,8 @@ use http::StatusCode;
 use maud::{Markup, html};
 use portolan_api::endpoints::gc::RUN_GC;
 use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
+use portolan_api::endpoints::repos::READ_REPOS;
+use portolan_api::endpoints::usage::READ_USAGE;
 use portolan_oci::RepoName;
 use portolan_registry::{LifecycleChange, LifecycleReport, RepoPrefix, ReposReport, UsageReport};
 use std::sync::Arc;
@@ -116,8 +118,9 @@ async fn send(
         None => read_lifecycle(call, prefix).await?.settings,
     };
     let settings = entered.settings(&before)?;
-    let dry_run = if is_final { "" } else { "&dry_run=true" };
-    call.api.replace(&format!("lifecycle?{}{dry_run}", query(prefix)), &before.digest(), &settings).await
+    let mut parameters = query(prefix).to_vec();
+    parameters.extend((!is_final).then_some(("dry_run", "true")));
+    call.api.call(&SET_LIFECYCLE, &parameters).body(&settings).if_match(&before.digest()).await
 }
 
 fn editor(prefix: &RepoPrefix, entered: &LifecycleForm) -> Markup {
@@ -131,7 +134,7 @@ fn measurement(prefix: &RepoPrefix) -> Markup {
 
 /// Only operators change quotas. They may also start a collection.
 fn may_set_quota(call: &PageCall) -> bool {
-    call.may_call(&RUN_GC.route, "")
+    call.may_call(&RUN_GC.route, &[])
 }
 
 /// The way to this page, and the settings of the prefixes above, from which this one inherits.
@@ -162,22 +165,21 @@ fn requested(call: &PageCall) -> Result<RepoPrefix, PageRefusal> {
 }
 
 /// The query of reports about a prefix.
-fn query(prefix: &RepoPrefix) -> String {
-    // Nothing in a name needs an escape.
-    format!("prefix={prefix}")
+fn query(prefix: &RepoPrefix) -> [(&'static str, &str); 1] {
+    [("prefix", prefix.as_str())]
 }
 
 async fn read_lifecycle(call: &PageCall, prefix: &RepoPrefix) -> Result<LifecycleReport, PageRefusal> {
-    call.api.read(&format!("lifecycle?{}", query(prefix))).await
+    call.api.call(&READ_LIFECYCLE, &query(prefix)).await
 }
 
 /// Only a name has effective settings. For all repositories, there are those of the empty prefix.
 async fn read_placement(call: &PageCall, prefix: &RepoPrefix) -> Result<ReposReport, PageRefusal> {
     let key = if prefix.as_str().is_empty() { "prefix" } else { "name" };
-    call.api.read(&format!("repos?{key}={prefix}")).await
+    call.api.call(&READ_REPOS, &[(key, prefix.as_str())]).await
 }
 
 async fn read_usage(call: &PageCall, prefix: &RepoPrefix) -> Option<Result<UsageReport, PageRefusal>> {
     call.query.get("size")?;
-    Some(call.api.read(&format!("usage?{}", query(prefix))).await)
+    Some(call.api.call(&READ_USAGE, &query(prefix)).await)
 }

@@ -15,9 +15,10 @@ use axum::Router;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
+use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::query::encode;
 use portolan_auth::{AccessDenied, Credentials, Defect, SecretText};
-use portolan_registry::{AccessReport, ProviderKind};
+use portolan_registry::ProviderKind;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -108,7 +109,7 @@ fn no_accounts() -> Markup {
 
 /// Links to the identity providers where people sign in with a browser. The others check passwords.
 async fn providers(call: &PageCall, next: &str) -> Markup {
-    let known = call.api.read::<AccessReport>("access").await.map(|access| access.providers).unwrap_or_default();
+    let known = call.api.call(&READ_ACCESS, &[]).await.map(|access| access.providers).unwrap_or_default();
     let of_browsers = known.iter().filter(|provider| provider.kind == ProviderKind::Oidc);
     let links: Vec<(&str, String)> = of_browsers
         .map(|provider| {

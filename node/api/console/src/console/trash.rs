@@ -10,12 +10,11 @@ use super::serve::{PageResult, get_page, post_form};
 use super::state::ConsoleState;
 use super::times::{exact, time};
 use axum::Router;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use maud::{Markup, html};
-use portolan_api::endpoints::gc::RESTORE_IMAGES;
-use portolan_api::query::encode;
+use portolan_api::endpoints::gc::{READ_GC_EXPLANATION, RESTORE_IMAGES};
 use portolan_oci::Reference;
-use portolan_registry::{ExplainReport, ImageRef, RestoreReport, RestoreRequest, TrashedImage};
+use portolan_registry::{ImageRef, RestoreReport, RestoreRequest, TrashedImage};
 use std::sync::Arc;
 
 /// Title of the page, before the name of the repository.
@@ -35,13 +34,13 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 async fn list(call: &PageCall, message: &Markup) -> Result<ConsolePage, PageRefusal> {
     let name = call.below(TRASH);
     let name = name.trim_end_matches('/');
-    let report: ExplainReport = call.api.read(&format!("gc/explain?name={}", encode(name))).await?;
+    let report = call.api.call(&READ_GC_EXPLANATION, &[("name", name)]).await?;
     let mut entries = report.trash;
     // The newest first. Tags follow the image that was deleted with them.
     entries.sort_by(|one, other| other.deleted_at.cmp(&one.deleted_at));
     let from: usize = call.query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
     let end = from.saturating_add(ENTRIES);
-    let may_restore = call.may_call(&RESTORE_IMAGES.route, &format!("prefix={}", encode(name)));
+    let may_restore = call.may_call(&RESTORE_IMAGES.route, &[("prefix", name)]);
     let now_ms = call.registry.now_ms();
     let shown = entries.iter().skip(from).take(ENTRIES);
     let rows: Vec<_> = shown.map(|entry| entry_row(entry, now_ms, may_restore)).collect();
@@ -123,8 +122,7 @@ async fn restore(call: Arc<PageCall>) -> PageResult {
 }
 
 async fn restore_image(call: &PageCall, image: &ImageRef) -> Result<RestoreReport, PageRefusal> {
-    let target = format!("gc/restore?image={}", encode(&image.to_string()));
-    call.api.change(Method::POST, &target, &RestoreRequest::default()).await
+    call.api.call(&RESTORE_IMAGES, &[("image", &image.to_string())]).body(&RestoreRequest::default()).await
 }
 
 /// Whether a tag came back with its image.

@@ -52,10 +52,10 @@ pub(crate) fn routes() -> Router<ConsoleState> {
 /// `GET /ui/vulnerabilities[?q=[&after=]]`
 async fn show(call: Arc<PageCall>) -> PageResult {
     let text = call.query.get("q").unwrap_or_default().trim();
-    let exceptions = call.api.call(&LIST_EXCEPTIONS, &[], &()).await?.exceptions;
+    let exceptions = call.api.call(&LIST_EXCEPTIONS, &[]).await?.exceptions;
     let now_ms = call.registry.now_ms();
     let main = if text.is_empty() {
-        status(&call.api.call(&READ_SCANNING, &[], &()).await?, now_ms)
+        status(&call.api.call(&READ_SCANNING, &[]).await?, now_ms)
     } else {
         search(&call, text).await?
     };
@@ -100,8 +100,7 @@ async fn search(call: &PageCall, text: &str) -> Result<Markup, PageRefusal> {
         && !text.contains(['@', '*', '/', ' ']);
     let after = call.query.get("after").unwrap_or_default();
     let parameters = [(if is_id { "cve" } else { "package" }, text), ("n", RESULTS), ("after", after)];
-    let ScanSearchReport { images, not_scanned, out_of_scope, next } =
-        call.api.call(&FIND_IMAGES, &parameters, &()).await?;
+    let ScanSearchReport { images, not_scanned, out_of_scope, next } = call.api.call(&FIND_IMAGES, &parameters).await?;
     let rows: Vec<_> = images.iter().map(result).collect();
     let (what, part) = (
         if is_id { "vulnerability" } else { "package" },

@@ -10,9 +10,11 @@ use super::serve::{PageReply, PageResult, get_page, post_form};
 use super::sign_in::begin_session;
 use super::state::ConsoleState;
 use axum::Router;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use maud::html;
-use portolan_registry::{GrantRequest, GrantsChange, PrincipalChange, PrincipalRequest, RepoPrefix, Role};
+use portolan_api::endpoints::principals::CREATE_USER;
+use portolan_api::endpoints::roles::GRANT_ROLE;
+use portolan_registry::{GrantRequest, PrincipalRequest, RepoPrefix, Role};
 use std::sync::Arc;
 
 const WELCOME: &str = "/ui/welcome";
@@ -38,14 +40,14 @@ async fn create(call: Arc<PageCall>) -> PageResult {
     let api = call.api.with_identity(admin);
     let user =
         PrincipalRequest { name: name.to_owned(), password: Some(password.to_owned()), ..PrincipalRequest::default() };
-    if let Err(refusal) = api.change::<PrincipalChange>(Method::POST, "users", &user).await {
+    if let Err(refusal) = api.call(&CREATE_USER, &[]).body(&user).await {
         // The link is used up, but the person may correct the form.
         let code = call.registry.access.next_link_code().unwrap_or_default();
         return Ok(page(&call, &code, &FormOutcome::refused(&refusal)).into());
     }
     let (prefix, principal) = (RepoPrefix::default(), name.to_owned());
     let role = GrantRequest { prefix, principal, role: Role::Admin, ttl_ms: None, ends_at: None };
-    if let Err(refusal) = api.change::<GrantsChange>(Method::PUT, "roles", &role).await {
+    if let Err(refusal) = api.call(&GRANT_ROLE, &[]).body(&role).await {
         return Ok(without_role(name, &refusal).into());
     }
     Ok(match begin_session(&call, name, password).await {

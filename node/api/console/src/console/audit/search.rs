@@ -5,10 +5,10 @@
 
 use super::line::ShownAuditLine;
 use crate::console::address::with_query;
-use crate::console::client::ApiClient;
+use crate::console::client::{ApiClient, non_empty};
 use crate::console::refusal::PageRefusal;
+use portolan_api::endpoints::audit::READ_AUDIT;
 use portolan_api::query::Query;
-use portolan_registry::AuditPage;
 use portolan_units::time::{parse_moment, rfc3339};
 use std::ops::Range;
 
@@ -138,8 +138,7 @@ impl<'q> AuditSearch<'q> {
         let (mut newest, mut after, mut requests) = (Vec::new(), String::new(), 0);
         loop {
             let parameters = [("since", since.as_str()), ("until", until.as_str()), ("after", after.as_str())];
-            let target = with_query("audit", &[&self.conditions()[..], &parameters[..]].concat());
-            let page: AuditPage = api.read(&target).await?;
+            let page = api.call(&READ_AUDIT, &non_empty(&[self.conditions(), parameters].concat())).await?;
             requests += 1;
             let lines = page.lines.iter().rev().map(|line| ShownAuditLine::parse(line)).filter(is_before);
             newest = lines.chain(newest).take(most).collect();
@@ -164,13 +163,14 @@ fn position_of(line: &ShownAuditLine) -> Option<AuditPosition> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{ApiClient, AuditPage, AuditSearch, Query, REQUESTS, ROWS, SPAN_REQUESTS, rfc3339};
+    use super::{ApiClient, AuditSearch, Query, REQUESTS, ROWS, SPAN_REQUESTS, rfc3339};
     use crate::console::address::AUDIT;
     use axum::Router;
     use axum::body::Body;
     use axum::extract::Request;
     use http::{Extensions, Response};
     use portolan_auth::Identity;
+    use portolan_registry::AuditPage;
     use serde_json::json;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};

@@ -64,13 +64,13 @@ fn is_supported<T>(report: &Result<T, PageRefusal>) -> bool {
 async fn read<R: EndpointReply<Report: DeserializeOwned>, S>(
     call: &PageCall,
     endpoint: &AdminEndpoint<R, (), S>,
-    parameters: &[(&str, &str)],
+    parameters: &[(&'static str, &str)],
     limit: Duration,
 ) -> OptionalReport<R::Report> {
     // The audit log would record a refused request at each refresh.
-    if !call.may_call(&endpoint.route, "") {
+    if !call.may_call(&endpoint.route, &[]) {
         return None;
     }
     let late = |_| Err(PageRefusal::new(StatusCode::SERVICE_UNAVAILABLE, "the report took too long"));
-    Some(timeout(limit, call.api.call(endpoint, parameters, &())).await.unwrap_or_else(late))
+    Some(timeout(limit, call.api.call(endpoint, parameters)).await.unwrap_or_else(late))
 }

@@ -8,8 +8,8 @@ use crate::console::frame::ConsolePage;
 use crate::console::parts::{Tone, command, field, mark, notice, table};
 use crate::console::refusal::PageRefusal;
 use crate::console::times::time;
-use http::Method;
 use maud::{Markup, html};
+use portolan_api::endpoints::principals::CREATE_SECRET;
 use portolan_registry::{PrincipalChange, PrincipalReport, SecretReport, SecretRequest, SourceNetwork};
 
 /// Whether the credentials and the roles count.
@@ -114,7 +114,7 @@ pub(crate) async fn create_secret(
         overlap_ms: duration(call, "overlap", "The other secrets end after")?,
         networks: Some(networks(call)?),
     };
-    api.change(Method::POST, "secrets", &wanted).await
+    api.call(&CREATE_SECRET, &[]).body(&wanted).await
 }
 
 /// The only page with the text of a new secret. `back`: the address of its owner.

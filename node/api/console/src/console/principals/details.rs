@@ -3,7 +3,7 @@
 use super::credentials::{create_secret, new_secret, secret_fields, secrets_table, state, ways_to_sign_in};
 use super::forms::{FormOutcome, changed, invalid};
 use super::grants::grants_table;
-use super::kinds::{REMOVE, REVOKE, access_tabs, address, list_address, name, target};
+use super::kinds::{REMOVE, REVOKE, access_tabs, address, list_address, name, read_with_roles};
 use super::rights::ManagedAccess;
 use crate::console::address::{ACCOUNT, ROLES, with_query};
 use crate::console::call::PageCall;
@@ -14,12 +14,10 @@ use crate::console::parts::{
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
 use crate::console::times::time;
-use futures::try_join;
-use http::Method;
 use maud::{Markup, html};
 use portolan_api::endpoints::audit::READ_AUDIT;
-use portolan_api::query::encode;
-use portolan_registry::{GrantsReport, PrincipalChange, PrincipalKind, PrincipalReport, PrincipalSettings};
+use portolan_api::endpoints::principals::PrincipalEndpoints;
+use portolan_registry::{PrincipalKind, PrincipalReport, PrincipalSettings};
 use std::sync::Arc;
 
 /// Rows of a table.
@@ -46,7 +44,7 @@ pub(crate) async fn change(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
 
 async fn apply(call: &PageCall, kind: PrincipalKind, name: &str) -> Result<Markup, PageRefusal> {
     let (settings, text) = wanted(call, kind, name)?;
-    let change = call.api.change::<PrincipalChange>(Method::PUT, &target(kind, name), &settings).await?;
+    let change = call.api.call(&PrincipalEndpoints::of(kind).change, &[("name", name)]).body(&settings).await?;
     Ok(changed(&text, &change.unconfirmed))
 }
 
@@ -99,8 +97,7 @@ pub(crate) async fn page(
     name: &str,
     outcome: &FormOutcome,
 ) -> Result<ConsolePage, PageRefusal> {
-    let (own, granted) = (target(kind, name), format!("roles?n={ROWS}&principal={}", encode(name)));
-    let (report, roles) = try_join!(call.api.read::<PrincipalReport>(&own), call.api.read::<GrantsReport>(&granted))?;
+    let (report, roles) = read_with_roles(call, kind, name).await?;
     let managed = ManagedAccess::of(call).await;
     let (here, now_ms, home) = (address(kind, name), call.registry.now_ms(), report.home.as_deref());
     let is_own = call.identity.principal().is_some_and(|own| *own.name == *name);
@@ -137,7 +134,7 @@ pub(crate) async fn page(
 
 fn about(call: &PageCall, report: &PrincipalReport, now_ms: u64) -> Markup {
     // Others may not open the pages of their groups.
-    let has_links = call.may_call(&READ_AUDIT.route, "");
+    let has_links = call.may_call(&READ_AUDIT.route, &[]);
     let groups = html! {
         @for group in report.groups.iter().take(ROWS) {
             @if has_links { a href=(address(PrincipalKind::Group, group)) { (group) } } @else { (group) } " "

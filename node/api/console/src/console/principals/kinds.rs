@@ -1,11 +1,15 @@
-//! Words and addresses of users, robots and groups.
+//! Words, addresses and reports of users, robots and groups.
 
 use crate::console::address::{GROUPS, ROBOTS, ROLES, USERS};
 use crate::console::call::PageCall;
 use crate::console::parts::{Tone, copyable, notice, tabs};
+use crate::console::refusal::PageRefusal;
+use futures::try_join;
 use maud::{Markup, html};
+use portolan_api::endpoints::principals::PrincipalEndpoints;
+use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_api::query::encode;
-use portolan_registry::{AccessMode, PrincipalKind};
+use portolan_registry::{AccessMode, GrantsReport, PrincipalKind, PrincipalReport};
 
 /// The kinds, in the order of their tabs.
 pub(crate) const KINDS: [PrincipalKind; 3] = [PrincipalKind::User, PrincipalKind::Robot, PrincipalKind::Group];
@@ -14,6 +18,9 @@ pub(crate) const KINDS: [PrincipalKind; 3] = [PrincipalKind::User, PrincipalKind
 pub(crate) const REMOVE: &str = "/remove";
 /// End of the address of the page before a revocation of secrets: `?number=` for a single one.
 pub(crate) const REVOKE: &str = "/revoke";
+
+/// Number of roles on the pages about one user, robot or group.
+const SHOWN_ROLES: &str = "50";
 
 /// The title of the list.
 pub(crate) const fn title(kind: PrincipalKind) -> &'static str {
@@ -43,18 +50,15 @@ pub(crate) fn name(call: &PageCall, kind: PrincipalKind, end: &str) -> String {
     name.strip_suffix(end).unwrap_or(&name).to_owned()
 }
 
-/// The path of the list below `/api/v1/`.
-pub(crate) const fn resource(kind: PrincipalKind) -> &'static str {
-    match kind {
-        PrincipalKind::User => "users",
-        PrincipalKind::Robot => "robots",
-        PrincipalKind::Group => "groups",
-    }
-}
-
-/// The path of one user, robot or group below `/api/v1/`.
-pub(crate) fn target(kind: PrincipalKind, name: &str) -> String {
-    format!("{}/{}", resource(kind), encode(name))
+/// Reads a user, robot or group, and its first roles.
+pub(crate) async fn read_with_roles(
+    call: &PageCall,
+    kind: PrincipalKind,
+    name: &str,
+) -> Result<(PrincipalReport, GrantsReport), PageRefusal> {
+    let principal = call.api.call(&PrincipalEndpoints::of(kind).read, &[("name", name)]);
+    let roles = call.api.call(&LIST_ROLES, &[("n", SHOWN_ROLES), ("principal", name)]);
+    try_join!(principal.into_future(), roles.into_future())
 }
 
 /// The pages about access. `current`: the address of the list on this page.

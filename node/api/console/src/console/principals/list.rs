@@ -2,25 +2,24 @@
 
 use super::credentials::{lifetime, lifetime_field, networks, networks_field, new_secret, state, ways_to_sign_in};
 use super::forms::{FormOutcome, changed, invalid};
-use super::kinds::{access_tabs, address, list_address, resource, title};
+use super::kinds::{access_tabs, address, list_address, title};
 use super::rights::ManagedAccess;
 use crate::console::address::{ROLES, with_query};
 use crate::console::call::PageCall;
+use crate::console::client::non_empty;
 use crate::console::frame::ConsolePage;
 use crate::console::parts::{choice, empty, field, form, next_page, password, section, submit, table};
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
-use http::Method;
 use maud::{Markup, html};
+use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::audit::READ_AUDIT;
-use portolan_registry::{
-    AccessReport, ExternalGroup, PrincipalChange, PrincipalKind, PrincipalReport, PrincipalRequest, PrincipalsReport,
-    SecretSettings,
-};
+use portolan_api::endpoints::principals::PrincipalEndpoints;
+use portolan_registry::{ExternalGroup, PrincipalKind, PrincipalReport, PrincipalRequest, SecretSettings};
 use std::sync::Arc;
 
 /// Rows of a page.
-const ROWS: usize = 50;
+const ROWS: &str = "50";
 /// Number of groups that a row names.
 const GROUPS_SHOWN: usize = 5;
 
@@ -32,7 +31,7 @@ pub(crate) async fn show(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult
 /// `POST /ui/users`.
 pub(crate) async fn create(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult {
     let created = match wanted(&call, kind) {
-        Ok(wanted) => call.api.change::<PrincipalChange>(Method::POST, resource(kind), &wanted).await,
+        Ok(wanted) => call.api.call(&PrincipalEndpoints::of(kind).create, &[]).body(&wanted).await,
         Err(refusal) => Err(refusal),
     };
     if let Ok(change) = &created
@@ -81,15 +80,15 @@ pub(crate) async fn page(
     outcome: &FormOutcome,
 ) -> Result<ConsolePage, PageRefusal> {
     let (list, after) = (list_address(kind), call.query.get("after").unwrap_or_default());
-    let target = with_query(&format!("{}?n={ROWS}", resource(kind)), &[("after", after)]);
-    let report = call.api.read::<PrincipalsReport>(&target).await?;
+    let report =
+        call.api.call(&PrincipalEndpoints::of(kind).list, &non_empty(&[("n", ROWS), ("after", after)])).await?;
     let managed = ManagedAccess::of(call).await;
     let may_add = if kind == PrincipalKind::Robot { managed.may_grant() } else { managed.may_change(None) };
     let fields = if may_add { Some(fields(call, kind, outcome, &managed).await?) } else { None };
     let rows: Vec<Vec<Markup>> = report.principals.iter().map(|principal| row(kind, principal)).collect();
     let content = html! {
         (access_tabs(call, list))
-        @if !call.may_call(&READ_AUDIT.route, "") {
+        @if !call.may_call(&READ_AUDIT.route, &[]) {
             p { "You see your own account, and the robots that you manage. Admins and auditors see everything." }
         }
         @if rows.is_empty() { (nobody(kind)) } @else { (table(title(kind), &columns(kind), &rows)) }
@@ -125,7 +124,7 @@ async fn fields(
             }
         }
         PrincipalKind::Group => {
-            let access = call.api.read::<AccessReport>("access").await?;
+            let access = call.api.call(&READ_ACCESS, &[]).await?;
             let known = access.providers.iter().map(|provider| (provider.name.as_str(), provider.name.as_str()));
             let providers: Vec<(&str, &str)> = std::iter::once(("", "This cluster")).chain(known).collect();
             html! {

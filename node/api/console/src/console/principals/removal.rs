@@ -3,23 +3,19 @@
 use super::credentials::secrets_table;
 use super::forms::{FormOutcome, changed};
 use super::grants::grants_table;
-use super::kinds::{REMOVE, REVOKE, address, name, target};
+use super::kinds::{REMOVE, REVOKE, address, name, read_with_roles};
 use super::rights::ManagedAccess;
 use super::{details, list};
 use crate::console::call::PageCall;
+use crate::console::client::non_empty;
 use crate::console::frame::ConsolePage;
 use crate::console::parts::{form, hidden, remove as remove_button, section};
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
-use futures::try_join;
-use http::Method;
 use maud::{Markup, html};
-use portolan_api::query::encode;
-use portolan_registry::{GrantsReport, PrincipalChange, PrincipalKind, PrincipalReport};
+use portolan_api::endpoints::principals::{PrincipalEndpoints, REVOKE_SECRETS};
+use portolan_registry::{PrincipalChange, PrincipalKind};
 use std::sync::Arc;
-
-/// Number of roles that the page lists.
-const ROWS: usize = 50;
 
 /// `GET /ui/users/NAME/remove`.
 pub(crate) async fn show(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult {
@@ -29,7 +25,7 @@ pub(crate) async fn show(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult
 /// `POST /ui/users/NAME/remove`.
 pub(crate) async fn remove(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult {
     let name = name(&call, kind, REMOVE);
-    match call.api.change::<PrincipalChange>(Method::DELETE, &target(kind, &name), &()).await {
+    match call.api.call(&PrincipalEndpoints::of(kind).remove, &[("name", &name)]).await {
         Ok(change) => {
             let text = html! { p { "Removed " (name) ". A new " (kind.name()) " with this name inherits nothing." } };
             let outcome = FormOutcome::of(&call, Ok(changed(&text, &change.unconfirmed)))?;
@@ -41,8 +37,7 @@ pub(crate) async fn remove(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
 
 async fn removal(call: &PageCall, kind: PrincipalKind, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
     let name = name(call, kind, REMOVE);
-    let (own, granted) = (target(kind, &name), format!("roles?n={ROWS}&principal={}", encode(&name)));
-    let (report, roles) = try_join!(call.api.read::<PrincipalReport>(&own), call.api.read::<GrantsReport>(&granted))?;
+    let (report, roles) = read_with_roles(call, kind, &name).await?;
     let (managed, now_ms, here) = (ManagedAccess::of(call).await, call.registry.now_ms(), address(kind, &name));
     let content = html! {
         p { "This cannot be undone. To keep the roles for later, disable " (name) " instead." }
@@ -60,7 +55,7 @@ async fn removal(call: &PageCall, kind: PrincipalKind, outcome: &FormOutcome) ->
 /// `GET /ui/users/NAME/revoke[?number=]`. Without a number, all secrets.
 pub(crate) async fn show_secrets(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult {
     let (name, number) = (name(&call, kind, REVOKE), call.query.get("number").unwrap_or_default());
-    let mut report = call.api.read::<PrincipalReport>(&target(kind, &name)).await?;
+    let mut report = call.api.call(&PrincipalEndpoints::of(kind).read, &[("name", &name)]).await?;
     report.secrets.retain(|secret| number.is_empty() || secret.number.to_string() == number);
     let (here, managed) = (address(kind, &name), ManagedAccess::of(&call).await);
     let content = html! {
@@ -80,9 +75,9 @@ pub(crate) async fn show_secrets(call: Arc<PageCall>, kind: PrincipalKind) -> Pa
 /// `POST /ui/users/NAME/revoke`.
 pub(crate) async fn revoke(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult {
     let (name, number) = (name(&call, kind, REVOKE), call.form.get("number").unwrap_or_default());
-    let number = if number.is_empty() { String::new() } else { format!("&number={}", encode(number)) };
-    let target = format!("secrets?principal={}{number}", encode(&name));
-    let revoked = call.api.change::<PrincipalChange>(Method::DELETE, &target, &()).await;
+    let mut parameters = vec![("principal", name.as_str())];
+    parameters.extend(non_empty(&[("number", number)]));
+    let revoked = call.api.call(&REVOKE_SECRETS, &parameters).await;
     let outcome = FormOutcome::of(&call, revoked.map(|change| revocation(&change)))?;
     Ok(details::page(&call, kind, &name, &outcome).await?.into())
 }

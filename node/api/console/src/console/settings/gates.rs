@@ -11,8 +11,8 @@ use portolan_registry::gates::{GateReport, SignerReport};
 pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup, PageRefusal> {
     let parameters = [("prefix", prefix.as_str())];
     let (signers, gates) = futures::try_join!(
-        call.api.call(&LIST_SIGNERS, &parameters, &()),
-        call.api.call(&LIST_GATES, &parameters, &())
+        call.api.call(&LIST_SIGNERS, &parameters).into_future(),
+        call.api.call(&LIST_GATES, &parameters).into_future()
     )?;
     let signers: Vec<_> = signers.signers.iter().map(signer).collect();
     let gates: Vec<_> = gates.gates.iter().map(gate).collect();

@@ -12,10 +12,10 @@ use portolan_registry::{RepoPrefix, WebhookAttempt, WebhookReport};
 const SHOWN_ATTEMPTS: usize = 10;
 
 pub(super) async fn webhooks(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup, PageRefusal> {
-    if !call.may_call(&LIST_WEBHOOKS.route, "") {
+    if !call.may_call(&LIST_WEBHOOKS.route, &[]) {
         return Ok(html! {});
     }
-    let all = call.api.call(&LIST_WEBHOOKS, &[("prefix", prefix.as_str())], &()).await?.webhooks;
+    let all = call.api.call(&LIST_WEBHOOKS, &[("prefix", prefix.as_str())]).await?.webhooks;
     let own = all.iter().filter(|webhook| webhook.prefix == prefix.as_str());
     let logs = try_join_all(own.map(|webhook| attempts(call, webhook))).await?;
     let rows: Vec<_> = all.iter().map(row).collect();
@@ -39,7 +39,7 @@ fn row(webhook: &WebhookReport) -> Vec<Markup> {
 }
 
 async fn attempts(call: &PageCall, webhook: &WebhookReport) -> Result<Markup, PageRefusal> {
-    let log = call.api.call(&READ_WEBHOOK_LOG, &[("prefix", &webhook.prefix), ("name", &webhook.name)], &()).await?;
+    let log = call.api.call(&READ_WEBHOOK_LOG, &[("prefix", &webhook.prefix), ("name", &webhook.name)]).await?;
     let row = |attempt: &WebhookAttempt| {
         vec![
             time(&attempt.at, call.registry.now_ms()),
