@@ -100,7 +100,7 @@ impl AdminRequest {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{Method, Query, SubjectScope, route};
-    use crate::endpoints::nodes::DRAIN_NODE;
+    use crate::endpoints::nodes::{DRAIN_NODE, UNDRAIN_NODE};
 
     #[test]
     fn a_variable_segment_is_one_name() {
@@ -115,6 +115,12 @@ mod tests {
     fn the_values_of_a_client_cannot_select_another_operation() {
         let target = DRAIN_NODE.route.target(&[("with", "{name}&x"), ("name", "a/remove?"), ("dry_run", "true")]);
         assert_eq!(target, "/api/v1/nodes/a%2Fremove%3F/drain?with=%7Bname%7D%26x&dry_run=true");
+    }
+
+    #[test]
+    #[should_panic(expected = "undrainNode does not declare the parameter with")]
+    fn a_client_cannot_send_a_parameter_that_the_operation_would_ignore() {
+        drop(UNDRAIN_NODE.route.target(&[("name", "eu-1"), ("with", "eu-2")]));
     }
 
     #[test]

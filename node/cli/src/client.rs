@@ -11,7 +11,6 @@ use http::Method;
 use portolan_https::{ResponseBody, SendError};
 pub use portolan_process::client_error::ClientError;
 use portolan_process::error::CommandError;
-use portolan_registry::ClusterReport;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +25,8 @@ pub struct ReportResponse<T> {
     pub data: T,
     /// The report as JSON.
     pub json: String,
+    /// `ETag` of the content, if the node sends one.
+    pub etag: Option<String>,
     /// Warnings and staleness.
     pub warnings: ResponseWarnings,
 }
@@ -212,67 +213,16 @@ impl NodeClient {
     /// # Errors
     /// Fails if the node does not answer, or returns an error.
     pub async fn get(&self, target: &str) -> Result<String, ClientError> {
-        let response = self.send(NodeRequest::get(target)).await?;
-        if response.status == 200 { Ok(response.body) } else { Err(self.response_error(&response)) }
-    }
-
-    /// Sends a GET request and returns the parsed body of the `200`, and its JSON. Refuses settings that this version
-    /// does not know: a command that writes the others back would remove them.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer, or returns an error or a body that cannot be parsed.
-    pub async fn read<T: DeserializeOwned>(&self, target: &str) -> Result<(T, String), ClientError> {
-        let (data, json, _) = self.read_with_etag(target).await?;
-        Ok((data, json))
-    }
-
-    /// The same with the `ETag` of the response. A change with this tag cannot overwrite that of another client.
-    ///
-    /// # Errors
-    /// Those of [`Self::read`].
-    pub(crate) async fn read_with_etag<T: DeserializeOwned>(
-        &self,
-        target: &str,
-    ) -> Result<(T, String, Option<String>), ClientError> {
-        let response = self.send(NodeRequest::get(target)).await?;
-        if response.status != 200 {
-            return Err(self.response_error(&response));
-        }
-        let data = serde_json::from_str(&response.body).map_err(|source| self.connection.parse_error(source))?;
-        Ok((data, response.body, response.etag))
-    }
-
-    /// Sends a GET request and returns the parsed report with its warnings.
-    ///
-    /// # Errors
-    /// Those of [`Self::read`].
-    pub async fn report<T: DeserializeOwned>(&self, target: &str) -> Result<ReportResponse<T>, ClientError> {
-        self.report_within(target, TIMEOUT).await
+        self.get_within(target, TIMEOUT).await
     }
 
     /// The same with another time limit.
     ///
     /// # Errors
-    /// Those of [`Self::read`].
-    pub async fn report_within<T: DeserializeOwned>(
-        &self,
-        target: &str,
-        timeout: Duration,
-    ) -> Result<ReportResponse<T>, ClientError> {
+    /// Those of [`Self::get`].
+    pub(crate) async fn get_within(&self, target: &str, timeout: Duration) -> Result<String, ClientError> {
         let response = self.send(NodeRequest { timeout, ..NodeRequest::get(target) }).await?;
-        if response.status == 200 { self.parse_report(response) } else { Err(self.response_error(&response)) }
-    }
-
-    /// Parses a response as a report.
-    ///
-    /// # Errors
-    /// Fails if the body has another format.
-    pub(crate) fn parse_report<T: DeserializeOwned>(
-        &self,
-        response: NodeResponse,
-    ) -> Result<ReportResponse<T>, ClientError> {
-        let warnings = response.warnings.with_json(&response.body);
-        Ok(ReportResponse { data: self.connection.parse(&response.body)?, json: response.body, warnings })
+        if response.status == 200 { Ok(response.body) } else { Err(self.response_error(&response)) }
     }
 
     /// Parses a body. Ignores fields that this version does not know.
@@ -288,25 +238,9 @@ impl NodeClient {
         self.connection.response_error(response)
     }
 
-    /// Requests the status of the cluster. Returns it parsed and as JSON.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer, or returns an error or a body that cannot be parsed.
-    pub async fn cluster(&self) -> Result<(ClusterReport, String), ClientError> {
-        self.cluster_within(TIMEOUT).await
-    }
-
-    /// The same with another time limit.
-    ///
-    /// # Errors
-    /// Those of [`Self::cluster`].
-    pub async fn cluster_within(&self, timeout: Duration) -> Result<(ClusterReport, String), ClientError> {
-        let response = self.send(NodeRequest { timeout, ..NodeRequest::get("/api/v1/cluster") }).await?;
-        if response.status != 200 {
-            return Err(self.response_error(&response));
-        }
-        let report = serde_json::from_str(&response.body).map_err(|source| self.connection.parse_error(source))?;
-        Ok((report, response.body))
+    /// Creates the error about a body that cannot be parsed.
+    pub(crate) fn parse_error(&self, source: serde_json::Error) -> ClientError {
+        self.connection.parse_error(source)
     }
 }
 

@@ -15,6 +15,8 @@ use data_encoding::{BASE64, BASE64URL_NOPAD};
 use futures::future::BoxFuture;
 use http::Method;
 use parking_lot::Mutex;
+use portolan_api::endpoints::access::READ_ACCESS;
+use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_config::own_address::is_own_address;
 use portolan_config::text_file::read_text;
 use portolan_meta::id::NodeId;
@@ -34,9 +36,6 @@ use tokio::sync::OnceCell;
 const USER: &str = "PORTOLAN_USER";
 /// Variable with the password or secret, unless `--password-stdin` is given.
 const PASSWORD: &str = "PORTOLAN_PASSWORD";
-
-/// Path of the mode of the cluster and the identity of the node, which everybody may read.
-const ACCESS: &str = "/api/v1/access";
 
 /// Credentials for a request.
 #[derive(Clone)]
@@ -254,7 +253,7 @@ impl SignIn {
     /// Fails if the node does not answer.
     pub(crate) async fn is_rehearsing(&self, connection: &NodeConnection) -> Result<bool, ClientError> {
         let read = || async {
-            let response = connection.send(&NodeRequest::get(ACCESS)).await?;
+            let response = connection.send(&NodeRequest::get(READ_ACCESS.route.target(&[]))).await?;
             // Nodes of older versions have no mode.
             let access = connection.parse::<AccessReport>(&response.body);
             Ok::<_, ClientError>(access.is_ok_and(|access| access.mode == AccessMode::Rehearse))
@@ -386,7 +385,7 @@ async fn admin_tokens(connection: &NodeConnection) -> Result<Vec<FoundCredential
 
 /// Name of the connected node, id of its cluster, and id of the node.
 async fn identify(connection: &NodeConnection) -> Result<(String, String, NodeId), ClientError> {
-    let response = connection.send(&NodeRequest::get(ACCESS)).await?;
+    let response = connection.send(&NodeRequest::get(READ_ACCESS.route.target(&[]))).await?;
     if response.status == 200 {
         let AccessReport { node, cluster_id, node_id, .. } = connection.parse(&response.body)?;
         return Ok((node, cluster_id, NodeId(node_id)));
@@ -395,7 +394,7 @@ async fn identify(connection: &NodeConnection) -> Result<(String, String, NodeId
         return Err(connection.response_error(&response));
     }
     // A node of an older version, in which everybody may read the status.
-    let response = connection.send(&NodeRequest::get("/api/v1/cluster")).await?;
+    let response = connection.send(&NodeRequest::get(READ_CLUSTER.route.target(&[]))).await?;
     if response.status != 200 {
         return Err(connection.response_error(&response));
     }

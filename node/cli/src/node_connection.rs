@@ -101,7 +101,7 @@ impl NodeConnection {
 
     /// Sends a request, and follows the redirects of a proxy.
     async fn send_and_redirect(&self, request: &NodeRequest<'_>) -> Result<NodeResponse, ClientError> {
-        let mut url = self.url(request.target)?;
+        let mut url = self.url(&request.target)?;
         let mut redirects = 0..MAX_REDIRECTS;
         let response = loop {
             let mut builder = Request::builder().method(&request.method).uri(url.as_str());
@@ -109,7 +109,7 @@ impl NodeConnection {
             if let Some(authorization) = request.authorization {
                 builder = builder.header(header::AUTHORIZATION, authorization);
             }
-            if let Some(etag) = request.if_match {
+            if let Some(etag) = &request.if_match {
                 builder = builder.header(header::IF_MATCH, etag);
             }
             if request.body.is_some() {

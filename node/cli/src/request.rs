@@ -6,19 +6,18 @@ use parking_lot::Mutex;
 use portolan_https::ResponseBody;
 use std::time::Duration;
 
-pub use portolan_api::encode_query as encode;
-
 /// Default time limit of a request.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
+#[derive(Clone)]
 pub struct NodeRequest<'a> {
     pub(crate) method: Method,
     /// Path and query.
-    pub(crate) target: &'a str,
+    pub(crate) target: String,
     /// The `Authorization` header. `None`: the client decides.
     pub(crate) authorization: Option<&'a str>,
     /// `ETag` of the content that a change may replace; `None` permits any.
-    pub(crate) if_match: Option<&'a str>,
+    pub(crate) if_match: Option<String>,
     /// Body, as JSON.
     pub(crate) body: Option<String>,
     /// Time limit for the whole response, or for the head of a download.
@@ -38,10 +37,10 @@ pub(crate) struct DownloadSlot {
 
 impl<'a> NodeRequest<'a> {
     /// Creates a GET request with the default time limit.
-    pub const fn get(target: &'a str) -> Self {
+    pub fn get(target: impl Into<String>) -> Self {
         Self {
             method: Method::GET,
-            target,
+            target: target.into(),
             authorization: None,
             if_match: None,
             body: None,
@@ -52,8 +51,7 @@ impl<'a> NodeRequest<'a> {
 
     /// The same request with these credentials.
     pub(crate) fn signed(&self, authorization: &'a str) -> Self {
-        let (method, body) = (self.method.clone(), self.body.clone());
-        Self { method, body, authorization: Some(authorization), ..*self }
+        Self { authorization: Some(authorization), ..self.clone() }
     }
 }
 

@@ -111,9 +111,25 @@ pub enum ClientError {
         /// Each place with credentials, with the reason why they do not help.
         attempts: Vec<String>,
     },
+    /// A change failed with this error, and it is unknown whether the node has applied it.
+    #[error("{0}\nThe change may have been applied; retrying is safe.")]
+    UncertainChange(Box<Self>),
 }
 
 impl ClientError {
+    /// Marks the error of a change as [`Self::UncertainChange`] if the change may have been applied.
+    #[must_use]
+    pub fn of_change(self) -> Self {
+        let cause = self.into_cause();
+        if cause.may_have_applied() { Self::UncertainChange(Box::new(cause)) } else { cause }
+    }
+
+    /// Removes the mark of [`Self::of_change`].
+    #[must_use]
+    pub fn into_cause(self) -> Self {
+        if let Self::UncertainChange(cause) = self { *cause } else { self }
+    }
+
     /// Whether the command line caused the error, and not the server.
     pub const fn is_usage_error(&self) -> bool {
         matches!(self, Self::Address { .. } | Self::Authorities { .. })
@@ -139,6 +155,7 @@ impl ClientError {
         match self {
             Self::Unreachable { .. } | Self::Tls { .. } => true,
             Self::Refused { status, .. } | Self::Status { status, .. } => matches!(*status, 429 | 502 | 503 | 504),
+            Self::UncertainChange(cause) => cause.is_temporary(),
             Self::Unreadable { .. }
             | Self::Address { .. }
             | Self::Authorities { .. }
@@ -164,7 +181,7 @@ impl ClientError {
         match self {
             Self::Refused { status, .. } | Self::Status { status, .. } => *status >= 500,
             Self::Unreachable { source, .. } | Self::Tls { source, .. } => !matches!(source, SendError::Connect(_)),
-            Self::Unreadable { .. } => true,
+            Self::Unreadable { .. } | Self::UncertainChange(_) => true,
             Self::Address { .. }
             | Self::Authorities { .. }
             | Self::PlainHttp { .. }

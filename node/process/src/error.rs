@@ -279,9 +279,6 @@ pub enum CommandError {
     /// A request to a node failed.
     #[error("{0}")]
     Client(#[from] ClientError),
-    /// It is unknown whether a change was applied.
-    #[error("{0}\nThe change may have been applied; retrying is safe.")]
-    UncertainChange(ClientError),
     /// An image is not durable in the requested regions.
     #[error("{image} is not durable in {} after {:.1} s", .regions.join(", "), .after.as_secs_f32())]
     NotDurable {
@@ -470,7 +467,6 @@ impl CommandError {
             | Self::Client(_)
             | Self::Setup(_)
             | Self::MasterKey(_)
-            | Self::UncertainChange(_)
             | Self::NotDurable { .. }
             | Self::NotConfirmed { .. }
             | Self::Damaged { .. }

@@ -27,17 +27,17 @@ use error::BackupError;
 use follower::LogFollower;
 use keys::{BackupKeys, CommandKeys};
 use place::open_target;
+use portolan_api::endpoints::backup::{RECORD_BACKUP, RETIRE_BACKUP_TARGET};
 use portolan_backup::{BackupTarget, stored_backups};
 use portolan_cli::cli::BackupArgs;
 use portolan_cli::client::{ClientError, NodeClient};
-use portolan_cli::commands::admin_api::{ChangeRequest, reported_change, send_change};
+use portolan_cli::commands::admin_api::print_result;
 use portolan_cli::commands::formatting::milliseconds;
 use portolan_cli::commands::terminal::print_line;
-use portolan_cli::request::encode;
 use portolan_config::own_node::own_data_dir;
 use portolan_process::error::{CommandError, chain};
 use portolan_process::shutdown::StopSignal;
-use portolan_registry::{BackupNote, BackupTargetsReport};
+use portolan_registry::BackupNote;
 use portolan_units::rounded;
 use report::{BackupReport, render_trial, render_verification};
 use retention::remove_old_backups;
@@ -66,15 +66,9 @@ pub(crate) async fn run(args: &BackupArgs) -> Result<(), CommandError> {
     }
     let client = NodeClient::from_args(&args.query.server)?;
     if args.retire {
-        let (place, target) = (recorded_place(args), "/api/v1/backup?target=");
-        let render = |_: &BackupTargetsReport| format!("the cluster expects no further backups to {place}");
-        return send_change(
-            &client,
-            ChangeRequest::delete(&format!("{target}{}", encode(&place))),
-            &args.query,
-            render,
-        )
-        .await;
+        let place = recorded_place(args);
+        let report = client.call(&RETIRE_BACKUP_TARGET, &[("target", &place)]).await?;
+        return print_result(&args.query, &report, |_| format!("the cluster expects no further backups to {place}"));
     }
     let data = own_data_dir().filter(|_| !args.same_disk);
     let target = open_target(&args.target.target, args.target.access(), data)?;
@@ -226,7 +220,7 @@ async fn complete_backup(
         return Err(BackupError::TrialPulls(failed));
     }
     if created.record.missing.is_empty() {
-        record_success(args, &session.client).await?;
+        record_success(args, &session.client).await;
     }
     if let Some(keep) = args.keep
         && remove_old_backups(session, keep).await?.is_none()
@@ -245,17 +239,15 @@ fn recorded_place(args: &BackupArgs) -> String {
 }
 
 /// Reports a complete backup to the cluster, whose status warns about missing ones. The backup is valid without that.
-async fn record_success(args: &BackupArgs, client: &NodeClient) -> Result<(), BackupError> {
+async fn record_success(args: &BackupArgs, client: &NodeClient) {
     let note = BackupNote { target: recorded_place(args), every_ms: args.every.map(milliseconds) };
-    let request = ChangeRequest::create("/api/v1/backup", &note).map_err(BackupError::Output)?;
-    match reported_change::<BackupTargetsReport>(client, &request).await {
+    match client.call(&RECORD_BACKUP, &[]).body(&note).await.map_err(ClientError::into_cause) {
         // Until its upgrade from version 0.2 is finished, a cluster expects no backups.
         Ok(_) | Err(ClientError::Refused { status: 405 | 409, .. }) => {}
         Err(error) => {
             eprintln!("portolan: the cluster has not recorded this backup, and may report it as missing: {error}");
         }
     }
-    Ok(())
 }
 
 /// Gives up a step as soon as the command has to stop. Only for steps that leave no incomplete files.

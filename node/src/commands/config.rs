@@ -71,7 +71,7 @@ fn load_as_at_start(path: &Path) -> Result<NodeConfig, CommandError> {
 
 /// Returns a warning if the region of the node is new to the cluster, and looks like a misspelt one.
 async fn check_region(client: &NodeClient, config: &NodeConfig) -> Result<Option<String>, CommandError> {
-    let (cluster, _) = client.cluster().await?;
+    let cluster = client.cluster().await?.data;
     let others = cluster.nodes.iter().filter(|node| node.name != config.node.name);
     let known: Vec<&str> = others.map(|node| node.region.as_str()).collect();
     let region = config.node.region.as_str();

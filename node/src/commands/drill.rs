@@ -18,14 +18,15 @@ use error::DrillError;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http::StatusCode;
+use portolan_api::endpoints::drill::START_DRILL;
+use portolan_api::endpoints::rpo::READ_RPO;
 use portolan_cli::cli::DrillArgs;
 use portolan_cli::client::NodeClient;
-use portolan_cli::commands::admin_api::{ChangeRequest, request_change};
 use portolan_cli::commands::formatting::{counted, milliseconds, minute, now_ms};
 use portolan_cli::commands::live::ExitSignals;
 use portolan_cli::commands::terminal::print_line;
 use portolan_process::error::CommandError;
-use portolan_registry::{DrillReport, DrillRequest, RegionRpo, RpoReport};
+use portolan_registry::{DrillReport, DrillRequest, RegionRpo};
 use portolan_units::rounded;
 use portolan_units::time::parse_moment;
 use probe::{ProbeError, ProbeImage};
@@ -124,7 +125,7 @@ fn finish(args: &DrillArgs, result: DrillResult) -> Result<(), CommandError> {
 
 /// The blobs that only this region has.
 async fn only_in(client: &NodeClient, region: &str) -> Result<Option<RegionRpo>, CommandError> {
-    let (report, _) = client.read::<RpoReport>("/api/v1/rpo").await?;
+    let report = client.call(&READ_RPO, &[]).await?.data;
     Ok(report.regions.into_iter().find(|row| row.region == region))
 }
 
@@ -219,10 +220,9 @@ async fn conduct(
     sleep(WARM_UP).await;
     let only_in_region = only_in(client, &args.region).await?;
     let wanted = DrillRequest { region: args.region.clone(), for_ms: milliseconds(args.lasting) };
-    let request = ChangeRequest::create("/api/v1/drill", &wanted)?;
     // Until here, Ctrl-C ends the command before the drill.
     let mut signals = ExitSignals::watch()?;
-    let (drill, _) = request_change::<DrillReport>(client, request).await?;
+    let drill = client.call(&START_DRILL, &[]).body(&wanted).await?.data;
     let started = clock.elapsed();
     let started_ms = drill.started_at.as_deref().and_then(parse_moment).unwrap_or_else(now_ms);
     let ends_at = minute(drill.ends_at.as_deref().unwrap_or_default());

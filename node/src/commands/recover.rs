@@ -4,17 +4,17 @@ mod compare;
 mod repeat;
 mod view;
 
+use portolan_api::endpoints::recovery::{READ_RECOVERY, RECOVER};
 use portolan_cli::cli::RecoverArgs;
 use portolan_cli::client::{ClientError, NodeClient, ReportResponse};
-use portolan_cli::commands::admin_api::{ChangeRequest, request_change, send_change};
+use portolan_cli::commands::admin_api::print_result;
 use portolan_cli::commands::terminal::{confirm, print_report};
 use portolan_process::error::CommandError;
-use portolan_registry::{PushStatus, RecoveryReport, RecoveryStarted};
+use portolan_registry::{PushStatus, RecoveryReport};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const TARGET: &str = "/api/v1/recovery";
 /// Time limit of a request. The node waits for the answers of the others, and looks for images that cannot be pulled.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time in which the node restarts and accepts writes. It may have to apply a long log, or to load the state.
@@ -72,13 +72,13 @@ pub(crate) async fn run(args: &RecoverArgs) -> Result<(), CommandError> {
             args,
             "The nodes will delete files that only images of lost nodes need. Have you compared their folders?",
         )?;
-        let render = |_: &RecoveryStarted| "the nodes delete unneeded files again".to_owned();
-        return send_change(&client, ChangeRequest::post("/api/v1/recovery?finish=true"), &args.query, render).await;
+        let finished = client.call(&RECOVER, &[("finish", "true")]).await?;
+        return print_result(&args.query, &finished, |_| "the nodes delete unneeded files again".to_owned());
     }
     let survey = survey(&client).await?;
     if args.rejoin {
         approve(args, &view::rejoin_question(&survey.data))?;
-        return restart_and_wait(args, &client, &survey.data, "/api/v1/recovery?rejoin=true").await;
+        return restart_and_wait(args, &client, &survey.data, &[("rejoin", "true")]).await;
     }
     if !args.force_new_cluster {
         print_report(&survey, args.query.json, |report| view::render(report, args.images))?;
@@ -88,11 +88,11 @@ pub(crate) async fn run(args: &RecoverArgs) -> Result<(), CommandError> {
         return Err(RecoveryError::Refused { node: survey.data.node, reason }.into());
     }
     approve(args, &view::recovery_question(&survey.data, args.images))?;
-    restart_and_wait(args, &client, &survey.data, TARGET).await
+    restart_and_wait(args, &client, &survey.data, &[]).await
 }
 
 async fn survey(client: &NodeClient) -> Result<ReportResponse<RecoveryReport>, ClientError> {
-    client.report_within(TARGET, TIMEOUT).await
+    client.call(&READ_RECOVERY, &[]).within(TIMEOUT).await
 }
 
 fn approve(args: &RecoverArgs, question: &str) -> Result<(), CommandError> {
@@ -111,14 +111,14 @@ async fn restart_and_wait(
     args: &RecoverArgs,
     client: &NodeClient,
     before: &RecoveryReport,
-    target: &str,
+    parameters: &[(&'static str, &str)],
 ) -> Result<(), CommandError> {
     let began = Instant::now();
-    request_change::<RecoveryStarted>(client, ChangeRequest::post(target).with_timeout(TIMEOUT)).await?;
+    client.call(&RECOVER, parameters).within(TIMEOUT).await?;
     eprintln!("{} restarts; waiting until it accepts writes", before.node);
     loop {
-        match client.cluster().await {
-            Ok((cluster, _)) if cluster.pushes == PushStatus::Ok && (cluster.epoch != before.epoch || !args.rejoin) => {
+        match client.cluster().await.map(|status| status.data) {
+            Ok(cluster) if cluster.pushes == PushStatus::Ok && (cluster.epoch != before.epoch || !args.rejoin) => {
                 break;
             }
             Err(error) if !error.is_temporary() => return Err(error.into()),

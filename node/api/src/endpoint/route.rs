@@ -1,6 +1,6 @@
 //! Method, path, required right and description of an operation.
 
-use super::parameter::ApiParameter;
+use super::parameter::{ApiParameter, ParameterPlace};
 use super::subject::SubjectScope;
 use crate::query::encode;
 use crate::request_body::SMALL_BODY_BYTES;
@@ -148,11 +148,23 @@ impl AdminRoute {
         Self { other_methods: Some(right), ..self }
     }
 
-    /// Path and query of a request with these parameters.
+    /// Whether the operation has a parameter with this name in its path or its query.
     #[must_use]
-    pub fn target(&self, parameters: &[(&str, &str)]) -> String {
+    pub fn declares(&self, name: &str) -> bool {
+        self.parameters.iter().any(|parameter| parameter.name == name && parameter.place != ParameterPlace::Header)
+    }
+
+    /// Path and query of a request with these parameters.
+    ///
+    /// # Panics
+    /// Panics if the operation does not declare one of them, because a node would ignore it. The names are static, so
+    /// no input can cause that.
+    #[must_use]
+    pub fn target(&self, parameters: &[(&'static str, &str)]) -> String {
         let mut target = format!("/api/v1/{}", self.path);
         for (name, value) in parameters {
+            // Not `debug_assert!`: the profile of the tests turns those off.
+            assert!(self.declares(name), "{} does not declare the parameter {name}", self.id);
             let (variable, separator) = (format!("{{{name}}}"), if target.contains('?') { '&' } else { '?' });
             target = if target.contains(&variable) {
                 target.replace(&variable, &encode(value).replace('/', "%2F"))

@@ -1,19 +1,18 @@
 //! `portolan access`: whether clients need credentials.
 
-use super::admin_api::{ChangeRequest, send_change};
+use super::admin_api::print_result;
+use super::audit;
 use super::formatting::milliseconds;
 use super::paged_report::read_all;
 use super::revocation::unconfirmed;
 use super::terminal::{Colour, paint, print_line};
-use super::{audit, roles};
 use crate::cli::{AccessArgs, AccessModeArgs, AccessSubcommand, CutOffLimit, QueryArgs, RotateKeysArgs};
 use crate::client::{ClientError, NodeClient};
+use portolan_api::endpoints::access::{READ_ACCESS, ROTATE_KEYS, SET_ACCESS};
+use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_process::error::CommandError;
-use portolan_registry::{AccessChanged, AccessMode, AccessReport, AccessSettings, GrantsReport, Role};
+use portolan_registry::{AccessChanged, AccessMode, AccessReport, AccessSettings, Role};
 use portolan_units::exact;
-
-/// Path of the mode and its settings.
-const TARGET: &str = "/api/v1/access";
 
 /// Shows or changes the mode, shows whom `enforce` would refuse, or replaces the keys of the tokens.
 ///
@@ -32,17 +31,17 @@ pub async fn run(args: &AccessArgs) -> Result<(), CommandError> {
 
 async fn show(args: &QueryArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
-    let (report, json) = client.read::<AccessReport>(TARGET).await?;
+    let report = client.call(&READ_ACCESS, &[]).await?;
     if args.json {
-        return Ok(print_line(json.trim_end())?);
+        return Ok(print_line(report.json.trim_end())?);
     }
-    print_line(&describe(&report))?;
+    print_line(&describe(&report.data))?;
     Ok(print_line(&admins(&client).await?)?)
 }
 
 /// The users and groups with the role admin. A client without a role sees only its own roles.
 async fn admins(client: &NodeClient) -> Result<String, CommandError> {
-    let grants = match read_all::<GrantsReport>(client, roles::TARGET).await {
+    let grants = match read_all(client, &LIST_ROLES, &[]).await {
         Ok(report) => report.data.grants,
         Err(CommandError::Client(
             ClientError::Unauthorized { .. } | ClientError::Refused { status: 401 | 403, .. },
@@ -65,14 +64,13 @@ async fn set(mode: AccessMode, args: &AccessModeArgs) -> Result<(), CommandError
     let cut_off_limit_ms = match args.cut_off_limit {
         Some(CutOffLimit::Unlimited) => None,
         Some(CutOffLimit::Limited(limit)) => Some(milliseconds(limit)),
-        None => client.read::<AccessReport>(TARGET).await?.0.cut_off_limit_ms,
+        None => client.call(&READ_ACCESS, &[]).strict().await?.data.cut_off_limit_ms,
     };
     let wanted = AccessSettings { mode, cut_off_limit_ms };
-    send_change(&client, ChangeRequest::put(TARGET, &wanted)?, &args.query, render_change).await
+    print_result(&args.query, &client.call(&SET_ACCESS, &[]).body(&wanted).await?, render_change)
 }
 
 async fn rotate_keys(args: &RotateKeysArgs) -> Result<(), CommandError> {
-    let target = format!("{TARGET}/rotate-keys?now={}", args.now);
     let render = |change: &AccessChanged| {
         let text = if args.now {
             "the keys of all nodes are replaced; everybody has to sign in again"
@@ -82,7 +80,7 @@ async fn rotate_keys(args: &RotateKeysArgs) -> Result<(), CommandError> {
         format!("{text}{}", unconfirmed(&change.unconfirmed, "accept tokens of the previous keys"))
     };
     let client = NodeClient::from_args(&args.query.server)?;
-    send_change(&client, ChangeRequest::post(&target), &args.query, render).await
+    print_result(&args.query, &client.call(&ROTATE_KEYS, &[("now", &args.now.to_string())]).await?, render)
 }
 
 fn render_change(change: &AccessChanged) -> String {

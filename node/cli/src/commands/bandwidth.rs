@@ -1,22 +1,21 @@
 //! `portolan bandwidth`: bandwidth limits between regions.
 
-use super::admin_api::{ChangeRequest, send_change};
+use super::admin_api::print_result;
 use super::formatting;
 use super::terminal::{align_right, print_report, render_table, table};
 use crate::cli::{BandwidthRate, BandwidthSetArgs, QueryArgs};
 use crate::client::NodeClient;
+use portolan_api::endpoints::bandwidth::{READ_BANDWIDTH, SET_BANDWIDTH};
 use portolan_meta::row::TrafficClass;
 use portolan_process::error::CommandError;
 use portolan_registry::{BandwidthSetting, BandwidthSettings};
-
-const TARGET: &str = "/api/v1/bandwidth";
 
 /// Prints the limits.
 ///
 /// # Errors
 /// Fails if the node does not answer.
 pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
-    let report = NodeClient::from_args(&args.server)?.report::<BandwidthSettings>(TARGET).await?;
+    let report = NodeClient::from_args(&args.server)?.call(&READ_BANDWIDTH, &[]).await?;
     Ok(print_report(&report, args.json, render)?)
 }
 
@@ -26,8 +25,8 @@ pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
 /// Fails if the node refuses the change or does not answer.
 pub async fn set(args: &BandwidthSetArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let (before, _) = client.read::<BandwidthSettings>(TARGET).await?;
-    send_change(&client, ChangeRequest::put(TARGET, &apply_arguments(before, args))?, &args.query, render).await
+    let before = client.call(&READ_BANDWIDTH, &[]).strict().await?.data;
+    print_result(&args.query, &client.call(&SET_BANDWIDTH, &[]).body(&apply_arguments(before, args)).await?, render)
 }
 
 /// The limits after a command, the most specific ones first, because the first match applies.

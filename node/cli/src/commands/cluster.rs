@@ -8,6 +8,7 @@ pub(super) mod failover;
 mod screen;
 mod view;
 
+use super::admin_api::print_result;
 use super::formatting::now_ms;
 use super::status::needs_attention;
 use super::terminal::{join_lines, print_line};
@@ -31,13 +32,9 @@ pub async fn status(args: &StatusArgs) -> Result<(), CommandError> {
     if args.watch {
         return watch(client, args).await;
     }
-    let (report, json) = client.cluster().await?;
-    if args.query.json {
-        print_line(json.trim_end())?;
-    } else {
-        print_line(&join_lines(&view::lines(&report, args.verbose)))?;
-    }
-    if needs_attention(&report) { Err(CommandError::NeedsAttention) } else { Ok(()) }
+    let report = client.cluster().await?;
+    print_result(&args.query, &report, |report| join_lines(&view::lines(report, args.verbose)))?;
+    if needs_attention(&report.data) { Err(CommandError::NeedsAttention) } else { Ok(()) }
 }
 
 async fn watch(client: NodeClient, args: &StatusArgs) -> Result<(), CommandError> {

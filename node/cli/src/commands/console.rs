@@ -5,6 +5,7 @@ use super::terminal::print_line;
 use crate::cli::{QueryArgs, ServerArgs};
 use crate::client::NodeClient;
 use crate::credentials::is_local;
+use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_auth::AdminToken;
 use portolan_config::own_address::{host_name, is_loopback};
 use portolan_config::text_file::read_text;
@@ -41,7 +42,7 @@ pub async fn run(args: &QueryArgs) -> Result<(), CommandError> {
 
 async fn find(args: &ServerArgs) -> Result<ConsoleAddress, CommandError> {
     let client = NodeClient::from_args(args)?;
-    let (access, _) = client.read::<AccessReport>("/api/v1/access").await?;
+    let access = client.call(&READ_ACCESS, &[]).await?.data;
     let token = match &args.token_file {
         Some(file) => Some(read_text(file).map_err(CommandError::file(file))?),
         None => own_token(&client, &access).await,
@@ -74,7 +75,7 @@ async fn reachable_url(client: &NodeClient) -> String {
     if !is_loopback(&given) {
         return given;
     }
-    let Ok((cluster, _)) = client.cluster().await else { return given };
+    let Ok(cluster) = client.cluster().await.map(|status| status.data) else { return given };
     let asked = cluster.nodes.into_iter().find(|node| node.id == cluster.asked);
     let known = asked.and_then(|node| node.registry);
     known.map_or(given, |url| url.trim_end_matches('/').to_owned())

@@ -2,11 +2,11 @@
 
 mod progress;
 
-use super::admin_api::call;
+use super::admin_api::print_result;
 use super::formatting::{bytes, minute};
 use super::terminal::{confirm, print_line, print_report, render_marked_table, table};
 use crate::cli::{EncryptionCommand, QueryArgs};
-use crate::client::NodeClient;
+use crate::client::{NodeClient, ReportResponse};
 use portolan_api::endpoints::encryption::{ROTATE_DATA_KEY, SET_ENCRYPTION};
 use portolan_api::endpoints::scan::READ_SCANNING;
 use portolan_durable::sync_folder;
@@ -46,13 +46,13 @@ pub async fn run(command: &EncryptionCommand) -> Result<(), CommandError> {
         EncryptionCommand::Set { scopes, yes, wait, query } => {
             let client = NodeClient::from_args(&query.server)?;
             if scopes.scopes.contains(&EncryptedPlace::Disks)
-                && call(&client, &READ_SCANNING, &[], &()).await.is_ok_and(|(scanning, _)| scanning.enabled)
+                && client.call(&READ_SCANNING, &[]).await.is_ok_and(|scanning| scanning.data.enabled)
             {
                 eprintln!("portolan: with encrypted disks, only nodes that have scan.work_dir scan images");
             }
             approve_first_use(&client, scopes, *yes).await?;
-            let change = call(&client, &SET_ENCRYPTION, &[], scopes).await?;
-            finish(&client, query, change, wait.then_some(RotationTarget::AllFiles)).await
+            let change = client.call(&SET_ENCRYPTION, &[]).body(scopes).await?;
+            finish(&client, query, &change, wait.then_some(RotationTarget::AllFiles)).await
         }
         EncryptionCommand::Rotate { master, rewrite, wait, query } => {
             let (target, flag) = match (master, rewrite) {
@@ -61,13 +61,13 @@ pub async fn run(command: &EncryptionCommand) -> Result<(), CommandError> {
                 _ => (RotationTarget::DataKey, None),
             };
             let client = NodeClient::from_args(&query.server)?;
-            let change = call(&client, &ROTATE_DATA_KEY, flag.as_slice(), &()).await?;
+            let change = client.call(&ROTATE_DATA_KEY, flag.as_slice()).await?;
             if *master {
                 eprintln!(
                     "portolan: keep the old key until all nodes use the new one, and each target has a new backup"
                 );
             }
-            finish(&client, query, change, wait.then_some(target)).await
+            finish(&client, query, &change, wait.then_some(target)).await
         }
     }
 }
@@ -91,7 +91,7 @@ async fn approve_first_use(client: &NodeClient, wanted: &EncryptionRequest, yes:
     if read(client).await?.data.master_key.is_some() {
         return Ok(());
     }
-    let (preview, _) = call(client, &SET_ENCRYPTION, &[("dry_run", "true")], wanted).await?;
+    let preview = client.call(&SET_ENCRYPTION, &[("dry_run", "true")]).body(wanted).await?.data;
     let Some(key) = preview.master_key else { return Ok(()) };
     eprintln!("After this change, no node starts without the master key {key}, even after `set none`.\n{KEY_LOSS}");
     if !yes && !io::stdin().is_terminal() {
@@ -105,13 +105,11 @@ async fn approve_first_use(client: &NodeClient, wanted: &EncryptionRequest, yes:
 async fn finish(
     client: &NodeClient,
     query: &QueryArgs,
-    (change, json): (EncryptionReport, String),
+    change: &ReportResponse<EncryptionReport>,
     awaited: Option<RotationTarget>,
 ) -> Result<(), CommandError> {
-    let Some(target) = awaited else {
-        return Ok(print_line(&if query.json { json.trim_end().to_owned() } else { render(&change) })?);
-    };
-    let (report, is_done) = wait_for(client, &change, target).await?;
+    let Some(target) = awaited else { return print_result(query, change, render) };
+    let (report, is_done) = wait_for(client, &change.data, target).await?;
     print_report(&report, query.json, render)?;
     if !is_done {
         eprintln!("portolan: stopped waiting, because another client has changed the encryption");

@@ -6,7 +6,7 @@ use crate::cli::EventsArgs;
 use crate::client::NodeClient;
 use portolan_api::endpoints::events::LIST_EVENTS;
 use portolan_process::error::CommandError;
-use portolan_registry::{CloudEvent, EventsPage};
+use portolan_registry::CloudEvent;
 use portolan_units::time::rfc3339;
 use serde_json::Value;
 use std::time::Duration;
@@ -27,14 +27,14 @@ pub async fn run(args: &EventsArgs) -> Result<(), CommandError> {
         args.after.map_or_else(|| ("since", rfc3339(args.since.at_ms(now_ms()))), |id| ("after", id.to_string()));
     let (mut is_waiting, mut is_troubled, mut is_empty) = (false, false, true);
     loop {
-        let target = LIST_EVENTS.route.target(&[
-            (start.0, &start.1),
+        let parameters = [
+            (start.0, start.1.as_str()),
             ("prefix", args.below.prefix.as_str()),
             ("on", &on),
             ("tags", args.tags.as_deref().unwrap_or_default()),
             ("wait", if is_waiting { WAIT } else { "" }),
-        ]);
-        let page = match client.report_within::<EventsPage>(&target, TIMEOUT).await {
+        ];
+        let page = match client.call(&LIST_EVENTS, &parameters).within(TIMEOUT).await {
             Err(error) if is_waiting && error.is_temporary() => {
                 if !std::mem::replace(&mut is_troubled, true) {
                     eprintln!("portolan: {error}; retrying");

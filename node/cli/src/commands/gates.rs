@@ -1,6 +1,6 @@
 //! `portolan signer`, `portolan gate` and `portolan image verify`.
 
-use super::admin_api::{ChangeRequest, call, finish, read_file, request_change};
+use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{counted, minute, prefix_label, short_digest};
 use super::image_query::ImageQuery;
 use super::terminal::{print_report, render_table, table};
@@ -28,21 +28,21 @@ pub async fn signer(command: &SignerCommand) -> Result<(), CommandError> {
         SignerCommand::Set(args) => set_signer(args).await,
         SignerCommand::Ls(args) => {
             let client = NodeClient::from_args(&args.query.server)?;
-            let (report, json) = call(&client, &LIST_SIGNERS, &[("prefix", args.prefix.as_str())], &()).await?;
-            finish(&args.query, &json, &[render_signers(&report.signers)], true)
+            let report = client.call(&LIST_SIGNERS, &[("prefix", args.prefix.as_str())]).await?;
+            print_result(&args.query, &report, |report| render_signers(&report.signers))
         }
         SignerCommand::Rm(args) => {
             let named = [("prefix", args.prefix.as_str()), ("name", &args.name)];
-            let (report, json) = call(&NodeClient::from_args(&args.query.server)?, &REMOVE_SIGNER, &named, &()).await?;
-            let used = report.gates.iter().map(|gate| {
+            let report = NodeClient::from_args(&args.query.server)?.call(&REMOVE_SIGNER, &named).await?;
+            let used = report.data.gates.iter().map(|gate| {
                 let prefix = if gate.is_empty() { "''" } else { gate };
                 format!(
                     "the gate {gate:?} no longer accepts it; `portolan gate check {prefix}` lists the affected tags"
                 )
             });
             let lines: Vec<String> =
-                [format!("the signer {} is removed", report.name)].into_iter().chain(used).collect();
-            finish(&args.query, &json, &lines, true)
+                [format!("the signer {} is removed", report.data.name)].into_iter().chain(used).collect();
+            finish(&args.query, &report.json, &lines, true)
         }
     }
 }
@@ -60,8 +60,8 @@ async fn set_signer(
         wanted.keep_public().map_err(|error| CommandError::file(path)(io::Error::other(error)))?;
     }
     let named = [("prefix", signer.prefix.as_str()), ("name", &signer.name)];
-    let (report, json) = call(&NodeClient::from_args(&signer.query.server)?, &SET_SIGNER, &named, &wanted).await?;
-    finish(&signer.query, &json, &[render_signers(&[report])], true)
+    let report = NodeClient::from_args(&signer.query.server)?.call(&SET_SIGNER, &named).body(&wanted).await?;
+    finish(&signer.query, &report.json, &[render_signers(&[report.data])], true)
 }
 
 fn render_signers(signers: &[SignerReport]) -> String {
@@ -84,21 +84,21 @@ pub async fn gate(command: &GateAction) -> Result<(), CommandError> {
         GateAction::Set(args) => set_gate(args).await,
         GateAction::Ls(args) => {
             let client = NodeClient::from_args(&args.query.server)?;
-            let (report, json) = call(&client, &LIST_GATES, &[("prefix", args.prefix.as_str())], &()).await?;
-            finish(&args.query, &json, &[render_gates(&report.gates)], true)
+            let report = client.call(&LIST_GATES, &[("prefix", args.prefix.as_str())]).await?;
+            print_result(&args.query, &report, |report| render_gates(&report.gates))
         }
         GateAction::Check(args) => {
             let client = NodeClient::from_args(&args.query.server)?;
             check(args, async |after| {
-                let target = CHECK_GATES.route.target(&[("prefix", args.prefix.as_str()), ("after", after)]);
-                Ok(client.report_within(&target, VERIFY_TIMEOUT).await?.data)
+                let parameters = [("prefix", args.prefix.as_str()), ("after", after)];
+                Ok(client.call(&CHECK_GATES, &parameters).within(VERIFY_TIMEOUT).await?.data)
             })
             .await
         }
         GateAction::Rm(args) => {
             let client = NodeClient::from_args(&args.query.server)?;
-            let (_, json) = call(&client, &REMOVE_GATE, &[("prefix", args.prefix.as_str())], &()).await?;
-            finish(&args.query, &json, &["the gate is removed".to_owned()], true)
+            let report = client.call(&REMOVE_GATE, &[("prefix", args.prefix.as_str())]).await?;
+            print_result(&args.query, &report, |_| "the gate is removed".to_owned())
         }
     }
 }
@@ -113,13 +113,12 @@ async fn set_gate(args: &GateSetArgs) -> Result<(), CommandError> {
     });
     let wanted = GateSettings { tags: args.tags.clone(), requirements, severity, rehearse: args.rehearse };
     if !args.dry_run {
-        let (report, json) = call(&client, &SET_GATE, &[prefix], &wanted).await?;
-        return finish(&args.gate.query, &json, &[render_gates(&[report])], true);
+        let report = client.call(&SET_GATE, &[prefix]).body(&wanted).await?;
+        return finish(&args.gate.query, &report.json, &[render_gates(&[report.data])], true);
     }
     check(&args.gate, async |after| {
-        let target = SET_GATE.route.target(&[prefix, ("dry_run", "true"), ("after", after)]);
-        let request = ChangeRequest::put(&target, &wanted)?.with_timeout(VERIFY_TIMEOUT);
-        Ok(request_change::<GateReport>(&client, request).await?.0.check.unwrap_or_default())
+        let request = client.call(&SET_GATE, &[prefix, ("dry_run", "true"), ("after", after)]).body(&wanted);
+        Ok(request.within(VERIFY_TIMEOUT).await?.data.check.unwrap_or_default())
     })
     .await
 }
@@ -165,9 +164,9 @@ fn render_gates(gates: &[GateReport]) -> String {
 pub async fn verify(VerifyArgs { image }: &VerifyArgs) -> Result<(), CommandError> {
     let mut query = ImageQuery::new(&image.image, &image.query)?;
     let read = async |client: &NodeClient, image: &ImageRef| {
-        client.report_within(&VERIFY_SIGNATURES.route.target(&[("image", &image.to_string())]), VERIFY_TIMEOUT).await
+        client.call(&VERIFY_SIGNATURES, &[("image", &image.to_string())]).within(VERIFY_TIMEOUT).await
     };
-    let report = query.run::<SignaturesReport>(read).await?;
+    let report = query.run(read).await?;
     print_report(&report, image.query.json, |report| render_verdicts(&query.image, report))?;
     if report.data.state == SignatureState::Verified { Ok(()) } else { Err(CommandError::NeedsAttention) }
 }

@@ -1,13 +1,12 @@
 //! `portolan image hold`, `holds` and `release`: protection of images from deletion.
 
-use super::admin_api::{ChangeRequest, change_error, reported_change};
 use super::formatting::{counted, day, day_and_minute, milliseconds, now_ms, short_digest};
 use super::image_query::{ImageQuery, interpret};
 use super::paged_report::read_all;
 use super::terminal::{print_line, print_report, render_table, table};
 use crate::cli::{HoldArgs, HoldListArgs, ReleaseArgs};
 use crate::client::{ClientError, NodeClient};
-use crate::request::encode;
+use portolan_api::endpoints::holds::{HOLD_IMAGES, LIST_HOLDS, RELEASE_IMAGE};
 use portolan_config::text_file::read_text_from;
 use portolan_oci::{Digest, ErrorCode, RepoName};
 use portolan_process::error::{CommandError, UnfinishedDeletion};
@@ -16,8 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-/// Path of the holds.
-const TARGET: &str = "/api/v1/holds";
 /// The argument that stands for standard input.
 const STDIN: &str = "-";
 /// Number of images per request. The longest digests fill a body of 56 KiB, and a node accepts 64 KiB.
@@ -95,8 +92,8 @@ pub async fn hold(args: &HoldArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Fails if the node refuses the request or does not answer.
 pub async fn list(args: &HoldListArgs) -> Result<(), CommandError> {
-    let target = format!("{TARGET}?prefix={}", encode(args.prefix.as_str()));
-    let report = read_all::<HoldsReport>(&NodeClient::from_args(&args.query.server)?, &target).await?;
+    let client = NodeClient::from_args(&args.query.server)?;
+    let report = read_all(&client, &LIST_HOLDS, &[("prefix", args.prefix.as_str())]).await?;
     Ok(print_report(&report, args.query.json, |report| render_list(report, now_ms()))?)
 }
 
@@ -106,14 +103,10 @@ pub async fn list(args: &HoldListArgs) -> Result<(), CommandError> {
 /// Fails if the node refuses the change or does not answer.
 pub async fn release(args: &ReleaseArgs) -> Result<(), CommandError> {
     let mut query = ImageQuery::at_server(&args.image, &args.query.server)?;
-    query.client.prepare_change().await?;
-    let report = query
-        .run(async |client: &NodeClient, image: &ImageRef| {
-            let (image, name) = (encode(&image.to_string()), encode(&args.name));
-            let target = format!("{TARGET}?image={image}&name={name}");
-            reported_change::<HoldReport>(client, &ChangeRequest::delete(&target)).await
-        })
-        .await;
+    let release = async |client: &NodeClient, image: &ImageRef| {
+        client.call(&RELEASE_IMAGE, &[("image", &image.to_string()), ("name", &args.name)]).await
+    };
+    let report = query.change(release).await?;
     let image = &query.image;
     let render = |report: &HoldReport| {
         if report.images.is_empty() {
@@ -122,7 +115,7 @@ pub async fn release(args: &ReleaseArgs) -> Result<(), CommandError> {
             format!("{image} is not held as {} any more", report.name)
         }
     };
-    Ok(print_report(&report.map_err(change_error)?, args.query.json, render)?)
+    Ok(print_report(&report, args.query.json, render)?)
 }
 
 impl HoldTargets {
@@ -168,11 +161,11 @@ async fn hold_digests(
     wanted: &HoldRequest,
     report: &mut HoldReport,
 ) -> Result<BTreeSet<String>, CommandError> {
-    let (path, mut names) = (format!("{TARGET}?everywhere=true"), BTreeSet::new());
+    let mut names = BTreeSet::new();
     for part in digests.keys().collect::<Vec<_>>().chunks(IMAGES_PER_REQUEST) {
         let wanted = HoldRequest { images: part.iter().map(ToString::to_string).collect(), ..wanted.clone() };
-        let request = ChangeRequest::create(&path, &wanted)?.with_timeout(SEARCH_TIMEOUT);
-        let held = match reported_change::<HoldReport>(client, &request).await {
+        let request = client.call(&HOLD_IMAGES, &[("everywhere", "true")]).body(&wanted).within(SEARCH_TIMEOUT);
+        let held = match request.await {
             // A node of version 0.2 demands a repository, or a role on all of them.
             Err(ClientError::Refused { status, message, .. })
                 if status == 403 || status == 400 && message.contains("prefix") =>
@@ -182,7 +175,7 @@ async fn hold_digests(
                 );
                 break;
             }
-            held => held.map_err(change_error)?.data,
+            held => held?.data,
         };
         let known = part.iter().filter(|digest| !held.unknown.contains(&digest.to_string()));
         names.extend(known.flat_map(|digest| digests[*digest].iter().cloned()));
@@ -244,8 +237,7 @@ async fn hold_part(
 ) -> Result<Vec<HoldTarget>, CommandError> {
     let images = targets.iter().map(|target| target.image.reference.to_string()).collect();
     let wanted = HoldRequest { images, ..wanted.clone() };
-    let path = format!("{TARGET}?prefix={}", encode(repo.as_str()));
-    match reported_change::<HoldReport>(client, &ChangeRequest::create(&path, &wanted)?).await {
+    match client.call(&HOLD_IMAGES, &[("prefix", repo.as_str())]).body(&wanted).await {
         Ok(held) => {
             report.images.extend(held.data.images);
             report.until = held.data.until.or(report.until.take());
@@ -257,7 +249,7 @@ async fn hold_part(
             Ok(targets.into_iter().filter(is_unknown).collect())
         }
         Err(error) if is_of_others(&error) => Ok(targets),
-        Err(error) => Err(change_error(error)),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -7,7 +7,8 @@ use super::image_query::ImageQuery;
 use super::terminal::{print_line, print_report};
 use crate::cli::{ImageStatusArgs, ImageWaitArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
-use crate::request::{NodeRequest, TIMEOUT, encode};
+use crate::request::TIMEOUT;
+use portolan_api::endpoints::images::{READ_REPLICATION, WAIT_FOR_IMAGE};
 use portolan_process::error::CommandError;
 use portolan_registry::{ImageRef, ImageRegion, ImageReport};
 use render::{image_label, render_report};
@@ -23,10 +24,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ImageQuery {
     async fn status(&mut self) -> Result<ReportResponse<ImageReport>, ClientError> {
-        self.run(async |client: &NodeClient, image: &ImageRef| {
-            client.report(&format!("/api/v1/replication?image={}", encode(&image.to_string()))).await
-        })
-        .await
+        self.run(async |client, image| client.call(&READ_REPLICATION, &[("image", &image.to_string())]).await).await
     }
 }
 
@@ -108,25 +106,20 @@ pub async fn wait(args: &ImageWaitArgs) -> Result<(), CommandError> {
 }
 
 impl ImageQuery {
-    /// Sends one request that waits for at most `timeout`.
+    /// Sends one request that waits for at most `timeout`. Returns the status at the end of the wait.
     async fn wait(
         &mut self,
         regions: &[String],
         timeout: Duration,
     ) -> Result<ReportResponse<ImageReport>, ClientError> {
-        let regions = match regions {
-            [] => String::new(),
-            regions => format!("&regions={}", encode(&regions.join(","))),
-        };
+        let regions = (!regions.is_empty()).then(|| regions.join(","));
+        let limit = format!("{}ms", timeout.as_millis());
         self.run(async |client: &NodeClient, image: &ImageRef| {
-            let image = encode(&image.to_string());
-            let target = format!("/api/v1/wait?image={image}{regions}&timeout={}ms", timeout.as_millis());
-            let response = client.send(NodeRequest { timeout: timeout + TIMEOUT, ..NodeRequest::get(&target) }).await?;
-            match response.status {
-                // A `408` has the same report as a `200`: the status at the end of the wait.
-                200 | 408 => client.parse_report(response),
-                _ => Err(client.response_error(&response)),
-            }
+            let image = image.to_string();
+            let mut parameters = vec![("image", image.as_str())];
+            parameters.extend(regions.as_deref().map(|regions| ("regions", regions)));
+            parameters.push(("timeout", &limit));
+            client.call(&WAIT_FOR_IMAGE, &parameters).within(timeout + TIMEOUT).await
         })
         .await
     }

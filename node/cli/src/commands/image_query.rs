@@ -2,12 +2,12 @@
 
 use super::formatting::SHORT_DIGEST;
 use crate::cli::{RefQueryArgs, ServerArgs};
-use crate::client::{ClientError, NodeClient, ReportResponse};
-use crate::request::encode;
+use crate::client::{ClientError, NodeClient};
+use portolan_api::endpoints::past_tags::READ_PAST_TAGS;
 use portolan_config::own_node::default_server;
 use portolan_oci::{Digest, ErrorCode, ParseError, Reference};
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{ImageRef, PastTagReport, PastTagsReport};
+use portolan_registry::{ImageRef, PastTagReport};
 use portolan_units::time::parse_moment;
 
 /// An image, and a client of the server to ask about it.
@@ -87,10 +87,22 @@ impl ImageQuery {
     /// The error for the more likely meaning.
     pub(super) async fn run<T>(
         &mut self,
-        send: impl AsyncFn(&NodeClient, &ImageRef) -> Result<ReportResponse<T>, ClientError>,
-    ) -> Result<ReportResponse<T>, ClientError> {
+        send: impl AsyncFn(&NodeClient, &ImageRef) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         self.resolve_moment().await?;
         self.find(send).await
+    }
+
+    /// [`Self::run`] for a change. It finds the credentials before the first request.
+    ///
+    /// # Errors
+    /// Those of [`Self::run`].
+    pub(super) async fn change<T>(
+        &mut self,
+        send: impl AsyncFn(&NodeClient, &ImageRef) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.client.prepare_change().await?;
+        self.run(send).await
     }
 
     /// Fixes the image to the manifest that the tag had at the moment in the reference, if there is one.
@@ -137,8 +149,7 @@ impl ImageQuery {
 
 /// The manifest that a tag pointed to at a moment.
 async fn past_digest(client: &NodeClient, image: &ImageRef, moment: &str) -> Result<Digest, ClientError> {
-    let target = format!("/api/v1/past-tags?image={}&at={}", encode(&image.to_string()), encode(moment));
-    let report = client.report::<PastTagsReport>(&target).await?.data;
+    let report = client.call(&READ_PAST_TAGS, &[("image", &image.to_string()), ("at", moment)]).await?.data;
     let reason = match report.tags.first() {
         Some(PastTagReport { digest: Some(digest), .. }) => return Ok(*digest),
         Some(_) => "the changes of that time are no longer stored",
@@ -219,7 +230,7 @@ mod tests {
     use portolan_oci::Digest;
     use portolan_process::error::CommandError;
     use portolan_registry::ImageRef;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     const MOMENT: &str = "2026-12-18T09:30Z";
 
@@ -244,9 +255,8 @@ mod tests {
     }
 
     async fn ask(query: &mut ImageQuery) -> Result<(), ClientError> {
-        let request = query.run(async |client: &NodeClient, image: &ImageRef| {
-            client.report::<Value>(&format!("/{}", image.reference)).await
-        });
+        let request =
+            query.run(async |client: &NodeClient, image: &ImageRef| client.get(&format!("/{}", image.reference)).await);
         request.await?;
         Ok(())
     }
@@ -289,9 +299,8 @@ mod tests {
         {
             let query = ImageQuery::for_client(NodeClient::new(&address).unwrap(), reference).unwrap();
             let mut query = ImageQuery { is_read_only, ..query };
-            let found = query.run(async |client: &NodeClient, image: &ImageRef| {
-                client.report::<Value>(&format!("/{}", image.repo)).await
-            });
+            let found =
+                query.run(async |client: &NodeClient, image: &ImageRef| client.get(&format!("/{}", image.repo)).await);
             assert_eq!(found.await.is_ok(), is_found, "{reference} {is_read_only}");
         }
     }

@@ -1,22 +1,19 @@
 //! `portolan user import`: the users of an htpasswd file.
 
-use super::admin_api::{ChangeRequest, request_change};
 use super::paged_report::read_all;
 use super::terminal::{Colour, paint, print_line};
 use crate::cli::{UserImportArgs, principal};
 use crate::client::{ClientError, NodeClient};
 use futures::{StreamExt, stream};
+use portolan_api::endpoints::principals::{CREATE_USER, LIST_GROUPS, LIST_ROBOTS, LIST_USERS};
 use portolan_auth::PasswordHash;
 use portolan_config::config::decode;
 use portolan_process::error::CommandError;
-use portolan_registry::{PrincipalChange, PrincipalRequest, PrincipalsReport};
+use portolan_registry::PrincipalRequest;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 
-const USERS: &str = "/api/v1/users";
-/// Lists that share their names with that of the users.
-const NAMES: [&str; 3] = [USERS, "/api/v1/robots", "/api/v1/groups"];
 /// Begin of the message about a hash: the name of its field in the request.
 const HASH_FIELD: &str = "invalid password_hash: ";
 /// Number of users that are created at the same time. Each change waits for the nodes of all regions.
@@ -123,11 +120,11 @@ fn check_file(text: &str, lines: &[PasswordLine<'_>]) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
-/// All names of users, robots and groups.
+/// All names of users, robots and groups. A name can belong to only one of them.
 async fn existing_names(client: &NodeClient) -> Result<BTreeSet<String>, CommandError> {
     let mut names = BTreeSet::new();
-    for list in NAMES {
-        let report = read_all::<PrincipalsReport>(client, list).await?;
+    for list in [&LIST_USERS, &LIST_ROBOTS, &LIST_GROUPS] {
+        let report = read_all(client, list, &[]).await?;
         names.extend(report.data.principals.into_iter().map(|principal| principal.name));
     }
     Ok(names)
@@ -175,13 +172,13 @@ async fn create(client: &NodeClient, line: &PasswordLine<'_>) -> Result<Result<(
     };
     let wanted =
         PrincipalRequest { name: line.name.to_owned(), password_hash: Some(hash), ..PrincipalRequest::default() };
-    match request_change::<PrincipalChange>(client, ChangeRequest::create(USERS, &wanted)?).await {
+    match client.call(&CREATE_USER, &[]).body(&wanted).await {
         Ok(_) => Ok(Ok(())),
-        Err(CommandError::Client(ClientError::Refused { status: status @ (400 | 409), message, .. })) => {
+        Err(ClientError::Refused { status: status @ (400 | 409), message, .. }) => {
             let reason = message.strip_prefix(HASH_FIELD).unwrap_or(&message);
             Ok(Err(with_remedy(reason, line.name, status == 409)))
         }
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }
 

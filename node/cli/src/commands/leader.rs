@@ -1,13 +1,12 @@
 //! `portolan cluster transfer-leader`.
 
-use super::admin_api::{ChangeRequest, send_change};
+use super::admin_api::print_result;
 use super::terminal::{Colour, paint};
 use crate::cli::TransferLeaderArgs;
 use crate::client::NodeClient;
+use portolan_api::endpoints::cluster::SET_LEADER;
 use portolan_process::error::CommandError;
 use portolan_registry::{LeaderChange, LeaderChangeRequest};
-
-const TARGET: &str = "/api/v1/cluster/leader";
 
 /// Transfers the leadership to another node, and prints the new leader.
 ///
@@ -16,7 +15,7 @@ const TARGET: &str = "/api/v1/cluster/leader";
 pub async fn transfer(args: &TransferLeaderArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let request = LeaderChangeRequest { node: args.node.clone() };
-    send_change(&client, ChangeRequest::put(TARGET, &request)?, &args.query, render).await
+    print_result(&args.query, &client.call(&SET_LEADER, &[]).body(&request).await?, render)
 }
 
 fn render(change: &LeaderChange) -> String {

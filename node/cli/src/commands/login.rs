@@ -1,18 +1,16 @@
 //! `portolan login`: signs a person in with a browser on any device, and docker with them.
 
-use super::admin_api::{ChangeRequest, request_change};
 use super::terminal::{Colour, paint, print_line};
 use crate::cli::BrowserLoginArgs;
-use crate::client::NodeClient;
+use crate::client::{ClientError, NodeClient, ReportResponse};
+use portolan_api::endpoints::access::READ_ACCESS;
+use portolan_api::endpoints::device::{BEGIN_LOGIN, FINISH_LOGIN};
 use portolan_process::docker_config::{DockerConfig, registry_names};
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{AccessReport, DeviceProgress, DeviceRequest, DeviceSignIn, DeviceTokenRequest, ProviderKind};
+use portolan_registry::{AccessReport, DeviceRequest, DeviceSignIn, DeviceTokenRequest, ProviderKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Path of the requests.
-const TARGET: &str = "/api/v1/login/device";
-const TOKEN_TARGET: &str = "/api/v1/login/device/token";
 /// Shortest pause between two requests for the token.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 
@@ -27,10 +25,11 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
     let config = DockerConfig::read()?;
     let provider = match &args.provider {
         Some(provider) => provider.clone(),
-        None => only_provider(client.read::<AccessReport>("/api/v1/access").await?.0)?,
+        None => only_provider(client.call(&READ_ACCESS, &[]).await?.data)?,
     };
-    let request = ChangeRequest::create(TARGET, &DeviceRequest { provider })?;
-    let (sign_in, _) = request_change::<DeviceSignIn>(&client, request).await.map_err(certain)?;
+    let request = client.call(&BEGIN_LOGIN, &[]).body(&DeviceRequest { provider });
+    // The requests for a sign-in change nothing, so an error leaves nothing uncertain.
+    let sign_in = request.await.map_err(ClientError::into_cause)?.data;
     // Standard output has only the result, which a program may read.
     eprintln!("{}", instructions(&sign_in));
     let (name, token, json) = wait(&client, &sign_in).await?;
@@ -67,14 +66,6 @@ fn instructions(sign_in: &DeviceSignIn) -> String {
     }
 }
 
-/// The requests for a sign-in change nothing, so an error leaves nothing uncertain.
-fn certain(error: CommandError) -> CommandError {
-    match error {
-        CommandError::UncertainChange(error) => error.into(),
-        error => error,
-    }
-}
-
 /// Waits until the person has signed in. Returns the name, the sign-in token, and the last response as JSON.
 async fn wait(client: &NodeClient, sign_in: &DeviceSignIn) -> Result<(String, String, String), CommandError> {
     let mut pause = Duration::from_millis(sign_in.interval_ms);
@@ -83,13 +74,14 @@ async fn wait(client: &NodeClient, sign_in: &DeviceSignIn) -> Result<(String, St
     let wanted = DeviceTokenRequest { provider: sign_in.provider.clone(), device_code: sign_in.device_code.clone() };
     loop {
         tokio::time::sleep(pause.max(MIN_PAUSE)).await;
-        let progress = request_change::<DeviceProgress>(client, ChangeRequest::create(TOKEN_TARGET, &wanted)?).await;
-        match progress.map_err(certain) {
-            Ok((DeviceProgress { name: Some(name), token: Some(token), .. }, json)) => return Ok((name, token, json)),
-            Ok((progress, _)) => pause = Duration::from_millis(progress.wait_ms),
+        match client.call(&FINISH_LOGIN, &[]).body(&wanted).await {
+            Ok(ReportResponse { data: progress, json, .. }) => match progress.name.zip(progress.token) {
+                Some((name, token)) => return Ok((name, token, json)),
+                None => pause = Duration::from_millis(progress.wait_ms),
+            },
             // The provider or the leader may be away for a moment.
-            Err(CommandError::Client(error)) if error.is_temporary() => {}
-            Err(error) => return Err(error),
+            Err(error) if error.is_temporary() => {}
+            Err(error) => return Err(error.into_cause().into()),
         }
         if Instant::now() >= deadline {
             return Err(CommandError::SignInExpired { provider: sign_in.provider.clone() });

@@ -2,14 +2,18 @@
 
 mod progress;
 
-use super::admin_api::{ChangeRequest, request_change, send_change};
+use super::admin_api::print_result;
 use super::terminal::{Colour, paint, print_line};
 use super::voters;
 use crate::cli::{DrainArgs, QueryArgs, RemoveArgs, VoteArgs};
-use crate::client::NodeClient;
+use crate::client::{ClientError, NodeClient, ReportResponse};
+use portolan_api::endpoint::AdminEndpoint;
+use portolan_api::endpoints::nodes::{
+    DEMOTE_NODE, DRAIN_NODE, PROMOTE_NODE, READ_NODES, REMOVE_NODE, RESET_VOTE, UNDRAIN_NODE,
+};
 use portolan_meta::row::{MemberIntent, VotePreference};
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{MemberChange, MemberReport, MembersReport};
+use portolan_registry::{MemberChange, MemberReport};
 use progress::DepartureWatch;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
@@ -19,12 +23,44 @@ use std::time::Duration;
 /// node that leaves, which takes long if there are millions.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// A change of the intent for a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IntentAction {
+    Drain,
+    Undrain,
+    Remove { lost: bool, compromised: bool },
+}
+
+impl IntentAction {
+    /// Sends the change of a node. `options`: further parameters of the request.
+    async fn send(
+        self,
+        client: &NodeClient,
+        node: &str,
+        options: &[(&'static str, &str)],
+    ) -> Result<ReportResponse<MemberChange>, ClientError> {
+        let mut parameters = vec![("name", node)];
+        let endpoint = match self {
+            Self::Drain => &DRAIN_NODE,
+            Self::Undrain => &UNDRAIN_NODE,
+            Self::Remove { lost, compromised } => {
+                parameters.extend(lost.then_some(("lost", "true")));
+                parameters.extend(compromised.then_some(("compromised", "true")));
+                &REMOVE_NODE
+            }
+        };
+        parameters.extend(options);
+        client.call(endpoint, &parameters).within(CHECK_TIMEOUT).await
+    }
+}
+
 /// Drains a node or all nodes of a region, or cancels that.
 ///
 /// # Errors
 /// Fails if the node refuses the change or does not answer.
 pub async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
-    let (client, action) = (NodeClient::from_args(&args.query.server)?, if args.cancel { "undrain" } else { "drain" });
+    let client = NodeClient::from_args(&args.query.server)?;
+    let action = if args.cancel { IntentAction::Undrain } else { IntentAction::Drain };
     if let Some(region) = &args.region {
         let change = RegionChange::plan(&client, region, action, args.wait).await?;
         change.check().await?;
@@ -38,13 +74,8 @@ pub async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Fails if the node refuses the change or does not answer, or if the user does not confirm it.
 pub async fn remove(args: &RemoveArgs) -> Result<(), CommandError> {
-    let action = match (args.cancel, args.lost, args.compromised) {
-        (true, _, _) => "undrain",
-        (false, false, false) => "remove",
-        (false, true, false) => "remove?lost=true",
-        (false, false, true) => "remove?compromised=true",
-        (false, true, true) => "remove?lost=true&compromised=true",
-    };
+    let removal = IntentAction::Remove { lost: args.lost, compromised: args.compromised };
+    let action = if args.cancel { IntentAction::Undrain } else { removal };
     let client = NodeClient::from_args(&args.query.server)?;
     let must_ask = !args.cancel && !args.yes;
     if let Some(region) = &args.region {
@@ -59,7 +90,7 @@ pub async fn remove(args: &RemoveArgs) -> Result<(), CommandError> {
     }
     let node = args.node.as_deref().unwrap_or_default();
     if must_ask {
-        confirm_removal(&client, node, args.lost, action).await?;
+        confirm_removal(&client, node, action).await?;
     }
     change(&client, node, action, args.wait, &args.query).await
 }
@@ -69,7 +100,7 @@ pub async fn remove(args: &RemoveArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Fails if the node refuses the change or does not answer.
 pub async fn promote(args: &VoteArgs) -> Result<(), CommandError> {
-    change_vote(args, "promote").await
+    change_vote(args, &PROMOTE_NODE).await
 }
 
 /// Takes the vote from a node, or cancels a promotion or demotion.
@@ -77,13 +108,13 @@ pub async fn promote(args: &VoteArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Fails if the node refuses the change or does not answer.
 pub async fn demote(args: &VoteArgs) -> Result<(), CommandError> {
-    change_vote(args, "demote").await
+    change_vote(args, &DEMOTE_NODE).await
 }
 
-async fn change_vote(args: &VoteArgs, action: &str) -> Result<(), CommandError> {
+async fn change_vote(args: &VoteArgs, endpoint: &AdminEndpoint<MemberChange>) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = target(&args.node, if args.cancel { "reset-vote" } else { action });
-    send_change(&client, ChangeRequest::post(&target), &args.query, render_vote).await
+    let endpoint = if args.cancel { &RESET_VOTE } else { endpoint };
+    print_result(&args.query, &client.call(endpoint, &[("name", &args.node)]).await?, render_vote)
 }
 
 /// Renders a change of the vote, with the voters that follow from it.
@@ -103,23 +134,17 @@ fn render_vote(change: &MemberChange) -> String {
 async fn change(
     client: &NodeClient,
     node: &str,
-    action: &str,
+    action: IntentAction,
     wait: bool,
     args: &QueryArgs,
 ) -> Result<(), CommandError> {
-    let asked = if wait { Some(client.cluster().await?.0.asked) } else { None };
-    let target = target(node, action);
-    let request = ChangeRequest::post(&target).with_timeout(CHECK_TIMEOUT);
-    let (change, json) = request_change::<MemberChange>(client, request).await?;
-    print_line(&if args.json { json.trim_end().to_owned() } else { render(&change, wait) })?;
+    let asked = if wait { Some(client.cluster().await?.data.asked) } else { None };
+    let change = action.send(client, node, &[]).await?;
+    print_result(args, &change, |change| render(change, wait))?;
     match asked {
-        Some(asked) => DepartureWatch::new(client, &change.node, asked, args.json).run().await,
+        Some(asked) => DepartureWatch::new(client, &change.data.node, asked, args.json).run().await,
         None => Ok(()),
     }
-}
-
-fn target(node: &str, action: &str) -> String {
-    format!("/api/v1/nodes/{node}/{action}")
 }
 
 /// A change of all nodes of a region. The cluster checks each of them as if the others had changed already, and none
@@ -128,7 +153,7 @@ fn target(node: &str, action: &str) -> String {
 struct RegionChange<'a> {
     client: &'a NodeClient,
     region: &'a str,
-    action: &'a str,
+    action: IntentAction,
     /// Whether to wait for the result.
     wait: bool,
     /// Id of the node that `client` asks.
@@ -142,19 +167,20 @@ impl<'a> RegionChange<'a> {
     async fn plan(
         client: &'a NodeClient,
         region: &'a str,
-        action: &'a str,
+        action: IntentAction,
         wait: bool,
     ) -> Result<RegionChange<'a>, CommandError> {
-        let (report, _) = client.read::<MembersReport>("/api/v1/nodes").await?;
+        let report = client.call(&READ_NODES, &[]).await?.data;
         let known: BTreeSet<String> = report.nodes.iter().map(|node| node.region.clone()).collect();
         if !known.contains(region) {
             let (region, known) = (region.to_owned(), known.into_iter().collect());
             return Err(CommandError::Usage(UsageError::UnknownRegion { region, known }));
         }
-        let asked = client.cluster().await?.0.asked;
+        let asked = client.cluster().await?.data.asked;
         let mut nodes: Vec<MemberReport> = report.nodes.into_iter().filter(|node| node.region == region).collect();
         nodes.sort_by_key(|node| node.id == asked);
-        if let Some(last) = nodes.last().filter(|last| wait && action == "remove" && last.id == asked) {
+        let is_removal = matches!(action, IntentAction::Remove { .. });
+        if let Some(last) = nodes.last().filter(|last| wait && is_removal && last.id == asked) {
             return Err(CommandError::Usage(UsageError::AskedNodeLeaves { node: last.name.clone() }));
         }
         let nodes = nodes.into_iter().filter(|node| is_affected(node, action)).map(|node| node.name).collect();
@@ -199,32 +225,32 @@ impl<'a> RegionChange<'a> {
     /// Sends the change of a node, or only checks it. `next`: the nodes that change afterwards.
     async fn request(&self, node: &str, next: &[String], is_dry_run: bool) -> Result<MemberChange, CommandError> {
         let others: Vec<&str> = next.iter().map(String::as_str).filter(|other| *other != node).collect();
-        let target = format!("{}?with={}&dry_run={is_dry_run}", target(node, self.action), others.join(","));
-        let request = ChangeRequest::post(&target).with_timeout(CHECK_TIMEOUT);
-        Ok(request_change::<MemberChange>(self.client, request).await?.0)
+        let (others, dry_run) = (others.join(","), is_dry_run.to_string());
+        // The check of a cancellation does not depend on other nodes.
+        let mut options = Vec::from_iter((self.action != IntentAction::Undrain).then_some(("with", others.as_str())));
+        options.push(("dry_run", &dry_run));
+        Ok(self.action.send(self.client, node, &options).await?.data)
     }
 }
 
 /// Whether an action changes what an operator has requested for a node.
-fn is_affected(node: &MemberReport, action: &str) -> bool {
+fn is_affected(node: &MemberReport, action: IntentAction) -> bool {
     let intents: &[MemberIntent] = match action {
-        "drain" => &[MemberIntent::Member],
-        "remove" => &[MemberIntent::Member, MemberIntent::Draining],
-        _ => &[MemberIntent::Draining, MemberIntent::Removing],
+        IntentAction::Drain => &[MemberIntent::Member],
+        IntentAction::Remove { .. } => &[MemberIntent::Member, MemberIntent::Draining],
+        IntentAction::Undrain => &[MemberIntent::Draining, MemberIntent::Removing],
     };
     intents.iter().any(|intent| node.intent == *intent)
 }
 
 /// Shows what a removal means, and asks for the name of the node. A script that removes a node without a loss needs no
 /// confirmation, because it makes no typing errors.
-async fn confirm_removal(client: &NodeClient, node: &str, is_lost: bool, action: &str) -> Result<(), CommandError> {
+async fn confirm_removal(client: &NodeClient, node: &str, action: IntentAction) -> Result<(), CommandError> {
     if !io::stdin().is_terminal() {
+        let is_lost = matches!(action, IntentAction::Remove { lost: true, .. });
         return if is_lost { Err(CommandError::Usage(UsageError::YesMissing)) } else { Ok(()) };
     }
-    let separator = if action.contains('?') { '&' } else { '?' };
-    let target = target(node, &format!("{action}{separator}dry_run=true"));
-    let request = ChangeRequest::post(&target).with_timeout(CHECK_TIMEOUT);
-    let (preview, _) = request_change::<MemberChange>(client, request).await?;
+    let preview = action.send(client, node, &[("dry_run", "true")]).await?.data;
     ask_for_name(&consequences(&preview), "Type the name of the node to remove it permanently", node)
 }
 
@@ -323,10 +349,10 @@ fn warnings(changes: &[MemberChange]) -> String {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{MembersReport, NodeClient, RegionChange, consequences, render, render_vote};
+    use super::{IntentAction, NodeClient, RegionChange, consequences, render, render_vote};
     use crate::fake_node::{error_body, serve};
     use portolan_meta::row::{MemberIntent, NodeRole, NodeState, VotePreference};
-    use portolan_registry::{MemberChange, MemberReport, VoterMode, VotersReport};
+    use portolan_registry::{MemberChange, MemberReport, MembersReport, VoterMode, VotersReport};
     use serde_json::json;
     use std::sync::{Arc, Mutex};
 
@@ -456,7 +482,7 @@ mod tests {
         let changes = ["eu-3/drain?with=eu-2&dry_run=false", "eu-2/drain?with=&dry_run=false"];
         for (refused, expected) in [("", [checks, changes].concat()), ("eu-2", checks.to_vec())] {
             let (client, requests) = serve_region(refused);
-            let drain = RegionChange::plan(&client, "eu", "drain", false).await.unwrap();
+            let drain = RegionChange::plan(&client, "eu", IntentAction::Drain, false).await.unwrap();
             let checked = drain.check().await;
             assert_eq!(checked.is_ok(), refused.is_empty());
             if checked.is_ok() {
@@ -467,13 +493,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_cancellation_for_a_region_names_no_other_nodes() {
+        let (client, requests) = serve_region("");
+        RegionChange::plan(&client, "eu", IntentAction::Undrain, false).await.unwrap().check().await.unwrap();
+        assert_eq!(*requests.lock().unwrap(), ["eu-1/undrain?dry_run=true"]);
+    }
+
+    #[tokio::test]
     async fn a_region_that_cannot_be_removed_as_requested_is_refused_with_the_remedy() {
         let (client, requests) = serve_region("");
+        let removal = IntentAction::Remove { lost: false, compromised: false };
         for (region, wait, expected) in [
             ("mars", false, "unknown region \"mars\"; known regions: eu, us"),
             ("eu", true, "eu-2 leaves too, and then does not answer; to wait, name a node of another region"),
         ] {
-            let error = RegionChange::plan(&client, region, "remove", wait).await.err().unwrap().to_string();
+            let error = RegionChange::plan(&client, region, removal, wait).await.err().unwrap().to_string();
             assert!(error.starts_with(expected), "{error}");
         }
         assert!(requests.lock().unwrap().is_empty());

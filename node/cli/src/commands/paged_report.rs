@@ -1,14 +1,14 @@
 //! Reports that come in pages.
 
 use crate::client::{NodeClient, ReportResponse};
-use crate::request::encode;
+use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
 use portolan_process::error::CommandError;
 use portolan_registry::{GrantsReport, HoldsReport, PrincipalsReport};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Number of entries per request.
-const PAGE_SIZE: usize = 1_000;
+const PAGE_SIZE: &str = "1000";
 
 /// A page with the position of the next one.
 pub(super) trait PagedReport: DeserializeOwned + Serialize {
@@ -52,19 +52,21 @@ impl PagedReport for HoldsReport {
     }
 }
 
-/// Reads all pages of the report at `target`, a path with an optional query, as one report.
+/// Reads all pages of an operation as one report.
 ///
 /// # Errors
 /// Fails if the node does not answer, or returns an error.
-pub(super) async fn read_all<T: PagedReport>(
+pub(super) async fn read_all<R: EndpointReply<Report: PagedReport>, S>(
     client: &NodeClient,
-    target: &str,
-) -> Result<ReportResponse<T>, CommandError> {
-    let first = format!("{target}{}n={PAGE_SIZE}", if target.contains('?') { '&' } else { '?' });
-    let mut all = client.report::<T>(&first).await?;
+    endpoint: &AdminEndpoint<R, (), S>,
+    parameters: &[(&'static str, &str)],
+) -> Result<ReportResponse<R::Report>, CommandError> {
+    let mut first = parameters.to_vec();
+    first.extend(endpoint.route.declares("n").then_some(("n", PAGE_SIZE)));
+    let mut all = client.call(endpoint, &first).await?;
     let Some(mut next) = all.data.take_next() else { return Ok(all) };
     loop {
-        let page = client.report::<T>(&format!("{first}&after={}", encode(&next))).await?;
+        let page = client.call(endpoint, &[&first[..], &[("after", &next)]].concat()).await?;
         all.data.append(page.data);
         all.warnings = all.warnings.merge(page.warnings);
         match all.data.take_next() {
@@ -80,9 +82,11 @@ pub(super) async fn read_all<T: PagedReport>(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{PrincipalsReport, read_all};
+    use super::read_all;
     use crate::client::NodeClient;
     use crate::fake_node::{ReceivedRequest, serve};
+    use portolan_api::endpoints::principals::LIST_ROBOTS;
+    use portolan_api::endpoints::quarantine::LIST_QUARANTINES;
     use serde_json::{Value, json};
 
     fn page(request: &ReceivedRequest) -> (u16, String) {
@@ -103,10 +107,19 @@ mod tests {
     #[tokio::test]
     async fn all_pages_become_one_report() {
         let client = NodeClient::new(&serve(page)).unwrap();
-        let all = read_all::<PrincipalsReport>(&client, "/api/v1/robots").await.unwrap();
+        let all = read_all(&client, &LIST_ROBOTS, &[]).await.unwrap();
         let names: Vec<&str> = all.data.principals.iter().map(|robot| robot.name.as_str()).collect();
         assert_eq!(names, ["a", "b", "c"]);
         let json: Value = all.json.parse().unwrap();
         assert_eq!((json["principals"].as_array().map(Vec::len), &json["next"]), (Some(3), &Value::Null));
+    }
+
+    #[tokio::test]
+    async fn an_operation_with_a_fixed_page_size_gets_no_other() {
+        let address = serve(|request| {
+            assert_eq!(request.line, "GET /api/v1/quarantine?prefix=team");
+            (200, json!({"quarantines": [], "next": null}).to_string())
+        });
+        read_all(&NodeClient::new(&address).unwrap(), &LIST_QUARANTINES, &[("prefix", "team")]).await.unwrap();
     }
 }

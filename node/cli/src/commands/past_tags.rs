@@ -1,20 +1,17 @@
 //! `portolan tag ls` and `portolan tag rollback`.
 
-use super::admin_api::{ChangeRequest, change_error, reported_change};
 use super::formatting::{counted, short_digest};
 use super::image_query::ImageQuery;
 use super::paged_report::{PagedReport, read_all};
 use super::terminal::{Colour, paint, print_report, render_table, table};
 use crate::cli::{TagListArgs, TagRollbackArgs, repo_prefix};
 use crate::client::NodeClient;
-use crate::request::encode;
+use portolan_api::endpoints::past_tags::{READ_PAST_TAGS, ROLL_BACK_TAGS};
 use portolan_oci::{Digest, Reference};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{ImageRef, PastTagReport, PastTagsReport};
 use std::time::Duration;
 
-/// Path of the tags of a moment.
-const TARGET: &str = "/api/v1/past-tags";
 /// Time limit of a rollback, which may change many tags.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -47,8 +44,8 @@ pub async fn list(args: &TagListArgs) -> Result<(), CommandError> {
         .map_err(|reason| CommandError::Usage(UsageError::Prefix { prefix: args.prefix.clone(), reason }))?;
     // To the node, a later moment than now stands for now, so the clock of this machine does not matter.
     let at = PastTagsReport::moment(args.at.unwrap_or(u64::MAX));
-    let target = format!("{TARGET}?at={}&prefix={}", encode(&at), encode(prefix.as_str()));
-    let report = read_all::<PastTagsReport>(&NodeClient::from_args(&args.query.server)?, &target).await?;
+    let client = NodeClient::from_args(&args.query.server)?;
+    let report = read_all(&client, &READ_PAST_TAGS, &[("at", &at), ("prefix", prefix.as_str())]).await?;
     Ok(print_report(&report, args.query.json, |report| render_list(report, args.at.is_some()))?)
 }
 
@@ -62,20 +59,15 @@ pub async fn rollback(args: &TagRollbackArgs) -> Result<(), CommandError> {
         let reason = "give REPOSITORY:TAG, or REPOSITORY for all its tags".to_owned();
         return Err(CommandError::Usage(UsageError::ImageRef { reference: args.target.clone(), reason }));
     }
-    query.client.prepare_change().await?;
     let (has_tag, at, is_dry_run) = (names_tag(&args.target), PastTagsReport::moment(args.to), args.dry_run);
-    let overriding =
-        args.override_reason.as_ref().map(|reason| format!("&override={}", encode(reason))).unwrap_or_default();
-    let report = query
-        .run(async |client: &NodeClient, image: &ImageRef| {
-            let subject = if has_tag { image.to_string() } else { image.repo.to_string() };
-            let target =
-                format!("{TARGET}?image={}&at={}&dry_run={is_dry_run}{overriding}", encode(&subject), encode(&at));
-            let change = ChangeRequest::post(&target).with_timeout(ROLLBACK_TIMEOUT);
-            reported_change::<PastTagsReport>(client, &change).await
-        })
-        .await;
-    let report = report.map_err(change_error)?;
+    let roll_back = async |client: &NodeClient, image: &ImageRef| {
+        let subject = if has_tag { image.to_string() } else { image.repo.to_string() };
+        let dry_run = is_dry_run.to_string();
+        let mut parameters = vec![("image", subject.as_str()), ("at", &at), ("dry_run", &dry_run)];
+        parameters.extend(args.override_reason.as_deref().map(|reason| ("override", reason)));
+        client.call(&ROLL_BACK_TAGS, &parameters).within(ROLLBACK_TIMEOUT).await
+    };
+    let report = query.change(roll_back).await?;
     print_report(&report, args.query.json, |report| render_rollback(report, is_dry_run))?;
     check_complete(&report.data, has_tag).map_err(|error| CommandError::Recovery(Box::new(error)))
 }

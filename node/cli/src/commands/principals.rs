@@ -2,29 +2,29 @@
 
 mod render;
 
-use super::admin_api::{ChangeRequest, request_change};
+use super::admin_api::print_result;
 use super::formatting::milliseconds;
 use super::import;
 use super::paged_report::read_all;
 use super::revocation::{revoke, unconfirmed};
-use super::roles::{self, grant_everywhere};
+use super::roles::grant_everywhere;
 use super::terminal::{Colour, paint, print_line, print_report};
 use crate::cli::{
     CredentialArgs, GroupAddArgs, GroupCommand, GroupSetArgs, PrincipalArgs, QueryArgs, RobotAddArgs, RobotCommand,
     RobotRotateArgs, RobotSetArgs, ServerArgs, UserAddArgs, UserCommand, UserSetArgs,
 };
-use crate::client::NodeClient;
+use crate::client::{NodeClient, ReportResponse};
 use crate::credentials::read_password;
-use crate::request::encode;
+use portolan_api::endpoints::principals::{
+    CHANGE_ROBOT, CREATE_ROBOT, CREATE_SECRET, PrincipalEndpoints, REVOKE_SECRETS,
+};
+use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{
-    ExternalGroup, GrantsReport, PrincipalChange, PrincipalKind, PrincipalRequest, PrincipalSettings, PrincipalsReport,
-    SecretRequest, SecretSettings, WorkloadIdentity,
+    ExternalGroup, PrincipalChange, PrincipalKind, PrincipalRequest, PrincipalSettings, SecretRequest, SecretSettings,
+    WorkloadIdentity,
 };
 pub(super) use render::revoked;
-
-/// Path of the secrets of all users and robots.
-pub const SECRETS: &str = "/api/v1/secrets";
 
 /// Creates, changes, removes, lists or imports users.
 ///
@@ -65,15 +65,6 @@ pub async fn groups(command: &GroupCommand) -> Result<(), CommandError> {
         GroupCommand::Set(args) => set_group(args).await,
         GroupCommand::Rm(args) => remove(PrincipalKind::Group, args).await,
         GroupCommand::Ls(args) => list(PrincipalKind::Group, args).await,
-    }
-}
-
-/// Path of all users, robots or groups.
-pub(super) const fn collection(kind: PrincipalKind) -> &'static str {
-    match kind {
-        PrincipalKind::User => "/api/v1/users",
-        PrincipalKind::Robot => "/api/v1/robots",
-        PrincipalKind::Group => "/api/v1/groups",
     }
 }
 
@@ -121,8 +112,8 @@ async fn add_robot(args: &RobotAddArgs) -> Result<(), CommandError> {
     if args.identity.is_empty() && args.certificate.is_none() {
         return create(&client, PrincipalKind::Robot, &wanted, &args.query).await;
     }
-    let (robot, json) = create_without_secret(&client, &wanted, &args.identity).await?;
-    print_created(PrincipalKind::Robot, &robot, &json, &args.query)
+    let robot = create_without_secret(&client, &wanted, &args.identity).await?;
+    print_result(&args.query, &robot, |robot| render::created(PrincipalKind::Robot, robot))
 }
 
 /// Creates a robot that signs in with an identity token or a certificate.
@@ -130,18 +121,16 @@ async fn create_without_secret(
     client: &NodeClient,
     wanted: &PrincipalRequest,
     identities: &[WorkloadIdentity],
-) -> Result<(PrincipalChange, String), CommandError> {
-    request_change::<PrincipalChange>(client, ChangeRequest::create(collection(PrincipalKind::Robot), wanted)?).await?;
+) -> Result<ReportResponse<PrincipalChange>, CommandError> {
+    client.call(&CREATE_ROBOT, &[]).body(wanted).await?;
     let name = &wanted.name;
     if !identities.is_empty() {
-        let target = resource(PrincipalKind::Robot, name);
         let settings = PrincipalSettings { identities: Some(identities.to_vec()), ..PrincipalSettings::default() };
-        let change = request_change::<PrincipalChange>(client, ChangeRequest::put(&target, &settings)?).await;
-        change.map_err(|cause| CommandError::NoIdentity { name: name.clone(), cause: Box::new(cause) })?;
+        let change = client.call(&CHANGE_ROBOT, &[("name", name)]).body(&settings).await;
+        change.map_err(|cause| CommandError::NoIdentity { name: name.clone(), cause: Box::new(cause.into()) })?;
     }
     // A node creates each robot with a secret. Nobody has seen this one, and the robot does not need it.
-    let target = format!("{SECRETS}?principal={}", encode(name));
-    request_change(client, ChangeRequest::delete(&target)).await
+    Ok(client.call(&REVOKE_SECRETS, &[("principal", name)]).await?)
 }
 
 async fn set_robot(args: &RobotSetArgs) -> Result<(), CommandError> {
@@ -160,20 +149,14 @@ async fn rotate(args: &RobotRotateArgs) -> Result<(), CommandError> {
         overlap_ms: Some(args.overlap.map_or(0, milliseconds)),
         networks: Some(args.networks.clone()).filter(|networks| !networks.is_empty()),
     };
-    let (change, json) = request_change::<PrincipalChange>(&client, ChangeRequest::create(SECRETS, &wanted)?).await?;
-    Ok(print_line(&if args.query.json {
-        json.trim_end().to_owned()
-    } else {
-        render::rotated(&change, args.overlap.is_some())
-    })?)
+    let change = client.call(&CREATE_SECRET, &[]).body(&wanted).await?;
+    print_result(&args.query, &change, |change| render::rotated(change, args.overlap.is_some()))
 }
 
 async fn revoke_secrets(args: &PrincipalArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = format!("{SECRETS}?principal={}", encode(&args.name));
-    let (change, json) = revoke(&client, &ChangeRequest::delete(&target)).await?;
-    let text = || revoked(&change, &format!("all secrets of {}", args.name));
-    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { text() })?)
+    let change = revoke(client.call(&REVOKE_SECRETS, &[("principal", &args.name)])).await?;
+    print_result(&args.query, &change, |change| revoked(change, &format!("all secrets of {}", args.name)))
 }
 
 async fn add_group(args: &GroupAddArgs) -> Result<(), CommandError> {
@@ -192,28 +175,14 @@ async fn set_group(args: &GroupSetArgs) -> Result<(), CommandError> {
     change(&NodeClient::from_args(&args.query.server)?, PrincipalKind::Group, &args.name, &wanted, &args.query).await
 }
 
-fn resource(kind: PrincipalKind, name: &str) -> String {
-    format!("{}/{}", collection(kind), encode(name))
-}
-
 async fn create(
     client: &NodeClient,
     kind: PrincipalKind,
     wanted: &PrincipalRequest,
     args: &QueryArgs,
 ) -> Result<(), CommandError> {
-    let request = ChangeRequest::create(collection(kind), wanted)?;
-    let (change, json) = request_change::<PrincipalChange>(client, request).await?;
-    print_created(kind, &change, &json, args)
-}
-
-fn print_created(
-    kind: PrincipalKind,
-    change: &PrincipalChange,
-    json: &str,
-    args: &QueryArgs,
-) -> Result<(), CommandError> {
-    Ok(print_line(&if args.json { json.trim_end().to_owned() } else { render::created(kind, change) })?)
+    let change = client.call(&PrincipalEndpoints::of(kind).create, &[]).body(wanted).await?;
+    print_result(args, &change, |change| render::created(kind, change))
 }
 
 /// Changes a user, robot or group. Every node has to know that its credentials are refused.
@@ -228,43 +197,35 @@ async fn change(
         let example = if kind == PrincipalKind::Group { "--add NAME" } else { "--disable" };
         return Err(CommandError::Usage(UsageError::NothingToChange { example }));
     }
-    let target = resource(kind, name);
-    let request = ChangeRequest::put(&target, wanted)?;
-    let (change, json) = if wanted.enabled == Some(false) {
-        revoke(client, &request).await?
-    } else {
-        request_change::<PrincipalChange>(client, request).await?
-    };
+    let request = client.call(&PrincipalEndpoints::of(kind).change, &[("name", name)]).body(wanted);
+    let change = if wanted.enabled == Some(false) { revoke(request).await? } else { request.await? };
     let verb = match wanted.enabled {
         Some(true) => "enabled",
         Some(false) => "disabled",
         None => "changed",
     };
-    let text = || {
+    print_result(args, &change, |change| {
         let unconfirmed = unconfirmed(&change.unconfirmed, "decide by the previous state");
         format!("{verb} {kind} {}{unconfirmed}", paint(name, Colour::Strong))
-    };
-    Ok(print_line(&if args.json { json.trim_end().to_owned() } else { text() })?)
+    })
 }
 
 async fn remove(kind: PrincipalKind, args: &PrincipalArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = resource(kind, &args.name);
-    let (change, json) = revoke(&client, &ChangeRequest::delete(&target)).await?;
-    let text = || {
+    let change = revoke(client.call(&PrincipalEndpoints::of(kind).remove, &[("name", &args.name)])).await?;
+    print_result(&args.query, &change, |change| {
         let unconfirmed = unconfirmed(&change.unconfirmed, &format!("accept {}", args.name));
         format!("removed {kind} {}{unconfirmed}", paint(&args.name, Colour::Strong))
-    };
-    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { text() })?)
+    })
 }
 
 async fn list(kind: PrincipalKind, args: &QueryArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
-    let principals = read_all::<PrincipalsReport>(&client, collection(kind)).await?;
+    let principals = read_all(&client, &PrincipalEndpoints::of(kind).list, &[]).await?;
     if args.json {
         return Ok(print_line(principals.json.trim_end())?);
     }
-    let grants = read_all::<GrantsReport>(&client, roles::TARGET).await?;
+    let grants = read_all(&client, &LIST_ROLES, &[]).await?;
     Ok(print_report(&principals, false, |report| render::list(kind, &report.principals, &grants.data.grants))?)
 }
 

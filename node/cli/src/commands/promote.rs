@@ -1,6 +1,6 @@
 //! `portolan image promote`: moves the tags of a release, all or none.
 
-use super::admin_api::{ChangeRequest, finish, request_change};
+use super::admin_api::finish;
 use super::formatting::{counted, short_digest};
 use super::gates::VERIFY_TIMEOUT;
 use super::image_query::interpret;
@@ -16,10 +16,9 @@ pub async fn run(args: &PromoteArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let wanted =
         PromotionRequest { images: images(args, &client.host().0)?, override_reason: args.override_reason.clone() };
-    let target = PROMOTE_IMAGES.route.target(if args.dry_run { &[("dry_run", "true")] } else { &[] });
-    let (report, json) =
-        request_change(&client, ChangeRequest::create(&target, &wanted)?.with_timeout(VERIFY_TIMEOUT)).await?;
-    finish(&args.query, &json, &render(&report, args.dry_run), true)
+    let dry_run = args.dry_run.then_some(("dry_run", "true"));
+    let report = client.call(&PROMOTE_IMAGES, dry_run.as_slice()).body(&wanted).within(VERIFY_TIMEOUT).await?;
+    finish(&args.query, &report.json, &render(&report.data, args.dry_run), true)
 }
 
 fn images(args: &PromoteArgs, server: &str) -> Result<Vec<WantedPromotion>, CommandError> {

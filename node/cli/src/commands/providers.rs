@@ -1,17 +1,16 @@
 //! `portolan provider`: identity providers.
 
-use super::admin_api::{ChangeRequest, send_change};
+use super::admin_api::print_result;
 use super::terminal::{print_report, render_table, table};
 use crate::cli::{ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, QueryArgs};
 use crate::client::NodeClient;
-use crate::request::{TIMEOUT, encode};
+use crate::request::TIMEOUT;
+use portolan_api::endpoints::providers::{LIST_PROVIDERS, REMOVE_PROVIDER, SET_PROVIDER};
 use portolan_config::text_file::read_text;
 use portolan_process::error::CommandError;
 use portolan_registry::{LdapSettings, OidcSettings, ProviderSettings, ProvidersReport, SearchSettings};
 use std::path::Path;
 
-/// Path of all providers.
-const TARGET: &str = "/api/v1/providers";
 /// Factor for the time limit of new settings, because the node tries several requests to the provider.
 const TRIAL_FACTOR: u32 = 6;
 /// Attribute with the name of a person, if the filter does not say it.
@@ -39,28 +38,27 @@ async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
     {
         eprintln!("warning: every Google account may be able to sign in; limit that with --require hd=YOUR-DOMAIN");
     }
-    let target = target(&args.name, args.unchecked);
-    let request = ChangeRequest::put(&target, &wanted)?.with_timeout(TIMEOUT.saturating_mul(TRIAL_FACTOR));
     let checked = if args.unchecked { "saved without a check" } else { "saved; this node can use it" };
     let client = NodeClient::from_args(&args.query.server)?;
-    send_change(&client, request, &args.query, |_: &ProvidersReport| format!("provider {}: {checked}", args.name)).await
+    let request = client.call(&SET_PROVIDER, &parameters(&args.name, args.unchecked)).body(&wanted);
+    let report = request.within(TIMEOUT.saturating_mul(TRIAL_FACTOR)).await?;
+    print_result(&args.query, &report, |_| format!("provider {}: {checked}", args.name))
 }
 
 async fn remove(args: &ProviderRemoveArgs) -> Result<(), CommandError> {
-    let target = target(&args.name, args.unchecked);
     let client = NodeClient::from_args(&args.query.server)?;
-    let render = |_: &ProvidersReport| format!("removed provider {}", args.name);
-    send_change(&client, ChangeRequest::delete(&target), &args.query, render).await
+    let report = client.call(&REMOVE_PROVIDER, &parameters(&args.name, args.unchecked)).await?;
+    print_result(&args.query, &report, |_| format!("removed provider {}", args.name))
 }
 
 async fn list(args: &QueryArgs) -> Result<(), CommandError> {
-    let report = NodeClient::from_args(&args.server)?.report::<ProvidersReport>(TARGET).await?;
+    let report = NodeClient::from_args(&args.server)?.call(&LIST_PROVIDERS, &[]).await?;
     Ok(print_report(&report, args.json, render_list)?)
 }
 
-/// Path of a provider, for a change.
-fn target(name: &str, unchecked: bool) -> String {
-    format!("{TARGET}/{}{}", encode(name), if unchecked { "?unchecked=true" } else { "" })
+/// The parameters of a change of a provider.
+fn parameters(name: &str, unchecked: bool) -> Vec<(&'static str, &str)> {
+    [("name", name)].into_iter().chain(unchecked.then_some(("unchecked", "true"))).collect()
 }
 
 /// The settings in the arguments, with the content of the files that they name.

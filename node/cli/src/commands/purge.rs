@@ -1,15 +1,14 @@
 //! `portolan image purge`: removes images permanently, on all nodes.
 
-use super::admin_api::{ChangeRequest, change_error, reported_change};
 use super::formatting::{bytes, counted};
 use super::gc::render::{describe_reference, pending_lines};
 use super::image_query::ImageQuery;
 use super::terminal::{confirm, print_report};
 use crate::cli::PurgeArgs;
-use crate::client::{ClientError, NodeClient, ReportResponse};
-use crate::request::encode;
+use crate::client::NodeClient;
+use portolan_api::endpoints::gc::PURGE_IMAGES;
 use portolan_process::error::{CommandError, UnfinishedDeletion, UsageError};
-use portolan_registry::{ImageRef, PurgeReport, PurgeRequest, RepoPrefix, SharedBlob};
+use portolan_registry::{PurgeReport, PurgeRequest, RepoPrefix, SharedBlob};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -37,32 +36,23 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
             return Err(CommandError::NotApproved);
         }
     }
-    let body = serde_json::to_string(&PurgeRequest { reason: args.reason.clone() }).map_err(io::Error::other)?;
+    let wanted = PurgeRequest { reason: args.reason.clone() };
+    let purge = async |client: &NodeClient, parameter, subject: &str| {
+        client.call(&PURGE_IMAGES, &[(parameter, subject)]).body(&wanted).within(PURGE_TIMEOUT).await
+    };
     let report = match &args.image {
         Some(image) => {
             let mut query = ImageQuery::at_server(image, &args.query.server)?;
-            query.client.prepare_change().await?;
-            query
-                .run(async |client: &NodeClient, image: &ImageRef| {
-                    purge(client, &format!("image={}", encode(&image.to_string())), &body).await
-                })
-                .await
+            query.change(async |client, image| purge(client, "image", &image.to_string()).await).await?
         }
         None => {
             let client = NodeClient::from_args(&args.query.server)?;
             client.prepare_change().await?;
-            purge(&client, &format!("prefix={}", encode(prefix)), &body).await
+            purge(&client, "prefix", prefix).await?
         }
     };
-    let report = report.map_err(change_error)?;
     print_report(&report, args.query.json, render)?;
     if report.data.done { Ok(()) } else { Err(UnfinishedDeletion::Purge.into()) }
-}
-
-async fn purge(client: &NodeClient, query: &str, body: &str) -> Result<ReportResponse<PurgeReport>, ClientError> {
-    let target = format!("/api/v1/purge?{query}");
-    let change = ChangeRequest::post(&target).with_body(body.to_owned()).with_timeout(PURGE_TIMEOUT);
-    reported_change(client, &change).await
 }
 
 fn render(report: &PurgeReport) -> String {

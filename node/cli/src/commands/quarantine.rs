@@ -1,6 +1,5 @@
 //! `portolan image quarantine` and `portolan image quarantined`.
 
-use super::admin_api::{ChangeRequest, change_error, reported_change};
 use super::formatting::{minute, prefix_label, short_digest};
 use super::gates::VERIFY_TIMEOUT;
 use super::image_query::ImageQuery;
@@ -8,7 +7,7 @@ use super::paged_report::{PagedReport, read_all};
 use super::terminal::{confirm, print_line, print_report, render_table, table};
 use crate::cli::{BelowPrefixArgs, QuarantineArgs};
 use crate::client::{NodeClient, ReportResponse};
-use portolan_api::endpoints::quarantine::{LIST_QUARANTINES, QUARANTINE_IMAGE};
+use portolan_api::endpoints::quarantine::{LIFT_QUARANTINE, LIST_QUARANTINES, QUARANTINE_IMAGE};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::ImageRef;
 use portolan_registry::gates::{QuarantineChange, QuarantineRequest, QuarantinesReport};
@@ -32,7 +31,6 @@ pub async fn run(args: &QuarantineArgs) -> Result<(), CommandError> {
         return Err(CommandError::Usage(UsageError::NeedsYes));
     }
     let mut query = ImageQuery::at_server(&args.image, &args.query.server)?;
-    query.client.prepare_change().await?;
     if asks {
         let preview = send(&mut query, args, true).await?.data;
         print_line(&render_images(&preview))?;
@@ -52,21 +50,18 @@ async fn send(
     args: &QuarantineArgs,
     is_dry_run: bool,
 ) -> Result<ReportResponse<QuarantineChange>, CommandError> {
-    let body = args.reason.clone().map(|reason| serde_json::to_string(&QuarantineRequest { reason }));
-    let body = body.transpose().map_err(io::Error::other)?;
     let change = async |client: &NodeClient, image: &ImageRef| {
         let image = image.to_string();
         let mut parameters = vec![("image", image.as_str())];
         parameters.extend(args.prefix.as_ref().map(|prefix| ("below", prefix.as_str())));
         parameters.extend(is_dry_run.then_some(("dry_run", "true")));
-        let target = QUARANTINE_IMAGE.route.target(&parameters);
-        let request = match &body {
-            Some(body) => ChangeRequest::put_json(&target, body.clone()),
-            None => ChangeRequest::delete(&target),
+        let request = match args.reason.clone() {
+            Some(reason) => client.call(&QUARANTINE_IMAGE, &parameters).body(&QuarantineRequest { reason }),
+            None => client.call(&LIFT_QUARANTINE, &parameters),
         };
-        reported_change(client, &request.with_timeout(VERIFY_TIMEOUT)).await
+        request.within(VERIFY_TIMEOUT).await
     };
-    query.run(change).await.map_err(change_error)
+    Ok(query.change(change).await?)
 }
 
 fn subject(QuarantineChange { quarantine, .. }: &QuarantineChange) -> String {
@@ -102,8 +97,8 @@ fn render(change: &QuarantineChange, is_lifted: bool, lists_images: bool) -> Str
 
 /// Lists the quarantines.
 pub async fn list(args: &BelowPrefixArgs) -> Result<(), CommandError> {
-    let target = LIST_QUARANTINES.route.target(&[("prefix", args.prefix.as_str())]);
-    let report = read_all::<QuarantinesReport>(&NodeClient::from_args(&args.query.server)?, &target).await?;
+    let client = NodeClient::from_args(&args.query.server)?;
+    let report = read_all(&client, &LIST_QUARANTINES, &[("prefix", args.prefix.as_str())]).await?;
     Ok(print_report(&report, args.query.json, |report| {
         let mut rows = table(&["PREFIX", "IMAGE", "SINCE", "BY", "REASON"]);
         for one in &report.quarantines {

@@ -3,19 +3,19 @@
 mod lifecycle;
 mod settings;
 
-use super::admin_api::{ChangeRequest, send_change};
+use super::admin_api::print_result;
 use super::formatting::prefix_label;
 use super::terminal::{Colour, align_right, paint, print_line, print_report, render_table, table};
 use crate::cli::{QueryArgs, RepoSetArgs, RepoShowArgs};
 use crate::client::NodeClient;
-use crate::request::encode;
 use comfy_table::Table;
+use portolan_api::endpoints::repos::{CLEAR_REPOS, READ_REPOS, SET_REPOS};
 use portolan_process::error::CommandError;
 use portolan_registry::{LifecycleReport, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
 use settings::{FIELDS, apply_arguments, default_text, render_setting};
 
 /// Number of repositories per request.
-const PAGE_SIZE: usize = 1_000;
+const PAGE_SIZE: &str = "1000";
 
 /// Prints all prefixes with settings, and all repositories with the settings that apply to them.
 ///
@@ -23,11 +23,9 @@ const PAGE_SIZE: usize = 1_000;
 /// Fails if the node does not answer.
 pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
-    let mut target = format!("/api/v1/repos?n={PAGE_SIZE}");
-    let mut all = client.report::<ReposReport>(&target).await?;
+    let mut all = client.call(&READ_REPOS, &[("n", PAGE_SIZE)]).await?;
     while let Some(last) = all.data.next.take() {
-        target = format!("/api/v1/repos?n={PAGE_SIZE}&last={}", encode(&last));
-        let page = client.report::<ReposReport>(&target).await?;
+        let page = client.call(&READ_REPOS, &[("n", PAGE_SIZE), ("last", &last)]).await?;
         all.data.repositories.extend(page.data.repositories);
         all.data.next = page.data.next;
         all.warnings = all.warnings.merge(page.warnings);
@@ -45,7 +43,7 @@ pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
 /// Fails if the node does not answer.
 pub async fn show(args: &RepoShowArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let mut report = client.report::<ReposReport>(&format!("/api/v1/repos?name={}", encode(&args.name))).await?;
+    let mut report = client.call(&READ_REPOS, &[("name", &args.name)]).await?;
     let lifecycle = lifecycle::read(&client, &args.name).await?;
     if let Some(lifecycle) = &lifecycle {
         let mut json: serde_json::Value = client.parse(&report.json)?;
@@ -65,18 +63,18 @@ pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
     }
     let query = &args.query;
     let client = NodeClient::from_args(&query.server)?;
-    let target = format!("/api/v1/repos?prefix={}", encode(&args.prefix));
-    let (report, _) = client.read::<ReposReport>(&target).await?;
+    let prefix = [("prefix", args.prefix.as_str())];
+    let report = client.call(&READ_REPOS, &prefix).strict().await?.data;
     let before = report.prefixes.into_iter().next().map(|prefix| prefix.settings).unwrap_or_default();
     let after = apply_arguments(&before, args).map_err(CommandError::Usage)?;
     let change = if after != RepoSettings::default() {
-        ChangeRequest::put(&target, &after)?
+        client.call(&SET_REPOS, &prefix).body(&after)
     } else if before != RepoSettings::default() {
-        ChangeRequest::delete(&target)
+        client.call(&CLEAR_REPOS, &prefix)
     } else {
         return Ok(print_line(&unchanged(&args.prefix, query.json))?);
     };
-    send_change(&client, change, &args.query, render_change).await
+    print_result(query, &change.await?, render_change)
 }
 
 /// The output if a prefix has no settings and the command adds none. It needs no request to the node.

@@ -1,10 +1,9 @@
 //! Revocations of secrets, users and robots. They have to reach every node, also those without a leader.
 
-use super::admin_api::{ChangeRequest, response_to};
-use crate::client::NodeClient;
+use crate::client::{ClientError, NodeClient, ReportResponse};
+use crate::endpoint_request::EndpointRequest;
 use crate::request::NodeRequest;
 use futures::future::join_all;
-use portolan_process::error::CommandError;
 use portolan_registry::{ClusterReport, PrincipalChange};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -13,34 +12,33 @@ use std::time::Duration;
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sends a revocation, and repeats it at each node that has not confirmed it: a node without a leader cannot change the
-/// cluster, but it can refuse a secret. Returns the response, parsed and as JSON. Its unconfirmed nodes are those that
-/// still may not know of the revocation.
+/// cluster, but it can refuse a secret. The unconfirmed nodes in the response are those that still may not know of the
+/// revocation.
 ///
 /// # Errors
 /// Fails if the first node refuses the revocation or does not answer.
 pub(super) async fn revoke(
-    client: &NodeClient,
-    revocation: &ChangeRequest<'_>,
-) -> Result<(PrincipalChange, String), CommandError> {
-    let json = response_to(client, revocation).await?;
-    let mut change: PrincipalChange = client.parse(&json)?;
-    if change.unconfirmed.is_empty() {
-        return Ok((change, json));
+    revocation: EndpointRequest<'_, PrincipalChange>,
+) -> Result<ReportResponse<PrincipalChange>, ClientError> {
+    let (client, request) = (revocation.client, revocation.request.clone());
+    let mut change = revocation.await?;
+    if change.data.unconfirmed.is_empty() {
+        return Ok(change);
     }
     // An operator in an emergency should not wait in the dark.
-    eprintln!("portolan: not confirmed by {}; sending the revocation there", change.unconfirmed.join(", "));
-    change.unconfirmed = repeat(client, revocation, std::mem::take(&mut change.unconfirmed)).await;
-    let mut response: Value = client.parse(&json)?;
-    response["unconfirmed"] = json!(change.unconfirmed);
-    Ok((change, response.to_string()))
+    eprintln!("portolan: not confirmed by {}; sending the revocation there", change.data.unconfirmed.join(", "));
+    change.data.unconfirmed = repeat(client, &request, change.data.unconfirmed).await;
+    let mut response: Value = client.parse(&change.json)?;
+    response["unconfirmed"] = json!(change.data.unconfirmed);
+    Ok(ReportResponse { json: response.to_string(), ..change })
 }
 
 /// Sends a revocation to these nodes, and returns those that do not confirm it.
-async fn repeat(client: &NodeClient, revocation: &ChangeRequest<'_>, nodes: Vec<String>) -> Vec<String> {
+async fn repeat(client: &NodeClient, revocation: &NodeRequest<'_>, nodes: Vec<String>) -> Vec<String> {
     // The addresses are in the status, which not everybody may read.
-    let Ok((cluster, _)) = client.cluster().await else { return nodes };
+    let Ok(cluster) = client.cluster().await else { return nodes };
     let requests = nodes.into_iter().map(|name| {
-        let address = registry_address(&cluster, &name);
+        let address = registry_address(&cluster.data, &name);
         async move {
             let is_confirmed = match address {
                 Some(address) => is_revoked_at(client, revocation, &address).await,
@@ -56,9 +54,9 @@ fn registry_address(cluster: &ClusterReport, name: &str) -> Option<String> {
     cluster.nodes.iter().find(|node| node.name == name)?.registry.clone()
 }
 
-async fn is_revoked_at(client: &NodeClient, revocation: &ChangeRequest<'_>, address: &str) -> bool {
+async fn is_revoked_at(client: &NodeClient, revocation: &NodeRequest<'_>, address: &str) -> bool {
     let Ok(node) = client.for_server(address) else { return false };
-    match node.send(NodeRequest { timeout: REPEAT_TIMEOUT, ..revocation.to_request() }).await {
+    match node.send(NodeRequest { timeout: REPEAT_TIMEOUT, ..revocation.clone() }).await {
         // With 404 and 409, the node has applied the revocation meanwhile: it knows nothing to revoke.
         Ok(response) => matches!(response.status, 200 | 404 | 409),
         Err(_) => false,

@@ -5,21 +5,18 @@
 mod apply;
 mod texts;
 
-use super::admin_api::{ChangeRequest, request_change, send_change};
+use super::admin_api::print_result;
 use super::formatting::{milliseconds, minute};
 use super::paged_report::read_all;
 use super::revocation::unconfirmed;
 use super::terminal::{Colour, paint, print_report, render_table, table};
-use crate::cli::{QueryArgs, RoleCommand, RoleExplainArgs, RoleGrantArgs, RoleListArgs, RoleRevokeArgs};
+use crate::cli::{RoleCommand, RoleExplainArgs, RoleGrantArgs, RoleListArgs, RoleRevokeArgs};
 use crate::client::NodeClient;
-use crate::request::encode;
+use portolan_api::endpoints::roles::{EXPLAIN_ROLE, GRANT_ROLE, LIST_ROLES, REVOKE_ROLE};
 use portolan_process::error::CommandError;
 use portolan_registry::{Explanation, GrantReport, GrantRequest, GrantsChange, GrantsReport, RepoPrefix, Role};
 pub(super) use texts::describe;
 use texts::{end, sentence};
-
-/// Path of the roles.
-pub(super) const TARGET: &str = "/api/v1/roles";
 
 /// Grants, revokes, lists or explains roles, or applies those in a file.
 ///
@@ -31,7 +28,7 @@ pub async fn run(command: &RoleCommand) -> Result<(), CommandError> {
         RoleCommand::Revoke(args) => revoke(args).await,
         RoleCommand::Ls(args) => list(args).await,
         RoleCommand::Explain(args) => explain(args).await,
-        RoleCommand::Apply(args) => apply::run(args, TARGET).await,
+        RoleCommand::Apply(args) => apply::run(args).await,
     }
 }
 
@@ -44,7 +41,7 @@ async fn grant(args: &RoleGrantArgs) -> Result<(), CommandError> {
         ends_at: None,
     };
     let client = NodeClient::from_args(&args.query.server)?;
-    send_change(&client, ChangeRequest::put(TARGET, &wanted)?, &args.query, render_granted).await
+    print_result(&args.query, &client.call(&GRANT_ROLE, &[]).body(&wanted).await?, render_granted)
 }
 
 /// Grants a role in the whole cluster, and returns the sentence about it.
@@ -54,34 +51,29 @@ async fn grant(args: &RoleGrantArgs) -> Result<(), CommandError> {
 pub async fn grant_everywhere(client: &NodeClient, name: &str, role: Role) -> Result<String, CommandError> {
     let (prefix, principal) = (RepoPrefix::default(), name.to_owned());
     let wanted = GrantRequest { prefix, principal, role, ttl_ms: None, ends_at: None };
-    let (change, _) = request_change::<GrantsChange>(client, ChangeRequest::put(TARGET, &wanted)?).await?;
-    Ok(render_granted(&change))
+    Ok(render_granted(&client.call(&GRANT_ROLE, &[]).body(&wanted).await?.data))
 }
 
 async fn revoke(args: &RoleRevokeArgs) -> Result<(), CommandError> {
-    let role = args.role.map_or_else(String::new, |role| format!("&role={role}"));
-    let (prefix, principal) = (encode(args.prefix.as_str()), encode(&args.principal));
-    let target = format!("{TARGET}?prefix={prefix}&principal={principal}{role}");
+    let role = args.role.map(|role| role.to_string());
+    let mut parameters = vec![("prefix", args.prefix.as_str()), ("principal", &args.principal)];
+    parameters.extend(role.as_deref().map(|role| ("role", role)));
     let client = NodeClient::from_args(&args.query.server)?;
-    send_change(&client, ChangeRequest::delete(&target), &args.query, render_revoked).await
+    print_result(&args.query, &client.call(&REVOKE_ROLE, &parameters).await?, render_revoked)
 }
 
 async fn list(args: &RoleListArgs) -> Result<(), CommandError> {
     let filters = [("prefix", args.prefix.as_ref().map(RepoPrefix::as_str)), ("principal", args.principal.as_deref())];
-    let filters = filters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encode(value?))));
-    let query = filters.collect::<Vec<_>>().join("&");
-    let target = if query.is_empty() { TARGET.to_owned() } else { format!("{TARGET}?{query}") };
-    let report = read_all::<GrantsReport>(&NodeClient::from_args(&args.query.server)?, &target).await?;
+    let filters: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let report = read_all(&NodeClient::from_args(&args.query.server)?, &LIST_ROLES, &filters).await?;
     Ok(print_report(&report, args.query.json, render_list)?)
 }
 
 async fn explain(args: &RoleExplainArgs) -> Result<(), CommandError> {
     let RoleExplainArgs { principal, action, repo, query } = args;
-    let (principal, repo) = (encode(principal), encode(repo));
-    let target = format!("{TARGET}/explain?principal={principal}&action={}&repo={repo}", action.name());
-    let QueryArgs { server, json } = query;
-    let report = NodeClient::from_args(server)?.report::<Explanation>(&target).await?;
-    Ok(print_report(&report, *json, render_explanation)?)
+    let question = [("principal", principal.as_str()), ("action", action.name()), ("repo", repo)];
+    let report = NodeClient::from_args(&query.server)?.call(&EXPLAIN_ROLE, &question).await?;
+    Ok(print_report(&report, query.json, render_explanation)?)
 }
 
 fn render_granted(change: &GrantsChange) -> String {

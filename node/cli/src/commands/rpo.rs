@@ -1,9 +1,11 @@
 //! `portolan rpo`: the data that the loss of each region would destroy now, unreachable data, and lost data.
 
+use super::admin_api::print_result;
 use super::formatting;
-use super::terminal::{Colour, align_right, paint, print_line, render_marked_table, table};
+use super::terminal::{Colour, align_right, paint, render_marked_table, table};
 use crate::cli::QueryArgs;
 use crate::client::NodeClient;
+use portolan_api::endpoints::rpo::READ_RPO;
 use portolan_process::error::CommandError;
 use portolan_registry::{RegionRpo, RpoReport};
 
@@ -16,9 +18,7 @@ const MAX_LISTED_IMAGES: usize = 10;
 /// Fails if the node does not answer.
 pub async fn run(args: &QueryArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
-    let (report, json) = client.read::<RpoReport>("/api/v1/rpo").await?;
-    print_line(&if args.json { json.trim_end().to_owned() } else { render(&report) })?;
-    Ok(())
+    print_result(args, &client.call(&READ_RPO, &[]).await?, render)
 }
 
 fn render(report: &RpoReport) -> String {

@@ -2,7 +2,7 @@
 
 mod render;
 
-use super::admin_api::{ChangeRequest, call, change_error, finish, reported_change};
+use super::admin_api::{finish, print_result};
 use super::formatting::{counted, milliseconds};
 use super::image_query::ImageQuery;
 use super::terminal::{print_line, print_report};
@@ -14,9 +14,7 @@ use portolan_api::endpoints::scan::{
     REMOVE_EXCEPTION, RUN_SCAN, SET_EXCEPTION,
 };
 use portolan_process::error::CommandError;
-use portolan_registry::scanning::{
-    ExceptionRequest, ScanReport, ScanSearchReport, ScanState, ScanningReport, ScanningRequest,
-};
+use portolan_registry::scanning::{ExceptionRequest, ScanReport, ScanState, ScanningRequest};
 use portolan_registry::{ImageRef, RepoPrefix};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -34,20 +32,19 @@ pub async fn run(command: &ScanAction) -> Result<(), CommandError> {
             let exclude = args.exclude.iter().map(ToString::to_string).collect();
             let (client, wanted) =
                 (NodeClient::from_args(&args.query.server)?, ScanningRequest { database, java_database, exclude });
-            let (report, json) = call(&client, &ENABLE_SCANNING, &[], &wanted).await?;
+            let report = client.call(&ENABLE_SCANNING, &[]).body(&wanted).await?;
             let mut lines = vec!["scanning is enabled; `portolan scan status` shows its progress".to_owned()];
-            if report.nodes.is_empty() {
+            if report.data.nodes.is_empty() {
                 lines.push("no node can scan yet; set scan.trivy on a full node, and restart it".to_owned());
             }
-            finish(&args.query, &json, &lines, true)
+            finish(&args.query, &report.json, &lines, true)
         }
         ScanAction::Disable(args) => {
-            let (_, json) = call(&NodeClient::from_args(&args.server)?, &DISABLE_SCANNING, &[], &()).await?;
-            finish(args, &json, &["scanning is disabled; reports and SBOMs stay".to_owned()], true)
+            let report = NodeClient::from_args(&args.server)?.call(&DISABLE_SCANNING, &[]).await?;
+            print_result(args, &report, |_| "scanning is disabled; reports and SBOMs stay".to_owned())
         }
         ScanAction::Status(args) => {
-            let (client, target) = (NodeClient::from_args(&args.server)?, READ_SCANNING.route.target(&[]));
-            let report = client.report_within::<ScanningReport>(&target, READ_TIMEOUT).await?;
+            let report = NodeClient::from_args(&args.server)?.call(&READ_SCANNING, &[]).within(READ_TIMEOUT).await?;
             print_report(&report, args.json, render::status)?;
             if report.data.problems.is_empty() { Ok(()) } else { Err(CommandError::NeedsAttention) }
         }
@@ -62,9 +59,9 @@ async fn show(args: &ScanShowArgs) -> Result<(), CommandError> {
     let mut query = ImageQuery::at_server(&args.image.image, &args.image.query.server)?;
     let platform = ("platform", args.platform.as_deref().unwrap_or_default());
     let read = async |client: &NodeClient, image: &ImageRef| {
-        client.report_within(&READ_SCAN.route.target(&[("image", &image.to_string()), platform]), READ_TIMEOUT).await
+        client.call(&READ_SCAN, &[("image", &image.to_string()), platform]).within(READ_TIMEOUT).await
     };
-    let mut report: ReportResponse<ScanReport> = query.run(read).await?;
+    let mut report = query.run(read).await?;
     let name = query.image.to_string();
     // The tag may move meanwhile.
     query.pin(&report.data.digest);
@@ -85,8 +82,10 @@ async fn show(args: &ScanShowArgs) -> Result<(), CommandError> {
     let has_report = report.data.state == ScanState::Scanned || report.data.state == ScanState::NoPackages;
     if args.sbom && has_report {
         let target = READ_SBOM.route.target(&[("image", &query.image.to_string()), platform]);
-        let sbom: ReportResponse<serde::de::IgnoredAny> = query.client.report_within(&target, READ_TIMEOUT).await?;
-        print_line(sbom.json.strip_suffix('\n').unwrap_or(&sbom.json))?;
+        let sbom = query.client.get_within(&target, READ_TIMEOUT).await?;
+        // A proxy may respond with a page of its own.
+        query.client.parse::<serde::de::IgnoredAny>(&sbom)?;
+        print_line(sbom.strip_suffix('\n').unwrap_or(&sbom))?;
     } else if args.sbom {
         eprintln!("portolan: {}", render::summary(&name, &report.data));
     } else {
@@ -100,11 +99,8 @@ async fn show(args: &ScanShowArgs) -> Result<(), CommandError> {
 
 async fn run_again(args: &ScannedImageArgs) -> Result<(), CommandError> {
     let mut query = ImageQuery::at_server(&args.image, &args.query.server)?;
-    query.client.prepare_change().await?;
-    let request = async |client: &NodeClient, image: &ImageRef| {
-        reported_change(client, &ChangeRequest::post(&RUN_SCAN.route.target(&[("image", &image.to_string())]))).await
-    };
-    let report = query.run::<ScanReport>(request).await.map_err(change_error)?;
+    let report =
+        query.change(async |client, image| client.call(&RUN_SCAN, &[("image", &image.to_string())]).await).await?;
     let line = format!("the scan is requested; `portolan scan show {} --wait` waits for it", query.image);
     Ok(print_report(&report, args.query.json, |_| line)?)
 }
@@ -116,7 +112,7 @@ async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(),
     let page = async |after: &str| {
         let parameters = [("cve", cve), ("package", package), ("prefix", below.prefix.as_str()), ("after", after)];
         let given: Vec<_> = parameters.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        client.report_within::<ScanSearchReport>(&FIND_IMAGES.route.target(&given), READ_TIMEOUT).await
+        client.call(&FIND_IMAGES, &given).within(READ_TIMEOUT).await
     };
     let (mut all, progress) = (page("").await?, ProgressBar::new_spinner());
     while let Some(after) = all.data.next.take() {
@@ -135,7 +131,7 @@ async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(),
 }
 
 async fn exception(command: &ExceptionCommand) -> Result<(), CommandError> {
-    fn named(args: &ExceptionArgs) -> [(&str, &str); 3] {
+    fn named(args: &ExceptionArgs) -> [(&'static str, &str); 3] {
         [
             ("prefix", args.prefix.as_str()),
             ("id", &args.id),
@@ -146,19 +142,18 @@ async fn exception(command: &ExceptionCommand) -> Result<(), CommandError> {
         ExceptionCommand::Set(set) => {
             let (args, wanted) =
                 (&set.exception, ExceptionRequest { for_ms: milliseconds(set.time), reason: set.reason.clone() });
-            let (report, json) =
-                call(&NodeClient::from_args(&args.query.server)?, &SET_EXCEPTION, &named(args), &wanted).await?;
-            finish(&args.query, &json, &[render::exceptions(&[report])], true)
+            let client = NodeClient::from_args(&args.query.server)?;
+            let report = client.call(&SET_EXCEPTION, &named(args)).body(&wanted).await?;
+            finish(&args.query, &report.json, &[render::exceptions(&[report.data])], true)
         }
         ExceptionCommand::Ls(args) => {
             let client = NodeClient::from_args(&args.query.server)?;
-            let (report, json) = call(&client, &LIST_EXCEPTIONS, &[("prefix", args.prefix.as_str())], &()).await?;
-            finish(&args.query, &json, &[render::exceptions(&report.exceptions)], true)
+            let report = client.call(&LIST_EXCEPTIONS, &[("prefix", args.prefix.as_str())]).await?;
+            print_result(&args.query, &report, |report| render::exceptions(&report.exceptions))
         }
         ExceptionCommand::Rm(args) => {
-            let (_, json) =
-                call(&NodeClient::from_args(&args.query.server)?, &REMOVE_EXCEPTION, &named(args), &()).await?;
-            finish(&args.query, &json, &["the exception is removed".to_owned()], true)
+            let report = NodeClient::from_args(&args.query.server)?.call(&REMOVE_EXCEPTION, &named(args)).await?;
+            print_result(&args.query, &report, |_| "the exception is removed".to_owned())
         }
     }
 }

@@ -2,7 +2,6 @@
 
 mod display;
 
-use super::admin_api::call;
 use super::formatting::{age, distance, grouped, now_ms};
 use super::terminal::{Colour, align_right, paint, print_line, render_marked_table, table};
 use crate::cli::ScrubArgs;
@@ -56,7 +55,7 @@ pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
     if !args.now {
         return print(&ScrubOverview::read(&nodes(&client).await?).await?, args.query.json);
     }
-    let (requested, _) = call(&client, &REQUEST_SCRUB, &[], &()).await?;
+    let requested = client.call(&REQUEST_SCRUB, &[]).await?.data;
     let overview = wait(&nodes(&client).await?, &requested, args.query.json).await?;
     print(&overview, args.query.json)?;
     if overview.unknown.is_empty() {
@@ -68,7 +67,7 @@ pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
 
 /// The nodes that store copies.
 async fn nodes(client: &NodeClient) -> Result<Vec<CheckedNode>, ClientError> {
-    let (cluster, _) = client.cluster().await?;
+    let cluster = client.cluster().await?.data;
     let full = cluster.nodes.into_iter().filter(|node| node.role == NodeRole::Full);
     let nodes = full.map(|node| {
         // The given address works from here; the others are those that the nodes have for clients.
@@ -107,9 +106,7 @@ impl ScrubOverview {
     async fn read(nodes: &[CheckedNode]) -> Result<Self, ClientError> {
         let requests = nodes.iter().map(|node| async move {
             match &node.client {
-                Some(client) => {
-                    client.report::<ScrubReport>(&READ_SCRUB.route.target(&[])).await.map(|report| Some(report.data))
-                }
+                Some(client) => client.call(&READ_SCRUB, &[]).await.map(|report| Some(report.data)),
                 None => Ok(None),
             }
         });

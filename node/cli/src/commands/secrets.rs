@@ -1,15 +1,15 @@
 //! `portolan secret`: the secrets of users and robots.
 
-use super::admin_api::{ChangeRequest, request_change};
+use super::admin_api::print_result;
 use super::formatting::{milliseconds, minute};
-use super::principals::{SECRETS, collection, revoked};
+use super::principals::revoked;
 use super::revocation::{revoke, unconfirmed};
-use super::terminal::{print_line, print_report, render_table, table};
+use super::terminal::{print_report, render_table, table};
 use crate::cli::{SecretAddArgs, SecretCommand, SecretListArgs, SecretRemoveArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
-use crate::request::encode;
+use portolan_api::endpoints::principals::{CREATE_SECRET, READ_ROBOT, READ_USER, REVOKE_SECRETS};
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{PrincipalChange, PrincipalKind, PrincipalReport, SecretRequest};
+use portolan_registry::{PrincipalChange, PrincipalReport, SecretRequest};
 
 /// Creates, revokes or lists secrets.
 ///
@@ -32,17 +32,16 @@ async fn add(args: &SecretAddArgs) -> Result<(), CommandError> {
         networks: Some(args.networks.clone()),
     };
     let client = NodeClient::from_args(&args.query.server)?;
-    let (change, json) = request_change::<PrincipalChange>(&client, ChangeRequest::create(SECRETS, &wanted)?).await?;
-    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { render_new(&change) })?)
+    print_result(&args.query, &client.call(&CREATE_SECRET, &[]).body(&wanted).await?, render_new)
 }
 
 async fn remove(args: &SecretRemoveArgs) -> Result<(), CommandError> {
-    let owner = args.principal.as_ref().map_or_else(String::new, |name| format!("&principal={}", encode(name)));
-    let target = format!("{SECRETS}?number={}{owner}", args.number);
+    let number = args.number.to_string();
+    let mut parameters = vec![("number", number.as_str())];
+    parameters.extend(args.principal.as_deref().map(|name| ("principal", name)));
     let client = NodeClient::from_args(&args.query.server)?;
-    let (change, json) = revoke(&client, &ChangeRequest::delete(&target)).await?;
-    let text = || revoked(&change, &format!("secret {} of {}", args.number, change.name));
-    Ok(print_line(&if args.query.json { json.trim_end().to_owned() } else { text() })?)
+    let change = revoke(client.call(&REVOKE_SECRETS, &parameters)).await?;
+    print_result(&args.query, &change, |change| revoked(change, &format!("secret {number} of {}", change.name)))
 }
 
 async fn list(args: &SecretListArgs) -> Result<(), CommandError> {
@@ -56,9 +55,8 @@ async fn list(args: &SecretListArgs) -> Result<(), CommandError> {
 
 /// Reads a user or a robot. They share their names, so that the command need not say which of them it means.
 async fn find(client: &NodeClient, name: &str) -> Result<ReportResponse<PrincipalReport>, ClientError> {
-    let target = |kind| format!("{}/{}", collection(kind), encode(name));
-    let mut report = match client.report(&target(PrincipalKind::User)).await {
-        Err(error) if error.is_unknown_or_hidden() => client.report(&target(PrincipalKind::Robot)).await,
+    let mut report = match client.call(&READ_USER, &[("name", name)]).await {
+        Err(error) if error.is_unknown_or_hidden() => client.call(&READ_ROBOT, &[("name", name)]).await,
         other => other,
     };
     if let Err(ClientError::Refused { status: 404, message, .. }) = &mut report {

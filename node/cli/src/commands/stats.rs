@@ -6,7 +6,7 @@ use crate::cli::RepoStatsArgs;
 use crate::client::NodeClient;
 use portolan_api::endpoints::stats::READ_STATS;
 use portolan_process::error::CommandError;
-use portolan_registry::stats::{StatsEntry, StatsReport};
+use portolan_registry::stats::StatsEntry;
 use std::time::Duration;
 
 /// Time limit of the request. The node may read millions of rows.
@@ -18,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Fails if the node refuses the request or does not answer.
 pub async fn run(args: &RepoStatsArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = READ_STATS.route.target(&[("prefix", args.prefix.as_str()), ("since", &args.since), ("by", &args.by)]);
-    let report = client.report_within::<StatsReport>(&target, TIMEOUT).await?;
+    let parameters = [("prefix", args.prefix.as_str()), ("since", &args.since), ("by", &args.by)];
+    let report = client.call(&READ_STATS, &parameters).within(TIMEOUT).await?;
     let render = if args.csv { render_csv } else { render_text };
     print_report(&report, args.query.json, |report| render(&report.rows, &args.by))?;
     if report.data.truncated {

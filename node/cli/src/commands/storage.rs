@@ -1,6 +1,6 @@
 //! `portolan storage`: moves the blobs of a region between its disks and a bucket.
 
-use super::admin_api::{ChangeRequest, finish, read_file, request_change};
+use super::admin_api::{finish, read_file};
 use super::formatting::{age, bytes, counted, grouped};
 use super::terminal::{align_right, confirm, print_report, render_marked_table, table};
 use crate::cli::{StorageAction, StorageSetArgs};
@@ -32,7 +32,7 @@ pub async fn run(action: &StorageAction) -> Result<(), CommandError> {
 }
 
 async fn read(client: &NodeClient) -> Result<ReportResponse<StorageReport>, ClientError> {
-    client.report_within(&READ_STORAGE.route.target(&[]), TIMEOUT).await
+    client.call(&READ_STORAGE, &[]).within(TIMEOUT).await
 }
 
 async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
@@ -50,11 +50,11 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
         abandoned: None,
     };
     let send = async |wanted: &StorageRequest, dry_run: bool| {
-        let target = SET_STORAGE.route.target(&[("region", region), ("dry_run", &dry_run.to_string())]);
-        request_change::<StorageChange>(&client, ChangeRequest::put(&target, wanted)?.with_timeout(TIMEOUT)).await
+        let request = client.call(&SET_STORAGE, &[("region", region), ("dry_run", &dry_run.to_string())]);
+        request.body(wanted).within(TIMEOUT).await
     };
     if args.abandon && !args.yes && !args.dry_run {
-        let (preview, _) = send(&wanted, true).await?;
+        let preview = send(&wanted, true).await?.data;
         losses(&preview).iter().for_each(|line| eprintln!("{line}"));
         if !io::stdin().is_terminal() {
             return Err(CommandError::Usage(UsageError::NeedsYes));
@@ -64,7 +64,7 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
         }
         wanted.abandoned = Some(preview.abandoned);
     }
-    let (change, json) = send(&wanted, args.dry_run).await?;
+    let ReportResponse { data: change, json, .. } = send(&wanted, args.dry_run).await?;
     let place = change.url.as_ref().map_or_else(|| "on its disks".to_owned(), |url| format!("in {url}"));
     let (mut lines, mut is_ok) = (losses(&change), true);
     lines.push(if args.dry_run {

@@ -3,11 +3,10 @@
 use super::image_query::ImageQuery;
 use super::terminal::{Colour, align_right, paint, print_report, render_table, table};
 use crate::cli::TagHistoryArgs;
-use crate::client::NodeClient;
-use crate::request::encode;
+use portolan_api::endpoints::history::READ_HISTORY;
 use portolan_oci::Reference;
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{ImageRef, TagHistory, TagMove};
+use portolan_registry::{TagHistory, TagMove};
 
 /// Prints the changes of a tag.
 ///
@@ -22,9 +21,7 @@ pub async fn history(args: &TagHistoryArgs) -> Result<(), CommandError> {
         let reason = "the history shows all changes; leave out the time".to_owned();
         return Err(CommandError::Usage(UsageError::ImageRef { reference: args.tag.clone(), reason }));
     }
-    let report = query.run(async |client: &NodeClient, image: &ImageRef| {
-        client.report::<TagHistory>(&format!("/api/v1/history?image={}", encode(&image.to_string()))).await
-    });
+    let report = query.run(async |client, image| client.call(&READ_HISTORY, &[("image", &image.to_string())]).await);
     Ok(print_report(&report.await?, args.query.json, render)?)
 }
 

@@ -1,17 +1,17 @@
 //! `portolan cluster token` and `portolan cluster replace`.
 
-use super::admin_api::{ChangeRequest, request_change, send_change};
+use super::admin_api::print_result;
 use super::formatting::{milliseconds, minute};
 use super::members::{CHECK_TIMEOUT, losses};
 use super::terminal::{Colour, paint, print_line, render_table, table};
 use crate::cli::{CreateTokenArgs, QueryArgs, RemoveTokenArgs, ReplaceArgs, TokenArgs, TokenCommand};
 use crate::client::NodeClient;
+use portolan_api::endpoints::nodes::REMOVE_NODE;
+use portolan_api::endpoints::tokens::{CREATE_TOKEN, LIST_TOKENS, REMOVE_TOKEN};
 use portolan_process::error::CommandError;
-use portolan_registry::{CreatedToken, MemberChange, TokenReport, TokenRequest, TokensReport};
+use portolan_registry::{CreatedToken, TokenRequest, TokensReport};
 use serde_json::json;
 use std::fmt::Display;
-
-const TARGET: &str = "/api/v1/tokens";
 
 /// Creates, lists or removes join tokens.
 ///
@@ -43,10 +43,9 @@ pub async fn replace(args: &ReplaceArgs) -> Result<(), CommandError> {
     }
     print_line(&format!("\n{node} is written off when the new node joins"))?;
     // The node that is asked may have to examine millions of copies.
-    let target = format!("/api/v1/nodes/{node}/remove?lost=true&dry_run=true");
-    let preview = ChangeRequest::post(&target).with_timeout(CHECK_TIMEOUT);
-    let lost = match request_change::<MemberChange>(&client, preview).await {
-        Ok((change, _)) => losses(&change),
+    let preview = client.call(&REMOVE_NODE, &[("name", node), ("lost", "true"), ("dry_run", "true")]);
+    let lost = match preview.within(CHECK_TIMEOUT).await {
+        Ok(change) => losses(&change.data),
         Err(error) => format!("the blobs that are lost with it are unknown: {error}"),
     };
     Ok(print_line(&lost)?)
@@ -67,21 +66,18 @@ async fn create(args: &CreateTokenArgs) -> Result<(), CommandError> {
 
 /// Creates a token, and prints it with its join command.
 async fn create_token(client: &NodeClient, wanted: &TokenRequest, args: &QueryArgs) -> Result<(), CommandError> {
-    let (created, _) = request_change(client, ChangeRequest::create(TARGET, wanted)?).await?;
+    let created = client.call(&CREATE_TOKEN, &[]).body(wanted).await?.data;
     Ok(print_line(&if args.json { render_json(&created) } else { render(&created) })?)
 }
 
 async fn list(args: &QueryArgs) -> Result<(), CommandError> {
-    let (report, json) = NodeClient::from_args(&args.server)?.read::<TokensReport>(TARGET).await?;
-    print_line(&if args.json { json.trim_end().to_owned() } else { render_list(&report) })?;
-    Ok(())
+    print_result(args, &NodeClient::from_args(&args.server)?.call(&LIST_TOKENS, &[]).await?, render_list)
 }
 
 async fn remove(args: &RemoveTokenArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = format!("{TARGET}/{}", args.id);
-    let render = |token: &TokenReport| format!("removed the join token {}", token.id);
-    send_change(&client, ChangeRequest::delete(&target), &args.query, render).await
+    let removed = client.call(&REMOVE_TOKEN, &[("id", &args.id)]).await?;
+    print_result(&args.query, &removed, |token| format!("removed the join token {}", token.id))
 }
 
 /// The command for the new machine. The token contains the region, unless it is for any.
@@ -145,8 +141,9 @@ fn render_list(report: &TokensReport) -> String {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{CreatedToken, TokenReport, TokensReport, render, render_json, render_list};
+    use super::{CreatedToken, TokensReport, render, render_json, render_list};
     use portolan_meta::row::NodeRole;
+    use portolan_registry::TokenReport;
     use serde_json::Value;
 
     fn token(region: Option<&str>, names: Option<&str>, uses_left: u32) -> TokenReport {

@@ -1,14 +1,14 @@
 //! `portolan cluster trust`.
 
-use super::admin_api::{ChangeRequest, request_change};
 use super::terminal::print_line;
 use crate::cli::{QueryArgs, TrustChangeArgs, TrustCommand};
-use crate::client::NodeClient;
+use crate::client::{NodeClient, ReportResponse};
+use portolan_api::endpoint::AdminEndpoint;
+use portolan_api::endpoints::trust::{ADOPT_TRUST, CANCEL_TRUST, READ_TRUST, ROTATE_TRUST};
 use portolan_process::error::CommandError;
 use portolan_registry::{OpenEnum, TrustReport, TrustStage};
 use std::time::Duration;
 
-const TARGET: &str = "/api/v1/trust";
 /// Interval between two requests of `--wait`.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -19,25 +19,24 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn run(command: &TrustCommand) -> Result<(), CommandError> {
     match command {
         TrustCommand::Status(args) => status(args).await,
-        TrustCommand::Rotate(args) => change("rotate", args).await,
-        TrustCommand::Adopt(args) => change("adopt", args).await,
+        TrustCommand::Rotate(args) => change(&ROTATE_TRUST, args).await,
+        TrustCommand::Adopt(args) => change(&ADOPT_TRUST, args).await,
     }
 }
 
 async fn status(args: &QueryArgs) -> Result<(), CommandError> {
-    let response = NodeClient::from_args(&args.server)?.read::<TrustReport>(TARGET).await?;
+    let response = NodeClient::from_args(&args.server)?.call(&READ_TRUST, &[]).await?;
     Ok(print_line(&text(&response, args.json))?)
 }
 
-async fn change(action: &str, args: &TrustChangeArgs) -> Result<(), CommandError> {
+async fn change(endpoint: &AdminEndpoint<TrustReport>, args: &TrustChangeArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = format!("{TARGET}/{}", if args.cancel { "cancel" } else { action });
-    let mut response = request_change::<TrustReport>(&client, ChangeRequest::post(&target)).await?;
+    let mut response = client.call(if args.cancel { &CANCEL_TRUST } else { endpoint }, &[]).await?;
     let mut shown = text(&response, args.query.json);
     print_line(&shown)?;
-    while args.wait && !is_finished(&response.0) {
+    while args.wait && !is_finished(&response.data) {
         tokio::time::sleep(UPDATE_INTERVAL).await;
-        response = match client.read(TARGET).await {
+        response = match client.call(&READ_TRUST, &[]).await {
             Ok(response) => response,
             // The node may restart.
             Err(error) if error.is_temporary() => continue,
@@ -56,8 +55,8 @@ fn is_finished(report: &TrustReport) -> bool {
     report.stage == TrustStage::Settled || report.stage == TrustStage::Manual
 }
 
-fn text((report, json): &(TrustReport, String), wants_json: bool) -> String {
-    if wants_json { json.trim_end().to_owned() } else { render(report) }
+fn text(response: &ReportResponse<TrustReport>, wants_json: bool) -> String {
+    if wants_json { response.json.trim_end().to_owned() } else { render(&response.data) }
 }
 
 /// Renders the stage, and the members that it waits for.

@@ -1,22 +1,18 @@
 //! `portolan cluster upgrade`.
 
-use super::admin_api::{ChangeRequest, send_change};
-use super::terminal::print_line;
+use super::admin_api::print_result;
 use crate::cli::QueryArgs;
 use crate::client::NodeClient;
+use portolan_api::endpoints::cluster::{FINISH_UPGRADE, READ_UPGRADE};
 use portolan_process::error::CommandError;
 use portolan_registry::{UpgradeReport, UpgradeRequest};
-
-const TARGET: &str = "/api/v1/cluster/upgrade";
 
 /// Prints the progress of the upgrade.
 ///
 /// # Errors
 /// Fails if the node does not answer.
 pub async fn status(args: &QueryArgs) -> Result<(), CommandError> {
-    let (report, json) = NodeClient::from_args(&args.server)?.read::<UpgradeReport>(TARGET).await?;
-    print_line(&if args.json { json.trim_end().to_owned() } else { render(&report) })?;
-    Ok(())
+    print_result(args, &NodeClient::from_args(&args.server)?.call(&READ_UPGRADE, &[]).await?, render)
 }
 
 /// Finishes the upgrade.
@@ -25,7 +21,7 @@ pub async fn status(args: &QueryArgs) -> Result<(), CommandError> {
 /// Fails if a node does not support the new level yet, or the node refuses the change.
 pub async fn finish(args: &QueryArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
-    send_change(&client, ChangeRequest::put(TARGET, &UpgradeRequest { finished: true })?, args, render).await
+    print_result(args, &client.call(&FINISH_UPGRADE, &[]).body(&UpgradeRequest { finished: true }).await?, render)
 }
 
 fn render(report: &UpgradeReport) -> String {

@@ -1,10 +1,10 @@
 //! `portolan upstream`: caches of other registries, imports and migrations.
 
-use super::admin_api::{call, finish, read_file};
+use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
 use super::terminal::{confirm, render_table, table};
 use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
-use crate::client::NodeClient;
+use crate::client::{NodeClient, ReportResponse};
 use portolan_api::endpoints::upstreams::{CANCEL_IMPORT, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamsReport};
@@ -20,9 +20,6 @@ Registries cannot list images without a tag: import the digests that are in use 
 Imported images count as pushed now, and retention rules apply again after the removal.
 The old registry lacks everything that was pushed here.";
 
-/// A report with its JSON.
-type ListedUpstreams = (UpstreamsReport, String);
-
 /// Runs a subcommand.
 ///
 /// # Errors
@@ -33,8 +30,9 @@ pub async fn run(command: &UpstreamCommand) -> Result<(), CommandError> {
         UpstreamCommand::Import(args) => import(args).await,
         UpstreamCommand::Rm(args) => remove(args).await,
         UpstreamCommand::Ls(query) => {
-            let (report, json) = call(&NodeClient::from_args(&query.server)?, &LIST_UPSTREAMS, &[], &()).await?;
-            finish(query, &json, &render(&report), report.upstreams.iter().all(|upstream| upstream.error.is_none()))
+            let listed = NodeClient::from_args(&query.server)?.call(&LIST_UPSTREAMS, &[]).await?;
+            let is_ok = listed.data.upstreams.iter().all(|upstream| upstream.error.is_none());
+            finish(query, &listed.json, &render(&listed.data), is_ok)
         }
     }
 }
@@ -58,7 +56,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         mirror_of: args.mirror_of.clone(),
         mirror_host: args.mirror_host.clone(),
     };
-    let (report, json) = call(&client, &SET_UPSTREAM, &[("prefix", prefix)], &wanted).await?;
+    let report = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).await?;
     let mut lines = vec![format!(
         "{}: {} {}",
         prefix_label(prefix),
@@ -66,20 +64,20 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         args.url
     )];
     lines.extend(
-        find(&report, prefix).and_then(|upstream| Some(format!("token service: {}", upstream.realm.as_ref()?))),
+        find(&report.data, prefix).and_then(|upstream| Some(format!("token service: {}", upstream.realm.as_ref()?))),
     );
     if wanted.credentials.is_some_and(|login| !login.is_empty()) {
         lines
             .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
     }
-    finish(&args.query, &json, &lines, true)
+    finish(&args.query, &report.json, &lines, true)
 }
 
 async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
     let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
     if args.cancel {
-        let (_, json) = call(&client, &CANCEL_IMPORT, &[("prefix", prefix)], &()).await?;
-        return finish(&args.query, &json, &["the import is cancelled; the copied images stay".to_owned()], true);
+        let report = client.call(&CANCEL_IMPORT, &[("prefix", prefix)]).await?;
+        return print_result(&args.query, &report, |_| "the import is cancelled; the copied images stay".to_owned());
     }
     let list = read_file(args.from.as_deref())?.unwrap_or_default();
     let lines = list.split(['\n', '\r']).filter_map(|line| line.split('#').next()).map(str::trim);
@@ -87,22 +85,13 @@ async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
     if let Some(path) = args.from.as_deref().filter(|_| from.is_empty()) {
         return Err(CommandError::file(path)(io::Error::other("it lists no image")));
     }
-    let started = call(
-        &client,
-        &START_IMPORT,
-        &[("prefix", prefix)],
-        &ImportRequest { from, every_ms: args.every.map(milliseconds) },
-    )
-    .await?;
+    let wanted = ImportRequest { from, every_ms: args.every.map(milliseconds) };
+    let started = client.call(&START_IMPORT, &[("prefix", prefix)]).body(&wanted).await?;
     if !args.wait {
-        return finish(
-            &args.query,
-            &started.1,
-            &["the import runs; `portolan upstream ls` shows its progress".to_owned()],
-            true,
-        );
+        let line = "the import runs; `portolan upstream ls` shows its progress";
+        return print_result(&args.query, &started, |_| line.to_owned());
     }
-    let (report, json) =
+    let ReportResponse { data: report, json, .. } =
         follow(&client, prefix, started, |upstream| upstream.import.as_ref().is_none_or(is_done)).await?;
     match find(&report, prefix).and_then(|upstream| upstream.import.as_ref()) {
         Some(pass) => finish(&args.query, &json, &describe(pass), pass.failed.is_empty()),
@@ -112,7 +101,7 @@ async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
 
 async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
     let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
-    if let Some(known) = find(&call(&client, &LIST_UPSTREAMS, &[], &()).await?.0, prefix) {
+    if let Some(known) = find(&client.call(&LIST_UPSTREAMS, &[]).await?.data, prefix) {
         if known.migrate || !args.force {
             eprintln!(
                 "{}",
@@ -130,13 +119,12 @@ async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
             return Err(CommandError::NotApproved);
         }
     }
-    let started =
-        call(&client, &REMOVE_UPSTREAM, &[("prefix", prefix), ("force", &args.force.to_string())], &()).await?;
+    let started = client.call(&REMOVE_UPSTREAM, &[("prefix", prefix), ("force", &args.force.to_string())]).await?;
     let is_blocked = |upstream: &UpstreamReport| {
         let has_failed = upstream.import.as_ref().is_some_and(|pass| is_done(pass) && !pass.failed.is_empty());
         !upstream.ending || has_failed || upstream.migrate && upstream.error.is_some()
     };
-    let (report, json) = follow(&client, prefix, started, is_blocked).await?;
+    let ReportResponse { data: report, json, .. } = follow(&client, prefix, started, is_blocked).await?;
     let Some(left) = find(&report, prefix) else {
         let mut lines = vec!["the upstream is removed".to_owned()];
         lines.extend(report.incomplete.iter().map(|image| format!("incomplete: {image}")));
@@ -151,19 +139,19 @@ async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
 async fn follow(
     client: &NodeClient,
     prefix: &str,
-    mut listed: ListedUpstreams,
+    mut listed: ReportResponse<UpstreamsReport>,
     has_ended: fn(&UpstreamReport) -> bool,
-) -> Result<ListedUpstreams, CommandError> {
+) -> Result<ReportResponse<UpstreamsReport>, CommandError> {
     let (mut shown, mut answered) = (Instant::now(), Instant::now());
-    while let Some(upstream) = find(&listed.0, prefix).filter(|upstream| !has_ended(upstream)) {
+    while let Some(upstream) = find(&listed.data, prefix).filter(|upstream| !has_ended(upstream)) {
         if shown.elapsed() >= PROGRESS_INTERVAL {
             let line = upstream.error.clone().or_else(|| upstream.import.as_ref().map(progress));
             eprintln!("portolan: {}", line.as_deref().unwrap_or("deleting the cached images"));
             shown = Instant::now();
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        match call(client, &LIST_UPSTREAMS, &[], &()).await {
-            Err(CommandError::Client(error)) if error.is_temporary() && answered.elapsed() < OUTAGE_LIMIT => {}
+        match client.call(&LIST_UPSTREAMS, &[]).await {
+            Err(error) if error.is_temporary() && answered.elapsed() < OUTAGE_LIMIT => {}
             result => (listed, answered) = (result?, Instant::now()),
         }
     }

@@ -4,7 +4,7 @@ use super::formatting::{bytes, distance_in_days, grouped, now_ms, prefix_label};
 use super::terminal::{align_right, print_report, render_table, table};
 use crate::cli::UsageArgs;
 use crate::client::NodeClient;
-use crate::request::encode;
+use portolan_api::endpoints::usage::READ_USAGE;
 use portolan_process::error::CommandError;
 use portolan_registry::{RepoUsage, UsageReport};
 use std::time::Duration;
@@ -18,8 +18,7 @@ const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Fails if the node refuses the request or does not answer.
 pub async fn run(args: &UsageArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = format!("/api/v1/usage?prefix={}", encode(args.prefix.as_str()));
-    let report = client.report_within::<UsageReport>(&target, MEASUREMENT_TIMEOUT).await?;
+    let report = client.call(&READ_USAGE, &[("prefix", args.prefix.as_str())]).within(MEASUREMENT_TIMEOUT).await?;
     Ok(print_report(&report, args.query.json, |report| render(report, now_ms()))?)
 }
 

@@ -1,13 +1,12 @@
 //! `portolan cluster voters`.
 
-use super::admin_api::{ChangeRequest, send_change};
-use super::terminal::{Colour, paint, print_line};
+use super::admin_api::print_result;
+use super::terminal::{Colour, paint};
 use crate::cli::VotersArgs;
 use crate::client::NodeClient;
+use portolan_api::endpoints::nodes::{READ_VOTERS, SET_VOTERS};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{VoterMode, VoterSettings, VotersReport};
-
-const TARGET: &str = "/api/v1/voters";
 
 /// Prints the voters, or changes how the cluster selects them.
 ///
@@ -15,14 +14,12 @@ const TARGET: &str = "/api/v1/voters";
 /// Fails if the node refuses the settings or does not answer.
 pub async fn run(args: &VotersArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let (report, json, etag) = client.read_with_etag::<VotersReport>(TARGET).await?;
+    let before = client.call(&READ_VOTERS, &[]).strict().await?;
     if args.mode.is_none() && args.count.is_none() && args.preferred_regions.is_none() {
-        print_line(&if args.query.json { json.trim_end().to_owned() } else { render(&report) })?;
-        return Ok(());
+        return print_result(&args.query, &before, render);
     }
-    let settings = apply_arguments(report, args)?;
-    let request = ChangeRequest::put(TARGET, &settings)?.with_if_match(etag);
-    send_change(&client, request, &args.query, render).await
+    let settings = apply_arguments(before.data, args)?;
+    print_result(&args.query, &client.call(&SET_VOTERS, &[]).body(&settings).if_match(before.etag).await?, render)
 }
 
 /// The settings after a command. A new mode resets the number of voters; everything else that is not given stays. The

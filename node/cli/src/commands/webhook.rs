@@ -1,6 +1,6 @@
 //! `portolan webhook`: deliveries of events to other services.
 
-use super::admin_api::{ChangeRequest, call, finish, read_file, request_change};
+use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{age, now_ms, prefix_label};
 use super::terminal::{render_table, table};
 use crate::cli::{RedeliverArgs, WebhookArgs, WebhookCommand, WebhookSetArgs};
@@ -30,20 +30,19 @@ pub async fn run(command: &WebhookCommand) -> Result<(), CommandError> {
         WebhookCommand::Set(args) => set(args).await,
         WebhookCommand::Ls(args) => {
             let client = NodeClient::from_args(&args.query.server)?;
-            let (report, json) = call(&client, &LIST_WEBHOOKS, &[("prefix", args.prefix.as_str())], &()).await?;
-            finish(&args.query, &json, &render(&report), !report.webhooks.iter().any(WebhookReport::needs_attention))
+            let report = client.call(&LIST_WEBHOOKS, &[("prefix", args.prefix.as_str())]).await?;
+            let is_ok = !report.data.webhooks.iter().any(WebhookReport::needs_attention);
+            finish(&args.query, &report.json, &render(&report.data), is_ok)
         }
         WebhookCommand::Log(args) => {
-            let (log, json) =
-                call(&NodeClient::from_args(&args.query.server)?, &READ_WEBHOOK_LOG, &named(args), &()).await?;
-            finish(&args.query, &json, &[render_log(&log)], true)
+            let log = NodeClient::from_args(&args.query.server)?.call(&READ_WEBHOOK_LOG, &named(args)).await?;
+            print_result(&args.query, &log, render_log)
         }
         WebhookCommand::Test(args) => {
-            let target = TEST_WEBHOOK.route.target(&named(args));
-            let request = ChangeRequest::post(&target).with_timeout(TEST_TIMEOUT);
-            let (log, json): (WebhookLog, _) =
-                request_change(&NodeClient::from_args(&args.query.server)?, request).await?;
-            finish(&args.query, &json, &[render_log(&log)], log.attempts.iter().all(|attempt| attempt.error.is_none()))
+            let client = NodeClient::from_args(&args.query.server)?;
+            let log = client.call(&TEST_WEBHOOK, &named(args)).within(TEST_TIMEOUT).await?;
+            let is_ok = log.data.attempts.iter().all(|attempt| attempt.error.is_none());
+            finish(&args.query, &log.json, &[render_log(&log.data)], is_ok)
         }
         WebhookCommand::Redeliver(RedeliverArgs { id, since, webhook }) => {
             let since = since.map(|since| ("since", rfc3339(since.at_ms(now_ms()))));
@@ -66,20 +65,20 @@ pub async fn run(command: &WebhookCommand) -> Result<(), CommandError> {
     }
 }
 
-fn named(args: &WebhookArgs) -> Vec<(&str, &str)> {
+fn named(args: &WebhookArgs) -> Vec<(&'static str, &str)> {
     vec![("prefix", args.prefix.as_str()), ("name", &args.name)]
 }
 
 async fn change(
     args: &WebhookArgs,
     endpoint: &AdminEndpoint<WebhooksReport, (), WebhookName>,
-    option: Option<(&str, String)>,
+    option: Option<(&'static str, String)>,
     done: &str,
 ) -> Result<(), CommandError> {
     let mut parameters = named(args);
     parameters.extend(option.as_ref().map(|(name, value)| (*name, value.as_str())));
-    let (_, json) = call(&NodeClient::from_args(&args.query.server)?, endpoint, &parameters, &()).await?;
-    finish(&args.query, &json, &[done.to_owned()], true)
+    let report = NodeClient::from_args(&args.query.server)?.call(endpoint, &parameters).await?;
+    print_result(&args.query, &report, |_| done.to_owned())
 }
 
 fn read_lines(path: Option<&Path>) -> Result<Option<Vec<String>>, CommandError> {
@@ -103,10 +102,10 @@ async fn set(args: &WebhookSetArgs) -> Result<(), CommandError> {
         registry: Some(args.registry.as_deref().unwrap_or(client.server()).to_owned()),
         via: args.via.clone(),
     };
-    let (report, json) = call(&client, &SET_WEBHOOK, &named(&args.webhook), &wanted).await?;
-    let mut lines = render(&report);
-    lines.extend(report.secret.map(|secret| format!("\nsecret for the receiver, shown only now:\n{secret}")));
-    finish(&args.webhook.query, &json, &lines, true)
+    let report = client.call(&SET_WEBHOOK, &named(&args.webhook)).body(&wanted).await?;
+    let mut lines = render(&report.data);
+    lines.extend(report.data.secret.map(|secret| format!("\nsecret for the receiver, shown only now:\n{secret}")));
+    finish(&args.webhook.query, &report.json, &lines, true)
 }
 
 fn render(report: &WebhooksReport) -> Vec<String> {

@@ -52,7 +52,7 @@ pub(super) async fn create_backup(
 ) -> Result<CreatedBackup, BackupError> {
     // Ids sort by time. Some systems refuse colons in the names of files.
     let (began, id) = (Instant::now(), rfc3339(now_ms()).replace(':', ""));
-    let (cluster, _) = session.client.cluster().await?;
+    let cluster = session.client.cluster().await?.data;
     if cluster.leader.is_none() {
         let node = session.client.server();
         eprintln!("portolan: {node} knows no leader, so the backup may lack the latest changes of the other nodes");

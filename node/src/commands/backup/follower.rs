@@ -80,7 +80,7 @@ impl LogFollower {
 
 /// Stores all entries after `end`, and moves it. Returns `false` if the node does not have the next ones.
 async fn store_entries(session: &BackupSession, end: &mut LogMoment) -> Result<bool, BackupError> {
-    if session.client.cluster().await?.0.epoch != end.epoch {
+    if session.client.cluster().await?.data.epoch != end.epoch {
         return Ok(false);
     }
     let mut body = match session.client.download(&session.export_path(Some(end.index)), 0).await {

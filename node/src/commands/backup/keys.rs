@@ -171,10 +171,10 @@ impl BackupKeys {
 }
 
 async fn cluster_keys(client: &NodeClient) -> Result<DataKeysReport, BackupError> {
-    match client.read(&READ_DATA_KEYS.route.target(&[])).await {
+    match client.call(&READ_DATA_KEYS, &[]).await {
         // Version 0.2 has no keys.
         Err(error) if error.is_not_found() => Ok(DataKeysReport::default()),
-        read => Ok(read?.0),
+        read => Ok(read?.data),
     }
 }
 

@@ -7,6 +7,7 @@ use super::run_lease::RunLease;
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
+use portolan_api::endpoints::backup::READ_BACKUP;
 use portolan_backup::{BackupTarget, ENCRYPTED_FORMAT, FORMAT, StoredBlob, TARGET_FILE, TargetRecord};
 use portolan_cli::client::NodeClient;
 use portolan_oci::Digest;
@@ -43,7 +44,7 @@ impl BackupSession {
         (is_metadata_only, keys): (bool, BackupKeys),
         stop: CancellationToken,
     ) -> Result<Self, BackupError> {
-        let cluster_id = client.cluster().await?.0.cluster_id;
+        let cluster_id = client.cluster().await?.data.cluster_id;
         let place = target.place().to_owned();
         match target.read_json::<TargetRecord>(TARGET_FILE).await? {
             Some(TargetRecord { cluster_id: found, .. }) if found != cluster_id => {
@@ -67,8 +68,10 @@ impl BackupSession {
 
     /// Path and query of the request for the state, or for the log after an index.
     pub(super) fn export_path(&self, after: Option<u64>) -> String {
-        let after = after.map(|index| format!("&after={index}")).unwrap_or_default();
-        format!("/api/v1/backup?encrypts={}{after}", self.target.is_encrypted())
+        let (encrypts, after) = (self.target.is_encrypted().to_string(), after.map(|index| index.to_string()));
+        let mut parameters = vec![("encrypts", encrypts.as_str())];
+        parameters.extend(after.as_deref().map(|index| ("after", index)));
+        READ_BACKUP.route.target(&parameters)
     }
 
     /// Reads which blobs the target has.

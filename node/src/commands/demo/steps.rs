@@ -130,7 +130,7 @@ impl<'a> Demo<'a> {
     }
 
     async fn kill(&mut self, region: &str) -> Result<Instant, CommandError> {
-        let (cluster, _) = NodeClient::new(&self.nodes[0].public.to_string())?.cluster().await?;
+        let cluster = NodeClient::new(&self.nodes[0].public.to_string())?.cluster().await?.data;
         let leader = leader(&cluster).map(|node| node.name.as_str());
         let killed = Instant::now();
         for at in self.nodes_in(region) {
@@ -200,7 +200,7 @@ impl<'a> Demo<'a> {
         let client = NodeClient::new(&observer.public.to_string())?;
         let since = Instant::now();
         loop {
-            let (cluster, _) = client.cluster().await?;
+            let cluster = client.cluster().await?.data;
             let row = cluster.nodes.iter().find(|row| row.id == plan.id);
             if row.is_some_and(|row| row.state == NodeState::Up && row.lag == Some(0)) {
                 return Ok(());

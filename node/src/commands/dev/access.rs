@@ -1,16 +1,13 @@
 //! `portolan dev --access`: a user with the role admin, and the mode `enforce`.
 
 use crate::commands::local_cluster::NodePlan;
+use portolan_api::endpoints::access::{READ_ACCESS, SET_ACCESS};
+use portolan_api::endpoints::principals::{CREATE_SECRET, CREATE_USER};
 use portolan_cli::client::{ClientError, NodeClient};
-use portolan_cli::commands::admin_api::{ChangeRequest, request_change};
-use portolan_cli::commands::principals::SECRETS;
 use portolan_cli::commands::roles::grant_everywhere;
 use portolan_cli::credentials::ClientCredential;
 use portolan_process::error::CommandError;
-use portolan_registry::{
-    AccessChanged, AccessMode, AccessReport, AccessSettings, PrincipalChange, PrincipalRequest, Role, SecretRequest,
-    SecretSettings,
-};
+use portolan_registry::{AccessMode, AccessSettings, PrincipalRequest, Role, SecretRequest, SecretSettings};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,8 +16,6 @@ use tokio::time::Instant;
 
 /// Name of the user.
 const NAME: &str = "admin";
-/// Path of the mode.
-const MODE: &str = "/api/v1/access";
 /// Time limit for the changes. A new cluster may change its leader meanwhile.
 const LIMIT: Duration = Duration::from_secs(30);
 /// Pause before a failed attempt is repeated.
@@ -66,9 +61,7 @@ pub(crate) async fn enforce(data: &Path, node: &NodePlan) -> Result<DevAdmin, Co
     let deadline = Instant::now() + LIMIT;
     loop {
         match try_enforce(data, node).await {
-            Err(CommandError::Client(error) | CommandError::UncertainChange(error))
-                if error.is_temporary() && Instant::now() < deadline =>
-            {
+            Err(CommandError::Client(error)) if error.is_temporary() && Instant::now() < deadline => {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             result => return result,
@@ -80,7 +73,7 @@ pub(crate) async fn enforce(data: &Path, node: &NodePlan) -> Result<DevAdmin, Co
 async fn try_enforce(data: &Path, node: &NodePlan) -> Result<DevAdmin, CommandError> {
     let client = NodeClient::signed_in(&node.public.to_string(), admin_token(node)?)?;
     let known = DevAdmin::load(data)?;
-    let (access, _) = client.read::<AccessReport>(MODE).await?;
+    let access = client.call(&READ_ACCESS, &[]).strict().await?.data;
     let admin = match known {
         Some(admin) if access.mode == AccessMode::Enforce => return Ok(admin),
         Some(admin) => admin,
@@ -92,7 +85,7 @@ async fn try_enforce(data: &Path, node: &NodePlan) -> Result<DevAdmin, CommandEr
     };
     grant_everywhere(&client, &admin.name, Role::Admin).await?;
     let settings = AccessSettings { mode: AccessMode::Enforce, cut_off_limit_ms: access.cut_off_limit_ms };
-    request_change::<AccessChanged>(&client, ChangeRequest::put(MODE, &settings)?).await?;
+    client.call(&SET_ACCESS, &[]).body(&settings).await?;
     Ok(admin)
 }
 
@@ -111,16 +104,15 @@ pub(super) fn admin_token(node: &NodePlan) -> Result<ClientCredential, CommandEr
 async fn new_secret(client: &NodeClient) -> Result<String, CommandError> {
     let secret = Some(SecretSettings::default());
     let wanted = PrincipalRequest { name: NAME.to_owned(), secret, ..PrincipalRequest::default() };
-    let created = request_change::<PrincipalChange>(client, ChangeRequest::create("/api/v1/users", &wanted)?).await;
-    let (change, _) = match created {
-        Err(CommandError::Client(ClientError::Refused { status: 409, .. })) => {
+    let change = match client.call(&CREATE_USER, &[]).body(&wanted).await {
+        Err(ClientError::Refused { status: 409, .. }) => {
             let wanted = SecretRequest { principal: Some(NAME.to_owned()), ..SecretRequest::default() };
-            request_change(client, ChangeRequest::create(SECRETS, &wanted)?).await?
+            client.call(&CREATE_SECRET, &[]).body(&wanted).await?
         }
         created => created?,
     };
     let missing = || CommandError::file("the response")(io::Error::other("it has no secret"));
-    change.secret.ok_or_else(missing)
+    change.data.secret.ok_or_else(missing)
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ pub(crate) async fn ready_table(nodes: &[NodePlan], took: Duration, admin: Optio
         }
     };
     let cluster = match nodes.first().map(client) {
-        Some(Ok(client)) => client.cluster().await.ok().map(|(cluster, _)| cluster),
+        Some(Ok(client)) => client.cluster().await.ok().map(|status| status.data),
         _ => None,
     };
     let mut rows = table(&["NODE", "REGION", "REGISTRY", "HEALTH AND METRICS", "VOTES", ""]);

@@ -1,15 +1,17 @@
 //! The prefixes whose pushes need a region. A drill pushes only to a repository of its own, so it reads their settings.
 
+use portolan_api::endpoints::repos::READ_REPOS;
 use portolan_cli::client::{ClientError, NodeClient};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::PolicyRow;
 use portolan_meta::row::{AckPolicy, NodeRole};
-use portolan_registry::{PrefixReport, ReposReport};
+use portolan_registry::PrefixReport;
 use std::collections::BTreeSet;
 
 /// Returns the prefixes that accept no push while a region is down.
 pub(super) async fn prefixes_needing(client: &NodeClient, region: &str) -> Result<Vec<String>, ClientError> {
-    let ((cluster, _), (repos, _)) = (client.cluster().await?, client.read::<ReposReport>("/api/v1/repos?n=1").await?);
+    let cluster = client.cluster().await?.data;
+    let repos = client.call(&READ_REPOS, &[("n", "1")]).await?.data;
     let others = cluster.nodes.iter().filter(|node| node.role == NodeRole::Full && node.region != region);
     Ok(needing(&repos.prefixes, region, &others.map(|node| node.region.as_str()).collect()))
 }

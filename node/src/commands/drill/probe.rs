@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header};
+use portolan_api::endpoints::access::READ_ACCESS;
+use portolan_api::query::encode;
 use portolan_cli::client::{ClientError, NodeClient};
 use portolan_cli::node_connection::{USER_AGENT, client_for};
-use portolan_cli::request::encode;
 use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_oci::media_type::{OCI_CONFIG, OCI_MANIFEST};
 use portolan_oci::{Digest, ErrorBody, ManifestError, ParsedManifest, manifest};
-use portolan_registry::{AccessMode, AccessReport};
+use portolan_registry::AccessMode;
 use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
@@ -106,7 +107,7 @@ impl ProbeClient {
         trust: &TrustStore,
         node: (&str, u64),
     ) -> Result<Option<Self>, ClientError> {
-        let access = client.report::<AccessReport>("/api/v1/access").await?.data;
+        let access = client.call(&READ_ACCESS, &[]).await?.data;
         if (access.cluster_id.as_str(), access.node_id) != node {
             return Ok(None);
         }

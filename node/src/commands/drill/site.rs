@@ -35,7 +35,7 @@ impl DrillSite {
     /// # Errors
     /// Fails if the region does not exist, or if no node outside it answers this machine.
     pub(super) async fn survey(client: &NodeClient, ca: Option<&Path>, region: &str) -> Result<Self, CommandError> {
-        let (cluster, _) = client.cluster().await?;
+        let cluster = client.cluster().await?.data;
         let (inside, outside): (Vec<&NodeReport>, Vec<&NodeReport>) =
             cluster.nodes.iter().partition(|node| node.region == region);
         if inside.is_empty() {
@@ -74,8 +74,8 @@ impl DrillSite {
     /// Requests the status of the cluster from the first node that answers.
     pub(super) async fn status(&self) -> Option<ClusterReport> {
         for observer in &self.observers {
-            if let Ok((cluster, _)) = observer.cluster_within(STATUS_TIMEOUT).await {
-                return Some(cluster);
+            if let Ok(status) = observer.cluster().within(STATUS_TIMEOUT).await {
+                return Some(status.data);
             }
         }
         None

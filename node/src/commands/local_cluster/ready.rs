@@ -35,11 +35,11 @@ async fn is_ready(node: &NodePlan, members: usize) -> Result<(), String> {
     let ops = NodeClient::new(&node.ops.to_string()).map_err(message)?;
     ops.get("/readyz").await.map_err(message)?;
     ops.get("/readyz/write").await.map_err(message)?;
-    match NodeClient::new(&node.public.to_string()).map_err(message)?.cluster().await {
-        Ok((cluster, _)) if cluster.nodes.len() < members => {
+    match NodeClient::new(&node.public.to_string()).map_err(message)?.cluster().await.map(|status| status.data) {
+        Ok(cluster) if cluster.nodes.len() < members => {
             Err(format!("it knows {} of {members} nodes", cluster.nodes.len()))
         }
-        Ok((cluster, _)) => leader(&cluster).map(drop).ok_or_else(|| "no leader yet".to_owned()),
+        Ok(cluster) => leader(&cluster).map(drop).ok_or_else(|| "no leader yet".to_owned()),
         // An enforced cluster hides its leader. `/readyz/write` has asked the leader already.
         Err(ClientError::Refused { status: 401, .. }) => Ok(()),
         Err(error) => Err(message(error)),

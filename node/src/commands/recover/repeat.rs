@@ -1,8 +1,9 @@
 //! Repeats protective decisions in a running cluster.
 
+use portolan_api::endpoints::recovery::{DISMISS_DECISIONS, LIST_DECISIONS, REPEAT_DECISIONS};
 use portolan_cli::cli::RecoverArgs;
 use portolan_cli::client::NodeClient;
-use portolan_cli::commands::admin_api::{ChangeRequest, request_change, send_change};
+use portolan_cli::commands::admin_api::print_result;
 use portolan_cli::commands::decisions::render_decisions;
 use portolan_cli::commands::terminal::{confirm, print_line};
 use portolan_meta::row::DecisionRow;
@@ -11,7 +12,6 @@ use portolan_registry::{DecisionReport, DecisionsReport, DecisionsRequest};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-const TARGET: &str = "/api/v1/recovery/decisions";
 /// Number of decisions in one request, and their size. A node accepts 64 KiB.
 const PER_REQUEST: (usize, usize) = (32, 48 << 10);
 /// Time limit of a request. Each purge may wait a minute for other nodes.
@@ -38,13 +38,12 @@ pub(super) async fn repeat(client: &NodeClient, rows: &[DecisionRow]) -> Result<
 }
 
 async fn send(client: &NodeClient, records: Vec<String>) -> Result<DecisionsReport, CommandError> {
-    let request = ChangeRequest::create(TARGET, &DecisionsRequest { records })?.with_timeout(WITHIN);
-    Ok(request_change(client, request).await?.0)
+    Ok(client.call(&REPEAT_DECISIONS, &[]).body(&DecisionsRequest { records }).within(WITHIN).await?.data)
 }
 
 /// `--decisions`: lists the decisions that a restore has undone, and offers to repeat them. Fails while some remain.
 pub(super) async fn run(args: &RecoverArgs, client: &NodeClient) -> Result<(), CommandError> {
-    let (mut report, _) = client.read::<DecisionsReport>(TARGET).await?;
+    let mut report = client.call(&LIST_DECISIONS, &[]).await?.data;
     if !args.query.json {
         print_line(&match report.decisions.as_slice() {
             [] => "No decision is undone.".to_owned(),
@@ -77,8 +76,8 @@ pub(super) async fn run(args: &RecoverArgs, client: &NodeClient) -> Result<(), C
 }
 
 pub(super) async fn dismiss(args: &RecoverArgs, client: &NodeClient) -> Result<(), CommandError> {
-    let render = |report: &DecisionsReport| render_decisions("These decisions stay undone:", &report.decisions);
-    send_change(client, ChangeRequest::delete(TARGET), &args.query, render).await
+    let report = client.call(&DISMISS_DECISIONS, &[]).await?;
+    print_result(&args.query, &report, |report| render_decisions("These decisions stay undone:", &report.decisions))
 }
 
 /// Prints the number of repeated decisions and all problems to standard error.

@@ -2,8 +2,8 @@
 
 use super::entry::AuditEntry;
 use crate::client::{ClientError, NodeClient};
-use crate::request::encode;
-use portolan_registry::{AuditFilter, AuditHeadsReport, AuditPage, FormerMember};
+use portolan_api::endpoints::audit::{READ_AUDIT, READ_AUDIT_HEADS};
+use portolan_registry::{AuditFilter, FormerMember};
 use portolan_units::time::parse_moment;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -29,7 +29,7 @@ pub(super) struct NodeLog {
 /// # Errors
 /// The node does not answer, or refuses to show the status of the cluster.
 pub(super) async fn node_logs(client: &NodeClient) -> Result<Vec<NodeLog>, ClientError> {
-    let (cluster, _) = client.cluster().await?;
+    let cluster = client.cluster().await?.data;
     let logs = cluster.nodes.into_iter().map(|node| {
         // The given address works from here; the others are those that the nodes have for clients.
         let other = || node.registry.as_deref().and_then(|registry| client.for_server(registry).ok());
@@ -50,7 +50,7 @@ pub(super) struct UnreadLog {
 
 /// The nodes that were members at some time since `since_ms`, and have left.
 pub(super) async fn former_members(client: &NodeClient, since_ms: u64) -> Result<Vec<UnreadLog>, ClientError> {
-    let former = client.report::<AuditHeadsReport>("/api/v1/audit/heads").await?.data.former;
+    let former = client.call(&READ_AUDIT_HEADS, &[]).await?.data.former;
     let of_period = former.into_iter().filter(|member| parse_moment(&member.removed_at) >= Some(since_ms));
     let unread = |FormerMember { node, removed_at }| UnreadLog {
         node,
@@ -69,8 +69,8 @@ impl NodeLog {
         self.is_at_end = true;
         let Some(client) = &self.client else { return Ok(Vec::new()) };
         let parameters = AuditFilter { after: self.after, n: PAGE, ..filter.clone() }.parameters();
-        let query: Vec<String> = parameters.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
-        let page = client.report::<AuditPage>(&format!("/api/v1/audit?{}", query.join("&"))).await?.data;
+        let parameters: Vec<_> = parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let page = client.call(&READ_AUDIT, &parameters).await?.data;
         // A node reads fewer lines only at the end of its log. A further request would find the line about this one,
         // and so on for ever.
         self.is_at_end = page.next.saturating_sub(self.after.unwrap_or_default()) < PAGE as u64;

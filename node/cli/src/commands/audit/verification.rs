@@ -7,6 +7,7 @@ use crate::commands::terminal::{align_right, render_marked_table, table};
 use data_encoding::HEXLOWER;
 use futures::future::join_all;
 use indicatif::ProgressBar;
+use portolan_api::endpoints::audit::READ_AUDIT_HEADS;
 use portolan_audit::{ChainBreak, ChainHead, ChainVerdict, ChainVerifier};
 use portolan_registry::{AuditFilter, AuditHeadReport, AuditHeadsReport};
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ pub(super) struct CommittedLines {
 /// Asks all nodes for the committed lines. Silent nodes are left out.
 pub(super) async fn committed_lines(nodes: &[NodeLog]) -> CommittedLines {
     let reports = nodes.iter().map(|node| async move {
-        let report = node.client.as_ref()?.report::<AuditHeadsReport>("/api/v1/audit/heads").await;
+        let report = node.client.as_ref()?.call(&READ_AUDIT_HEADS, &[]).await;
         Some((node.name.clone(), report.ok()?.data))
     });
     CommittedLines { reports: join_all(reports).await.into_iter().flatten().collect() }

@@ -1,6 +1,6 @@
 //! Asks one node for the status of the cluster, and the next one if that node stops answering.
 
-use crate::client::{ClientError, NodeClient};
+use crate::client::{ClientError, NodeClient, ReportResponse};
 use futures::{Stream, stream};
 use portolan_registry::ClusterReport;
 use std::path::Path;
@@ -58,24 +58,25 @@ impl FailoverClient {
     /// # Errors
     /// That of the current node, if no node answers.
     pub(crate) async fn ask(&mut self) -> Result<StatusUpdate, ClientError> {
-        let error = match self.client.cluster_within(TIMEOUT).await {
-            Ok((report, json)) => return Ok(self.remember(report, json)),
+        let error = match self.client.cluster().within(TIMEOUT).await {
+            Ok(status) => return Ok(self.remember(status)),
             Err(error) if error.is_temporary() => error,
             Err(error) => return Err(error),
         };
         for server in self.others.clone() {
             let Ok(client) = self.client.for_server(&server) else { continue };
-            if let Ok((report, json)) = client.cluster_within(TIMEOUT).await
-                && report.cluster_id == self.cluster_id
+            if let Ok(status) = client.cluster().within(TIMEOUT).await
+                && status.data.cluster_id == self.cluster_id
             {
                 self.client = client;
-                return Ok(self.remember(report, json));
+                return Ok(self.remember(status));
             }
         }
         Err(error)
     }
 
-    fn remember(&mut self, report: ClusterReport, json: String) -> StatusUpdate {
+    fn remember(&mut self, status: ReportResponse<ClusterReport>) -> StatusUpdate {
+        let ReportResponse { data: report, json, .. } = status;
         self.cluster_id.clone_from(&report.cluster_id);
         self.others = other_servers(&report, &self.given);
         StatusUpdate { report, json, server: self.client.server().to_owned() }

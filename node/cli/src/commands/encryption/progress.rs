@@ -15,7 +15,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const LAST_STEPS: u64 = 1;
 
 pub(super) async fn read(client: &NodeClient) -> Result<ReportResponse<EncryptionReport>, ClientError> {
-    client.report_within(&READ_ENCRYPTION.route.target(&[]), TIMEOUT).await
+    client.call(&READ_ENCRYPTION, &[]).within(TIMEOUT).await
 }
 
 /// Shows the progress of a change until its end. Returns the last report, and false if another change has replaced it.

@@ -77,7 +77,7 @@ impl WatchOutput {
     /// # Errors
     /// Fails if the output cannot be written.
     pub(super) fn show(&mut self, response: &ReportResponse<ImageReport>) -> io::Result<()> {
-        let ReportResponse { data: report, json, warnings } = response;
+        let ReportResponse { data: report, json, warnings, .. } = response;
         let lost_blobs = render_lost_blobs(report).into_iter();
         let notes: Vec<String> =
             warnings.lines().into_iter().map(|warning| format!("warning: {warning}")).chain(lost_blobs).collect();

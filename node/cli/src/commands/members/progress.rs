@@ -4,6 +4,7 @@ use crate::client::{ClientError, NodeClient};
 use crate::commands::formatting;
 use crate::commands::terminal::print_line;
 use indicatif::{ProgressBar, ProgressStyle};
+use portolan_api::endpoints::nodes::READ_NODE;
 use portolan_meta::row::MemberIntent;
 use portolan_process::error::CommandError;
 use portolan_registry::{MemberReport, OpenEnum};
@@ -70,13 +71,12 @@ impl<'a> DepartureWatch<'a> {
 
     /// Returns the result for the user.
     async fn wait(&mut self) -> Result<String, CommandError> {
-        let target = format!("/api/v1/nodes/{}", self.name);
         loop {
             let stops_at_the_end = self.asks_itself && self.is_removal();
-            match self.client.read::<MemberReport>(&target).await {
+            match self.client.call(&READ_NODE, &[("name", &self.name)]).await {
                 // The name may belong to a new node already.
-                Ok((node, _)) if node.id == self.id => {
-                    if let Some(done) = self.evaluate(&node)? {
+                Ok(node) if node.data.id == self.id => {
+                    if let Some(done) = self.evaluate(&node.data)? {
                         return Ok(done);
                     }
                 }

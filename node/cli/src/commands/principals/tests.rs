@@ -30,9 +30,9 @@ async fn a_robot_with_an_identity_has_no_secret() {
         provider: provider.to_owned(),
         claims: [("project_id".to_owned(), "7".to_owned())].into(),
     };
-    let (robot, _) = create_without_secret(&client, &wanted, &[identity("github")]).await.unwrap();
+    let robot = create_without_secret(&client, &wanted, &[identity("github")]).await.unwrap().data;
     assert_eq!(robot.secret, None);
     assert_eq!(*log.lock(), ["POST /api/v1/robots", "PUT /api/v1/robots/ci", "DELETE /api/v1/secrets?principal=ci"]);
-    let error = create_without_secret(&client, &wanted, &[identity("gitlab")]).await.unwrap_err().to_string();
+    let error = create_without_secret(&client, &wanted, &[identity("gitlab")]).await.err().unwrap().to_string();
     assert!(error.contains("no provider gitlab") && error.contains("`portolan robot set ci --identity"), "{error}");
 }

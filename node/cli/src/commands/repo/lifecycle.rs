@@ -2,11 +2,11 @@
 
 use crate::cli::{InheritableSetting, LifecycleArgs, RepoSetArgs};
 use crate::client::{ClientError, NodeClient};
-use crate::commands::admin_api::{ChangeRequest, request_change, send_change};
+use crate::commands::admin_api::print_result;
 use crate::commands::formatting::{bytes, milliseconds, now_ms, prefix_label};
 use crate::commands::retention::{expiring, render_verdicts};
 use crate::commands::terminal::{Colour, confirm, paint};
-use crate::request::encode;
+use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
 use portolan_config::config::decode;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{
@@ -43,30 +43,31 @@ pub(super) async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
     // An unusable file is reported before any request.
     let policy = args.lifecycle.retention_from.as_deref().map(PolicyFile::read).transpose()?;
     let client = NodeClient::from_args(&args.query.server)?;
-    let target = format!("/api/v1/lifecycle?prefix={}", encode(&args.prefix));
-    let (LifecycleReport { settings: before, effective, .. }, _, mut etag) = client.read_with_etag(&target).await?;
+    let prefix = ("prefix", args.prefix.as_str());
+    let current = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
+    let (LifecycleReport { settings: before, effective, .. }, mut etag) = (current.data, current.etag);
     let immutable = args.lifecycle.immutable.as_ref().or(effective.immutable.as_ref()).map(String::as_str);
     let imported = policy.map(|policy| policy.rules(immutable)).transpose()?.unwrap_or_default();
     let mut after = apply_arguments(before.clone(), args, imported.clone());
-    let preview = format!("{target}&dry_run=true&all={}", args.lifecycle.all);
-    let preview = ChangeRequest::put(&preview, &after)?.with_timeout(CHANGE_TIMEOUT);
+    let preview = client.call(&SET_LIFECYCLE, &[prefix, ("dry_run", "true"), ("all", &args.lifecycle.all.to_string())]);
+    let preview = preview.body(&after).within(CHANGE_TIMEOUT);
     if args.lifecycle.dry_run {
         let render = |change: &LifecycleChange| format!("{} Nothing was changed.", render_preview(change, now_ms()));
-        return send_change(&client, preview, &args.query, render).await;
+        return print_result(&args.query, &preview.await?, render);
     }
     // Without any rule, nothing can expire.
     let has_new_rules = after.retention != before.retention && after.retention != Some(Vec::new());
     if has_new_rules && !args.lifecycle.yes && io::stdin().is_terminal() {
-        let (change, _) = request_change::<LifecycleChange>(&client, preview).await?;
+        let change = preview.await?.data;
         if !confirm(&format!("{}\nApply these rules?", render_preview(&change, now_ms())))? {
             return Err(CommandError::NotApproved);
         }
         // Others may have changed other settings meanwhile.
-        let (LifecycleReport { settings, .. }, _, newest) = client.read_with_etag(&target).await?;
-        (after, etag) = (apply_arguments(settings, args, imported), newest);
+        let newest = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
+        (after, etag) = (apply_arguments(newest.data.settings, args, imported), newest.etag);
     }
-    let change = ChangeRequest::put(&target, &after)?.with_timeout(CHANGE_TIMEOUT).with_if_match(etag);
-    send_change(&client, change, &args.query, render_change).await
+    let change = client.call(&SET_LIFECYCLE, &[prefix]).body(&after).within(CHANGE_TIMEOUT).if_match(etag).await?;
+    print_result(&args.query, &change, render_change)
 }
 
 /// The effective settings of a repository. `None` if the version of the node does not have them, or if no leader
@@ -75,7 +76,7 @@ pub(super) async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Fails if the node does not answer, or refuses the request.
 pub(super) async fn read(client: &NodeClient, name: &str) -> Result<Option<LifecycleReport>, ClientError> {
-    match client.report::<LifecycleReport>(&format!("/api/v1/lifecycle?prefix={}", encode(name))).await {
+    match client.call(&READ_LIFECYCLE, &[("prefix", name)]).await {
         Ok(report) => Ok(Some(report.data)),
         Err(ClientError::Refused { status: 404 | 409, .. }) => Ok(None),
         Err(error @ ClientError::Refused { status: 503, .. }) => {

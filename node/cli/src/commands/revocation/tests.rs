@@ -1,8 +1,9 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-use super::{ChangeRequest, revoke, unconfirmed};
-use crate::client::NodeClient;
+use super::{revoke, unconfirmed};
+use crate::client::{NodeClient, ReportResponse};
 use crate::fake_node::{error_body, serve};
+use portolan_api::endpoints::principals::REVOKE_SECRETS;
 use serde_json::{Value, json};
 
 fn change(unconfirmed: &Value) -> String {
@@ -30,7 +31,8 @@ async fn a_revocation_is_repeated_at_each_node_that_has_not_confirmed_it() {
         _ => (200, change(&json!(["us-1", "us-2", "ap-1", "ap-2"]))),
     });
     let client = NodeClient::new(&asked).unwrap();
-    let (change, json) = revoke(&client, &ChangeRequest::delete("/api/v1/secrets?principal=ci")).await.unwrap();
+    let ReportResponse { data: change, json, .. } =
+        revoke(client.call(&REVOKE_SECRETS, &[("principal", "ci")])).await.unwrap();
     assert_eq!(change.unconfirmed, ["ap-1", "ap-2"]);
     let json: Value = json.parse().unwrap();
     assert_eq!((&json["unconfirmed"], &json["name"]), (&json!(["ap-1", "ap-2"]), &json!("ci")));

@@ -6,17 +6,16 @@
 use super::texts::sentence;
 use crate::cli::RoleApplyArgs;
 use crate::client::{ClientError, NodeClient};
-use crate::commands::admin_api::{ChangeRequest, request_change};
 use crate::commands::formatting::now_ms;
 use crate::commands::paged_report::read_all;
 use crate::commands::revocation::unconfirmed;
 use crate::commands::terminal::print_line;
-use crate::request::encode;
 use futures::future::join_all;
+use portolan_api::endpoints::roles::{GRANT_ROLE, LIST_ROLES, REVOKE_ROLE};
 use portolan_config::config::line_of;
 use portolan_config::text_file::read_text;
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{GrantReport, GrantRequest, GrantsChange, GrantsReport, RepoPrefix, Role};
+use portolan_registry::{GrantReport, GrantRequest, RepoPrefix, Role};
 use portolan_units::time::parse_moment;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -78,18 +77,18 @@ struct RoleDifference<'a> {
 ///
 /// # Errors
 /// Fails if the file is invalid, or the node refuses a change or does not answer.
-pub(super) async fn run(args: &RoleApplyArgs, target: &str) -> Result<(), CommandError> {
+pub(super) async fn run(args: &RoleApplyArgs) -> Result<(), CommandError> {
     let invalid = |problems| CommandError::Usage(UsageError::RoleFile { file: args.file.clone(), problems });
     let text = read_text(&args.file).map_err(CommandError::file(&args.file))?;
     let wanted = parse(&text).map_err(invalid)?;
     let client = NodeClient::from_args(&args.query.server)?;
-    let known = read_all::<GrantsReport>(&client, target).await?.data.grants;
+    let known = read_all(&client, &LIST_ROLES, &[]).await?.data.grants;
     let mut difference = RoleDifference::new(&wanted, known, args.prune.as_ref(), now_ms());
-    let problems = check(&client, target, &difference.granted).await?;
+    let problems = check(&client, &difference.granted).await?;
     if !problems.is_empty() {
         return Err(invalid(problems));
     }
-    let silent = if args.dry_run { BTreeSet::new() } else { difference.apply(&client, target).await? };
+    let silent = if args.dry_run { BTreeSet::new() } else { difference.apply(&client).await? };
     let silent: Vec<String> = silent.into_iter().collect();
     Ok(print_line(&if args.query.json {
         difference.to_json(args.dry_run, &silent).to_string()
@@ -124,17 +123,17 @@ fn key(prefix: &str, principal: &str, role: &impl ToString) -> [String; 3] {
 }
 
 /// Asks the node whether it can grant the roles. Returns the reasons against it, with their lines.
-async fn check(client: &NodeClient, target: &str, roles: &[&WantedRole]) -> Result<Vec<String>, CommandError> {
-    let (target, mut problems) = (format!("{target}?dry_run=true"), Vec::new());
+async fn check(client: &NodeClient, roles: &[&WantedRole]) -> Result<Vec<String>, CommandError> {
+    let mut problems = Vec::new();
     for some in roles.chunks(CONCURRENT) {
-        let answers = join_all(some.iter().map(|role| grant(client, &target, &role.request))).await;
+        let answers = join_all(some.iter().map(|role| grant(client, &[("dry_run", "true")], &role.request))).await;
         for (role, answer) in some.iter().zip(answers) {
             match answer {
                 Ok(_) => {}
-                Err(CommandError::Client(ClientError::Refused { status: 400 | 403 | 404 | 409, message, .. })) => {
+                Err(ClientError::Refused { status: 400 | 403 | 404 | 409, message, .. }) => {
                     problems.push(format!("line {}: {message}", role.line));
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
     }
@@ -142,8 +141,12 @@ async fn check(client: &NodeClient, target: &str, roles: &[&WantedRole]) -> Resu
 }
 
 /// Grants a role, and returns the names of the nodes that have not confirmed it.
-async fn grant(client: &NodeClient, target: &str, role: &GrantRequest) -> Result<Vec<String>, CommandError> {
-    Ok(request_change::<GrantsChange>(client, ChangeRequest::put(target, role)?).await?.0.unconfirmed)
+async fn grant(
+    client: &NodeClient,
+    parameters: &[(&'static str, &str)],
+    role: &GrantRequest,
+) -> Result<Vec<String>, ClientError> {
+    Ok(client.call(&GRANT_ROLE, parameters).body(role).await?.data.unconfirmed)
 }
 
 impl<'a> RoleDifference<'a> {
@@ -171,10 +174,10 @@ impl<'a> RoleDifference<'a> {
     }
 
     /// Makes the changes. Returns the names of the nodes that have not confirmed them.
-    async fn apply(&mut self, client: &NodeClient, target: &str) -> Result<BTreeSet<String>, CommandError> {
+    async fn apply(&mut self, client: &NodeClient) -> Result<BTreeSet<String>, CommandError> {
         let mut silent = BTreeSet::new();
         for some in self.granted.chunks(CONCURRENT) {
-            for answer in join_all(some.iter().map(|role| grant(client, target, &role.request))).await {
+            for answer in join_all(some.iter().map(|role| grant(client, &[], &role.request))).await {
                 silent.extend(answer?);
             }
         }
@@ -182,9 +185,8 @@ impl<'a> RoleDifference<'a> {
         let own = if self.revoked.is_empty() { None } else { client.user_name().await? };
         self.revoked.sort_by_key(|grant| own.as_ref() == Some(&grant.principal));
         for GrantReport { prefix, principal, role, .. } in &self.revoked {
-            let (prefix, principal) = (encode(prefix), encode(principal));
-            let target = format!("{target}?prefix={prefix}&principal={principal}&role={role}");
-            silent.extend(request_change::<GrantsChange>(client, ChangeRequest::delete(&target)).await?.0.unconfirmed);
+            let parameters = [("prefix", prefix.as_str()), ("principal", principal), ("role", &role.to_string())];
+            silent.extend(client.call(&REVOKE_ROLE, &parameters).await?.data.unconfirmed);
         }
         Ok(silent)
     }

@@ -32,7 +32,7 @@ impl ClusterSampler {
     /// # Errors
     /// Fails if the node does not answer, or the response cannot be parsed.
     pub(crate) async fn sample(&mut self) -> Result<Model, ClientError> {
-        let (report, _) = self.client.cluster().await?;
+        let report = self.client.cluster().await?.data;
         Ok(self.history.add_sample(&self.server, now_ms(), report))
     }
 }

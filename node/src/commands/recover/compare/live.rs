@@ -6,13 +6,14 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{Method, Request, Response};
+use portolan_api::endpoints::history::READ_HISTORY;
+use portolan_api::endpoints::recovery::READ_RECOVERY;
 use portolan_cipher::{Decryptor, KeyLookup};
 use portolan_cli::client::NodeClient;
 use portolan_cli::node_connection::NodeConnection;
-use portolan_cli::request::encode;
 use portolan_oci::{Digest, RepoName};
 use portolan_process::error::CommandError;
-use portolan_registry::{RecoveryReport, TagHistory, TagMove};
+use portolan_registry::TagMove;
 use portolan_units::time::parse_moment;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -53,8 +54,8 @@ impl LiveRegistry {
     /// The node does not answer.
     pub(super) async fn open(client: &NodeClient) -> Result<Self, CommandError> {
         let (connection, authorization) = client.for_images().await?;
-        let ((cluster, _), (recovery, _)) =
-            (client.cluster().await?, client.read::<RecoveryReport>("/api/v1/recovery").await?);
+        let cluster = client.cluster().await?.data;
+        let recovery = client.call(&READ_RECOVERY, &[]).await?.data;
         let recovered_ms = recovery.recovered_at.as_deref().and_then(parse_moment).unwrap_or(0);
         let (cluster_id, client) = (cluster.cluster_id, client.clone());
         Ok(Self { cluster_id, recovered_ms, folder_keys: Arc::new(|_| None), connection, client, authorization })
@@ -85,9 +86,8 @@ impl LiveRegistry {
             let is_known = self.has(&format!("/v2/{}/manifests/{}", image.repo, image.digest)).await?;
             return Ok((!is_known).then_some(LostImage { image, is_replaced: false }));
         };
-        let history = format!("/api/v1/history?image={}", encode(&format!("{}:{tag}", image.repo)));
-        let moves = match self.client.read::<TagHistory>(&history).await {
-            Ok((history, _)) => history.moves,
+        let moves = match self.client.call(&READ_HISTORY, &[("image", &format!("{}:{tag}", image.repo))]).await {
+            Ok(history) => history.data.moves,
             Err(error) if error.is_not_found() => Vec::new(),
             Err(error) => return Err(error.into()),
         };

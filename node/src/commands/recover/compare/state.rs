@@ -3,6 +3,7 @@
 
 use crate::commands::backup::error::BackupError;
 use crate::commands::restore::metadata::{images_with, needed_blobs, write_rows};
+use portolan_api::endpoints::backup::READ_BACKUP;
 use portolan_cli::client::{ClientError, NodeClient};
 use portolan_meta::decisions::{LostDecision, Remedy, lacking, unknown};
 use portolan_meta::deletion::{BlobReference, references, trashed};
@@ -53,7 +54,7 @@ pub(super) struct LastCopy {
 impl LiveState {
     /// Returns `None` if the client may not read the state.
     pub(super) async fn download(client: &NodeClient) -> Result<Option<Self>, CommandError> {
-        let mut body = match client.download("/api/v1/backup?encrypts=true", 0).await {
+        let mut body = match client.download(&READ_BACKUP.route.target(&[("encrypts", "true")]), 0).await {
             Err(ClientError::Refused { status: 401 | 403, .. } | ClientError::Unauthorized { .. }) => return Ok(None),
             body => body?,
         };
@@ -66,7 +67,7 @@ impl LiveState {
         }
         file.rewind().map_err(failed)?;
         let state = write_rows(folder.path(), BufReader::new(file))?;
-        let nodes = client.cluster().await?.0.nodes.into_iter().filter(|node| node.answers);
+        let nodes = client.cluster().await?.data.nodes.into_iter().filter(|node| node.answers);
         Ok(Some(Self { state, answering: nodes.map(|node| node.id).collect(), _folder: folder }))
     }
 

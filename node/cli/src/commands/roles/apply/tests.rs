@@ -114,13 +114,13 @@ async fn the_node_checks_all_roles_before_the_first_change() {
     let wanted = parse(&file(&[role("team", "ci", "reader"), role("team", "nobody", "reader")])).unwrap();
     let known = vec![report("team/app", "eve", Role::Writer, None)];
     let mut difference = RoleDifference::new(&wanted, known, Some(&RepoPrefix::default()), NOW_MS);
-    let problems = check(&client, "/api/v1/roles", &difference.granted).await.unwrap();
+    let problems = check(&client, &difference.granted).await.unwrap();
     assert_eq!(problems, ["line 3: there is no user, robot or group named nobody"]);
     assert_eq!(*log.lock(), ["PUT /api/v1/roles?dry_run=true"; 2]);
 
     log.lock().clear();
     difference.granted.pop();
-    let silent = difference.apply(&client, "/api/v1/roles").await.unwrap();
+    let silent = difference.apply(&client).await.unwrap();
     assert_eq!(silent.into_iter().collect::<Vec<_>>(), ["us-1"]);
     let revocation = "DELETE /api/v1/roles?prefix=team/app&principal=eve&role=writer";
     assert_eq!(*log.lock(), ["PUT /api/v1/roles", revocation]);
