@@ -2,6 +2,7 @@
 //!
 //! A rule is a pure function of a [`tree::Tree`], so that its tests can use small examples.
 
+mod admin_paths;
 mod circles;
 mod edges;
 mod engines;
@@ -23,7 +24,7 @@ use tree::{Tree, Violation};
 type Rule = fn(&Tree) -> Vec<Violation>;
 
 /// All rules with their titles.
-const RULES: [(&str, Rule); 13] = [
+const RULES: [(&str, Rule); 14] = [
     ("crate length", length::long_crates),
     ("file length", length::long_files),
     ("function length", length::long_functions),
@@ -36,6 +37,7 @@ const RULES: [(&str, Rule); 13] = [
     ("glob imports", words::glob_imports),
     ("shared type names", names::shared_type_names),
     ("overlapping keys", keys::overlapping_keys),
+    ("paths of the admin API in its clients", admin_paths::spelled_paths),
     ("unknown top-level entries", layout::unknown_entries),
 ];
 
