@@ -23,9 +23,10 @@ use portolan_meta::row::{BlobState, NodeRole};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 use portolan_store::{Blobs, StoreError};
+use portolan_units::time::{now_ms, unix_ms};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -65,7 +66,7 @@ impl BlobCache {
             limit_bytes,
             blobs: Arc::clone(blobs),
             consensus: Arc::clone(consensus),
-            index: Mutex::new(CacheIndex::new(limit_bytes, milliseconds(SystemTime::now()))),
+            index: Mutex::new(CacheIndex::new(limit_bytes, now_ms())),
             is_loading: AtomicBool::new(true),
         });
         cache.follow_storage();
@@ -163,7 +164,7 @@ impl BlobCache {
         for (digest, file) in files {
             match self.blobs.usage_of(&digest, file) {
                 Ok(Some(usage)) => {
-                    if self.index.lock().adopt(digest, file, usage.size, milliseconds(usage.used_at)) {
+                    if self.index.lock().adopt(digest, file, usage.size, unix_ms(usage.used_at)) {
                         adopted.push(digest);
                         if are_new {
                             self.index.lock().touch(&digest);
@@ -363,9 +364,4 @@ impl Drop for CacheReservation {
     fn drop(&mut self) {
         self.cache.index.lock().release(self.bytes);
     }
-}
-
-fn milliseconds(time: SystemTime) -> u64 {
-    let elapsed = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }

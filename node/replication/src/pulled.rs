@@ -5,11 +5,11 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use portolan_oci::Digest;
 use portolan_store::{Blobs, StoreError};
+use portolan_units::time::now_ms;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 /// The file is written again when a time in it is this much out of date, and for a new copy.
 const SAVED_WITHIN_MS: u64 = 600_000;
@@ -75,10 +75,6 @@ impl PulledCopies {
             Err(error) => tracing::warn!(%error, "cannot save the times of pulls"),
         }
     }
-}
-
-fn now_ms() -> u64 {
-    UNIX_EPOCH.elapsed().ok().and_then(|since| since.as_millis().try_into().ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

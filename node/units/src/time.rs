@@ -13,6 +13,24 @@ const SAME_DAY: Duration = Duration::from_secs(20 * 3_600);
 /// Within this time, a day needs no year.
 const HALF_A_YEAR_MS: u64 = 182 * DAY_MS;
 
+/// Converts to whole milliseconds; larger values become `u64::MAX`.
+#[must_use]
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Converts to milliseconds since the Unix epoch; earlier times become 0.
+#[must_use]
+pub fn unix_ms(at: SystemTime) -> u64 {
+    at.duration_since(UNIX_EPOCH).map_or(0, milliseconds)
+}
+
+/// Reads the clock of this machine. Time stamps in the state come from the cluster's clock instead.
+#[must_use]
+pub fn now_ms() -> u64 {
+    unix_ms(SystemTime::now())
+}
+
 /// Formats a time of the cluster's clock in UTC with milliseconds, as in all reports. `at_ms`: milliseconds since the
 /// Unix epoch.
 #[must_use]
@@ -63,9 +81,14 @@ pub fn clock(at_ms: u64) -> String {
 /// day.
 #[must_use]
 pub fn moment(at: SystemTime, now: SystemTime) -> String {
-    let seconds = at.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_secs()).unwrap_or(i64::MAX));
     let age = now.duration_since(at).unwrap_or_default();
-    from_seconds(seconds).format(if age < SAME_DAY { "%R UTC" } else { "%-d %B %Y, %R UTC" }).to_string()
+    from_ms(unix_ms(at)).format(if age < SAME_DAY { "%R UTC" } else { "%-d %B %Y, %R UTC" }).to_string()
+}
+
+/// A time of RFC 3339 without its fraction and zone: `2026-12-24 15:04:59`.
+#[must_use]
+pub fn second(time: &str) -> String {
+    reformat(time, |_| "%F %T")
 }
 
 /// A time of RFC 3339 without its seconds: `2026-12-24 15:04 UTC`.
@@ -107,7 +130,9 @@ fn from_seconds(seconds: i64) -> DateTime<Utc> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, SystemTime, UNIX_EPOCH, date, iso_date, iso_day, minute, moment, parse_moment, rfc3339};
+    use super::{
+        Duration, SystemTime, UNIX_EPOCH, date, iso_date, iso_day, minute, moment, parse_moment, rfc3339, second,
+    };
 
     #[test]
     fn dates_follow_the_gregorian_calendar() {
@@ -192,6 +217,7 @@ mod tests {
         ] {
             assert_eq!(minute(time), expected);
         }
+        assert_eq!(second("2026-12-24T15:04:59.999Z"), "2026-12-24 15:04:59");
         assert_eq!([iso_day(u64::MAX), iso_date(i64::MAX)], ["9999-12-31"; 2]);
     }
 }

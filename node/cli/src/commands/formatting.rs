@@ -4,9 +4,8 @@ use portolan_units::rounded;
 pub use portolan_units::rounded::counted;
 pub use portolan_units::rounded::{short as age, size as bytes};
 use portolan_units::time::{DAY_MS, parse_moment};
-pub use portolan_units::time::{clock, minute};
+pub use portolan_units::time::{clock, milliseconds, minute, now_ms};
 pub(crate) use portolan_units::time::{day, day_and_minute};
-use std::time::{Duration, SystemTime};
 
 /// Number of hexadecimal digits of an abbreviated digest.
 pub(super) const SHORT_DIGEST: usize = 12;
@@ -27,12 +26,6 @@ pub(crate) fn round_trip(milliseconds: f64) -> String {
         _ => 0,
     };
     format!("{milliseconds:.decimals$}")
-}
-
-/// The current time, in milliseconds since 1970.
-pub fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    milliseconds(now)
 }
 
 /// The time between a time in RFC 3339 and now, in whole units: `2h`, `30d`. A text that is not a time stays as it is.
@@ -68,11 +61,6 @@ pub fn grouped(number: u64) -> String {
 pub(crate) fn short_digest(text: &str) -> &str {
     let digits = ["sha256:", "sha512:"].into_iter().find_map(|name| Some(text.rfind(name)? + name.len()));
     digits.and_then(|start| text.get(..start + SHORT_DIGEST)).unwrap_or(text)
-}
-
-/// A duration for a request, which counts milliseconds.
-pub fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Wraps a text at a width, and cuts longer words.

@@ -22,6 +22,7 @@ use portolan_meta::membership::maintenance;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError};
+use portolan_units::time::milliseconds;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -95,11 +96,11 @@ impl NodeMaintenance {
         let began = Instant::now();
         let _guard = WaitGuard(self);
         match timeout(max_wait, self.begin_when_free(stop_limit + RETURN_TIME)).await {
-            Ok(Ok(())) => tracing::info!(waited_ms = millis(began.elapsed()), "this node is in maintenance"),
+            Ok(Ok(())) => tracing::info!(waited_ms = milliseconds(began.elapsed()), "this node is in maintenance"),
             Ok(Err(reason)) => tracing::info!(%reason, "stopping without maintenance"),
             Err(_) => tracing::warn!(
                 peer = self.awaited_node(),
-                waited_ms = millis(began.elapsed()),
+                waited_ms = milliseconds(began.elapsed()),
                 "limits.maintenance_wait_ms has passed; stopping although another node may be in maintenance"
             ),
         }
@@ -167,7 +168,7 @@ impl NodeMaintenance {
 
     /// Returns false if another node was faster, or if the outcome is unknown.
     async fn propose_begin(&self, return_within: Duration) -> Result<bool, MaintenanceObstacle> {
-        let (incarnation, return_within_ms) = (self.consensus.incarnation(), millis(return_within));
+        let (incarnation, return_within_ms) = (self.consensus.incarnation(), milliseconds(return_within));
         match self.propose(MaintenanceCommand::Begin { incarnation, return_within_ms }).await {
             Ok(Outcome::Refused(Refusal::InMaintenance(_))) => Ok(false),
             Ok(Outcome::Refused(refusal)) => Err(MaintenanceObstacle::Refused(refusal)),
@@ -216,8 +217,4 @@ impl NodeMaintenance {
             }
         }
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

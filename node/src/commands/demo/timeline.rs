@@ -2,6 +2,7 @@
 
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_units::rounded;
+use portolan_units::time::milliseconds;
 use serde::Serialize;
 use std::io;
 use std::time::{Duration, Instant};
@@ -68,7 +69,7 @@ impl Timeline {
             let duration = paint(&format!("({})", rounded::duration(took)), Colour::Quiet);
             print_line(&format!("{time}  {} {node:<12} {what} {duration}", paint("✓", Colour::Good)))?;
         }
-        let event = Event { at_ms: whole_ms(at), took_ms: whole_ms(took), step, node: node.to_owned(), what };
+        let event = Event { at_ms: milliseconds(at), took_ms: milliseconds(took), step, node: node.to_owned(), what };
         self.events.push(event);
         Ok(())
     }
@@ -77,8 +78,4 @@ impl Timeline {
     pub(crate) fn events(&self) -> &[Event] {
         &self.events
     }
-}
-
-fn whole_ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

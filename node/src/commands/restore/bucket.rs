@@ -24,11 +24,12 @@ use portolan_meta::view::{RowWrite, Writes};
 use portolan_meta::{key, query};
 use portolan_oci::{Digest, Hasher};
 use portolan_process::error::CommandError;
+use portolan_units::time::now_ms;
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Time for which a cluster that took a bucket over keeps the objects that its backup does not know.
 const KEEP_ORPHANS_MS: u64 = 7 * 24 * 3_600_000;
@@ -230,7 +231,7 @@ impl RestoreBucket {
                 encode(&key.encrypt(&name, credentials.as_bytes())),
             ));
         }
-        let now_ms = offline.end.at_ms.max(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+        let now_ms = offline.end.at_ms.max(now_ms());
         let index = offline.end.index + 1;
         let store = StoreId::of_bucket(index);
         let row = BucketRow { revision: index, moving_since: (index, now_ms), up_since: index, ..self.row.clone() };

@@ -1,5 +1,6 @@
 //! A line of an audit log, for people.
 
+use portolan_units::time::second;
 use serde::Deserialize;
 use std::fmt::{self, Display};
 
@@ -56,7 +57,7 @@ impl Display for AuditEntry {
         let unknown = if self.status.is_some() { "nobody" } else { "-" };
         let who = self.sender().unwrap_or_else(|| unknown.to_owned());
         let decision = self.decision.as_deref().unwrap_or("-");
-        let mut text = format!("{}  {:<12}  {who:<12}  {:<15}  ", short(time), self.node, self.client());
+        let mut text = format!("{}  {:<12}  {who:<12}  {:<15}  ", second(time), self.node, self.client());
         text.push_str(&format!("{decision:<9}  {}", self.action));
         for part in [&self.repo, &self.reference].into_iter().flatten() {
             text.push_str(&format!(" {part}"));
@@ -79,11 +80,6 @@ impl Display for AuditEntry {
 /// Replaces control characters, because clients choose some of the texts, and a terminal would obey them.
 pub(super) fn printable(text: &str) -> String {
     text.chars().map(|letter| if letter.is_control() { '\u{fffd}' } else { letter }).collect()
-}
-
-/// A time in RFC 3339 to the second.
-pub(super) fn short(time: &str) -> String {
-    time.get(..19).map_or_else(|| time.to_owned(), |second| second.replace('T', " "))
 }
 
 #[cfg(test)]

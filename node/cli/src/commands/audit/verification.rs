@@ -1,6 +1,5 @@
 //! Verification of the audit logs.
 
-use super::entry::short;
 use super::node_log::{NodeLog, UnreadLog};
 use crate::client::ClientError;
 use crate::commands::terminal::{align_right, render_marked_table, table};
@@ -10,6 +9,7 @@ use indicatif::ProgressBar;
 use portolan_api::endpoints::audit::READ_AUDIT_HEADS;
 use portolan_audit::{ChainBreak, ChainHead, ChainVerdict, ChainVerifier};
 use portolan_registry::{AuditFilter, AuditHeadReport, AuditHeadsReport};
+use portolan_units::time::second;
 use serde_json::{Value, json};
 
 /// The lines that the cluster has committed, as each node reports them.
@@ -104,7 +104,7 @@ pub(super) fn render(results: &[Verification], former: &[UnreadLog]) -> String {
         rows.add_row([
             result.node.clone(),
             result.verdict.lines.to_string(),
-            proven.map_or_else(|| "-".to_owned(), |line| format!("{} UTC", short(&line.time))),
+            proven.map_or_else(|| "-".to_owned(), |line| format!("{} UTC", second(&line.time))),
             result.summary(),
         ]);
     }

@@ -3,7 +3,8 @@
 
 use parking_lot::Mutex;
 use portolan_auth::AdminToken;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use portolan_units::time::now_ms;
+use std::time::Instant;
 
 /// Maximum number of used links that the node remembers. While there are so many, it refuses further ones.
 const MAX_USED: usize = 1_000;
@@ -25,14 +26,15 @@ impl AdminLinks {
 
     /// Creates the code of a link.
     pub(crate) fn create(admin: &AdminToken) -> String {
-        admin.link_code(wall_ms())
+        // The clock of this machine, which `portolan console` reads as well.
+        admin.link_code(now_ms())
     }
 
     /// Whether a code counts. It does not count again.
     pub(crate) fn accept(&self, admin: &AdminToken, code: &str) -> bool {
         let created_ms = admin.verify_link_code(code);
         // `None` also if the clock was set back.
-        let Some(age_ms) = created_ms.and_then(|created_ms| wall_ms().checked_sub(created_ms)) else { return false };
+        let Some(age_ms) = created_ms.and_then(|created_ms| now_ms().checked_sub(created_ms)) else { return false };
         let uptime_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.used.lock().accept(code, age_ms, uptime_ms)
     }
@@ -50,12 +52,6 @@ impl UsedCodes {
         }
         counts
     }
-}
-
-/// The clock of this machine, which `portolan console` reads as well.
-fn wall_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -3,10 +3,9 @@
 use crate::console::parts::{Tone, cut, cut_after, digest, mark};
 use maud::{Markup, html};
 use portolan_registry::DecisionKind;
+use portolan_units::time::second;
 use serde::Deserialize;
 
-/// Length of `2026-12-24T06:20:11` in a time of RFC 3339.
-const SECONDS: usize = 19;
 /// Longest name of a client, in characters.
 const AGENT: usize = 80;
 
@@ -57,7 +56,7 @@ impl ShownAuditLine {
             return vec![mark(Tone::Bad, "damaged"), nothing(), html! { code { (line) } }, nothing(), nothing()];
         }
         vec![
-            html! { time datetime=(self.time) { (seconds(&self.time)) } },
+            html! { time datetime=(self.time) { (second(&self.time)) } },
             self.sender(),
             self.subject(),
             self.outcome(),
@@ -111,7 +110,7 @@ impl ShownAuditLine {
             self.defect.as_ref().map(|defect| format!("credentials: {}", words(defect))),
             self.needed.as_ref().filter(|_| self.reason.is_some()).map(|role| format!("needs {role}")),
             self.status.filter(|status| *status >= 400).map(|status| format!("status {status}")),
-            self.permitted_at.as_ref().map(|at| format!("permitted at {}", seconds(at))),
+            self.permitted_at.as_ref().map(|at| format!("permitted at {}", second(at))),
             self.events.map(|events| format!("missing requests: {events}")),
             self.lines_lost.then(|| "earlier lines are missing".to_owned()),
         ];
@@ -126,11 +125,6 @@ impl ShownAuditLine {
             @if let Some(agent) = &self.agent { " " small { code { (cut_after(agent, AGENT)) } } }
         }
     }
-}
-
-/// A time without its fraction, such as `2026-12-24 06:20:11`.
-fn seconds(time: &str) -> String {
-    time.get(..SECONDS).map_or_else(|| time.to_owned(), |seconds| seconds.replace('T', " "))
 }
 
 #[cfg(test)]

@@ -12,10 +12,10 @@ use portolan_oci::Digest;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::affected_images;
 use portolan_replication::Replication;
-use portolan_units::time::rfc3339;
+use portolan_units::time::{rfc3339, unix_ms};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Time limit for the answers of the other members.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -90,7 +90,10 @@ impl ClusterSurvey {
         let report = |voter: &NodeId| {
             // Before the first answer, this is the start of this node.
             let seen = self.status.nodes.get(voter).filter(|node| node.applied.is_some());
-            SilentVoterReport { node: self.name(*voter), since: seen.and_then(|node| moment(node.seen_at?)) }
+            SilentVoterReport {
+                node: self.name(*voter),
+                since: seen.and_then(|node| node.seen_at.map(unix_ms).map(rfc3339)),
+            }
         };
         silent.map(report).collect()
     }
@@ -101,11 +104,6 @@ impl ClusterSurvey {
         let known = known.or_else(|| self.status.nodes.get(&id).map(|node| &node.name));
         known.map_or_else(|| id.to_string(), Clone::clone)
     }
-}
-
-fn moment(at: SystemTime) -> Option<String> {
-    let since_1970 = at.duration_since(UNIX_EPOCH).ok()?;
-    Some(rfc3339(u64::try_from(since_1970.as_millis()).ok()?))
 }
 
 /// Changes that a recovery may keep by mistake, and blobs that it cannot read.
@@ -166,8 +164,9 @@ fn changed_tags(command: &Command) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterSurvey, ConsensusStatus, Duration, LogEnd, NodeId, NodeRole, NodeRow, UNIX_EPOCH};
+    use super::{ClusterSurvey, ConsensusStatus, Duration, LogEnd, NodeId, NodeRole, NodeRow};
     use portolan_registry_base::fixtures::{cluster_status, node_row};
+    use std::time::UNIX_EPOCH;
 
     /// Five voters without a leader, and an edge node. `ends` has the last log indices of the members that answer.
     fn survey(ends: &[(u64, u64)]) -> ClusterSurvey {
