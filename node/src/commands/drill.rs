@@ -24,7 +24,7 @@ use portolan_cli::cli::DrillArgs;
 use portolan_cli::client::NodeClient;
 use portolan_cli::commands::formatting::{counted, milliseconds, minute, now_ms};
 use portolan_cli::commands::live::ExitSignals;
-use portolan_cli::commands::terminal::print_line;
+use portolan_cli::commands::terminal::{ask, print_line};
 use portolan_process::error::CommandError;
 use portolan_registry::{DrillReport, DrillRequest, RegionRpo};
 use portolan_units::rounded;
@@ -35,7 +35,7 @@ use record::{Period, ProbeHistory};
 use result::{DrillClock, DrillResult, FailedImage, Interruption, MissingData, ReturnedNode};
 use return_watch::ReturnWatch;
 use site::DrillSite;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -156,13 +156,8 @@ fn approve(description: &str, region: &str) -> Result<(), CommandError> {
     if !io::stdin().is_terminal() {
         return Err(DrillError::Unconfirmed.into());
     }
-    let mut answer = String::new();
-    // Standard output may be a file.
-    let mut terminal = io::stderr().lock();
-    write!(terminal, "{description}Type the name of the region to begin: ")?;
-    terminal.flush()?;
-    io::stdin().read_line(&mut answer)?;
-    if answer.trim() == region { Ok(()) } else { Err(CommandError::NotApproved) }
+    let answer = ask(&format!("{description}Type the name of the region to begin:"))?;
+    if answer == region { Ok(()) } else { Err(CommandError::NotApproved) }
 }
 
 /// Pushes the first image, and selects the images to pull. Also returns those that cannot be pulled even now.

@@ -3,7 +3,7 @@
 mod progress;
 
 use super::admin_api::print_result;
-use super::terminal::{Colour, paint, print_line};
+use super::terminal::{Colour, ask, paint, print_line};
 use super::voters;
 use crate::cli::{DrainArgs, QueryArgs, RemoveArgs, VoteArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
@@ -16,7 +16,7 @@ use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{MemberChange, MemberReport};
 use progress::DepartureWatch;
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 /// Time limit for the request of a drain or a removal. Before the change, the asked node examines every copy of the
@@ -256,13 +256,7 @@ async fn confirm_removal(client: &NodeClient, node: &str, action: IntentAction) 
 
 /// Shows a text, and asks for a name as the confirmation.
 fn ask_for_name(text: &str, question: &str, name: &str) -> Result<(), CommandError> {
-    let mut answer = String::new();
-    // Standard output may be a file.
-    let mut terminal = io::stderr().lock();
-    write!(terminal, "{text}\n{question}: ")?;
-    terminal.flush()?;
-    io::stdin().read_line(&mut answer)?;
-    if answer.trim() == name { Ok(()) } else { Err(CommandError::NotApproved) }
+    if ask(&format!("{text}\n{question}:"))? == name { Ok(()) } else { Err(CommandError::NotApproved) }
 }
 
 /// What an operator has to know before a removal.

@@ -147,17 +147,25 @@ pub fn print_line(line: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// Asks a question on standard error, because standard output may be a file. Returns whether the answer is yes.
+/// Asks a question on standard error, because standard output may be a file. Returns the answer.
 ///
 /// # Errors
 /// Fails if standard error or standard input is closed.
-pub fn confirm(question: &str) -> io::Result<bool> {
+pub fn ask(question: &str) -> io::Result<String> {
     let mut terminal = io::stderr().lock();
-    write!(terminal, "{question} [y/N] ")?;
+    write!(terminal, "{question} ")?;
     terminal.flush()?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    Ok(answer.trim().to_owned())
+}
+
+/// Returns whether the answer to a question is yes.
+///
+/// # Errors
+/// Those of [`ask`].
+pub fn confirm(question: &str) -> io::Result<bool> {
+    Ok(matches!(ask(&format!("{question} [y/N]"))?.to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
 /// Colours a text, if [`colours`] allows it.
