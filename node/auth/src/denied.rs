@@ -56,6 +56,19 @@ pub enum AccessDenied {
 }
 
 impl AccessDenied {
+    /// The name of the reason in metrics and in the audit log.
+    #[must_use]
+    pub const fn label(&self) -> &'static str {
+        match self {
+            Self::SignIn { .. } | Self::AnonymousToken { .. } | Self::NeedsAdminToken => "sign_in",
+            Self::InvalidToken { .. } => "invalid_token",
+            Self::InsufficientScope { .. } => "insufficient_scope",
+            Self::Forbidden { .. } => "forbidden",
+            Self::Guessing { .. } => "guessing",
+            Self::Undecided => "undecided",
+        }
+    }
+
     /// Error code for the response.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {

@@ -270,7 +270,7 @@ impl AccessControl {
             Err(denied) => {
                 // The first request of a client often has no credentials, and asks for the challenge.
                 if is_rehearsed || !identity.is_bare() {
-                    telemetry::access_refusals(if is_rehearsed { "rehearsed" } else { reason(&denied) }).increment(1);
+                    telemetry::access_refusals(if is_rehearsed { "rehearsed" } else { denied.label() }).increment(1);
                 }
                 if is_rehearsed { Ok(rehearsed(denied)) } else { Err(refusal(mode, denied).into()) }
             }
@@ -384,7 +384,7 @@ impl AccessControl {
         if let Err(RegistryError::Denied(denied)) = &issued
             && !identity.is_bare()
         {
-            telemetry::access_refusals(reason(denied)).increment(1);
+            telemetry::access_refusals(denied.label()).increment(1);
         }
         issued
     }
@@ -513,16 +513,4 @@ impl AccessControl {
 /// Whether a newer state may permit the request. The challenge for a client without credentials needs no confirmation.
 const fn may_be_outdated(denied: &AccessDenied) -> bool {
     matches!(denied, AccessDenied::Forbidden { .. } | AccessDenied::AnonymousToken { .. })
-}
-
-/// The label of a refusal in the metrics.
-const fn reason(denied: &AccessDenied) -> &'static str {
-    match denied {
-        AccessDenied::SignIn { .. } | AccessDenied::AnonymousToken { .. } | AccessDenied::NeedsAdminToken => "sign_in",
-        AccessDenied::InvalidToken { .. } => "invalid_token",
-        AccessDenied::InsufficientScope { .. } => "insufficient_scope",
-        AccessDenied::Forbidden { .. } => "forbidden",
-        AccessDenied::Guessing { .. } => "guessing",
-        AccessDenied::Undecided => "undecided",
-    }
 }

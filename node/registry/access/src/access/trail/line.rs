@@ -170,23 +170,12 @@ impl<'a> RequestLine<'a> {
             repo,
             reference: event.reference.as_deref(),
             decision: event.decision.kind().name(),
-            reason: refusal.map(reason),
+            reason: refusal.map(AccessDenied::label),
             grant,
             needed: event.role.map(Role::name),
             defect: identity.defect.as_ref().map(defect),
             status: event.status,
         }
-    }
-}
-
-const fn reason(denied: &AccessDenied) -> &'static str {
-    match denied {
-        AccessDenied::NeedsAdminToken | AccessDenied::SignIn { .. } | AccessDenied::AnonymousToken { .. } => "sign_in",
-        AccessDenied::InvalidToken { .. } => "invalid_token",
-        AccessDenied::InsufficientScope { .. } => "insufficient_scope",
-        AccessDenied::Forbidden { .. } => "forbidden",
-        AccessDenied::Guessing { .. } => "guessing",
-        AccessDenied::Undecided => "undecided",
     }
 }
 
