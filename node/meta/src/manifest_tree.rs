@@ -216,9 +216,10 @@ pub fn manifests_after(
     after: Option<&ManifestPlace>,
     limit: usize,
 ) -> Result<Vec<(ManifestPlace, ManifestRow)>, ViewError> {
+    let in_repo = |repo| move |(digest, row)| (ManifestPlace { repo, digest }, row);
     let mut found = Vec::new();
     if let Some(after) = after {
-        found = manifests_in(view, after.repo, Some(&after.digest), limit)?;
+        found.extend(manifests_in(view, after.repo, Some(&after.digest), limit)?.into_iter().map(in_repo(after.repo)));
     }
     let mut last = after.map_or(RepoId(0), |after| after.repo);
     while found.len() < limit {
@@ -227,7 +228,7 @@ pub fn manifests_after(
         last = *next;
         for repo in page {
             let room = limit - found.len();
-            found.extend(manifests_in(view, repo, None, room)?);
+            found.extend(manifests_in(view, repo, None, room)?.into_iter().map(in_repo(repo)));
             if found.len() == limit {
                 break;
             }
@@ -236,16 +237,16 @@ pub fn manifests_after(
     Ok(found)
 }
 
-/// Returns manifests of one repository, ordered by digest.
+/// Returns manifests of one repository, ordered by digest. Those in the trash are not among them.
 pub fn manifests_in(
     view: &dyn View,
     repo: RepoId,
     after: Option<&Digest>,
     limit: usize,
-) -> Result<Vec<(ManifestPlace, ManifestRow)>, ViewError> {
+) -> Result<Vec<(Digest, ManifestRow)>, ViewError> {
     let after = after.map(|digest| key::manifest(repo, digest));
     list(view, Family::Manifests, &key::manifests(repo), after.as_deref(), limit, |rest, row| {
-        Some((ManifestPlace { repo, digest: key::split_digest(rest)?.0 }, row))
+        Some((key::split_digest(rest)?.0, row))
     })
 }
 

@@ -24,7 +24,7 @@ use crate::id::RepoId;
 use crate::key;
 use crate::policy::RepoPrefix;
 use crate::query;
-use crate::row::{Child, ChildKind, ManifestRow};
+use crate::row::{Child, ChildKind};
 use crate::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 
@@ -263,20 +263,4 @@ pub fn import(view: &dyn View, prefix: &RepoPrefix) -> Result<Option<ImportRow>,
 pub fn import_list(view: &dyn View, prefix: &RepoPrefix) -> Result<Vec<String>, ViewError> {
     Ok(query::list(view, Family::Sys, &list_keys(prefix), None, usize::MAX, |_, part: Vec<String>| Some(part))?
         .concat())
-}
-
-/// Returns the next manifest of a repository.
-///
-/// # Errors
-/// See [`ViewError`].
-pub fn next_manifest(
-    view: &dyn View,
-    repo: RepoId,
-    after: Option<Digest>,
-) -> Result<Option<(Digest, ManifestRow)>, ViewError> {
-    let after = after.map(|digest| key::manifest(repo, &digest));
-    Ok(query::list(view, Family::Manifests, &key::manifests(repo), after.as_deref(), 1, |key, row| {
-        Some((key::split_digest(key)?.0, row))
-    })?
-    .pop())
 }

@@ -138,8 +138,9 @@ impl SearchScope {
             let repo_has_holds = !holds_in(view, id, None, 1)?.is_empty();
             loop {
                 let page = manifests_in(view, id, after.as_ref(), MANIFESTS_PER_READ)?;
-                after = page.get(MANIFESTS_PER_READ - 1).map(|(last, _)| last.digest);
-                for (place, _) in page.into_iter().filter(|(_, row)| !is_sbom(row)) {
+                after = page.get(MANIFESTS_PER_READ - 1).map(|(last, _)| *last);
+                for (digest, _) in page.into_iter().filter(|(_, row)| !is_sbom(row)) {
+                    let place = ManifestPlace { repo: id, digest };
                     let mut platforms = present(platforms(view, &place, None)?);
                     platforms.retain(|(_, content)| !matches!(content, PlatformContent::Unsupported(NO_IMAGE)));
                     examined += 1;

@@ -6,11 +6,11 @@ use super::report::{FoundTag, SearchReport};
 use portolan_meta::access::catalog;
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::id::RepoId;
+use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Algorithm, Digest, RepoName, Tag};
-use portolan_registry_deletion::retention::manifests_in;
 use portolan_units::time::rfc3339;
 
 /// Number of repositories or tags per read.

@@ -4,9 +4,10 @@ use crate::upstream::Upstream;
 use portolan_meta::command::{Command, DeletionCommand, ExpiredImage};
 use portolan_meta::id::RepoId;
 use portolan_meta::limits::{PULL_INTERVAL_MS, TAGS_PER_EXPIRE};
+use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow};
-use portolan_meta::upstream::{UPSTREAM_AUTHOR, next_manifest, upstream_of};
+use portolan_meta::upstream::{UPSTREAM_AUTHOR, upstream_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{deletion, lifecycle, query};
 use portolan_oci::{Digest, RepoName};
@@ -39,7 +40,7 @@ impl Upstream {
                     .first()
                     .is_some_and(|entry| entry.row.until_ms == entry.row.at_ms);
                 let mut last = None;
-                while let Some((digest, row)) = next_manifest(view, repo.id, last)? {
+                while let Some((digest, row)) = manifests_in(view, repo.id, last.as_ref(), 1)?.pop() {
                     last = Some(digest);
                     let used_ms = last_use(view, &ManifestPlace { repo: repo.id, digest }, &row)?;
                     oldest.extend(used_ms.map(|used_ms| (used_ms, name.clone(), repo.id, digest)));

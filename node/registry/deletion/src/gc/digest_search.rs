@@ -1,8 +1,8 @@
 //! Finds images by a digest alone, in all repositories.
 
-use crate::retention::manifests_in;
 use portolan_meta::deletion::BlobReference;
 use portolan_meta::id::RepoId;
+use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::view::{View, ViewError};

@@ -20,6 +20,7 @@ use portolan_meta::deletion::{self, ImageAges};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
+use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::query::{self, list};
 use portolan_meta::row::{ManifestPlace, ManifestRow, RetentionAge, RetentionKeep, RetentionRule, TagEntry, TagRow};
 use portolan_meta::view::{View, ViewError};
@@ -323,22 +324,6 @@ impl RuleExpiry {
             is_due: self.is_due && ages.protected_ms <= clock.now_ms,
         }
     }
-}
-
-/// Returns a page of the manifests of a repository, ordered by digest. Those in the trash are not among them.
-///
-/// # Errors
-/// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
-pub fn manifests_in(
-    view: &dyn View,
-    repo: RepoId,
-    after: Option<&Digest>,
-    limit: usize,
-) -> Result<Vec<(Digest, ManifestRow)>, ViewError> {
-    let after = after.map(|digest| key::manifest(repo, digest));
-    list(view, Family::Manifests, &key::manifests(repo), after.as_deref(), limit, |rest, row| {
-        Some((key::split_digest(rest)?.0, row))
-    })
 }
 
 /// Returns a page of the tags of a repository with their rows.

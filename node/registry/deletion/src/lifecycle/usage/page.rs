@@ -1,10 +1,10 @@
 //! Reads a page of manifests, with the first tag and the last pull of each.
 
-use crate::retention::manifests_in;
 use portolan_meta::codec::{decode, decode_name};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
+use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::row::{ManifestPlace, ManifestRow, ManifestUseRow};
 use portolan_meta::view::{Row, View, ViewError};
 use portolan_oci::{Digest, Tag};
