@@ -4,7 +4,9 @@
 use super::address::ACTIVITY;
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{Tone, copyable, counted, empty, facts, live, mark, notice, section, size, table, with_commands};
+use super::parts::{
+    Tone, copyable, counted, empty, facts, live, mark, notice, prefix_name, section, size, table, with_commands,
+};
 use super::serve::{PageResult, get_page, reasons};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::{duration, exact, time};
@@ -99,7 +101,7 @@ fn upstreams(upstreams: &[UpstreamReport], now_ms: u64) -> Markup {
     let row = |upstream: &UpstreamReport| {
         let import = upstream.import.as_ref();
         vec![
-            html! { @if upstream.prefix.is_empty() { "all repositories" } @else { (upstream.prefix) } },
+            html! { (prefix_name(&upstream.prefix)) },
             html! { @if upstream.migrate { "migration from " } @else { "cache of " } (upstream.url) },
             html! { @if let Some(error) = &upstream.error { (mark(Tone::Warning, error)) } @else { "ok" } },
             html! { (import.map_or_else(|| "–".to_owned(), ToString::to_string)) },

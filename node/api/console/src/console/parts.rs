@@ -187,6 +187,11 @@ pub(crate) fn short_digest(digest: &str) -> Markup {
     html! { code.unbroken title=(digest) { (digest.get(..SHOWN).unwrap_or(digest)) } }
 }
 
+/// The name of a prefix in a text.
+pub(crate) const fn prefix_name(prefix: &str) -> &str {
+    if prefix.is_empty() { "all repositories" } else { prefix }
+}
+
 /// Code that stays on one line, such as a platform.
 pub(crate) fn unbroken(text: &str) -> Markup {
     html! { code.unbroken { (cut_after(text, MOST_ON_A_LINE)) } }

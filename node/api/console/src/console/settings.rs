@@ -12,13 +12,12 @@ mod webhooks;
 use super::address::{self, SETTINGS};
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{Tone, command, filter, form, hidden, notice, section, submit, tabs};
+use super::parts::{Tone, command, filter, form, hidden, notice, prefix_name, section, submit, tabs};
 use super::refusal::PageRefusal;
 use super::repo_parts;
 use super::serve::{PageResult, get_page, post_form, reasons};
 use super::state::ConsoleState;
 use axum::Router;
-use effective::label;
 use fields::LifecycleForm;
 use futures::join;
 use http::StatusCode;
@@ -142,8 +141,11 @@ fn path(call: &PageCall, prefix: &RepoPrefix) -> Markup {
     let name = prefix.as_str().parse::<RepoName>().ok();
     let covering = name.map(|name| RepoPrefix::covering(&name)).unwrap_or_default();
     let is_shown = |other: &&RepoPrefix| *other == prefix || call.may_call(&READ_LIFECYCLE.route, &query(other));
-    let prefixes: Vec<(&str, String, bool)> =
-        covering.iter().filter(is_shown).map(|other| (label(other), address(other), other == prefix)).collect();
+    let prefixes: Vec<(&str, String, bool)> = covering
+        .iter()
+        .filter(is_shown)
+        .map(|other| (prefix_name(other.as_str()), address(other), other == prefix))
+        .collect();
     html! {
         (repo_parts::path(prefix.as_str(), Some("Settings")))
         @if !prefixes.is_empty() { (tabs("Prefixes", &prefixes)) }
@@ -151,7 +153,7 @@ fn path(call: &PageCall, prefix: &RepoPrefix) -> Markup {
 }
 
 fn title(prefix: &RepoPrefix) -> String {
-    format!("Settings of {}", label(prefix))
+    format!("Settings of {}", prefix_name(prefix.as_str()))
 }
 
 fn address(prefix: &RepoPrefix) -> String {

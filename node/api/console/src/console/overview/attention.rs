@@ -3,7 +3,7 @@
 use super::reports::{OverviewReports, known};
 use crate::console::activity::offered;
 use crate::console::address::{ACTIVITY, REGIONS, image, repo, settings};
-use crate::console::parts::{Tone, counted, cut, mark, panel, size, with_commands};
+use crate::console::parts::{Tone, counted, cut, mark, panel, prefix_name, size, with_commands};
 use maud::{Markup, html};
 use portolan_registry::stats::{SizeTrend, SizesReport};
 use portolan_registry::warnings::Severity;
@@ -132,10 +132,6 @@ pub(super) fn fill_text(stored: &SizeTrend) -> String {
         None => String::new(),
     };
     format!("{} of {}{forecast}", size(stored.bytes), size(limit))
-}
-
-pub(super) const fn prefix_name(prefix: &str) -> &str {
-    if prefix.is_empty() { "all repositories" } else { prefix }
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! What new settings change: before they apply, and afterwards.
 
-use super::effective::{NAMES, label, values};
+use super::effective::{NAMES, values};
 use super::fields::LifecycleForm;
 use crate::console::address::SETTINGS;
-use crate::console::parts::{Tone, command, digest, facts, form, hidden, notice, section, size, submit, table};
+use crate::console::parts::{
+    Tone, command, digest, facts, form, hidden, notice, prefix_name, section, size, submit, table,
+};
 use crate::console::times::time;
 use maud::{Markup, html};
 use portolan_registry::{LifecycleChange, LifecycleSettings, RetentionReport, TagRetention};
@@ -36,7 +38,7 @@ pub(super) fn saved(change: &LifecycleChange, has_quota: bool) -> Markup {
     let prefix = if change.prefix.as_str().is_empty() { "''" } else { change.prefix.as_str() };
     let before = LifecycleForm::of_settings(&change.before, has_quota).replacing(&change.settings);
     html! {
-        (notice(Tone::Good, &html! { p { "The settings of " (label(&change.prefix)) " are saved." } }))
+        (notice(Tone::Good, &html! { p { "The settings of " (prefix_name(change.prefix.as_str())) " are saved." } }))
         (warnings(change))
         (differences(&change.before, &change.settings))
         (form(&address, &html! { (before.hidden()) (submit("Undo the change")) }))

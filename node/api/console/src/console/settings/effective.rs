@@ -1,7 +1,7 @@
 //! The settings that apply to a prefix, and the prefix that each of them comes from.
 
 use crate::console::address::SETTINGS;
-use crate::console::parts::table;
+use crate::console::parts::{prefix_name, table};
 use maud::{Markup, html};
 use portolan_registry::{
     AckSetting, BlobChecks, LifecycleOrigin, LifecycleReport, LifecycleSettings, OpenEnum, RepoPrefix, RepoSettings,
@@ -37,11 +37,6 @@ fn rules_list(rules: &[String]) -> Markup {
             span { @for (at, rule) in rules.iter().enumerate() { @if at > 0 { br; } code { (rule) } } }
         }
     }
-}
-
-/// The name of a prefix in a text.
-pub(super) fn label(prefix: &RepoPrefix) -> &str {
-    if prefix.as_str().is_empty() { "all repositories" } else { prefix.as_str() }
 }
 
 /// What decides about the images below a prefix.
@@ -100,7 +95,7 @@ fn origin(from: Option<&RepoPrefix>, prefix: &RepoPrefix) -> Markup {
     match from {
         None => html! { "default" },
         Some(from) if from == prefix => html! { "set here" },
-        Some(from) => html! { a href=(format!("{SETTINGS}{from}")) { (label(from)) } },
+        Some(from) => html! { a href=(format!("{SETTINGS}{from}")) { (prefix_name(from.as_str())) } },
     }
 }
 

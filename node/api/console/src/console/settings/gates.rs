@@ -1,7 +1,7 @@
 //! The signers and the gates that apply at or below a prefix.
 
 use crate::console::call::PageCall;
-use crate::console::parts::{Tone, cut, mark, section, table};
+use crate::console::parts::{Tone, cut, mark, prefix_name, section, table};
 use crate::console::refusal::PageRefusal;
 use maud::{Markup, html};
 use portolan_api::endpoints::gates::{LIST_GATES, LIST_SIGNERS};
@@ -22,18 +22,14 @@ pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup
     })
 }
 
-fn label(prefix: &str) -> Markup {
-    html! { @if prefix.is_empty() { "all repositories" } @else { (prefix) } }
-}
-
 fn signer(signer: &SignerReport) -> Vec<Markup> {
-    vec![label(&signer.prefix), html! { (signer.name) }, html! { (cut(&signer.trust())) }]
+    vec![html! { (prefix_name(&signer.prefix)) }, html! { (signer.name) }, html! { (cut(&signer.trust())) }]
 }
 
 fn gate(gate: &GateReport) -> Vec<Markup> {
     let mode = if gate.rehearse { mark(Tone::Idle, "only warns") } else { mark(Tone::Good, "enforced") };
     vec![
-        label(&gate.prefix),
+        html! { (prefix_name(&gate.prefix)) },
         html! { code { (gate.tags.as_deref().unwrap_or("*")) } },
         html! { (gate.requires()) },
         mode,
