@@ -2,6 +2,7 @@
 
 use portolan_meta::id::NodeId;
 use std::fmt;
+use strum::{IntoStaticStr, VariantArray};
 
 /// The side of a call that refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,8 @@ impl fmt::Display for CallSide {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum RejectionKind {
     /// The message has no identity, or an invalid one.
     Missing,
@@ -42,36 +44,14 @@ pub enum RejectionKind {
 }
 
 impl RejectionKind {
-    pub(crate) const ALL: [Self; 9] = [
-        Self::Missing,
-        Self::Protocol,
-        Self::Cluster,
-        Self::Epoch,
-        Self::Node,
-        Self::Storage,
-        Self::Incarnation,
-        Self::Removed,
-        Self::Certificate,
-    ];
-
     /// Returns the name on the wire and in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Missing => "missing",
-            Self::Protocol => "protocol",
-            Self::Cluster => "cluster",
-            Self::Epoch => "epoch",
-            Self::Node => "node",
-            Self::Storage => "storage",
-            Self::Incarnation => "incarnation",
-            Self::Removed => "removed",
-            Self::Certificate => "certificate",
-        }
+        self.into()
     }
 
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
+        Self::VARIANTS.iter().copied().find(|kind| kind.as_str() == name)
     }
 }
 
@@ -108,5 +88,16 @@ impl Rejection {
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RejectionKind, VariantArray};
+
+    #[test]
+    fn the_names_on_the_wire_are_those_of_the_released_versions() {
+        let names: Vec<_> = RejectionKind::VARIANTS.iter().map(|kind| kind.as_str()).collect();
+        assert_eq!(names.join(" "), "missing protocol cluster epoch node storage incarnation removed certificate");
     }
 }

@@ -7,6 +7,7 @@ use metrics::{
 };
 use portolan_meta::id::NodeId;
 use std::time::Duration;
+use strum::VariantArray;
 
 /// Values of the label `call`.
 const CALLS: [&str; 24] = [
@@ -55,7 +56,7 @@ pub(crate) fn describe() {
         calls(call, None).increment(0);
     }
     for by in [CallSide::ThisNode, CallSide::Peer] {
-        for reason in RejectionKind::ALL {
+        for &reason in RejectionKind::VARIANTS {
             refused(by, reason).increment(0);
         }
     }

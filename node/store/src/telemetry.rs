@@ -3,6 +3,7 @@
 use crate::gauges;
 use metrics::{Histogram, Unit, describe_gauge, describe_histogram, histogram};
 use std::time::Instant;
+use strum::{IntoStaticStr, VariantArray};
 
 /// The name that existing dashboards for registries use.
 const ACTION_SECONDS: &str = "registry_storage_action_seconds";
@@ -10,7 +11,8 @@ const ACTION_SECONDS: &str = "registry_storage_action_seconds";
 const DRIVER: &str = "disk";
 
 /// An action on blob files or parts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum DiskOperation {
     /// Opens a blob file, and hashes it if its checksums are missing.
     Open,
@@ -33,39 +35,13 @@ pub(crate) enum DiskOperation {
 }
 
 impl DiskOperation {
-    const ALL: [Self; 9] = [
-        Self::Open,
-        Self::Read,
-        Self::Append,
-        Self::Sync,
-        Self::Seal,
-        Self::Batch,
-        Self::Verify,
-        Self::Quarantine,
-        Self::Unlink,
-    ];
-
-    const fn label(self) -> &'static str {
-        match self {
-            Self::Open => "open",
-            Self::Read => "read",
-            Self::Append => "append",
-            Self::Sync => "sync",
-            Self::Seal => "seal",
-            Self::Batch => "batch",
-            Self::Verify => "verify",
-            Self::Quarantine => "quarantine",
-            Self::Unlink => "unlink",
-        }
-    }
-
     /// Records an action that has just ended.
     pub(crate) fn record(self, start: Instant) {
         self.seconds().record(start.elapsed());
     }
 
     fn seconds(self) -> Histogram {
-        histogram!(ACTION_SECONDS, "driver" => DRIVER, "action" => self.label())
+        histogram!(ACTION_SECONDS, "driver" => DRIVER, "action" => <&str>::from(self))
     }
 }
 
@@ -95,7 +71,18 @@ pub(crate) fn describe() {
     );
     // Creates the histograms without a value, so that their empty buckets are exposed.
     drop(fsync_seconds());
-    for action in DiskOperation::ALL {
+    for action in DiskOperation::VARIANTS {
         drop(action.seconds());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DiskOperation, VariantArray};
+
+    #[test]
+    fn the_labels_of_the_actions_are_those_of_the_released_versions() {
+        let labels: Vec<&str> = DiskOperation::VARIANTS.iter().map(Into::into).collect();
+        assert_eq!(labels.join(" "), "open read append sync seal batch verify quarantine unlink");
     }
 }
