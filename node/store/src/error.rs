@@ -30,6 +30,18 @@ pub enum StoreError {
         /// Details of the damage.
         reason: String,
     },
+    /// A later version has closed the data folder to this one. That is no damage: install the later version.
+    #[error(
+        "the data folder {} needs portolan {version} or newer, because the cluster's upgrade is finished; install \
+         that version: the folder is sound",
+        path.display()
+    )]
+    NeedsLaterVersion {
+        /// The data folder.
+        path: PathBuf,
+        /// The oldest version that may open it.
+        version: String,
+    },
     /// This node lacks the key of a file. That is no damage: retry when it has fetched the key.
     #[error("this node lacks the data key {key}; see `portolan cluster encryption status`")]
     KeyMissing {

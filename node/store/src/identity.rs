@@ -18,6 +18,13 @@ fn closing_field(version: &str) -> String {
     format!("install portolan {version} or newer: this data folder is sound, and the cluster's upgrade is finished")
 }
 
+/// The version in the closing field of an identity, if this one does not know it.
+fn later_version(contents: &[u8]) -> Option<String> {
+    let fields: Map<String, Value> = serde_json::from_slice(contents).ok()?;
+    let version = fields.iter().find_map(|(name, value)| value.as_str().filter(|text| *name == closing_field(text)))?;
+    FIRST_VERSIONS.iter().all(|(_, known)| *known != version).then(|| version.to_owned())
+}
+
 /// The node and cluster that own a data folder. Written once the cluster has accepted the node, and sent with every
 /// message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,13 +65,14 @@ impl FolderIdentity {
     /// Reads the identity of a data folder; `None` if it has none.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] if the file is not a valid identity.
+    /// [`StoreError::Corrupt`] if the file is not a valid identity, and [`StoreError::NeedsLaterVersion`].
     pub fn load(data_dir: &Path) -> Result<Option<Self>, StoreError> {
         let path = data_dir.join(FILE);
         let Some(contents) = files::read_optional(&path)? else { return Ok(None) };
-        Self::parse(&contents)
-            .map(Some)
-            .map_err(|source| StoreError::Corrupt { what: path.display().to_string(), reason: source.to_string() })
+        Self::parse(&contents).map(Some).map_err(|source| match later_version(&contents) {
+            Some(version) => StoreError::NeedsLaterVersion { path: data_dir.to_owned(), version },
+            None => StoreError::Corrupt { what: path.display().to_string(), reason: source.to_string() },
+        })
     }
 
     /// Replaces the stored identity atomically; durable on return.
@@ -175,8 +183,10 @@ mod tests {
         assert_eq!(FIRST_VERSIONS.last().map(|(level, _)| *level), Some(portolan_meta::level::NEWEST));
         let mut fields = serde_json::to_value(identity()).unwrap();
         fields[closing_field("9.0.0")] = "9.0.0".into();
-        let error = FolderIdentity::parse(fields.to_string().as_bytes()).unwrap_err().to_string();
-        assert!(error.starts_with("unknown field `install portolan 9.0.0 or newer"), "{error}");
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(FILE), fields.to_string()).unwrap();
+        let error = FolderIdentity::load(dir.path()).unwrap_err();
+        assert!(matches!(&error, StoreError::NeedsLaterVersion { version, .. } if version == "9.0.0"), "{error}");
     }
 
     #[test]
