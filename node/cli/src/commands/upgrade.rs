@@ -4,6 +4,7 @@ use super::admin_api::print_result;
 use crate::cli::QueryArgs;
 use crate::client::NodeClient;
 use portolan_api::endpoints::cluster::{FINISH_UPGRADE, READ_UPGRADE};
+use portolan_meta::level::NEWEST;
 use portolan_process::error::CommandError;
 use portolan_registry::{UpgradeReport, UpgradeRequest};
 
@@ -42,20 +43,23 @@ fn render(report: &UpgradeReport) -> String {
             .iter()
             .map(|node| format!("  {node} has not confirmed the new level: do not start an older version there")),
     );
+    if *newest_level < NEWEST {
+        lines.push("this node runs an older version than this command: upgrade it, or ask an upgraded node".to_owned());
+    }
     lines.join("\n")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{UpgradeReport, render};
+    use super::{NEWEST, UpgradeReport, render};
     use portolan_registry::UpgradeBlocker;
 
     #[test]
     fn each_node_that_blocks_an_upgrade_is_shown_with_its_remedy() {
         let report = |finished, waiting_for| UpgradeReport {
             finished,
-            level: if finished { 2 } else { 1 },
-            newest_level: 2,
+            level: if finished { NEWEST } else { 1 },
+            newest_level: NEWEST,
             waiting_for,
             unconfirmed: Vec::new(),
         };
@@ -63,8 +67,13 @@ mod tests {
             node: node.to_owned(),
             version: version.map(str::to_owned),
         };
-        assert_eq!(render(&report(true, vec![])), "finished: level 2; the cluster refuses older versions");
-        assert!(render(&report(false, vec![])).starts_with("every node is ready for level 2"));
+        assert_eq!(
+            render(&report(true, vec![])),
+            format!("finished: level {NEWEST}; the cluster refuses older versions")
+        );
+        let of_old_node = render(&UpgradeReport { level: 3, newest_level: 3, ..report(true, vec![]) });
+        assert!(of_old_node.contains("this node runs an older version"), "{of_old_node}");
+        assert!(render(&report(false, vec![])).starts_with(&format!("every node is ready for level {NEWEST}")));
         let waiting = render(&report(false, vec![blocker("eu-1", Some("0.1.0")), blocker("us-1", None)]));
         let lines: Vec<&str> = waiting.lines().skip(1).collect();
         assert_eq!(
