@@ -24,6 +24,7 @@ pub struct EndpointRequest<'a, T, B = ()> {
     pub(crate) request: NodeRequest<'a>,
     /// The statuses that come with a report, and their descriptions.
     replies: &'static [(u16, &'static str)],
+    is_dry_run: bool,
     parse: fn(&str) -> serde_json::Result<T>,
     missing_body: PhantomData<fn(B)>,
 }
@@ -45,6 +46,7 @@ impl NodeClient {
                 ..NodeRequest::get(route.target(parameters))
             },
             replies: route.replies,
+            is_dry_run: parameters.contains(&("dry_run", "true")),
             parse: lenient::parse,
             missing_body: PhantomData,
         }
@@ -62,9 +64,9 @@ impl<'a, T, B> EndpointRequest<'a, T, B> {
     where
         B: Serialize,
     {
-        let Self { client, mut request, replies, parse, .. } = self;
+        let Self { client, mut request, replies, is_dry_run, parse, .. } = self;
         request.body = Some(serde_json::to_string(body).expect("all keys in a body of the admin API are texts"));
-        EndpointRequest { client, request, replies, parse, missing_body: PhantomData }
+        EndpointRequest { client, request, replies, is_dry_run, parse, missing_body: PhantomData }
     }
 
     /// Sets the time limit for the response.
@@ -95,7 +97,8 @@ impl<'a, T: 'a> IntoFuture for EndpointRequest<'a, T> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let is_change = self.request.method != Method::GET;
-            let marked = |error: ClientError| if is_change { error.of_change() } else { error };
+            let may_apply = is_change && !self.is_dry_run;
+            let marked = |error: ClientError| if may_apply { error.of_change() } else { error };
             if is_change {
                 self.client.prepare_change().await?;
             }

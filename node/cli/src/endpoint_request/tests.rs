@@ -2,6 +2,7 @@ use crate::client::{ClientError, NodeClient};
 use crate::fake_node::{error_body, serve};
 use portolan_api::endpoints::bandwidth::{READ_BANDWIDTH, SET_BANDWIDTH};
 use portolan_api::endpoints::holds::LIST_HOLDS;
+use portolan_api::endpoints::nodes::DRAIN_NODE;
 use portolan_registry::BandwidthSettings;
 
 fn client_of_node(status: u16, body: String) -> NodeClient {
@@ -22,6 +23,15 @@ async fn only_a_change_that_the_node_has_not_ruled_out_may_have_been_applied() {
     }
     let unreadable = client_of_node(200, "<html>".to_owned()).call(&SET_BANDWIDTH, &[]).body(&settings).await;
     assert!(matches!(unreadable, Err(ClientError::UncertainChange(_))));
+}
+
+#[tokio::test]
+async fn a_failed_dry_run_has_not_been_applied() {
+    let client = client_of_node(503, error_body("UNKNOWN", "it failed"));
+    for (dry_run, is_uncertain) in [("true", false), ("false", true)] {
+        let failed = client.call(&DRAIN_NODE, &[("name", "eu-1"), ("dry_run", dry_run)]).await;
+        assert_eq!(matches!(failed, Err(ClientError::UncertainChange(_))), is_uncertain);
+    }
 }
 
 #[tokio::test]
