@@ -45,7 +45,7 @@ install_from_conda() {
     fi
 }
 
-# The version comes from conda-forge where micromamba is installed; elsewhere cargo builds it, which takes five minutes.
+# The version comes from conda-forge where micromamba is installed; elsewhere cargo builds it, which takes ten minutes.
 install_nextest() {
     local minor
     minor="$(cargo nextest --version 2>/dev/null | sed -nE '1s/^cargo-nextest 0\.9\.([0-9]+).*/\1/p')"
