@@ -183,6 +183,8 @@ mod tests {
         assert_eq!(FIRST_VERSIONS.last().map(|(level, _)| *level), Some(portolan_meta::level::NEWEST));
         let mut fields = serde_json::to_value(identity()).unwrap();
         fields[closing_field("9.0.0")] = "9.0.0".into();
+        let error = FolderIdentity::parse(fields.to_string().as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with("unknown field `install portolan 9.0.0 or newer"), "{error}");
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(FILE), fields.to_string()).unwrap();
         let error = FolderIdentity::load(dir.path()).unwrap_err();
