@@ -58,6 +58,10 @@ impl PendingKeys {
         let _writing = self.writing.lock();
         let mut epochs = self.all();
         change(&mut epochs);
+        // Otherwise a file that cannot be written would keep a node from storing keys that are active already.
+        if epochs == self.all() {
+            return Ok(());
+        }
         let text: String = epochs.iter().map(|(DataKeyId(id), epoch)| format!("{id} {epoch}\n")).collect();
         if text.is_empty() {
             portolan_durable::remove(&self.path)?;

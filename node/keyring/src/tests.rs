@@ -123,6 +123,10 @@ fn pending_keys_survive_a_restart_and_leave_no_file() {
     open().add(&ids, 7).unwrap();
     open().settle(&ids[..1]).unwrap();
     assert_eq!(open().all(), [(ids[1].clone(), 7)].into());
+    let obstacle = folder.path().join("keyring.pending.new");
+    std::fs::create_dir(&obstacle).unwrap();
+    open().add(&[], 7).expect("no change needs no write");
+    std::fs::remove_dir(obstacle).unwrap();
     open().settle(&ids).unwrap();
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
