@@ -120,8 +120,7 @@ impl ClientError {
     /// Marks the error of a change as [`Self::UncertainChange`] if the change may have been applied.
     #[must_use]
     pub fn of_change(self) -> Self {
-        let cause = self.into_cause();
-        if cause.may_have_applied() { Self::UncertainChange(Box::new(cause)) } else { cause }
+        if self.may_have_applied() { Self::UncertainChange(Box::new(self)) } else { self }
     }
 
     /// Removes the mark of [`Self::of_change`].

@@ -111,7 +111,6 @@ async fn restore(args: &GcRestoreArgs) -> Result<(), CommandError> {
         let prefix = repo_prefix(&args.target)
             .map_err(|reason| CommandError::Usage(UsageError::Prefix { prefix: args.target.clone(), reason }))?;
         let client = NodeClient::from_args(&args.query.server)?;
-        client.prepare_change().await?;
         request(&client, "prefix", prefix.as_str()).await?
     } else {
         let mut query = ImageQuery::at_server(&args.target, &args.query.server)?;

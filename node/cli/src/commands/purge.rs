@@ -47,7 +47,6 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
         }
         None => {
             let client = NodeClient::from_args(&args.query.server)?;
-            client.prepare_change().await?;
             purge(&client, "prefix", prefix).await?
         }
     };
