@@ -4,9 +4,9 @@
 //! `store`, and changes the state with proposals. Status codes and headers belong to `api`, Raft to `consensus`, gRPC
 //! to `peer`, files to `store`.
 //!
-//! [`Registry`] starts and stops the use cases, and has one field for each; `assembly` builds them. They are in the crates of this folder,
-//! whose types this crate exports. A use case takes what it needs from those above it in this list, never the whole
-//! [`Registry`]:
+//! [`Registry`] starts and stops the use cases, and has one field for each; `assembly` builds them. They are in the
+//! crates of this folder, whose types this crate exports. A use case takes what it needs from those above it in this
+//! list, never the whole [`Registry`]:
 //!
 //! - `base`: limits, errors, reads and proposals, the durability of images, and settings.
 //! - `access`: identities, permissions, sign-in and the audit log.
