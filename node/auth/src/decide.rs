@@ -55,13 +55,12 @@ pub fn decide<E>(
     }
 }
 
-/// Accepts all valid credentials of the registry API, also a token for nobody.
+/// Accepts all valid credentials, also a token for nobody. The admin token is valid only in requests to the admin API.
 fn signed_in(identity: &Identity) -> Result<Permission, AccessDenied> {
-    match (&identity.who, &identity.defect) {
-        (_, Some(defect)) => Err(broken(defect, None)),
-        (Who::AdminToken, None) => Err(AccessDenied::InvalidToken { scope: None }),
-        _ if identity.is_bare() => Err(AccessDenied::SignIn { scope: None, defect: None }),
-        (Who::Anonymous | Who::Principal(_), None) => Ok(Permission::without_grant()),
+    match &identity.defect {
+        Some(defect) => Err(broken(defect, None)),
+        None if identity.is_bare() => Err(AccessDenied::SignIn { scope: None, defect: None }),
+        None => Ok(Permission::without_grant()),
     }
 }
 

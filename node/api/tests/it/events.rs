@@ -1,6 +1,6 @@
 //! The feed, and the rights for events and webhooks.
 
-use crate::support::{Client, IMAGES, Server, assert_error};
+use crate::support::{ADMIN_TOKEN, Client, IMAGES, Server, assert_error};
 use portolan_testing::Setup;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -21,6 +21,11 @@ async fn a_client_sees_only_what_it_may_pull_also_after_a_revocation_during_its_
     let (first, next) = pushes(&auditor, "n=1").await;
     assert_eq!([first, pushes(&auditor, &format!("after={next}")).await.0].concat(), IMAGES);
     assert_eq!(pushes(&auditor, "prefix=team").await.0, ["team/app"]);
+    let admin_token = server.client(1).with_token(ADMIN_TOKEN);
+    assert_eq!(pushes(&admin_token, "").await.0, IMAGES);
+    for path in ["/v2/", "/v2/_catalog"] {
+        assert_eq!(admin_token.get(path).await.status(), 401, "the admin token counts only in the admin API");
+    }
     let (seen, end) = pushes(&bob, "").await;
     assert_eq!(seen, ["pub/base", "team/app"]);
 

@@ -165,7 +165,7 @@ fn the_cluster_needs_a_role_and_credentials_that_are_no_access_token() {
         (anonymous_token(), Need::SignIn, None),
         (user(ALICE), Need::SignIn, None),
         (token(ALICE), Need::SignIn, None),
-        (Identity::admin_token(), Need::SignIn, Some(&invalid_token)),
+        (Identity::admin_token(), Need::SignIn, None),
         (Identity::anonymous(), Need::Principal, Some(&sign_in)),
         (anonymous_token(), Need::Principal, Some(&sign_in)),
         (token(ALICE), Need::Principal, Some(&invalid_token)),
