@@ -634,6 +634,16 @@ groups:
             The other nodes read and write for them. `portolan storage status` shows the nodes and the error.
           runbook: docs/object-storage.md#when-the-bucket-fails
 
+      - alert: PortolanBucketFailing
+        expr: max(portolan_warnings{warning="bucket_failing"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A bucket keeps refusing reads, listings or deletions.
+          description: >-
+            `portolan storage status` shows the answer of the server and the affected images.
+          runbook: docs/object-storage.md#when-the-bucket-fails
+
       - alert: PortolanUpstreamFailing
         expr: max(portolan_warnings{warning="upstream_failing"}) > 0
         for: 5m

@@ -39,6 +39,8 @@ pub(crate) struct AdminRequest {
     right: AdminRight,
     scope: SubjectScope,
     is_secret: bool,
+    /// Whether the endpoint takes the parameter `dry_run`, or does not exist.
+    pub(crate) has_dry_run: bool,
     /// An unsupported method fails only after the permission check, so that clients without permission do not learn
     /// which methods a path has.
     handler: Result<BoundHandler, RouteError>,
@@ -72,7 +74,9 @@ pub(crate) fn route(method: &Method, rest: &str, query: &Query) -> Result<(Actio
     let need = if let AdminRight::Fixed(need) = right { need } else { Need::Handler };
     let action = if reads { Action::ReadAdmin { need, audit } } else { Action::ChangeAdmin { need, audit } };
     let is_secret = endpoint.is_some_and(|endpoint| endpoint.route().is_secret);
-    Ok((action, AdminRequest { right, scope, is_secret, handler }))
+    let has_dry_run =
+        endpoint.is_none_or(|endpoint| endpoint.route().parameters.iter().any(|one| one.name == "dry_run"));
+    Ok((action, AdminRequest { right, scope, is_secret, has_dry_run, handler }))
 }
 
 /// Whether a path has the form of a template. Paths contain no repository names, so an escaped slash matches nothing.

@@ -111,7 +111,11 @@ impl BackupTarget {
     }
 
     /// Reads a key at its first use, because another command may add keys at any time.
-    async fn open_key(&self, keys: &RwLock<TargetKeys>, id: String) -> Result<Option<DataKey>, BackupTargetError> {
+    pub(crate) async fn open_key(
+        &self,
+        keys: &RwLock<TargetKeys>,
+        id: String,
+    ) -> Result<Option<DataKey>, BackupTargetError> {
         if let Some(key) = keys.read().opened.get(&id) {
             return Ok(Some(key.clone()));
         }

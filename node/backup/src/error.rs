@@ -24,6 +24,8 @@ pub enum FileDefect {
     /// The header of an encrypted file names a key that the target does not have.
     #[error("its header or its data key in keys/ is damaged or missing")]
     Key,
+    #[error("its MAC is missing or wrong, so somebody without the master key has changed it")]
+    Forged,
 }
 
 /// The reason why a target cannot be used.

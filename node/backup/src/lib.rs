@@ -9,6 +9,7 @@
 //! logs/AFTER-UNTIL.gz       the log entries after an index up to another one, in the same format as the state
 //! logs/AFTER-UNTIL.json     describes them; written last
 //! keys/ID                   a data key as a JSON string; written before the first description that needs it
+//! log-end.json              in an encrypted target: the end of the log entries, so that their removal shows
 //! own-key.json              id of the key that encrypts this target while the cluster has no key for backups
 //! running/ID.json           a running command that writes here; removed at its end
 //! ```
@@ -21,10 +22,12 @@
 //! needed.
 //!
 //! In an encrypted target, blobs and `.gz` files have the format of `portolan_cipher`, and the master key wraps the
-//! data keys. Descriptions stay readable, and have the sizes and digests of the plain bytes.
+//! data keys. Descriptions stay readable, and have the sizes and digests of the plain bytes, and a MAC.
 //!
-//! Reading order: [`record`], [`error`], [`target`] with `unfinished` and `keys`, `encryption`, [`reader`], [`stored`].
+//! Reading order: [`record`], [`error`], [`target`] with `unfinished` and `keys`, `encryption`, `authenticated`,
+//! [`reader`], [`stored`].
 
+mod authenticated;
 mod encryption;
 pub mod error;
 mod keys;
@@ -38,9 +41,9 @@ pub use error::{BackupTargetError, FileDefect};
 pub use portolan_bucket::BucketAccess;
 pub use reader::FileReader;
 pub use record::{
-    BackupFile, BackupRecord, ENCRYPTED_FORMAT, FORMAT, LogRecord, MissingBlob, RunRecord, StoredBlob, TARGET_FILE,
-    TargetRecord, backup_folder, backup_format, backup_record_path, blob_path, digest_in, indexes_in, key_path,
-    log_path, run_path,
+    AUTHENTICATED_FORMAT, BackupFile, BackupRecord, ENCRYPTED_FORMAT, FORMAT, LogRecord, MissingBlob, RunRecord,
+    StoredBlob, TARGET_FILE, TargetRecord, backup_folder, backup_format, backup_record_path, blob_path, digest_in,
+    indexes_in, key_path, log_path, run_path,
 };
-pub use stored::{StoredBackups, StoredLog, stored_backups, stored_log};
+pub use stored::{StoredBackups, StoredLog, mark_log_end, stored_backups, stored_log};
 pub use target::{BackupTarget, TargetWriter};

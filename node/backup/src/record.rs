@@ -9,6 +9,9 @@ pub const FORMAT: u32 = 1;
 /// Version of the format of encrypted targets, and the lowest one of their backups.
 pub const ENCRYPTED_FORMAT: u32 = 2;
 
+/// From this version on, the descriptions of an encrypted backup and of its log entries need a MAC.
+pub const AUTHENTICATED_FORMAT: u32 = backup_format(4);
+
 /// This software reads all versions of the format up to this one.
 pub(crate) const NEWEST_FORMAT: u32 = backup_format(4);
 

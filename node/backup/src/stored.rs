@@ -1,9 +1,10 @@
 //! The backups and log entries that a target has.
 
 use crate::error::BackupTargetError;
-use crate::record::{BackupRecord, LogRecord, NEWEST_FORMAT, indexes_in};
+use crate::record::{AUTHENTICATED_FORMAT, BackupRecord, LogRecord, NEWEST_FORMAT, indexes_in};
 use crate::target::BackupTarget;
 use futures::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
 
 /// Descriptions that are read at the same time.
 const CONCURRENT_READS: usize = 8;
@@ -25,7 +26,7 @@ pub async fn stored_backups(target: &BackupTarget) -> Result<StoredBackups, Back
     let files = target.list("backups").await?;
     let records = files.into_iter().map(|(path, _)| path).filter(|path| path.ends_with("/backup.json"));
     let read = |path: String| async move {
-        let record = target.read_description::<BackupRecord>(&path).await;
+        let record = target.read_record(&path, |record: &BackupRecord| record.format == AUTHENTICATED_FORMAT).await;
         record.and_then(|record| record.map(|record| supported(target, &path, record.format, record)).transpose())
     };
     let mut records = stream::iter(records.map(read)).buffer_unordered(CONCURRENT_READS);
@@ -60,6 +61,29 @@ pub struct StoredLog {
     pub records: Vec<LogRecord>,
     /// Whether there are later entries of the same epoch, but not the next ones.
     pub has_gap: bool,
+    /// Whether an encrypted target once had further entries, or has lost the file that would tell.
+    pub is_cut: bool,
+}
+
+const LOG_END: &str = "log-end.json";
+
+/// The last log entry that was stored.
+#[derive(Default, Serialize, Deserialize)]
+struct LogEnd {
+    epoch: u64,
+    index: u64,
+}
+
+/// Records in an encrypted target where the log ends. Without entries, it only creates the file.
+///
+/// # Errors
+/// The target failed.
+pub async fn mark_log_end(target: &BackupTarget, last: Option<&LogRecord>) -> Result<(), BackupTargetError> {
+    if !target.is_encrypted() || (last.is_none() && target.size(LOG_END).await?.is_some()) {
+        return Ok(());
+    }
+    let end = last.map(|last| LogEnd { epoch: last.epoch, index: last.until });
+    target.write_record(LOG_END, &end.unwrap_or_default()).await
 }
 
 /// Finds the log entries that follow a backup, up to a time if there is one.
@@ -83,13 +107,21 @@ pub async fn stored_log(
             break;
         };
         let (_, path) = later.swap_remove(next);
-        let Some(record) = target.read_description::<LogRecord>(&path).await? else { continue };
+        let is_own = |record: &LogRecord| backup.format >= AUTHENTICATED_FORMAT && record.epoch == backup.epoch;
+        let Some(record) = target.read_record(&path, is_own).await? else { continue };
         let record = supported(target, &path, record.format, record)?;
         // A recovery has replaced the entries of another epoch.
         if record.epoch == backup.epoch {
             (end, end_ms) = (record.until, record.at_ms);
             found.records.push(record);
         }
+    }
+    if target.is_encrypted() && until_ms.is_none_or(|until_ms| end_ms < until_ms) {
+        found.is_cut = match target.read_record::<LogEnd>(LOG_END, |_| true).await {
+            Ok(Some(last)) => last.epoch == backup.epoch && last.index > end,
+            Err(error) if !error.is_damage() => return Err(error),
+            _ => backup.format >= AUTHENTICATED_FORMAT,
+        };
     }
     // Log indexes only rise, also from one epoch to the next.
     let next = later.into_iter().filter(|((after, _), _)| *after > end).min();

@@ -10,7 +10,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, WriteMultipart};
 use parking_lot::RwLock;
-use portolan_bucket::{BackupBucketError, BucketAccess, open_for_backups};
+use portolan_bucket::{BackupBucketError, BucketAccess, is_missing_key, open_for_backups};
 use portolan_cipher::Encryptor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -222,8 +222,8 @@ impl BackupTarget {
     /// The target failed.
     pub async fn remove(&self, path: &str) -> Result<(), BackupTargetError> {
         match self.store.delete(&path.into()).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failed(error)),
+            Err(error) if !is_missing_key(&error) => Err(self.failed(error)),
+            _ => Ok(()),
         }
     }
 
@@ -236,8 +236,8 @@ impl BackupTarget {
         let mut removed = self.store.delete_stream(paths.boxed());
         while let Some(result) = removed.next().await {
             match result {
-                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failed(error)),
+                Err(error) if !is_missing_key(&error) => return Err(self.failed(error)),
+                _ => {}
             }
         }
         Ok(())

@@ -3,12 +3,13 @@
 //! A backup has no other source and no backoff of its own, so its requests are retried for minutes. Each response is
 //! received whole, so files are read in ranges.
 
+use crate::checksum::{ProviderSigner, UploadChecksums};
 use crate::transport::BucketConnector;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::BodyExt;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::client::{
     HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
@@ -83,26 +84,36 @@ pub fn open_for_backups(location: &str, access: BucketAccess<'_>) -> Result<Arc<
         None => TrustStore::from_system()?,
     };
     let client = HttpsClient::new(trust, None)?;
-    let bucket = connected(AmazonS3Builder::from_env().with_bucket_name(bucket), client).build()?;
+    let bucket = connected(AmazonS3Builder::from_env().with_bucket_name(bucket), client)?;
     Ok(Arc::new(PrefixStore::new(bucket, prefix)))
 }
 
-fn connected(builder: AmazonS3Builder, client: HttpsClient) -> AmazonS3Builder {
-    builder
+fn connected(builder: AmazonS3Builder, client: HttpsClient) -> object_store::Result<AmazonS3> {
+    let checksums = UploadChecksums::default();
+    let connection = S3Connection { client, checksums: checksums.clone() };
+    let bucket = builder
         .with_retry(RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() })
-        .with_http_connector(BucketConnector(HttpClient::new(S3Connection(client))))
+        .with_http_connector(BucketConnector(HttpClient::new(connection)))
+        .build()?;
+    checksums.enable(ProviderSigner::S3(Arc::downgrade(bucket.credentials())));
+    Ok(bucket)
 }
 
 #[derive(Debug)]
-struct S3Connection(HttpsClient);
+struct S3Connection {
+    client: HttpsClient,
+    /// A bucket with Object Lock refuses writes without one.
+    checksums: UploadChecksums,
+}
 
 #[async_trait]
 impl HttpService for S3Connection {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.checksums.add(&mut request).await?;
         let (head, body) = request.into_parts();
         let body: Bytes = body.collect().await?.to_bytes();
         let request = http::Request::from_parts(head, body);
-        let mut response = self.0.send(request, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES).await.map_err(failed)?;
+        let mut response = self.client.send(request, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES).await.map_err(failed)?;
         // S3 reports a stalled upload with 400, which `object_store` never repeats.
         if response.status() == StatusCode::BAD_REQUEST
             && String::from_utf8_lossy(response.body()).contains("<Code>RequestTimeout<")
@@ -138,7 +149,7 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let builder = AmazonS3Builder::new().with_endpoint(format!("http://{}", listener.local_addr().unwrap()));
             let builder = builder.with_bucket_name("b").with_access_key_id("a").with_secret_access_key("s");
-            let bucket = connected(builder, HttpsClient::new(TrustStore::empty(), None).unwrap()).build();
+            let bucket = connected(builder, HttpsClient::new(TrustStore::empty(), None).unwrap());
             let server = tokio::spawn(async move {
                 for status in [400, 200] {
                     let mut stream = BufReader::new(listener.accept().await.unwrap().0);

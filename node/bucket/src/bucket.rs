@@ -12,6 +12,7 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStoreExt};
 use portolan_cipher::{KeyLookup, decrypt, plain_size, stored_size};
+use portolan_meta::id::NodeId;
 use portolan_meta::storage::BucketOptions;
 use portolan_oci::Digest;
 use std::fmt::{self, Debug, Display, Formatter};
@@ -38,9 +39,11 @@ impl ListedObject {
 
 /// A prefix in a bucket. Each method returns [`BucketError::Request`] if one of its requests fails.
 pub struct Bucket {
-    url: BucketUrl,
+    pub(crate) url: BucketUrl,
     pub(crate) clients: StoreClients,
     pub(crate) deletes_singly: bool,
+    /// The node that the records of uploads name; 0 for a command.
+    pub(crate) writer: NodeId,
     decryptor: ObjectDecryptor,
 }
 
@@ -59,12 +62,17 @@ impl Bucket {
         let url = url.parse()?;
         let clients = StoreClients::new(&url, options, credentials)?;
         let decryptor = ObjectDecryptor::new(Arc::new(|_| None));
-        Ok(Self { url, clients, deletes_singly: options.deletes_singly, decryptor })
+        Ok(Self { url, clients, deletes_singly: options.deletes_singly, writer: NodeId::default(), decryptor })
     }
 
     /// Provides the data keys for reading encrypted objects.
     pub fn set_keys(&mut self, keys: KeyLookup) {
         self.decryptor = ObjectDecryptor::new(keys);
+    }
+
+    /// Names the node in the records of its multipart uploads.
+    pub const fn set_writer(&mut self, node: NodeId) {
+        self.writer = node;
     }
 
     pub(crate) fn path(&self, key: impl Display) -> Path {
@@ -94,6 +102,14 @@ impl Bucket {
             }
         }
         Ok((store.head(&path).await.map_err(failed("read"))?.size, stream::empty().boxed()))
+    }
+
+    /// Whether the server has an object.
+    pub(crate) async fn has(&self, key: ObjectKey) -> Result<bool, BucketError> {
+        match self.clients.store.head(&self.path(key)).await.map_err(failed("read")) {
+            Err(error) if error.is_not_found() => Ok(false),
+            found => found.map(|_| true),
+        }
     }
 
     /// Returns the checksums of a blob. The caller must verify them: a damaged plain table is no error here.

@@ -1,6 +1,7 @@
 //! Errors of buckets. Nodes commit their texts, so a repeated failure has the same text, and none has a secret.
 
 use portolan_meta::keyring::DataKeyId;
+use portolan_meta::storage::MarkerObjection;
 use std::error::Error as StdError;
 use std::{io, iter};
 use thiserror::Error;
@@ -26,6 +27,8 @@ pub enum BucketError {
     CredentialsUnreadable,
     #[error("the node lacks the data key {} for an object; check `portolan cluster encryption status`", .0.0)]
     UnknownKey(DataKeyId),
+    #[error("the node lacks the master key {0}; check `portolan cluster encryption status`")]
+    NoMaster(String),
     #[error("an object is damaged: {0}")]
     Damaged(Box<dyn StdError + Send + Sync>),
     #[error("the cluster no longer uses the bucket")]
@@ -39,10 +42,17 @@ pub enum BucketError {
     MarkerMissing,
     #[error("the marker portolan-bucket.json is damaged")]
     MarkerDamaged,
-    #[error("the marker portolan-bucket.json belongs to region {region:.64} of cluster {cluster_id:.64}")]
-    MarkerForeign { cluster_id: String, region: String },
-    #[error("the marker portolan-bucket.json has the later epoch {0}; the cluster was recovered without this node")]
-    MarkerLater(u64),
+    #[error(transparent)]
+    NotOwner(#[from] MarkerObjection),
+    #[error(
+        "the bucket has objects that another copy of this cluster has written; stop one of them, and give the bucket \
+         to the other one with `portolan storage set --take-over`"
+    )]
+    ForeignObjects,
+    #[error("the node cannot confirm that it owns the bucket, because it reaches no leader")]
+    OwnerUnconfirmed,
+    #[error("the container keeps versions of deleted blobs; turn versioning off, and delete them at the provider")]
+    KeepsVersions,
 }
 
 impl BucketError {
@@ -50,6 +60,18 @@ impl BucketError {
     #[must_use]
     pub const fn is_not_found(&self) -> bool {
         matches!(self, Self::Request { failure, .. } if failure.is_not_found)
+    }
+
+    /// Whether the prefix has no owner or another one.
+    #[must_use]
+    pub const fn is_not_owner(&self) -> bool {
+        matches!(self, Self::MarkerMissing | Self::NotOwner(_) | Self::ForeignObjects)
+    }
+
+    /// Whether the same request may succeed a moment later.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Request { failure, .. } if failure.is_transient())
     }
 
     /// Whether the server asks for fewer requests.
@@ -93,12 +115,20 @@ impl BucketFailure {
         cause.downcast_ref().cloned().unwrap_or_else(|| match cause.to_string() {
             // S3 can fail after it has sent its status.
             text if text.contains("<Code>") => Self::of_response(200, "", &text),
-            text => Self::new(&text),
+            // Garage reports a missing key of a bulk delete as an error.
+            text => Self { is_not_found: text.ends_with("(code: NoSuchKey)"), ..Self::new(&text) },
         })
     }
 
     pub(crate) fn is_throttled(&self) -> bool {
         self.status == 429 || matches!(self.code.as_str(), "SlowDown" | "ServerBusy")
+    }
+
+    /// Whether the same request may succeed a moment later.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.is_throttled()
+            || matches!(self.status, 0 | 408 | 500 | 502..=504)
+            || matches!(self.code.as_str(), "RequestTimeout" | "InternalError")
     }
 
     pub(crate) const fn during(self, operation: &'static str) -> BucketError {

@@ -4,25 +4,19 @@ use crate::bucket::Bucket;
 use crate::error::{BucketError, BucketFailure};
 use crate::names::{MARKER, PROBES};
 use crate::transport::failed;
+use crate::write::SINGLE_PUT_BYTES;
 use futures::TryStreamExt;
 use futures::future::ready;
 use object_store::ObjectStoreExt;
+use portolan_cipher::stored_size;
 use portolan_https::SendError;
 use portolan_meta::id::NodeId;
-use serde::{Deserialize, Serialize};
+use portolan_meta::storage::BucketMarker;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::timeout;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_MARKER_BYTES: u64 = 64 << 10;
-
-/// The owner of a prefix.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BucketMarker {
-    pub cluster_id: String,
-    pub epoch: u64,
-    pub region: String,
-}
 
 impl Bucket {
     pub async fn marker(&self) -> Result<Option<BucketMarker>, BucketError> {
@@ -37,26 +31,12 @@ impl Bucket {
         briefly("put of the marker", self.clients.store.put(&self.path(MARKER), json.into())).await.map(drop)
     }
 
-    /// Deletes the probes, and then the marker.
+    /// Deletes the probes and the data keys, and then the marker.
     pub async fn delete_marker(&self) -> Result<(), BucketError> {
         let probes = self.keys(PROBES).try_filter_map(|(key, _)| ready(Ok(is_probe(&key).then(|| self.path(key)))));
         self.delete_paths(probes.try_collect().await?, self.deletes_singly).await?;
+        self.delete_keys().await?;
         self.delete_paths(vec![self.path(MARKER)], self.deletes_singly).await
-    }
-
-    /// Checks that the prefix belongs to `own`, and replaces an earlier epoch.
-    ///
-    /// # Errors
-    /// The marker is missing, or has another owner or a later epoch.
-    pub async fn check_marker(&self, own: &BucketMarker) -> Result<(), BucketError> {
-        let BucketMarker { cluster_id, epoch, region } = self.marker().await?.ok_or(BucketError::MarkerMissing)?;
-        if cluster_id != own.cluster_id || region != own.region {
-            return Err(BucketError::MarkerForeign { cluster_id, region });
-        }
-        if epoch > own.epoch {
-            return Err(BucketError::MarkerLater(epoch));
-        }
-        if epoch < own.epoch { self.write_marker(own).await } else { Ok(()) }
     }
 
     /// Checks that the bucket accepts a write.
@@ -79,7 +59,10 @@ impl Bucket {
         store.put(&paths[0], "probe".into()).await.map_err(failed("put"))?;
         let checks = async {
             let mut upload = store.put_multipart(&paths[1]).await.map_err(failed("multipart put"))?;
-            upload.put_part("probe".into()).await.map_err(failed("multipart put"))?;
+            // A proxy may limit the size of requests.
+            let mut part = b"probe".to_vec();
+            part.resize(stored_size(SINGLE_PUT_BYTES) as usize, 0);
+            upload.put_part(part.into()).await.map_err(failed("put of a part of 16 MiB"))?;
             upload.complete().await.map_err(failed("multipart put"))?;
             if store.get_range(&paths[1], 1..4).await.map_err(failed("range read"))? != "rob" {
                 return Err(BucketFailure::new("the server returned other bytes").during("range read"));

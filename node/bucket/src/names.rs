@@ -8,6 +8,8 @@ use std::str::FromStr;
 
 pub(crate) const MARKER: &str = "portolan-bucket.json";
 pub(crate) const BLOBS: &str = "blobs";
+pub(crate) const KEYS: &str = "keys";
+pub(crate) const UPLOADS: &str = "uploads";
 pub(crate) const PROBES: &str = "probe";
 /// Leaves room for the longest key within the 1,024 bytes that the providers permit.
 const MAX_URL_BYTES: usize = 512;

@@ -1,16 +1,15 @@
 use crate::bucket::{Bucket, ListedObject};
 use crate::credentials::BucketKeys;
 use crate::error::BucketError;
-use crate::marker::BucketMarker;
 use crate::names::{BucketProvider, BucketUrl, ObjectKey};
 use crate::write::SINGLE_PUT_BYTES;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
-use portolan_keyring::DataKey;
+use portolan_keyring::{DataKey, MasterKey, MasterKeys};
 use portolan_meta::id::{FileId, NodeId};
-use portolan_meta::storage::BucketOptions;
+use portolan_meta::storage::{BucketMarker, BucketOptions};
 use portolan_oci::Digest;
 use std::io;
 use std::ops::Range;
@@ -30,8 +29,9 @@ fn open(url: &str, endpoint: &str, keys: Option<&str>) -> Result<Bucket, BucketE
 
 fn in_memory(url: &str) -> Bucket {
     let mut bucket = open(url, UNUSED, Some(KEYS)).unwrap();
-    bucket.clients.store = Arc::new(InMemory::new());
-    bucket.clients.without_bulk = Arc::clone(&bucket.clients.store);
+    let (clients, store) = (&mut bucket.clients, Arc::new(InMemory::new()));
+    (clients.store, clients.without_bulk) = (store.clone(), store.clone());
+    (clients.multipart, clients.aborts) = (store.clone(), store);
     bucket
 }
 
@@ -161,18 +161,22 @@ async fn content_that_fails_at_its_end_or_has_another_size_leaves_no_object() {
 }
 
 #[tokio::test]
-async fn a_marker_admits_only_its_owner_and_later_epochs() {
+async fn the_marker_takes_the_probes_and_the_keys_with_it() {
     let bucket = in_memory("s3://b/p");
-    let marker =
-        |cluster: &str, epoch, region: &str| BucketMarker { cluster_id: cluster.into(), epoch, region: region.into() };
     assert!(!bucket.check_permissions().await.unwrap());
     bucket.probe(NodeId(1)).await.unwrap();
     assert!(bucket.is_empty().await.unwrap());
-    assert!(matches!(bucket.check_marker(&marker("a", 0, "eu")).await, Err(BucketError::MarkerMissing)));
-    bucket.write_marker(&marker("a", 0, "eu")).await.unwrap();
-    bucket.check_marker(&marker("a", 2, "eu")).await.unwrap();
-    for other in [marker("a", 0, "eu"), marker("b", 4, "eu"), marker("a", 4, "us")] {
-        bucket.check_marker(&other).await.unwrap_err();
+    let released = r#"{"cluster_id":"a","epoch":2,"region":"eu"}"#;
+    bucket.clients.store.put(&bucket.path("portolan-bucket.json"), released.into()).await.unwrap();
+    let marker = BucketMarker { cluster_id: "a".into(), epoch: 2, region: "eu".into(), ..BucketMarker::default() };
+    assert_eq!(bucket.marker().await.unwrap(), Some(marker));
+    let (key, [old, new]) = (DataKey::generate(), [(); 2].map(|()| MasterKey::generate()));
+    let opened = async |master: &MasterKey| {
+        bucket.stored_keys(&MasterKeys::parse(master.export().as_bytes()).unwrap()).await.unwrap().len()
+    };
+    for (master, expected) in [(&old, [1, 0]), (&new, [0, 1])] {
+        bucket.store_keys(&[(2, key.clone())], master).await.unwrap();
+        assert_eq!([opened(&old).await, opened(&new).await], expected);
     }
     bucket.clients.store.put(&bucket.path("probe/other"), "x".into()).await.unwrap();
     bucket.delete_marker().await.unwrap();
@@ -184,7 +188,8 @@ async fn a_marker_admits_only_its_owner_and_later_epochs() {
 async fn an_error_has_the_answer_of_the_server_and_only_writes_are_retried() {
     for (status, code, writes) in [
         (500, "InternalError", 3),
-        (503, "SlowDown", 1),
+        (503, "SlowDown", 3),
+        (400, "RequestTimeout", 3),
         (403, "AccessDenied", 1),
         (404, "NoSuchKey", 1),
         (404, "NoSuchBucket", 1),

@@ -1,8 +1,9 @@
 //! Sends the requests of `object_store` with the client of [`portolan_https`]. Retries and errors are handled here,
 //! because the library has one retry policy for reads and writes, and does not expose the status of a response.
 
+use crate::checksum::UploadChecksums;
 use crate::error::{BucketError, BucketFailure};
-use crate::names::{BLOBS, MARKER, PROBES};
+use crate::names::{BLOBS, KEYS, MARKER, PROBES, UPLOADS};
 use crate::telemetry;
 use async_trait::async_trait;
 use futures::stream;
@@ -24,17 +25,33 @@ use tokio::time::{Instant, sleep, timeout};
 const STALL: Duration = Duration::from_secs(10);
 /// The same for a request about many objects or parts.
 const BULK_STALL: Duration = Duration::from_secs(60);
-/// Pauses before the retries of a request. They cover a closed connection or a single 500, and hide no outage.
-const RETRY_PAUSES_MS: [u64; 2] = [50, 250];
-/// Time from the first attempt within which another one may begin.
-const RETRY_WINDOW: Duration = Duration::from_secs(3);
+/// Covers a closed connection or a single 500, and hides no outage.
+const QUICK_RETRIES: RetryPlan = RetryPlan { pauses_ms: &[50, 250], window: Duration::from_secs(3) };
+/// For the steps of a multipart upload, whose failure would waste all its parts. The writer notices an outage by its
+/// probes. A signature is valid for 15 minutes.
+const PART_RETRIES: RetryPlan =
+    RetryPlan { pauses_ms: &[50, 250, 1_000, 2_000, 4_000, 8_000], window: Duration::from_secs(10 * 60) };
+/// For a read, the next source is the retry.
+const NO_RETRIES: RetryPlan = RetryPlan { pauses_ms: &[], window: Duration::ZERO };
 const MAX_ERROR_BYTES: usize = 64 << 10;
+
+struct RetryPlan {
+    pauses_ms: &'static [u64],
+    /// Time from the first attempt within which another one may begin.
+    window: Duration,
+}
+
+/// Whether an error of a deletion says only that the object does not exist.
+#[must_use]
+pub fn is_missing_key(error: &object_store::Error) -> bool {
+    matches!(error, object_store::Error::NotFound { .. }) || BucketFailure::of_error(error).is_not_found
+}
 
 /// Converts an error of the library.
 pub(crate) fn failed(operation: &'static str) -> impl Fn(object_store::Error) -> BucketError {
     move |error| {
         let mut failure = BucketFailure::of_error(&error);
-        failure.is_not_found |= matches!(error, object_store::Error::NotFound { .. });
+        failure.is_not_found = is_missing_key(&error);
         failure.during(operation)
     }
 }
@@ -50,14 +67,23 @@ impl HttpConnector for BucketConnector {
 }
 
 #[derive(Debug)]
-pub(crate) struct BucketTransport(pub(crate) HttpsClient);
+pub(crate) struct BucketTransport {
+    pub(crate) client: HttpsClient,
+    pub(crate) checksums: UploadChecksums,
+}
 
 #[async_trait]
 impl HttpService for BucketTransport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.checksums.add(&mut request).await?;
         let path = percent_decode_str(request.uri().path()).decode_utf8_lossy();
         let (operation, stall) = classify(&request, &path);
-        let (began, mut pauses) = (Instant::now(), RETRY_PAUSES_MS.into_iter());
+        let retries = match operation {
+            "get" | "probe" => NO_RETRIES,
+            _ if is_multipart_step(&request) => PART_RETRIES,
+            _ => QUICK_RETRIES,
+        };
+        let (began, mut pauses) = (Instant::now(), retries.pauses_ms.iter().copied());
         loop {
             let mut failure = match self.attempt(request.clone(), stall).await {
                 Ok(response) => {
@@ -74,10 +100,7 @@ impl HttpService for BucketTransport {
                 false => "error",
             };
             telemetry::requests(operation, outcome).increment(1);
-            let is_transient = outcome == "error" && matches!(failure.status, 0 | 408 | 500 | 502..=504);
-            // For a read, the next source is the retry.
-            let may_retry = is_transient && !matches!(operation, "get" | "probe") && began.elapsed() < RETRY_WINDOW;
-            match pauses.next().filter(|_| may_retry) {
+            match pauses.next().filter(|_| failure.is_transient() && began.elapsed() < retries.window) {
                 Some(pause) => sleep(Duration::from_millis(pause)).await,
                 None => return Err(HttpError::new(HttpErrorKind::Unknown, failure)),
             }
@@ -85,22 +108,38 @@ impl HttpService for BucketTransport {
     }
 }
 
+/// Whether a request sends a part, or completes a multipart upload.
+fn is_multipart_step(request: &HttpRequest) -> bool {
+    let mut parameters = request.uri().query().unwrap_or_default().split('&');
+    matches!(*request.method(), Method::PUT | Method::POST)
+        && parameters.any(|pair| pair.starts_with("uploadId=") || pair.starts_with("comp=block"))
+}
+
+/// Whether a path names one of the small objects beside the blobs.
+fn is_auxiliary(path: &str) -> bool {
+    let folder = |depth| path.rsplit('/').nth(depth);
+    path.ends_with(MARKER) || matches!(folder(1), Some(PROBES | KEYS)) || folder(3) == Some(UPLOADS)
+}
+
 /// Returns the label of a request in the metrics, and its time limit without progress.
 fn classify(request: &HttpRequest, path: &str) -> (&'static str, Duration) {
     let mut parameters = request.uri().query().unwrap_or_default().split('&');
+    let write_stall = STALL + Duration::from_secs(request.body().content_length() as u64 >> 20);
+    let is_list = |pair: &str| matches!(pair, "list-type=2" | "comp=list" | "versions=");
     match *request.method() {
-        _ if path.ends_with(MARKER) || path.rsplit('/').nth(1) == Some(PROBES) => ("probe", STALL),
-        Method::GET if parameters.any(|pair| matches!(pair, "list-type=2" | "comp=list")) => ("list", BULK_STALL),
+        _ if is_auxiliary(path) => ("probe", write_stall),
+        Method::GET if parameters.any(is_list) => ("list", BULK_STALL),
         Method::GET | Method::HEAD => ("get", STALL),
         Method::DELETE => ("delete", STALL),
         Method::POST if parameters.any(|pair| matches!(pair, "delete" | "comp=batch")) => ("delete", BULK_STALL),
         Method::POST if request.body().content_length() > 0 => ("put", BULK_STALL),
-        _ => ("put", STALL + Duration::from_secs(request.body().content_length() as u64 >> 20)),
+        _ => ("put", write_stall),
     }
 }
 
 impl BucketTransport {
     async fn attempt(&self, request: HttpRequest, stall: Duration) -> Result<HttpResponse, BucketFailure> {
+        let is_completion = request.method() == Method::POST && is_multipart_step(&request);
         let progress = Arc::new(Notify::new());
         let (notifier, sent, length) =
             (Arc::clone(&progress), telemetry::bytes("sent"), request.body().content_length());
@@ -117,17 +156,25 @@ impl BucketTransport {
         }
         let response = tokio::select! {
             biased;
-            response = self.0.stream(request) => response,
+            response = self.client.stream(request) => response,
             () = async { while timeout(stall, progress.notified()).await.is_ok() {} } => Err(SendError::Timeout(stall)),
         };
         let response = response.map_err(|error| BucketFailure::of_error(&error))?.map(|body| streamed(body, stall));
         let status = response.status();
-        if status.is_success() {
+        if status.is_success() && !is_completion {
             return Ok(response);
         }
-        let body = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect().await.unwrap_or_default().to_bytes();
-        let reason = status.canonical_reason().unwrap_or_default();
-        Err(BucketFailure::of_response(status.as_u16(), reason, &String::from_utf8_lossy(&body)))
+        let (head, body) = response.into_parts();
+        let body = match Limited::new(body, MAX_ERROR_BYTES).collect().await {
+            Err(error) if status.is_success() => return Err(BucketFailure::of_error(&*error)),
+            body => body.unwrap_or_default().to_bytes(),
+        };
+        let text = String::from_utf8_lossy(&body);
+        // S3 sends its status before it has joined the parts.
+        if status.is_success() && !text.contains("<Error>") {
+            return Ok(HttpResponse::from_parts(head, body.clone().into()));
+        }
+        Err(BucketFailure::of_response(status.as_u16(), status.canonical_reason().unwrap_or_default(), &text))
     }
 }
 

@@ -4,12 +4,15 @@ use crate::bucket::Bucket;
 use crate::error::BucketError;
 use crate::names::ObjectKey;
 use crate::transport::failed;
+use crate::uploads::OpenUpload;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Fuse};
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use object_store::{MultipartUpload, ObjectStoreExt, PutPayload, UploadPart};
+use object_store::{ObjectStoreExt, PutPayload};
 use portolan_cipher::{Encryptor, encrypt, stored_size};
 use portolan_keyring::DataKey;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,37 +60,43 @@ impl Bucket {
         }
         let held = part_bytes(size).clamp(WINDOW_BYTES, MULTIPART_BYTES).min(size) as u32;
         let _memory = (MULTIPART_BUDGET.acquire_many(held).await, BUDGET.acquire_many(held).await);
-        let mut upload = store.put_multipart(&path).await.map_err(failed("multipart put"))?;
-        let result = self.put_parts(key, upload.as_mut(), parts).await;
-        if result.is_err() {
-            // If this fails too, the lifecycle rule of the bucket removes the parts.
-            let _ = timeout(ABORT_TIMEOUT, upload.abort()).await;
-        }
+        let upload = self.begin_upload(key).await?;
+        let result = self.put_parts(&upload, parts).await;
+        // After a failure here, the record of the upload leads to its parts.
+        let _ = match result {
+            Ok(()) => timeout(ABORT_TIMEOUT, self.forget_upload(key)).await,
+            Err(_) => timeout(ABORT_TIMEOUT, self.abort_upload(&upload)).await,
+        };
         result
     }
 
-    async fn put_parts(
-        &self,
-        key: ObjectKey,
-        upload: &mut dyn MultipartUpload,
-        mut parts: PayloadSplitter<'_>,
-    ) -> Result<(), BucketError> {
-        let (part_bytes, mut sending) = (part_bytes(parts.size), JoinSet::new());
+    async fn put_parts(&self, upload: &OpenUpload, mut parts: PayloadSplitter<'_>) -> Result<(), BucketError> {
+        let (part_bytes, path) = (part_bytes(parts.size), self.path(upload.key));
+        let (mut sending, mut sent) = (JoinSet::new(), BTreeMap::new());
         while !parts.has_ended() {
-            sending.spawn(send(upload.put_part(parts.next(part_bytes).await?), "multipart put"));
+            let (payload, number) = (parts.next(part_bytes).await?, sent.len() + sending.len());
+            let (store, path, id) = (Arc::clone(&self.clients.multipart), path.clone(), upload.id.clone());
+            let put = async move { Ok((number, store.put_part(&path, &id, number, payload).await?)) };
+            sending.spawn(send(put.boxed(), "multipart put"));
             while (parts.has_ended() || (sending.len() as u64 + 1) * part_bytes > WINDOW_BYTES)
-                && let Some(sent) = sending.join_next().await
+                && let Some(part) = sending.join_next().await
             {
-                sent.map_err(interrupted)??;
+                sent.extend([part.map_err(interrupted)??]);
             }
         }
         let mut table: Vec<u8> = parts.sums.into_iter().flat_map(u32::to_le_bytes).collect();
-        let key = ObjectKey::table(key.digest, key.id);
+        let key = ObjectKey::table(upload.key.digest, upload.key.id);
         if let Some(data_key) = parts.data_key {
             table = encrypt(data_key, &key.to_string(), &table);
         }
         self.clients.store.put(&self.path(key), table.into()).await.map_err(failed("put"))?;
-        upload.complete().await.map(drop).map_err(failed("multipart put"))
+        let completed =
+            self.clients.multipart.complete_multipart(&path, &upload.id, sent.into_values().collect()).await;
+        // If a response was lost, the server no longer knows the upload that it has completed.
+        if completed.is_err() && self.has(upload.key).await.unwrap_or(false) {
+            return Ok(());
+        }
+        completed.map(drop).map_err(failed("multipart put"))
     }
 }
 
@@ -96,7 +105,10 @@ fn part_bytes(size: u64) -> u64 {
 }
 
 /// The first poll of a request hashes its whole payload for the signature, which would block a thread of the runtime.
-async fn send(mut request: UploadPart, operation: &'static str) -> Result<(), BucketError> {
+async fn send<T: Send + 'static>(
+    mut request: BoxFuture<'static, object_store::Result<T>>,
+    operation: &'static str,
+) -> Result<T, BucketError> {
     let result = match spawn_blocking(move || (request.as_mut().now_or_never(), request)).await.map_err(interrupted)? {
         (Some(result), _) => result,
         (None, request) => request.await,

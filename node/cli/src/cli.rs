@@ -149,7 +149,7 @@ pub enum CliCommand {
     /// Back up the cluster to a folder or a bucket
     Backup(BackupArgs),
     /// Create a cluster from a backup, with this machine as its first node
-    Restore(RestoreArgs),
+    Restore(Box<RestoreArgs>),
     /// Show the progress of the scrub that finds damaged blobs, or start one
     Scrub(ScrubArgs),
     /// Rehearse the failure of a region

@@ -4,6 +4,7 @@
 //! appended. With a master key, a rename replaces the file, and keeps the lines that no known master key decrypts.
 
 use crate::key::{DataKey, PlainText};
+use crate::lost_settings::LostSettings;
 use crate::master::{KeyImportError, MasterKeys, WrappedKey};
 use crate::pending::PendingKeys;
 use parking_lot::{Mutex, RwLock};
@@ -84,6 +85,11 @@ impl Keyring {
         let pending = PendingKeys::load(folder);
         let (folder, source, writing) = (folder.to_owned(), masters.clone().into(), Mutex::default());
         Self { pending, folder, keys: keys.into(), source, masters: masters.into(), form: form.into(), writing }
+    }
+
+    #[must_use]
+    pub fn lost_settings(&self) -> LostSettings {
+        LostSettings::of(&self.folder)
     }
 
     /// Takes the keys that the source has after a reload.

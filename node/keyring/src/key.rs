@@ -68,7 +68,9 @@ impl DataKey {
         Sealed { key: self.id(), nonce, ciphertext: bytes.into() }
     }
 
-    pub(crate) fn decrypt(&self, name: &str, value: &Sealed) -> Option<PlainText> {
+    /// Returns `None` if the value was changed, or has another name or key.
+    #[must_use]
+    pub fn decrypt(&self, name: &str, value: &Sealed) -> Option<PlainText> {
         let (nonce, mut bytes) = (Nonce::assume_unique_for_key(value.nonce), Zeroizing::new(value.ciphertext.to_vec()));
         let length = self.cipher().open_in_place(nonce, Aad::from(name), &mut bytes).ok()?.len();
         bytes.truncate(length);

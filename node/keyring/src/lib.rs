@@ -1,9 +1,10 @@
 //! The data keys of a node, and the encryption of credentials with them. `registry/base` distributes the keys.
 //!
-//! Reading order: `key`, `master`, `pending`, `file`.
+//! Reading order: `key`, `master`, `pending`, `lost_settings`, `file`.
 
 mod file;
 mod key;
+mod lost_settings;
 mod master;
 mod pending;
 #[cfg(test)]
@@ -12,5 +13,7 @@ mod tests;
 
 pub use file::Keyring;
 pub use key::{DataKey, PlainText, random};
+pub use lost_settings::LostSettings;
 pub use master::{KeyImportError, MasterKey, MasterKeyFormatError, MasterKeys};
 pub use pending::PendingKeys;
+pub use portolan_meta::keyring::{DataKeyId, Sealed};

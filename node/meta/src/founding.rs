@@ -30,7 +30,7 @@ pub const NODE_FAMILIES: [Family; 6] =
     [Family::Nodes, Family::Stores, Family::Loc, Family::LocByStore, Family::Reclaim, Family::Dedupe];
 
 /// Prefixes of the rows about nodes in `sys`.
-const NODE_ROWS: [&[u8]; 21] = [
+const NODE_ROWS: [&[u8]; 22] = [
     key::BACKUPS,
     key::STARTS,
     key::MEMBERS,
@@ -52,6 +52,7 @@ const NODE_ROWS: [&[u8]; 21] = [
     key::deletion::PURGES,
     crate::stats::BATCHES,
     crate::scan::SCANNER,
+    crate::storage::OWNERS,
 ];
 
 /// Number of ids of nodes that a recovery skips, because the lost part may have given them to others.

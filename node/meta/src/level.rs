@@ -33,13 +33,14 @@
 //! | 3 | vulnerability scans, and the regions of pulls: [`mod@crate::scan`] |
 //! | 3 | buckets: [`mod@crate::storage`]; usage statistics: [`mod@crate::stats`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
-//! | 4 | the rules of version 0.4, which are those of level 3 so far |
+//! | 4 | claims on buckets: [`crate::storage::OwnerRow`]; their addressing and server-side encryption |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
 use crate::key;
 use crate::policy::{PolicyRow, TagReads};
 use crate::row::{LifecycleRow, RetentionRule};
+use crate::storage::{BucketOptions, StorageCommand};
 use crate::view::{View, ViewError};
 
 /// Level of the first release, and of a state without a level row.
@@ -74,6 +75,28 @@ pub const STATS: u32 = 3;
 pub const BUCKETS: u32 = 3;
 /// Introduces read leases, regional blob checks, and the calls with which any node reads in one round trip.
 pub const GEO_READS: u32 = 3;
+/// Introduces claims on buckets, virtual-hosted addresses and server-side encryption.
+pub const BUCKET_OWNERS: u32 = 4;
+
+impl StorageCommand {
+    /// The committed level that the command requires.
+    #[must_use]
+    pub const fn level(&self) -> u32 {
+        match self {
+            Self::Claim { .. } => BUCKET_OWNERS,
+            Self::SetBucket { options, .. } => options.level(),
+            _ => BUCKETS,
+        }
+    }
+}
+
+impl BucketOptions {
+    /// The committed level that these options require.
+    #[must_use]
+    pub const fn level(&self) -> u32 {
+        if self.is_virtual_hosted || self.server_encryption.is_some() { BUCKET_OWNERS } else { BUCKETS }
+    }
+}
 
 impl PolicyRow {
     /// The committed level that these settings require.

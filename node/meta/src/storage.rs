@@ -11,14 +11,17 @@
 //! 1. The apply refuses a location for an object whose id is below the floor of the bucket.
 //! 2. An apply that drops or refuses an object marks it for deletion and raises the floor above it, so that a repeated
 //!    proposal cannot record it after the mark is gone. The collection needs no floor, because the generation ends.
-//! 3. A node deletes an object only if [`may_delete`] says so.
+//! 3. A node deletes an object only if [`may_delete`] says so, and the marker has no [`BucketMarker::objection`].
 //!
 //! Each write has a new id and thereby a new key, so a `DELETE` may arrive arbitrarily late.
 
+mod owner;
 mod rows;
 
+pub use owner::{BucketClaim, BucketMarker, MarkerObjection, OWNERS, OwnerRow, owner, owner_key};
 pub use rows::{
-    BucketDetailsRow, BucketListing, BucketOptions, BucketRow, BucketStage, StorageCommand, StorageRefusal,
+    BucketDetailsRow, BucketListing, BucketOptions, BucketRow, BucketStage, ServerEncryption, StorageCommand,
+    StorageRefusal,
 };
 
 use crate::codec::read;
@@ -33,6 +36,9 @@ use portolan_oci::Digest;
 
 /// Prefix of the keys of [`BucketDetailsRow`].
 pub const DETAILS: &[u8] = b"meta.bucket";
+
+/// Time for which a cluster that took a bucket over keeps the objects that it does not know.
+pub const KEEP_ORPHANS_MS: u64 = 7 * 24 * 3_600_000;
 
 #[must_use]
 pub fn details_key(store: StoreId) -> Vec<u8> {
@@ -68,6 +74,12 @@ pub fn details(view: &dyn View, store: StoreId) -> Result<BucketDetailsRow, View
 /// Returns the revision of the storage of a region; 0 without a bucket.
 pub fn revision(view: &dyn View, region: &str) -> Result<u64, ViewError> {
     Ok(buckets(view, region)?.iter().map(|(_, row)| row.revision).max().unwrap_or(0))
+}
+
+/// Returns the time before which no orphan of a bucket is deleted; 0 unless it was taken over.
+pub fn keeps_orphans_until_ms(view: &dyn View, store: StoreId) -> Result<u64, ViewError> {
+    let claimed = bucket(view, store)?.map(|row| owner(view, &row.region, &row.url)).transpose()?.unwrap_or_default();
+    Ok(details(view, store)?.keeps_orphans_until_ms.max(claimed.keeps_orphans_until_ms))
 }
 
 /// Whether the encryption settings demand another form of an object, and the nodes can write that form. The apply

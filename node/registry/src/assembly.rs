@@ -212,6 +212,7 @@ impl ClusterLayer {
             audit: Arc::clone(&access.audit),
             probes: vec![
                 FailureProbe::new("users_missing", &access.people, People::missing_users),
+                FailureProbe::new("bucket_failing", &Arc::new(layers.clone()), LowerLayers::own_bucket_fault),
                 FailureProbe::new("credentials_unreadable", credentials, CredentialStore::failure),
                 FailureProbe::new("encryption_failing", credentials, CredentialStore::conversion_failure),
                 FailureProbe::new("intents_expiring", &state.intents, IntentWaits::failure),

@@ -31,7 +31,8 @@
 //!   that the cluster has given up.
 //! - `adopt`, `unrecorded`, `sweep`: files that an earlier start finished but did not record. `erase`: the remains of
 //!   purged blobs.
-//! - `scrub`: finds damaged copies that nobody reads.
+//! - `scrub`: finds damaged copies that nobody reads. `duplicate`: those of a blob that is uploaded again.
+//! - `lost_keys`: the copies that this node cannot decrypt.
 //! - `bandwidth`: bandwidth limits for bytes from other regions.
 //! - `lag`: the replication lag between regions. `region_gauges`: the metrics per region.
 //! - `durability`: waits until blobs satisfy an ack policy.
@@ -54,6 +55,7 @@ mod conversion;
 mod damaged_files;
 mod demand;
 mod direct;
+mod duplicate;
 mod durability;
 mod erase;
 pub mod error;
@@ -66,6 +68,7 @@ mod inventory;
 mod lag;
 mod local;
 mod locality;
+mod lost_keys;
 mod observed;
 pub mod open;
 mod outcome;
@@ -99,6 +102,7 @@ mod worker;
 
 pub use arrival::{ArrivingBlob, ArrivingBlobs};
 pub use body::{BlobSource, DirectContent, OpenedBlob};
+pub use buckets::clients::BucketClients;
 pub use config::ReplicationConfig;
 pub use conversion::ConversionBacklog;
 pub use error::{BlobOpenError, BlobReadError, DurabilityError};
@@ -107,4 +111,6 @@ pub use locality::NodeLocality;
 pub use observed::{ObservedStates, observed_states};
 pub use replication::Replication;
 pub use sendable_file::SendableFile;
-pub use status::{Exposure, FetchStatus, RegionExposure, RegionLag, RegionMissing, ReplicationStatus, UnreadableBlobs};
+pub use status::{
+    BlobFault, Exposure, FetchStatus, RegionExposure, RegionLag, RegionMissing, ReplicationStatus, UnreadableBlobs,
+};

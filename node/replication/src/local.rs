@@ -22,7 +22,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info, warn};
@@ -268,25 +268,38 @@ impl LocalFiles {
         let Ok(_permit) = self.hashing.acquire().await else { return };
         let blobs = Arc::clone(&self.blobs);
         match blocking(move || blobs.verify_whole(&digest, file)).await {
-            Ok(()) => {
-                info!(%digest, "verified a file that was reported as damaged: it is intact");
-                return;
-            }
-            Err(StoreError::NotFound { .. }) if !self.is_recorded(&digest, file) => return,
-            Err(StoreError::NotFound { .. }) => error!(%digest, "a recorded file is missing"),
-            Err(error @ StoreError::Corrupt { .. }) => {
-                error!(%digest, %error, "moving a damaged file to quarantine; the node fetches the blob again");
-                telemetry::damaged().increment(1);
-                self.damaged.add(file);
-                let blobs = Arc::clone(&self.blobs);
-                if let Err(error) = blocking(move || blobs.quarantine(&digest, file)).await {
-                    error!(%digest, %error, "cannot move a damaged file to quarantine");
-                }
+            Ok(()) => info!(%digest, "verified a file that was reported as damaged: it is intact"),
+            Err(error @ (StoreError::NotFound { .. } | StoreError::Corrupt { .. })) => {
+                self.give_up(digest, file, &error).await;
             }
             // A read error does not prove damage.
-            Err(error) => {
-                error!(%digest, %error, "cannot verify a file that was reported as damaged");
+            Err(error) => error!(%digest, %error, "cannot verify a file that was reported as damaged"),
+        }
+    }
+
+    /// Gives up a recorded file that cannot be read for any reason, so that an upload of its blob replaces it.
+    pub(crate) async fn drop_if_unusable(&self, digest: Digest, file: FileId) {
+        let blobs = Arc::clone(&self.blobs);
+        match blocking(move || blobs.verify_whole(&digest, file)).await {
+            Ok(()) | Err(StoreError::Closed { .. }) => {}
+            // Without a leader, the commit of the upload fails too.
+            Err(error) => drop(timeout(self.propose_timeout, self.give_up(digest, file, &error)).await),
+        }
+    }
+
+    async fn give_up(&self, digest: Digest, file: FileId, reason: &StoreError) {
+        if matches!(reason, StoreError::NotFound { .. }) {
+            if !self.is_recorded(&digest, file) {
                 return;
+            }
+            error!(%digest, "a recorded file is missing");
+        } else {
+            error!(%digest, error = %reason, "moving a damaged file to quarantine; the node fetches the blob again");
+            telemetry::damaged().increment(1);
+            self.damaged.add(file);
+            let blobs = Arc::clone(&self.blobs);
+            if let Err(error) = blocking(move || blobs.quarantine(&digest, file)).await {
+                error!(%digest, %error, "cannot move a damaged file to quarantine");
             }
         }
         self.drop_location(digest, file).await;

@@ -5,7 +5,6 @@ use crate::bandwidth::BandwidthLimiter;
 use crate::batch::BatchFetcher;
 use crate::body::OpenedBlob;
 use crate::buckets::clients::BucketClients;
-use crate::buckets::health;
 use crate::buckets::upkeep::BucketUpkeep;
 use crate::buckets::writer::ObjectWriter;
 use crate::cache::BlobCache;
@@ -13,6 +12,7 @@ use crate::chunk_sums::ChunkSumsLookup;
 use crate::config::ReplicationConfig;
 use crate::confirm::LocationCommitter;
 use crate::conversion::{ConversionBacklog, DiskConversion, follow_settings};
+use crate::duplicate::DuplicateCheck;
 use crate::durability;
 use crate::erase::BlobEraser;
 use crate::error::{BlobOpenError, DurabilityError};
@@ -21,6 +21,7 @@ use crate::holders::{BlobRecord, Holders};
 use crate::inventory::CopyInventory;
 use crate::local::LocalFiles;
 use crate::locality::NodeLocality;
+use crate::lost_keys::LostKeys;
 use crate::observed::{ObservedStates, observed_states};
 use crate::open::Opener;
 use crate::parts::FetchParts;
@@ -30,7 +31,7 @@ use crate::reclaim::ReclaimWorker;
 use crate::scrub::ScrubWorker;
 use crate::serve::BlobReadHandler;
 use crate::source::SourceClient;
-use crate::status::{Exposure, FetchStatus, ReplicationStatus, UnreadableBlobs};
+use crate::status::{BlobFault, Exposure, FetchStatus, ReplicationStatus, UnreadableBlobs};
 use crate::sweep::SweepWorker;
 use crate::telemetry;
 use crate::worker::ReplicationWorker;
@@ -42,7 +43,7 @@ use portolan_meta::row::Location;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName};
 use portolan_peer::{BlobHandler, PeerError, Peers};
-use portolan_store::{Blobs, ScrubProgress};
+use portolan_store::{Blobs, ScrubProgress, StoredFile};
 use portolan_workers::WorkerSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,17 +56,17 @@ use tracing::{error, warn};
 /// Creates the parts that find and fetch blobs, and read them for clients and for other nodes.
 fn readers(
     config: &ReplicationConfig,
-    (blobs, peers, buckets): (&Arc<Blobs>, Arc<Peers>, &Arc<BucketClients>),
+    (blobs, peers, buckets): (&Arc<Blobs>, &Arc<Peers>, &Arc<BucketClients>),
     (confirm, upkeep): (&Arc<LocationCommitter>, &Arc<BucketUpkeep>),
     owner: &(TaskTracker, CancellationToken),
 ) -> (Arc<BlobReadHandler>, Arc<SourceClient>) {
     let (me, consensus) = (&buckets.me, &buckets.consensus);
     let inventory = CopyInventory::new(config, me, blobs);
     let bandwidth = BandwidthLimiter::new(config, me.region.clone(), Arc::clone(consensus));
-    let holders = Arc::new(Holders::new(config, me.clone(), Arc::clone(consensus), Arc::clone(&peers)));
-    let (buckets, callers) = (|| Arc::clone(buckets), Arc::clone(&peers));
+    let holders = Arc::new(Holders::new(config, me.clone(), Arc::clone(consensus), Arc::clone(peers)));
+    let (buckets, callers) = (|| Arc::clone(buckets), Arc::clone(peers));
     let tables = Arc::new(ChunkSumsLookup::new(buckets(), Arc::clone(&holders), callers, config.open_timeout()));
-    let sources = Arc::new(SourceClient::new(config, Arc::clone(&holders), (peers, buckets()), bandwidth));
+    let sources = Arc::new(SourceClient::new(config, Arc::clone(&holders), (Arc::clone(peers), buckets()), bandwidth));
     let local = LocalFiles::new(config, me.node.into(), Arc::clone(blobs), Arc::clone(consensus), owner.clone());
     let fetches = Fetches::new(
         config,
@@ -98,6 +99,8 @@ pub struct Replication {
     inventory: Arc<CopyInventory>,
     scrub: Arc<ScrubWorker>,
     conversion: Arc<DiskConversion>,
+    duplicates: DuplicateCheck,
+    lost_keys: Arc<LostKeys>,
     tasks: TaskTracker,
     /// The background work.
     pub workers: WorkerSet,
@@ -114,7 +117,6 @@ impl Replication {
         peers: Arc<Peers>,
     ) -> Arc<Self> {
         follow_settings(&blobs, &consensus);
-        portolan_bucket::telemetry::describe();
         telemetry::describe(peers.members().iter().map(|member| member.node));
         let (store, stop) = (StoreId::from(me.node), CancellationToken::new());
         let (tasks, workers) = (TaskTracker::new(), WorkerSet::new(&stop));
@@ -122,14 +124,14 @@ impl Replication {
         let buckets = BucketClients::new(&config, &me, &consensus, blobs.keyring());
         let upkeep = BucketUpkeep::start(&config, &buckets, (&blobs, &confirm), &workers);
         let (serve, sources) =
-            readers(&config, (&blobs, peers, &buckets), (&confirm, &upkeep), &(tasks.clone(), stop.clone()));
+            readers(&config, (&blobs, &peers, &buckets), (&confirm, &upkeep), &(tasks.clone(), stop.clone()));
         let BlobReadHandler { opener, holders, local, fetches, inventory, .. } = BlobReadHandler::clone(&serve);
         for _ in 0..config.confirmations.max(1) {
             workers.spawn("locations", Arc::clone(&confirm).run(stop.clone()));
         }
         let name = if fetches.cache().is_edge { "edge_cache" } else { "bucket_cache" };
         workers.spawn(name, Arc::clone(fetches.cache()).run(config.rescan(), stop.clone()));
-        workers.controller_of("bucket_health", &buckets, health::step);
+        let lost_keys = LostKeys::start(&blobs, &buckets, &workers);
         let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm, fetches.cache()), (&blobs, &consensus));
         let batches = BatchFetcher::new(
             store,
@@ -152,7 +154,7 @@ impl Replication {
             fetches: Arc::clone(&fetches),
             batches,
             confirm: Arc::clone(&confirm),
-            objects: ObjectWriter { clients: buckets, opener: Arc::clone(&opener) },
+            objects: ObjectWriter::start(&buckets, (&opener, &holders), &workers),
             stop: stop.clone(),
         };
         workers.spawn("reclaim", reclaim.run(stop.clone()));
@@ -161,6 +163,8 @@ impl Replication {
         workers.spawn("replication_gauges", Arc::clone(&holders).publish_metrics(stop.clone()));
         workers.spawn("replication", Arc::new(worker).run());
         Arc::new(Self {
+            duplicates: DuplicateCheck { serve: Arc::clone(&serve), upkeep: Arc::clone(&upkeep), peers },
+            lost_keys,
             consensus,
             holders,
             opener,
@@ -277,6 +281,37 @@ impl Replication {
         Ok(copies.iter().any(|copy| topology.serves(copy.store)))
     }
 
+    /// Whether this node knows that none of the copies of a blob can be read: the server refuses them, or their key is
+    /// lost.
+    #[must_use]
+    pub fn is_unreadable(&self, digest: &Digest, copies: &[Location]) -> bool {
+        let is_unreadable = |copy: &Location| {
+            (copy.store.is_bucket() && self.buckets().is_unreadable(*digest, copy.file))
+                || self.lost_keys.is_locked(digest, copy.store, copy.file)
+        };
+        !copies.is_empty() && copies.iter().all(is_unreadable)
+    }
+
+    /// Drops the recorded copies of a blob that are missing or unreadable, before the commit of an upload. Copies at
+    /// other nodes are verified in the background.
+    pub async fn verify_recorded(&self, upload: &StoredFile) {
+        if let Err(error) = Box::pin(self.duplicates.run(upload)).await {
+            error!(digest = %upload.digest, %error, "cannot read the copies of an uploaded blob");
+        }
+    }
+
+    /// Says so if this node lacks the data key of its copies or of new ones.
+    #[must_use]
+    pub fn lost_key(&self) -> Option<BlobFault> {
+        self.lost_keys.fault()
+    }
+
+    /// The buckets of this node's region.
+    #[must_use]
+    pub fn buckets(&self) -> &BucketClients {
+        &self.serve.buckets
+    }
+
     /// Returns the handler for blob calls of other nodes.
     #[must_use]
     pub fn blob_handler(&self) -> Arc<dyn BlobHandler> {
@@ -385,6 +420,7 @@ impl Replication {
         self.workers.shutdown().await;
         self.tasks.close();
         self.tasks.wait().await;
+        self.upkeep.abort_at_stop().await;
     }
 
     /// Records that a client pulls a blob, which keeps a surplus copy on this node.

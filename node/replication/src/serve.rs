@@ -144,7 +144,8 @@ impl BlobReadHandler {
         let files = files.ok_or(PeerError::NotFound)?;
         if let Some(cached) = self.fetches.cache().open(&digest) {
             self.local.accuse(digest, cached.file());
-        } else if let (0, Ok(Some(record))) = (files, self.holders.record(&digest)) {
+        }
+        if let (0, Ok(Some(record))) = (files, self.holders.record(&digest)) {
             self.buckets.accuse_all(digest, &record);
         }
         info!(%digest, peer = %from.node, files, "a peer reported wrong content from this node");

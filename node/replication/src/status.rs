@@ -110,3 +110,22 @@ pub struct RegionExposure {
     /// Commit time of the oldest of them, in milliseconds of the cluster's clock; `None` if there are no blobs.
     pub oldest_at_ms: Option<u64>,
 }
+
+/// A lasting failure of a bucket or of a key at this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlobFault {
+    pub text: String,
+    /// Some of the blobs that cannot be read because of it.
+    pub blobs: Vec<Digest>,
+}
+
+impl BlobFault {
+    /// A list of this length may be incomplete.
+    pub const MAX_BLOBS: usize = 8;
+
+    pub(crate) fn new(text: String, mut blobs: Vec<Digest>) -> Self {
+        blobs.sort();
+        blobs.truncate(Self::MAX_BLOBS);
+        Self { text, blobs }
+    }
+}

@@ -48,7 +48,7 @@ pub(crate) struct ReplicationWorker {
     pub(crate) fetches: Arc<Fetches>,
     pub(crate) batches: Arc<BatchFetcher>,
     pub(crate) confirm: Arc<LocationCommitter>,
-    pub(crate) objects: ObjectWriter,
+    pub(crate) objects: Arc<ObjectWriter>,
     pub(crate) stop: CancellationToken,
 }
 

@@ -254,6 +254,11 @@ pub enum Sabotage {
     /// Exposed by a proposal that arrives after another node has deleted its object. The model of a bucket in the tests
     /// of the apply detects it.
     IgnoreFloor,
+    /// A node uses each prefix whose marker names its cluster and its region. P1, P8.
+    ///
+    /// Exposed by a copy of a data folder, and by a second URL for a prefix. The model of the owners of a bucket in the
+    /// tests of the apply detects it.
+    IgnoreOwner,
     /// A node records the location of an object before its `PUT` has ended. P1.
     ///
     /// Exposed by a bucket that fails during a push: the node drops the only copy from its disk.

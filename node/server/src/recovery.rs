@@ -8,13 +8,17 @@ use crate::folder_history::MemberAnswers;
 use futures::future::join_all;
 use portolan_api::StartProgress;
 use portolan_config::config::NodeConfig;
-use portolan_consensus::{ContestStep, EpochContest, RecoveryTask, give_up_folder, recover_folder, reported_epochs};
+use portolan_consensus::{
+    ContestStep, EpochContest, RecoveryTask, give_up_folder, read_stopped_node, recover_folder, reported_epochs,
+};
+use portolan_keyring::LostSettings;
 use portolan_meta::id::NodeId;
+use portolan_meta::keyring::{KeyringRow, keyring};
 use portolan_peer::{HelloCall, Member, PeerIdentity, Peers};
 use portolan_process::error::CommandError;
 use portolan_process::setup::{KnownMember, NodeSetup, SetupTask};
 use portolan_registry::NodeRestart;
-use portolan_store::FolderIdentity;
+use portolan_store::{FolderIdentity, StoreConfig};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -131,6 +135,7 @@ async fn change_folder(
     let changed = tokio::task::spawn_blocking(move || match task {
         RecoveryTask::Found { epoch, .. } => recover_folder(&data_dir, &storage, node, epoch),
         RecoveryTask::Follow { epoch, others } => {
+            keep_encryption(&data_dir, &storage)?;
             give_up_folder(&data_dir, &storage, epoch)?;
             // From now on this is a member that has never started.
             NodeSetup { config: config_path, task: SetupTask::Join { epoch, members: others } }.save(&data_dir)
@@ -138,6 +143,17 @@ async fn change_folder(
     });
     let changed = changed.await.map_err(CommandError::start("recovering the cluster"))?;
     changed.map_err(CommandError::start("recovering the cluster"))
+}
+
+/// Saves the settings of encryption at rest, which the recovered cluster may have missed. A repetition finds no state.
+fn keep_encryption(data_dir: &Path, storage: &StoreConfig) -> io::Result<()> {
+    if !data_dir.join("state").exists() {
+        return Ok(());
+    }
+    match read_stopped_node(data_dir, storage, keyring) {
+        Ok(Ok(KeyringRow { encryption: Some(settings), .. })) => LostSettings::of(data_dir).save(&settings),
+        _ => Ok(()),
+    }
 }
 
 /// Lets this node follow if other members have recovered the cluster without it, unless a member of its own epoch has a

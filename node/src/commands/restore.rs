@@ -81,6 +81,8 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
     }
     if plan.log.has_gap {
         text.push_str("\nlater changes are in the backup, but not the next ones, so they cannot be restored");
+    } else if plan.log.is_cut {
+        text.push_str("\nlater changes, or the file log-end.json, were removed from the target");
     }
     if !data.incomplete.is_empty() {
         text.push_str("\n\nthe backup lacks blobs of these images; push them again:");

@@ -133,6 +133,22 @@ impl Minio {
         self.request(Method::DELETE, key, "", Vec::new()).await.map(drop)
     }
 
+    /// Changes a setting of the bucket, such as `versioning=`.
+    ///
+    /// # Errors
+    /// When the server refuses.
+    pub async fn configure(&self, query: &str, document: &str) -> crate::Result<()> {
+        self.request(Method::PUT, "", query, document.into()).await.map(drop)
+    }
+
+    /// Returns a document about the bucket, such as `uploads=`.
+    ///
+    /// # Errors
+    /// When the server refuses.
+    pub async fn describe(&self, query: &str) -> crate::Result<String> {
+        Ok(String::from_utf8(self.request(Method::GET, "", query, Vec::new()).await?.into())?)
+    }
+
     /// Sends a request for the bucket itself until the server has started.
     async fn repeat_until_accepted(&self, method: Method) -> crate::Result<()> {
         wait::until("MinIO to start", WITHIN, || async {

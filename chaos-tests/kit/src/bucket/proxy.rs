@@ -88,8 +88,15 @@ struct ProxyState {
     fault: watch::Sender<BucketFault>,
     next_faults: Mutex<VecDeque<BucketFault>>,
     held: Mutex<Vec<Request<Bytes>>>,
+    refusal: Mutex<Option<RequestRefusal>>,
     /// Digests in hexadecimal. Each waiting request has a receiver.
     paused: watch::Sender<Vec<String>>,
+}
+
+struct RequestRefusal {
+    words: Vec<String>,
+    status: u16,
+    code: &'static str,
 }
 
 impl BucketProxy {
@@ -102,6 +109,7 @@ impl BucketProxy {
             fault: watch::Sender::default(),
             next_faults: Mutex::default(),
             held: Mutex::default(),
+            refusal: Mutex::default(),
             paused: watch::Sender::default(),
         });
         let shared = Arc::clone(&state);
@@ -140,6 +148,16 @@ impl BucketProxy {
     /// Applies one fault to each of the next requests for blobs, except listings, instead of the permanent fault.
     pub fn inject(&self, faults: impl IntoIterator<Item = BucketFault>) {
         self.state.next_faults.lock().extend(faults);
+    }
+
+    /// Answers the requests whose method and target contain all these words with an error.
+    pub fn refuse(&self, words: &[&str], status: u16, code: &'static str) {
+        let words = words.iter().map(|word| (*word).to_owned()).collect();
+        *self.state.refusal.lock() = Some(RequestRefusal { words, status, code });
+    }
+
+    pub fn end_refusal(&self) {
+        *self.state.refusal.lock() = None;
     }
 
     /// Delays the reads and writes of these blobs, and lets those of all others continue.
@@ -188,6 +206,12 @@ impl ProxyState {
             if !has_parameter(&request, "list-type") {
                 fault = self.next_faults.lock().pop_front().unwrap_or(fault);
             }
+        }
+        let line = format!("{} {}", request.method(), request.uri());
+        if let Some(refusal) =
+            self.refusal.lock().as_ref().filter(|one| one.words.iter().all(|word| line.contains(word)))
+        {
+            return error_response(refusal.status.try_into()?, refusal.code, "Refused.");
         }
         let denial = || error_response(StatusCode::FORBIDDEN, "AccessDenied", "Access Denied.");
         match fault {

@@ -49,12 +49,11 @@ async fn a_known_bucket_keeps_its_options_and_gets_its_marker_back_only_with_its
     let same = ["--bucket".to_owned(), url.clone()];
     check_refused(&cluster, &same, &["--endpoint", &direct], "needs the credentials again").await?;
 
-    let marker = minio.get(MARKER).await?;
     minio.delete(MARKER).await?;
     let moved = ["--endpoint", &direct, "--credentials-file", &minio.credentials_file()];
     check_refused(&cluster, &same, &moved, "lacks the marker").await?;
     set_storage(&cluster, &same, &[]).await?;
-    assert_eq!(minio.get(MARKER).await?, marker);
+    assert_eq!(serde_json::from_slice::<serde_json::Value>(&minio.get(MARKER).await?)?["url"], url);
     set_storage(&cluster, &same, &moved).await?;
     let current = status(&cluster).await?;
     assert_eq!((&current["redirect"], &current["endpoint"]), (&json!(true), &json!(direct)));

@@ -3,6 +3,8 @@
 mod changes;
 mod failures;
 pub(crate) mod moves;
+mod owners;
+mod refusals;
 pub(crate) mod requests;
 pub(crate) mod restore;
 mod settings;

@@ -76,9 +76,13 @@ pub(crate) async fn wait_in_bucket(cluster: &Cluster) -> Result<Value> {
 /// Fails unless the bucket has the content of each blob of an image.
 pub(crate) async fn check_objects(minio: &Minio, image: &Image) -> Result<()> {
     for blob in image.blobs() {
-        let objects = objects_of(minio, &blob.digest).await?;
-        let object = objects.last().ok_or_else(|| format!("the bucket lacks {}", blob.digest))?;
-        assert!(minio.get(&object.key).await? == blob.bytes, "{} has wrong bytes", object.key);
+        // If two nodes have written the blob, one of the objects is about to be deleted.
+        let mut contents = Vec::new();
+        for object in objects_of(minio, &blob.digest).await? {
+            contents.extend(minio.get(&object.key).await.ok());
+        }
+        let bytes = contents.last().ok_or_else(|| format!("the bucket lacks {}", blob.digest))?;
+        assert!(*bytes == blob.bytes, "the object of {} has wrong bytes", blob.digest);
     }
     Ok(())
 }

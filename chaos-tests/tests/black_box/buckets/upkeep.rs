@@ -14,8 +14,6 @@ use serde_json::{Value, json};
 const REPO: &str = "team/app";
 const IMAGE: &str = "team/app:v1";
 const PURGE: [&str; 6] = ["image", "purge", IMAGE, "--reason", "a test", "--yes"];
-/// A log index that the cluster has not reached, as in the ids from before a restore.
-const LOST_INDEX: u64 = 1 << 40;
 
 /// Writes an object that has no location, and returns its key.
 pub(crate) async fn put_orphan(minio: &Minio, blob: &Blob, index: u64) -> Result<String> {
@@ -93,7 +91,7 @@ async fn a_purge_deletes_orphans_too_but_nothing_without_the_marker_of_the_clust
     cluster.registry(0).push(REPO, "v1", &image).await?;
     // Afterwards no listing is due.
     scrub(&cluster).await?;
-    for index in [1, LOST_INDEX] {
+    for index in [1, 2] {
         put_orphan(&minio, &image.layers[0], index).await?;
     }
     let (before, marker_key) = (keys(&minio).await?, format!("{REGION}/portolan-bucket.json"));
@@ -164,7 +162,7 @@ async fn listings_recover_a_last_copy_delete_other_orphans_and_keep_foreign_keys
     let many: Vec<Blob> = (0..1_100_u32).map(|number| Blob::new(number.to_be_bytes().to_vec())).collect();
     let puts = iter(image.blobs().chain(&many)).map(|blob| put_orphan(&minio, blob, 1));
     let orphans: Vec<String> = puts.buffer_unordered(16).try_collect().await?;
-    put_orphan(&minio, &unknown, LOST_INDEX).await?;
+    put_orphan(&minio, &unknown, 2).await?;
     let foreign = [format!("{REGION}/blobs/notes.txt"), put_orphan(&minio, &unknown, u64::MAX).await?];
     minio.put(&foreign[0], b"notes").await?;
     minio.proxy.take_counts();

@@ -213,6 +213,10 @@ async fn a_missing_data_key_is_no_damage() -> Result<()> {
     cluster.command(0, &["cluster", "encryption", "rotate", "--wait"]).await?;
     let path = cluster.nodes()[0].data.join("keyring");
     let all = fs::read_to_string(&path)?;
+    let stored = minio.list(&format!("{REGION}/keys/")).await?.into_iter().find(|object| object.key.contains(lost));
+    let stored = stored.ok_or("the bucket lacks the key")?.key;
+    let wrapped = minio.get(&stored).await?;
+    minio.delete(&stored).await?;
     fs::write(&path, all.split_inclusive('\n').filter(|line| !line.contains(lost)).collect::<String>())?;
     empty_caches(&mut cluster).await?;
 
@@ -221,7 +225,8 @@ async fn a_missing_data_key_is_no_damage() -> Result<()> {
     cluster.command(0, &["cluster", "encryption", "set", "none", "--yes"]).await?;
     wait_for("a failed conversion", async || Ok(cluster.logs(0)?.contains("bucket_conversion"))).await?;
     assert_eq!(status(&cluster).await?["objects"], 2);
-    fs::write(&path, all)?;
+    // The node takes the key from there.
+    minio.put(&stored, &wrapped).await?;
     empty_caches(&mut cluster).await?;
     cluster.wait_converted(WITHIN).await?;
     check_objects(&minio, &image).await
@@ -244,11 +249,11 @@ async fn a_restore_takes_over_the_objects_whose_keys_it_has_and_encrypts_new_one
     let marker_key = format!("{REGION}/portolan-bucket.json");
     let (marker, arguments) = (minio.get(&marker_key).await?, [&TAKE_OVER[..], &key_file].concat());
     // The full backup is older than the key of the objects.
-    for (name, place, reused) in [("full", &full, 0), ("metadata", &metadata, 3)] {
+    for (name, place) in [("full", &full), ("metadata", &metadata)] {
         minio.put(&marker_key, &marker).await?;
         let mut machine = Machine::new(roots[0].path(), name)?;
         let summary = run(restore(&machine, place, &minio.arguments(REGION), &arguments)).await?.json()?;
-        assert!(summary["missing"] == json!([]) && summary["bucket"]["reused_blobs"] == reused, "{summary}");
+        assert!(summary["missing"] == json!([]) && summary["bucket"]["reused_blobs"] == 3, "{summary}");
         machine.start().await?;
         machine.registry().pull_and_compare(REPO, "v1", &image).await?;
         machine.registry().push(REPO, "new", &Image::seeded(2, &[1_000])).await?;

@@ -1,7 +1,7 @@
 //! `/api/v1/gc` and `/api/v1/purge`: the garbage collection, the trash, and permanent removals.
 
 use super::images::timeout;
-use super::shared::{BAD_DELETION, BAD_REQUEST, DELETION_KEPT, NOT_IN_TRASH, WAIT_TIMEOUT};
+use super::shared::{BAD_DELETION, BAD_REQUEST, DELETION_KEPT, DRY_RUN, NOT_IN_TRASH, WAIT_TIMEOUT};
 use crate::endpoint::ParameterKind::{Flag, Text, TextUpTo};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, EndpointSubject,
@@ -67,7 +67,7 @@ pub const READ_GC_EXPLANATION: AdminEndpoint<ExplainReport, (), ExplainSubject> 
 pub const RESTORE_IMAGES: AdminEndpoint<RestoreReport, RestoreRequest, TrashTarget> =
     AdminRoute::new(&Method::POST, "gc/restore", "restoreImages", AdminRight::MAINTAINERS_OR_OPERATORS)
         .summary("Restore an image from the trash, or images below a prefix. Give `image` or `prefix`.")
-        .takes(&[RESTORE_IMAGE, RESTORE_PREFIX])
+        .takes(&[RESTORE_IMAGE, RESTORE_PREFIX, DRY_RUN])
         .accepts("RestoreWanted")
         .returns(&[(200, "The restored images, and those below the prefix that could not be restored.")])
         .refuses(&[BAD_DELETION, NOT_IN_TRASH, DELETION_KEPT])
@@ -76,7 +76,7 @@ pub const RESTORE_IMAGES: AdminEndpoint<RestoreReport, RestoreRequest, TrashTarg
 pub const PURGE_IMAGES: AdminEndpoint<PurgeReport, PurgeRequest, TrashTarget> =
     AdminRoute::new(&Method::POST, "purge", "purgeImages", AdminRight::MAINTAINERS_OR_OPERATORS)
         .summary("Remove an image permanently, or the trash below a prefix, on all nodes. Give `image` or `prefix`.")
-        .takes(&[RESTORE_IMAGE, PURGE_PREFIX])
+        .takes(&[RESTORE_IMAGE, PURGE_PREFIX, DRY_RUN])
         .accepts("PurgeWanted")
         .returns(&[(
             200,
@@ -113,8 +113,9 @@ const HELD: ApiRefusal =
 async fn restore_images(
     call: AdminCall,
     target: TrashTarget,
-    wanted: RestoreRequest,
+    mut wanted: RestoreRequest,
 ) -> Result<RestoreReport, ApiError> {
+    wanted.dry_run |= call.flag("dry_run")?;
     let (key, value) = parameter(&target);
     let within_ms = wanted.within_ms.map(|within_ms| within_ms.to_string());
     let flags = [("by_rule", wanted.by_rule), ("dry_run", wanted.dry_run)];
@@ -124,9 +125,13 @@ async fn restore_images(
     Ok(call.registry.gc.restore(&target, &wanted, &call.by()).await?)
 }
 
-async fn purge_images(call: AdminCall, target: TrashTarget, wanted: PurgeRequest) -> Result<PurgeReport, ApiError> {
+async fn purge_images(call: AdminCall, target: TrashTarget, mut wanted: PurgeRequest) -> Result<PurgeReport, ApiError> {
+    wanted.dry_run |= call.flag("dry_run")?;
     let (key, value) = parameter(&target);
     call.detail.set(&[(key, &value), ("reason", &wanted.reason)]);
+    if wanted.dry_run {
+        call.detail.add(&[("dry_run", "true")]);
+    }
     let mut report = call.registry.gc.purge(&target, &wanted, &call.by()).await?;
     hide_others(&mut report, |repo| {
         let scope = SubjectScope::Repository(repo.parse()?);

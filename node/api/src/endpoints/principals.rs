@@ -1,7 +1,7 @@
 //! `/api/v1/users`, `/api/v1/robots`, `/api/v1/groups` and `/api/v1/secrets`: who may use the registry, and with which
 //! secrets.
 
-use super::shared::{ACCESS_KEPT, ACCOUNT_PATTERN, AFTER, BAD_ACCESS, ENTRIES, NO_SUCH_PRINCIPAL};
+use super::shared::{ACCESS_KEPT, ACCOUNT_PATTERN, AFTER, BAD_ACCESS, DRY_RUN, ENTRIES, NO_SUCH_PRINCIPAL};
 use crate::endpoint::ParameterKind::{Matching, NumberFrom, Text};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use crate::errors::ApiError;
@@ -112,7 +112,7 @@ pub const CHANGE_USER: AdminEndpoint<PrincipalChange, PrincipalSettings> =
 pub const REMOVE_USER: AdminEndpoint<PrincipalChange> =
     AdminRoute::new(&Method::DELETE, "users/{name}", "removeUser", AdminRight::PRINCIPALS)
         .summary("Remove a user and its roles. Its credentials are refused from then on.")
-        .takes(&[PRINCIPAL])
+        .takes(&[PRINCIPAL, DRY_RUN])
         .returns(&[(
             200,
             "The user as it was. `unconfirmed` names the nodes that may still decide by the previous state.",
@@ -163,7 +163,7 @@ pub const CHANGE_ROBOT: AdminEndpoint<PrincipalChange, PrincipalSettings> =
 pub const REMOVE_ROBOT: AdminEndpoint<PrincipalChange> =
     AdminRoute::new(&Method::DELETE, "robots/{name}", "removeRobot", AdminRight::PRINCIPALS)
         .summary("Remove a robot and its roles. Its credentials are refused from then on.")
-        .takes(&[PRINCIPAL])
+        .takes(&[PRINCIPAL, DRY_RUN])
         .returns(&[(
             200,
             "The robot as it was. `unconfirmed` names the nodes that may still decide by the previous state.",
@@ -214,7 +214,7 @@ pub const CHANGE_GROUP: AdminEndpoint<PrincipalChange, PrincipalSettings> =
 pub const REMOVE_GROUP: AdminEndpoint<PrincipalChange> =
     AdminRoute::new(&Method::DELETE, "groups/{name}", "removeGroup", AdminRight::PRINCIPALS)
         .summary("Remove a group and its roles. Its credentials are refused from then on.")
-        .takes(&[PRINCIPAL])
+        .takes(&[PRINCIPAL, DRY_RUN])
         .returns(&[(
             200,
             "The group as it was. `unconfirmed` names the nodes that may still decide by the previous state.",
@@ -288,7 +288,7 @@ async fn change(call: AdminCall, kind: PrincipalKind, wanted: PrincipalSettings)
 }
 
 async fn remove(call: AdminCall, kind: PrincipalKind) -> Result<PrincipalChange, ApiError> {
-    Ok(call.registry.principals.remove(&call.identity, kind, &call.name).await?)
+    Ok(call.registry.principals.remove(&call.identity, kind, &call.name, call.flag("dry_run")?).await?)
 }
 
 /// The changes, for the audit log. A new password is only mentioned.

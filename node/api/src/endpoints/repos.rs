@@ -1,6 +1,6 @@
 //! `/api/v1/repos`: settings of repositories, by prefix.
 
-use super::shared::{BAD_REQUEST, BAD_SETTINGS, NOT_HERE, PREFIX, PREFIX_PATTERN, REPO_PATTERN};
+use super::shared::{BAD_REQUEST, BAD_SETTINGS, DRY_RUN, NOT_HERE, PREFIX, PREFIX_PATTERN, REPO_PATTERN};
 use crate::endpoint::ParameterKind::{NameMatching, NumberFrom};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal,
@@ -27,7 +27,7 @@ pub const READ_REPOS: AdminEndpoint<AgedReply<ReposReport>, (), ReposSubject> =
 pub const SET_REPOS: AdminEndpoint<SettingsChange, RepoSettings, RepoPrefix> =
     AdminRoute::new(&Method::PUT, "repos", "setRepos", AdminRight::MAINTAINERS_OR_OPERATORS)
         .summary("Replace the settings of a prefix. Settings that are absent or null are inherited.")
-        .takes(&[PREFIX])
+        .takes(&[PREFIX, DRY_RUN])
         .accepts("SettingsWanted")
         .returns(&[(
             200,
@@ -36,16 +36,18 @@ pub const SET_REPOS: AdminEndpoint<SettingsChange, RepoSettings, RepoPrefix> =
         )])
         .refuses(&[BAD_SETTINGS, NOT_HERE])
         .handled_by(|call, prefix, wanted| {
-            Box::pin(async move { Ok(call.registry.settings.set_repos(&prefix, wanted).await?) })
+            Box::pin(async move { Ok(call.registry.settings.set_repos(&prefix, wanted, call.flag("dry_run")?).await?) })
         });
 
 pub const CLEAR_REPOS: AdminEndpoint<SettingsChange, (), RepoPrefix> =
     AdminRoute::new(&Method::DELETE, "repos", "clearRepos", AdminRight::MAINTAINERS_OR_OPERATORS)
         .summary("Remove the settings of a prefix, which then inherits all of them.")
-        .takes(&[PREFIX])
+        .takes(&[PREFIX, DRY_RUN])
         .returns(&[(200, "The settings are removed on every node that the warnings do not name.")])
         .refuses(&[BAD_REQUEST, NO_SETTINGS, NOT_HERE])
-        .handled_by(|call, prefix, ()| Box::pin(async move { Ok(call.registry.settings.clear_repos(&prefix).await?) }));
+        .handled_by(|call, prefix, ()| {
+            Box::pin(async move { Ok(call.registry.settings.clear_repos(&prefix, call.flag("dry_run")?).await?) })
+        });
 
 const PAGE_SIZE: ApiParameter = ApiParameter::new(
     "n",

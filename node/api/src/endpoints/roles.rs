@@ -45,7 +45,7 @@ pub const GRANT_ROLE: AdminEndpoint<GrantsChange, GrantRequest> =
 pub const REVOKE_ROLE: AdminEndpoint<GrantsChange> =
     AdminRoute::new(&Method::DELETE, "roles", "revokeRole", AdminRight::PRINCIPALS)
         .summary("Take away one role on a prefix, or all.")
-        .takes(&[PREFIX, REVOKE_ROLE_PRINCIPAL, ROLE])
+        .takes(&[PREFIX, REVOKE_ROLE_PRINCIPAL, ROLE, DRY_RUN])
         .returns(&[(
             200,
             "The removed roles. `unconfirmed` names the nodes that may still decide by the previous state.",
@@ -93,7 +93,7 @@ async fn revoke_role(call: AdminCall) -> Result<GrantsChange, ApiError> {
     let principal = call.required("principal", "give the name of a user, robot or group")?;
     let prefix = RepoPrefix::parse(prefix)?;
     let role = call.query.get("role").map(role).transpose()?;
-    Ok(call.registry.principals.revoke(&call.identity, &prefix, principal, role).await?)
+    Ok(call.registry.principals.revoke(&call.identity, &prefix, principal, role, call.flag("dry_run")?).await?)
 }
 
 async fn explain_role(call: AdminCall) -> Result<Explanation, ApiError> {

@@ -20,8 +20,8 @@ const BRIEF: ApiParameter = ApiParameter::new(
 const STORAGE_KEPT: ApiRefusal = ApiRefusal(
     409,
     "StorageKept",
-    "The bucket has failed its check, the disks lack the space, or another move is in progress (STORAGE_UNFIT), or an \
-     upgrade is not finished (NODE_UNFIT). Nothing changed.",
+    "The bucket has failed its check, the change would lose blobs, the disks lack the space, or another move is in \
+     progress (STORAGE_UNFIT), or an upgrade is not finished (NODE_UNFIT). Nothing changed.",
 );
 
 pub const READ_STORAGE: AdminEndpoint<AgedReply<StorageReport>> =
@@ -57,6 +57,8 @@ pub const SET_STORAGE: AdminEndpoint<RevisedReply<StorageChange>, StorageRequest
                     ("endpoint", &wanted.endpoint.unwrap_or_default()),
                     ("credentials", credentials.unwrap_or_default()),
                     ("redirect", &wanted.redirect.map(|is_on| is_on.to_string()).unwrap_or_default()),
+                    ("take_over", if wanted.take_over { "true" } else { "" }),
+                    ("accept_loss", if wanted.accept_loss { "true" } else { "" }),
                     ("abandoned", &change.abandoned.join(",")),
                 ]);
                 Ok(RevisedReply(change.revision, change))

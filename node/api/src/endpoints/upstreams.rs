@@ -1,6 +1,6 @@
 //! `/api/v1/upstreams`: caches of other registries, imports and migrations.
 
-use super::shared::{BAD_ACCESS, PREFIX};
+use super::shared::{BAD_ACCESS, DRY_RUN, PREFIX};
 use crate::endpoint::ParameterKind::Flag;
 use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, EndpointSubject};
 use http::Method;
@@ -46,12 +46,16 @@ pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
 pub const REMOVE_UPSTREAM: AdminEndpoint<UpstreamsReport> =
     AdminRoute::new(&Method::DELETE, "upstreams", "removeUpstream", AdminRight::ADMINS)
         .summary("End a migration with a last pass, or a cache by moving its images to the trash.")
-        .takes(&[PREFIX, FORCE])
+        .takes(&[PREFIX, FORCE, DRY_RUN])
         .returns(&[(200, "All upstreams. This one is listed until it has ended.")])
         .refuses(&[BAD_ACCESS, UNKNOWN, CONFLICT])
         .handled_by(|call, (), ()| {
             Box::pin(async move {
-                Ok(call.registry.upstreams.remove(RepoPrefix::of_query(&call.query)?, call.flag("force")?).await?)
+                Ok(call
+                    .registry
+                    .upstreams
+                    .remove(RepoPrefix::of_query(&call.query)?, call.flag("force")?, call.flag("dry_run")?)
+                    .await?)
             })
         });
 

@@ -31,6 +31,7 @@ mod console_people;
 mod contracts;
 mod deletes;
 mod deletion_admin;
+mod dry_runs;
 mod encryption;
 mod errors;
 mod events;

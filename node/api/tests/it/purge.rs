@@ -10,7 +10,7 @@ use portolan_testing::Setup;
 use serde_json::json;
 
 async fn purge(registry: &Registry, target: &TrashTarget) -> Result<PurgeReport, RegistryError> {
-    registry.gc.purge(target, &PurgeRequest { reason: "token in a layer".to_owned() }, "mona").await
+    registry.gc.purge(target, &PurgeRequest { reason: "token in a layer".to_owned(), dry_run: false }, "mona").await
 }
 
 fn image(text: &str) -> TrashTarget {

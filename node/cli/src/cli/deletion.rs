@@ -185,6 +185,9 @@ pub struct PurgeArgs {
     /// Do not ask for a confirmation; required without a terminal
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Show what would be removed, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }

@@ -36,6 +36,18 @@ pub struct BucketArgs {
     #[arg(long, value_name = "MODE", requires = "bucket")]
     #[arg(value_parser = PossibleValuesParser::new(["on", "off"]).map(|mode| mode == "on"))]
     pub redirect: Option<bool>,
+    /// Whether the name of an S3 bucket is in the path or in the host name [default: path]
+    #[arg(long = "addressing", value_name = "STYLE", requires = "bucket")]
+    #[arg(value_parser = PossibleValuesParser::new(["path", "virtual"]).map(|style| style == "virtual"))]
+    pub virtual_hosted: Option<bool>,
+    /// Server-side encryption that each write requests from S3 [default: none]
+    #[arg(long, value_name = "METHOD", requires = "bucket")]
+    #[arg(value_parser = PossibleValuesParser::new(["none", "AES256", "aws:kms", "aws:kms:dsse"])
+        .map(|method| if method == "none" { String::new() } else { method }))]
+    pub sse: Option<String>,
+    /// Id or ARN of the KMS key for --sse aws:kms [default: that of the bucket]
+    #[arg(long, value_name = "KEY", requires = "sse")]
+    pub sse_kms_key: Option<String>,
 }
 
 /// Arguments of `portolan storage set`.
@@ -63,6 +75,12 @@ pub struct StorageSetArgs {
     /// With --disks: forget the bucket without reading it; blobs without another copy are lost
     #[arg(long, conflicts_with = "bucket")]
     pub(crate) abandon: bool,
+    /// Take the bucket from another copy of this cluster; stop that copy first
+    #[arg(long, requires = "bucket", conflicts_with = "disks")]
+    pub(crate) take_over: bool,
+    /// Move, or change the endpoint, although the server lacks the only copies of blobs
+    #[arg(long, conflicts_with = "abandon")]
+    pub(crate) accept_loss: bool,
     /// Do not ask for a confirmation
     #[arg(long)]
     pub(crate) yes: bool,

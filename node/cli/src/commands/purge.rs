@@ -28,7 +28,7 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
         None if prefix.is_empty() => "the whole trash".to_owned(),
         None => format!("the trash of {prefix}"),
     };
-    if !args.yes {
+    if !args.yes && !args.dry_run {
         if !io::stdin().is_terminal() {
             return Err(CommandError::Usage(UsageError::UnconfirmedPurge));
         }
@@ -36,7 +36,7 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
             return Err(CommandError::NotApproved);
         }
     }
-    let wanted = PurgeRequest { reason: args.reason.clone() };
+    let wanted = PurgeRequest { reason: args.reason.clone(), dry_run: args.dry_run };
     let purge = async |client: &NodeClient, parameter, subject: &str| {
         client.call(&PURGE_IMAGES, &[(parameter, subject)]).body(&wanted).within(PURGE_TIMEOUT).await
     };
@@ -51,12 +51,13 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
         }
     };
     print_report(&report, args.query.json, render)?;
-    if report.data.done { Ok(()) } else { Err(UnfinishedDeletion::Purge.into()) }
+    if report.data.done || args.dry_run { Ok(()) } else { Err(UnfinishedDeletion::Purge.into()) }
 }
 
 fn render(report: &PurgeReport) -> String {
     let (images, blobs) = (counted(report.images, "image"), counted(report.freed_blobs, "blob"));
-    let mut text = format!("purged   {images}, {blobs}, {}", bytes(report.freed_bytes as f64));
+    let verb = if report.dry_run { "to purge" } else { "purged  " };
+    let mut text = format!("{verb} {images}, {blobs}, {}", bytes(report.freed_bytes as f64));
     for SharedBlob { digest, referenced_by } in &report.shared {
         let references = referenced_by.iter().map(|reference| {
             let (repository, reference) = (&reference.repository, describe_reference(reference));
@@ -70,6 +71,9 @@ fn render(report: &PurgeReport) -> String {
     text.push_str(&pending_lines(&report.pending_files));
     if !report.pending_metadata.is_empty() {
         text.push_str(&format!("\npending  manifests in the metadata of {}", report.pending_metadata.join(", ")));
+    }
+    if report.dry_run {
+        text.push_str("\ndry run  nothing has changed");
     }
     if report.done {
         text.push_str("\nchecked  all nodes have deleted their files");
@@ -94,6 +98,7 @@ mod tests {
             until: None,
         };
         let report = PurgeReport {
+            dry_run: false,
             images: 1,
             freed_blobs: 2,
             freed_bytes: 48_200_000,
@@ -101,7 +106,13 @@ mod tests {
                 SharedBlob { digest, referenced_by: vec![reference] },
                 SharedBlob { digest, referenced_by: Vec::new() },
             ],
-            pending_files: vec![PendingFiles { node: "ap-2".to_owned(), files: 1, bytes: 24_000_000, answers: false }],
+            pending_files: vec![PendingFiles {
+                node: "ap-2".to_owned(),
+                files: 1,
+                bytes: 24_000_000,
+                answers: false,
+                error: None,
+            }],
             pending_metadata: vec!["ap-1".to_owned(), "ap-2".to_owned()],
             done: false,
         };

@@ -46,6 +46,11 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
         bucket_region: target.bucket_region,
         ca: read_file(target.ca_file.as_deref())?,
         redirect: target.redirect,
+        virtual_hosted: target.virtual_hosted,
+        sse: target.sse,
+        sse_kms_key: target.sse_kms_key,
+        take_over: args.take_over,
+        accept_loss: args.accept_loss,
         abandon: args.abandon,
         abandoned: None,
     };
@@ -64,24 +69,42 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
         }
         wanted.abandoned = Some(preview.abandoned);
     }
+    let before = if args.wait && !args.dry_run { Some(read(&client).await?.data) } else { None };
     let ReportResponse { data: change, json, .. } = send(&wanted, args.dry_run).await?;
     let place = change.url.as_ref().map_or_else(|| "on its disks".to_owned(), |url| format!("in {url}"));
     let (mut lines, mut is_ok) = (losses(&change), true);
-    lines.push(if args.dry_run {
-        format!("{region} can store its blobs {place}; nothing has changed")
-    } else if !args.wait {
-        format!("{region} stores its blobs {place}; `portolan storage status` shows whether any still have to move")
-    } else if wait(&client, region, change.url.as_deref()).await? {
-        format!("{region} stores its blobs {place}; it has left the previous store")
-    } else {
-        is_ok = false;
-        format!("another client has changed the storage of {region}; see `portolan storage status`")
-    });
+    match before {
+        _ if args.dry_run => lines.push(format!("{region} can store its blobs {place}; nothing has changed")),
+        None => lines.push(format!(
+            "{region} stores its blobs {place}; `portolan storage status` shows whether any still have to move"
+        )),
+        Some(before) => {
+            let (text, is_whole) = match wait(&client, region, change.url.as_deref()).await? {
+                Some(after) if after.lost_blobs > before.lost_blobs + change.lost_blobs => {
+                    let lost = counted(after.lost_blobs - before.lost_blobs, "blob");
+                    let images = after.lost_images.join("\n  ");
+                    (
+                        format!(
+                            "{region} stores its blobs {place}, but has lost {lost}; push these again:\n  {images}"
+                        ),
+                        false,
+                    )
+                }
+                Some(_) => (format!("{region} stores its blobs {place}; it has left the previous store"), true),
+                None => (
+                    format!("another client has changed the storage of {region}; see `portolan storage status`"),
+                    false,
+                ),
+            };
+            lines.push(text);
+            is_ok = is_whole;
+        }
+    }
     finish(&args.query, &json, &lines, is_ok)
 }
 
-/// Shows the progress of a move until its end. Returns false if the region gets another target meanwhile.
-async fn wait(client: &NodeClient, region: &str, url: Option<&str>) -> Result<bool, ClientError> {
+/// Shows the progress of a move until its end. Returns the last report; `None` if the region gets another target.
+async fn wait(client: &NodeClient, region: &str, url: Option<&str>) -> Result<Option<StorageReport>, ClientError> {
     let mut shown: Option<Instant> = None;
     loop {
         let line = match read(client).await {
@@ -89,7 +112,8 @@ async fn wait(client: &NodeClient, region: &str, url: Option<&str>) -> Result<bo
             Ok(report) if !report.is_confirmed() => "waiting for a leader".to_owned(),
             Ok(report) => match report.data.regions.iter().find(|found| found.region == region) {
                 Some(found) if found.moving && found.url.as_deref() == url => notes(found).join("; "),
-                found => return Ok(found.and_then(|found| found.url.as_deref()) == url),
+                found if found.and_then(|found| found.url.as_deref()) == url => return Ok(Some(report.data)),
+                _ => return Ok(None),
             },
             Err(error) if error.is_temporary() => format!("{}; retrying", error.reason()),
             Err(error) => return Err(error),
@@ -105,7 +129,10 @@ async fn wait(client: &NodeClient, region: &str, url: Option<&str>) -> Result<bo
 fn losses(change: &StorageChange) -> Vec<String> {
     let buckets = change.abandoned.join(" and ");
     let mut lines = vec![match change.lost_blobs {
-        _ if buckets.is_empty() => return Vec::new(),
+        0 if buckets.is_empty() => return Vec::new(),
+        blobs if buckets.is_empty() => {
+            format!("the server lacks the only copy of {}, of these images:", counted(blobs, "blob"))
+        }
         0 => format!("abandoning {buckets} loses no blob"),
         blobs => format!("abandoning {buckets} loses the last copy of {}, of these images:", counted(blobs, "blob")),
     }];
@@ -155,12 +182,12 @@ mod tests {
             0 => (503, error_body("UNAVAILABLE", "the node is starting")),
             request => {
                 let region = RegionStorage { region: "eu".to_owned(), moving: request != 2, ..Default::default() };
-                (200, serde_json::to_string(&StorageReport { regions: vec![region] }).unwrap())
+                (200, serde_json::to_string(&StorageReport { regions: vec![region], ..Default::default() }).unwrap())
             }
         });
         let client = NodeClient::new(&node).unwrap();
-        assert!(wait(&client, "eu", None).await.unwrap());
+        assert!(wait(&client, "eu", None).await.unwrap().is_some());
         assert_eq!(REQUESTS.load(Ordering::Relaxed), 3);
-        assert!(!wait(&client, "eu", Some("s3://images/eu")).await.unwrap());
+        assert!(wait(&client, "eu", Some("s3://images/eu")).await.unwrap().is_none());
     }
 }

@@ -60,7 +60,7 @@ mod webhook;
 
 use dedupe::DedupeResult;
 use portolan_meta::command::{Command, Proposal};
-use portolan_meta::level::{BUCKETS, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, STATS, UPSTREAMS};
+use portolan_meta::level::{EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, STATS, UPSTREAMS};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError, Writes};
@@ -149,7 +149,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Gate(command) => level::from(tx, SIGNING, |tx| gate::change(tx, command)),
         Command::MoveTags { moves, by } => level::from(tx, SIGNING, |tx| release::move_tags(tx, moves, by)),
         Command::Scan(command) => level::from(tx, SCANNING, |tx| scan::change(tx, command)),
-        Command::Storage(command) => level::from(tx, BUCKETS, |tx| storage::change(tx, command)),
+        Command::Storage(command) => level::from(tx, command.level(), |tx| storage::change(tx, command)),
         Command::Stats(command) => level::from(tx, STATS, |tx| stats::change(tx, command)),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),

@@ -1,4 +1,4 @@
-//! Buckets: their stages, their health and their floor.
+//! Buckets: their stages, their health, their floor and their owner.
 
 use super::keyring::set_sealed;
 use super::tx::{ApplyTransaction, refused};
@@ -10,12 +10,16 @@ use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::placement::Topology;
 use portolan_meta::query;
 use portolan_meta::row::{ReclaimRow, StoreRow};
-use portolan_meta::storage::{self, BucketDetailsRow, BucketRow, BucketStage, StorageCommand, StorageRefusal};
+use portolan_meta::storage::{
+    self, BucketClaim, BucketDetailsRow, BucketRow, BucketStage, StorageCommand, StorageRefusal,
+};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 
 /// Longest stored answer of a server. Each read of the topology decodes it.
 const ERROR_CHARS: usize = 500;
+/// Number of claims that the state keeps for a prefix. It exceeds those that nodes make at the same time.
+const RECORDED_CLAIMS: usize = 64;
 
 pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &StorageCommand) -> Result<Outcome, ViewError> {
     match command {
@@ -69,6 +73,9 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &StorageCommand) ->
             _ => refused(Refusal::Storage(StorageRefusal::Changed)),
         },
         StorageCommand::Remove { store } => remove(tx, *store),
+        StorageCommand::Claim { region, url, above, token, is_takeover } => {
+            claim(tx, region, url, BucketClaim { number: *above, token: *token }, *is_takeover)
+        }
         StorageCommand::ReportConversion { store, revision, is_complete } => {
             if let Some(refusal) = tx.check_owner(*store)? {
                 return Ok(refusal);
@@ -81,6 +88,25 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &StorageCommand) ->
             Ok(Outcome::Done)
         }
     }
+}
+
+/// Records a claim, with a number above both the proposed one and all earlier ones.
+fn claim(
+    tx: &mut ApplyTransaction<'_>,
+    region: &str,
+    url: &str,
+    proposed: BucketClaim,
+    is_takeover: bool,
+) -> Result<Outcome, ViewError> {
+    let mut row = storage::owner(tx.view(), region, url)?;
+    let number = row.claims.last().map_or(0, |last| last.number).max(proposed.number).saturating_add(1);
+    row.claims.push(BucketClaim { number, ..proposed });
+    row.claims.drain(..row.claims.len().saturating_sub(RECORDED_CLAIMS));
+    if is_takeover {
+        row.keeps_orphans_until_ms = tx.now_ms.saturating_add(storage::KEEP_ORPHANS_MS);
+    }
+    tx.put(Family::Sys, storage::owner_key(region, url), &row);
+    Ok(Outcome::Done)
 }
 
 /// Lets a region leave these buckets. It moves out of at most one at a time.

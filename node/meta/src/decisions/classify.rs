@@ -192,6 +192,7 @@ fn of_storage(command: &StorageCommand) -> Option<Decision> {
         StorageCommand::SetDisks { region, .. } => Some(Decision::Storage { region, url: None }),
         StorageCommand::Report { .. }
         | StorageCommand::ReportConversion { .. }
+        | StorageCommand::Claim { .. }
         | StorageCommand::RaiseFloor { .. }
         | StorageCommand::MarkEmptied { .. }
         | StorageCommand::Remove { .. } => None,

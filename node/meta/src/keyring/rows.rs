@@ -81,6 +81,13 @@ impl KeyringRow {
         self.encryption.as_ref().filter(|row| row.scopes.contains(&scope))
     }
 
+    /// Whether settings from a bucket or from an old data folder are later than these, and encrypt more.
+    #[must_use]
+    pub fn has_lost(&self, found: &EncryptionRow) -> bool {
+        let own = self.encryption.clone().unwrap_or_default();
+        found.revision > own.revision && !found.scopes.is_subset(&own.scopes)
+    }
+
     /// Whether the leader has to create a key.
     #[must_use]
     pub const fn needs_key(&self) -> bool {

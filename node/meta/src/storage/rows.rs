@@ -61,6 +61,20 @@ pub struct BucketOptions {
     pub machine_credentials: bool,
     /// Whether the server lacks the bulk delete.
     pub deletes_singly: bool,
+    /// Whether the name of an S3 bucket is a part of the host name. Requires level 4, like the next field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_virtual_hosted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_encryption: Option<ServerEncryption>,
+}
+
+/// The encryption that each write requests from an S3 server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerEncryption {
+    /// Value of the header `x-amz-server-side-encryption`.
+    pub method: String,
+    /// Id or ARN of a KMS key, instead of the default one.
+    pub key: Option<String>,
 }
 
 /// The last complete listing of a bucket.
@@ -114,6 +128,8 @@ pub enum StorageCommand {
     Remove { store: StoreId },
     /// Sets [`BucketDetailsRow::switched`] for the proposer, or with `is_complete` [`BucketDetailsRow::converted`].
     ReportConversion { store: StoreId, revision: u64, is_complete: bool },
+    /// Adds a [`crate::storage::BucketClaim`] whose number exceeds `above`, which is that of the marker.
+    Claim { region: String, url: String, above: u64, token: u32, is_takeover: bool },
 }
 
 /// Reason why the storage of a region cannot change.

@@ -384,7 +384,7 @@ pub struct PendingBlob {
     pub durable_in: BTreeMap<String, Vec<String>>,
     /// The required number of regions, and of copies in each of them.
     pub needed: AckPolicy,
-    /// Names of the buckets that lack the blob or are down.
+    /// Names of the buckets that lack the blob or are down, each with the answer of a server that fails.
     pub awaited_buckets: Vec<String>,
 }
 

@@ -12,6 +12,7 @@ pub mod config;
 pub mod contents;
 pub mod credentials;
 pub mod error;
+pub mod faults;
 #[doc(hidden)]
 pub mod fixtures;
 pub mod image;

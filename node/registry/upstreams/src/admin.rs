@@ -100,7 +100,7 @@ impl Upstreams {
     }
 
     /// Begins the end of an upstream. With `force`, removes it immediately and leaves its images as they are.
-    pub fn remove(&self, prefix: RepoPrefix, force: bool) -> UpstreamsAnswer<'_> {
+    pub fn remove(&self, prefix: RepoPrefix, force: bool, is_dry_run: bool) -> UpstreamsAnswer<'_> {
         Box::pin(async move {
             let (own, mut incomplete) = (self.current(&prefix).await?, Vec::new());
             if force {
@@ -109,6 +109,10 @@ impl Upstreams {
                         incomplete.push(format!("{}@{}", row.repo, row.digest));
                     }
                 }
+            }
+            if is_dry_run {
+                own.rehearse(if force { UpstreamChange::Remove { force } } else { UpstreamChange::End }).await?;
+            } else if force {
                 own.remove(true).await?;
             } else {
                 own.change(UpstreamChange::End).await?;

@@ -161,4 +161,12 @@ impl Upstream {
             }
         }
     }
+
+    /// Fails as a change would, and changes nothing.
+    pub(crate) async fn rehearse(&self, change: UpstreamChange) -> Result<(), RegistryError> {
+        match self.node.state.writer.propose_or_rehearse(self.command(change), true).await? {
+            Outcome::Refused(refusal) => Err(refused(refusal)),
+            _ => Ok(()),
+        }
+    }
 }

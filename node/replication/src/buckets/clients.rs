@@ -1,16 +1,16 @@
 //! The connections to the buckets of this node's region, and what this node has observed about them.
 
+use super::faults::BucketFaults;
 use crate::config::ReplicationConfig;
 use crate::locality::NodeLocality;
 use parking_lot::Mutex;
-use portolan_bucket::{Bucket, BucketError, BucketMarker, ObjectKey};
+use portolan_bucket::{Bucket, BucketError, ObjectKey};
 use portolan_consensus::{Consensus, ProposeError};
 use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::command::Command;
 use portolan_meta::id::{FileId, StoreId};
-use portolan_meta::keyring::{EncryptionScope, KeyringRow, keyring, sealed};
+use portolan_meta::keyring::{EncryptionRow, EncryptionScope, KeyringRow, keyring, sealed};
 use portolan_meta::outcome::Outcome;
-use portolan_meta::query;
 use portolan_meta::row::NodeRole;
 use portolan_meta::storage::{self, BucketRow, BucketStage};
 use portolan_meta::view::ViewError;
@@ -20,6 +20,24 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// The beginning of a claim.
+#[derive(Clone, Copy)]
+pub(super) struct MarkerRenewal {
+    pub(super) at: Instant,
+    /// The level of the cluster.
+    pub(super) level: u32,
+}
+
+/// What this node has last compared with the keys in a bucket.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct StoredKeys {
+    /// The revision of the bucket.
+    pub(super) revision: u64,
+    /// Number of the data keys that this node has.
+    pub(super) keys: usize,
+    pub(super) settings: Option<EncryptionRow>,
+}
 
 /// What this node knows about one bucket.
 #[derive(Clone, Default)]
@@ -34,20 +52,36 @@ pub(super) struct BucketContact {
     /// Whether the last probe could not even read the marker.
     pub(super) is_unreadable: bool,
     pub(super) reported_at: Option<Instant>,
+    /// The beginning of the last read of the marker, if that had no objection.
+    pub(super) owned_at: Option<Instant>,
+    pub(super) claimed: Option<MarkerRenewal>,
+    /// When this node last recorded an object.
+    pub(super) written_at: Option<Instant>,
+    /// The revision of the bucket at which a listing had objects of another copy of the cluster.
+    pub(super) has_foreign_objects: Option<u64>,
+    pub(super) stored_keys: Option<StoredKeys>,
+    pub(super) lost_encryption: Option<EncryptionRow>,
+    /// Whether the uploads of earlier starts are aborted.
+    pub(super) is_swept: bool,
+    /// Number of later multipart uploads that have neither succeeded nor been aborted.
+    pub(super) open_uploads: usize,
 }
 
 /// Opens the buckets of this node's region with their current options and credentials.
-pub(crate) struct BucketClients {
+pub struct BucketClients {
     pub(crate) me: NodeLocality,
     pub(crate) consensus: Arc<Consensus>,
-    keyring: Arc<Keyring>,
+    pub(super) keyring: Arc<Keyring>,
     pub(super) contacts: Mutex<HashMap<StoreId, BucketContact>>,
     /// Objects that seemed missing or wrong, until they are verified.
     accused: Mutex<HashMap<FileId, (StoreId, Digest)>>,
     /// The objects that this node is writing.
     writes: Mutex<Vec<Weak<ObjectKey>>>,
+    pub(super) faults: BucketFaults,
+    pub(super) reading_marker: tokio::sync::Mutex<()>,
+    pub(super) storing_keys: tokio::sync::Mutex<()>,
     max_accusations: usize,
-    propose_timeout: Duration,
+    pub(super) propose_timeout: Duration,
 }
 
 impl BucketClients {
@@ -57,6 +91,7 @@ impl BucketClients {
         consensus: &Arc<Consensus>,
         keyring: &Arc<Keyring>,
     ) -> Arc<Self> {
+        portolan_bucket::telemetry::describe();
         Arc::new(Self {
             me: me.clone(),
             consensus: Arc::clone(consensus),
@@ -64,6 +99,9 @@ impl BucketClients {
             contacts: Mutex::default(),
             accused: Mutex::default(),
             writes: Mutex::default(),
+            faults: BucketFaults::default(),
+            reading_marker: tokio::sync::Mutex::default(),
+            storing_keys: tokio::sync::Mutex::default(),
             max_accusations: config.max_accusations,
             propose_timeout: config.confirm_timeout(),
         })
@@ -76,6 +114,13 @@ impl BucketClients {
         }
         let row = self.consensus.local().read(|view| storage::bucket(view, store)).ok()??;
         (row.region == self.me.region && row.stage != BucketStage::Abandoned).then_some(row)
+    }
+
+    /// Returns the buckets that this node may contact.
+    pub(crate) fn own(&self) -> Result<Vec<(StoreId, BucketRow)>, ViewError> {
+        let mut buckets = self.consensus.local().read(|view| storage::buckets(view, &self.me.region))?;
+        buckets.retain(|(store, _)| self.row(*store).is_some());
+        Ok(buckets)
     }
 
     pub(crate) fn get(&self, store: StoreId) -> Result<Arc<Bucket>, BucketError> {
@@ -94,16 +139,10 @@ impl BucketClients {
         }
         let (mut bucket, keyring) = (Bucket::open(&row.url, &details.options, credentials)?, Arc::clone(&self.keyring));
         bucket.set_keys(Arc::new(move |id| keyring.get(id)));
+        bucket.set_writer(self.me.node);
         let bucket = Arc::new(bucket);
         self.update(store, |contact| contact.client = Some((row.revision, Arc::clone(&bucket))));
         Ok(bucket)
-    }
-
-    /// Fails unless the bucket belongs to this region, cluster and epoch. Replaces the marker of an earlier epoch.
-    pub(crate) async fn check_marker(&self, store: StoreId) -> Result<(), BucketError> {
-        let cluster = self.consensus.local().read(query::cluster).ok().flatten().ok_or(BucketError::Removed)?;
-        let own = BucketMarker { cluster_id: cluster.cluster_id, epoch: cluster.epoch, region: self.me.region.clone() };
-        self.get(store)?.check_marker(&own).await
     }
 
     /// Requests a probe, because a request has failed or takes long.
@@ -159,7 +198,7 @@ impl BucketClients {
         // Locked first, so that a conversion sees each write that has read the previous settings.
         let mut writes = self.writes.lock();
         let read = self.consensus.local().read(|view| Ok((storage::details(view, store)?.floor, keyring(view)?)));
-        let (floor, keys) = read.map_err(|error: ViewError| BucketError::Source(io::Error::other(error)))?;
+        let (floor, keys) = read.map_err(unreadable_state)?;
         let wanted = keys.file_key(EncryptionScope::Buckets);
         let data_key = wanted.map(|id| self.keyring.get(id).ok_or_else(|| BucketError::UnknownKey(id.clone())));
         // After a restore or a recovery, the floor may be ahead of the log.
@@ -185,4 +224,8 @@ impl BucketClients {
     pub(super) fn update(&self, store: StoreId, change: impl FnOnce(&mut BucketContact)) {
         change(self.contacts.lock().entry(store).or_default());
     }
+}
+
+pub(super) fn unreadable_state(error: ViewError) -> BucketError {
+    BucketError::Source(io::Error::other(error))
 }

@@ -2,12 +2,14 @@
 //! instead of in pings, because all nodes must agree on the writer of each object.
 
 use super::clients::BucketClients;
+use super::faults::FailedRead;
+use crate::status::BlobFault;
 use futures::future::join_all;
 use portolan_bucket::BucketError;
 use portolan_meta::command::Command;
 use portolan_meta::id::StoreId;
 use portolan_meta::placement::Topology;
-use portolan_meta::storage::{self, BucketRow, StorageCommand};
+use portolan_meta::storage::{BucketRow, StorageCommand};
 use portolan_meta::view::ViewError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +23,7 @@ const MARKER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One step of the controller.
 pub(crate) async fn step(clients: Arc<BucketClients>) -> Result<Duration, ViewError> {
-    let mut buckets = clients.consensus.local().read(|view| storage::buckets(view, &clients.me.region))?;
-    buckets.retain(|(store, _)| clients.row(*store).is_some());
+    let buckets = clients.own()?;
     clients.contacts.lock().retain(|known, _| buckets.iter().any(|(store, _)| store == known));
     let checks = buckets.iter().filter(|(_, row)| row.has_objects()).map(|(store, row)| check(&clients, *store, row));
     join_all(checks).await.into_iter().collect::<Result<(), _>>()?;
@@ -39,8 +40,11 @@ async fn check(clients: &BucketClients, store: StoreId, row: &BucketRow) -> Resu
         return Ok(());
     }
     clients.update(store, |contact| (contact.needs_probe, contact.probed_at) = (false, Some(began)));
-    let error = probe(clients, store, is_doubtful).await.err();
-    let failing_since = error.as_ref().map(|_| before.failing_since.unwrap_or(began));
+    let outage = probe(clients, store, is_doubtful).await.inspect_err(|_| clients.faults.note_outage(store)).err();
+    // A bucket that keeps refusing a blob is of no more use to a push than one that is down.
+    let refusal = clients.faults.refused_write(store).map(|(_, failure)| (failure.error, failure.since));
+    let (error, since) = outage.map(|error| (Arc::new(error), began)).or(refusal).unzip();
+    let failing_since = since.map(|since| before.failing_since.unwrap_or(since));
     clients.update(store, |contact| contact.failing_since = failing_since);
     let is_lasting = failing_since.is_some_and(|since| since.elapsed() >= clients.consensus.down_after());
     let is_news = match (&error, row.failures.get(&me)) {
@@ -59,7 +63,10 @@ async fn check(clients: &BucketClients, store: StoreId, row: &BucketRow) -> Resu
 }
 
 async fn probe(clients: &BucketClients, store: StoreId, writes: bool) -> Result<(), BucketError> {
-    let read = clients.check_marker(store).await;
+    let read = match clients.own_marker(store).await {
+        Err(BucketError::OwnerUnconfirmed) => Ok(()),
+        read => read.map(drop),
+    };
     let is_unreadable = read.as_ref().is_err_and(|error| !error.is_throttled());
     clients.update(store, |contact| contact.is_unreadable = is_unreadable);
     read?;
@@ -75,5 +82,23 @@ async fn report(clients: &BucketClients, (store, url): (StoreId, &str), error: O
     let command = Command::Storage(Box::new(StorageCommand::Report { store, error, is_lasting }));
     if let Err(error) = clients.propose(command).await {
         debug!(%error, "cannot commit the state of the bucket; the next probe tries again");
+    }
+}
+
+impl BucketClients {
+    /// Returns a lasting failure of reads or of background work, in a bucket that passes its probes.
+    #[must_use]
+    pub fn fault(&self) -> Option<BlobFault> {
+        self.own().ok()?.into_iter().find_map(|(store, row)| {
+            let reads = self.faults.reads.lock();
+            let is_unreadable = |read: &FailedRead| read.store == store && read.is_confirmed();
+            let unreadable = || reads.iter().filter(|(_, read)| is_unreadable(read));
+            if let Some((_, first)) = unreadable().min_by_key(|(_, read)| read.failure.since) {
+                let text = format!("cannot read objects in {}: {}", row.url, first.failure.error);
+                return Some(BlobFault::new(text, unreadable().map(|(key, _)| key.digest).collect()));
+            }
+            let (task, error) = self.faults.failing_task(store, self.consensus.down_after())?;
+            Some(BlobFault::new(format!("the {task} in {} fails: {error}", row.url), Vec::new()))
+        })
     }
 }

@@ -29,6 +29,11 @@ impl BucketClients {
         self.objects(record).into_iter().for_each(|(store, id)| self.accuse(store, digest, id));
     }
 
+    /// Whether the server keeps refusing to send an object.
+    pub(crate) fn is_unreadable(&self, digest: Digest, id: FileId) -> bool {
+        self.faults.is_unreadable(ObjectKey::blob(digest, id))
+    }
+
     /// Reads a range of an object. Each failure to open it is [`PeerError::NotFound`], so that a node that reads
     /// through this one tries the next source without ejecting this node.
     pub(crate) async fn read(
@@ -54,12 +59,14 @@ impl BucketClients {
         (digest, size): (Digest, u64),
         range: Range<u64>,
     ) -> Result<RemoteBlob, PeerError> {
-        let clients = Arc::clone(self);
+        let (clients, offset) = (Arc::clone(self), range.start);
         let failed = move |error: BucketError| {
             debug!(%digest, %error, "cannot read an object");
             clients.note_failure(store);
             if clients.is_damage(&error) {
                 clients.accuse(store, digest, id);
+            } else if matches!(error, BucketError::Request { .. }) {
+                clients.faults.note_read(store, ObjectKey::blob(digest, id), offset, error);
             }
             PeerError::NotFound
         };
@@ -85,6 +92,9 @@ impl BucketClients {
             is_on && record.size >= MIN_REDIRECT_BYTES && !self.is_failing(store) && !self.is_suspect((store, id))
         };
         let (store, id) = self.objects(record).into_iter().find(is_usable)?;
+        if self.is_unreadable(digest, id) {
+            return None;
+        }
         // A client cannot decrypt an object, and a conversion deletes a plain one before its URL expires.
         if id.key_number().is_some() || !self.key_row().ok()?.accepts(EncryptionScope::Buckets, None) {
             return None;

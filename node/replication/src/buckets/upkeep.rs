@@ -5,6 +5,8 @@ mod conversion;
 mod listing;
 mod objects;
 mod scrub;
+mod unreadable;
+mod uploads;
 
 use super::backlog::BucketBacklog;
 use super::clients::BucketClients;
@@ -21,6 +23,7 @@ use objects::{BucketObjects, BucketUpkeepError, CONCURRENT_REQUESTS, change_stor
 use parking_lot::Mutex;
 use portolan_bucket::ObjectKey;
 use portolan_meta::id::{FileId, StoreId};
+use portolan_meta::level::BUCKET_OWNERS;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::placement::Topology;
 use portolan_meta::query;
@@ -34,11 +37,16 @@ use scrub::ObjectScrub;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 /// Interval at which the controllers look for work.
 const POLL: Duration = Duration::from_secs(1);
+/// Shortest interval of the claims of a node that writes objects.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval of claims without writes. A copy of a running node could take the bucket if it starts within that time.
+const IDLE_CLAIM_INTERVAL: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REMOVAL_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// The pause until the next step of a controller.
@@ -81,20 +89,89 @@ impl BucketUpkeep {
         workers.controller_of("bucket_damage", &upkeep, Self::check_accused);
         workers.controller_of("bucket_removal", &upkeep, Self::remove_left);
         workers.controller_of("bucket_conversion", &upkeep, Self::convert);
+        workers.controller_of("bucket_claims", &upkeep, Self::claim);
+        workers.controller_of("bucket_keys", &upkeep, Self::store_keys);
+        workers.controller_of("bucket_uploads", &upkeep, Self::abort_uploads);
+        workers.controller_of("bucket_reads", &upkeep, Self::read_again);
         upkeep
     }
 
-    /// Returns the buckets that this node may contact.
-    fn own_buckets(&self) -> Result<Vec<(StoreId, BucketRow)>, ViewError> {
-        let mut buckets =
-            self.clients.consensus.local().read(|view| storage::buckets(view, &self.clients.me.region))?;
-        buckets.retain(|(store, _)| self.clients.row(*store).is_some());
-        Ok(buckets)
+    /// Returns the active bucket, if this node can use it now.
+    fn active_bucket(&self) -> Result<Option<BucketObjects<'_>>, ViewError> {
+        let is_usable = |store| !self.clients.is_failing(store) && self.clients.consensus.status().leader.is_some();
+        let active =
+            self.clients.own()?.into_iter().find(|(store, row)| row.stage == BucketStage::Active && is_usable(*store));
+        // The probes report a client that cannot be created.
+        Ok(active.and_then(|(store, _)| BucketObjects::open(&self.clients, store).ok()))
+    }
+
+    async fn claim(self: Arc<Self>) -> UpkeepStep {
+        let Some(objects) = self.active_bucket()? else { return Ok(POLL) };
+        let (clients, store) = (&self.clients, objects.store);
+        let contact = clients.contact(store);
+        let is_due = match contact.claimed.filter(|_| clients.has_claimed(store)) {
+            None => true,
+            Some(_) if clients.level() < BUCKET_OWNERS => false,
+            Some(claimed) if contact.written_at > Some(claimed.at) => claimed.at.elapsed() >= CLAIM_INTERVAL,
+            Some(claimed) => claimed.at.elapsed() >= IDLE_CLAIM_INTERVAL && !self.assigned_buckets()?.is_empty(),
+        };
+        if is_due {
+            let claimed = clients.claim(store).await.inspect_err(|_| clients.note_failure(store));
+            objects.observe("renewal of the marker", claimed.map_err(Into::into))?;
+        }
+        Ok(POLL)
+    }
+
+    async fn store_keys(self: Arc<Self>) -> UpkeepStep {
+        let Some(objects) = self.active_bucket()? else { return Ok(POLL) };
+        let stored = self.clients.store_keys(objects.store).await;
+        objects.observe("update of the data keys", stored.map_err(Into::into)).map(|()| POLL)
+    }
+
+    async fn abort_uploads(self: Arc<Self>) -> UpkeepStep {
+        let Some(objects) = self.active_bucket()? else { return Ok(POLL) };
+        objects.observe("removal of incomplete uploads", objects.abort_own_uploads().await).map(|()| POLL)
+    }
+
+    /// Aborts the uploads that the stop of this node has interrupted. Otherwise its next start does.
+    pub(crate) async fn abort_at_stop(&self) {
+        let interrupted = self.clients.own().unwrap_or_default().into_iter().map(|(store, _)| store);
+        for store in interrupted.filter(|store| self.clients.contact(*store).open_uploads > 0) {
+            let abort = async { BucketObjects::open(&self.clients, store)?.abort_uploads(&|_| false).await };
+            if !matches!(timeout(STOP_TIMEOUT, abort).await, Ok(Ok(()))) {
+                warn!("cannot abort the uploads to the bucket; the next start does");
+            }
+        }
+    }
+
+    async fn read_again(self: Arc<Self>) -> UpkeepStep {
+        let failed = self.clients.faults.reads.lock().clone();
+        for (key, read) in failed.into_iter().filter(|(_, read)| read.is_due()) {
+            match BucketObjects::open(&self.clients, read.store) {
+                Ok(_) if self.clients.contact(read.store).is_unreadable => {}
+                Ok(objects) => objects.read_again(key, read.offset).await?,
+                Err(_) => drop(self.clients.faults.reads.lock().remove(&key)),
+            }
+        }
+        Ok(POLL)
+    }
+
+    /// See [`BucketObjects::drop_if_unusable`]. Does nothing in an outage.
+    pub(crate) async fn drop_if_unusable(
+        &self,
+        (store, id): (StoreId, FileId),
+        digest: Digest,
+        size: u64,
+    ) -> Result<(), BucketUpkeepError> {
+        if self.clients.contact(store).is_unreadable {
+            return Ok(());
+        }
+        BucketObjects::open(&self.clients, store)?.drop_if_unusable(ObjectKey::blob(digest, id), size).await
     }
 
     /// Returns the buckets whose periodic work this node does now.
     fn assigned_buckets(&self) -> Result<Vec<(BucketObjects<'_>, BucketRow)>, BucketUpkeepError> {
-        let (mut buckets, consensus) = (self.own_buckets()?, &self.clients.consensus);
+        let (mut buckets, consensus) = (self.clients.own()?, &self.clients.consensus);
         if buckets.is_empty() || consensus.status().leader.is_none() {
             return Ok(Vec::new());
         }
@@ -112,7 +189,8 @@ impl BucketUpkeep {
     async fn delete_marked(self: Arc<Self>) -> UpkeepStep {
         let buckets = self.assigned_buckets()?;
         let results = join_all(buckets.iter().map(|(objects, _)| objects.delete_marked())).await;
-        results.into_iter().collect::<Result<(), _>>().map(|()| self.config.reclaim())
+        let observed = buckets.iter().zip(results).map(|((objects, _), result)| objects.observe("deletion", result));
+        observed.fold(Ok(()), Result::and).map(|()| self.config.reclaim())
     }
 
     async fn list_and_scrub(self: Arc<Self>) -> UpkeepStep {
@@ -127,11 +205,12 @@ impl BucketUpkeep {
                 }
                 pause = Duration::ZERO;
             }
-            let is_due = at_ms.abs_diff(last.at_ms) >= self.config.bucket_list_ms || epoch != last.epoch;
+            let has_changed = epoch != last.epoch || last.index < row.revision;
+            let is_due = has_changed || at_ms.abs_diff(last.at_ms) >= self.config.bucket_list_ms;
             if row.has_objects() && (is_due || next.scrubbed_ms != last.scrubbed_ms) {
                 let raise = |listing| StorageCommand::RaiseFloor { store: objects.store, floor: last.index, listing };
                 change_storage(&self.clients, raise(None)).await?;
-                self.lister.list(&objects, false).await?;
+                objects.observe("listing", self.lister.list(&objects, false).await)?;
                 change_storage(&self.clients, raise(Some(next))).await?;
             }
         }
@@ -142,7 +221,7 @@ impl BucketUpkeep {
         let mut passes = self.conversions.lock().await;
         // A step continues to the end of a pass, so that an error in each pass counts as a lasting one.
         loop {
-            for (store, _) in self.own_buckets()? {
+            for (store, _) in self.clients.own()? {
                 if let Some(conversion) = BucketConversion::of(&self.clients, store)? {
                     conversion.report_writes(&self.clients, store).await?;
                 }
@@ -153,7 +232,11 @@ impl BucketUpkeep {
                 let Some(conversion) = conversion.filter(|_| row.has_objects()) else { continue };
                 passes.retain(|(_, revision), _| *revision == conversion.revision);
                 let pass = passes.entry((objects.store, conversion.revision)).or_default();
-                continues |= conversion.advance(pass, (objects, row), &self.lister).await?;
+                continues |= match conversion.advance(pass, (objects, row), &self.lister).await {
+                    // The failure of a page shows at the end of its pass.
+                    Ok(true) => true,
+                    ended => objects.observe("conversion", ended)?,
+                };
             }
             if !continues {
                 return Ok(POLL);
@@ -173,7 +256,7 @@ impl BucketUpkeep {
     /// Adds the objects that this node has hashed to the scrub of its disk. Another node may take that work over, so a
     /// request is open on all of them until it is done.
     pub(crate) fn with_objects(&self, mut progress: ScrubProgress) -> ScrubProgress {
-        for (store, row) in self.own_buckets().unwrap_or_default() {
+        for (store, row) in self.clients.own().unwrap_or_default() {
             if !matches!(self.open_request(store, &row), Ok(None)) {
                 (progress.is_running, progress.served_ms) = (true, 0);
             }
@@ -219,24 +302,33 @@ impl BucketUpkeep {
             if row.stage == BucketStage::Leaving {
                 change_storage(&self.clients, StorageCommand::MarkEmptied { store: objects.store }).await?;
             }
-            // Otherwise an earlier attempt has deleted the marker, and the prefix may have a new owner.
-            let marker = objects.bucket.marker().await?;
-            if marker.is_some_and(|marker| marker.cluster_id == consensus.cluster_id() && marker.region == row.region) {
-                if self.lister.list(&objects, true).await? > 0 {
-                    warn!(bucket = row.url, "cannot leave the bucket yet, because it has orphans that may be needed");
-                    let pause = delay.map_or(POLL, |(_, pause)| MAX_REMOVAL_PAUSE.min(2 * pause));
-                    self.delayed.lock().insert(objects.store, (Instant::now(), pause));
-                    continue;
-                }
-                // Refused if another node has removed the bucket, which the region may have been given again since.
-                let confirm = StorageCommand::RaiseFloor { store: objects.store, floor: 0, listing: None };
-                change_storage(&self.clients, confirm).await?;
-                objects.bucket.delete_marker().await?;
+            if objects.observe("cleanup", self.clean_up(&objects).await)? {
+                self.remove_rows(objects.store).await?;
+                info!(bucket = row.url, "the region has left a bucket");
+            } else {
+                warn!(bucket = row.url, "cannot leave the bucket yet, because it has orphans that may be needed");
+                let pause = delay.map_or(POLL, |(_, pause)| MAX_REMOVAL_PAUSE.min(2 * pause));
+                self.delayed.lock().insert(objects.store, (Instant::now(), pause));
             }
-            self.remove_rows(objects.store).await?;
-            info!(bucket = row.url, "the region has left a bucket");
         }
         Ok(POLL)
+    }
+
+    /// Deletes the orphans and the marker of an emptied bucket. Returns false if orphans have to stay.
+    async fn clean_up(&self, objects: &BucketObjects<'_>) -> Result<bool, BucketUpkeepError> {
+        match self.clients.own_marker(objects.store).await {
+            // An earlier attempt has deleted the marker, or the prefix has a new owner.
+            Err(error) if error.is_not_owner() => return Ok(true),
+            marker => marker?,
+        };
+        if self.lister.list(objects, true).await? > 0 {
+            return Ok(false);
+        }
+        // Refused if another node has removed the bucket, which the region may have been given again since.
+        let confirm = StorageCommand::RaiseFloor { store: objects.store, floor: 0, listing: None };
+        change_storage(&self.clients, confirm).await?;
+        objects.bucket.delete_marker().await?;
+        Ok(true)
     }
 
     async fn remove_rows(&self, store: StoreId) -> Result<(), BucketUpkeepError> {
@@ -249,19 +341,30 @@ impl BucketUpkeep {
     pub(crate) async fn erase(&self, digests: &[Digest]) -> Result<Vec<Digest>, BucketUpkeepError> {
         let mut remaining: Vec<_> =
             digests.iter().copied().filter(|digest| self.clients.is_writing(|key| key.digest == *digest)).collect();
-        for (store, _) in self.own_buckets()? {
+        for (store, _) in self.clients.own()? {
             if digests.is_empty() || self.clients.is_failing(store) {
                 return Ok(digests.to_vec());
             }
             let objects = BucketObjects::open(&self.clients, store)?;
-            objects.check_marker().await?;
-            let folders: Vec<_> = digests.iter().map(|digest| objects.keys_of(*digest)).collect();
-            let keys = iter(folders).buffer_unordered(CONCURRENT_REQUESTS).try_concat().await?;
-            let (doomed, pushed_again): (Vec<_>, Vec<_>) =
-                keys.into_iter().partition(|key| is_collected(&self.clients.consensus, &key.digest, true));
-            objects.discard(&doomed).await?;
-            remaining.extend(pushed_again.iter().map(|key| key.digest));
+            remaining.extend(objects.observe("purge", erase_objects(&objects, digests).await)?);
         }
         Ok(remaining)
     }
+}
+
+/// Deletes the objects, parts and versions of collected blobs. Returns the blobs that were pushed again.
+async fn erase_objects(objects: &BucketObjects<'_>, digests: &[Digest]) -> Result<Vec<Digest>, BucketUpkeepError> {
+    let is_doomed = |key: &ObjectKey| is_collected(&objects.clients.consensus, &key.digest, true);
+    objects.check_marker().await?;
+    objects.abort_uploads(&|key| digests.contains(&key.digest) && is_doomed(key)).await?;
+    let folders: Vec<_> = digests.iter().map(|digest| objects.keys_of(*digest)).collect();
+    let keys = iter(folders).buffer_unordered(CONCURRENT_REQUESTS).try_concat().await?;
+    let (doomed, pushed_again): (Vec<_>, Vec<_>) = keys.into_iter().partition(is_doomed);
+    objects.discard(&doomed).await?;
+    if objects.bucket.is_versioned().await? {
+        let versions: Vec<_> =
+            digests.iter().map(|digest| objects.bucket.delete_versions(Some(*digest), &is_doomed)).collect();
+        iter(versions).buffer_unordered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
+    }
+    Ok(pushed_again.iter().map(|key| key.digest).collect())
 }

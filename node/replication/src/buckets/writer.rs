@@ -1,41 +1,92 @@
 //! Writes a blob from the disk or the cache of this node into a bucket, and records the object.
 
 use super::clients::BucketClients;
+use super::health;
 use crate::error::BlobReadError;
-use crate::holders::BlobRecord;
+use crate::holders::{BlobRecord, Holders};
 use crate::open::Opener;
 use crate::outcome::TransferOutcome;
 use bytes::Bytes;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{StreamExt, TryStreamExt};
-use portolan_bucket::BucketError;
+use portolan_bucket::{BucketError, ObjectKey, SINGLE_PUT_BYTES};
 use portolan_consensus::ProposeError;
+use portolan_keyring::DataKey;
 use portolan_meta::command::{Command, NewCopy};
 use portolan_meta::id::StoreId;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::storage::BucketStage;
+use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, Hasher};
 use portolan_sabotage::Sabotage;
+use portolan_workers::WorkerSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 /// Interval at which a long write has the bucket probed, and checks whether it is still wanted.
 const WATCH_INTERVAL: Duration = Duration::from_secs(3);
 /// Pause before a proposal without an outcome is repeated.
 const COMMIT_PAUSE: Duration = Duration::from_millis(500);
+/// Shortest and longest pause before a write that the bucket keeps refusing is repeated.
+const REPEAT_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// Writes objects.
 pub(crate) struct ObjectWriter {
     pub(crate) clients: Arc<BucketClients>,
-    pub(crate) opener: Arc<Opener>,
+    opener: Arc<Opener>,
+    holders: Arc<Holders>,
 }
 
 impl ObjectWriter {
+    /// Also starts the controllers that find out whether this node can write.
+    pub(crate) fn start(
+        clients: &Arc<BucketClients>,
+        (opener, holders): (&Arc<Opener>, &Arc<Holders>),
+        workers: &WorkerSet,
+    ) -> Arc<Self> {
+        let writer =
+            Arc::new(Self { clients: Arc::clone(clients), opener: Arc::clone(opener), holders: Arc::clone(holders) });
+        workers.controller_of("bucket_health", clients, health::step);
+        workers.controller_of("bucket_writes", &writer, Self::repeat_refused);
+        writer
+    }
+
     /// Writes the object of a blob; `None` if this node has no file of it.
     pub(crate) async fn write(&self, store: StoreId, digest: Digest, record: &BlobRecord) -> Option<TransferOutcome> {
+        self.write_until(store, digest, record, self.wait_unwanted(store)).await
+    }
+
+    /// Repeats the writes that have ended the use of a bucket. Placement gives a failing node no others.
+    async fn repeat_refused(self: Arc<Self>) -> Result<Duration, ViewError> {
+        let (faults, mut pause) = (&self.clients.faults, REPEAT_PAUSE.0);
+        for (store, row) in self.clients.own()? {
+            let Some((digest, failure)) = faults.refused_write(store) else { continue };
+            let is_missing = |record: &BlobRecord| record.locations.iter().all(|copy| copy.store != store);
+            let outcome = match self.holders.record(&digest)?.filter(is_missing) {
+                _ if row.stage != BucketStage::Active => None,
+                _ if !row.failures.contains_key(&self.clients.me.node) => continue,
+                Some(record) => self.write_until(store, digest, &record, std::future::pending()).await,
+                None => None,
+            };
+            if matches!(outcome, Some(TransferOutcome::Broken)) {
+                pause = (failure.since.elapsed() / 10).clamp(REPEAT_PAUSE.0, REPEAT_PAUSE.1);
+            } else {
+                faults.forget_writes(store);
+            }
+        }
+        Ok(pause)
+    }
+
+    async fn write_until(
+        &self,
+        store: StoreId,
+        digest: Digest,
+        record: &BlobRecord,
+        unwanted: impl Future<Output = ()>,
+    ) -> Option<TransferOutcome> {
         let failed =
             |error: &BucketError| info!(%digest, %error, "cannot write a blob to the bucket; the node retries");
         let Ok((key, data_key)) = self.clients.begin_write(store, digest).inspect_err(failed) else {
@@ -49,14 +100,17 @@ impl ObjectWriter {
         }
         let repair = || self.opener.replace_damaged(&digest).map(drop).map_err(io::Error::other);
         let content = verified(digest, blob.stream.map_err(io::Error::other).boxed(), repair);
-        let put = async { self.clients.get(store)?.put(*key, record.size, content, data_key.as_ref()).await };
         let written = tokio::select! {
-            written = put => written,
-            () = self.wait_unwanted(store) => return Some(TransferOutcome::Unwanted),
+            written = self.clients.put(store, (*key, data_key.as_ref()), record.size, content) => written,
+            () = unwanted => return Some(TransferOutcome::Unwanted),
         };
-        let Err(error) = written else { return Some(commit(&self.clients, store, &copy).await) };
+        let Err(error) = written else {
+            self.clients.faults.note_write(store, digest, None);
+            return Some(commit(&self.clients, store, &copy).await);
+        };
         failed(&error);
-        if !matches!(error, BucketError::Source(_)) {
+        if !matches!(error, BucketError::Source(_) | BucketError::OwnerUnconfirmed) {
+            self.clients.faults.note_write(store, digest, Some(error));
             self.clients.note_failure(store);
         }
         Some(TransferOutcome::Broken)
@@ -73,6 +127,26 @@ impl ObjectWriter {
             }
             self.clients.note_failure(store);
         }
+    }
+}
+
+impl BucketClients {
+    /// Writes an object after its data key. Succeeds only if the bucket still belongs to this store.
+    pub(super) async fn put(
+        &self,
+        store: StoreId,
+        (key, data_key): (ObjectKey, Option<&DataKey>),
+        size: u64,
+        content: BoxStream<'_, io::Result<Bytes>>,
+    ) -> Result<(), BucketError> {
+        if data_key.is_some() {
+            self.store_keys(store).await?;
+        }
+        let uploads = usize::from(size > SINGLE_PUT_BYTES);
+        self.update(store, |contact| contact.open_uploads += uploads);
+        self.get(store)?.put(key, size, content, data_key).await?;
+        self.update(store, |contact| contact.open_uploads = contact.open_uploads.saturating_sub(uploads));
+        self.check_owner(store).await
     }
 }
 
@@ -102,6 +176,7 @@ pub(super) async fn commit(clients: &BucketClients, store: StoreId, copy: &NewCo
     loop {
         match clients.propose(Command::AddLocations { store, found: vec![copy.clone()] }).await {
             Ok(Outcome::LocationsAdded(accepted)) if accepted == [true] => {
+                clients.update(store, |contact| contact.written_at = Some(Instant::now()));
                 return TransferOutcome::Sealed(copy.file);
             }
             Ok(_) => return TransferOutcome::Unwanted,

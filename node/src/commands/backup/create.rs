@@ -10,7 +10,7 @@ use super::progress::progress_bar;
 use super::session::BackupSession;
 use portolan_backup::{
     BackupFile, BackupRecord, ENCRYPTED_FORMAT, StoredBlob, StoredLog, backup_folder, backup_format,
-    backup_record_path, stored_backups, stored_log,
+    backup_record_path, mark_log_end, stored_backups, stored_log,
 };
 use portolan_cli::commands::formatting::now_ms;
 use portolan_meta::level::KEYRING;
@@ -105,7 +105,8 @@ pub(super) async fn create_backup(
         stored.format = stored.format.max(ENCRYPTED_FORMAT);
         stored.missing.iter_mut().for_each(|blob| blob.image.clear());
     }
-    session.target.write_json(&backup_record_path(&record.id), &stored).await?;
+    mark_log_end(&session.target, None).await?;
+    session.target.write_record(&backup_record_path(&record.id), &stored).await?;
     Ok(CreatedBackup { record, blobs, took: began.elapsed(), is_encrypted: session.target.is_encrypted() })
 }
 

@@ -6,7 +6,7 @@ use super::error::BackupError;
 use super::session::BackupSession;
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use portolan_backup::{FORMAT, LogRecord, StoredBlob, log_path};
+use portolan_backup::{FORMAT, LogRecord, StoredBlob, log_path, mark_log_end};
 use portolan_cli::client::ClientError;
 use portolan_meta::codec::decode_proposal;
 use portolan_meta::command::Command;
@@ -174,7 +174,8 @@ impl LogEntries {
             entries,
             blobs: digests.into_iter().filter_map(stored).collect(),
         };
-        session.target.write_json(&format!("{path}.json"), &record).await?;
+        session.target.write_record(&format!("{path}.json"), &record).await?;
+        mark_log_end(&session.target, Some(&record)).await?;
         Ok(self.end)
     }
 }

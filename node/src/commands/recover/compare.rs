@@ -6,6 +6,7 @@
 mod error;
 mod folder;
 mod live;
+mod objects;
 mod state;
 
 use super::repeat::{is_approved, print_results, repeat};
@@ -13,6 +14,7 @@ use error::CompareError;
 use folder::{FolderImage, FolderManifest, LostFolder, data_keys};
 use indicatif::ProgressIterator;
 use live::{LiveRegistry, LostImage};
+use objects::FolderBuckets;
 use portolan_cli::cli::RecoverArgs;
 use portolan_cli::client::NodeClient;
 use portolan_cli::commands::decisions::render_decisions;
@@ -138,7 +140,8 @@ impl FolderComparison {
         }
         for (part, lost) in parts.iter().zip(&self.images) {
             let places = lost.iter().map(|lost| (lost.image.repo.clone(), lost.image.digest)).collect();
-            failed += push((live, part), lost, &part.manifests(places).await?).await;
+            let buckets = FolderBuckets::open(part, &live.folder_keys).await?;
+            failed += push((live, part, &buckets), lost, &part.manifests(places).await?).await;
         }
         results.extend(repeat(client, &last).await?);
         print_results(&results);
@@ -191,7 +194,7 @@ impl FolderComparison {
 
 /// Pushes manifests, those that others list first, and then tags. Returns the number of images that were not pushed.
 async fn push(
-    (live, folder): (&LiveRegistry, &LostFolder),
+    (live, folder, buckets): (&LiveRegistry, &LostFolder, &FolderBuckets),
     lost: &[LostImage],
     manifests: &BTreeMap<LostPlace, FolderManifest>,
 ) -> usize {
@@ -205,7 +208,7 @@ async fn push(
         let (later, ready): (BTreeSet<_>, BTreeSet<_>) = pending.iter().cloned().partition(waits);
         for place in ready {
             let reference = place.1.to_string();
-            if let Err(error) = live.push_manifest(folder, &place.0, &manifests[&place], &reference).await {
+            if let Err(error) = live.push_manifest((folder, buckets), &place.0, &manifests[&place], &reference).await {
                 failures.insert(place, error.to_string());
             }
         }
@@ -219,7 +222,7 @@ async fn push(
         if let (Some(tag), Some(manifest)) = (&image.tag, manifests.get(&place))
             && !is_replaced
             && !failures.contains_key(&place)
-            && let Err(error) = live.push_manifest(folder, &image.repo, manifest, tag.as_str()).await
+            && let Err(error) = live.push_manifest((folder, buckets), &image.repo, manifest, tag.as_str()).await
         {
             failures.insert(place, error.to_string());
         }

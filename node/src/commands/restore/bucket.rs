@@ -5,8 +5,9 @@
 
 use super::blobs::{PART_BYTES, PatientReader, RestoredBlobs, split_present};
 use super::decisions::OfflineState;
-use super::keys::activate_new_key;
+use super::keys::{BucketEncryption, activate_new_key};
 use crate::commands::backup::error::BackupError;
+use crate::commands::backup::keys::CommandKeys;
 use crate::commands::backup::progress::progress_bar;
 use futures::{StreamExt, TryStreamExt, stream};
 use portolan_backup::{BackupTarget, StoredBlob, blob_path};
@@ -19,7 +20,9 @@ use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, StoreId};
 use portolan_meta::keyring::{self, EncryptionScope, sealed_key};
 use portolan_meta::row::StoreRow;
-use portolan_meta::storage::{BucketDetailsRow, BucketOptions, BucketRow, credentials_name, details_key};
+use portolan_meta::storage::{
+    BucketDetailsRow, BucketOptions, BucketRow, KEEP_ORPHANS_MS, ServerEncryption, credentials_name, details_key,
+};
 use portolan_meta::view::{RowWrite, Writes};
 use portolan_meta::{key, query};
 use portolan_oci::{Digest, Hasher};
@@ -31,8 +34,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time for which a cluster that took a bucket over keeps the objects that its backup does not know.
-const KEEP_ORPHANS_MS: u64 = 7 * 24 * 3_600_000;
 const CONCURRENT_WRITES: usize = 32;
 /// Pauses before further attempts to write a blob.
 const RETRY_PAUSES_S: [u64; 4] = [1, 4, 15, 40];
@@ -64,6 +65,12 @@ impl RestoreBucket {
             ca: given.ca_file.as_deref().map(read).transpose()?,
             machine_credentials: args.target.machine_credentials && credentials.is_none(),
             deletes_singly: false,
+            is_virtual_hosted: given.virtual_hosted == Some(true),
+            server_encryption: given
+                .sse
+                .clone()
+                .filter(|method| !method.is_empty())
+                .map(|method| ServerEncryption { method, key: given.sse_kms_key.clone() }),
         };
         let bucket = Bucket::open(&url, &options, credentials.as_deref()).map_err(BackupError::from)?;
         if args.take_over && !args.yes {
@@ -75,9 +82,22 @@ impl RestoreBucket {
             }
         }
         let (region, redirects) = (args.region.clone(), given.redirect == Some(true));
-        let claim = BucketMarker { cluster_id: String::new(), epoch: 0, region: region.clone() };
+        let claim = BucketMarker { region: region.clone(), url: Some(url.clone()), ..BucketMarker::default() };
         let row = BucketRow { region, url, redirects, ..BucketRow::default() };
         Ok(Some(Self { bucket, row, options, credentials, takes_over: args.take_over, claim }))
+    }
+
+    /// Returns the keys and the settings that a takeover finds beside the objects. They may be later than the backup.
+    pub(super) async fn encryption(&self, keys: &CommandKeys) -> Result<Option<BucketEncryption>, BackupError> {
+        if !self.takes_over {
+            return Ok(None);
+        }
+        let Some(settings) = self.bucket.encryption().await? else { return Ok(Some(BucketEncryption::default())) };
+        let stored = self.bucket.stored_keys(&keys.masters).await?;
+        if stored.is_empty() && keys.masters.get(&settings.master_key).is_none() {
+            return Err(keys.lacks(&settings.master_key));
+        }
+        Ok(Some(BucketEncryption { settings, keys: stored }))
     }
 
     /// Checks the owner of the prefix and the permissions, and then writes the marker of the restore.
@@ -248,7 +268,11 @@ impl RestoreBucket {
 
     /// Gives the prefix to the new cluster, unless another restore has finished first. Returns the URL.
     pub(super) async fn finish(self, cluster_id: &str) -> Result<String, BackupError> {
-        self.bucket.check_marker(&self.claim).await?;
+        if self.bucket.marker().await?.as_ref() != Some(&self.claim) {
+            let reason =
+                "its marker has changed during the restore; stop the other command or the old nodes, and try again";
+            return Err(BackupError::BucketRefused(self.row.url, reason.to_owned()));
+        }
         self.bucket.write_marker(&BucketMarker { cluster_id: cluster_id.to_owned(), ..self.claim }).await?;
         Ok(self.row.url)
     }

@@ -11,7 +11,7 @@ use super::metadata::{
 use super::plan::{RestorePlan, choose};
 use crate::commands::backup::archive::read_archive;
 use crate::commands::backup::error::BackupError;
-use portolan_backup::{BackupTarget, StoredBlob};
+use portolan_backup::{BackupTarget, BackupTargetError, FileDefect, StoredBlob, backup_format, backup_record_path};
 use portolan_cli::cli::RestoreArgs;
 use portolan_consensus::{ReplayEnd, found_restored};
 use portolan_keyring::Keyring;
@@ -91,7 +91,11 @@ pub(super) async fn restore_data(
     }
     let mode = state.read(settings)?.mode;
     let mut offline = OfflineState { state: &state, end };
-    let keys = Arc::new(source.install_keys(&mut offline, folder, sample.is_some()).await?);
+    let found = match &bucket {
+        Some(bucket) => bucket.encryption(&source.keys).await?,
+        None => None,
+    };
+    let keys = Arc::new(source.install_keys(&mut offline, folder, found, sample.is_some()).await?);
     let mut unreadable = unreadable_credentials(&keys, &state)?;
     let old_buckets: Vec<_> = state.read(query::stores)?.iter().filter_map(|(_, row)| row.bucket().cloned()).collect();
     // The founding drops their credentials.
@@ -199,6 +203,11 @@ async fn restore_state(
 ) -> Result<(Arc<StateDatabase>, ReplayEnd, u32), BackupError> {
     let (backup, new) = (&plan.backup, folder.to_owned());
     let state = read_archive(target, &backup.state, move |content| write_rows(&new, content)).await?;
+    // Otherwise a lower format would excuse a missing MAC.
+    if target.is_encrypted() && backup_format(state.read(level)?) > backup.format {
+        let (place, path) = (target.place().to_owned(), backup_record_path(&backup.id));
+        return Err(BackupTargetError::Defect { place, path, defect: FileDefect::Forged }.into());
+    }
     let mut end = ReplayEnd { index: backup.index, at_ms: backup.at_ms };
     for record in &plan.log.records {
         let (state, after, until_ms) = (Arc::clone(&state), end.index, plan.until_ms);

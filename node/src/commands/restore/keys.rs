@@ -7,13 +7,21 @@ use portolan_backup::BackupTarget;
 use portolan_cli::cli::RestoreArgs;
 use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::command::Command;
-use portolan_meta::keyring::{EncryptionScope, KeyringCommand, keyring};
+use portolan_meta::keyring::{EncryptionRow, EncryptionScope, KeyringCommand, keyring};
 use std::path::Path;
 
 /// A readable target, and the master keys of the new cluster.
 pub(super) struct RestoreSource {
     pub(super) target: BackupTarget,
     pub(super) keys: CommandKeys,
+}
+
+/// What a bucket has beside its objects: the defaults, unless it was encrypted.
+#[derive(Default)]
+pub(super) struct BucketEncryption {
+    pub(super) settings: EncryptionRow,
+    /// Oldest first.
+    pub(super) keys: Vec<DataKey>,
 }
 
 impl RestoreSource {
@@ -23,6 +31,9 @@ impl RestoreSource {
         let keys = CommandKeys::read(args.node.master_key.source()).await?;
         if target.detect_encryption().await? == Some(true) {
             target = target.unlocked(keys.masters.clone());
+        }
+        if !target.is_encrypted() && keys.masters.first().is_some() {
+            eprintln!("portolan: {} is not encrypted, so the master key does not prove who wrote it", target.place());
         }
         keys.stored(&target).await?;
         Ok(Self { target, keys })
@@ -34,6 +45,7 @@ impl RestoreSource {
         &self,
         offline: &mut OfflineState<'_>,
         folder: &Path,
+        bucket: Option<BucketEncryption>,
         is_trial: bool,
     ) -> Result<Keyring, BackupError> {
         // A trial must not sign in anywhere.
@@ -42,15 +54,28 @@ impl RestoreSource {
         let keys = Keyring::load(folder, masters.clone());
         // The temporary folder gets no plain blobs of an encrypted backup.
         let adds_disks = is_trial && self.target.is_encrypted();
-        if row.encryption.is_some() || adds_disks {
+        if row.encryption.is_some() || adds_disks || bucket.as_ref().is_some_and(|found| found.settings.revision > 0) {
             let master = masters.first().ok_or_else(|| self.keys.lacks(row.master_key().unwrap_or_default()))?;
             let master_key = master.fingerprint();
             keys.protect(&master_key).map_err(BackupError::Replay)?;
             offline.apply(&Command::Keyring(KeyringCommand::ReplaceMaster(master_key.clone())))?;
             if adds_disks {
                 let (scopes, expected) =
-                    ([EncryptionScope::Disks].into(), row.encryption.map_or(0, |row| row.revision));
-                offline.apply(&Command::Keyring(KeyringCommand::SetEncryption { master_key, scopes, expected }))?;
+                    ([EncryptionScope::Disks].into(), row.encryption.as_ref().map_or(0, |row| row.revision));
+                offline.apply(&Command::Keyring(KeyringCommand::SetEncryption {
+                    master_key: master_key.clone(),
+                    scopes,
+                    expected,
+                }))?;
+            }
+            if let Some(BucketEncryption { settings, keys: found }) = bucket {
+                if row.has_lost(&settings) {
+                    let own = row.encryption.clone().unwrap_or_default();
+                    let (scopes, expected) = (&own.scopes | &settings.scopes, own.revision);
+                    offline.apply(&Command::Keyring(KeyringCommand::SetEncryption { master_key, scopes, expected }))?;
+                }
+                // Version 0.3 has stored no keys in the bucket, but the target has those of its later backups.
+                adopt_keys(offline, &keys, found.into_iter().chain(stored.iter().cloned()))?;
             }
             activate_new_key(offline, &keys)?;
         } else {
@@ -62,13 +87,31 @@ impl RestoreSource {
     }
 }
 
+/// Lists the keys that the state does not know, because the nodes fetch and accept no others. Blocks.
+fn adopt_keys(
+    offline: &mut OfflineState<'_>,
+    keys: &Keyring,
+    found: impl Iterator<Item = DataKey>,
+) -> Result<(), BackupError> {
+    for key in found {
+        match offline.state.read(keyring)?.number_of(&key.id()) {
+            Some(_) => keys.add(vec![key]).map_err(BackupError::Replay)?,
+            None => activate(offline, keys, &key)?,
+        }
+    }
+    Ok(())
+}
+
 /// Creates a data key, and makes it the active one. Blocks.
 pub(super) fn activate_new_key(offline: &mut OfflineState<'_>, keys: &Keyring) -> Result<DataKey, BackupError> {
-    let (key, replaces) = (DataKey::generate(), offline.state.read(keyring)?.next);
+    let key = DataKey::generate();
+    activate(offline, keys, &key).map(|()| key)
+}
+
+fn activate(offline: &mut OfflineState<'_>, keys: &Keyring, key: &DataKey) -> Result<(), BackupError> {
+    let replaces = offline.state.read(keyring)?.next;
     keys.add(vec![key.clone()]).map_err(BackupError::Replay)?;
     let add = KeyringCommand::AddKey { id: key.id(), replaces, is_protected: keys.protected_by().is_some() };
-    for command in [KeyringCommand::Rotate { after_removal: None }, add, KeyringCommand::ActivateKey(key.id())] {
-        offline.apply(&Command::Keyring(command))?;
-    }
-    Ok(key)
+    let commands = [KeyringCommand::Rotate { after_removal: None }, add, KeyringCommand::ActivateKey(key.id())];
+    commands.into_iter().try_for_each(|command| offline.apply(&Command::Keyring(command)))
 }

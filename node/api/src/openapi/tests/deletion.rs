@@ -22,7 +22,7 @@ fn text(value: &str) -> String {
 }
 
 fn pending() -> Vec<PendingFiles> {
-    vec![PendingFiles { node: text("ap-2"), files: 2, bytes: 1, answers: false }]
+    vec![PendingFiles { node: text("ap-2"), files: 2, bytes: 1, answers: false, error: Some(text("403")) }]
 }
 
 fn reference(full: bool) -> BlobReferenceReport {

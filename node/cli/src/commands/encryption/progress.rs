@@ -100,7 +100,9 @@ pub(super) fn remaining(report: &EncryptionReport) -> Vec<String> {
 }
 
 pub(super) fn failures(report: &EncryptionReport) -> impl Iterator<Item = String> {
-    report.nodes.iter().filter_map(|node| Some(format!("{}: {}", node.node, node.error.as_ref()?)))
+    let nodes = report.nodes.iter().map(|node| (&node.node, &node.error));
+    let places = nodes.chain(report.buckets.iter().map(|bucket| (&bucket.region, &bucket.error)));
+    places.filter_map(|(place, error)| Some(format!("{place}: {}", error.as_ref()?.replace(char::is_control, " "))))
 }
 
 /// The largest backlog of each disk and bucket, with its time.

@@ -95,7 +95,8 @@ pub(in crate::commands) fn pending_lines(pending: &[PendingFiles]) -> String {
             files => format!("{} ({})", counted(files, "file"), bytes(pending.bytes as f64)),
         };
         let silent = if pending.answers { "" } else { ", which does not answer" };
-        format!("\n{}", line("pending", &format!("{files} on {}{silent}", pending.node)))
+        let error = pending.error.as_ref().map(|error| format!(": {}", error.replace(char::is_control, " ")));
+        format!("\n{}", line("pending", &format!("{files} on {}{silent}{}", pending.node, error.unwrap_or_default())))
     };
     pending.iter().map(text).collect()
 }

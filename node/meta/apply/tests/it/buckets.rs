@@ -3,6 +3,7 @@
 mod cluster;
 mod conversion;
 mod objects;
+mod owners;
 mod placement;
 mod races;
 mod stages;

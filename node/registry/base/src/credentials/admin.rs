@@ -8,7 +8,7 @@ use crate::error::{CredentialError, RegistryError};
 use crate::state::Staleness;
 use futures::future::join_all;
 use portolan_meta::command::Command;
-use portolan_meta::keyring::{EncryptionRow, KeyringCommand, keyring};
+use portolan_meta::keyring::{EncryptionRow, KeyringCommand, KeyringRow, keyring};
 use portolan_meta::level::{KEYRING, level};
 use portolan_meta::query;
 use portolan_meta::row::NodeState;
@@ -45,19 +45,53 @@ impl CredentialStore {
         let nodes = join_all(nodes).await;
         let counts_buckets = !is_brief && state.row.encryption.is_some();
         let buckets = if counts_buckets { self.exchange.replication.bucket_backlog().await? } else { Vec::new() };
+        let mut summary = summarize(&state.row, nodes, buckets);
+        let members = self.reader.local().read(query::nodes)?;
+        for bucket in &mut summary.buckets {
+            let mut of_region = members.iter().filter(|node| node.region == bucket.region);
+            bucket.error = of_region.find_map(|node| self.layers.bucket_fault(node.id));
+        }
         Ok(EncryptionReport {
             rotating: state.is_rotating(keys),
             sealed: state.sealed.len(),
             unreadable: state.unreadable(keys),
-            ..summarize(&state.row, nodes, buckets)
+            ..summary
         })
     }
 
     /// Why this node cannot follow the settings, for pings.
     pub fn conversion_failure(&self) -> Option<String> {
         let row = self.reader.local().read(keyring).ok()?;
-        missing_master(&row, &self.exchange.keys.master_fingerprints())
-            .or_else(|| self.exchange.replication.disk_backlog().error)
+        missing_master(&row, &self.exchange.keys.master_fingerprints()).or_else(|| self.exchange.failure())
+    }
+
+    /// Adds the scopes that a recovery or a restore has lost, as the data folder of this node or a bucket shows.
+    pub(super) async fn restore_scopes(&self) -> Result<(), RegistryError> {
+        let (exchange, mut failure) = (&self.exchange, None);
+        let in_folder = exchange.keys.lost_settings().load();
+        for found in in_folder.iter().cloned().chain(exchange.replication.buckets().lost_encryption()) {
+            let row = self.reader.linearizable().await?.read(keyring)?;
+            if row.has_lost(&found) {
+                let known = row.encryption.as_ref().map(|row| &row.master_key);
+                match self.common_master(known).await {
+                    Ok(master_key) => self.add_scopes(&row, found, master_key).await?,
+                    Err(error) => failure = Some(format!("a recovery or a restore has turned it off, and {error}")),
+                }
+            }
+        }
+        if in_folder.is_some() && failure.is_none() {
+            exchange.change_file(|keys| keys.lost_settings().remove()).await?;
+        }
+        *exchange.lost_scopes.lock() = failure;
+        Ok(())
+    }
+
+    async fn add_scopes(&self, row: &KeyringRow, lost: EncryptionRow, master_key: String) -> Result<(), RegistryError> {
+        let own = row.encryption.clone().unwrap_or_default();
+        let scopes = &own.scopes | &lost.scopes;
+        tracing::warn!(?scopes, "a recovery or a restore has lost settings of encryption at rest; setting them again");
+        let command = KeyringCommand::SetEncryption { master_key, scopes, expected: own.revision };
+        self.writer.commit(Command::Keyring(command)).await
     }
 
     /// Sets the encrypted places. `expected`: the revision that the client has read.

@@ -3,7 +3,9 @@
 //! Nodes ask each other which keys they have, instead of reporting them in each ping: keys change rarely.
 
 use crate::error::{CredentialError, RegistryError};
+use crate::faults;
 use crate::layers::LowerLayers;
+use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::id::NodeId;
@@ -60,6 +62,8 @@ pub(super) struct KeyExchange {
     pub(super) keys: Arc<Keyring>,
     /// Log index up to which this node has erased plain credentials.
     pub(super) erased_until: AtomicU64,
+    /// Why this node cannot restore the scopes that a recovery has lost.
+    pub(super) lost_scopes: Mutex<Option<String>>,
 }
 
 impl KeyExchange {
@@ -71,6 +75,7 @@ impl KeyExchange {
             replication,
             keys: Arc::clone(blobs.keyring()),
             erased_until: AtomicU64::new(0),
+            lost_scopes: Mutex::default(),
         })
     }
 
@@ -105,7 +110,7 @@ impl KeyExchange {
     }
 
     fn check_own(&self, ids: &[DataKeyId]) -> CheckedKeys {
-        let ConversionBacklog { revision, bytes, error } = self.replication.disk_backlog();
+        let ConversionBacklog { revision, bytes, .. } = self.replication.disk_backlog();
         CheckedKeys {
             missing: self.missing(ids),
             erased_until: self.erased_until.load(Ordering::Relaxed),
@@ -113,8 +118,14 @@ impl KeyExchange {
             protected_by: self.keys.protected_by(),
             revision,
             pending_bytes: bytes,
-            error,
+            error: self.failure(),
         }
+    }
+
+    /// Why this node cannot decrypt its copies, or cannot encrypt them as it should.
+    pub(super) fn failure(&self) -> Option<String> {
+        let lost_key = self.replication.lost_key().map(|fault| faults::describe(&self.consensus.local(), fault));
+        lost_key.or_else(|| self.lost_scopes.lock().clone()).or_else(|| self.replication.disk_backlog().error)
     }
 
     pub(super) async fn check(&self, node: NodeId, ids: &[DataKeyId]) -> Result<CheckedKeys, PeerError> {

@@ -36,7 +36,11 @@ pub(super) fn node_report(row: &KeyringRow, node: String, answer: Option<Checked
 /// Reports all but the credentials. `buckets`: the pending bytes of each region.
 pub(super) fn summarize(row: &KeyringRow, nodes: Vec<NodeKeysReport>, buckets: Vec<(String, u64)>) -> EncryptionReport {
     let settings = row.encryption.as_ref();
-    let buckets = buckets.into_iter().map(|(region, pending_bytes)| BucketConversionReport { region, pending_bytes });
+    let buckets = buckets.into_iter().map(|(region, pending_bytes)| BucketConversionReport {
+        region,
+        pending_bytes,
+        error: None,
+    });
     let buckets: Vec<_> = buckets.filter(|bucket| bucket.pending_bytes > 0).collect();
     let awaits_key = settings.is_some_and(|settings| row.keys.len() <= settings.retired_keys);
     let converting = awaits_key || !buckets.is_empty() || nodes.iter().any(|node| node.converting);

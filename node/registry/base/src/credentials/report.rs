@@ -79,6 +79,9 @@ pub struct BucketConversionReport {
     pub region: String,
     /// Bytes that are left to convert.
     pub pending_bytes: u64,
+    /// The operation that keeps failing in the bucket, with the answer of the server.
+    #[serde(default)]
+    pub error: Option<String>,
 }
 
 /// The keys and the disk of one node.

@@ -29,6 +29,7 @@ pub struct CredentialStore {
     pub(super) reader: Arc<StateReader>,
     pub(super) writer: StateWriter,
     pub(super) exchange: Arc<KeyExchange>,
+    pub(super) layers: LowerLayers,
     upkeep: Arc<KeyUpkeep>,
 }
 
@@ -47,7 +48,12 @@ impl CredentialStore {
             unless_leaderless(upkeep.step().await)
                 .map(|has_changed| if has_changed { Duration::ZERO } else { IDLE_PAUSE })
         });
-        Arc::new(Self { reader: Arc::clone(reader), writer: writer.clone(), exchange, upkeep })
+        let (reader, writer, layers) = (Arc::clone(reader), writer.clone(), layers.clone());
+        let store = Arc::new(Self { reader, writer, exchange, layers, upkeep });
+        workers.controller_of("lost_encryption", &store, async |store| {
+            unless_leaderless(store.restore_scopes().await).map(|()| IDLE_PAUSE)
+        });
+        store
     }
 
     /// Adds the questions of other nodes about keys.

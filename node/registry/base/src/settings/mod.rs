@@ -122,6 +122,7 @@ impl ReplicatedSettings {
         &self,
         prefix: &RepoPrefix,
         settings: RepoSettings,
+        is_dry_run: bool,
     ) -> Result<SettingsChange, RegistryError> {
         let row = PolicyRow::from(settings.clone());
         let view = self.reader.at_level(row.level(), "local tag reads and regional blob checks").await?;
@@ -135,11 +136,13 @@ impl ReplicatedSettings {
             Ok::<_, RegistryError>((own_settings(topology.policies(), prefix), warnings))
         })?;
         let command = Command::SetPolicy { prefix: prefix.clone(), policy: row };
-        match self.writer.propose(command).await? {
+        match self.writer.propose_or_rehearse(command, is_dry_run).await? {
             Outcome::Done => {
-                tracing::info!(%prefix, ?settings, "repository settings changed");
+                if !is_dry_run {
+                    tracing::info!(%prefix, ?settings, "repository settings changed");
+                    warnings.extend(self.unconfirmed_warning().await?);
+                }
                 let before = before.unwrap_or_default();
-                warnings.extend(self.unconfirmed_warning().await?);
                 Ok(SettingsChange { prefix: prefix.clone(), before, settings, warnings })
             }
             Outcome::Refused(Refusal::Policy(reason)) => Err(PolicyError::Refused(reason).into()),
@@ -167,12 +170,12 @@ impl ReplicatedSettings {
     ///
     /// # Errors
     /// `PolicyUnknown`, and as [`Self::set_repos`]: longer prefixes may depend on the settings.
-    pub async fn clear_repos(&self, prefix: &RepoPrefix) -> Result<SettingsChange, RegistryError> {
+    pub async fn clear_repos(&self, prefix: &RepoPrefix, is_dry_run: bool) -> Result<SettingsChange, RegistryError> {
         let policies = self.reader.linearizable().await?.read(|view| Policies::read(view))?;
         if own_settings(&policies, prefix).is_none() {
             return Err(RegistryError::PolicyUnknown(prefix.clone()));
         }
-        self.set_repos(prefix, RepoSettings::default()).await
+        self.set_repos(prefix, RepoSettings::default(), is_dry_run).await
     }
 
     /// The bandwidth limits. The leader always confirms them, whatever the policy says about reads: a client changes

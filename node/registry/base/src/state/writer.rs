@@ -3,9 +3,9 @@
 use super::intents::IntentWaits;
 use crate::config::ms;
 use crate::error::{CredentialError, EventError, RegistryError, UpstreamError};
-use crate::tasks::RequestTasks;
+use crate::tasks::{RequestTasks, outcome};
 use futures::future::BoxFuture;
-use portolan_consensus::{Consensus, ProposeError};
+use portolan_consensus::{Consensus, ProposeError, TrialState};
 use portolan_meta::command::Command;
 use portolan_meta::limits::LOG_ENTRY_BYTES;
 use portolan_meta::outcome::{Outcome, Refusal};
@@ -42,6 +42,15 @@ impl StateWriter {
     /// Proposes a command and waits until this node has applied it. A refusal is an outcome, not an error.
     pub async fn propose(&self, command: Command) -> Result<Outcome, RegistryError> {
         self.propose_until(command, self.deadline()).await
+    }
+
+    /// [`Self::propose`]. A dry run applies the command in memory instead, to the state of this node.
+    pub async fn propose_or_rehearse(&self, command: Command, is_dry_run: bool) -> Result<Outcome, RegistryError> {
+        if !is_dry_run {
+            return self.propose(command).await;
+        }
+        let trial = TrialState::new(&self.consensus);
+        Ok(outcome(tokio::task::spawn_blocking(move || trial.apply(&[], command))).await??.1)
     }
 
     /// [`Self::propose`] with a deadline that several proposals share.

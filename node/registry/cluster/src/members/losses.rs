@@ -7,16 +7,16 @@ use portolan_meta::membership::members;
 use portolan_meta::query;
 use portolan_meta::row::{Location, MemberIntent};
 use portolan_meta::view::ViewError;
+use portolan_oci::Digest;
 use portolan_registry_base::image::affected_images;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Maximum number of blobs whose images are looked up.
-const BLOBS_NAMED: usize = 4_096;
 /// Maximum number of images in a report.
 const IMAGES_NAMED: usize = 1_000;
 
 /// Blobs without a copy on another node, and their images.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastCopies {
     pub(crate) blobs: u64,
     pub(crate) images: Vec<String>,
@@ -25,6 +25,8 @@ pub(crate) struct LastCopies {
 }
 
 impl LastCopies {
+    /// Maximum number of blobs whose images are looked up.
+    pub(crate) const BLOBS_NAMED: usize = 4_096;
     pub(crate) const NONE: Self = Self { blobs: 0, images: Vec::new(), all_named: true };
 
     /// Finds the blobs of repositories that no other node has. Copies on lost nodes do not count. Blocks.
@@ -53,14 +55,19 @@ impl LastCopies {
                         continue;
                     }
                     blobs += 1;
-                    if named.len() < BLOBS_NAMED {
+                    if named.len() < Self::BLOBS_NAMED {
                         named.push(copy.digest);
                     }
                 }
                 Ok(true)
             })?;
         }
-        let (images, is_complete) = affected_images(state, &named)?;
+        Self::of(state, blobs, &named)
+    }
+
+    /// Names the images of a number of blobs, given the first ones. Blocks.
+    pub(crate) fn of(state: &StateView, blobs: u64, named: &[Digest]) -> Result<Self, ViewError> {
+        let (images, is_complete) = affected_images(state, named)?;
         let all_named = is_complete && named.len() as u64 == blobs && images.len() <= IMAGES_NAMED;
         Ok(Self { blobs, images: images.iter().take(IMAGES_NAMED).map(ToString::to_string).collect(), all_named })
     }

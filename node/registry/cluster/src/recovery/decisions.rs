@@ -140,7 +140,7 @@ impl DecisionAdmin {
             Remedy::Manual(_) => return report,
             Remedy::Purge { repo, place, holds } => {
                 let image = ImageRef { repo, reference: Reference::Digest(place.digest) };
-                let request = PurgeRequest { reason: format!("repeats the purge of {}", report.at) };
+                let request = PurgeRequest { reason: format!("repeats the purge of {}", report.at), dry_run: false };
                 let purging = async {
                     for name in holds {
                         self.writer.release(&image.repo, place.digest, name).await?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 /// The warnings that have a probe.
 pub(super) const PROBED: &[fn(String) -> Warning] = &[
     Warning::UsersMissing,
+    Warning::BucketFailing,
     Warning::CredentialsUnreadable,
     Warning::EncryptionFailing,
     Warning::IntentsExpiring,

@@ -198,6 +198,8 @@ pub enum Warning {
     BucketDown { url: String, reason: String },
     /// Some nodes of a region cannot use its bucket.
     BucketUnreached { url: String, reason: String },
+    /// Reads or background work keep failing in a bucket that passes its probes.
+    BucketFailing(String),
     /// A directory does not find most of its users. The text names both.
     UsersMissing(String),
     /// A webhook fails, is far behind, or has lost or rejected events.
@@ -208,7 +210,7 @@ pub enum Warning {
     IntentsExpiring(String),
     /// No node that answers has the keys of these credentials.
     CredentialsUnreadable(String),
-    /// A node lacks the master key, or cannot convert its files.
+    /// A node lacks a key, or cannot encrypt its files as it should.
     EncryptionFailing(String),
     /// A certificate expires soon.
     CertificateEnds(NodeCertificate),
@@ -379,6 +381,7 @@ kinds! {
     WorkerFailing "worker_failing" Critical,
     BucketDown "bucket_down" Critical,
     BucketUnreached "bucket_unreached" Warning,
+    BucketFailing "bucket_failing" Warning,
     CertificateEnds "certificate_ends" Warning,
     UsersMissing "users_missing" Warning,
     WebhookFailing "webhook_failing" Warning,
@@ -447,6 +450,7 @@ impl Warning {
             | Self::BlobsUnreachable(_)
             | Self::BucketDown { .. }
             | Self::BucketUnreached { .. }
+            | Self::BucketFailing(_)
             | Self::SecretsEnd(_)
             | Self::UsersMissing(_)
             | Self::WebhookFailing(_)

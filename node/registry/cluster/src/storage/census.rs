@@ -1,6 +1,7 @@
 //! Counts the blobs of each region. That reads all of them, so requests share the result.
 
-use super::report::RegionStorage;
+use super::report::{RegionStorage, StorageReport};
+use crate::members::LastCopies;
 use portolan_consensus::StateView;
 use portolan_meta::id::StoreId;
 use portolan_meta::placement::{Topology, desired_placement};
@@ -21,7 +22,7 @@ pub(super) struct StorageCensus {
     /// Each bucket with the log index of its latest move. A count says nothing about another move.
     moves: Vec<(StoreId, u64)>,
     valid_until: Option<Instant>,
-    regions: Vec<RegionStorage>,
+    report: StorageReport,
     /// For each region: the time of the first count during these moves, and the remaining bytes then.
     first: BTreeMap<String, (u64, u64)>,
 }
@@ -33,26 +34,27 @@ impl StorageCensus {
         state: &StateView,
         topology: &Topology,
         now_ms: u64,
-    ) -> Result<Vec<RegionStorage>, ViewError> {
+    ) -> Result<StorageReport, ViewError> {
         let moves: Vec<_> = topology.buckets().map(|(store, row)| (store, row.moving_since.0)).collect();
         if moves != self.moves {
             *self = Self { moves, ..Self::default() };
         }
         let began = Instant::now();
         if self.valid_until > Some(began) {
-            return Ok(self.regions.clone());
+            return Ok(self.report.clone());
         }
-        let counted = count_all(state, topology)?.into_iter().map(|RegionTally { report, since, moved_bytes }| {
+        let (tallies, lost) = count_all(state, topology)?;
+        let counted = tallies.into_iter().map(|RegionTally { report, since, moved_bytes }| {
             let now = (now_ms, report.remaining_bytes);
             let first = *self.first.entry(report.region.clone()).or_insert(now);
             // The second estimate is too low for a reversed move, whose target had blobs from the start.
             let eta_ms = estimate_ms(first, now).or_else(|| estimate_ms((since.1, now.1 + moved_bytes), now));
             RegionStorage { eta_ms, ..report }
         });
-        self.regions = counted.collect();
+        self.report = StorageReport { regions: counted.collect(), lost_blobs: lost.blobs, lost_images: lost.images };
         let is_large = state.read(|view| query::blobs_after(view, None, PAGE))?.len() == PAGE;
         self.valid_until = is_large.then(|| Instant::now() + began.elapsed() * REUSE_FACTOR);
-        Ok(self.regions.clone())
+        Ok(self.report.clone())
     }
 }
 
@@ -69,7 +71,9 @@ fn estimate_ms((then_ms, then_bytes): (u64, u64), (now_ms, bytes): (u64, u64)) -
     product.checked_div(then_bytes.saturating_sub(bytes).into()).filter(|_| bytes > 0)?.try_into().ok()
 }
 
-fn count_all(state: &StateView, topology: &Topology) -> Result<Vec<RegionTally>, ViewError> {
+/// Also returns the blobs without any copy.
+fn count_all(state: &StateView, topology: &Topology) -> Result<(Vec<RegionTally>, LastCopies), ViewError> {
+    let (mut lost, mut named) = (0, Vec::new());
     let tally = |report: RegionStorage| {
         let buckets = topology.buckets().filter(|(_, row)| row.region == report.region);
         let since = buckets.map(|(_, row)| row.moving_since).max().unwrap_or_default();
@@ -84,6 +88,10 @@ fn count_all(state: &StateView, topology: &Topology) -> Result<Vec<RegionTally>,
                 let copies = query::locations(view, digest)?.into_iter();
                 let holders: Vec<_> =
                     copies.filter(|copy| copy.generation == blob.generation).map(|copy| copy.store).collect();
+                if holders.is_empty() && !query::repos_showing(view, digest, 1)?.is_empty() {
+                    lost += 1;
+                    named.extend((named.len() < LastCopies::BLOBS_NAMED).then_some(*digest));
+                }
                 let mut missing = desired_placement(view, topology, digest)?.targets;
                 missing.retain(|target| !holders.contains(target));
                 tallies.iter_mut().for_each(|tally| tally.add(topology, blob, &holders, &missing));
@@ -91,7 +99,7 @@ fn count_all(state: &StateView, topology: &Topology) -> Result<Vec<RegionTally>,
             Ok::<_, ViewError>(page.get(PAGE - 1).map(|(digest, _)| *digest))
         })?;
         if after.is_none() {
-            return Ok(tallies);
+            return Ok((tallies, LastCopies::of(state, lost, &named)?));
         }
     }
 }

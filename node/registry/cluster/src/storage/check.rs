@@ -4,17 +4,18 @@ use super::report::StorageRequest;
 use futures::TryStreamExt;
 use portolan_bucket::{Bucket, BucketError, BucketMarker};
 use portolan_meta::row::ClusterRow;
-use portolan_meta::storage::BucketOptions;
+use portolan_meta::storage::{BucketOptions, MarkerObjection, ServerEncryption};
 use portolan_oci::Digest;
 use portolan_peer::PeerQuestion;
 use portolan_registry_base::error::StorageChangeError;
+use portolan_replication::BucketClients;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Asks a node to check a bucket, and to write its marker.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct BucketCheck {
     pub(super) cluster: ClusterRow,
     pub(super) region: String,
@@ -23,10 +24,15 @@ pub(super) struct BucketCheck {
     pub(super) credentials: Option<String>,
     pub(super) without_marker: UnmarkedPrefix,
     pub(super) is_dry_run: bool,
+    /// The URLs of the other buckets that the region uses.
+    #[serde(default)]
+    pub(super) others: Vec<String>,
+    #[serde(default)]
+    pub(super) takes_over: bool,
 }
 
 /// The condition for a prefix without a marker.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) enum UnmarkedPrefix {
     MustBeEmpty,
     /// The marker was deleted. With a new one, the nodes would drop the location of each object that the prefix lacks,
@@ -52,7 +58,11 @@ enum BucketObjection {
         "its marker names region {:?} of cluster {:?} (epoch {}); choose another prefix",
         .0.region, .0.cluster_id, .0.epoch
     )]
-    Foreign(BucketMarker),
+    Foreign(Box<BucketMarker>),
+    #[error("the region already uses this prefix as {0}; keep that URL, or choose another prefix")]
+    InUse(String),
+    #[error("its marker names the store {0:.200}; use that URL, choose another prefix, or add --take-over")]
+    OtherStore(String),
     #[error("the prefix is not empty and has no marker; choose an empty prefix")]
     NotEmpty,
     #[error("the new endpoint lacks the marker; to move to another server, choose another bucket name or prefix")]
@@ -62,20 +72,20 @@ enum BucketObjection {
 }
 
 impl BucketCheck {
-    pub(super) async fn run(&self) -> Result<bool, String> {
-        let checked = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(self.try_bucket())).await;
+    pub(super) fn open(&self) -> Result<Bucket, BucketError> {
+        Bucket::open(&self.url, &self.options, self.credentials.as_deref())
+    }
+
+    pub(super) async fn run(&self, clients: &BucketClients) -> Result<bool, String> {
+        let checked = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(self.try_bucket(clients))).await;
         checked.unwrap_or(Err(BucketObjection::Timeout)).map_err(|objection| objection.to_string())
     }
 
-    async fn try_bucket(&self) -> Result<bool, BucketObjection> {
-        let bucket = Bucket::open(&self.url, &self.options, self.credentials.as_deref())?;
-        let ClusterRow { cluster_id, epoch } = self.cluster.clone();
-        match (bucket.marker().await?, &self.without_marker) {
-            (Some(found), _)
-                if found.cluster_id != cluster_id || found.region != self.region || found.epoch > epoch =>
-            {
-                return Err(BucketObjection::Foreign(found));
-            }
+    async fn try_bucket(&self, clients: &BucketClients) -> Result<bool, BucketObjection> {
+        let bucket = self.open()?;
+        let found = bucket.marker().await?;
+        match (&found, &self.without_marker) {
+            (Some(found), _) => self.check_owner(clients, found).await?,
             (None, UnmarkedPrefix::Refused) => return Err(BucketObjection::OtherServer),
             (None, UnmarkedPrefix::MustBeEmpty) if !bucket.is_empty().await? => return Err(BucketObjection::NotEmpty),
             (None, UnmarkedPrefix::MustHaveOneOf(blobs)) if lacks_all(&bucket, blobs).await? => {
@@ -85,9 +95,25 @@ impl BucketCheck {
         }
         let deletes_singly = bucket.check_permissions().await?;
         if !self.is_dry_run {
-            bucket.write_marker(&BucketMarker { cluster_id, epoch, region: self.region.clone() }).await?;
+            bucket.write_marker(&clients.next_marker(&self.url, found.as_ref(), self.takes_over).await?).await?;
         }
         Ok(deletes_singly)
+    }
+
+    async fn check_owner(&self, clients: &BucketClients, found: &BucketMarker) -> Result<(), BucketObjection> {
+        // Version 0.3 has written no URL.
+        let is_new = matches!(self.without_marker, UnmarkedPrefix::MustBeEmpty);
+        let other = self.others.iter().find(|other| found.url.as_ref().map_or(is_new, |named| named == *other));
+        match (clients.objection(found, &self.url).await?, other) {
+            (Some(MarkerObjection::Foreign { .. } | MarkerObjection::Later(_)), _) => {
+                Err(BucketObjection::Foreign(Box::new(found.clone())))
+            }
+            (_, Some(other)) => Err(BucketObjection::InUse(other.clone())),
+            (None, None) => Ok(()),
+            _ if self.takes_over => Ok(()),
+            (Some(MarkerObjection::OtherStore(url)), None) => Err(BucketObjection::OtherStore(url)),
+            (Some(objection), None) => Err(BucketError::from(objection).into()),
+        }
     }
 }
 
@@ -113,6 +139,8 @@ pub(super) fn merge_options(
         ca: merge(wanted.ca.as_deref(), old.ca),
         machine_credentials: wanted.machine_credentials || old.machine_credentials && wanted.credentials.is_none(),
         deletes_singly: false,
+        is_virtual_hosted: wanted.virtual_hosted.unwrap_or(old.is_virtual_hosted),
+        server_encryption: merge_encryption(wanted, old.server_encryption)?,
     };
     let problem = match (wanted.credentials.is_some(), wanted.machine_credentials, known) {
         (true, true, _) => "a bucket has one source of credentials",
@@ -121,6 +149,20 @@ pub(super) fn merge_options(
         _ => return Ok(options),
     };
     Err(StorageChangeError::Invalid(format!("{problem}; give either --credentials-file or --machine-credentials")))
+}
+
+/// A new method comes without the key of the previous one.
+fn merge_encryption(
+    wanted: &StorageRequest,
+    old: Option<ServerEncryption>,
+) -> Result<Option<ServerEncryption>, StorageChangeError> {
+    let old = old.filter(|old| wanted.sse.as_ref().is_none_or(|method| *method == old.method));
+    let (method, key) = old.map(|old| (old.method, old.key)).unzip();
+    let key = wanted.sse_kms_key.clone().or(key.flatten()).filter(|key| !key.is_empty());
+    match wanted.sse.clone().or(method).filter(|method| !method.is_empty()) {
+        None if key.is_some() => Err(StorageChangeError::Invalid("a KMS key needs --sse aws:kms".to_owned())),
+        method => Ok(method.map(|method| ServerEncryption { method, key })),
+    }
 }
 
 #[cfg(test)]

@@ -2,15 +2,19 @@
 //!
 //! - `report`: requests and responses.
 //! - `check`: tries a bucket before a change. `census`: counts the blobs. `health`: the failures of buckets.
+//! - `comparison`: finds the objects that a server lacks. `losses`: refuses a change that needs them.
 
 mod census;
 mod check;
+mod comparison;
 mod health;
+mod losses;
 mod report;
 
 use crate::members::{LastCopies, TopologyChange, free_bytes};
 use census::{StorageCensus, empty_reports};
 use check::{BucketCheck, CHECK_TIMEOUT, UnmarkedPrefix, merge_options};
+use comparison::BucketComparison;
 use futures::future::join_all;
 pub(crate) use health::bucket_failure;
 use portolan_bucket::BucketUrl;
@@ -18,7 +22,7 @@ use portolan_meta::codec::encode;
 use portolan_meta::command::Command;
 use portolan_meta::family::Family;
 use portolan_meta::id::{NodeId, StoreId};
-use portolan_meta::level::BUCKETS;
+use portolan_meta::level::{BUCKET_OWNERS, BUCKETS};
 use portolan_meta::placement::Topology;
 use portolan_meta::row::{NodeRole, NodeRow, StoreRow};
 use portolan_meta::storage::{self, BucketRow, BucketStage, StorageCommand, StorageRefusal};
@@ -66,7 +70,12 @@ impl StorageAdmin {
     pub fn answer(&self, handlers: &mut QuestionHandlers) {
         let replication = &self.layers.replication;
         handlers.add(replication, |replication, _, _: CacheQuestion| async move { Ok(replication.cached_bytes()) });
-        handlers.add(replication, |_, _, check: BucketCheck| async move { Ok(check.run().await) });
+        handlers.add(replication, |replication, _, check: BucketCheck| async move {
+            Ok(check.run(replication.buckets()).await)
+        });
+        handlers.add(&self.layers.consensus, |consensus, _, question: BucketComparison| async move {
+            Ok(question.run(&consensus.local()).await)
+        });
     }
 
     /// Reports all regions. A brief report counts nothing and asks no other node.
@@ -78,16 +87,17 @@ impl StorageAdmin {
         let stale = if is_brief { None } else { reader.confirm().await? };
         let census = if is_brief { None } else { Some(Arc::clone(&self.census).lock_owned().await) };
         let topology = reader.local().read(Topology::read)?;
-        let mut regions = empty_reports(&topology);
+        let mut counted = StorageReport { regions: empty_reports(&topology), ..StorageReport::default() };
         if let Some(mut census) = census {
             let (state, known, now_ms) = (reader.local(), topology.clone(), reader.now_ms());
-            regions = self.state.long_reads.run(move || census.count(&state, &known, now_ms)).await??;
-            for report in regions.iter_mut().filter(|report| topology.has_bucket(&report.region)) {
+            counted = self.state.long_reads.run(move || census.count(&state, &known, now_ms)).await??;
+            for report in counted.regions.iter_mut().filter(|report| topology.has_bucket(&report.region)) {
                 report.cache_bytes = self.caches(&topology, &report.region).await.iter().map(|cache| cache.1).sum();
             }
         }
-        let regions = regions.iter().map(|counts| self.describe(&topology, counts)).collect::<Result<_, _>>()?;
-        Ok((StorageReport { regions }, stale))
+        let regions =
+            counted.regions.iter().map(|counts| self.describe(&topology, counts)).collect::<Result<_, _>>()?;
+        Ok((StorageReport { regions, ..counted }, stale))
     }
 
     fn describe(&self, topology: &Topology, counts: &RegionStorage) -> Result<RegionStorage, RegistryError> {
@@ -97,16 +107,22 @@ impl StorageAdmin {
         let is_silent = self.answering(topology, region).is_empty();
         let is_down = is_silent || buckets().any(|row| row.is_down && row.stage != BucketStage::Abandoned);
         let errors = buckets().filter_map(|row| bucket_failure(topology, &status, row));
+        let options = details.transpose()?.unwrap_or_default().options;
+        let (sse, sse_kms_key) = options.server_encryption.map(|sse| (sse.method, sse.key)).unzip();
+        let fault = self.answering(topology, region).iter().find_map(|node| self.layers.bucket_fault(node.id));
         let silence = (is_silent && topology.has_bucket(region)).then(|| format!("no full node of {region} answers"));
         let leaving: Vec<_> =
             buckets().filter(|row| row.stage != BucketStage::Active).map(|row| row.url.clone()).collect();
         Ok(RegionStorage {
             kind: if active.is_some() { StorageKind::Bucket } else { StorageKind::Disks }.into(),
             url: active.map(|(_, row)| row.url.clone()),
-            endpoint: details.transpose()?.and_then(|details| details.options.endpoint),
+            endpoint: options.endpoint,
+            virtual_hosted: options.is_virtual_hosted,
+            sse,
+            sse_kms_key: sse_kms_key.flatten(),
             redirect: active.is_some_and(|(_, row)| row.redirects),
             state: if is_down { StorageState::Down } else { StorageState::Up }.into(),
-            error: errors.chain(silence).reduce(|all, next| all + "; " + &next),
+            error: errors.chain(fault).chain(silence).reduce(|all, next| all + "; " + &next),
             moving: counts.remaining_blobs > 0 || !leaving.is_empty(),
             leaving,
             eta_ms: counts.eta_ms.filter(|_| !is_down),
@@ -148,10 +164,12 @@ impl StorageAdmin {
         expected: Option<u64>,
         dry_run: bool,
     ) -> Result<StorageChange, RegistryError> {
-        let StorageRequest { kind, abandon, abandoned, .. } = wanted.clone();
+        let StorageRequest { kind, abandon, abandoned, accept_loss, .. } = wanted.clone();
         let is_valid = match kind {
             StorageKind::Bucket => wanted.url.is_some() && !abandon && abandoned.is_none(),
-            StorageKind::Disks => wanted == StorageRequest { abandon, abandoned, ..StorageRequest::default() },
+            StorageKind::Disks => {
+                wanted == StorageRequest { abandon, abandoned, accept_loss, ..StorageRequest::default() }
+            }
         };
         if !is_valid {
             let advice =
@@ -174,6 +192,15 @@ impl StorageAdmin {
         let command = if let Some(url) = url {
             check_moves(&topology, region, Some(&url))?;
             let check = state.read(|view| self.plan_check(view, region, url, &wanted, dry_run))?;
+            if check.takes_over || check.options.level() == BUCKET_OWNERS {
+                self.state.reader.at_level(BUCKET_OWNERS, "--take-over, --addressing and --sse").await?;
+            }
+            // The more specific refusals first, and the marker last.
+            let trial = BucketCheck { is_dry_run: true, ..check.clone() };
+            if buckets_of(&topology, region).next().is_some() {
+                self.try_bucket(&topology, trial, &wanted, revision).await?;
+                self.check_losses((&topology, region), &wanted, &mut change).await?;
+            }
             self.try_bucket(&topology, check, &wanted, revision).await?
         } else if abandon {
             let abandon = self.select_abandoned(&topology, region, &mut change).await?;
@@ -183,7 +210,8 @@ impl StorageAdmin {
             StorageCommand::SetDisks { region: region.to_owned(), abandon, expected: revision }
         } else {
             check_moves(&topology, region, None)?;
-            self.check_space(topology, region).await?;
+            self.check_space(topology.clone(), region).await?;
+            self.check_losses((&topology, region), &wanted, &mut change).await?;
             StorageCommand::SetDisks { region: region.to_owned(), abandon: Vec::new(), expected: revision }
         };
         if !dry_run {
@@ -219,7 +247,10 @@ impl StorageAdmin {
             credentials = stored.map(|text| String::from_utf8_lossy(text.expose()).into_owned());
         }
         let cluster = query::cluster(view)?.ok_or(RegistryError::NotConfirmed)?;
-        Ok(BucketCheck { cluster, region: region.to_owned(), url, options, credentials, without_marker, is_dry_run })
+        let used = storage::buckets(view, region)?.into_iter().filter(|(_, row)| row.stage != BucketStage::Abandoned);
+        let others = used.map(|(_, row)| row.url).filter(|other| *other != url).collect();
+        let (region, takes_over) = (region.to_owned(), wanted.take_over);
+        Ok(BucketCheck { cluster, region, url, options, credentials, without_marker, is_dry_run, others, takes_over })
     }
 
     async fn try_bucket(
@@ -239,7 +270,7 @@ impl StorageAdmin {
         let redirects = wanted.redirect.unwrap_or(redirected);
         for node in self.answering(topology, &region) {
             let answer = if node.id == self.layers.consensus.node() {
-                Ok(check.run().await)
+                Ok(check.run(self.layers.replication.buckets()).await)
             } else {
                 self.layers.peers.ask(node.id, &check, CHECK_TIMEOUT + PEER_TIMEOUT).await
             };

@@ -42,6 +42,21 @@ pub struct StorageRequest {
     pub ca: Option<String>,
     /// Whether the nodes redirect downloads to the bucket.
     pub redirect: Option<bool>,
+    /// Whether the name of an S3 bucket is a part of the host name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub virtual_hosted: Option<bool>,
+    /// The server-side encryption that writes request: `AES256`, `aws:kms` or `aws:kms:dsse`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sse: Option<String>,
+    /// Id or ARN of its KMS key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sse_kms_key: Option<String>,
+    /// Take the prefix from another copy of this cluster, or from a store that the region has abandoned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
+    /// Move, or change the endpoint, although the server lacks the only copies of blobs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_loss: bool,
     /// With `disks`: forget the buckets of the region that are down, or all if none is.
     #[serde(default)]
     pub abandon: bool,
@@ -69,11 +84,17 @@ pub struct StorageChange {
 }
 
 /// The storage of all regions.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Storage")]
 pub struct StorageReport {
     /// The regions with a full node or a bucket, in lexical order.
     pub regions: Vec<RegionStorage>,
+    /// Number of blobs in repositories that have no copy in any region.
+    #[serde(default)]
+    pub lost_blobs: u64,
+    /// Some of the images with such blobs.
+    #[serde(default)]
+    pub lost_images: Vec<String>,
 }
 
 /// The storage of one region. With many blobs, the counts may be minutes old.
@@ -87,11 +108,18 @@ pub struct RegionStorage {
     pub url: Option<String>,
     /// Address of its server; `null` for that of the provider.
     pub endpoint: Option<String>,
+    /// Whether its name is a part of the host name.
+    #[serde(default)]
+    pub virtual_hosted: bool,
+    /// The server-side encryption that writes request.
+    pub sse: Option<String>,
+    /// Its KMS key.
+    pub sse_kms_key: Option<String>,
     /// Whether the nodes redirect downloads to it.
     pub redirect: bool,
     /// `down`: no node can use a bucket of the region, or no full node of the region answers.
     pub state: OpenEnum<StorageState>,
-    /// Why at least one node cannot use a bucket, with the answer of the server.
+    /// Why at least one node cannot use a bucket, or the operation that keeps failing, with the answer of the server.
     pub error: Option<String>,
     /// Number of blobs in the buckets of the region.
     pub objects: u64,

@@ -133,7 +133,9 @@ impl Pulls {
             // Copies on nodes that are down stay recorded, but count for no push, so the client has to upload the blob
             // again. The blob of an image stays known, because pulls ask for it too.
             let is_usable = blob.until_ms.is_none() || self.replication.has_live_copy(&blob.record.locations)?;
-            Ok(is_usable.then_some(blob.record.size))
+            // So that the next push repairs it.
+            let is_unreadable = self.replication.is_unreadable(digest, &blob.record.locations);
+            Ok((is_usable && !is_unreadable).then_some(blob.record.size))
         };
         let size = self.find_by_digest(lookup, confirm).await?;
         Ok(BlobStat { size: size.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))? })

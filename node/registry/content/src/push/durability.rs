@@ -78,6 +78,10 @@ impl DurabilityCheck {
             let topology = Topology::read(view)?;
             let policy = topology.policies().of(repo);
             let needed = ack_policy(&topology, &policy, self.node);
+            let describe = |region: &str| {
+                let answer = topology.active_bucket(region).and_then(|(_, row)| row.failures.values().next());
+                bucket_name(region) + &answer.map(|answer| format!(" ({answer})")).unwrap_or_default()
+            };
             pending
                 .iter()
                 .map(|digest| {
@@ -88,7 +92,7 @@ impl DurabilityCheck {
                             && topology.active_bucket(region).is_some()
                             && !durable_in.contains_key(*region)
                     };
-                    let awaited_buckets = topology.all_regions().filter(is_awaited).map(bucket_name).collect();
+                    let awaited_buckets = topology.all_regions().filter(is_awaited).map(describe).collect();
                     Ok(PendingBlob { digest: *digest, durable_in, needed, awaited_buckets })
                 })
                 .collect()

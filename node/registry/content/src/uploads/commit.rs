@@ -6,13 +6,17 @@ use portolan_meta::id::StoreId;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_oci::RepoName;
 use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateWriter, refused};
+use portolan_replication::Replication;
 use portolan_store::StoredFile;
+use std::sync::Arc;
 
 #[derive(Clone)]
 pub(crate) struct BlobCommitter {
     /// The store of this node.
     store: StoreId,
+    replication: Arc<Replication>,
     files: UploadFiles,
     writer: StateWriter,
     pin_ms: u64,
@@ -20,13 +24,15 @@ pub(crate) struct BlobCommitter {
 
 impl BlobCommitter {
     /// `pin_ms`: time for which a blob stays available before a manifest refers to it.
-    pub(crate) const fn new(store: StoreId, files: UploadFiles, writer: StateWriter, pin_ms: u64) -> Self {
-        Self { store, files, writer, pin_ms }
+    pub(crate) fn new(layers: &LowerLayers, files: UploadFiles, writer: StateWriter, pin_ms: u64) -> Self {
+        let (store, replication) = (layers.consensus.node().into(), Arc::clone(&layers.replication));
+        Self { store, replication, files, writer, pin_ms }
     }
 
     /// Commits a stored file as a blob of a repository. Unlinks the file if the commit certainly does not use it, and
     /// never while that is unknown.
     pub(crate) async fn commit(&self, repo: &RepoName, stored: &StoredFile) -> Result<(), RegistryError> {
+        self.replication.verify_recorded(stored).await;
         let command = Command::CommitBlob {
             repo: repo.clone(),
             digest: stored.digest,

@@ -95,7 +95,7 @@ impl Uploads {
         let local = Arc::new(LocalUploads {
             node,
             sessions: UploadSessions::new(settings.sessions),
-            commits: BlobCommitter::new(node.into(), files.clone(), writer.clone(), settings.pin_ms),
+            commits: BlobCommitter::new(layers, files.clone(), writer.clone(), settings.pin_ms),
             files,
             bodies: BodyWriter::new(config, tasks.stop().clone()),
             small: SmallUploads::new(Arc::clone(&layers.blobs)),

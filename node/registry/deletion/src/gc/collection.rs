@@ -28,7 +28,6 @@ mod selection;
 mod session;
 mod status;
 mod steps;
-mod trial;
 pub(super) mod writer;
 
 use super::recovery_wait::recovery_wait;
@@ -334,6 +333,9 @@ impl GarbageCollection {
     ) -> Result<PurgeReport, RegistryError> {
         check_reason(&request.reason)?;
         self.check_collecting(matches!(target, TrashTarget::Image(_))).await?;
+        if request.dry_run {
+            return self.purges.for_dry_run().purge(target, by).await;
+        }
         tracing::info!(?target, by, reason = request.reason, "purging");
         self.purges.purge(target, by).await
     }

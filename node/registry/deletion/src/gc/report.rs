@@ -77,6 +77,9 @@ pub struct PendingFiles {
     pub bytes: u64,
     /// Whether the node answers.
     pub answers: bool,
+    /// The operation that keeps failing in the bucket of the node, with the answer of the server.
+    #[serde(default)]
+    pub error: Option<String>,
 }
 
 /// A purge after which nodes may still have bytes of the image.
@@ -293,6 +296,9 @@ pub struct FailedRestore {
 pub struct PurgeRequest {
     /// Reason for the purge, for the log and the audit log.
     pub reason: String,
+    /// The same as the parameter. Version 0.3 refuses this field, but ignores the parameter and purges.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 /// Result of a purge.
@@ -313,6 +319,9 @@ pub struct PurgeReport {
     pub pending_metadata: Vec<String>,
     /// Whether no node has a byte of the removed blobs and manifests. If not, repeat the request.
     pub done: bool,
+    /// Whether the counts are those of a dry run. Then `done` is false.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 /// A blob that stays after a purge.

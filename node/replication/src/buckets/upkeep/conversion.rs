@@ -3,6 +3,7 @@
 //! 1. One node writes each outdated object again. The apply that records the new one marks the old one for deletion.
 //! 2. Each full node reports that its writes from before the change have ended, because they may leave orphans.
 //! 3. A listing after these reports finds no outdated object.
+//! 4. The parts and the versions of outdated objects are deleted.
 
 use super::listing::BucketLister;
 use super::objects::{BucketObjects, BucketUpkeepError, PAGE, change_storage};
@@ -139,6 +140,11 @@ impl BucketConversion {
                 return Err(BucketUpkeepError::OutdatedOrphans);
             }
         }
+        let is_doomed = |key: &ObjectKey| is_outdated(&self.keys, key.id);
+        objects.abort_uploads(&is_doomed).await?;
+        if !self.keys.accepts(EncryptionScope::Buckets, None) && objects.bucket.is_versioned().await? {
+            objects.bucket.delete_versions(None, &is_doomed).await?;
+        }
         change_storage(clients, StorageCommand::ReportConversion { store, revision, is_complete: true }).await?;
         info!("all objects in the bucket follow the encryption settings");
         Ok(())
@@ -160,7 +166,7 @@ async fn replace(objects: &BucketObjects<'_>, copy: &StoredCopy, window: &Semaph
     // The read begins when the write has its memory.
     let pieces = once(objects.bucket.read(old, 0..size)).map_ok(|(_, pieces)| pieces).try_flatten();
     let content = verified(copy.digest, pieces.map_err(io::Error::other).boxed(), || Ok(()));
-    let Err(error) = objects.bucket.put(*new, size, content, data_key.as_ref()).await else {
+    let Err(error) = clients.put(store, (*new, data_key.as_ref()), size, content).await else {
         commit(clients, store, &NewCopy { digest: copy.digest, file: new.id, generation: copy.generation }).await;
         return Ok(());
     };

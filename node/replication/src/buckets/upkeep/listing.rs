@@ -11,7 +11,7 @@ use portolan_meta::keyring::keyring;
 use portolan_meta::placement::{Topology, may_store, placement_status};
 use portolan_meta::query;
 use portolan_meta::recovery::is_settled;
-use portolan_meta::storage::{details, is_outdated, may_delete};
+use portolan_meta::storage::{details, is_outdated, keeps_orphans_until_ms, may_delete};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use portolan_store::{CHUNK_BYTES, PartChunk, StoreError};
@@ -57,6 +57,7 @@ impl BucketLister {
             let Some(next) = next else { break };
             page.push(next);
         }
+        objects.abort_uploads(&|_| is_last).await?;
         info!(orphans_kept = kept, "compared the listing of the bucket with its locations");
         Ok(kept)
     }
@@ -164,7 +165,7 @@ fn judge(
     (now_ms, writable): (u64, Option<u64>),
 ) -> Result<Vec<(ListedObject, ObjectVerdict)>, ViewError> {
     let (topology, details, keys) = (Topology::read(view)?, details(view, store)?, keyring(view)?);
-    let is_complete = is_settled(view, now_ms)? && details.keeps_orphans_until_ms <= now_ms;
+    let is_complete = is_settled(view, now_ms)? && keeps_orphans_until_ms(view, store)? <= now_ms;
     let region = topology.region_of(store).unwrap_or_default();
     let mut verdicts = Vec::new();
     for object in page {
@@ -174,7 +175,7 @@ fn judge(
             verdicts.extend(is_wrong.then_some((object, ObjectVerdict::Check)));
             continue;
         }
-        // An id beyond the log is from before a restore or a recovery, so no write of it is in progress.
+        // No write of an id beyond the log is in progress. The deletion checks where it comes from.
         let is_final = may_delete(view, store, &digest, id)?
             || is_outdated(&keys, id)
             || writable.is_none_or(|applied| id.index() > applied.max(details.floor));

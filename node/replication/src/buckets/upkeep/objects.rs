@@ -27,7 +27,7 @@ const FOREIGN_INDEX: u64 = 1 << 62;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BucketUpkeepError {
     #[error(transparent)]
-    Bucket(#[from] BucketError),
+    Bucket(Arc<BucketError>),
     #[error(transparent)]
     View(#[from] ViewError),
     #[error(transparent)]
@@ -41,6 +41,12 @@ pub(crate) enum BucketUpkeepError {
          blob has no other copy; wait, or push or delete the incomplete images"
     )]
     OutdatedOrphans,
+}
+
+impl From<BucketError> for BucketUpkeepError {
+    fn from(error: BucketError) -> Self {
+        Self::Bucket(error.into())
+    }
 }
 
 async fn propose(clients: &BucketClients, command: Command) -> Result<Outcome, BucketUpkeepError> {
@@ -140,11 +146,47 @@ impl<'a> BucketObjects<'a> {
         if self.is_intact(key, size).await? || self.recorded_size(key).await?.is_none() {
             return Ok(false);
         }
+        self.drop_location(key).await.map(|()| true)
+    }
+
+    pub(super) async fn drop_location(&self, key: ObjectKey) -> Result<(), BucketUpkeepError> {
         self.check_marker().await?;
         let (digest, store, file) = (key.digest, self.store, key.id);
         warn!(%digest, "an object in the bucket is missing or damaged; dropping its location");
-        propose(self.clients, Command::DropLocation { digest, store, file, reason: DropReason::Damaged }).await?;
-        Ok(true)
+        let command = Command::DropLocation { digest, store, file, reason: DropReason::Damaged };
+        propose(self.clients, command).await.map(drop)
+    }
+
+    /// Remembers whether the bucket has failed some background work.
+    pub(super) fn observe<T>(
+        &self,
+        task: &'static str,
+        result: Result<T, BucketUpkeepError>,
+    ) -> Result<T, BucketUpkeepError> {
+        let error = match &result {
+            Err(BucketUpkeepError::Bucket(error)) if !matches!(**error, BucketError::OwnerUnconfirmed) => Some(error),
+            _ => None,
+        };
+        self.clients.faults.note_task(self.store, task, error.cloned());
+        result
+    }
+
+    /// Fails if an id is beyond the log, and no recovery or takeover explains that. Below level 4, nothing else reveals
+    /// another copy of the cluster.
+    async fn check_origin(&self, keys: &[ObjectKey]) -> Result<(), BucketUpkeepError> {
+        let (clients, newest) = (self.clients, keys.iter().map(|key| key.id.index()).max().unwrap_or(0));
+        let is_known = || self.details().map(|details| newest <= self.applied().max(details.floor));
+        if is_known()? || clients.consensus.status().epoch > 0 {
+            return Ok(());
+        }
+        let state = clients.confirmed().await?;
+        if is_known()? || state.read(|view| storage::keeps_orphans_until_ms(view, self.store))? > 0 {
+            return Ok(());
+        }
+        let revision = clients.row(self.store).map(|row| row.revision);
+        clients.update(self.store, |contact| (contact.has_foreign_objects, contact.owned_at) = (revision, None));
+        clients.note_failure(self.store);
+        Err(BucketError::ForeignObjects.into())
     }
 
     /// Deletes the objects that are marked for deletion.
@@ -173,6 +215,7 @@ impl<'a> BucketObjects<'a> {
     /// above it, also for the ids of a lost log, which are beyond this one. It proves that the store still exists: a
     /// node with an old state may have listed the objects of a later store with the same URL.
     pub(super) async fn discard(&self, keys: &[ObjectKey]) -> Result<(), BucketUpkeepError> {
+        self.check_origin(keys).await?;
         for keys in keys.chunks(PAGE) {
             let found =
                 keys.iter().map(|key| NewCopy { digest: key.digest, file: key.id, generation: u64::MAX }).collect();

@@ -81,10 +81,11 @@ async fn check(objects: &BucketObjects<'_>, key: ObjectKey) -> Result<Option<u64
     }
     match objects.drop_if_damaged(key).await {
         Err(BucketUpkeepError::Bucket(error))
-            if !error.is_throttled() && !matches!(error, BucketError::UnknownKey(_)) =>
+            if !error.is_throttled() && !matches!(*error, BucketError::UnknownKey(_)) =>
         {
             objects.check_marker().await?;
             error!(digest = %key.digest, %error, "cannot read an object; check its permissions and storage class");
+            objects.clients.faults.note_read(objects.store, key, 0, error);
             Ok(None)
         }
         is_dropped => Ok((!is_dropped?).then_some(size)),

@@ -36,6 +36,8 @@ pub(super) enum CompareError {
     /// The folder lacks a blob of an image.
     #[error("the folder lacks the blob {0}; push the image from elsewhere")]
     NoBlob(Digest),
+    #[error("cannot read the blob {digest} from the bucket: {reason}; run this on a node of its region")]
+    Bucket { digest: Digest, reason: String },
     /// Some images were not pushed.
     #[error("{failed} of {images} images were not pushed; the reasons are above")]
     NotPushed {

@@ -2,6 +2,7 @@
 
 use super::error::CompareError;
 use super::folder::{FolderImage, FolderManifest, LostFolder};
+use super::objects::FolderBuckets;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
@@ -116,15 +117,17 @@ impl LiveRegistry {
     /// The folder lacks a blob, or the node refuses a request.
     pub(super) async fn push_manifest(
         &self,
-        folder: &LostFolder,
+        (folder, buckets): (&LostFolder, &FolderBuckets),
         repo: &RepoName,
         manifest: &FolderManifest,
         reference: &str,
     ) -> Result<(), CommandError> {
         for digest in &manifest.blobs {
             if !self.has(&format!("/v2/{repo}/blobs/{digest}")).await? {
-                let file = folder.blob(digest).ok_or(CompareError::NoBlob(*digest))?;
-                self.push_blob(repo, digest, &file).await?;
+                match folder.blob(digest) {
+                    Some(file) => self.push_blob(repo, digest, &file).await?,
+                    None => self.push_object(repo, digest, buckets).await?,
+                }
             }
         }
         let url = self.connection.url(&format!("/v2/{repo}/manifests/{reference}"))?;
@@ -133,12 +136,38 @@ impl LiveRegistry {
         Ok(())
     }
 
-    pub(super) async fn push_blob(&self, repo: &RepoName, digest: &Digest, path: &Path) -> Result<(), CommandError> {
-        let action = format!("push {digest}");
+    async fn push_object(&self, repo: &RepoName, digest: &Digest, buckets: &FolderBuckets) -> Result<(), CommandError> {
+        let (mut pieces, mut buffer) = (buckets.read(*digest).await?, Vec::new());
+        let mut url = self.begin_upload(repo, digest).await?;
+        while let Some(piece) = pieces.next().await {
+            buffer.extend(piece.map_err(|error| CompareError::Bucket { digest: *digest, reason: error.to_string() })?);
+            if buffer.len() as u64 >= PIECE_BYTES {
+                url = self.append(&url, digest, std::mem::take(&mut buffer)).await?;
+            }
+        }
+        self.finish_upload(url, digest, buffer).await
+    }
+
+    /// This and the next one return the address with which the upload continues.
+    async fn begin_upload(&self, repo: &RepoName, digest: &Digest) -> Result<Url, CommandError> {
         let uploads = format!("/v2/{repo}/blobs/uploads/?digest-algorithm={}", digest.algorithm().name());
-        let mut url = self.connection.url(&uploads)?;
-        let started = self.send(&action, Request::post(url.as_str()), Bytes::new()).await?;
-        url = next(&url, &started).ok_or_else(|| self.connection.invalid_address())?;
+        let url = self.connection.url(&uploads)?;
+        let started = self.send(&format!("push {digest}"), Request::post(url.as_str()), Bytes::new()).await?;
+        Ok(next(&url, &started).ok_or_else(|| self.connection.invalid_address())?)
+    }
+
+    async fn append(&self, url: &Url, digest: &Digest, piece: Vec<u8>) -> Result<Url, CommandError> {
+        let appended = self.send(&format!("push {digest}"), Request::patch(url.as_str()), piece.into()).await?;
+        Ok(next(url, &appended).ok_or_else(|| self.connection.invalid_address())?)
+    }
+
+    async fn finish_upload(&self, mut url: Url, digest: &Digest, rest: Vec<u8>) -> Result<(), CommandError> {
+        url.query_pairs_mut().append_pair("digest", &digest.to_string());
+        self.send(&format!("push {digest}"), Request::put(url.as_str()), rest.into()).await.map(drop)
+    }
+
+    pub(super) async fn push_blob(&self, repo: &RepoName, digest: &Digest, path: &Path) -> Result<(), CommandError> {
+        let mut url = self.begin_upload(repo, digest).await?;
         let mut file = File::open(path).await.map_err(CommandError::file(path))?;
         let is_encrypted = path.extension().is_some_and(|ending| ending == "enc");
         let mut decryptor = is_encrypted.then(|| Decryptor::new(&digest.to_string(), Arc::clone(&self.folder_keys)));
@@ -156,12 +185,9 @@ impl LiveRegistry {
             if piece.is_empty() {
                 break;
             }
-            let appended = self.send(&action, Request::patch(url.as_str()), piece.into()).await?;
-            url = next(&url, &appended).ok_or_else(|| self.connection.invalid_address())?;
+            url = self.append(&url, digest, piece).await?;
         }
-        url.query_pairs_mut().append_pair("digest", &digest.to_string());
-        self.send(&action, Request::put(url.as_str()), Bytes::new()).await?;
-        Ok(())
+        self.finish_upload(url, digest, Vec::new()).await
     }
 
     /// Whether the cluster has a manifest or a blob.

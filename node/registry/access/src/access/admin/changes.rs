@@ -151,6 +151,28 @@ impl AccessChanges {
         }
     }
 
+    /// Proposes a change, or only checks it. Returns the nodes that may still decide by the previous state.
+    pub(super) async fn remove(
+        &self,
+        by: &Identity,
+        right: &ChangeRight,
+        change: AccessChange,
+        is_dry_run: bool,
+    ) -> Result<Vec<String>, RegistryError> {
+        if !is_dry_run {
+            self.propose(by, right, change).await?;
+            return self.unconfirmed().await;
+        }
+        self.control.rows().confirm().await?;
+        let author = self.author(by, right).await?;
+        self.check_level().await?;
+        let command = Command::Access(Box::new(AccessCommand { author, by: by.to_string(), change }));
+        match self.writer.propose_or_rehearse(command, true).await? {
+            Outcome::Refused(refusal) => Err(unfit(refusal)),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// The state of an older cluster cannot contain principals. Its nodes would not understand the command.
     async fn check_level(&self) -> Result<(), RegistryError> {
         let rows = self.control.rows();

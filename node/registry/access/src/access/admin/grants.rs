@@ -105,6 +105,7 @@ impl AccessAdmin {
         prefix: &RepoPrefix,
         principal: &str,
         role: Option<Role>,
+        is_dry_run: bool,
     ) -> Result<GrantsChange, RegistryError> {
         let manage = ChangeRight::role(role.map_or(Role::Maintainer, Role::needed_to_grant), prefix.clone());
         self.changes.author(by, &manage).await?;
@@ -115,8 +116,7 @@ impl AccessAdmin {
         let needs_admin = revoked.row.roles.iter().any(|grant| grant.role.is_of_cluster());
         let right = if needs_admin { ChangeRight::admin() } else { manage };
         let change = AccessChange::Revoke { principal: holder, prefix: prefix.clone(), role };
-        self.changes.propose(by, &right, change).await?;
-        Ok(GrantsChange { grants, unconfirmed: self.changes.unconfirmed().await? })
+        Ok(GrantsChange { grants, unconfirmed: self.changes.remove(by, &right, change, is_dry_run).await? })
     }
 
     /// Tells whether somebody may do something, and why. Clients may ask about themselves, and maintainers of the

@@ -184,12 +184,12 @@ impl AccessAdmin {
         by: &Identity,
         kind: PrincipalKind,
         name: &str,
+        is_dry_run: bool,
     ) -> Result<PrincipalChange, RegistryError> {
         let (id, row) = self.changes.find_for(by, Some(kind), name).await?;
         let report = self.reader.local().read(|view| principal_report(view, (id, &row), None))?;
         let right = ChangeRight::existing(&row);
-        self.changes.propose(by, &right, AccessChange::Remove { principal: id }).await?;
-        let unconfirmed = self.changes.unconfirmed().await?;
+        let unconfirmed = self.changes.remove(by, &right, AccessChange::Remove { principal: id }, is_dry_run).await?;
         Ok(PrincipalChange { name: row.name, secret: None, unconfirmed, pending: false, principal: report })
     }
 

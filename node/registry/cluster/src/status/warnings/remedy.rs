@@ -17,6 +17,7 @@ const SHOW_VOTERS: &str = "portolan cluster voters";
 const SHOW_LOAD: &str = "portolan top";
 /// Shows the log of a node on its machine.
 const SHOW_LOG: &str = "sudo journalctl -u portolan";
+const SHOW_STORAGE: &str = "portolan storage status";
 /// Turns on the time synchronization of a machine.
 const SYNCHRONIZE: &str = "sudo timedatectl set-ntp true";
 
@@ -50,7 +51,7 @@ impl Warning {
                 if certificate.purpose == "peer_ca" { "portolan cluster trust rotate" } else { SHOW_LOG }
             }
             Self::UsersMissing(_) => "portolan provider ls --json",
-            Self::BucketDown { .. } | Self::BucketUnreached { .. } => "portolan storage status",
+            Self::BucketDown { .. } | Self::BucketUnreached { .. } | Self::BucketFailing(_) => SHOW_STORAGE,
             Self::WebhookFailing(_) => "portolan webhook ls",
             Self::UpstreamFailing(_) => "portolan upstream ls",
             Self::IntentsExpiring(_) => "portolan top",

@@ -32,6 +32,7 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::WorkerFailing { node: node(), reason: "gc: panic: bad row".to_owned() },
         Warning::BucketDown { url: "s3://b".to_owned(), reason: "no node of eu can use it: 403".to_owned() },
         Warning::BucketUnreached { url: "s3://b".to_owned(), reason: "eu-1 cannot use it: 403".to_owned() },
+        Warning::BucketFailing("cannot read objects in s3://b: 403".to_owned()),
         Warning::CertificateEnds(certificate()),
         Warning::UsersMissing("corp does not find 6 of its users, among them u1".to_owned()),
         Warning::WebhookFailing("team ci has lost 3 events".to_owned()),

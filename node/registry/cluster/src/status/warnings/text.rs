@@ -73,7 +73,9 @@ fn text(warning: &Warning) -> String {
         Warning::WorkerFailing { node, reason } => worker_failing(node, reason, &command),
         Warning::UsersMissing(users) => users_missing(users, &command),
         Warning::BucketDown { reason, .. } => format!("{reason}. New blobs stay on the disks; see `{command}`"),
-        Warning::BucketUnreached { reason, .. } => format!("{reason}; see `{command}`"),
+        Warning::BucketUnreached { reason, .. } | Warning::BucketFailing(reason) => {
+            format!("{reason}; see `{command}`")
+        }
         Warning::WebhookFailing(text) => format!("webhook {text}; see `{command}`"),
         Warning::UpstreamFailing(text) => format!("upstream of {text}; see `{command}`"),
         Warning::IntentsExpiring(text) => format!("moves of local tags wait 4.4 s for {text}; check with `{command}`"),

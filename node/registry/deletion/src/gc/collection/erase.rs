@@ -27,6 +27,8 @@ pub(super) struct ErasedNode {
     pub(super) left: Vec<Digest>,
     /// Whether the node has answered each of the last calls.
     pub(super) answers: bool,
+    /// The failure in its bucket.
+    pub(super) error: Option<String>,
 }
 
 /// Asks every node to delete what it has of these blobs, until nothing is left on those that answer, or until the
@@ -42,7 +44,12 @@ pub(super) async fn erase_everywhere(
     let calls: FuturesUnordered<_> =
         topology.nodes().map(|node| erase_on(layers, (node.id, node.name.clone()), blobs, deadline)).collect();
     let mut erased: Vec<ErasedNode> = calls.collect().await;
-    erased.extend(silent.into_iter().map(|(_, name, answers)| ErasedNode { name, left: blobs.to_vec(), answers }));
+    erased.extend(silent.into_iter().map(|(_, name, answers)| ErasedNode {
+        name,
+        left: blobs.to_vec(),
+        answers,
+        error: None,
+    }));
     Ok(erased)
 }
 
@@ -57,7 +64,7 @@ async fn erase_on(
         let (left, answers) = erase_all_once(layers, id, &blobs, deadline).await;
         let is_down = (!answers && !is_up(layers, id)) || has_bucket_outage(layers, id);
         if left.is_empty() || is_down || Instant::now() + PAUSE >= deadline {
-            return ErasedNode { name, left, answers };
+            return ErasedNode { name, left, answers, error: layers.bucket_fault(id) };
         }
         blobs = Cow::Owned(left);
         sleep(PAUSE).await;

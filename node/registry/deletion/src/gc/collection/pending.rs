@@ -63,7 +63,7 @@ pub(super) fn pending_files(
     let topology = state.read(Topology::read)?;
     let disks = topology.nodes().map(|node| (node.id.into(), node.name.clone(), answering.contains(&node.id)));
     for (store, node, answers) in disks.chain(buckets(&topology, answering)) {
-        let (mut pending, mut after) = (PendingFiles { node, files: 0, bytes: 0, answers }, None);
+        let (mut pending, mut after) = (PendingFiles { node, files: 0, bytes: 0, answers, error: None }, None);
         loop {
             let page = state.read(|view| query::reclaims(view, store, after, PAGE))?;
             // The node logs its damaged rows.

@@ -39,6 +39,7 @@ const MAX_BLOBS: usize = 131_072;
 const REFERENCES: usize = 100;
 
 /// Purges through this node.
+#[derive(Clone)]
 pub(super) struct Purges {
     layers: LowerLayers,
     reader: Arc<StateReader>,
@@ -61,6 +62,10 @@ impl Purges {
             steps: steps.clone(),
             fence: fence.clone(),
         }
+    }
+
+    pub(super) fn for_dry_run(&self) -> Self {
+        Self { steps: self.steps.for_dry_run(), ..self.clone() }
     }
 
     /// Not an `async fn`: each crate that awaits one compiles its body again.
@@ -113,6 +118,9 @@ impl Purges {
         self.collect(&record.blobs, true, &mut report).await?;
         let (gone, shared) = self.split_shared(&record.blobs).await?;
         report.shared = self.describe_shared(shared).await?;
+        if self.steps.is_dry_run() {
+            return Ok(PurgeReport { dry_run: true, ..report });
+        }
         (report.pending_files, report.pending_metadata) =
             tokio::try_join!(self.erase(&gone), self.erase_manifests(&image.repo))?;
         report.done = is_complete && report.pending_files.is_empty() && report.pending_metadata.is_empty();
@@ -124,6 +132,9 @@ impl Purges {
         let (mut report, mut blobs) = (PurgeReport::default(), PurgedBlobs::default());
         let is_complete = self.remove_trash(prefix, &mut blobs, &mut report).await?;
         self.collect(&blobs, false, &mut report).await?;
+        if self.steps.is_dry_run() {
+            return Ok(PurgeReport { dry_run: true, ..report });
+        }
         let (gone, _) = self.split_shared(&blobs).await?;
         report.pending_files = if gone.is_empty() {
             // An earlier request may have removed the images, but not all files.
@@ -184,7 +195,12 @@ impl Purges {
     async fn delete(&self, repo: &RepoName, digest: Digest, by: &str) -> Result<Option<Refusal>, RegistryError> {
         loop {
             let command = Command::DeleteManifest { repo: repo.clone(), digest, grace_ms: 0, by: by.to_owned() };
-            match self.writer.propose(command).await? {
+            let outcome = if self.steps.is_dry_run() {
+                self.steps.rehearse(command).await
+            } else {
+                self.writer.propose(command).await
+            };
+            match outcome? {
                 Outcome::MoreToDo => {}
                 // Another client may have deleted it meanwhile.
                 Outcome::ManifestDeleted { .. } | Outcome::Done | Outcome::Refused(Refusal::UnknownManifest) => {
@@ -353,12 +369,12 @@ fn trashed_among(view: &dyn View, repo: RepoId, manifests: &[Digest]) -> Result<
 
 /// What is left on a node. The state knows the files of a node that does not answer.
 fn pending_of(node: ErasedNode, blobs: &PurgedBlobs, recorded: &[PendingFiles]) -> PendingFiles {
-    let ErasedNode { name, left, answers } = node;
+    let ErasedNode { name, left, answers, error } = node;
     if answers {
         let bytes = left.iter().map(|digest| blobs.size(digest)).sum();
-        return PendingFiles { node: name, files: left.len() as u64, bytes, answers };
+        return PendingFiles { node: name, files: left.len() as u64, bytes, answers, error };
     }
     let known = recorded.iter().find(|pending| pending.node == name);
     let (files, bytes) = known.map_or((0, 0), |pending| (pending.files, pending.bytes));
-    PendingFiles { node: name, files, bytes, answers }
+    PendingFiles { node: name, files, bytes, answers, error }
 }

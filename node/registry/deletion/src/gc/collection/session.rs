@@ -1,9 +1,8 @@
 //! Related commands and reads that are real, or happen only in memory for a dry run.
 
-use super::trial::TrialState;
 use super::writer::DeletionWriter;
-use portolan_consensus::Consensus;
-use portolan_meta::command::DeletionCommand;
+use portolan_consensus::{Consensus, TrialState};
+use portolan_meta::command::{Command, DeletionCommand};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::view::{View, ViewError, Writes};
 use portolan_registry_base::error::RegistryError;
@@ -27,7 +26,8 @@ impl DeletionSession {
     pub(super) async fn propose(&mut self, command: DeletionCommand) -> Result<Outcome, RegistryError> {
         let Some(trial) = &mut self.trial else { return self.writer.propose(command).await };
         let (state, before) = (TrialState::new(&self.consensus), Arc::clone(trial));
-        let (writes, result) = outcome(spawn_blocking(move || state.apply(&before, command))).await??;
+        let (writes, result) =
+            outcome(spawn_blocking(move || state.apply(&before, Command::Deletion(Box::new(command))))).await??;
         Arc::make_mut(trial).push(writes);
         Ok(result)
     }

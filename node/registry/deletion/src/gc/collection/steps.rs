@@ -1,10 +1,9 @@
 //! The bounded steps of rounds and purges: commands about a number of images, tags or blobs.
 
-use super::trial::TrialState;
 use super::writer::DeletionWriter;
 use parking_lot::Mutex;
-use portolan_consensus::Consensus;
-use portolan_meta::command::DeletionCommand;
+use portolan_consensus::{Consensus, TrialState};
+use portolan_meta::command::{Command, DeletionCommand};
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::outcome::{DeletionProgress, DeletionRefusal, Outcome, Refusal};
@@ -49,6 +48,8 @@ pub(super) struct DeletionSteps {
     commit_us: Arc<AtomicU64>,
     /// The pace after the last command. A large collection has many short steps.
     pace: Arc<Mutex<CommandPace>>,
+    /// The changes of a dry run so far; `None` if the commands are proposed.
+    rehearsed: Option<Arc<Mutex<Vec<Writes>>>>,
 }
 
 /// The effect that a command would have now.
@@ -67,6 +68,7 @@ impl DeletionSteps {
             writer: writer.clone(),
             commit_us: Arc::default(),
             pace: Arc::default(),
+            rehearsed: None,
         }
     }
 
@@ -75,6 +77,27 @@ impl DeletionSteps {
         let yields_until = Some(Instant::now() + YIELDS_FOR);
         let pace = CommandPace { yields_until, applied: self.applied(), ..CommandPace::default() };
         Self { pace: Arc::new(Mutex::new(pace)), ..self.clone() }
+    }
+
+    /// Returns steps that change only what they read themselves.
+    pub(super) fn for_dry_run(&self) -> Self {
+        Self { rehearsed: Some(Arc::default()), ..self.clone() }
+    }
+
+    pub(super) const fn is_dry_run(&self) -> bool {
+        self.rehearsed.is_some()
+    }
+
+    /// Applies a command of a dry run.
+    pub(super) async fn rehearse(&self, command: Command) -> Result<Outcome, RegistryError> {
+        let (trial, rehearsed) = (TrialState::new(&self.consensus), self.rehearsed.clone().unwrap_or_default());
+        let apply = move || {
+            let mut before = rehearsed.lock();
+            let (writes, outcome) = trial.apply(&before, command)?;
+            before.push(writes);
+            Ok::<_, ViewError>(outcome)
+        };
+        Ok(outcome(spawn_blocking(apply)).await??)
     }
 
     /// See [`DeletionWriter::now_ms`].
@@ -87,6 +110,10 @@ impl DeletionSteps {
         &self,
         read: impl FnOnce(&dyn View) -> Result<T, ViewError> + Send + 'static,
     ) -> Result<T, RegistryError> {
+        if let Some(rehearsed) = self.rehearsed.clone() {
+            let trial = TrialState::new(&self.consensus);
+            return Ok(outcome(spawn_blocking(move || trial.read(&rehearsed.lock(), read))).await??);
+        }
         let state = self.consensus.local();
         Ok(outcome(spawn_blocking(move || state.read(read))).await??)
     }
@@ -100,6 +127,19 @@ impl DeletionSteps {
         command: impl Fn(Vec<T>) -> DeletionCommand,
     ) -> Result<DeletionProgress, RegistryError> {
         let mut total = DeletionProgress { is_complete: true, ..DeletionProgress::default() };
+        while self.is_dry_run() {
+            match self.rehearse(Command::Deletion(Box::new(command(items.clone())))).await? {
+                Outcome::Deletion(progress) => {
+                    add(&mut total, &progress);
+                    if progress.is_complete {
+                        return Ok(total);
+                    }
+                }
+                Outcome::Refused(Refusal::Deletion(DeletionRefusal::Held { .. })) => return Ok(total),
+                Outcome::Refused(refusal) => return Err(refused(refusal)),
+                _ => return Ok(total),
+            }
+        }
         let (mut pending, mut size) = (vec![items], CommandSize::default());
         let mut pace = self.pace.lock().next_step();
         while let Some(items) = pending.pop() {
@@ -141,11 +181,12 @@ impl DeletionSteps {
         *self.consensus.applied().borrow()
     }
 
+    /// Keeps a round from proposing a command that changes nothing, or that would stop each node that applies it.
     async fn forecast(&self, command: DeletionCommand) -> Result<CommandForecast, RegistryError> {
         let trial = TrialState::new(&self.consensus);
         let apply = move || {
             let began = Instant::now();
-            (trial.apply(&[], command), began.elapsed())
+            (trial.apply(&[], Command::Deletion(Box::new(command))), began.elapsed())
         };
         let (result, apply_time) = outcome(spawn_blocking(apply)).await?;
         match result {
@@ -161,6 +202,9 @@ impl DeletionSteps {
 
     /// Proposes a command that removes no content.
     pub(super) async fn record(&self, command: DeletionCommand) -> Result<(), RegistryError> {
+        if self.is_dry_run() {
+            return Ok(());
+        }
         let name = command.name();
         match self.writer.propose(command).await? {
             Outcome::Done => Ok(()),

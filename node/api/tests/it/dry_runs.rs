@@ -1,0 +1,76 @@
+//! `dry_run=true` changes nothing, at any endpoint.
+
+use crate::support::{Client, Server};
+use portolan_meta::family::Family;
+use serde_json::{Value, json};
+
+/// The rows that clients can change, or rather their keys: the nodes write times into some.
+fn keys(server: &Server) -> Vec<(Family, Vec<u8>)> {
+    let state = server.cluster.layers(1).consensus.local();
+    let families = [Family::Sys, Family::Tags, Family::Manifests, Family::Blobs];
+    let scan = |family| state.read(|view| view.scan(family, &[], None, usize::MAX)).unwrap();
+    families
+        .into_iter()
+        .flat_map(|family| scan(family).into_iter().map(move |(key, _)| (family, key.to_vec())))
+        .collect()
+}
+
+async fn send(client: &Client, method: &str, target: &str, body: &Value) -> (u16, String) {
+    let response = client.request(method, target).bearer_auth("s3cret").body(body.to_string()).send().await.unwrap();
+    (response.status().as_u16(), response.text().await.unwrap())
+}
+
+#[tokio::test]
+async fn each_change_is_rehearsed_or_refused() {
+    let server = Server::start().await;
+    let client = server.client(1);
+    let (digest, _) = client.push_image("team/app", "v1", 1).await;
+    for (method, target, body) in [
+        ("POST", "robots", json!({"name": "ci"})),
+        ("PUT", "roles", json!({"prefix": "team", "principal": "ci", "role": "writer"})),
+        ("PUT", "repos?prefix=team", json!({"partition": "fail"})),
+    ] {
+        let (status, text) = send(&client, method, &format!("/api/v1/{target}"), &body).await;
+        assert!(status < 300, "{target}: {text}");
+    }
+    let before = keys(&server);
+    let description: Value =
+        serde_json::from_str(&send(&client, "GET", "/api/v1/openapi.json", &json!({})).await.1).unwrap();
+    let (mut rehearsed, mut refused) = (Vec::new(), 0);
+    for (path, operations) in description["paths"].as_object().unwrap() {
+        for method in ["post", "put", "patch", "delete"].into_iter().filter(|method| operations[method].is_object()) {
+            let (operation, mut target) = (&operations[method], format!("{path}?dry_run=true"));
+            let id = operation["operationId"].as_str().unwrap();
+            if let Some((head, tail)) = target.split_once('{') {
+                target = format!("{head}ci{}", tail.split_once('}').unwrap().1);
+            }
+            let (query, body) = match id {
+                "purgeImages" => ("&image=team/app:v1", json!({"reason": "a test"})),
+                "setRepos" => ("&prefix=other", json!({"partition": "fail"})),
+                _ => ("&prefix=team&principal=ci", json!({})),
+            };
+            let (status, text) = send(&client, &method.to_uppercase(), &(target + query), &body).await;
+            if status == 200 {
+                assert!(id != "purgeImages" || text.contains(r#""freed_blobs":2"#), "{text}");
+                rehearsed.push(id);
+            }
+            refused += u32::from(status == 400 && text.contains("is not supported by this operation"));
+            let after = keys(&server);
+            let is_same = after.len() == before.len() && after == before;
+            assert!(is_same, "{id} has changed {:?}", after.iter().find(|key| !before.contains(key)));
+        }
+    }
+    for id in ["purgeImages", "removeRobot", "revokeRole", "setRepos", "clearRepos"] {
+        assert!(rehearsed.contains(&id), "{id} is not among {rehearsed:?}");
+    }
+    assert!(refused >= 35, "{refused}");
+    for target in [
+        format!("/v2/team/app/manifests/{digest}?dry_run=true"),
+        "/api/v1/robots/ci?dry_run=false&dry_run=true".to_owned(),
+        "/api/v1/robots/ci?dry_run=1".to_owned(),
+    ] {
+        assert_eq!(send(&client, "DELETE", &target, &json!({})).await.0, 400, "{target}");
+    }
+    assert_eq!(keys(&server), before);
+    server.stop().await;
+}

@@ -1,0 +1,78 @@
+//! Refuses a move or a change of the endpoint that would lose blobs.
+
+use super::comparison::{BucketComparison, COMPARISON_TIMEOUT};
+use super::report::{StorageChange, StorageRequest};
+use super::{PEER_TIMEOUT, StorageAdmin, conflict};
+use portolan_meta::placement::Topology;
+use portolan_meta::storage;
+use portolan_registry_base::error::RegistryError;
+
+/// Number of images in an error.
+const IMAGES_NAMED: usize = 20;
+
+impl StorageAdmin {
+    /// Compares the bucket that a region leaves, and the one that it reaches in another way from now on.
+    pub(super) async fn check_losses(
+        &self,
+        (topology, region): (&Topology, &str),
+        wanted: &StorageRequest,
+        change: &mut StorageChange,
+    ) -> Result<(), RegistryError> {
+        let state = self.state.reader.local();
+        for (store, row) in state.read(|view| storage::buckets(view, region))? {
+            let is_target = change.url.as_ref() == Some(&row.url);
+            let unchanged = StorageRequest::default();
+            let request = if is_target { wanted } else { &unchanged };
+            let planned = state.read(|view| self.plan_check(view, region, row.url.clone(), request, true));
+            // The status shows a bucket that the nodes cannot use, and the move waits for it.
+            let Ok(server) = planned else { continue };
+            let is_left = !is_target && topology.active_bucket(region).is_some_and(|(active, _)| active == store);
+            // At Azure, the credentials name the account.
+            let is_elsewhere = server.options.endpoint
+                != state.read(|view| storage::details(view, store))?.options.endpoint
+                || (row.url.starts_with("az://") && (wanted.credentials.is_some() || wanted.machine_credentials));
+            if !(if is_target { is_elsewhere } else { is_left && !row.is_down }) {
+                continue;
+            }
+            match self.compare(topology, &BucketComparison { store, server }).await {
+                Ok(lost) => {
+                    change.lost_blobs += lost.blobs;
+                    change.lost_images.extend(lost.images);
+                    change.all_lost_named &= lost.all_named;
+                }
+                Err(why) if is_target && !wanted.accept_loss => {
+                    let advice = "try again, or skip the comparison with --accept-loss";
+                    return Err(conflict(format!("cannot compare the objects of {}: {why}; {advice}", row.url)));
+                }
+                Err(_) => {}
+            }
+        }
+        if change.lost_blobs == 0 || wanted.accept_loss { Ok(()) } else { Err(conflict(refusal(change))) }
+    }
+
+    async fn compare(&self, topology: &Topology, question: &BucketComparison) -> Result<super::LastCopies, String> {
+        for node in self.answering(topology, &question.server.region) {
+            if node.id == self.layers.consensus.node() {
+                return question.run(&self.state.reader.local()).await;
+            }
+            if let Ok(answer) = self.layers.peers.ask(node.id, question, COMPARISON_TIMEOUT + PEER_TIMEOUT).await {
+                return answer;
+            }
+        }
+        Err("no node of the region with this version answers".to_owned())
+    }
+}
+
+fn refusal(StorageChange { lost_blobs, lost_images, all_lost_named, .. }: &StorageChange) -> String {
+    let mut images = lost_images.iter().take(IMAGES_NAMED).cloned().collect::<Vec<_>>().join(", ");
+    if images.is_empty() {
+        images.push_str("unfinished pushes");
+    } else if lost_images.len() > IMAGES_NAMED || !all_lost_named {
+        images.push_str(" and others");
+    }
+    let blobs = if *lost_blobs == 1 { "1 blob".to_owned() } else { format!("{lost_blobs} blobs") };
+    format!(
+        "the server lacks the only copy of {blobs}, of {images}; copy the missing objects there, delete these images, \
+         or give them up with --accept-loss"
+    )
+}
