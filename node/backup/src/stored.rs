@@ -69,7 +69,7 @@ const LOG_END: &str = "log-end.json";
 
 /// The last log entry that was stored.
 #[derive(Default, Serialize, Deserialize)]
-struct LogEnd {
+struct StoredLogEnd {
     epoch: u64,
     index: u64,
 }
@@ -82,7 +82,7 @@ pub async fn mark_log_end(target: &BackupTarget, last: Option<&LogRecord>) -> Re
     if !target.is_encrypted() || (last.is_none() && target.size(LOG_END).await?.is_some()) {
         return Ok(());
     }
-    let end = last.map(|last| LogEnd { epoch: last.epoch, index: last.until });
+    let end = last.map(|last| StoredLogEnd { epoch: last.epoch, index: last.until });
     target.write_record(LOG_END, &end.unwrap_or_default()).await
 }
 
@@ -117,7 +117,7 @@ pub async fn stored_log(
         }
     }
     if target.is_encrypted() && until_ms.is_none_or(|until_ms| end_ms < until_ms) {
-        found.is_cut = match target.read_record::<LogEnd>(LOG_END, |_| true).await {
+        found.is_cut = match target.read_record::<StoredLogEnd>(LOG_END, |_| true).await {
             Ok(Some(last)) => last.epoch == backup.epoch && last.index > end,
             Err(error) if !error.is_damage() => return Err(error),
             _ => backup.format >= AUTHENTICATED_FORMAT,

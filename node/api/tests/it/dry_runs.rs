@@ -1,19 +1,7 @@
 //! `dry_run=true` changes nothing, at any endpoint.
 
 use crate::support::{Client, Server};
-use portolan_meta::family::Family;
 use serde_json::{Value, json};
-
-/// The rows that clients can change, or rather their keys: the nodes write times into some.
-fn keys(server: &Server) -> Vec<(Family, Vec<u8>)> {
-    let state = server.cluster.layers(1).consensus.local();
-    let families = [Family::Sys, Family::Tags, Family::Manifests, Family::Blobs];
-    let scan = |family| state.read(|view| view.scan(family, &[], None, usize::MAX)).unwrap();
-    families
-        .into_iter()
-        .flat_map(|family| scan(family).into_iter().map(move |(key, _)| (family, key.to_vec())))
-        .collect()
-}
 
 async fn send(client: &Client, method: &str, target: &str, body: &Value) -> (u16, String) {
     let response = client.request(method, target).bearer_auth("s3cret").body(body.to_string()).send().await.unwrap();
@@ -33,7 +21,7 @@ async fn each_change_is_rehearsed_or_refused() {
         let (status, text) = send(&client, method, &format!("/api/v1/{target}"), &body).await;
         assert!(status < 300, "{target}: {text}");
     }
-    let before = keys(&server);
+    let before = server.cluster.state_keys(1);
     let description: Value =
         serde_json::from_str(&send(&client, "GET", "/api/v1/openapi.json", &json!({})).await.1).unwrap();
     let (mut rehearsed, mut refused) = (Vec::new(), 0);
@@ -55,9 +43,8 @@ async fn each_change_is_rehearsed_or_refused() {
                 rehearsed.push(id);
             }
             refused += u32::from(status == 400 && text.contains("is not supported by this operation"));
-            let after = keys(&server);
-            let is_same = after.len() == before.len() && after == before;
-            assert!(is_same, "{id} has changed {:?}", after.iter().find(|key| !before.contains(key)));
+            let after = server.cluster.state_keys(1);
+            assert!(after == before, "{id} has changed {:?}", after.iter().find(|key| !before.contains(key)));
         }
     }
     for id in ["purgeImages", "removeRobot", "revokeRole", "setRepos", "clearRepos"] {
@@ -71,6 +58,6 @@ async fn each_change_is_rehearsed_or_refused() {
     ] {
         assert_eq!(send(&client, "DELETE", &target, &json!({})).await.0, 400, "{target}");
     }
-    assert_eq!(keys(&server), before);
+    assert_eq!(server.cluster.state_keys(1), before);
     server.stop().await;
 }
