@@ -61,7 +61,7 @@ pub struct StoredLog {
     pub records: Vec<LogRecord>,
     /// Whether there are later entries of the same epoch, but not the next ones.
     pub has_gap: bool,
-    /// Whether an encrypted target once had further entries, or has lost the file that would tell.
+    /// Whether an encrypted target once had further entries, or lacks the file that records their end.
     pub is_cut: bool,
 }
 

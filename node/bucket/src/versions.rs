@@ -45,7 +45,7 @@ impl Bucket {
         if self.url.provider == BucketProvider::Google {
             return Ok(false);
         }
-        // The status also shows a suspended versioning. Not every server has it, and it needs a permission.
+        // This also reports suspended versioning. Some servers lack the request, and it requires a permission.
         if self.url.provider == BucketProvider::S3
             && let Ok(answer) = self.request(LIST, Method::GET, &Path::default(), &[("versioning", "")]).await
         {
