@@ -92,7 +92,7 @@ set_up() {
     install_nextest
     need_component fmt rustfmt
     need_component clippy clippy
-    if wants chaos; then install_python schemathesis; install_axe; install_azurite; fi
+    if wants chaos; then install_python schemathesis; install_axe; install_azurite; install_seaweedfs; fi
     if wants libraries; then install_deny; fi
     if wants setup smoke chaos packages clients soak; then install_trivy; fi
     if wants setup smoke chaos faults clients conformance soak; then install_minio; fi

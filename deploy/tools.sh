@@ -8,6 +8,7 @@
 #   install_trivy            the same for Trivy
 #   install_minio            the same for MinIO, an S3 server
 #   announce_skips TIER      says which tests lack these two programs; the default tier may skip them
+#   install_seaweedfs        a second S3 server, from conda-forge
 #   install_azurite          the emulator of Azure Storage, where npm is installed
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
 #                            they are written in Go
@@ -155,6 +156,14 @@ announce_skips() {
     fi
     announced_skips="$(printf '%s\n' "${lines[@]}" "To run them, install micromamba as docs/testing.md describes.")"
     echo "$announced_skips"
+}
+
+install_seaweedfs() {
+    if install_from_conda "$tools/seaweedfs-package" seaweedfs=4.18; then
+        ln -sf seaweedfs-package/bin/weed "$tools/weed"
+    elif ! command -v weed >/dev/null 2>&1; then
+        echo "cannot install SeaweedFS with micromamba; put weed 4.18 on PATH, or its test will be skipped" >&2
+    fi
 }
 
 install_azurite() {

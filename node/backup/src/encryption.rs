@@ -42,6 +42,13 @@ impl BackupTarget {
         self
     }
 
+    /// Lets an encrypted target use these keys without reading their files.
+    pub fn add_keys(&self, known: &[DataKey]) {
+        if let Some(keys) = &self.keys {
+            keys.write().opened.extend(known.iter().map(|key| (key.id().0, key.clone())));
+        }
+    }
+
     #[must_use]
     pub const fn is_encrypted(&self) -> bool {
         self.keys.is_some()

@@ -7,7 +7,7 @@ use std::fmt::{self, Debug, Formatter};
 #[derive(Default)]
 pub(crate) struct TargetKeys {
     pub(crate) masters: MasterKeys,
-    /// The keys that were read from the target, by id. Only these decrypt, so a verification also covers their files.
+    /// The keys that were read from the target or added, by id. Only these decrypt, so a verification also covers their files.
     pub(crate) opened: HashMap<String, DataKey>,
     /// The key of new files.
     pub(crate) active: Option<DataKey>,

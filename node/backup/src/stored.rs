@@ -136,8 +136,12 @@ pub async fn stored_log(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{BackupRecord, BackupTarget, BackupTargetError, LogRecord, NEWEST_FORMAT, stored_backups, stored_log};
-    use crate::record::{BackupFile, FORMAT, backup_record_path, log_path};
+    use super::{
+        BackupRecord, BackupTarget, BackupTargetError, LOG_END, LogRecord, NEWEST_FORMAT, mark_log_end, stored_backups,
+        stored_log,
+    };
+    use crate::record::{BackupFile, FORMAT, backup_record_path, key_path, log_path};
+    use portolan_keyring::{DataKey, MasterKey, MasterKeys};
     use portolan_oci::Digest;
 
     fn file() -> BackupFile {
@@ -185,6 +189,31 @@ mod tests {
             "{:?}",
             found.damaged
         );
+    }
+
+    #[tokio::test]
+    async fn the_removal_of_the_last_entries_from_an_encrypted_target_shows() {
+        let (folder, master, key) = (tempfile::tempdir().unwrap(), MasterKey::generate(), DataKey::generate());
+        let masters = MasterKeys::parse(master.export().as_bytes()).unwrap();
+        let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
+        let target = target.unlocked(masters.clone());
+        target.write_json(&key_path(&key.id().0), &master.wrap(&key)).await.unwrap();
+        target.encrypt_with(key, masters);
+        let record =
+            LogRecord { format: FORMAT, epoch: 0, after: 5, until: 9, at_ms: 90, entries: file(), blobs: Vec::new() };
+        let (path, backup) =
+            (format!("{}.json", log_path(5, 9)), BackupRecord { format: NEWEST_FORMAT, ..backup("a", 5) });
+        let is_cut = async || stored_log(&target, &backup, None).await.map(|log| log.is_cut);
+
+        target.write_json(&path, &record).await.unwrap();
+        assert!(is_cut().await.unwrap_err().to_string().contains("MAC"));
+        target.write_record(&path, &record).await.unwrap();
+        mark_log_end(&target, Some(&record)).await.unwrap();
+        assert!(!is_cut().await.unwrap());
+        for removed in [&path, LOG_END] {
+            target.remove(removed).await.unwrap();
+            assert!(is_cut().await.unwrap(), "{removed}");
+        }
     }
 
     #[tokio::test]

@@ -144,7 +144,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn of_the_errors_with_status_400_only_a_timeout_is_retried() {
+    async fn a_write_has_a_signed_checksum_and_is_retried_after_400_only_for_a_timeout() {
         for (code, is_retried) in [("RequestTimeout", true), ("BadDigest", false)] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let builder = AmazonS3Builder::new().with_endpoint(format!("http://{}", listener.local_addr().unwrap()));
@@ -152,8 +152,12 @@ mod tests {
             let bucket = connected(builder, HttpsClient::new(TrustStore::empty(), None).unwrap());
             let server = tokio::spawn(async move {
                 for status in [400, 200] {
-                    let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-                    while stream.read_line(&mut String::new()).await.unwrap() > 2 {}
+                    let (mut stream, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+                    while stream.read_line(&mut head).await.unwrap() > 2 {}
+                    // As a bucket with Object Lock.
+                    let has_checksum =
+                        head.contains("content-md5: 1B2M2Y8AsgTpgAmY7PhCfg==") && head.contains("content-md5;");
+                    let status = if has_checksum { status } else { 403 };
                     let reply = format!("HTTP/1.1 {status} X\r\nETag: 1\r\n\r\n<Code>{code}</Code>");
                     stream.write_all(reply.as_bytes()).await.unwrap();
                 }

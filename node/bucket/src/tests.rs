@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
+use object_store::multipart::PartId;
 use portolan_keyring::{DataKey, MasterKey, MasterKeys};
 use portolan_meta::id::{FileId, NodeId};
 use portolan_meta::storage::{BucketMarker, BucketOptions};
@@ -15,6 +16,7 @@ use std::io;
 use std::ops::Range;
 use std::process::Command;
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
@@ -49,9 +51,10 @@ async fn scripted(answers: Vec<(u16, &'static str)>) -> (Bucket, mpsc::Receiver<
             if status == 0 {
                 std::future::pending::<()>().await;
             }
-            let body = format!("{:100}", format!("<Code>{code}</Code><Message>No.\nRequestId:7</Message>"));
-            let reply =
-                format!("HTTP/1.1 {status} X\r\nETag: 1\r\nContent-Length: 100\r\nConnection: close\r\n\r\n{body}");
+            let error = format!("{:100}", format!("<Code>{code}</Code><Message>No.\nRequestId:7</Message>"));
+            let body = if code.starts_with('<') { code } else { &error };
+            let headers = format!("ETag: 1\r\nContent-Length: {}\r\nConnection: close", body.len());
+            let reply = format!("HTTP/1.1 {status} X\r\n{headers}\r\n\r\n{body}");
             stream.write_all(reply.as_bytes()).await.unwrap();
         }
     });
@@ -211,6 +214,42 @@ async fn a_retried_write_has_the_whole_signed_payload() {
     put(&bucket, &content).await.unwrap();
     let head = heads.try_iter().last().unwrap();
     assert!(head.contains(&format!("x-amz-content-sha256: {}", Digest::sha256_of(&content).hex())), "{head}");
+}
+
+#[tokio::test]
+async fn a_missing_key_is_no_error_of_a_bulk_delete() {
+    let missing = "<DeleteResult><Error><Key>p/a</Key><Code>NoSuchKey</Code><Message/></Error></DeleteResult>";
+    let denied = "<DeleteResult><Error><Key>p/a</Key><Code>AccessDenied</Code><Message/></Error></DeleteResult>";
+    for (answer, is_deleted) in [(missing, true), (denied, false)] {
+        let (bucket, _heads) = scripted(vec![(200, answer)]).await;
+        let deleted = bucket.delete_paths(vec![bucket.path("a"), bucket.path("b")], false).await;
+        assert_eq!(deleted.is_ok(), is_deleted, "{deleted:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_completion_that_fails_after_its_status_is_repeated() {
+    let failed = "<Error><Code>InternalError</Code></Error>";
+    let joined = "<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>";
+    let (bucket, heads) = scripted(vec![(200, failed), (200, joined)]).await;
+    let part = PartId { content_id: "1".to_owned() };
+    bucket.clients.multipart.complete_multipart(&bucket.path(key()), &"id".to_owned(), vec![part]).await.unwrap();
+    assert_eq!(heads.try_iter().count(), 2);
+}
+
+#[tokio::test]
+async fn a_virtual_hosted_address_has_the_bucket_in_its_host() {
+    let address = async |endpoint: Option<&str>| {
+        let endpoint = endpoint.map(str::to_owned);
+        let options = BucketOptions { endpoint, is_virtual_hosted: true, ..BucketOptions::default() };
+        let bucket = Bucket::open("s3://b/p", &options, Some(KEYS)).map_err(|error| error.to_string())?;
+        let (path, lifetime) = (bucket.path("a"), Duration::from_secs(1));
+        let signed = bucket.clients.signer.signed_url(http::Method::GET, &path, lifetime).await.unwrap();
+        Ok::<_, String>(signed[..url::Position::AfterPath].to_owned())
+    };
+    assert_eq!(address(Some("https://s3.example.org:9000/")).await.unwrap(), "https://b.s3.example.org:9000/p/a");
+    assert_eq!(address(None).await.unwrap(), "https://b.s3.us-east-1.amazonaws.com/p/a");
+    assert!(address(Some(UNUSED)).await.unwrap_err().contains("needs a host name"));
 }
 
 #[tokio::test]

@@ -36,9 +36,13 @@ impl DuplicateCheck {
         }
         for object in buckets.objects(&record) {
             let check = self.upkeep.drop_if_unusable(object, digest, record.size);
-            if let Ok(Err(error)) = timeout(BUCKET_TIMEOUT, check).await {
-                warn!(%digest, %error, "cannot verify the object of a blob that was uploaded again");
-            }
+            let error = match timeout(BUCKET_TIMEOUT, check).await {
+                Ok(Ok(())) => continue,
+                Ok(Err(error)) => error.to_string(),
+                Err(elapsed) => elapsed.to_string(),
+            };
+            warn!(%digest, error, "cannot verify the object of a blob that was uploaded again; repeating that");
+            buckets.accuse(object.0, digest, object.1);
         }
         let others: Vec<_> = record.locations.iter().map(|copy| copy.store).filter(|store| *store != own).collect();
         if others.is_empty() { Ok(()) } else { self.ask_holders(digest, &others).await }

@@ -88,7 +88,9 @@ impl LostKeys {
         }
         for (store, _) in self.buckets.own()? {
             let (Ok(bucket), keyring) = (self.buckets.get(store), Arc::clone(self.blobs.keyring())) else { continue };
-            let mut keys = bucket.stored_keys(&keyring.masters()).await.unwrap_or_default();
+            let read = bucket.stored_keys(&keyring.masters()).await.map_err(Arc::new);
+            self.buckets.note_key_read(store, read.as_ref().err().cloned());
+            let mut keys = read.unwrap_or_default();
             keys.retain(|key| missing.contains(&key.id()));
             if !keys.is_empty() {
                 match blocking(move || Ok(keyring.add(keys))).await {

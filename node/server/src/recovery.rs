@@ -152,7 +152,14 @@ fn keep_encryption(data_dir: &Path, storage: &StoreConfig) -> io::Result<()> {
     }
     match read_stopped_node(data_dir, storage, keyring) {
         Ok(Ok(KeyringRow { encryption: Some(settings), .. })) => LostSettings::of(data_dir).save(&settings),
-        _ => Ok(()),
+        Ok(Ok(_)) => Ok(()),
+        // A damaged state must not keep the node from following.
+        _ => {
+            tracing::warn!(
+                "cannot read the settings of encryption at rest; check `portolan cluster encryption status`"
+            );
+            Ok(())
+        }
     }
 }
 

@@ -14,6 +14,8 @@ mod plan;
 mod trial;
 
 use super::new_node::{NewNode, wait_for_service};
+use crate::commands::backup::keys::CommandKeys;
+use bucket::RestoreBucket;
 use cluster::{RestoredCluster, restore_cluster};
 use keys::RestoreSource;
 use portolan_cli::cli::RestoreArgs;
@@ -34,7 +36,9 @@ const MAX_LISTED_IMAGES: usize = 20;
 /// # Errors
 /// The backup is damaged, the data folder is in use, or the target or the disk failed.
 pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
-    let source = Box::pin(RestoreSource::open(args)).await?;
+    let mut keys = CommandKeys::read(args.node.master_key.source()).await?;
+    keys.of_bucket = Box::pin(RestoreBucket::stored_keys(args, &keys.masters)).await?;
+    let source = Box::pin(RestoreSource::open(args, keys)).await?;
     let node = NewNode::prepare(&args.node, true)?;
     let restored = Box::pin(restore_cluster(args, &source, &node, None)).await?;
     let has_service = node.has_service();

@@ -28,6 +28,8 @@ pub enum BucketFault {
     DenyWrites,
     /// As `Deny`, but only for single and bulk deletes.
     DenyDeletes,
+    /// As `Deny`, but only for new objects that request no server-side encryption.
+    DenyUnencrypted,
     /// The response is `503 SlowDown`.
     SlowDown,
     /// No response until the next [`BucketProxy::set_fault`]; then as `Close`.
@@ -219,6 +221,7 @@ impl ProxyState {
             BucketFault::Deny => denial(),
             BucketFault::DenyWrites if !request.method().is_safe() => denial(),
             BucketFault::DenyDeletes if is_delete(&request) => denial(),
+            BucketFault::DenyUnencrypted if is_unencrypted_write(&request) => denial(),
             BucketFault::SlowDown => {
                 error_response(StatusCode::SERVICE_UNAVAILABLE, "SlowDown", "Please reduce your request rate.")
             }
@@ -235,9 +238,11 @@ impl ProxyState {
                 self.held.lock().push(request);
                 response
             }
-            BucketFault::None | BucketFault::DenyWrites | BucketFault::DenyDeletes | BucketFault::HoldDeletes => {
-                Ok(self.forward(request).await?.into())
-            }
+            BucketFault::None
+            | BucketFault::DenyWrites
+            | BucketFault::DenyDeletes
+            | BucketFault::DenyUnencrypted
+            | BucketFault::HoldDeletes => Ok(self.forward(request).await?.into()),
         }
     }
 
@@ -256,6 +261,12 @@ fn has_parameter(request: &Request<Bytes>, name: &str) -> bool {
 
 fn is_delete(request: &Request<Bytes>) -> bool {
     has_parameter(request, "delete") || (request.method() == Method::DELETE && !has_parameter(request, "uploadId"))
+}
+
+/// The parts of an upload have the encryption of its first request.
+fn is_unencrypted_write(request: &Request<Bytes>) -> bool {
+    let is_put = request.method() == Method::PUT && !has_parameter(request, "uploadId");
+    (is_put || has_parameter(request, "uploads")) && !request.headers().contains_key("x-amz-server-side-encryption")
 }
 
 /// A bulk delete has its keys in the body, and a listing has its prefix in the query.

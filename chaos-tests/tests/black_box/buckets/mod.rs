@@ -7,6 +7,7 @@ mod owners;
 mod refusals;
 pub(crate) mod requests;
 pub(crate) mod restore;
+mod servers;
 mod settings;
 pub(crate) mod shared;
 pub(crate) mod upkeep;

@@ -1,7 +1,7 @@
 //! Steps that would lose the objects of a bucket.
 
 use super::shared::{REGION, check_objects, empty_caches, hurried, options, restart, set_storage, start, wait_status};
-use super::upkeep::{key_of, keys, scrub};
+use super::upkeep::{key_of, keys, put_orphan, scrub};
 use portolan_test_kit::Result;
 use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::image::Image;
@@ -38,6 +38,18 @@ async fn a_copy_of_the_data_folder_deletes_nothing_and_warns_until_a_takeover() 
         scrub(&cluster).await?;
     }
     check_objects(&minio, &new).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_from_beyond_the_log_stays_and_is_a_warning() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("an object of another copy").await? else { return Ok(()) };
+    let cluster = start(&minio, hurried(options(1, &[]))).await?;
+    let key = put_orphan(&minio, &Image::seeded(1, &[1_000]).layers[0], 1 << 30).await?;
+    // Each change is followed by a listing.
+    set_storage(&cluster, &minio.arguments(REGION), &[]).await?;
+    wait_status(&cluster, "the warning", |status| status["error"].to_string().contains("another copy")).await?;
+    assert_eq!(keys(&minio).await?, [key]);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,12 +5,13 @@ use super::shared::{
     REGION, WITHIN, check_objects, empty_caches, hurried, options, restart, start, wait_in_bucket, wait_status,
 };
 use super::upkeep::key_of;
-use portolan_test_kit::bucket::Minio;
-use portolan_test_kit::cluster::Cluster;
+use portolan_test_kit::bucket::{BucketFault, Minio};
+use portolan_test_kit::cluster::{Cluster, MasterKeyFile};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, wait};
 
 const REPO: &str = "team/app";
+const VERSIONING: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 const PURGE: [&str; 6] = ["image", "purge", "team/app:v1", "--reason", "a test", "--yes"];
 
 /// Waits until both status commands fail with a text.
@@ -53,10 +54,57 @@ async fn an_archived_object_is_a_warning_until_a_push_replaces_it() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_listings_and_deletions_are_warnings_until_they_succeed() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("refused background work").await? else { return Ok(()) };
+    let mut options = hurried(options(1, &[]));
+    options.environment.push(("PORTOLAN_REPLICATION_BUCKET_LIST_MS", "1000".to_owned()));
+    let cluster = start(&minio, options).await?;
+    cluster.registry(0).push(REPO, "v1", &Image::seeded(1, &[1_000])).await?;
+    minio.proxy.refuse(&["list-type", "blobs"], 403, "ListingDenied");
+    wait_warned(&cluster, "ListingDenied").await?;
+    minio.proxy.end_refusal();
+    wait_status(&cluster, "the end of the warning", |status| status["error"].is_null()).await?;
+
+    minio.proxy.set_fault(BucketFault::DenyDeletes);
+    let (purge, warning) = tokio::join!(cluster.command(0, &PURGE), wait_warned(&cluster, "AccessDenied"));
+    assert!(purge.is_err() && warning.is_ok(), "{purge:?} {warning:?}");
+    minio.proxy.set_fault(BucketFault::None);
+    wait_status(&cluster, "the end of the warning", |status| status["error"].is_null()).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_conversion_leaves_no_plain_version() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("versions after a conversion").await? else { return Ok(()) };
+    minio.configure("versioning=", VERSIONING).await?;
+    let (key, image) = (MasterKeyFile::create()?, Image::seeded(1, &[1_000]));
+    let cluster = start(&minio, options(1, &[]).with_master_key(&key)).await?;
+    cluster.registry(0).push(REPO, "v1", &image).await?;
+    let plain = key_of(&minio, &image.layers[0]).await?;
+    cluster.set_encryption("buckets").await?;
+    let versions = minio.describe(&format!("prefix={REGION}%2Fblobs&versions=")).await?;
+    let kept: Vec<_> = versions.split("<Version>").skip(1).filter_map(|rest| rest.split("</Version>").next()).collect();
+    assert!(kept.len() == 2 && kept.iter().all(|version| !version.contains(&plain)), "{versions}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_aborts_the_upload_of_parts() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("a stop during a write").await? else { return Ok(()) };
+    let (mut cluster, image) = (start(&minio, options(1, &[])).await?, Image::seeded(1, &[LARGE]));
+    minio.proxy.refuse(&["PUT ", "partNumber=2"], 503, "SlowDown");
+    cluster.registry(0).push_blob(REPO, &image.layers[0]).await?;
+    let is_sent = |line: &String| line.contains("partNumber=2");
+    let has_begun = async || minio.proxy.requests().into_iter().find(is_sent).ok_or_else(|| "no part".to_owned());
+    wait::until("the second part", WITHIN, has_begun).await?;
+    cluster.terminate(0).await?;
+    assert!(!minio.describe("uploads=").await?.contains("<UploadId>"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_part_is_repeated_and_no_part_or_version_outlasts_a_purge() -> Result<()> {
     let Some(minio) = Minio::start_or_skip("parts and versions").await? else { return Ok(()) };
-    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    minio.configure("versioning=", versioning).await?;
+    minio.configure("versioning=", VERSIONING).await?;
     let (mut cluster, image) = (start(&minio, options(1, &[])).await?, Image::seeded(1, &[LARGE]));
     minio.proxy.refuse(&["PUT ", "partNumber=2"], 503, "SlowDown");
     cluster.registry(0).push_blob(REPO, &image.layers[0]).await?;

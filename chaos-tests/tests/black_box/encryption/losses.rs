@@ -60,6 +60,29 @@ async fn a_backup_from_before_the_encryption_takes_the_bucket_over_with_its_keys
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_bucket_opens_an_encrypted_backup_from_before_the_current_master_key() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("a replaced master key").await? else { return Ok(()) };
+    let (key, new, root) = (MasterKeyFile::create()?, MasterKeyFile::create()?, tempfile::tempdir()?);
+    let (mut old, image) = (start(&minio, options(1, &[]).with_master_key(&key)).await?, Image::seeded(1, &[1_000]));
+    old.set_encryption("all").await?;
+    old.registry(0).push(REPO, "v1", &image).await?;
+    let place = Place::folder(root.path());
+    place.back_up(&old, &["--same-disk", "--metadata-only", "--key-file", key.path()]).await?.success_output()?;
+    fs::write(key.path(), [fs::read(new.path())?, fs::read(key.path())?].concat())?;
+    old.kill(0).await?;
+    restart(&mut old, &[0]).await?;
+    old.command(0, &["cluster", "encryption", "rotate", "--master", "--wait"]).await?;
+    old.kill(0).await?;
+
+    let (mut machine, bucket) = (Machine::new(root.path(), "new")?, minio.arguments(REGION));
+    let arguments = [&TAKE_OVER[..], &["--key-file", new.path()]].concat();
+    assert_eq!(run(restore(&machine, &place, &bucket, &arguments)).await?.json()?["missing"], json!([]));
+    machine.start().await?;
+    machine.registry().pull_and_compare(REPO, "v1", &image).await?;
+    administer(&machine.addresses[0], &machine.folder, &["cluster", "encryption", "status"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_changed_description_of_an_encrypted_backup_is_refused() -> Result<()> {
     let (key, root) = (MasterKeyFile::create()?, tempfile::tempdir()?);
     let (cluster, place) = (Cluster::start(options(1, &[])).await?, Place::folder(root.path()));

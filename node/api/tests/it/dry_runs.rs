@@ -10,13 +10,14 @@ async fn send(client: &Client, method: &str, target: &str, body: &Value) -> (u16
 
 #[tokio::test]
 async fn each_change_is_rehearsed_or_refused() {
-    let server = Server::start().await;
+    let (server, origin) = (Server::start().await, Server::start_upstream().await);
     let client = server.client(1);
     let (digest, _) = client.push_image("team/app", "v1", 1).await;
     for (method, target, body) in [
         ("POST", "robots", json!({"name": "ci"})),
         ("PUT", "roles", json!({"prefix": "team", "principal": "ci", "role": "writer"})),
         ("PUT", "repos?prefix=team", json!({"partition": "fail"})),
+        ("PUT", "upstreams?prefix=cache", json!({"url": origin.client(1).url("")})),
     ] {
         let (status, text) = send(&client, method, &format!("/api/v1/{target}"), &body).await;
         assert!(status < 300, "{target}: {text}");
@@ -35,6 +36,7 @@ async fn each_change_is_rehearsed_or_refused() {
             let (query, body) = match id {
                 "purgeImages" => ("&image=team/app:v1", json!({"reason": "a test"})),
                 "setRepos" => ("&prefix=other", json!({"partition": "fail"})),
+                "removeUpstream" => ("&prefix=cache&force=true", json!({})),
                 _ => ("&prefix=team&principal=ci", json!({})),
             };
             let (status, text) = send(&client, &method.to_uppercase(), &(target + query), &body).await;
@@ -47,7 +49,7 @@ async fn each_change_is_rehearsed_or_refused() {
             assert!(after == before, "{id} has changed {:?}", after.iter().find(|key| !before.contains(key)));
         }
     }
-    for id in ["purgeImages", "removeRobot", "revokeRole", "setRepos", "clearRepos"] {
+    for id in ["purgeImages", "removeRobot", "revokeRole", "removeUpstream", "setRepos", "clearRepos"] {
         assert!(rehearsed.contains(&id), "{id} is not among {rehearsed:?}");
     }
     assert!(refused >= 35, "{refused}");
@@ -60,4 +62,5 @@ async fn each_change_is_rehearsed_or_refused() {
     }
     assert_eq!(server.cluster.state_keys(1), before);
     server.stop().await;
+    origin.stop().await;
 }

@@ -5,6 +5,8 @@ use super::clients::{BucketClients, StoredKeys, unreadable_state};
 use portolan_bucket::BucketError;
 use portolan_meta::id::StoreId;
 use portolan_meta::keyring::{EncryptionRow, EncryptionScope, KeyringRow, keyring};
+use portolan_meta::storage::BucketStage;
+use std::sync::Arc;
 
 impl BucketClients {
     /// Returns once the bucket has all keys that this node uses for objects. Usually sends no request.
@@ -39,6 +41,22 @@ impl BucketClients {
         stored.take_if(|_| lost.is_some());
         self.update(store, |contact| (contact.stored_keys, contact.lost_encryption) = (stored, lost));
         Ok(())
+    }
+
+    /// Whether the encrypted bucket of this region may still have its keys under a previous master key.
+    #[must_use]
+    pub fn awaits_keys(&self) -> bool {
+        let Ok(row) = self.key_row() else { return false };
+        let is_current =
+            |stored: StoredKeys| stored.settings.as_ref().map(|settings| &*settings.master_key) == row.master_key();
+        let mut active = self.own().unwrap_or_default().into_iter().filter(|(_, row)| row.stage == BucketStage::Active);
+        row.file_key(EncryptionScope::Buckets).is_some()
+            && active.any(|(store, _)| !self.contact(store).stored_keys.is_some_and(is_current))
+    }
+
+    /// Remembers whether the search for lost keys has failed.
+    pub(crate) fn note_key_read(&self, store: StoreId, error: Option<Arc<BucketError>>) {
+        self.faults.note_task(store, "search for lost data keys", error);
     }
 
     /// Returns settings in a bucket that the cluster has lost, by a recovery or a restore.

@@ -25,11 +25,13 @@ const KEY_WAIT: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(1)
 pub(crate) struct CommandKeys {
     pub(crate) source: MasterKeySource,
     pub(crate) masters: MasterKeys,
+    /// The data keys in a bucket that a restore takes over. They replace those that need an earlier master key.
+    pub(crate) of_bucket: Vec<DataKey>,
 }
 
 impl CommandKeys {
     pub(crate) async fn read(source: MasterKeySource) -> Result<Self, BackupError> {
-        tokio::task::spawn_blocking(move || Ok(Self { masters: source.read()?, source })).await?
+        tokio::task::spawn_blocking(move || Ok(Self { masters: source.read()?, source, of_bucket: Vec::new() })).await?
     }
 
     /// Reads the source in the options, or else that of the node on this machine.
@@ -58,6 +60,8 @@ impl CommandKeys {
         for (path, _) in target.list(FOLDER).await? {
             match target.read_key(&path, &self.masters).await {
                 Err(error) if error.is_damage() => eprintln!("portolan: {error}"),
+                // The bucket lacks the keys from before the first master key, which no credential or file uses.
+                Err(BackupTargetError::Locked { .. }) if !self.of_bucket.is_empty() => {}
                 read => keys.push(read.map_err(|error| self.explain(error))?.0),
             }
         }

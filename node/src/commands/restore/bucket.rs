@@ -14,7 +14,7 @@ use portolan_backup::{BackupTarget, StoredBlob, blob_path};
 use portolan_bucket::{Bucket, BucketError, BucketMarker, BucketUrl, ListedObject, ObjectKey, SINGLE_PUT_BYTES};
 use portolan_cli::cli::RestoreArgs;
 use portolan_cli::commands::terminal::confirm;
-use portolan_keyring::{DataKey, Keyring};
+use portolan_keyring::{DataKey, Keyring, MasterKeys};
 use portolan_meta::codec::encode;
 use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, StoreId};
@@ -54,6 +54,27 @@ pub(super) struct RestoreBucket {
 impl RestoreBucket {
     /// Checks the options of the bucket, if there is one, and asks before a takeover. Sends no request.
     pub(super) fn open(args: &RestoreArgs) -> Result<Option<Self>, CommandError> {
+        let Some(opened) = Self::of(args)? else { return Ok(None) };
+        if args.take_over && !args.yes {
+            if !io::stdin().is_terminal() {
+                return Err(BackupError::TakeoverUnconfirmed.into());
+            }
+            if !confirm(&format!("The old cluster loses {}. Are all its nodes stopped?", opened.row.url))? {
+                return Err(CommandError::NotApproved);
+            }
+        }
+        Ok(Some(opened))
+    }
+
+    /// Returns the data keys that the master keys open in the bucket of a takeover. Only reads.
+    pub(super) async fn stored_keys(args: &RestoreArgs, masters: &MasterKeys) -> Result<Vec<DataKey>, CommandError> {
+        match Self::of(args)?.filter(|opened| opened.takes_over && masters.first().is_some()) {
+            Some(opened) => Ok(opened.bucket.stored_keys(masters).await.map_err(BackupError::from)?),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn of(args: &RestoreArgs) -> Result<Option<Self>, CommandError> {
         let given = &args.bucket;
         let Some(url) = &given.bucket else { return Ok(None) };
         let url = url.parse::<BucketUrl>().map_err(BackupError::from)?.to_string();
@@ -73,14 +94,6 @@ impl RestoreBucket {
                 .map(|method| ServerEncryption { method, key: given.sse_kms_key.clone() }),
         };
         let bucket = Bucket::open(&url, &options, credentials.as_deref()).map_err(BackupError::from)?;
-        if args.take_over && !args.yes {
-            if !io::stdin().is_terminal() {
-                return Err(BackupError::TakeoverUnconfirmed.into());
-            }
-            if !confirm(&format!("The old cluster loses {url}. Are all its nodes stopped?"))? {
-                return Err(CommandError::NotApproved);
-            }
-        }
         let (region, redirects) = (args.region.clone(), given.redirect == Some(true));
         let claim = BucketMarker { region: region.clone(), url: Some(url.clone()), ..BucketMarker::default() };
         let row = BucketRow { region, url, redirects, ..BucketRow::default() };
@@ -93,11 +106,10 @@ impl RestoreBucket {
             return Ok(None);
         }
         let Some(settings) = self.bucket.encryption().await? else { return Ok(Some(BucketEncryption::default())) };
-        let stored = self.bucket.stored_keys(&keys.masters).await?;
-        if stored.is_empty() && keys.masters.get(&settings.master_key).is_none() {
+        if keys.of_bucket.is_empty() && keys.masters.get(&settings.master_key).is_none() {
             return Err(keys.lacks(&settings.master_key));
         }
-        Ok(Some(BucketEncryption { settings, keys: stored }))
+        Ok(Some(BucketEncryption { settings, keys: keys.of_bucket.clone() }))
     }
 
     /// Checks the owner of the prefix and the permissions, and then writes the marker of the restore.

@@ -26,11 +26,11 @@ pub(super) struct BucketEncryption {
 
 impl RestoreSource {
     /// Opens the target, and checks the master key. Writes nothing.
-    pub(super) async fn open(args: &RestoreArgs) -> Result<Self, BackupError> {
+    pub(super) async fn open(args: &RestoreArgs, keys: CommandKeys) -> Result<Self, BackupError> {
         let mut target = BackupTarget::open(&args.target.target, args.target.access())?;
-        let keys = CommandKeys::read(args.node.master_key.source()).await?;
         if target.detect_encryption().await? == Some(true) {
             target = target.unlocked(keys.masters.clone());
+            target.add_keys(&keys.of_bucket);
         }
         if !target.is_encrypted() && keys.masters.first().is_some() {
             eprintln!("portolan: {} is not encrypted, so the master key does not prove who wrote it", target.place());

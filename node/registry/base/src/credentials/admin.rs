@@ -6,6 +6,7 @@ use super::store::CredentialStore;
 use super::upkeep::KeyringState;
 use crate::error::{CredentialError, RegistryError};
 use crate::state::Staleness;
+use crate::tasks::outcome;
 use futures::future::join_all;
 use portolan_meta::command::Command;
 use portolan_meta::keyring::{EncryptionRow, KeyringCommand, KeyringRow, keyring};
@@ -68,7 +69,8 @@ impl CredentialStore {
     /// Adds the scopes that a recovery or a restore has lost, as the data folder of this node or a bucket shows.
     pub(super) async fn restore_scopes(&self) -> Result<(), RegistryError> {
         let (exchange, mut failure) = (&self.exchange, None);
-        let in_folder = exchange.keys.lost_settings().load();
+        let file = exchange.keys.lost_settings();
+        let in_folder = outcome(tokio::task::spawn_blocking(move || file.load())).await?;
         for found in in_folder.iter().cloned().chain(exchange.replication.buckets().lost_encryption()) {
             let row = self.reader.linearizable().await?.read(keyring)?;
             if row.has_lost(&found) {

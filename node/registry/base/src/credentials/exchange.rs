@@ -117,7 +117,7 @@ impl KeyExchange {
             master_keys: self.keys.master_fingerprints(),
             protected_by: self.keys.protected_by(),
             revision,
-            pending_bytes: bytes,
+            pending_bytes: bytes.max(self.replication.buckets().awaits_keys().into()),
             error: self.failure(),
         }
     }
