@@ -5,7 +5,7 @@ use crate::endpoint::{AdminRight, AnyEndpoint, BoundHandler, EndpointSubject, Su
 use crate::errors::ApiError;
 use crate::query::{Query, segments};
 use crate::route::{RouteError, is_read};
-use crate::{endpoints, headers};
+use crate::{dry_run, endpoints, headers};
 use axum::body::Body;
 use http::{Method, Response};
 use portolan_auth::{Action, AdminAudit, Identity, Need, Who};
@@ -75,7 +75,7 @@ pub(crate) fn route(method: &Method, rest: &str, query: &Query) -> Result<(Actio
     let action = if reads { Action::ReadAdmin { need, audit } } else { Action::ChangeAdmin { need, audit } };
     let is_secret = endpoint.is_some_and(|endpoint| endpoint.route().is_secret);
     let has_dry_run =
-        endpoint.is_none_or(|endpoint| endpoint.route().parameters.iter().any(|one| one.name == "dry_run"));
+        endpoint.is_none_or(|endpoint| endpoint.route().parameters.iter().any(|one| one.name == dry_run::PARAMETER));
     Ok((action, AdminRequest { right, scope, is_secret, has_dry_run, handler }))
 }
 

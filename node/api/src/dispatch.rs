@@ -15,7 +15,7 @@ use crate::rates::{BytePace, RateLimits};
 use crate::redirect::{redirect, without_extra_slashes};
 use crate::route::{RouteError, registry as registry_route};
 use crate::serve::sendfile::FileLane;
-use crate::{base, blobs, headers, listing, manifests, mirror, span, token, uploads};
+use crate::{base, blobs, dry_run, headers, listing, manifests, mirror, span, token, uploads};
 use axum::body::Body;
 use axum::extract::Request;
 use futures::FutureExt;
@@ -185,20 +185,6 @@ async fn answer(state: &ApiState, mut request: RoutedRequest, id: &str) -> Resul
     Ok(response)
 }
 
-/// Refuses a change that its client takes for a dry run, unless the operation has one.
-fn check_dry_run(method: &Method, query: &Query, admin: Option<&AdminRequest>) -> Result<(), ApiError> {
-    let reason = if method.is_safe() || query.all("dry_run").all(|value| value == "false") {
-        return Ok(());
-    } else if !admin.is_some_and(|admin| admin.has_dry_run) {
-        "is not supported by this operation, so nothing has changed; omit it to make the change"
-    } else if query.get("dry_run") == Some("false") {
-        "is given more than once, with different values"
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::Query { key: "dry_run", reason: reason.to_owned() })
-}
-
 /// Why the use case has refused the client, for the audit log. `None`: the error has another reason.
 fn denial(error: &ApiError) -> Option<AccessDenied> {
     match error {
@@ -232,7 +218,7 @@ fn handle_permitted(
         meter.count_blob(counter);
     }
     async move {
-        check_dry_run(&call.parts.method, &call.query, admin.as_deref())?;
+        dry_run::check_query(&call.parts.method, &call.query, admin.as_ref().is_some_and(|admin| admin.has_dry_run))?;
         let (pace, _slot) = admit(state, &action, client.ip(), &mut call).await?;
         // Only the frequent reads are part of the future of each request. The others are larger by far, and have their
         // own memory.

@@ -20,8 +20,8 @@ pub use subject::{EndpointSubject, OptionalPrefix, SubjectScope};
 
 use crate::call::AuthorizedRequest;
 use crate::errors::ApiError;
-use crate::json_body;
 use crate::query::Query;
+use crate::{dry_run, json_body};
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::Response;
@@ -84,12 +84,15 @@ where
             let (subject, (call, body)) = (subject?, AdminCall::of(request, &self.route));
             // The slot is held until the report is complete.
             let _slot = if self.route.is_expensive { Some(call.transfers.reports.take().await?) } else { None };
+            let idle_ms = call.registry.config().uploads.idle_timeout_ms;
             let body = match self.route.body {
-                Some(_) => {
-                    json_body::parse(body, self.route.body_bytes, call.registry.config().uploads.idle_timeout_ms)
-                        .await?
+                Some(_) => json_body::parse(body, self.route.body_bytes, idle_ms).await?,
+                None => {
+                    if !self.route.method.is_safe() {
+                        dry_run::check_body(body, idle_ms).await?;
+                    }
+                    serde_json::from_value(Value::Null)?
                 }
-                None => serde_json::from_value(Value::Null)?,
             };
             Ok((self.handler)(call, subject, body).await?.into_response())
         };

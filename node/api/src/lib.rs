@@ -47,6 +47,7 @@ pub mod cookie;
 mod cors;
 mod deferred;
 mod dispatch;
+mod dry_run;
 pub mod endpoint;
 pub mod endpoints;
 pub mod errors;

@@ -198,18 +198,20 @@ impl Cluster {
         self.nodes[index(node)].as_ref().expect("the node runs").layers.clone()
     }
 
-    /// The keys of the rows that clients can change. Nodes write times into some of the values.
+    /// The rows that clients can change, as text.
     ///
     /// # Panics
     /// If the state cannot be read.
     #[must_use]
-    pub fn state_keys(&self, node: u64) -> Vec<String> {
-        let (state, mut keys) = (self.layers(node).consensus.local(), Vec::new());
+    pub fn state_rows(&self, node: u64) -> Vec<String> {
+        let (state, mut texts) = (self.layers(node).consensus.local(), Vec::new());
         for family in [Family::Sys, Family::Tags, Family::Manifests, Family::Blobs] {
             let rows = state.read(|view| view.scan(family, &[], None, usize::MAX)).expect("the state is readable");
-            keys.extend(rows.iter().map(|(key, _)| format!("{family:?} {}", key.escape_ascii())));
+            texts.extend(
+                rows.iter().map(|(key, value)| format!("{family:?} {} = {}", key.escape_ascii(), value.escape_ascii())),
+            );
         }
-        keys
+        texts
     }
 
     /// The manifest with a tag or a digest, as the state of a node has it now.

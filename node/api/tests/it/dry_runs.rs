@@ -8,6 +8,33 @@ async fn send(client: &Client, method: &str, target: &str, body: &Value) -> (u16
     (response.status().as_u16(), response.text().await.unwrap())
 }
 
+/// Rows that the nodes write without a request. The audit log records dry runs too.
+const BACKGROUND: [&str; 16] = [
+    "access.key",
+    "activity",
+    "arrived",
+    "audit",
+    "clock",
+    "encryption",
+    "event",
+    "fingerprint",
+    "gc",
+    "key",
+    "pull_report",
+    "replica",
+    "scrub",
+    "start",
+    "stats",
+    "voters",
+];
+
+fn rows(server: &Server) -> Vec<String> {
+    let is_background = |row: &String| {
+        row.starts_with("Sys marker.") || BACKGROUND.iter().any(|name| row.starts_with(&format!("Sys meta.{name}")))
+    };
+    server.cluster.state_rows(1).into_iter().filter(|row| !is_background(row)).collect()
+}
+
 #[tokio::test]
 async fn each_change_is_rehearsed_or_refused() {
     let (server, origin) = (Server::start().await, Server::start_upstream().await);
@@ -22,7 +49,7 @@ async fn each_change_is_rehearsed_or_refused() {
         let (status, text) = send(&client, method, &format!("/api/v1/{target}"), &body).await;
         assert!(status < 300, "{target}: {text}");
     }
-    let before = server.cluster.state_keys(1);
+    let before = rows(&server);
     let description: Value =
         serde_json::from_str(&send(&client, "GET", "/api/v1/openapi.json", &json!({})).await.1).unwrap();
     let (mut rehearsed, mut refused) = (Vec::new(), 0);
@@ -45,8 +72,8 @@ async fn each_change_is_rehearsed_or_refused() {
                 rehearsed.push(id);
             }
             refused += u32::from(status == 400 && text.contains("is not supported by this operation"));
-            let after = server.cluster.state_keys(1);
-            assert!(after == before, "{id} has changed {:?}", after.iter().find(|key| !before.contains(key)));
+            let after = rows(&server);
+            assert!(after == before, "{id} has changed {:?}", after.iter().find(|row| !before.contains(row)));
         }
     }
     for id in ["purgeImages", "removeRobot", "revokeRole", "removeUpstream", "setRepos", "clearRepos"] {
@@ -57,10 +84,13 @@ async fn each_change_is_rehearsed_or_refused() {
         format!("/v2/team/app/manifests/{digest}?dry_run=true"),
         "/api/v1/robots/ci?dry_run=false&dry_run=true".to_owned(),
         "/api/v1/robots/ci?dry_run=1".to_owned(),
+        "/api/v1/robots/ci?dry-run=true".to_owned(),
+        "/api/v1/robots/ci?dryRun=All".to_owned(),
     ] {
         assert_eq!(send(&client, "DELETE", &target, &json!({})).await.0, 400, "{target}");
     }
-    assert_eq!(server.cluster.state_keys(1), before);
+    assert_eq!(send(&client, "DELETE", "/api/v1/robots/ci", &json!({"dry_run": true})).await.0, 400);
+    assert_eq!(rows(&server), before);
     server.stop().await;
     origin.stop().await;
 }
