@@ -1,7 +1,9 @@
 //! Steps that would lose the objects of a bucket.
 
-use super::shared::{REGION, check_objects, empty_caches, hurried, options, restart, set_storage, start, wait_status};
-use super::upkeep::{key_of, keys, put_orphan, scrub};
+use super::shared::{
+    REGION, check_objects, empty_caches, hurried, options, restart, set_storage, start, wait_in_bucket, wait_status,
+};
+use super::upkeep::{key_of, keys, put_orphan, scrub, wait_repaired};
 use portolan_test_kit::Result;
 use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::image::Image;
@@ -78,10 +80,22 @@ async fn a_missing_object_stops_a_change_and_an_upload_replaces_it() -> Result<(
     let mut elsewhere = minio.arguments(REGION);
     elsewhere[3] = minio.direct_endpoint();
     for target in [elsewhere, minio.arguments("other"), vec!["--disks".to_owned()]] {
-        assert_refused(set_storage(&cluster, &target, &["--wait"]).await, "1 blob, of team/app:v1");
+        assert_refused(set_storage(&cluster, &target, &["--dry-run"]).await, "1 blob, of team/app:v1");
     }
     cluster.registry(0).push_blob("team/other", &image.layers[0]).await?;
     empty_caches(&mut cluster).await?;
     assert_eq!(keys(&minio).await?.len(), 2);
     Ok(cluster.registry(0).pull_and_compare(REPO, "v1", &image).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_move_has_the_missing_object_restored_from_the_cache() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("a missing object in a cache").await? else { return Ok(()) };
+    let (cluster, image) = (start(&minio, hurried(options(1, &[]))).await?, Image::seeded(1, &[1_000]));
+    cluster.registry(0).push(REPO, "v1", &image).await?;
+    wait_in_bucket(&cluster).await?;
+    scrub(&cluster).await?;
+    minio.delete(&key_of(&minio, &image.layers[0]).await?).await?;
+    assert_refused(set_storage(&cluster, &minio.arguments("other"), &["--wait"]).await, "1 blob, of team/app:v1");
+    wait_repaired(&minio, &image.layers[0]).await
 }

@@ -88,6 +88,26 @@ async fn a_conversion_leaves_no_plain_version() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_region_leaves_a_bucket_only_without_the_versions_of_an_unfinished_purge() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("versions in a previous bucket").await? else { return Ok(()) };
+    minio.configure("versioning=", VERSIONING).await?;
+    let cluster = start(&minio, hurried(options(1, &[]))).await?;
+    cluster.registry(0).push(REPO, "v1", &Image::seeded(1, &[1_000])).await?;
+    cluster.registry(0).push(REPO, "v2", &Image::seeded(2, &[1_000])).await?;
+    minio.proxy.refuse(&["DELETE ", "versionId"], 403, "VersionLocked");
+    assert!(cluster.command(0, &PURGE).await.is_err());
+    wait_warned(&cluster, "VersionLocked").await?;
+    let change = cluster.portolan(0, &["storage", "set", REGION, "--disks"]).await?;
+    assert!(change["warnings"].to_string().contains("keeps versions"), "{change}");
+    wait_warned(&cluster, "the cleanup in").await?;
+    minio.proxy.end_refusal();
+    wait_status(&cluster, "the end of the move", |status| status["moving"] == false).await?;
+    let versions = minio.describe(&format!("prefix={REGION}%2Fblobs&versions=")).await?;
+    assert!(!versions.contains("<Version>"), "{versions}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_aborts_the_upload_of_parts() -> Result<()> {
     let Some(minio) = Minio::start_or_skip("a stop during a write").await? else { return Ok(()) };
     let (mut cluster, image) = (start(&minio, options(1, &[])).await?, Image::seeded(1, &[LARGE]));

@@ -30,6 +30,8 @@ pub(crate) fn counting_options(nodes: usize) -> Options {
         ("PORTOLAN_CLUSTER_SUSPECT_PHI", "1000.0"),
         ("PORTOLAN_REPLICATION_OPEN_TIMEOUT_MS", "30000"),
         ("PORTOLAN_REPLICATION_RECLAIM_MS", "500"),
+        // A larger cache keeps gigabytes of its disk free, which a small disk lacks.
+        ("PORTOLAN_STORAGE_CACHE_BYTES", "536870912"),
     ];
     options.environment.extend(settings.map(|(name, value)| (name, value.to_owned())));
     options

@@ -64,5 +64,14 @@ async fn each_write_requests_the_encryption_that_a_policy_demands() -> Result<()
     cluster.registry(0).push(REPO, "old", &image).await?;
     empty_caches(&mut cluster).await?;
     cluster.registry(0).pull_and_compare(REPO, "old", &image).await?;
-    cluster.command(0, &PURGE).await.map(drop)
+    let (root, mut dropping) = (tempfile::tempdir()?, vec!["storage", "set", REGION, "--dry-run", "--sse", "AES256"]);
+    dropping.extend(bucket.iter().map(String::as_str));
+    let change = cluster.portolan(0, &dropping).await?;
+    assert_eq!(change["warnings"], json!(["server-side encryption changes: aws:kms with images -> AES256"]));
+
+    let (place, machine) = (Place::folder(root.path()), Machine::new(root.path(), "new")?);
+    place.back_up(&cluster, &["--same-disk", "--metadata-only"]).await?.success_output()?;
+    cluster.command(0, &PURGE).await?;
+    cluster.kill(0).await?;
+    run(restore(&machine, &place, &bucket, &TAKE_OVER)).await?.success_output().map(drop)
 }

@@ -31,7 +31,7 @@ pub(crate) async fn keys(minio: &Minio) -> Result<Vec<String>> {
 }
 
 /// Waits until the only object of a blob has its bytes.
-async fn wait_repaired(minio: &Minio, blob: &Blob) -> Result<()> {
+pub(crate) async fn wait_repaired(minio: &Minio, blob: &Blob) -> Result<()> {
     wait::until("an intact object", WITHIN, async || {
         match &objects_of(minio, &blob.digest).await.map_err(|error| error.to_string())?[..] {
             [only] if minio.get(&only.key).await.is_ok_and(|bytes| bytes == blob.bytes) => Ok(()),

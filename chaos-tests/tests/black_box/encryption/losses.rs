@@ -4,6 +4,7 @@ use super::shared::{REPO, WITHIN};
 use crate::backup::Place;
 use crate::buckets::restore::{TAKE_OVER, restore};
 use crate::buckets::shared::{REGION, empty_caches, hurried, options, restart, start};
+use crate::buckets::upkeep::scrub;
 use crate::operator_cli::run;
 use crate::restore::{Machine, administer};
 use portolan_test_kit::bucket::Minio;
@@ -80,6 +81,23 @@ async fn the_bucket_opens_an_encrypted_backup_from_before_the_current_master_key
     machine.start().await?;
     machine.registry().pull_and_compare(REPO, "v1", &image).await?;
     administer(&machine.addresses[0], &machine.folder, &["cluster", "encryption", "status"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_listing_brings_back_the_keys_in_a_bucket() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("deleted keys").await? else { return Ok(()) };
+    let (key, folder) = (MasterKeyFile::create()?, format!("{REGION}/keys/"));
+    let cluster = start(&minio, options(1, &[]).with_master_key(&key)).await?;
+    cluster.set_encryption("buckets").await?;
+    let stored = minio.list(&folder).await?;
+    assert_eq!(stored.len(), 2, "a key and the settings");
+    for object in &stored {
+        minio.delete(&object.key).await?;
+    }
+    scrub(&cluster).await?;
+    let is_restored =
+        async || minio.list(&folder).await.ok().filter(|now| *now == stored).ok_or_else(|| "none".to_owned());
+    wait::until("the keys", WITHIN, is_restored).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -71,6 +71,7 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
     }
     let before = if args.wait && !args.dry_run { Some(read(&client).await?.data) } else { None };
     let ReportResponse { data: change, json, .. } = send(&wanted, args.dry_run).await?;
+    change.warnings.iter().for_each(|text| eprintln!("portolan: warning: {}", text.replace(char::is_control, " ")));
     let place = change.url.as_ref().map_or_else(|| "on its disks".to_owned(), |url| format!("in {url}"));
     let (mut lines, mut is_ok) = (losses(&change), true);
     match before {

@@ -5,7 +5,7 @@ use crate::config::ReplicationConfig;
 use crate::locality::NodeLocality;
 use parking_lot::Mutex;
 use portolan_bucket::{Bucket, BucketError, ObjectKey};
-use portolan_consensus::{Consensus, ProposeError};
+use portolan_consensus::{Consensus, ProposeError, StateView};
 use portolan_keyring::{DataKey, Keyring};
 use portolan_meta::command::Command;
 use portolan_meta::id::{FileId, StoreId};
@@ -60,6 +60,8 @@ pub(super) struct BucketContact {
     /// The revision of the bucket at which a listing had objects of another copy of the cluster.
     pub(super) has_foreign_objects: Option<u64>,
     pub(super) stored_keys: Option<StoredKeys>,
+    /// Whether to compare them again, although nothing has changed.
+    pub(super) doubts_keys: bool,
     pub(super) lost_encryption: Option<EncryptionRow>,
     /// Whether the uploads of earlier starts are aborted.
     pub(super) is_swept: bool,
@@ -116,6 +118,12 @@ impl BucketClients {
         (row.region == self.me.region && row.stage != BucketStage::Abandoned).then_some(row)
     }
 
+    /// The state of this node.
+    #[must_use]
+    pub fn state(&self) -> StateView {
+        self.consensus.local()
+    }
+
     /// Returns the buckets that this node may contact.
     pub(crate) fn own(&self) -> Result<Vec<(StoreId, BucketRow)>, ViewError> {
         let mut buckets = self.consensus.local().read(|view| storage::buckets(view, &self.me.region))?;
@@ -161,7 +169,7 @@ impl BucketClients {
     }
 
     /// Has an object verified soon. A report alone changes nothing.
-    pub(crate) fn accuse(&self, store: StoreId, digest: Digest, id: FileId) {
+    pub fn accuse(&self, store: StoreId, digest: Digest, id: FileId) {
         let mut accused = self.accused.lock();
         if accused.len() < self.max_accusations {
             accused.insert(id, (store, digest));

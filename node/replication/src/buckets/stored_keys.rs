@@ -17,7 +17,8 @@ impl BucketClients {
             Some(StoredKeys { revision, keys, settings: row.encryption.clone() })
         };
         let _storing = self.storing_keys.lock().await;
-        if self.contact(store).stored_keys == wanted(&self.key_row().map_err(unreadable_state)?) {
+        let (contact, local) = (self.contact(store), self.key_row().map_err(unreadable_state)?);
+        if contact.stored_keys == wanted(&local) && !(contact.doubts_keys && local.encryption.is_some()) {
             return Ok(());
         }
         // A node that lags would return to the previous master key.
@@ -39,7 +40,9 @@ impl BucketClients {
         }
         // An operator may delete the settings.
         stored.take_if(|_| lost.is_some());
-        self.update(store, |contact| (contact.stored_keys, contact.lost_encryption) = (stored, lost));
+        self.update(store, |contact| {
+            (contact.stored_keys, contact.lost_encryption, contact.doubts_keys) = (stored, lost, false);
+        });
         Ok(())
     }
 

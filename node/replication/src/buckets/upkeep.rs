@@ -34,7 +34,7 @@ use portolan_oci::Digest;
 use portolan_store::{Blobs, ScrubProgress};
 use portolan_workers::WorkerSet;
 use scrub::ObjectScrub;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -47,6 +47,8 @@ const CLAIM_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval of claims without writes. A copy of a running node could take the bucket if it starts within that time.
 const IDLE_CLAIM_INTERVAL: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Number of purged blobs whose deletion a node repeats without a further request.
+const MAX_UNERASED: usize = 4_096;
 const MAX_REMOVAL_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// The pause until the next step of a controller.
@@ -62,6 +64,8 @@ pub(crate) struct BucketUpkeep {
     checked: Mutex<HashMap<FileId, Instant>>,
     /// Emptied buckets with orphans that had to stay, each with the time of its listing and the pause after it.
     delayed: Mutex<HashMap<StoreId, (Instant, Duration)>>,
+    /// Purged blobs whose deletion a bucket has refused.
+    unerased: Mutex<HashSet<Digest>>,
     /// For each bucket and revision of the encryption settings.
     conversions: tokio::sync::Mutex<HashMap<(StoreId, u64), ConversionPass>>,
     pub(crate) backlog: BucketBacklog,
@@ -81,6 +85,7 @@ impl BucketUpkeep {
             scrub: ObjectScrub::new(config.scrub_bytes_per_second),
             checked: Mutex::default(),
             delayed: Mutex::default(),
+            unerased: Mutex::default(),
             conversions: tokio::sync::Mutex::default(),
             backlog: BucketBacklog::default(),
         });
@@ -92,6 +97,7 @@ impl BucketUpkeep {
         workers.controller_of("bucket_claims", &upkeep, Self::claim);
         workers.controller_of("bucket_keys", &upkeep, Self::store_keys);
         workers.controller_of("bucket_uploads", &upkeep, Self::abort_uploads);
+        workers.controller_of("bucket_purges", &upkeep, Self::erase_again);
         workers.controller_of("bucket_reads", &upkeep, Self::read_again);
         upkeep
     }
@@ -212,6 +218,8 @@ impl BucketUpkeep {
                 change_storage(&self.clients, raise(None)).await?;
                 objects.observe("listing", self.lister.list(&objects, false).await)?;
                 change_storage(&self.clients, raise(Some(next))).await?;
+                // Somebody may have deleted the data keys too.
+                self.clients.update(objects.store, |contact| contact.doubts_keys = true);
             }
         }
         Ok(pause)
@@ -324,6 +332,7 @@ impl BucketUpkeep {
         if self.lister.list(objects, true).await? > 0 {
             return Ok(false);
         }
+        objects.delete_all_versions().await?;
         // Refused if another node has removed the bucket, which the region may have been given again since.
         let confirm = StorageCommand::RaiseFloor { store: objects.store, floor: 0, listing: None };
         change_storage(&self.clients, confirm).await?;
@@ -346,9 +355,25 @@ impl BucketUpkeep {
                 return Ok(digests.to_vec());
             }
             let objects = BucketObjects::open(&self.clients, store)?;
-            remaining.extend(objects.observe("purge", erase_objects(&objects, digests).await)?);
+            let erased = objects.observe("purge", erase_objects(&objects, digests).await);
+            remaining.extend(erased.inspect_err(|_| self.note_unerased(digests))?);
         }
         Ok(remaining)
+    }
+
+    fn note_unerased(&self, digests: &[Digest]) {
+        let mut unerased = self.unerased.lock();
+        let room = MAX_UNERASED.saturating_sub(unerased.len());
+        unerased.extend(digests.iter().take(room));
+    }
+
+    /// Repeats refused purges, so that their warning lasts as long as its cause.
+    async fn erase_again(self: Arc<Self>) -> UpkeepStep {
+        let digests = Vec::from_iter(std::mem::take(&mut *self.unerased.lock()));
+        if !digests.is_empty() {
+            self.erase(&digests).await?;
+        }
+        Ok(POLL)
     }
 }
 

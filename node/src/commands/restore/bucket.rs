@@ -13,6 +13,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use portolan_backup::{BackupTarget, StoredBlob, blob_path};
 use portolan_bucket::{Bucket, BucketError, BucketMarker, BucketUrl, ListedObject, ObjectKey, SINGLE_PUT_BYTES};
 use portolan_cli::cli::RestoreArgs;
+use portolan_cli::commands::formatting::counted;
 use portolan_cli::commands::terminal::confirm;
 use portolan_keyring::{DataKey, Keyring, MasterKeys};
 use portolan_meta::codec::encode;
@@ -21,14 +22,14 @@ use portolan_meta::id::{FileId, StoreId};
 use portolan_meta::keyring::{self, EncryptionScope, sealed_key};
 use portolan_meta::row::StoreRow;
 use portolan_meta::storage::{
-    BucketDetailsRow, BucketOptions, BucketRow, KEEP_ORPHANS_MS, ServerEncryption, credentials_name, details_key,
+    self, BucketDetailsRow, BucketOptions, BucketRow, KEEP_ORPHANS_MS, ServerEncryption, credentials_name, details_key,
 };
-use portolan_meta::view::{RowWrite, Writes};
+use portolan_meta::view::{RowWrite, View, Writes};
 use portolan_meta::{key, query};
 use portolan_oci::{Digest, Hasher};
 use portolan_process::error::CommandError;
 use portolan_units::time::now_ms;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ pub(super) struct RestoreBucket {
     options: BucketOptions,
     credentials: Option<String>,
     takes_over: bool,
+    has_sse_option: bool,
     /// The marker during the restore, once it is written.
     claim: BucketMarker,
 }
@@ -97,19 +99,42 @@ impl RestoreBucket {
         let (region, redirects) = (args.region.clone(), given.redirect == Some(true));
         let claim = BucketMarker { region: region.clone(), url: Some(url.clone()), ..BucketMarker::default() };
         let row = BucketRow { region, url, redirects, ..BucketRow::default() };
-        Ok(Some(Self { bucket, row, options, credentials, takes_over: args.take_over, claim }))
+        Ok(Some(Self {
+            bucket,
+            row,
+            options,
+            credentials,
+            takes_over: args.take_over,
+            has_sse_option: given.sse.is_some(),
+            claim,
+        }))
     }
 
     /// Returns the keys and the settings that a takeover finds beside the objects. They may be later than the backup.
-    pub(super) async fn encryption(&self, keys: &CommandKeys) -> Result<Option<BucketEncryption>, BackupError> {
+    pub(super) async fn take_encryption(
+        &mut self,
+        offline: &OfflineState<'_>,
+        keys: &CommandKeys,
+    ) -> Result<Option<BucketEncryption>, BackupError> {
         if !self.takes_over {
             return Ok(None);
         }
+        offline.state.read(|view| self.inherit_sse(view))?;
         let Some(settings) = self.bucket.encryption().await? else { return Ok(Some(BucketEncryption::default())) };
         if keys.of_bucket.is_empty() && keys.masters.get(&settings.master_key).is_none() {
             return Err(keys.lacks(&settings.master_key));
         }
         Ok(Some(BucketEncryption { settings, keys: keys.of_bucket.clone() }))
+    }
+
+    /// Lets a takeover continue with the server-side encryption in the restored state.
+    fn inherit_sse(&mut self, view: &dyn View) -> Result<(), BackupError> {
+        let buckets = storage::buckets(view, &self.row.region)?;
+        if let Some((store, _)) = buckets.iter().find(|(_, row)| !self.has_sse_option && row.url == self.row.url) {
+            self.options.server_encryption = storage::details(view, *store)?.options.server_encryption;
+            self.bucket = Bucket::open(&self.row.url, &self.options, self.credentials.as_deref())?;
+        }
+        Ok(())
     }
 
     /// Checks the owner of the prefix and the permissions, and then writes the marker of the restore.
@@ -181,10 +206,15 @@ impl RestoreBucket {
                 found.push(ObjectKey::blob(key.digest, key.id));
             }
         }
+        let listed: HashSet<_> = found.iter().map(|key| key.digest).collect();
         let checks = stream::iter(found).map(|key| self.readable(key)).buffered(CONCURRENT_WRITES);
         let found: HashMap<_, _> = checks.try_collect::<Vec<_>>().await?.into_iter().flatten().collect();
         needed.retain(|blob| !found.contains_key(&blob.digest));
         let (present, missing) = split_present(target, needed).await?;
+        if let locked @ 1.. = missing.iter().filter(|digest| listed.contains(digest)).count() {
+            let blobs = counted(locked as u64, "missing blob");
+            eprintln!("portolan: the bucket has objects of {blobs}, but neither it nor the backup has their data keys");
+        }
         let mut restored = RestoredBlobs { reused: found.len(), files: found.into_iter().collect(), bytes: 0, missing };
         let progress = progress_bar(present.iter().map(|blob| blob.size).sum());
         let (this, reader, index) = (&*self, &PatientReader::new(target), offline.end.index);

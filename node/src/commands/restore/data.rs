@@ -91,8 +91,8 @@ pub(super) async fn restore_data(
     }
     let mode = state.read(settings)?.mode;
     let mut offline = OfflineState { state: &state, end };
-    let found = match &bucket {
-        Some(bucket) => bucket.encryption(&source.keys).await?,
+    let found = match &mut bucket {
+        Some(bucket) => bucket.take_encryption(&offline, &source.keys).await?,
         None => None,
     };
     let keys = Arc::new(source.install_keys(&mut offline, folder, found, sample.is_some()).await?);

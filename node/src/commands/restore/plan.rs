@@ -3,7 +3,8 @@
 use crate::commands::backup::archive::read_blob_list;
 use crate::commands::backup::error::BackupError;
 use portolan_backup::{
-    BackupFile, BackupRecord, BackupTarget, BackupTargetError, FileReader, StoredLog, stored_backups, stored_log,
+    BackupFile, BackupRecord, BackupTarget, BackupTargetError, FileDefect, FileReader, StoredLog, stored_backups,
+    stored_log,
 };
 use portolan_units::time::rfc3339;
 
@@ -59,10 +60,12 @@ pub(super) async fn explain(
     error: BackupError,
 ) -> BackupError {
     match error {
-        BackupError::Target(source) if source.is_damage() => BackupError::DamagedBackup {
-            source,
-            intact: latest_intact(target, (backup.epoch, backup.index), until_ms).await,
-        },
+        BackupError::Target(source) if source.is_damage() => {
+            // Its files would pass the check.
+            let is_forged = matches!(source, BackupTargetError::Defect { defect: FileDefect::Forged, .. });
+            let position = (backup.epoch, backup.index.saturating_sub(is_forged.into()));
+            BackupError::DamagedBackup { source, intact: latest_intact(target, position, until_ms).await }
+        }
         other => other,
     }
 }

@@ -59,7 +59,10 @@ fn outcome(change: &EncryptionReport, now: &EncryptionReport, target: RotationTa
         RotationTarget::AllFiles if now.scopes != change.scopes => return Some(false),
         RotationTarget::AllFiles => now.converting,
         RotationTarget::MasterKey if now.master_key != change.master_key => return Some(false),
-        RotationTarget::MasterKey => now.nodes.iter().any(|node| node.master_key != now.master_key),
+        // The last step is the update of the keys in a bucket.
+        RotationTarget::MasterKey => {
+            now.nodes.iter().any(|node| node.master_key != now.master_key || node.pending_bytes == Some(LAST_STEPS))
+        }
     };
     (!is_pending && !now.rotating).then_some(true)
 }

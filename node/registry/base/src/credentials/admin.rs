@@ -16,6 +16,7 @@ use portolan_meta::row::NodeState;
 use std::collections::BTreeMap;
 
 const FEATURE: &str = "encrypted images and credentials";
+const RESUMING: &str = "a recovery or a restore has turned it off; it is on again, but some files are still plain";
 
 /// What a rotation replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,16 +77,30 @@ impl CredentialStore {
             if row.has_lost(&found) {
                 let known = row.encryption.as_ref().map(|row| &row.master_key);
                 match self.common_master(known).await {
-                    Ok(master_key) => self.add_scopes(&row, found, master_key).await?,
+                    Ok(master_key) => {
+                        *exchange.lost_scopes.lock() = Some(RESUMING.to_owned());
+                        self.add_scopes(&row, found, master_key).await?;
+                    }
                     Err(error) => failure = Some(format!("a recovery or a restore has turned it off, and {error}")),
                 }
             }
+        }
+        if failure.is_none() && exchange.lost_scopes.lock().is_some() && self.is_converting()? {
+            failure = Some(RESUMING.to_owned());
         }
         if in_folder.is_some() && failure.is_none() {
             exchange.change_file(|keys| keys.lost_settings().remove()).await?;
         }
         *exchange.lost_scopes.lock() = failure;
         Ok(())
+    }
+
+    /// Whether this node may still write or have files that do not follow the settings.
+    fn is_converting(&self) -> Result<bool, RegistryError> {
+        let (row, backlog) = (self.reader.local().read(keyring)?, self.exchange.replication.disk_backlog());
+        Ok(row.encryption.is_some_and(|settings| {
+            row.keys.len() <= settings.retired_keys || backlog.revision != settings.revision || backlog.bytes > 0
+        }))
     }
 
     async fn add_scopes(&self, row: &KeyringRow, lost: EncryptionRow, master_key: String) -> Result<(), RegistryError> {

@@ -62,7 +62,7 @@ pub(super) struct KeyExchange {
     pub(super) keys: Arc<Keyring>,
     /// Log index up to which this node has erased plain credentials.
     pub(super) erased_until: AtomicU64,
-    /// Why this node cannot restore the scopes that a recovery has lost.
+    /// Why the scopes that a recovery has lost are not in effect again.
     pub(super) lost_scopes: Mutex<Option<String>>,
 }
 

@@ -165,6 +165,14 @@ fn merge_encryption(
     }
 }
 
+/// Says so if new objects get another server-side encryption than those in the active bucket.
+pub(super) fn encryption_warning(old: Option<&ServerEncryption>, new: Option<&ServerEncryption>) -> Option<String> {
+    let describe =
+        |sse: &ServerEncryption| sse.key.iter().fold(sse.method.clone(), |text, key| format!("{text} with {key}"));
+    let (old, new) = (describe(old?), new.map_or_else(|| "none".to_owned(), describe));
+    (old != new).then(|| format!("server-side encryption changes: {old} -> {new}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{BucketOptions, StorageRequest, merge_options};

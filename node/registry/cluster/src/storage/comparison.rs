@@ -5,12 +5,12 @@ use crate::members::LastCopies;
 use futures::TryStreamExt;
 use futures::future::ready;
 use portolan_bucket::{Bucket, BucketError, ListedObject};
-use portolan_consensus::StateView;
 use portolan_meta::id::{FileId, StoreId};
 use portolan_meta::query::{self, StoredCopy};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use portolan_peer::PeerQuestion;
+use portolan_replication::BucketClients;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -26,11 +26,19 @@ const RECHECKED: u64 = 16;
 pub(super) struct BucketComparison {
     pub(super) store: StoreId,
     pub(super) server: BucketCheck,
+    /// Whether the node verifies the missing objects at the current server, and replaces them if it can.
+    pub(super) repairs: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ComparedBucket {
+    pub(super) lost: LastCopies,
+    pub(super) is_versioned: bool,
 }
 
 impl PeerQuestion for BucketComparison {
     const TOPIC: &'static str = "bucket_comparison";
-    type Answer = Result<LastCopies, String>;
+    type Answer = Result<ComparedBucket, String>;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -44,14 +52,14 @@ enum ComparisonError {
 }
 
 impl BucketComparison {
-    pub(super) async fn run(&self, state: &StateView) -> Result<LastCopies, String> {
-        let compared = tokio::time::timeout(COMPARISON_TIMEOUT, Box::pin(self.compare(state))).await;
+    pub(super) async fn run(&self, clients: &BucketClients) -> Result<ComparedBucket, String> {
+        let compared = tokio::time::timeout(COMPARISON_TIMEOUT, Box::pin(self.compare(clients))).await;
         compared.unwrap_or(Err(ComparisonError::Timeout)).map_err(|error| error.to_string())
     }
 
     /// The listing and the records are in the order of the digests.
-    async fn compare(&self, state: &StateView) -> Result<LastCopies, ComparisonError> {
-        let bucket = self.server.open()?;
+    async fn compare(&self, clients: &BucketClients) -> Result<ComparedBucket, ComparisonError> {
+        let (bucket, state) = (self.server.open()?, &clients.state());
         let mut listing = bucket.list(None);
         let (mut next, mut after, mut blobs, mut named) = (listing.try_next().await?, None, 0, Vec::new());
         loop {
@@ -66,14 +74,20 @@ impl BucketComparison {
                 if is_listed || (blobs < RECHECKED && has_object(&bucket, copy).await?) {
                     continue;
                 }
+                if self.repairs {
+                    clients.accuse(self.store, copy.digest, copy.file);
+                }
                 if state.read(|view| is_last_copy(view, self.store, copy))? {
                     blobs += 1;
                     named.extend((named.len() < LastCopies::BLOBS_NAMED).then_some(copy.digest));
                 }
             }
-            let Some(last) = page.get(PAGE - 1) else { return Ok(LastCopies::of(state, blobs, &named)?) };
+            let Some(last) = page.get(PAGE - 1) else { break };
             after = Some::<Digest>(last.digest);
         }
+        // At Azure, this needs the marker, whose absence is no loss.
+        let is_versioned = bucket.is_versioned().await.unwrap_or(false);
+        Ok(ComparedBucket { lost: LastCopies::of(state, blobs, &named)?, is_versioned })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Refuses a move or a change of the endpoint that would lose blobs.
 
-use super::comparison::{BucketComparison, COMPARISON_TIMEOUT};
+use super::comparison::{BucketComparison, COMPARISON_TIMEOUT, ComparedBucket};
 use super::report::{StorageChange, StorageRequest};
 use super::{PEER_TIMEOUT, StorageAdmin, conflict};
 use portolan_meta::placement::Topology;
@@ -34,8 +34,9 @@ impl StorageAdmin {
             if !(if is_target { is_elsewhere } else { is_left && !row.is_down }) {
                 continue;
             }
-            match self.compare(topology, &BucketComparison { store, server }).await {
-                Ok(lost) => {
+            match self.compare(topology, &BucketComparison { store, server, repairs: !change.dry_run }).await {
+                Ok(ComparedBucket { lost, is_versioned }) => {
+                    change.warnings.extend((is_versioned && !is_target).then(|| versions_warning(&row.url)));
                     change.lost_blobs += lost.blobs;
                     change.lost_images.extend(lost.images);
                     change.all_lost_named &= lost.all_named;
@@ -44,16 +45,16 @@ impl StorageAdmin {
                     let advice = "try again, or skip the comparison with --accept-loss";
                     return Err(conflict(format!("cannot compare the objects of {}: {why}; {advice}", row.url)));
                 }
-                Err(_) => {}
+                Err(why) => change.warnings.push(format!("cannot check whether {} has all objects: {why}", row.url)),
             }
         }
         if change.lost_blobs == 0 || wanted.accept_loss { Ok(()) } else { Err(conflict(refusal(change))) }
     }
 
-    async fn compare(&self, topology: &Topology, question: &BucketComparison) -> Result<super::LastCopies, String> {
+    async fn compare(&self, topology: &Topology, question: &BucketComparison) -> Result<ComparedBucket, String> {
         for node in self.answering(topology, &question.server.region) {
             if node.id == self.layers.consensus.node() {
-                return question.run(&self.state.reader.local()).await;
+                return question.run(self.layers.replication.buckets()).await;
             }
             if let Ok(answer) = self.layers.peers.ask(node.id, question, COMPARISON_TIMEOUT + PEER_TIMEOUT).await {
                 return answer;
@@ -61,6 +62,13 @@ impl StorageAdmin {
         }
         Err("no node of the region with this version answers".to_owned())
     }
+}
+
+fn versions_warning(url: &str) -> String {
+    format!(
+        "{url} keeps versions of objects. The nodes delete those of blobs if the server permits it; check that at the \
+         provider, because later purges do not reach this bucket"
+    )
 }
 
 fn refusal(StorageChange { lost_blobs, lost_images, all_lost_named, .. }: &StorageChange) -> String {
@@ -72,7 +80,7 @@ fn refusal(StorageChange { lost_blobs, lost_images, all_lost_named, .. }: &Stora
     }
     let blobs = if *lost_blobs == 1 { "1 blob".to_owned() } else { format!("{lost_blobs} blobs") };
     format!(
-        "the server lacks the only copy of {blobs}, of {images}; copy the missing objects there, delete these images, \
-         or give them up with --accept-loss"
+        "the server lacks the only copy of {blobs}, of {images}; copy the missing objects there, push or delete these \
+         images, or give them up with --accept-loss. If a cache still has the blobs, the nodes restore them: try again"
     )
 }

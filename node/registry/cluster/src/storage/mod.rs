@@ -13,7 +13,7 @@ mod report;
 
 use crate::members::{LastCopies, TopologyChange, free_bytes};
 use census::{StorageCensus, empty_reports};
-use check::{BucketCheck, CHECK_TIMEOUT, UnmarkedPrefix, merge_options};
+use check::{BucketCheck, CHECK_TIMEOUT, UnmarkedPrefix, encryption_warning, merge_options};
 use comparison::BucketComparison;
 use futures::future::join_all;
 pub(crate) use health::bucket_failure;
@@ -73,8 +73,8 @@ impl StorageAdmin {
         handlers.add(replication, |replication, _, check: BucketCheck| async move {
             Ok(check.run(replication.buckets()).await)
         });
-        handlers.add(&self.layers.consensus, |consensus, _, question: BucketComparison| async move {
-            Ok(question.run(&consensus.local()).await)
+        handlers.add(&self.layers.replication, |replication, _, question: BucketComparison| async move {
+            Ok(question.run(replication.buckets()).await)
         });
     }
 
@@ -164,18 +164,7 @@ impl StorageAdmin {
         expected: Option<u64>,
         dry_run: bool,
     ) -> Result<StorageChange, RegistryError> {
-        let StorageRequest { kind, abandon, abandoned, accept_loss, .. } = wanted.clone();
-        let is_valid = match kind {
-            StorageKind::Bucket => wanted.url.is_some() && !abandon && abandoned.is_none(),
-            StorageKind::Disks => {
-                wanted == StorageRequest { abandon, abandoned, accept_loss, ..StorageRequest::default() }
-            }
-        };
-        if !is_valid {
-            let advice =
-                "give either the kind bucket with a url and its options, or the kind disks and at most abandon";
-            return Err(StorageChangeError::Invalid(advice.to_owned()).into());
-        }
+        check_kind(&wanted)?;
         let url = wanted.url.as_deref().map(str::parse::<BucketUrl>).transpose();
         let url = url.map_err(|error| StorageChangeError::Invalid(error.to_string()))?.map(|url| url.to_string());
         let state = self.state.reader.at_level(BUCKETS, "buckets").await?;
@@ -202,7 +191,7 @@ impl StorageAdmin {
                 self.check_losses((&topology, region), &wanted, &mut change).await?;
             }
             self.try_bucket(&topology, check, &wanted, revision).await?
-        } else if abandon {
+        } else if wanted.abandon {
             let abandon = self.select_abandoned(&topology, region, &mut change).await?;
             if wanted.abandoned.is_some_and(|confirmed| confirmed != change.abandoned) {
                 return Err(StorageChangeError::Changed.into());
@@ -214,6 +203,12 @@ impl StorageAdmin {
             self.check_losses((&topology, region), &wanted, &mut change).await?;
             StorageCommand::SetDisks { region: region.to_owned(), abandon: Vec::new(), expected: revision }
         };
+        if let (Some((active, _)), StorageCommand::SetBucket { options, .. }) =
+            (topology.active_bucket(region), &command)
+        {
+            let old = state.read(|view| storage::details(view, active))?.options.server_encryption;
+            change.warnings.extend(encryption_warning(old.as_ref(), options.server_encryption.as_ref()));
+        }
         if !dry_run {
             self.state.writer.commit(Command::Storage(Box::new(command))).await?;
             self.state.fence.wait().await?;
@@ -343,4 +338,16 @@ fn check_moves(topology: &Topology, region: &str, target: Option<&str>) -> Resul
 
 fn conflict(reason: String) -> RegistryError {
     StorageChangeError::Conflict(reason).into()
+}
+
+fn check_kind(wanted: &StorageRequest) -> Result<(), StorageChangeError> {
+    let StorageRequest { kind, abandon, abandoned, accept_loss, .. } = wanted.clone();
+    let is_valid = match kind {
+        StorageKind::Bucket => wanted.url.is_some() && !abandon && abandoned.is_none(),
+        StorageKind::Disks => {
+            *wanted == StorageRequest { abandon, abandoned, accept_loss, ..StorageRequest::default() }
+        }
+    };
+    let advice = "give either the kind bucket with a url and its options, or the kind disks and at most abandon";
+    if is_valid { Ok(()) } else { Err(StorageChangeError::Invalid(advice.to_owned())) }
 }

@@ -81,6 +81,9 @@ pub struct StorageChange {
     pub lost_images: Vec<String>,
     /// Whether `lost_images` is complete.
     pub all_lost_named: bool,
+    /// The protections that the change ends, and the checks that were not possible.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The storage of all regions.

@@ -8,6 +8,7 @@ use futures::stream::{BoxStream, StreamExt};
 use portolan_bucket::{Bucket, BucketError, ListedObject, ObjectKey, SINGLE_PUT_BYTES};
 use portolan_consensus::ProposeError;
 use portolan_meta::command::{Command, DropReason, NewCopy};
+use portolan_meta::deletion::unfinished_purges;
 use portolan_meta::id::{FileId, StoreId};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query::{self, StoredCopy};
@@ -155,6 +156,21 @@ impl<'a> BucketObjects<'a> {
         warn!(%digest, "an object in the bucket is missing or damaged; dropping its location");
         let command = Command::DropLocation { digest, store, file, reason: DropReason::Damaged };
         propose(self.clients, command).await.map(drop)
+    }
+
+    /// Deletes the versions in an emptied bucket. A refusal fails only while a purge is unfinished, which would
+    /// otherwise succeed without the bucket. `storage set` has warned of the other case.
+    pub(super) async fn delete_all_versions(&self) -> Result<(), BucketUpkeepError> {
+        if !self.bucket.is_versioned().await? {
+            return Ok(());
+        }
+        let Err(error) = self.bucket.delete_versions(None, &|_| true).await else { return Ok(()) };
+        let now_ms = self.clients.consensus.time().at_ms;
+        if error.is_transient() || !self.read(move |view, _| unfinished_purges(view, now_ms)).await?.is_empty() {
+            return Err(error.into());
+        }
+        warn!(%error, "the bucket that the region leaves keeps versions of its objects; delete them at the provider");
+        Ok(())
     }
 
     /// Remembers whether the bucket has failed some background work.

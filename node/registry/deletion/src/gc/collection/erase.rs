@@ -20,6 +20,8 @@ use tokio::time::{Instant, sleep};
 const CALL_TIME: Duration = Duration::from_secs(10);
 /// Pause before a node is asked again.
 const PAUSE: Duration = Duration::from_millis(250);
+/// The same while its bucket keeps failing.
+const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(2);
 
 /// The blobs of which a node still has something.
 pub(super) struct ErasedNode {
@@ -44,12 +46,11 @@ pub(super) async fn erase_everywhere(
     let calls: FuturesUnordered<_> =
         topology.nodes().map(|node| erase_on(layers, (node.id, node.name.clone()), blobs, deadline)).collect();
     let mut erased: Vec<ErasedNode> = calls.collect().await;
-    erased.extend(silent.into_iter().map(|(_, name, answers)| ErasedNode {
-        name,
-        left: blobs.to_vec(),
-        answers,
-        error: None,
-    }));
+    for (store, name, answers) in silent {
+        let row = topology.buckets().find(|(known, _)| *known == store);
+        let error = row.and_then(|(_, row)| row.failures.values().next().cloned());
+        erased.push(ErasedNode { name, left: blobs.to_vec(), answers, error });
+    }
     Ok(erased)
 }
 
@@ -67,7 +68,8 @@ async fn erase_on(
             return ErasedNode { name, left, answers, error: layers.bucket_fault(id) };
         }
         blobs = Cow::Owned(left);
-        sleep(PAUSE).await;
+        let pause = if layers.bucket_fault(id).is_some() { PAUSE_AFTER_REFUSAL } else { PAUSE };
+        sleep(pause.min(deadline.saturating_duration_since(Instant::now() + PAUSE))).await;
     }
 }
 
