@@ -131,7 +131,11 @@ async fn a_refused_part_is_repeated_and_no_part_or_version_outlasts_a_purge() ->
     let count = |text: &str| {
         minio.proxy.requests().iter().filter(|line| line.contains(text) && line.contains("blobs/")).count()
     };
-    let is_repeated = async || if count("partNumber=2") >= 3 { Ok(()) } else { Err("too few".to_owned()) };
+    // The large first part may arrive after several attempts of the second one.
+    let is_repeated = async || match (count("partNumber=1"), count("partNumber=2")) {
+        (1.., 3..) => Ok(()),
+        counts => Err(format!("{counts:?}")),
+    };
     wait::until("a repeated part", WITHIN, is_repeated).await?;
     assert_eq!(count("partNumber=1"), 1);
     cluster.kill(0).await?;
