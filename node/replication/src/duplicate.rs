@@ -8,6 +8,7 @@ use portolan_meta::placement::{Topology, desired_placement};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 use portolan_peer::Peers;
+use portolan_sabotage::Sabotage;
 use portolan_store::StoredFile;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,10 @@ pub(crate) struct DuplicateCheck {
 impl DuplicateCheck {
     /// See [`crate::Replication::verify_recorded`].
     pub(crate) async fn run(&self, upload: &StoredFile) -> Result<(), ViewError> {
+        // Sabotaged: otherwise this check would replace the files that were deleted too early.
+        if portolan_sabotage::is(Sabotage::UnlinkUnapplied) {
+            return Ok(());
+        }
         let (BlobReadHandler { holders, local, buckets, .. }, digest) = (&*self.serve, upload.digest);
         let Some(record) = holders.record(&digest)?.filter(|record| record.size == upload.size) else { return Ok(()) };
         let own = StoreId::from(buckets.me.node);

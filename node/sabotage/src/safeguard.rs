@@ -199,7 +199,7 @@ pub enum Sabotage {
     /// GET of a new image returns `503` or `404` for its layers.
     UnlinkByDigest,
     /// A node unlinks the files of a blob as soon as nothing needs the blob any more, instead of waiting until it has
-    /// applied the collection. P1, P3.
+    /// applied the collection. It also trusts the recorded copies of a blob that is uploaded again. P1, P3.
     ///
     /// Exposed without a fault, with short pins and a long `deletes.gc_interval_ms`, if clients push a layer again
     /// after its pin has expired. The push succeeds, and the cluster continues to use the old files, which no longer
