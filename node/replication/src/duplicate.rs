@@ -13,7 +13,7 @@ use portolan_store::StoredFile;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
-use tracing::{debug, warn};
+use tracing::{debug, info};
 
 /// Time for which an upload waits for a bucket.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,13 +41,10 @@ impl DuplicateCheck {
         }
         for object in buckets.objects(&record) {
             let check = self.upkeep.drop_if_unusable(object, digest, record.size);
-            let error = match timeout(BUCKET_TIMEOUT, check).await {
-                Ok(Ok(())) => continue,
-                Ok(Err(error)) => error.to_string(),
-                Err(elapsed) => elapsed.to_string(),
-            };
-            warn!(%digest, error, "cannot verify the object of a blob that was uploaded again; repeating that");
-            buckets.accuse(object.0, digest, object.1);
+            if !matches!(timeout(BUCKET_TIMEOUT, check).await, Ok(Ok(true))) {
+                info!(%digest, "cannot verify the object of a blob that was uploaded again; keeping the upload");
+                buckets.verify_later(object, digest);
+            }
         }
         let others: Vec<_> = record.locations.iter().map(|copy| copy.store).filter(|store| *store != own).collect();
         if others.is_empty() { Ok(()) } else { self.ask_holders(digest, &others).await }

@@ -1,6 +1,7 @@
 //! Drops local copies that no policy requires here, and starts the deletion of files that are not needed any more
 //! ([`crate::unneeded`]).
 
+use crate::buckets::clients::BucketClients;
 use crate::cache::BlobCache;
 use crate::config::ReplicationConfig;
 use crate::confirm::LocationCommitter;
@@ -44,6 +45,7 @@ const QUARANTINE_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The background task for surplus copies and unneeded files.
 pub(crate) struct ReclaimWorker {
+    buckets: Arc<BucketClients>,
     cache: Arc<BlobCache>,
     inventory: Arc<CopyInventory>,
     confirm: Arc<LocationCommitter>,
@@ -58,9 +60,11 @@ impl ReclaimWorker {
         config: &ReplicationConfig,
         store: StoreId,
         (inventory, confirm, cache): (&Arc<CopyInventory>, &Arc<LocationCommitter>, &Arc<BlobCache>),
-        (blobs, consensus): (&Arc<Blobs>, &Arc<Consensus>),
+        (blobs, buckets): (&Arc<Blobs>, &Arc<BucketClients>),
     ) -> Self {
+        let consensus = &buckets.consensus;
         Self {
+            buckets: Arc::clone(buckets),
             cache: Arc::clone(cache),
             inventory: Arc::clone(inventory),
             confirm: Arc::clone(confirm),
@@ -134,7 +138,8 @@ impl ReclaimWorker {
     async fn drop_surplus(&self) -> bool {
         let mut due = self.inventory.surplus().due(Instant::now(), DROPS_PER_ROUND);
         let may_have_more = due.len() == DROPS_PER_ROUND;
-        due.retain(|(digest, file)| !self.confirm.needs(digest, *file));
+        let unverified = self.buckets.unverified();
+        due.retain(|(digest, file)| !self.confirm.needs(digest, *file) && !unverified.contains(digest));
         if due.is_empty() {
             return false;
         }

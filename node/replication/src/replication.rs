@@ -132,7 +132,7 @@ impl Replication {
         let name = if fetches.cache().is_edge { "edge_cache" } else { "bucket_cache" };
         workers.spawn(name, Arc::clone(fetches.cache()).run(config.rescan(), stop.clone()));
         let lost_keys = LostKeys::start(&blobs, &buckets, &workers);
-        let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm, fetches.cache()), (&blobs, &consensus));
+        let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm, fetches.cache()), (&blobs, &buckets));
         let batches = BatchFetcher::new(
             store,
             Arc::clone(&blobs),

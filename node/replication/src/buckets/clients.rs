@@ -15,7 +15,7 @@ use portolan_meta::row::NodeRole;
 use portolan_meta::storage::{self, BucketRow, BucketStage};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -174,6 +174,17 @@ impl BucketClients {
         if accused.len() < self.max_accusations {
             accused.insert(id, (store, digest));
         }
+    }
+
+    /// Has an object verified once the server answers. Until then, this node keeps its own copy of the blob, so each
+    /// entry stands for a file.
+    pub(crate) fn verify_later(&self, (store, id): (StoreId, FileId), digest: Digest) {
+        self.faults.unverified.lock().insert(ObjectKey::blob(digest, id), store);
+    }
+
+    /// The blobs of [`Self::verify_later`] whose objects are still in doubt.
+    pub(crate) fn unverified(&self) -> HashSet<Digest> {
+        self.faults.unverified.lock().keys().map(|key| key.digest).collect()
     }
 
     pub(crate) fn accused(&self) -> Vec<(StoreId, Digest, FileId)> {

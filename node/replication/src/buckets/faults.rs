@@ -63,6 +63,8 @@ impl FailedRead {
 pub(super) struct BucketFaults {
     writes: Mutex<HashMap<(StoreId, Digest), RepeatedFailure>>,
     pub(super) reads: Mutex<HashMap<ObjectKey, FailedRead>>,
+    /// The objects of blobs that were uploaded again while the server did not answer. An outage does not end these.
+    pub(super) unverified: Mutex<HashMap<ObjectKey, StoreId>>,
     /// By the name of the background work.
     tasks: Mutex<BTreeMap<(StoreId, &'static str), RepeatedFailure>>,
 }

@@ -159,6 +159,16 @@ impl BucketUpkeep {
                 Err(_) => drop(self.clients.faults.reads.lock().remove(&key)),
             }
         }
+        let unverified = self.clients.faults.unverified.lock().clone();
+        for (key, store) in unverified {
+            let is_settled = match BucketObjects::open(&self.clients, store) {
+                Ok(objects) => !self.clients.is_failing(store) && objects.verify_again(key).await?,
+                Err(_) => self.clients.row(store).is_none(),
+            };
+            if is_settled {
+                self.clients.faults.unverified.lock().remove(&key);
+            }
+        }
         Ok(POLL)
     }
 
@@ -168,9 +178,9 @@ impl BucketUpkeep {
         (store, id): (StoreId, FileId),
         digest: Digest,
         size: u64,
-    ) -> Result<(), BucketUpkeepError> {
+    ) -> Result<bool, BucketUpkeepError> {
         if self.clients.contact(store).is_unreadable {
-            return Ok(());
+            return Ok(false);
         }
         BucketObjects::open(&self.clients, store)?.drop_if_unusable(ObjectKey::blob(digest, id), size).await
     }

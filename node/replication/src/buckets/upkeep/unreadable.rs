@@ -36,20 +36,27 @@ impl BucketObjects<'_> {
         Ok(())
     }
 
+    /// Repeats [`Self::drop_if_unusable`], if the object is still recorded.
+    pub(super) async fn verify_again(&self, key: ObjectKey) -> Result<bool, BucketUpkeepError> {
+        let Some(size) = self.recorded_size(key).await? else { return Ok(true) };
+        self.drop_if_unusable(key, size).await
+    }
+
     /// Drops the location of an object that cannot replace an upload of its blob. Of a large one, it reads the end.
-    pub(super) async fn drop_if_unusable(&self, key: ObjectKey, size: u64) -> Result<(), BucketUpkeepError> {
+    /// Returns false if the server has left that open.
+    pub(super) async fn drop_if_unusable(&self, key: ObjectKey, size: u64) -> Result<bool, BucketUpkeepError> {
         let last = size.saturating_sub(1);
         let is_usable = match size {
             ..=SINGLE_PUT_BYTES => self.is_intact(key, size).await,
             _ => self.read_byte(key, last, size).await.map(|found| found == size),
         };
         match is_usable {
-            Ok(true) => Ok(()),
+            Ok(true) => Ok(true),
             Err(error) if error.is_transient() && !self.clients.faults.is_unreadable(key) => {
                 self.clients.faults.note_read(self.store, key, last, error);
-                Ok(())
+                Ok(false)
             }
-            _ => self.drop_location(key).await,
+            _ => self.drop_location(key).await.map(|()| true),
         }
     }
 }
