@@ -2,7 +2,7 @@
 
 use crate::errors::ApiError;
 use crate::query::Query;
-use crate::request_body::{SMALL_BODY_BYTES, read_body_up_to};
+use crate::request_body::read_small_body;
 use axum::body::Body;
 use http::Method;
 use serde_json::{Map, Value};
@@ -34,9 +34,9 @@ pub(crate) fn check_query(method: &Method, query: &Query, has_dry_run: bool) -> 
     }
 }
 
-/// For a change that has no body. The others refuse unknown fields.
+/// For a change that has no body. The others refuse unknown fields. A body that cannot be read may be a request too.
 pub(crate) async fn check_body(body: Body, idle_ms: u64) -> Result<(), ApiError> {
-    let bytes = read_body_up_to(body, SMALL_BODY_BYTES, idle_ms).await.unwrap_or_default();
+    let bytes = read_small_body(body, idle_ms).await?;
     let is_requested = match serde_json::from_slice::<Map<String, Value>>(&bytes) {
         Ok(fields) => fields.iter().any(|(key, value)| is_request(key, &value.to_string())),
         Err(_) => Query::of_form(&bytes).pairs().any(|(key, value)| is_request(key, value)),

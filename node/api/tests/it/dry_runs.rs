@@ -90,6 +90,8 @@ async fn each_change_is_rehearsed_or_refused() {
         assert_eq!(send(&client, "DELETE", &target, &json!({})).await.0, 400, "{target}");
     }
     assert_eq!(send(&client, "DELETE", "/api/v1/robots/ci", &json!({"dry_run": true})).await.0, 400);
+    let long = json!({"dry_run": true, "reason": "x".repeat(70_000)});
+    assert_eq!(send(&client, "DELETE", "/api/v1/robots/ci", &long).await.0, 413);
     assert_eq!(rows(&server), before);
     server.stop().await;
     origin.stop().await;
