@@ -5,8 +5,10 @@ use super::shared::{
 };
 use super::upkeep::{key_of, keys, put_orphan, scrub, wait_repaired};
 use portolan_test_kit::Result;
-use portolan_test_kit::bucket::Minio;
-use portolan_test_kit::image::Image;
+use portolan_test_kit::bucket::{BucketFault, Minio};
+use portolan_test_kit::image::{Blob, Image};
+use reqwest::Method;
+use serde_json::json;
 use std::process::Command;
 
 const REPO: &str = "team/app";
@@ -97,5 +99,25 @@ async fn a_refused_move_has_the_missing_object_restored_from_the_cache() -> Resu
     scrub(&cluster).await?;
     minio.delete(&key_of(&minio, &image.layers[0]).await?).await?;
     assert_refused(set_storage(&cluster, &minio.arguments("other"), &["--wait"]).await, "1 blob, of team/app:v1");
+    wait_repaired(&minio, &image.layers[0]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_during_an_outage_replaces_a_missing_object_afterwards() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("an upload during an outage").await? else { return Ok(()) };
+    let (mut cluster, image) = (start(&minio, hurried(options(1, &[]))).await?, Image::seeded(1, &[1_000]));
+    cluster.registry(0).push(REPO, "v1", &image).await?;
+    empty_caches(&mut cluster).await?;
+    // The listing of the start would find the loss too.
+    minio.proxy.refuse(&["list-type", "blobs"], 403, "ListingDenied");
+    minio.delete(&key_of(&minio, &image.layers[0]).await?).await?;
+    minio.proxy.set_fault(BucketFault::Deny);
+    cluster.registry(0).push_blob(REPO, &Blob::new(b"shows the outage".to_vec())).await?;
+    wait_status(&cluster, "the outage", |status| status["state"] == "down").await?;
+    cluster.registry(0).push_blob("team/other", &image.layers[0]).await?;
+    let (_, planned) =
+        cluster.request(0, Method::PUT, "storage/eu-west?dry_run=true", Some(&json!({"kind": "disks"}))).await?;
+    assert!(planned.contains("has all objects: it is down"), "{planned}");
+    minio.proxy.set_fault(BucketFault::None);
     wait_repaired(&minio, &image.layers[0]).await
 }

@@ -36,6 +36,20 @@ async fn a_request_for_unconfirmed_nodes_does_not_finish_the_upgrade() {
 }
 
 #[tokio::test]
+async fn the_options_of_level_4_are_refused_before_the_end_of_an_upgrade() {
+    let server = Server::with(Setup { level: 3, ..Setup::default() }).await;
+    let client = server.client(1).with_token(ADMIN_TOKEN);
+    for (option, value) in [("take_over", json!(true)), ("virtual_hosted", json!(true)), ("sse", json!("AES256"))] {
+        let mut wanted = json!({"kind": "bucket", "url": "s3://images/r1", "endpoint": "http://127.0.0.1:1"});
+        (wanted["credentials"], wanted[option]) = (json!("unused"), value);
+        let response = client.request("PUT", "/api/v1/storage/r1").json(&wanted).send().await.unwrap();
+        let text = response.text().await.unwrap();
+        assert!(text.contains("--take-over, --addressing and --sse"), "{option}: {text}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn storage_is_reported_but_not_changed_before_the_end_of_an_upgrade() {
     let server = Server::with(Setup { level: 2, ..Setup::default() }).await;
     let client = server.client(1).with_token(ADMIN_TOKEN);

@@ -33,7 +33,8 @@ pub(super) struct BucketComparison {
 #[derive(Serialize, Deserialize)]
 pub(super) struct ComparedBucket {
     pub(super) lost: LastCopies,
-    pub(super) is_versioned: bool,
+    /// `None` if the server does not say.
+    pub(super) is_versioned: Option<bool>,
 }
 
 impl PeerQuestion for BucketComparison {
@@ -86,7 +87,7 @@ impl BucketComparison {
             after = Some::<Digest>(last.digest);
         }
         // At Azure, this needs the marker, whose absence is no loss.
-        let is_versioned = bucket.is_versioned().await.unwrap_or(false);
+        let is_versioned = bucket.is_versioned().await.ok();
         Ok(ComparedBucket { lost: LastCopies::of(state, blobs, &named)?, is_versioned })
     }
 }

@@ -6,6 +6,7 @@ use super::{PEER_TIMEOUT, StorageAdmin, conflict};
 use portolan_meta::placement::Topology;
 use portolan_meta::storage;
 use portolan_registry_base::error::RegistryError;
+use std::fmt::Display;
 
 /// Number of images in an error.
 const IMAGES_NAMED: usize = 20;
@@ -23,20 +24,33 @@ impl StorageAdmin {
             let is_target = change.url.as_ref() == Some(&row.url);
             let unchanged = StorageRequest::default();
             let request = if is_target { wanted } else { &unchanged };
-            let planned = state.read(|view| self.plan_check(view, region, row.url.clone(), request, true));
-            // The status shows a bucket that the nodes cannot use, and the move waits for it.
-            let Ok(server) = planned else { continue };
             let is_left = !is_target && topology.active_bucket(region).is_some_and(|(active, _)| active == store);
+            if !is_target && !is_left {
+                continue;
+            }
+            let unchecked = |why: &dyn Display| format!("cannot check whether {} has all objects: {why}", row.url);
+            // The status shows a bucket that the nodes cannot use, and the move waits for it.
+            if is_left && row.is_down {
+                change.warnings.push(unchecked(&"it is down"));
+                continue;
+            }
+            let server = match state.read(|view| self.plan_check(view, region, row.url.clone(), request, true)) {
+                Ok(server) => server,
+                Err(error) => {
+                    change.warnings.push(unchecked(&error));
+                    continue;
+                }
+            };
             // At Azure, the credentials name the account.
             let is_elsewhere = server.options.endpoint
                 != state.read(|view| storage::details(view, store))?.options.endpoint
                 || (row.url.starts_with("az://") && (wanted.credentials.is_some() || wanted.machine_credentials));
-            if !(if is_target { is_elsewhere } else { is_left && !row.is_down }) {
+            if is_target && !is_elsewhere {
                 continue;
             }
             match self.compare(topology, &BucketComparison { store, server, repairs: !change.dry_run }).await {
                 Ok(ComparedBucket { lost, is_versioned }) => {
-                    change.warnings.extend((is_versioned && !is_target).then(|| versions_warning(&row.url)));
+                    change.warnings.extend(versions_warning(&row.url, is_versioned).filter(|_| is_left));
                     change.lost_blobs += lost.blobs;
                     change.lost_images.extend(lost.images);
                     change.all_lost_named &= lost.all_named;
@@ -45,7 +59,7 @@ impl StorageAdmin {
                     let advice = "try again, or skip the comparison with --accept-loss";
                     return Err(conflict(format!("cannot compare the objects of {}: {why}; {advice}", row.url)));
                 }
-                Err(why) => change.warnings.push(format!("cannot check whether {} has all objects: {why}", row.url)),
+                Err(why) => change.warnings.push(unchecked(&why)),
             }
         }
         if change.lost_blobs == 0 || wanted.accept_loss { Ok(()) } else { Err(conflict(refusal(change))) }
@@ -64,11 +78,12 @@ impl StorageAdmin {
     }
 }
 
-fn versions_warning(url: &str) -> String {
-    format!(
-        "{url} keeps versions of objects. The nodes delete those of blobs if the server permits it; check that at the \
-         provider, because later purges do not reach this bucket"
-    )
+fn versions_warning(url: &str, is_versioned: Option<bool>) -> Option<String> {
+    let keeps = is_versioned.map_or(Some("may keep"), |is_versioned| is_versioned.then_some("keeps"))?;
+    Some(format!(
+        "{url} {keeps} versions of objects. The nodes delete those of blobs if the server permits it; check that at \
+         the provider, because later purges do not reach this bucket"
+    ))
 }
 
 fn refusal(StorageChange { lost_blobs, lost_images, all_lost_named, .. }: &StorageChange) -> String {
