@@ -59,9 +59,8 @@ fn outcome(change: &EncryptionReport, now: &EncryptionReport, target: RotationTa
         RotationTarget::AllFiles if now.scopes != change.scopes => return Some(false),
         RotationTarget::AllFiles => now.converting,
         RotationTarget::MasterKey if now.master_key != change.master_key => return Some(false),
-        // The last step is the update of the keys in a bucket.
         RotationTarget::MasterKey => {
-            now.nodes.iter().any(|node| node.master_key != now.master_key || node.pending_bytes == Some(LAST_STEPS))
+            now.nodes.iter().any(|node| node.master_key != now.master_key || node.updating_bucket)
         }
     };
     (!is_pending && !now.rotating).then_some(true)
@@ -83,17 +82,18 @@ pub(super) fn remaining(report: &EncryptionReport) -> Vec<String> {
     let mut parts = Vec::from_iter((!places.is_empty()).then(|| format!("{size} left at {}", places.join(", "))));
     parts.extend(report.rotating.then(|| "switching to a new data key".to_owned()));
     let mut stages: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for NodeKeysReport { node, missing_keys, master_key, pending_bytes, converting, error, .. } in &report.nodes {
-        let stage = match missing_keys {
-            None if *converting => "start or remove the nodes that are down:",
+    for node in &report.nodes {
+        let stage = match &node.missing_keys {
+            None if node.converting => "start or remove the nodes that are down:",
             None => "no answer from",
-            Some(_) if error.is_some() => "failing at",
+            Some(_) if node.error.is_some() => "failing at",
             Some(missing) if !missing.is_empty() => "fetching keys at",
-            Some(_) if *master_key != report.master_key => "encrypting the keyring at",
-            Some(_) if pending_bytes.is_none() => "counting files at",
+            Some(_) if node.master_key != report.master_key => "encrypting the keyring at",
+            Some(_) if node.pending_bytes.is_none() => "counting files at",
+            Some(_) if node.updating_bucket => "updating the keys in the bucket at",
             Some(_) => continue,
         };
-        stages.entry(stage).or_default().push(node);
+        stages.entry(stage).or_default().push(&node.node);
     }
     for (place, _) in &finishing {
         stages.entry("finishing at").or_default().push(place);
@@ -176,8 +176,11 @@ mod tests {
     #[test]
     fn each_change_waits_for_its_own_work() {
         let done = || report([Some(0); 2]);
+        let mut in_bucket = report([Some(0), Some(5)]);
+        in_bucket.nodes[1].updating_bucket = true;
         for (now, expected) in [
             (done(), [Some(true); 3]),
+            (in_bucket, [Some(true), None, None]),
             (EncryptionReport { rotating: true, ..done() }, [None; 3]),
             (report([Some(0), Some(5)]), [Some(true), None, Some(true)]),
             (report([Some(0), None]), [Some(true), None, None]),

@@ -49,10 +49,13 @@ pub(super) struct CheckedKeys {
     pub(super) master_keys: Vec<String>,
     /// Fingerprint of the master key that encrypts its file.
     pub(super) protected_by: Option<String>,
-    /// This and the following fields are the [`ConversionBacklog`] of its disk.
+    /// This and the next two fields are the [`ConversionBacklog`] of its disk.
     pub(super) revision: u64,
     pub(super) pending_bytes: u64,
     pub(super) error: Option<String>,
+    /// Whether its bucket may still have the data keys under a previous master key.
+    #[serde(default)]
+    pub(super) updates_bucket: bool,
 }
 
 pub(super) struct KeyExchange {
@@ -117,8 +120,9 @@ impl KeyExchange {
             master_keys: self.keys.master_fingerprints(),
             protected_by: self.keys.protected_by(),
             revision,
-            pending_bytes: bytes.max(self.replication.buckets().awaits_keys().into()),
+            pending_bytes: bytes,
             error: self.failure(),
+            updates_bucket: self.replication.buckets().awaits_keys(),
         }
     }
 

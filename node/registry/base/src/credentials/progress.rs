@@ -20,7 +20,7 @@ pub(super) fn node_report(row: &KeyringRow, node: String, answer: Option<Checked
     let is_counted = settings.is_none_or(|settings| settings.revision == answer.revision);
     let pending_bytes = is_counted.then_some(answer.pending_bytes);
     let error = missing_master(row, &answer.master_keys).or(answer.error);
-    let is_converted = pending_bytes == Some(0) && error.is_none();
+    let is_converted = pending_bytes == Some(0) && error.is_none() && !answer.updates_bucket;
     NodeKeysReport {
         node,
         missing_keys: Some(answer.missing.into_iter().map(|id| id.0).collect()),
@@ -28,6 +28,7 @@ pub(super) fn node_report(row: &KeyringRow, node: String, answer: Option<Checked
         converting: settings.is_some_and(|row| !is_converted || answer.protected_by.as_ref() != Some(&row.master_key)),
         master_key: answer.protected_by,
         loaded_master_keys: answer.master_keys,
+        updating_bucket: answer.updates_bucket,
         pending_bytes,
         error,
     }
@@ -75,6 +76,7 @@ mod tests {
             revision: 7,
             pending_bytes: 0,
             error: None,
+            updates_bucket: false,
         }
     }
 
@@ -91,6 +93,7 @@ mod tests {
             ("the previous master key", 2, Some(CheckedKeys { protected_by: Some(old()), ..done() }), 0, 1),
             ("no master key", 2, Some(CheckedKeys { master_keys: vec![old()], ..done() }), 0, 1),
             ("a failure", 2, Some(CheckedKeys { error: Some("no space".to_owned()), ..done() }), 0, 1),
+            ("the keys in a bucket", 2, Some(CheckedKeys { updates_bucket: true, ..done() }), 0, 1),
             ("files", 2, Some(CheckedKeys { pending_bytes: 30, ..done() }), 0, 30),
             ("objects", 2, Some(done()), 12, 12),
         ];

@@ -97,6 +97,9 @@ pub struct NodeKeysReport {
     pub master_key: Option<String>,
     /// Fingerprints of the master keys in its source, in their order.
     pub loaded_master_keys: Vec<String>,
+    /// Whether the bucket of its region may still have the data keys under a previous master key.
+    #[serde(default)]
+    pub updating_bucket: bool,
     /// True unless its keyring and all its files are known to follow the settings.
     pub converting: bool,
     /// Bytes on its disk that are left to convert; null if it does not answer, or has not counted them yet.
