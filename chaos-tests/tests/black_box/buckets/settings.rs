@@ -57,9 +57,13 @@ async fn a_wrong_key_bucket_permission_or_prefix_is_refused_and_changes_nothing(
     check_objects(&minio, &image).await?;
 
     let marker = format!("{REGION}/portolan-bucket.json");
-    let (own, other) = (minio.get(&marker).await?, Cluster::start(options(1, &[])).await?);
+    // The owner renews its claim now and then.
+    let owner = async || -> Result<serde_json::Value> {
+        Ok(serde_json::from_slice::<serde_json::Value>(&minio.get(&marker).await?)?["cluster_id"].take())
+    };
+    let (own, other) = (owner().await?, Cluster::start(options(1, &[])).await?);
     check_refused(&other, &right, "cluster").await?;
-    assert_eq!(minio.get(&marker).await?, own);
+    assert!(own.is_string() && owner().await? == own);
     Ok(())
 }
 
