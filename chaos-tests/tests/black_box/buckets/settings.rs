@@ -59,11 +59,13 @@ async fn a_wrong_key_bucket_permission_or_prefix_is_refused_and_changes_nothing(
     let marker = format!("{REGION}/portolan-bucket.json");
     // The owner renews its claim now and then.
     let owner = async || -> Result<serde_json::Value> {
-        Ok(serde_json::from_slice::<serde_json::Value>(&minio.get(&marker).await?)?["cluster_id"].take())
+        let mut fields: serde_json::Value = serde_json::from_slice(&minio.get(&marker).await?)?;
+        fields["claim"].take();
+        Ok(fields)
     };
     let (own, other) = (owner().await?, Cluster::start(options(1, &[])).await?);
     check_refused(&other, &right, "cluster").await?;
-    assert!(own.is_string() && owner().await? == own);
+    assert_eq!(owner().await?, own);
     Ok(())
 }
 
