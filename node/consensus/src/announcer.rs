@@ -8,6 +8,9 @@ use crate::types::{AppendRequest, LogId, Vote};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, future, stream};
 use openraft::entry::RaftEntry;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// An append request, with the index for [`portolan_peer::AppendCall::synced`].
@@ -16,6 +19,21 @@ pub(crate) struct AnnouncingAppend {
     pub(crate) synced: u64,
     /// Whether the request is from openraft, which awaits an answer to it.
     pub(crate) is_awaited: bool,
+}
+
+/// For each unanswered request of one stream, in order, whether openraft awaits the answer. Clones share the data.
+#[derive(Clone, Default)]
+pub(crate) struct UnansweredAppends(Arc<Mutex<VecDeque<bool>>>);
+
+impl UnansweredAppends {
+    pub(crate) fn record_request(&self, is_awaited: bool) {
+        self.0.lock().push_back(is_awaited);
+    }
+
+    /// Records the next answer. Returns whether openraft has to get it: always if the follower refused the request.
+    pub(crate) fn record_answer(&self, is_accepted: bool) -> bool {
+        self.0.lock().pop_front().unwrap_or(true) || !is_accepted
+    }
 }
 
 struct Announcer<S, F> {
@@ -106,6 +124,15 @@ mod tests {
     fn summary(append: Option<AnnouncingAppend>) -> Option<(u64, usize, u64, bool)> {
         let AnnouncingAppend { request, synced, is_awaited } = append?;
         Some((request.prev_log_id?.index, request.entries.len(), synced, is_awaited))
+    }
+
+    #[test]
+    fn raft_gets_the_answer_to_an_announcement_only_if_it_is_a_refusal() {
+        let appends = super::UnansweredAppends::default();
+        for is_awaited in [true, false, false] {
+            appends.record_request(is_awaited);
+        }
+        assert_eq!([true, true, false].map(|is_accepted| appends.record_answer(is_accepted)), [true, false, true]);
     }
 
     #[tokio::test]

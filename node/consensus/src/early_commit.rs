@@ -19,6 +19,7 @@
 //! - **Reads**: clients may have seen an announced entry before the leader knows that it is committed. So a read index
 //!   includes all announced entries. The wait for them is short, because their appends are on their way.
 
+use crate::encoding;
 use crate::types::{AppendRequest, LogId, Vote};
 use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
@@ -116,7 +117,9 @@ impl SyncedLog {
 /// A log entry that a leader has appended, and that both the leader and this node have fsynced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SharedEntry {
+    #[serde(with = "encoding")]
     pub(crate) leader: Vote,
+    #[serde(with = "encoding")]
     pub(crate) entry: LogId,
 }
 

@@ -1,7 +1,8 @@
 //! Reads the state and the log for backups.
 
+use crate::encoding::decode;
 use crate::markers::LAST_APPLIED;
-use crate::types::{LogEntry, LogId, decode, index_of};
+use crate::types::{LogEntry, LogId, index_of};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use portolan_meta::family::Family;

@@ -7,10 +7,11 @@
 //!
 //! The new log begins far behind the old one; see [`portolan_meta::founding::INDEX_GAP`].
 
+use crate::encoding::{decode, encode};
 use crate::log_store::VOTE;
 use crate::markers::{self, LAST_APPLIED, MEMBERSHIP};
 use crate::state_machine::{apply_entries, entry_bytes};
-use crate::types::{EncodedProposal, LogEntry, LogId, StoredMembership, Vote, decode, encode, index_of};
+use crate::types::{EncodedProposal, LogEntry, LogId, StoredMembership, Vote, index_of};
 use bytes::Bytes;
 use openraft::vote::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};

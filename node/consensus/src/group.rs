@@ -3,7 +3,6 @@
 use crate::clock::{ClusterClock, ClusterTime, counted_clocks};
 use crate::config::ConsensusConfig;
 use crate::early_commit::{SharedEntry, SyncedLog, is_distant};
-use crate::follower_contacts::FollowerContacts;
 use crate::read_vote::to_read_vote;
 use crate::sole_replica::SoleReplica;
 use crate::state_machine::{ApplyNotifier, StateMachine};
@@ -44,7 +43,6 @@ pub(crate) struct RaftGroup {
     pub(crate) peers: Arc<Peers>,
     pub(crate) notifier: ApplyNotifier,
     pub(crate) sole_replica: SoleReplica,
-    pub(crate) contacts: FollowerContacts,
     pub(crate) synced: SyncedLog,
     /// On a follower, the newest entry that the leader has fsynced too, as far as it has announced that.
     pub(crate) shared_entry: watch::Sender<Option<SharedEntry>>,

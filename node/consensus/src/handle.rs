@@ -128,7 +128,6 @@ impl Consensus {
             synced.clone(),
             &config,
         );
-        let contacts = network.contacts();
         let log_store = LogStore::new(Arc::clone(&log), config.append_max_bytes, traces, synced.clone());
         let raft = start_raft(local.id, settings, network, log_store, machine).await?;
         let group = Arc::new(RaftGroup {
@@ -139,7 +138,6 @@ impl Consensus {
             peers,
             notifier,
             sole_replica,
-            contacts,
             synced,
             shared_entry: watch::Sender::default(),
             early_entry: watch::Sender::default(),
@@ -231,7 +229,7 @@ impl Consensus {
         let voters: BTreeMap<u64, EmptyNode> = voters.map(|member| (member.id.0, EmptyNode {})).collect();
         match self.group.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(RaftError::APIError(error @ InitializeError::NotInMembers(_))) => {
+            Err(RaftError::APIError(error)) => {
                 Err(ConsensusError::Settings(error.to_string()))
             }
             Err(RaftError::Fatal(error)) => Err(raft_error(error)),

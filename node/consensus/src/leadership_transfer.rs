@@ -4,9 +4,10 @@
 //! During a transfer the leader accepts no writes and sends no heartbeats. If the target cannot take over, the cluster
 //! has to wait for an election. So the leader pings the target first.
 
+use crate::encoding::{decode, encode, own_records};
 use crate::error::{IneligibleReason, LeadershipTransferError};
 use crate::group::RaftGroup;
-use crate::types::{decode, encode, index_of};
+use crate::types::index_of;
 use crate::voters::LeaderRank;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -59,6 +60,8 @@ pub(crate) enum LeadershipTransferReply {
     NoCandidate,
     NotTaken,
 }
+
+own_records!(LeadershipTransferRequest, LeadershipTransferReply);
 
 /// See [`crate::Consensus::transfer_leadership`].
 ///

@@ -19,9 +19,9 @@
 //! ```
 //!
 //! Reading order: [`Consensus`]; `propose` with `sequencer`, `clock` and `awaited_outcomes`; `read_index` with
-//! `read_vote`, `follower_contacts`, `sole_replica` and `state_view`; `group` (shared by all of them); `types`;
-//! `log_store` with `traces`; `state_machine` with `markers`, `snapshot` and `state_hash`; `network` with `pipeline` and
-//! `match_search`; `server`; `early_commit` with `announcer` (writes in distant regions); `preload` with `state_source`
+//! `read_vote`, `sole_replica` and `state_view`; `group` (shared by all of them); `types` with `encoding`;
+//! `log_store` with `traces`; `state_machine` with `markers`, `snapshot` and `state_hash`; `network` with `pipeline`;
+//! `server`; `early_commit` with `announcer` (writes in distant regions); `preload` with `state_source`
 //! and `pace` (new nodes); `eraser` (purges); `leadership_transfer`; `upgrade`; `membership` with `member_list` and
 //! [`voters`]; `read_quorum` with `vote_survey`, and `passed_commit` (one round trip at any node); `pings` with
 //! `ping_plan`; `workers` with `ping_reports`, `node_state` and `divergence` (background tasks).
@@ -35,11 +35,11 @@ mod config;
 mod disk;
 mod divergence;
 mod early_commit;
+mod encoding;
 mod epoch;
 mod eraser;
 mod error;
 mod export;
-mod follower_contacts;
 mod founding;
 mod group;
 mod handle;
@@ -47,7 +47,6 @@ mod leadership_transfer;
 mod log_position;
 mod log_store;
 mod markers;
-mod match_search;
 mod member_list;
 mod members;
 mod membership;

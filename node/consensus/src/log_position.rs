@@ -1,8 +1,9 @@
 //! Log position of a data folder, read before Raft starts.
 
+use crate::encoding::decode;
 use crate::log_store::VOTE;
 use crate::markers;
-use crate::types::{LogId, Vote, decode, index_of};
+use crate::types::{LogId, Vote, index_of};
 use portolan_peer::LogPosition;
 use portolan_store::{RaftLog, StateDatabase};
 use std::io;

@@ -2,8 +2,9 @@
 
 use crate::disk::blocking;
 use crate::early_commit::SyncedLog;
+use crate::encoding::{decode, encode};
 use crate::traces::EntryTraces;
-use crate::types::{LogEntry, LogId, RaftTypes, Vote, decode, encode};
+use crate::types::{LogEntry, LogId, RaftTypes, Vote};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::OptionalSend;

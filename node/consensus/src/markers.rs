@@ -1,6 +1,7 @@
 //! Raft metadata in the state, written in one batch with the rows of the entries that it describes.
 
-use crate::types::{LogId, SnapshotMeta, StoredMembership, decode};
+use crate::encoding::decode;
+use crate::types::{LogId, SnapshotMeta, StoredMembership};
 use portolan_store::{Checkpoint, StateDatabase};
 use std::collections::BTreeMap;
 use std::io;

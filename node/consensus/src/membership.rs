@@ -126,7 +126,7 @@ impl MembershipController {
             }
             let raft = RaftMembers {
                 voters: membership.voter_ids().map(NodeId).collect(),
-                learners: membership.learner_ids().map(NodeId).collect(),
+                learners: membership.non_write_voter_ids().map(NodeId).collect(),
             };
             let controller = Arc::clone(&self);
             // The step may read thousands of rows, which must not delay heartbeats.

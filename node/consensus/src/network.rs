@@ -1,15 +1,14 @@
 //! openraft's network traits, implemented on [`Peers`].
 
-use crate::announcer::{AnnouncingAppend, announce};
+use crate::announcer::{AnnouncingAppend, UnansweredAppends, announce};
 use crate::config::ConsensusConfig;
 use crate::early_commit::{SyncedLog, is_distant};
-use crate::follower_contacts::FollowerContacts;
-use crate::match_search::{Candidacy, MatchSearch, SearchStep};
+use crate::encoding::{Encoding, VoteCall, decode, encode};
 use crate::pipeline::AppendPipeline;
 use crate::snapshot::{PIECE_BYTES, Snapshot, SnapshotData, SnapshotTransfers, list_files};
 use crate::sole_replica::SoleReplica;
 use crate::traces::EntryTraces;
-use crate::types::{AppendRequest, AppendResult, RaftTypes, Vote, VoteRequest, VoteResponse, decode, encode};
+use crate::types::{AppendRequest, AppendResult, RaftTypes, Vote, VoteRequest, VoteResponse};
 use crate::unreachable_followers::UnreachableFollowers;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
@@ -25,15 +24,13 @@ use portolan_peer::{
 };
 use portolan_sabotage::Sabotage;
 use portolan_store::Checkpoint;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Creates a client for each node and connection class.
@@ -44,8 +41,6 @@ pub(crate) struct RaftTransport {
     unreachable: UnreachableFollowers,
     sole_replica: SoleReplica,
     synced: SyncedLog,
-    contacts: FollowerContacts,
-    candidacy: Candidacy,
     limits: RaftTransportLimits,
 }
 
@@ -78,13 +73,7 @@ impl RaftTransport {
             snapshot: Duration::from_millis(config.snapshot_transfer_ms),
             early_commit_rtt: config.early_commit_rtt(),
         };
-        let (contacts, candidacy) = (FollowerContacts::default(), Candidacy::default());
-        Self { peers, transfers, traces, unreachable, sole_replica, synced, contacts, candidacy, limits }
-    }
-
-    /// Returns the contacts with the followers, which the clients record.
-    pub(crate) fn contacts(&self) -> FollowerContacts {
-        self.contacts.clone()
+        Self { peers, transfers, traces, unreachable, sole_replica, synced, limits }
     }
 
     fn client(&self, target: u64, class: ConnectionClass) -> RaftTransportClient {
@@ -95,9 +84,6 @@ impl RaftTransport {
             traces: Arc::clone(&self.traces),
             unreachable: self.unreachable.clone(),
             synced: self.synced.clone(),
-            contacts: self.contacts.clone(),
-            candidacy: self.candidacy.clone(),
-            search: MatchSearch::new(self.candidacy.clone()),
             limits: self.limits,
             target: NodeId(target),
             class,
@@ -124,9 +110,6 @@ pub(crate) struct RaftTransportClient {
     traces: Arc<EntryTraces>,
     unreachable: UnreachableFollowers,
     synced: SyncedLog,
-    contacts: FollowerContacts,
-    candidacy: Candidacy,
-    search: MatchSearch,
     limits: RaftTransportLimits,
     target: NodeId,
     class: ConnectionClass,
@@ -163,24 +146,16 @@ impl NetStreamAppend<RaftTypes> for RaftTransportClient {
         let pipeline = AppendPipeline::new(self.limits.in_flight, silence);
         let (traces, synced, can_commit_early) =
             (Arc::clone(&self.traces), self.synced.clone(), self.can_commit_early());
-        let (appends, is_raft) = (self.contacts.track(self.target), self.class == ConnectionClass::Raft);
+        let (appends, is_raft) = (UnansweredAppends::default(), self.class == ConnectionClass::Raft);
         async move {
             // openraft applies its backoff inside the stream of requests. A call to a dead node that failed before it
             // took the first request would be repeated immediately, thousands of times a second.
-            let Some(mut first) = input.next().await else { return Ok(stream::empty().boxed()) };
-            let mut asked = None;
-            match self.search.next_step(&first) {
-                SearchStep::Send => {}
-                SearchStep::Ask { last, question } => {
-                    (first.prev_log_id, first.entries, asked) = (Some(last), Vec::new(), Some(question));
-                }
-                SearchStep::Report(entry) => return Ok(stream::once(future::ready(Ok(Ok(Some(entry))))).boxed()),
-            }
+            let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
             let requests = stream::once(future::ready(first)).chain(input);
             let sent = appends.clone();
             let requests = announce(requests, synced, can_commit_early).map(move |append| {
                 let AnnouncingAppend { request, synced, is_awaited } = append;
-                sent.record_request(request.vote.leader_id, is_awaited, Instant::now());
+                sent.record_request(is_awaited);
                 let traces = traces.contexts_of(&request);
                 encode(&request).map(|payload| AppendCall { payload: payload.into(), traces, synced })
             });
@@ -191,14 +166,9 @@ impl NetStreamAppend<RaftTypes> for RaftTransportClient {
                 }
                 rpc_error(&error)
             })?;
-            let search = &mut self.search;
             let answers = pipeline.answers(answers).filter_map(move |answer| {
                 let answer = parse::<AppendResult>(answer);
                 let is_awaited = appends.record_answer(matches!(answer, Ok(Ok(_))));
-                let answer = answer.map(|answer| match asked.take() {
-                    Some(question) => search.record_answer(question, answer),
-                    None => answer,
-                });
                 future::ready(is_awaited.then_some(answer))
             });
             let is_late = is_raft && portolan_sabotage::is(Sabotage::ReadIndexWithoutAnnounced);
@@ -220,13 +190,12 @@ fn delay<'s>(answers: impl Stream<Item = AppendAnswer> + Send + 's) -> BoxStream
 
 impl NetVote<RaftTypes> for RaftTransportClient {
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<RaftTypes>> {
-        self.candidacy.record(&rpc);
-        let answer = self.peers.vote(self.target, message(&rpc)?, option.soft_ttl()).await;
+        let answer = self.peers.vote(self.target, message(&VoteCall::from(rpc))?, option.soft_ttl()).await;
         parse(answer)
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<RaftTypes>> {
-        let answer = self.peers.pre_vote(self.target, message(&rpc)?, option.soft_ttl()).await;
+        let answer = self.peers.pre_vote(self.target, message(&VoteCall::from(rpc))?, option.soft_ttl()).await;
         parse(answer)
     }
 }
@@ -259,7 +228,7 @@ impl NetSnapshot<RaftTypes> for RaftTransportClient {
         };
         let (name, bytes) = (self.peers.name(self.target), checkpoint.total_bytes());
         tracing::info!(peer = %self.target, name, checkpoint = checkpoint.id(), bytes, "sending a snapshot");
-        let meta = encode(&(vote, &snapshot.meta)).map_err(|error| NetworkError::<RaftTypes>::new(&error))?;
+        let meta = encode(&(vote, snapshot.meta)).map_err(|error| NetworkError::<RaftTypes>::new(&error))?;
         let header = header_of(&checkpoint, meta.into()).map_err(|error| NetworkError::<RaftTypes>::new(&error))?;
         let (sender, frames) = mpsc::channel(4);
         let transfers = self.transfers.clone();
@@ -315,11 +284,11 @@ fn read_files(
     Ok(())
 }
 
-fn message<T: Serialize>(value: &T) -> Result<Bytes, RPCError<RaftTypes>> {
+fn message<T: Encoding>(value: &T) -> Result<Bytes, RPCError<RaftTypes>> {
     encode(value).map(Bytes::from).map_err(|error| RPCError::Network(NetworkError::new(&error)))
 }
 
-fn parse<T: DeserializeOwned>(answer: Result<Bytes, PeerError>) -> Result<T, RPCError<RaftTypes>> {
+fn parse<T: Encoding>(answer: Result<Bytes, PeerError>) -> Result<T, RPCError<RaftTypes>> {
     let bytes = answer.map_err(|error| rpc_error(&error))?;
     decode(&bytes).map_err(|error| RPCError::Network(NetworkError::new(&error)))
 }

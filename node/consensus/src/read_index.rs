@@ -193,22 +193,15 @@ pub(crate) async fn confirm_for(
 /// restart by mistake would allow stale reads.
 async fn confirm(group: &RaftGroup, round: Duration) -> Option<u64> {
     // No client got the response to a write that is announced later before this read began.
-    let (announced, begun) = (group.synced.announced(), Instant::now());
+    let announced = group.synced.announced();
     let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(round);
-    let confirmed = async {
-        let committed = match group.raft.get_read_linearizer(option).await {
-            Ok(linearizer) => *linearizer.read_log_id().log_id(),
-            Err(error) => {
-                tracing::debug!(%error, "no quorum confirmed the read index");
-                return None;
-            }
-        };
-        let voters = group.raft.with_raft_state(|state| state.membership_state.effective().get_joint_config().clone());
-        // openraft may have taken old answers for new ones. Usually this does not wait.
-        group.contacts.wait_for_majority(committed.leader_id, &voters.await.ok()?, begun).await;
-        Some(read_index(committed, announced))
-    };
-    timeout(round, confirmed).await.ok().flatten()
+    match timeout(round, group.raft.get_read_linearizer(option)).await.ok()? {
+        Ok(linearizer) => Some(read_index(*linearizer.read_log_id().log_id(), announced)),
+        Err(error) => {
+            tracing::debug!(%error, "no quorum confirmed the read index");
+            None
+        }
+    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::disk::blocking;
 use crate::early_commit::SharedEntry;
+use crate::encoding::{Encoding, VoteCall, decode, encode};
 use crate::group::{ProposalResult, RaftGroup};
 use crate::leadership_transfer;
 use crate::member_list::MemberList;
@@ -10,7 +11,7 @@ use crate::ping_reports::PingReports;
 use crate::read_index;
 use crate::snapshot::{SnapshotData, announced_file};
 use crate::traces::attach;
-use crate::types::{AppendRequest, RaftTypes, SnapshotMeta, Vote, decode, encode, index_of};
+use crate::types::{AppendRequest, RaftTypes, SnapshotMeta, Vote, VoteRequest, index_of};
 use crate::unreachable_followers::UnreachableFollowers;
 use bytes::Bytes;
 use futures::future::FutureExt;
@@ -26,8 +27,6 @@ use portolan_peer::{
     ProposeReply, RaftHandler, ReadVote, SnapshotFrame, SnapshotHeader,
 };
 use portolan_store::{IncomingCheckpoint, StateDatabase};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::io;
@@ -73,6 +72,11 @@ impl ConsensusHandler {
             // This fails only if Raft stopped, which `Consensus::failed` reports.
             tracing::debug!(%error, peer = %from, "cannot retry appends immediately");
         }
+    }
+
+    async fn vote_request(&self, bytes: &[u8]) -> Result<VoteRequest, PeerError> {
+        let call: VoteCall = parse(bytes)?;
+        self.group.raft.with_raft_state(move |state| call.into_request(*state.vote_ref())).await.map_err(failed)
     }
 
     async fn receive_snapshot(
@@ -197,11 +201,12 @@ impl RaftHandler for ConsensusHandler {
     }
 
     fn vote(&self, _from: PeerIdentity, request: Bytes) -> HandlerFuture<'_, Bytes> {
-        async move { answer(&self.group.raft.vote(parse(&request)?).await.map_err(failed)?) }.boxed()
+        async move { answer(&self.group.raft.vote(self.vote_request(&request).await?).await.map_err(failed)?) }.boxed()
     }
 
     fn pre_vote(&self, _from: PeerIdentity, request: Bytes) -> HandlerFuture<'_, Bytes> {
-        async move { answer(&self.group.raft.pre_vote(parse(&request)?).await.map_err(failed)?) }.boxed()
+        async move { answer(&self.group.raft.pre_vote(self.vote_request(&request).await?).await.map_err(failed)?) }
+            .boxed()
     }
 
     fn transfer_leader(&self, _from: PeerIdentity, request: Bytes) -> HandlerFuture<'_, Bytes> {
@@ -305,11 +310,11 @@ impl ClusterHandler for ConsensusHandler {
     }
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PeerError> {
+fn parse<T: Encoding>(bytes: &[u8]) -> Result<T, PeerError> {
     decode(bytes).map_err(|error| PeerError::Malformed(error.to_string()))
 }
 
-fn answer<T: Serialize>(value: &T) -> Result<Bytes, PeerError> {
+fn answer<T: Encoding>(value: &T) -> Result<Bytes, PeerError> {
     encode(value).map(Bytes::from).map_err(failed)
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn raft_settings(config: &ConsensusConfig, cluster_id: &str) -> Resul
         // trigger them.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        backoff: "100ms 200ms 400ms ...1s".to_owned(),
+        backoff: Some("100ms 200ms 400ms ...1s".to_owned()),
         ..openraft::Config::default()
     };
     settings.validate().map_err(|error| ConsensusError::Settings(error.to_string()))

@@ -2,8 +2,9 @@
 //! every acknowledged change that any of them has, as Raft's election rule guarantees.
 
 use crate::disk::blocking;
+use crate::encoding::{VoteCall, decode, encode};
 use crate::group::RaftGroup;
-use crate::types::{LogEntry, LogId, Vote, VoteRequest, VoteResponse, decode, encode};
+use crate::types::{LogEntry, LogId, Vote, VoteResponse};
 use bytes::Bytes;
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
@@ -41,7 +42,7 @@ pub(crate) async fn log_ends(
         Vote::new(term, group.node.0)
     };
     // A question for a pre-vote changes nothing at the member, and its answer has the end of the member's log.
-    let question = Bytes::from(encode(&VoteRequest::new(vote, None))?);
+    let question = Bytes::from(encode(&VoteCall { vote, last_log_id: None, is_transfer: false })?);
     let answers = group.peers.members().into_iter().map(|member| {
         let question = question.clone();
         async move {

@@ -244,7 +244,7 @@ impl ConsensusWorkers {
         let metrics = self.group.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let voters: Vec<NodeId> = membership.voter_ids().map(NodeId).collect();
-        let learners: Vec<NodeId> = membership.learner_ids().map(NodeId).collect();
+        let learners: Vec<NodeId> = membership.non_write_voter_ids().map(NodeId).collect();
         let offsets = self.group.clock.offsets(self.group.node);
         let members = self.members.current();
         let mut outdated_entries = self.members.outdated_entries();
