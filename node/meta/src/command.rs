@@ -245,6 +245,8 @@ pub enum Command {
     Storage(Box<StorageCommand>),
     /// Records stored sizes, or rolls old counts up. Requires level 3.
     Stats(StatsCommand),
+    /// Replaces the list of the full nodes that cannot store blobs. The leader proposes it. Requires level 4.
+    SetUnwritable { nodes: Vec<NodeId> },
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -303,6 +305,7 @@ impl Command {
             Self::Scan(_) => "Scan",
             Self::Storage(_) => "Storage",
             Self::Stats(_) => "Stats",
+            Self::SetUnwritable { .. } => "SetUnwritable",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

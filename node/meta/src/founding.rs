@@ -30,7 +30,7 @@ pub const NODE_FAMILIES: [Family; 6] =
     [Family::Nodes, Family::Stores, Family::Loc, Family::LocByStore, Family::Reclaim, Family::Dedupe];
 
 /// Prefixes of the rows about nodes in `sys`.
-const NODE_ROWS: [&[u8]; 22] = [
+const NODE_ROWS: [&[u8]; 23] = [
     key::BACKUPS,
     key::STARTS,
     key::MEMBERS,
@@ -42,6 +42,7 @@ const NODE_ROWS: [&[u8]; 22] = [
     key::NEXT_NODE,
     key::REPLACEMENTS,
     key::MAINTENANCE,
+    key::UNWRITABLE,
     key::TRUST,
     key::RECOVERY,
     key::DRILL,

@@ -20,6 +20,7 @@
 //!                   "meta.next_node"                                 NodeId
 //!                   "meta.replacement" node:8                        ReplacementRow
 //!                   "meta.maintenance"                               MaintenanceRow
+//!                   "meta.unwritable"                                list of NodeId
 //!                   "meta.trust"                                     TrustRow
 //!                   "meta.recovery"                                  RecoveryRow
 //!                   "meta.decision" hash                             DecisionRow
@@ -143,6 +144,9 @@ pub const REPLACEMENTS: &[u8] = b"meta.replacement";
 
 /// Key of the planned stop that is in progress, in `sys`.
 pub const MAINTENANCE: &[u8] = b"meta.maintenance";
+
+/// Key of the full nodes that cannot store blobs.
+pub const UNWRITABLE: &[u8] = b"meta.unwritable";
 
 /// Key of the CAs of the cluster, in `sys`.
 pub const TRUST: &[u8] = b"meta.trust";

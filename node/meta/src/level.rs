@@ -34,6 +34,7 @@
 //! | 3 | buckets: [`mod@crate::storage`]; usage statistics: [`mod@crate::stats`] |
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 //! | 4 | claims on buckets: [`crate::storage::OwnerRow`]; their addressing and server-side encryption |
+//! | 4 | acks and new copies skip nodes that cannot store: [`crate::command::Command::SetUnwritable`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -77,6 +78,8 @@ pub const BUCKETS: u32 = 3;
 pub const GEO_READS: u32 = 3;
 /// Introduces claims on buckets, virtual-hosted addresses and server-side encryption.
 pub const BUCKET_OWNERS: u32 = 4;
+/// Introduces the record of nodes that cannot store, and other targets for the copies that they lack.
+pub const UNWRITABLE: u32 = 4;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -7,7 +7,7 @@ use portolan_meta::command::NodeBoot;
 use portolan_meta::family::Family;
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::key;
-use portolan_meta::level::{DELETION, MEMBERS, RELEASED, STARTS, level};
+use portolan_meta::level::{DELETION, MEMBERS, RELEASED, STARTS, UNWRITABLE, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{NodeConflict, Outcome, Refusal};
 use portolan_meta::placement::DISK_WEIGHT;
@@ -120,6 +120,18 @@ pub(super) fn boot(tx: &mut ApplyTransaction<'_>, boot: &NodeBoot) -> Result<Out
     }
     tx.topology_changed();
     Ok(Outcome::Done)
+}
+
+pub(super) fn set_unwritable(tx: &mut ApplyTransaction<'_>, nodes: &[NodeId]) -> Result<Outcome, ViewError> {
+    super::level::from(tx, UNWRITABLE, |tx| {
+        if nodes.is_empty() {
+            tx.delete(Family::Sys, key::UNWRITABLE.to_vec());
+        } else {
+            tx.put(Family::Sys, key::UNWRITABLE.to_vec(), &nodes);
+        }
+        tx.topology_changed();
+        Ok(Outcome::Done)
+    })
 }
 
 pub(super) fn set_state(

@@ -84,6 +84,7 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::Upstream { .. }
         | Command::Feed(_)
         | Command::Stats(_)
+        | Command::SetUnwritable { .. }
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }
         | Command::RepairEdges { .. }

@@ -16,6 +16,6 @@ pub use forget::{check_forgettable, may_forget};
 pub use query::remains;
 pub use query::{
     admissible_members, copies_left, has_remains, is_list_position, maintenance, member, members, removed_node,
-    removed_nodes, voter_settings,
+    removed_nodes, unwritable_nodes, voter_settings,
 };
 pub use tokens::{key_owner, node_key, node_keys, replacements, token, tokens};

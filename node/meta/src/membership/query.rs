@@ -93,6 +93,14 @@ pub fn maintenance(view: &dyn View) -> Result<Option<MaintenanceRow>, ViewError>
     read(view, Family::Sys, key::MAINTENANCE)
 }
 
+/// Returns the full nodes that have reported last that they cannot store blobs.
+///
+/// # Errors
+/// See [`members`].
+pub fn unwritable_nodes(view: &dyn View) -> Result<Vec<NodeId>, ViewError> {
+    Ok(read(view, Family::Sys, key::UNWRITABLE)?.unwrap_or_default())
+}
+
 /// Returns how many copies a store has, up to `limit`.
 ///
 /// # Errors

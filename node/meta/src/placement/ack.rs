@@ -18,7 +18,8 @@ pub const BUCKET_COPIES: u32 = u32::MAX;
 ///
 /// Nodes that are down do not count, because their copies would not count either: a region of two nodes would refuse
 /// pushes until the failed node is out. Instead it accepts them with one copy, and the second copy follows when the
-/// node returns. A repository whose pushes should fail instead needs an ack policy.
+/// node returns. The same holds for nodes that cannot store. A repository whose pushes should fail instead needs an ack
+/// policy.
 #[must_use]
 pub const fn default_ack(full_nodes_up: usize) -> AckPolicy {
     AckPolicy { regions: 1, copies: if full_nodes_up >= 2 { 2 } else { 1 } }

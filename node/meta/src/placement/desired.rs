@@ -46,8 +46,7 @@ pub fn desired_placement(view: &dyn View, topology: &Topology, digest: &Digest) 
         // When the union equals that of all policies, further repositories cannot change it.
         union != *topology.largest_union()
     })?;
-    let is_in_outage = topology.buckets().any(|(_, row)| row.is_down);
-    let copies = if is_in_outage { query::locations(view, digest)? } else { Vec::new() };
+    let copies = if topology.has_outage() { query::locations(view, digest)? } else { Vec::new() };
     Ok(select_targets(union, topology, digest, &copies))
 }
 
@@ -95,12 +94,31 @@ fn select_targets(union: PolicyUnion, topology: &Topology, digest: &Digest, reco
             Some((bucket, row)) if !disks.is_empty() && (!row.is_down || recorded.iter().any(is_object)) => {
                 vec![bucket]
             }
-            _ => rendezvous::best(digest, disks, usize::try_from(*copies).unwrap_or(usize::MAX)),
+            _ => best_disks(topology, digest, disks, *copies, recorded),
         }
     };
     let targets = union.copies.iter().flat_map(best).collect();
     let barred = topology.all_regions().filter(|region| !union.allowed.contains(*region));
     DesiredPlacement { targets, barred: barred.map(str::to_owned).collect(), copies: union.copies }
+}
+
+/// A disk that takes no new copies stays the target of those that it has, so that its failure moves none. For other
+/// blobs it comes last: a push must not wait for it, but a deficit has to show if no other disk can step in.
+fn best_disks(
+    topology: &Topology,
+    digest: &Digest,
+    disks: &[(StoreId, u32)],
+    copies: u32,
+    recorded: &[Location],
+) -> Vec<StoreId> {
+    let copies = usize::try_from(copies).unwrap_or(usize::MAX);
+    if !topology.has_outage() || disks.len() <= copies {
+        return rendezvous::best(digest, disks, copies);
+    }
+    let mut ranked = rendezvous::best(digest, disks, disks.len());
+    ranked.sort_by_key(|disk| topology.is_skipped(*disk) && !recorded.iter().any(|copy| copy.store == *disk));
+    ranked.truncate(copies);
+    ranked
 }
 
 /// Calls `each` with the policy of each repository that shows a blob, until it returns false.

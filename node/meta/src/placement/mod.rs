@@ -6,9 +6,11 @@
 //! - [`placement_status`]: the copies of a blob compared with its targets: deficit and surplus;
 //! - [`RepoBlobSearch`]: the blobs that a change of a policy affects;
 //! - [`ack_policy`], [`durable`]: the copies that a push waits for;
+//! - [`AckCapacity`]: whether the nodes can make these copies now;
 //! - [`voters`]: the voters of a new cluster.
 
 mod ack;
+mod capacity;
 mod desired;
 mod rendezvous;
 mod search;
@@ -20,6 +22,7 @@ mod union;
 mod voters;
 
 pub use ack::{BUCKET_COPIES, ack_policy, counted_copies, counts_for_acks, default_ack, durability, durable};
+pub use capacity::{AckCapacity, AckShortfall};
 pub use desired::{DesiredPlacement, desired_placement, may_cache, may_store, targets};
 pub use rendezvous::rendezvous_rank;
 pub use search::RepoBlobSearch;

@@ -3,8 +3,8 @@
 use super::rendezvous;
 use super::union::PolicyUnion;
 use crate::id::{NodeId, RepoId, StoreId};
-use crate::level::{RELEASED, level};
-use crate::membership::members;
+use crate::level::{RELEASED, UNWRITABLE, level};
+use crate::membership::{members, unwritable_nodes};
 use crate::policies::Policies;
 use crate::policy::{Policy, Regions};
 use crate::query;
@@ -27,6 +27,8 @@ pub struct Topology {
     stores: BTreeMap<StoreId, StoreRow>,
     /// Nodes that an operator drains or removes.
     leaving: BTreeSet<NodeId>,
+    /// Full nodes that have reported that they cannot store.
+    unwritable: Vec<NodeId>,
     /// States that no leader can commit now; see [`Topology::with_observed`].
     observed: BTreeMap<NodeId, NodeState>,
     /// The committed level, which decides about the rules of placement.
@@ -43,6 +45,7 @@ pub struct Topology {
 struct TopologyCache {
     /// Union of the policies that any repository may have.
     largest_union: OnceLock<PolicyUnion>,
+    has_outage: OnceLock<bool>,
     /// Effective policies by repository.
     policies: Mutex<HashMap<RepoId, Arc<Policy>>>,
 }
@@ -83,7 +86,8 @@ impl Topology {
             };
         }
         let (policies, level) = (Policies::read(view)?, level(view)?);
-        Ok(Self { policies, leaving, level, ..Self::new(nodes, query::stores(view)?) })
+        let unwritable = unwritable_nodes(view)?;
+        Ok(Self { policies, leaving, unwritable, level, ..Self::new(nodes, query::stores(view)?) })
     }
 
     /// Creates a topology without policies.
@@ -100,9 +104,7 @@ impl Topology {
         }
         let regions = nodes.values().filter(|node| node.role == NodeRole::Full).map(|node| node.region.clone());
         let all_regions = regions.collect::<BTreeSet<_>>().into_iter().collect();
-        let (policies, leaving, cache) = (Policies::default(), BTreeSet::new(), TopologyCache::default());
-        let observed = BTreeMap::new();
-        Self { policies, nodes, stores, leaving, observed, level: RELEASED, candidates, all_regions, cache }
+        Self { nodes, stores, level: RELEASED, candidates, all_regions, ..Self::default() }
     }
 
     /// Replaces the states of some nodes by those that this node observes while no leader can commit them. They decide
@@ -196,6 +198,31 @@ impl Topology {
         self.leaving.contains(&node)
     }
 
+    /// Returns the full nodes that have reported that they cannot store.
+    #[must_use]
+    pub fn unwritable(&self) -> &[NodeId] {
+        &self.unwritable
+    }
+
+    /// Whether a node can take a new copy now.
+    #[must_use]
+    pub fn can_store(&self, node: &NodeRow) -> bool {
+        node.role == NodeRole::Full && node.state == NodeState::Up && !self.unwritable.contains(&node.id)
+    }
+
+    /// Whether other disks of its region take the copies that this one lacks.
+    pub(super) fn is_skipped(&self, disk: StoreId) -> bool {
+        self.level >= UNWRITABLE && self.owner(disk).is_some_and(|node| !self.can_store(node))
+    }
+
+    /// Whether the targets of a blob depend on its recorded copies, because a store takes no new ones.
+    pub(super) fn has_outage(&self) -> bool {
+        *self.cache.has_outage.get_or_init(|| {
+            self.buckets().any(|(_, row)| row.is_down)
+                || self.candidates.values().flatten().any(|(disk, _)| self.is_skipped(*disk))
+        })
+    }
+
     /// Returns the committed level.
     pub(super) fn level(&self) -> u32 {
         self.level
@@ -272,11 +299,11 @@ impl Topology {
         self.candidates.get(region).map_or(0, Vec::len)
     }
 
-    /// Number of full nodes of a region that are up, so that their copies count.
+    /// Number of full nodes of a region that are up and can store, so that a push may wait for them.
     #[must_use]
     pub fn full_nodes_up(&self, region: &str) -> usize {
         let stores = self.candidates.get(region).map_or(&[][..], Vec::as_slice);
-        let up = |store: &StoreId| self.owner(*store).is_some_and(|node| node.state == NodeState::Up);
+        let up = |store: &StoreId| self.owner(*store).is_some_and(|node| self.can_store(node));
         stores.iter().filter(|(store, _)| up(store)).count()
     }
 

@@ -34,4 +34,5 @@ mod scans;
 mod settings;
 mod stats;
 mod trust;
+mod unwritable;
 mod world;
