@@ -503,6 +503,36 @@ groups:
             status` names the node. Free space or enlarge the disk.
           runbook: docs/troubleshooting.md#full-disk
 
+      - alert: PortolanNodeSick
+        expr: max by (warning) (portolan_warnings{warning=~"disk_failing|node_not_ready|node_stale"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A node answers, but cannot do its work ({{ $labels.warning }})."
+          description: >-
+            Load balancers avoid it; its other clients fail. `portolan cluster status` names the node and the reason.
+          runbook: docs/troubleshooting.md#sick-nodes
+
+      - alert: PortolanNodeDegraded
+        expr: max by (warning) (portolan_warnings{warning=~"requests_failing|copies_missing"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A node keeps refusing requests, or has lost blob files ({{ $labels.warning }})."
+          description: >-
+            It passes its health checks. `portolan cluster status` names the node, and its log has the details.
+          runbook: docs/troubleshooting.md#sick-nodes
+
+      - alert: PortolanPushesBlocked
+        expr: max by (warning) (portolan_warnings{warning="pushes_blocked"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Too few regions are up for the pushes to a prefix.
+          description: >-
+            `portolan cluster status` names the prefix, the missing nodes, and the command that accepts fewer copies.
+          runbook: docs/placement.md#too-few-regions
+
       - alert: PortolanDiskNearReserve
         expr: portolan_disk_free_bytes < 3 * portolan_disk_reserve_bytes
         for: 10m

@@ -189,6 +189,10 @@ impl Drop for RequestMeter {
             counter.count_blob(repo, self.sent);
         }
         metrics.traffic.ended(status >= 500);
+        if self.path.starts_with("/v2/") {
+            let outcomes = if self.method.is_safe() { &metrics.traffic.reads } else { &metrics.traffic.writes };
+            outcomes.ended(status >= 500 || status == 429);
+        }
         let labels = RequestLabels { handler, method: method_label(&self.method), status };
         metrics.record(labels, duration, self.announced.unwrap_or(received), self.sent);
         let (id, client, subject) = (Arc::clone(&self.id), Arc::clone(&self.client), subject.cloned());

@@ -31,6 +31,9 @@ pub struct Timing {
     pub election_min: Duration,
     /// Longest election timeout, and the leader's lease. The same on all nodes.
     pub election_max: Duration,
+    /// Time without appends and without answers to pings, after which a majority of the voters replaces the leader.
+    /// Raft alone waits for the lease plus an election timeout.
+    pub leader_silence: Duration,
 }
 
 impl TimingProfile {
@@ -47,15 +50,16 @@ impl TimingProfile {
     /// Returns the timeouts of the profile.
     #[must_use]
     pub const fn timing(self) -> Timing {
-        let (heartbeat, min, max) = match self {
-            Self::Lan => (200, 800, 1_200),
-            Self::Wan => (500, 2_000, 3_000),
-            Self::Global => (1_000, 3_000, 5_000),
+        let (heartbeat, min, max, silence) = match self {
+            Self::Lan => (200, 800, 1_200, 1_800),
+            Self::Wan => (500, 2_000, 3_000, 3_000),
+            Self::Global => (1_000, 3_000, 5_000, 4_000),
         };
         Timing {
             heartbeat: Duration::from_millis(heartbeat),
             election_min: Duration::from_millis(min),
             election_max: Duration::from_millis(max),
+            leader_silence: Duration::from_millis(silence),
         }
     }
 }

@@ -17,7 +17,7 @@ use portolan_meta::outcome::Outcome;
 use portolan_meta::{codec, level};
 use portolan_peer::{LogPosition, PeerClock, Peers, ReadVote};
 use portolan_sabotage::Sabotage;
-use portolan_store::StateDatabase;
+use portolan_store::{RaftLog, StateDatabase};
 use portolan_trace::TraceContext;
 use std::future::Future;
 use std::sync::Arc;
@@ -39,6 +39,7 @@ pub(crate) struct RaftGroup {
     pub(crate) node: NodeId,
     pub(crate) config: ConsensusConfig,
     pub(crate) raft: Raft,
+    pub(crate) log: Arc<RaftLog>,
     pub(crate) state: Arc<StateDatabase>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) notifier: ApplyNotifier,

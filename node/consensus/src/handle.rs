@@ -1,6 +1,7 @@
 //! [`Consensus`], the handle through which other crates use Raft.
 
 mod handlers;
+mod health;
 
 use crate::change::AppliedChange;
 use crate::clock::{ClusterClock, ClusterTime, counted_clocks};
@@ -9,6 +10,7 @@ use crate::early_commit::SyncedLog;
 use crate::eraser::ErasedRows;
 use crate::error::{ConsensusError, LeadershipTransferError, ProposeError, ReadBarrierError, StateHashError};
 use crate::export;
+use crate::failover;
 use crate::group::{Raft, RaftGroup};
 use crate::leadership_transfer::{self, LeadershipTransfer};
 use crate::log_store::LogStore;
@@ -72,7 +74,6 @@ pub struct Consensus {
     local: LocalNode,
     members: Vec<StaticMember>,
     group: Arc<RaftGroup>,
-    log: Arc<RaftLog>,
     proposer: Arc<Proposer>,
     barrier: ReadBarrier,
     reports: Arc<PingReports>,
@@ -134,6 +135,7 @@ impl Consensus {
             node: local.id,
             config,
             raft,
+            log,
             state,
             peers,
             notifier,
@@ -145,7 +147,7 @@ impl Consensus {
             calls: TaskTracker::new(),
             stopping: CancellationToken::new(),
         });
-        Ok(Self::assemble(local, members, Arc::new(list), group, log, (transfers, unreachable)))
+        Ok(Self::assemble(local, members, Arc::new(list), group, (transfers, unreachable)))
     }
 
     fn assemble(
@@ -153,7 +155,6 @@ impl Consensus {
         members: Vec<StaticMember>,
         list: Arc<MemberList>,
         group: Arc<RaftGroup>,
-        log: Arc<RaftLog>,
         (transfers, unreachable): (SnapshotTransfers, UnreachableFollowers),
     ) -> Arc<Self> {
         let proposer = Arc::new(Proposer::new(Arc::clone(&group), local.incarnation));
@@ -165,10 +166,10 @@ impl Consensus {
             local.version.clone(),
             Arc::clone(&list),
         );
-        let source = StateSource::new(Arc::clone(&group), Arc::clone(&log), Arc::clone(&reports), transfers.clone());
+        let source =
+            StateSource::new(Arc::clone(&group), Arc::clone(&group.log), Arc::clone(&reports), transfers.clone());
         let workers = Arc::new(ConsensusWorkers {
             group: Arc::clone(&group),
-            log: Arc::clone(&log),
             proposer: Arc::clone(&proposer),
             reports: Arc::clone(&reports),
             pings: PeerPings::new(&group, &list, &reports),
@@ -191,6 +192,7 @@ impl Consensus {
         };
         spawn("read_index", reads.boxed());
         spawn("pings", Arc::clone(&workers.pings).run().boxed());
+        spawn("failover", failover::run(Arc::clone(&group)).boxed());
         spawn("passed_commits", passed_commit::run(Arc::clone(&group), Arc::clone(&workers.members)).boxed());
         spawn("peer_list", Arc::clone(&workers).follow_members().boxed());
         spawn("membership", Arc::clone(&controller).run().boxed());
@@ -206,7 +208,6 @@ impl Consensus {
             local,
             members,
             group,
-            log,
             proposer,
             barrier,
             reports,
@@ -384,7 +385,7 @@ impl Consensus {
     /// # Errors
     /// The own log cannot be read.
     pub async fn log_ends(&self, within: Duration) -> io::Result<BTreeMap<NodeId, LogEnd>> {
-        survey::log_ends(&self.group, &self.log, within).await
+        survey::log_ends(&self.group, &self.group.log, within).await
     }
 
     /// Sends a consistent snapshot of the state, until `send` returns `false`. Blocks, and delays the compaction of the
@@ -402,7 +403,7 @@ impl Consensus {
     /// The log cannot be read, or no longer has the entries; see [`ConsensusStatus::purged`].
     pub fn export_log(&self, after: u64, send: impl FnMut(ArchiveFrame) -> bool) -> io::Result<()> {
         let applied = *self.group.notifier.applied.borrow();
-        export::export_log(&self.log, (after, applied), send)
+        export::export_log(&self.group.log, (after, applied), send)
     }
 
     /// Sends the log entries that this node does not know to be committed, until `send` returns `false`. A recovery
@@ -412,7 +413,7 @@ impl Consensus {
     /// The log cannot be read.
     pub fn export_unconfirmed(&self, send: impl FnMut(ArchiveFrame) -> bool) -> io::Result<()> {
         let status = self.status();
-        export::export_log(&self.log, (status.committed, status.last_log), send)
+        export::export_log(&self.group.log, (status.committed, status.last_log), send)
     }
 
     /// Returns the leader's latest plan for the voters; `None` on other nodes, and below level 2.
@@ -570,7 +571,7 @@ impl Consensus {
         if let Err(error) = self.group.raft.shutdown().await {
             tracing::error!(%error, "cannot shut down Raft");
         }
-        let (state, log) = (Arc::clone(&self.group.state), Arc::clone(&self.log));
+        let (state, log) = (Arc::clone(&self.group.state), Arc::clone(&self.group.log));
         let flushed = crate::disk::blocking(move || {
             log.close();
             state.flush().map_err(std::io::Error::other)

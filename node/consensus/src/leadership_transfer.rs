@@ -7,6 +7,7 @@
 use crate::encoding::{decode, encode, own_records};
 use crate::error::{IneligibleReason, LeadershipTransferError};
 use crate::group::RaftGroup;
+use crate::ping_reports::LOG_STALLED;
 use crate::types::index_of;
 use crate::voters::LeaderRank;
 use futures::StreamExt;
@@ -257,9 +258,13 @@ async fn check_eligibility(group: &RaftGroup, node: NodeId) -> Result<u64, Ineli
     }
     let timeout = Duration::from_millis(group.config.ping_timeout_ms);
     let deadline = Instant::now() + timeout;
-    if let Err(error) = group.peers.ping(node, timeout).await {
+    let reply = group.peers.ping(node, timeout).await.map_err(|error| {
         tracing::debug!(%error, peer = %node, "skipping an unreachable node in the leadership transfer");
-        return Err(IneligibleReason::Silent);
+        IneligibleReason::Silent
+    })?;
+    // It could not store its vote, and writes would wait for the election.
+    if reply.failures.contains_key(LOG_STALLED) {
+        return Err(IneligibleReason::Behind { entries: missing_entries(group, node) });
     }
     match wait_for_missing_entries(group, node, deadline).await {
         entries if entries > MAX_MISSING_ENTRIES => Err(IneligibleReason::Behind { entries }),

@@ -22,7 +22,8 @@
 //! `read_vote`, `sole_replica` and `state_view`; `group` (shared by all of them); `types` with `encoding`;
 //! `log_store` with `traces`; `state_machine` with `markers`, `snapshot` and `state_hash`; `network` with `pipeline`;
 //! `server`; `early_commit` with `announcer` (writes in distant regions); `preload` with `state_source`
-//! and `pace` (new nodes); `eraser` (purges); `leadership_transfer`; `upgrade`; `membership` with `member_list` and
+//! and `pace` (new nodes); `eraser` (purges); `leadership_transfer` and `failover`; `upgrade`;
+//! `membership` with `member_list` and
 //! [`voters`]; `read_quorum` with `vote_survey`, and `passed_commit` (one round trip at any node); `pings` with
 //! `ping_plan`; `workers` with `ping_reports`, `node_state` and `divergence` (background tasks).
 
@@ -40,6 +41,7 @@ mod epoch;
 mod eraser;
 mod error;
 mod export;
+mod failover;
 mod founding;
 mod group;
 mod handle;

@@ -10,13 +10,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// Name of the failure in the pings of a node whose Raft log is stalled.
+pub(crate) const LOG_STALLED: &str = "log_stalled";
+
 /// Condition of a node, which it reports in pings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeCondition {
     /// Whether the node can serve pulls. In pings this also requires a small lag; see
     /// [`crate::ConsensusConfig::ready_lag_entries`].
     pub ready: bool,
-    /// Whether the node can accept uploads.
+    /// Whether the node can store blobs.
     pub writable: bool,
     /// Free disk space in bytes below which uploads and copies stop; `None` if unknown.
     pub disk_reserve_bytes: Option<u64>,

@@ -7,7 +7,7 @@ use crate::group::{ProposalResult, RaftGroup};
 use crate::leadership_transfer;
 use crate::member_list::MemberList;
 use crate::ping_plan::listed_round_trips;
-use crate::ping_reports::PingReports;
+use crate::ping_reports::{LOG_STALLED, PingReports};
 use crate::read_index;
 use crate::snapshot::{SnapshotData, announced_file};
 use crate::traces::attach;
@@ -238,7 +238,10 @@ impl RaftHandler for ConsensusHandler {
 impl ClusterHandler for ConsensusHandler {
     fn ping(&self, from: PeerIdentity, call: PingCall) -> HandlerFuture<'_, PingReply> {
         let status = self.group.raft_status();
-        let condition = self.reports.condition();
+        let mut condition = self.reports.condition();
+        if self.group.log.is_stalled() {
+            condition.failures.insert(LOG_STALLED.to_owned(), String::new());
+        }
         if !self.members.contains(from.node) {
             self.reports.record_unlisted(from.node, call);
         }

@@ -20,12 +20,12 @@ use crate::upgrade::{StableVersions, Upgrader};
 use openraft::async_runtime::WatchReceiver;
 use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
-use portolan_meta::membership::maintenance;
+use portolan_meta::level::{UNWRITABLE, level};
+use portolan_meta::membership::{maintenance, unwritable_nodes};
 use portolan_meta::query;
-use portolan_meta::row::NodeState;
+use portolan_meta::row::{NodeRole, NodeRow, NodeState};
 use portolan_meta::view::ViewError;
 use portolan_peer::Member;
-use portolan_store::RaftLog;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,6 @@ use tokio::time::Instant;
 
 pub(crate) struct ConsensusWorkers {
     pub(crate) group: Arc<RaftGroup>,
-    pub(crate) log: Arc<RaftLog>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) reports: Arc<PingReports>,
     pub(crate) members: Arc<MemberList>,
@@ -129,7 +128,7 @@ impl ConsensusWorkers {
         if !status.is_leader() {
             return;
         }
-        for row in rows {
+        for row in &rows {
             let (silence, answered) = if row.id == self.group.node {
                 (Duration::ZERO, true)
             } else {
@@ -155,6 +154,30 @@ impl ConsensusWorkers {
                 tracing::warn!(%error, peer = row.name, "cannot commit the state of a node");
             }
         }
+        if let Err(error) = self.commit_unwritable(&rows, &status).await {
+            tracing::error!(%error, "cannot read from the state which nodes can store");
+        }
+    }
+
+    /// Commits which full nodes cannot store. A silent node keeps its entry.
+    async fn commit_unwritable(&self, rows: &[NodeRow], status: &ConsensusStatus) -> Result<(), ViewError> {
+        let known = self.group.state.read(unwritable_nodes)?;
+        let is_unwritable = |node: &NodeId| {
+            let reported = status.nodes.get(node).filter(|progress| progress.answers);
+            let condition = reported.and_then(|progress| progress.condition.as_ref());
+            condition.map_or_else(|| known.contains(node), |condition| !condition.writable)
+        };
+        let full_nodes = rows.iter().filter(|row| row.role == NodeRole::Full).map(|row| row.id);
+        let nodes: Vec<NodeId> = full_nodes.filter(is_unwritable).collect();
+        if nodes == known || self.group.state.read(level)? < UNWRITABLE {
+            return Ok(());
+        }
+        let deadline = Instant::now() + Duration::from_millis(self.group.config.down_after_ms);
+        if let Err(error) = self.proposer.propose(Command::SetUnwritable { nodes }, deadline).await {
+            // The next tick tries again.
+            tracing::warn!(%error, "cannot commit which nodes can store");
+        }
+        Ok(())
     }
 
     /// Refreshes the gauges. This is a task of its own, because the others may wait for a majority.
@@ -164,7 +187,7 @@ impl ConsensusWorkers {
         loop {
             ticks.tick().await;
             let status = self.status();
-            metrics::record(&status, self.log.bytes(), self.transfers.count());
+            metrics::record(&status, self.group.log.bytes(), self.transfers.count());
             match self.group.state.read(|view| Ok::<_, ViewError>((query::nodes(view)?, maintenance(view)?))) {
                 Ok((rows, maintenance)) => {
                     let current = maintenance.filter(|row| row.ends_ms > status.time.at_ms);
@@ -181,7 +204,7 @@ impl ConsensusWorkers {
         let mut history = SnapshotHistory::of(&self.status());
         loop {
             ticks.tick().await;
-            self.log.record_gauges();
+            self.group.log.record_gauges();
             self.group.state.record_gauges();
             if self.status().is_leader() {
                 self.commit_time().await;
@@ -225,7 +248,8 @@ impl ConsensusWorkers {
     }
 
     async fn compact(&self, history: &mut SnapshotHistory) {
-        let (status, appended, transferring) = (self.status(), self.log.appended_bytes(), self.transfers.count() > 0);
+        let (status, appended, transferring) =
+            (self.status(), self.group.log.appended_bytes(), self.transfers.count() > 0);
         let step = history.step(self.group.config.snapshot_log_bytes, &status, appended, transferring);
         let done = match step {
             CompactionStep::Nothing => return,

@@ -84,9 +84,9 @@ pub use portolan_registry_cluster::recovery::{
 };
 pub use portolan_registry_cluster::status::{
     CertificateReport, ClusterHealth, ClusterReport, DamagedImage, HealthReport, HealthState, IssueReport, LagReport,
-    LinkReport, LoadReport, NodeReport, OperationKind, OperationReport, OrderReport, PullStatus, PushStatus, Readiness,
-    RegionFailureReport, RegionLinkReport, RegionRpo, RpoReport, StatusReports, ToleranceReport, TrafficCounters,
-    forbidden_prefixes, warnings,
+    LinkReport, LoadReport, NodeChecks, NodeReport, OperationKind, OperationReport, OrderReport, PullStatus,
+    PushStatus, Readiness, RegionFailureReport, RegionLinkReport, RegionRpo, RpoReport, StatusReports, ToleranceReport,
+    TrafficCounters, forbidden_prefixes, name_prefixes, warnings,
 };
 pub use portolan_registry_cluster::storage::{
     RegionStorage, StorageChange, StorageKind, StorageReport, StorageRequest, StorageState,

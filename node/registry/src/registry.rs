@@ -260,7 +260,7 @@ impl Registry {
         self.reports.readiness.for_current_tags()
     }
 
-    /// Whether this node can accept pushes: it can serve pulls, its disk has space, and a leader answers.
+    /// Whether this node can accept pushes: it can serve pulls, it can store, and a leader answers or is being elected.
     ///
     /// # Errors
     /// `View`.
@@ -268,7 +268,7 @@ impl Registry {
         self.reports.readiness.for_pushes().await
     }
 
-    /// Checks at an interval whether the disk is readable, for [`Self::pull_readiness`], until `stop` is cancelled.
+    /// Checks at an interval whether the disk can be read and written, until `stop` is cancelled.
     pub async fn watch_disk(&self, every: Duration, stop: &CancellationToken) {
         self.reports.readiness.watch_disk(every, stop).await;
     }

@@ -346,7 +346,7 @@ fn available(
     if !held_in_region && !locations.is_empty() && may_store {
         // One node of the region crosses the WAN as the relay, and the others read through it. If it becomes unhealthy,
         // the next best one takes over.
-        let is_fit = |node: &NodeRow| is_healthy(node) && !failed.contains(&node.id);
+        let is_fit = |node: &NodeRow| is_healthy(node) && !failed.contains(&node.id) && topology.can_store(node);
         let reaches = |node: &NodeRow| near.iter().all(|(_, row)| !row.failures.contains_key(&node.id));
         let elected = topology.elect(digest, my_region, |node| is_fit(node) && reaches(node));
         let elected = elected.or_else(|| topology.elect(digest, my_region, is_fit));

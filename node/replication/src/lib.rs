@@ -32,6 +32,7 @@
 //! - `adopt`, `unrecorded`, `sweep`: files that an earlier start finished but did not record. `erase`: the remains of
 //!   purged blobs.
 //! - `scrub`: finds damaged copies that nobody reads. `duplicate`: those of a blob that is uploaded again.
+//!   `missing_files`: copies whose files have vanished.
 //! - `lost_keys`: the copies that this node cannot decrypt.
 //! - `bandwidth`: bandwidth limits for bytes from other regions.
 //! - `lag`: the replication lag between regions. `region_gauges`: the metrics per region.
@@ -69,6 +70,7 @@ mod lag;
 mod local;
 mod locality;
 mod lost_keys;
+mod missing_files;
 mod observed;
 pub mod open;
 mod outcome;

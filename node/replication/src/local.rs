@@ -20,6 +20,7 @@ use portolan_store::{BlobReader, Blobs, CHUNK_BYTES, StoreError};
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -37,6 +38,8 @@ pub(crate) struct LocalFiles {
     damaged: Arc<DamagedFiles>,
     /// One file is hashed at a time, to leave the disk to readers.
     hashing: Semaphore,
+    /// Whether recorded files may be missing: after a start, and if one was. See [`crate::missing_files`].
+    pub(crate) is_check_due: AtomicBool,
     max_accusations: usize,
     pause: Duration,
     propose_timeout: Duration,
@@ -60,6 +63,7 @@ impl LocalFiles {
             accused: Mutex::default(),
             damaged: Arc::new(DamagedFiles::new(config.max_accusations)),
             hashing: Semaphore::new(1),
+            is_check_due: AtomicBool::new(true),
             max_accusations: config.max_accusations,
             pause: Duration::from_millis(config.accusation_pause_ms),
             propose_timeout: config.confirm_timeout(),
@@ -293,6 +297,7 @@ impl LocalFiles {
                 return;
             }
             error!(%digest, "a recorded file is missing");
+            self.is_check_due.store(true, Ordering::Relaxed);
         } else {
             error!(%digest, error = %reason, "moving a damaged file to quarantine; the node fetches the blob again");
             telemetry::damaged().increment(1);
@@ -311,7 +316,7 @@ impl LocalFiles {
         !recorded.is_ok_and(|recorded| recorded != Some(file))
     }
 
-    async fn drop_location(&self, digest: Digest, file: FileId) {
+    pub(crate) async fn drop_location(&self, digest: Digest, file: FileId) {
         loop {
             let command = Command::DropLocation { digest, store: self.store, file, reason: DropReason::Damaged };
             match self.consensus.propose(command, Instant::now() + self.propose_timeout).await {

@@ -165,6 +165,8 @@ impl Opener {
             return Err(BlobOpenError::NotFound.into());
         }
         known.can_store &= !self.fetches.cache().is_on() || self.fetches.cache().accepts(known.size);
+        // A transfer would wait for the disk, or fail.
+        known.can_store &= self.local.blobs.write_fault().is_none();
         if wants_range
             && self.ranges.can_verify(digest, &range)
             && let Some(body) = self.range(digest, &known, range.clone()).await?

@@ -22,6 +22,7 @@ use crate::inventory::CopyInventory;
 use crate::local::LocalFiles;
 use crate::locality::NodeLocality;
 use crate::lost_keys::LostKeys;
+use crate::missing_files::MissingFiles;
 use crate::observed::{ObservedStates, observed_states};
 use crate::open::Opener;
 use crate::parts::FetchParts;
@@ -101,6 +102,7 @@ pub struct Replication {
     conversion: Arc<DiskConversion>,
     duplicates: DuplicateCheck,
     lost_keys: Arc<LostKeys>,
+    missing_files: Arc<MissingFiles>,
     tasks: TaskTracker,
     /// The background work.
     pub workers: WorkerSet,
@@ -165,6 +167,7 @@ impl Replication {
         Arc::new(Self {
             duplicates: DuplicateCheck { serve: Arc::clone(&serve), upkeep: Arc::clone(&upkeep), peers },
             lost_keys,
+            missing_files: MissingFiles::start(&consensus, &local, &inventory, &workers),
             consensus,
             holders,
             opener,
@@ -400,6 +403,12 @@ impl Replication {
     #[must_use]
     pub fn queued(&self) -> (usize, u64) {
         self.inventory.plan().queued()
+    }
+
+    /// Returns how many recorded files were missing on this node, until it has fetched what it lacks.
+    #[must_use]
+    pub fn missing_files(&self) -> u64 {
+        self.missing_files.count()
     }
 
     /// Returns how far this node has checked its copies of all blobs.

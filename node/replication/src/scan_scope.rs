@@ -26,6 +26,7 @@ pub(crate) struct ClusterInputs {
     pub(crate) is_leaving: bool,
     /// Nodes whose copies can be read. Without a leader, they may differ from the nodes that are committed as up.
     pub(crate) serving: BTreeSet<NodeId>,
+    unwritable: Vec<NodeId>,
     stores: Vec<(StoreId, StoreRow)>,
     /// Id, region, role and state of each node.
     nodes: Vec<(NodeId, String, NodeRole, NodeState)>,
@@ -36,6 +37,7 @@ impl PlacementInputs {
         let cluster = ClusterInputs {
             is_leaving: topology.is_leaving(own),
             serving: serving_nodes(topology),
+            unwritable: topology.unwritable().to_vec(),
             stores: query::stores(view)?,
             nodes: topology.nodes().map(|node| (node.id, node.region.clone(), node.role, node.state)).collect(),
         };

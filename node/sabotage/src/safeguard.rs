@@ -267,6 +267,10 @@ pub enum Sabotage {
     /// The `state` file of an encrypted upload is not encrypted. Anyone with the disk reads the last bytes of the
     /// upload in it.
     PlainState,
+    /// The status omits the warnings about nodes that fail their clients, and about prefixes without pushes. P9.
+    ///
+    /// Exposed by a disk that stays full for a minute.
+    SilentStatus,
 }
 
 impl Sabotage {

@@ -55,7 +55,7 @@ pub(crate) fn registry_url(is_secure: bool, listen: SocketAddr, advertise: &str)
 fn condition(registry: &Registry, blobs: &Blobs, ready: bool, url: &str) -> NodeCondition {
     NodeCondition {
         ready,
-        writable: ready && blobs.check_space().is_ok(),
+        writable: registry.reports.readiness.write_fault().is_none(),
         disk_reserve_bytes: Some(blobs.reserve_bytes()),
         failures: registry.reports.failures(),
         certificates: recorder::certificates(),

@@ -23,6 +23,7 @@ mod conversion;
 mod data_file;
 mod file_ids;
 mod forms;
+mod health;
 mod install;
 mod layout;
 mod name_cache;
@@ -52,6 +53,7 @@ mod writer;
 
 pub use batch::WholeBlob;
 pub use chunked::{ChunkReader, ChunkedPart, PartChunk};
+pub use health::WriteFault;
 pub use layout::PartKind;
 pub use part::{Part, PartReader, SealFailure};
 pub use parts::{PartInfo, Parts};
@@ -70,6 +72,7 @@ use crate::gauges::approximate;
 use crate::telemetry::{self, DiskOperation, timed};
 use file_ids::FileIdSource;
 use forms::{FileForms, in_any_form, in_form, is_encrypted};
+use health::WriteHealth;
 use layout::BlobLayout;
 use name_cache::NameCache;
 use portolan_keyring::Keyring;
@@ -115,6 +118,7 @@ impl Blobs {
             layout,
             forms: FileForms::new(keys),
             space,
+            health: WriteHealth::default(),
             config: config.clone(),
             open: OpenParts::default(),
             spare: SpareFolders::open(data_dir)?,
@@ -365,12 +369,6 @@ impl Blobs {
     /// [`StoreError::Full`] if only the reserve is left.
     pub fn check_space(&self) -> Result<(), StoreError> {
         self.shared.space.check()
-    }
-
-    /// Whether an upload or a copy was refused for space recently, and the disk still has no room for it.
-    #[must_use]
-    pub fn has_refused_for_space(&self) -> bool {
-        self.shared.space.has_refused()
     }
 
     /// Checks for readiness probes whether blob files can be reached. If the disk hangs, this blocks until it responds.

@@ -21,8 +21,20 @@ pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> StoreE
 
 /// Returns the free bytes of the file system of `path`, without those reserved for root.
 pub(crate) fn free_bytes(path: &Path) -> Result<u64, StoreError> {
+    Ok(free_space(path)?.bytes)
+}
+
+/// What a file system has left.
+pub(crate) struct FreeSpace {
+    pub(crate) bytes: u64,
+    /// `None` if their number has no limit, as with Btrfs.
+    pub(crate) inodes: Option<u64>,
+}
+
+pub(crate) fn free_space(path: &Path) -> Result<FreeSpace, StoreError> {
     let stat = rustix::fs::statvfs(path).map_err(|source| io("reading the free space of", path, source.into()))?;
-    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    let inodes = (stat.f_files > 0).then_some(stat.f_favail);
+    Ok(FreeSpace { bytes: stat.f_bavail.saturating_mul(stat.f_frsize), inodes })
 }
 
 /// Returns the size of the file system of `path` in bytes.

@@ -40,13 +40,14 @@ mod preload;
 mod raft_log;
 mod starts;
 mod state;
+mod sync_timer;
 mod telemetry;
 mod wal;
 
 pub use blobs::{
     BlobFileUsage, BlobReader, BlobStream, Blobs, CHUNK_BYTES, ChunkReader, ChunkedPart, OutdatedFile, Part, PartChunk,
     PartInfo, PartKind, PartReader, PartWriter, Parts, ScrubProgress, SealFailure, SealedFile, StoredFile, WholeBlob,
-    table_digest,
+    WriteFault, table_digest,
 };
 pub use config::{StoreConfig, VerifyReads};
 pub use data_dir::DataDir;

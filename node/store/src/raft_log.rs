@@ -16,6 +16,7 @@ use crate::engine::{self, DatabaseLayout, FamilySpec};
 use crate::error::StoreError;
 use crate::files;
 use crate::gauges;
+use crate::sync_timer::SyncTimer;
 use crate::telemetry;
 use crate::wal;
 use bytes::Bytes;
@@ -37,6 +38,7 @@ pub struct RaftLog {
     db: Arc<DB>,
     layout: DatabaseLayout,
     flusher: Flusher,
+    syncs: Arc<SyncTimer>,
     on_failure: Arc<FsyncFailureHandler>,
     appended_bytes: AtomicU64,
 }
@@ -71,13 +73,20 @@ impl RaftLog {
         files::create_dir(&path)?;
         let layout = layout(config);
         let db = Arc::new(engine::open(&path, &layout)?);
-        let synced = Arc::clone(&db);
-        let sync = move || make_durable(&synced, "syncing the log");
+        let syncs = Arc::new(SyncTimer::default());
+        let (synced, timer) = (Arc::clone(&db), Arc::clone(&syncs));
+        let sync = move || timer.time(|| make_durable(&synced, "syncing the log"));
         let on_failure = Arc::new(on_failure);
         let flusher = Flusher::start(config.raft_queue, sync, Arc::clone(&on_failure))?;
-        let log = Self { db, layout, flusher, on_failure, appended_bytes: AtomicU64::new(0) };
+        let log = Self { db, layout, flusher, syncs, on_failure, appended_bytes: AtomicU64::new(0) };
         log.appended_bytes.store(log.bytes(), Ordering::Relaxed);
         Ok(Arc::new(log))
+    }
+
+    /// Whether the running sync, or the one just before, is overdue.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.syncs.is_overdue()
     }
 
     /// Writes entries. They are readable on return, and durable when `done` is called. An existing entry is replaced,

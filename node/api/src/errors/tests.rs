@@ -332,6 +332,7 @@ async fn a_pending_push_lists_the_nodes_with_durable_copies() {
         [("eu".to_owned(), vec!["eu-1".to_owned(), "eu-2".to_owned()]), ("us".to_owned(), vec!["us-1".to_owned()])];
     let needed = AckSetting { regions: 2, copies: 2 }.into();
     let pending = PendingBlob {
+        shortfall: None,
         digest: Digest::sha256_of(b"x"),
         durable_in: durable_in.into(),
         needed,

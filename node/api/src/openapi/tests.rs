@@ -63,6 +63,7 @@ fn report(full: bool) -> ClusterReport {
         answers: true,
         last_error: full.then(|| "connection refused".to_owned()),
         certificates: vec![CertificateReport { purpose: "peer".to_owned(), ends: "2030-01-01".to_owned() }],
+        checks: Some(portolan_registry::NodeChecks { serves: true, fresh: true, stores: false }),
         vote_reason: "it has the vote of eu".to_owned(),
         registry: full.then(|| "http://10.0.1.10:5000".to_owned()),
     };
@@ -99,7 +100,12 @@ fn report(full: bool) -> ClusterReport {
         }],
         tolerance: ToleranceReport {
             summary: "any one region".to_owned(),
-            regions: vec![RegionFailureReport { region: "eu".to_owned(), stops_pushes: false, lost_blobs: 1 }],
+            regions: vec![RegionFailureReport {
+                region: "eu".to_owned(),
+                stops_pushes: false,
+                stops_prefixes: vec!["team".to_owned()],
+                lost_blobs: 1,
+            }],
         },
         operations: vec![operation(full)],
     }

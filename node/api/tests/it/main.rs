@@ -61,6 +61,7 @@ mod ranges;
 mod raw;
 mod repos;
 mod retention;
+mod sick_nodes;
 mod stats;
 mod storm;
 mod support;

@@ -1,7 +1,7 @@
 //! The handlers of the calls of other nodes.
 
 use super::Consensus;
-use crate::{passed_commit, vote_survey};
+use crate::{failover, passed_commit, vote_survey};
 use portolan_peer::{ClusterHandler, QuestionHandlers, RaftHandler, StateHandler};
 use std::sync::Arc;
 
@@ -30,6 +30,7 @@ impl Consensus {
         let mut handlers = QuestionHandlers::default();
         vote_survey::answer(&self.group, &mut handlers);
         passed_commit::answer(&self.group, &mut handlers);
+        failover::answer(&self.group, &mut handlers);
         self.workers.pings.answer(&mut handlers);
         handlers
     }

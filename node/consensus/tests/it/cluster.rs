@@ -277,6 +277,10 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn cut(&self, one: u64, other: u64) {
+        self.network.cut(&address(one), &address(other));
+    }
+
     /// Reconnects a node.
     pub(crate) fn reconnect(&self, id: u64) {
         for other in self.ids().filter(|other| *other != id) {

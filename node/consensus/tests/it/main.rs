@@ -2,6 +2,7 @@
 
 mod cluster;
 mod early_commits;
+mod failover;
 mod faulty_source;
 mod faulty_transfer;
 mod founding;

@@ -17,6 +17,7 @@ use portolan_auth::AccessDenied;
 use portolan_consensus::{IneligibleReason, UpgradeError};
 use portolan_meta::id::NodeId;
 use portolan_meta::outcome::Refusal;
+use portolan_meta::placement::AckShortfall;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::AckPolicy;
 use portolan_meta::view::ViewError;
@@ -290,7 +291,7 @@ pub enum RegistryError {
     #[error("too many concurrent {0}; retry later")]
     Busy(&'static str),
     /// The blobs do not have the copies that the ack policy requires within the deadline. Repeat the push.
-    #[error("{} blobs of the image do not have enough copies yet; copying continues, push again", .0.len())]
+    #[error("{} blobs of the image do not have enough copies yet; {}", .0.len(), ack_advice(.0.first()))]
     AckPending(Vec<PendingBlob>),
     /// The write found no quorum in time. It may still take effect; repeating it is safe.
     #[error("the cluster did not confirm the write in time")]
@@ -386,6 +387,15 @@ pub struct PendingBlob {
     pub needed: AckPolicy,
     /// Names of the buckets that lack the blob or are down, each with the answer of a server that fails.
     pub awaited_buckets: Vec<String>,
+    /// Why the copies cannot be made now, if so.
+    pub shortfall: Option<AckShortfall>,
+}
+
+fn ack_advice(blob: Option<&PendingBlob>) -> String {
+    match blob.and_then(|blob| blob.shortfall.as_ref()) {
+        Some(shortfall) => format!("{shortfall}; see `portolan cluster status`, then push again"),
+        None => "copying continues, push again".to_owned(),
+    }
 }
 
 /// The name of a bucket in reports that otherwise name nodes. Their readers need not know its URL.
@@ -408,8 +418,9 @@ impl fmt::Display for PendingBlob {
         write!(
             f,
             "blob {} is on {location}, but the push requires it on {copies} node{s_nodes} in {regions} \
-             region{s_regions}; copying continues, push again",
-            self.digest
+             region{s_regions}; {}",
+            self.digest,
+            ack_advice(Some(self))
         )
     }
 }

@@ -9,6 +9,7 @@ mod caching;
 mod cluster;
 mod crossing;
 mod draining;
+mod losing;
 mod lying;
 mod policies;
 mod pulling;

@@ -83,6 +83,7 @@ pub(super) fn store(shared: &BlobsContext, blobs: &[WholeBlob]) -> Result<Vec<Se
         let mut batch = BlobBatch { shared, staging, files: Vec::with_capacity(blobs.len()) };
         let result = batch.create_folder().and_then(|()| batch.fill(blobs)).and_then(|()| batch.install(&folders));
         if let Err(error) = result {
+            shared.health.record(&error);
             batch.undo();
             return Err(error);
         }

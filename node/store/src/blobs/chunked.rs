@@ -170,7 +170,7 @@ impl ChunkedPart {
         let Some(present_bytes) = self.reserve_chunk(chunk)? else { return Ok(()) };
         let written = self.folder.shared.space.check_step(present_bytes, chunk.length).and_then(|()| {
             let write = || self.growth.file.write(&chunk.pieces, chunk.index * CHUNK_BYTES);
-            timed(DiskOperation::Append, write).map_err(|source| self.write_failed(source))
+            timed(DiskOperation::Append, write).map_err(|source| self.folder.write_error(source))
         });
         {
             let mut state = self.growth.lock();
@@ -390,15 +390,6 @@ impl ChunkedPart {
     fn sync_data(&self) -> Result<(), StoreError> {
         files::sync_file(&self.growth.file.raw, &self.growth.file.path)
             .inspect_err(|error| self.folder.record_failure(error))
-    }
-
-    fn write_failed(&self, source: std::io::Error) -> StoreError {
-        match files::io("writing", &self.growth.file.path, source) {
-            StoreError::Full { free_bytes, .. } => {
-                StoreError::Full { free_bytes, reserve_bytes: self.folder.shared.config.reserve_bytes }
-            }
-            error => error,
-        }
     }
 }
 

@@ -36,19 +36,20 @@ pub(super) fn install(
     let file = folder.shared.file_ids.create();
     // Before the file has its name, so that no other task finds it unprotected.
     let protection = FileProtection::new(&folder.shared.protected, file);
-    let blob_folder = layout.durable_folder(digest)?;
+    let record = |error: &StoreError| folder.shared.health.record(error);
+    let blob_folder = layout.durable_folder(digest).inspect_err(record)?;
     let sidecar = layout.sums(digest, file);
-    if let Err(error) = make_durable(folder, unsynced, &sidecar, digest, sums) {
+    if let Err(error) = make_durable(folder, unsynced, &sidecar, digest, sums).inspect_err(record) {
         files::remove_file(&sidecar)?;
         return Err(error);
     }
     let target = in_form(layout.blob(digest, file), data.is_encrypted());
-    files::rename(&data.path, &target)?;
+    files::rename(&data.path, &target).inspect_err(record)?;
     renamed();
     folder.shared.forms.note_name(&target);
     // Sabotaged: a power loss may remove the name of the blob.
     if !portolan_sabotage::is(Sabotage::SkipFsync) {
-        files::sync_dir(&blob_folder)?;
+        files::sync_dir(&blob_folder).inspect_err(record)?;
     }
     // No sync: if a crash restores the folder, it has no data, and the next start removes it.
     folder.release()?;

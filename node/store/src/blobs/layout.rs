@@ -71,8 +71,8 @@ impl BlobLayout {
         let folder = self.folder(digest);
         // Locked during the sync, so that no other thread uses the folder before it is durable.
         let mut durable = self.durable.lock();
-        if !durable.contains(&folder) {
-            files::create_dir(&folder)?;
+        if !durable.contains(&folder) || !folder.is_dir() {
+            create_prefix_folder(&folder)?;
             files::sync_dir(folder.parent().unwrap_or(&folder))?;
             durable.insert(folder.clone());
         }
@@ -87,10 +87,11 @@ impl BlobLayout {
     ) -> Result<Vec<PathBuf>, StoreError> {
         let folders: BTreeSet<PathBuf> = digests.map(|digest| self.folder(digest)).collect();
         let mut durable = self.durable.lock();
-        let new: Vec<&PathBuf> = folders.iter().filter(|folder| !durable.contains(*folder)).collect();
+        let new: Vec<&PathBuf> =
+            folders.iter().filter(|folder| !durable.contains(*folder) || !folder.is_dir()).collect();
         let mut parents = BTreeSet::new();
         for folder in &new {
-            files::create_dir(folder)?;
+            create_prefix_folder(folder)?;
             parents.extend(folder.parent());
         }
         parents.into_iter().try_for_each(files::sync_dir)?;
@@ -130,6 +131,14 @@ impl BlobLayout {
             PartKind::Fetch => "fetches",
         })
     }
+}
+
+/// Creates no parent: an empty one would hide that all blobs are missing.
+fn create_prefix_folder(folder: &Path) -> Result<(), StoreError> {
+    if folder.is_dir() {
+        return Ok(());
+    }
+    std::fs::create_dir(folder).map_err(|source| files::io("creating", folder, source))
 }
 
 /// Creates the 256 folders of an algorithm with one sync. Otherwise each of the first blobs would wait for the sync of

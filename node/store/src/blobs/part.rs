@@ -324,16 +324,10 @@ impl Part {
 
     /// Truncates the remains of a failed write, and converts its error.
     fn undo_write(&self, source: std::io::Error) -> StoreError {
-        let data = self.folder.data();
         if let Err(error) = self.folder.truncate(&self.file, self.len()) {
             tracing::warn!(%error, part = self.id(), "cannot undo a failed write; the partial file is closed");
         }
-        match files::io("writing", &data, source) {
-            StoreError::Full { free_bytes, .. } => {
-                StoreError::Full { free_bytes, reserve_bytes: self.folder.shared.config.reserve_bytes }
-            }
-            error => error,
-        }
+        self.folder.write_error(source)
     }
 }
 

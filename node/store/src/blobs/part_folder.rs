@@ -99,8 +99,21 @@ impl PartFolder {
         Err(StoreError::Corrupt { what: self.data().display().to_string(), reason })
     }
 
+    /// Converts and records the error of a write of the data.
+    pub(super) fn write_error(&self, source: std::io::Error) -> StoreError {
+        let error = files::io("writing", &self.data(), source);
+        self.shared.health.record(&error);
+        match error {
+            StoreError::Full { free_bytes, .. } => {
+                StoreError::Full { free_bytes, reserve_bytes: self.shared.config.reserve_bytes }
+            }
+            error => error,
+        }
+    }
+
     /// Records the error of a sync. From now on, [`Self::check_synced`] fails.
     pub(super) fn record_failure(&self, error: &StoreError) {
+        self.shared.health.record(error);
         // The first error counts.
         let _ = self.sync_failure.set(error.is_full());
     }

@@ -68,8 +68,8 @@ impl Parts {
         // An encrypted state file is never the same twice.
         let is_spare =
             key.is_none() && self.shared.spare.take(folder.created_with.get_or_init(contents), &folder.dir)?;
-        let file = if is_spare { reset_data(&folder)? } else { create_files(&folder, key, note, state)? };
-        let file = file.with_tail(FileTail::default());
+        let file = if is_spare { reset_data(&folder) } else { create_files(&folder, key, note, state) };
+        let file = file.inspect_err(|error| self.shared.health.record(error))?.with_tail(FileTail::default());
         self.shared.forms.note_part(folder.key.get());
         folder.never_synced.store(true, Ordering::Release);
         Ok(Part::new(folder, file, Bytes::copy_from_slice(note), Box::new(PartProgress::new(algorithm))))
@@ -84,7 +84,8 @@ impl Parts {
         self.shared.space.check()?;
         let folder = PartFolder::claim(&self.shared, self.kind, id)?;
         let chunks = ReceivedChunks::new(algorithm, size);
-        let file = create_files(&folder, self.shared.forms.new_key()?, b"", chunks.encode())?;
+        let file = create_files(&folder, self.shared.forms.new_key()?, b"", chunks.encode())
+            .inspect_err(|error| self.shared.health.record(error))?;
         self.shared.forms.note_part(folder.key.get());
         Ok(ChunkedPart::new(folder, file, chunks))
     }

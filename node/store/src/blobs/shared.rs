@@ -2,6 +2,7 @@
 
 use super::file_ids::FileIdSource;
 use super::forms::FileForms;
+use super::health::WriteHealth;
 use super::layout::{BlobLayout, PartKind};
 use super::name_cache::NameCache;
 use super::protection::ProtectedFiles;
@@ -19,6 +20,7 @@ pub(super) struct BlobsContext {
     pub(super) layout: BlobLayout,
     pub(super) forms: FileForms,
     pub(super) space: DiskSpace,
+    pub(super) health: WriteHealth,
     pub(super) config: StoreConfig,
     pub(super) open: OpenParts,
     pub(super) spare: SpareFolders,

@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 /// Number of written bytes after which the free space is checked again.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 
+/// Number of inodes that blobs leave to the metadata. A node stops if RocksDB cannot create its next file.
+const RESERVE_INODES: u64 = 128;
+
 /// Time for which a refused write counts.
 const REFUSAL_KEPT: Duration = Duration::from_secs(15 * 60);
 
@@ -36,8 +39,8 @@ impl DiskSpace {
 
     /// Checks that so many bytes fit beside the reserve.
     pub(super) fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
-        let free_bytes = self.free_bytes()?;
-        if free_bytes < self.reserve_bytes.saturating_add(bytes) {
+        let files::FreeSpace { bytes: free_bytes, inodes } = files::free_space(&self.root)?;
+        if free_bytes < self.reserve_bytes.saturating_add(bytes) || inodes.is_some_and(|free| free < RESERVE_INODES) {
             return Err(StoreError::Full { free_bytes, reserve_bytes: self.reserve_bytes });
         }
         Ok(())

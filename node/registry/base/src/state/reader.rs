@@ -1,7 +1,7 @@
 //! Freshness of reads, and responses without a leader (P2 and P7 in `node/ARCHITECTURE.md`).
 
 use super::staleness::{FreshnessClock, Staleness};
-use crate::config::{ReadSettings, ms};
+use crate::config::{ReadSettings, RegistryConfig, ms};
 use crate::error::RegistryError;
 use crate::telemetry;
 use lru::LruCache;
@@ -67,6 +67,8 @@ pub struct FreshView {
 pub struct StateReader {
     consensus: Arc<Consensus>,
     settings: ReadSettings,
+    /// Longest wait for an election, as for writes.
+    election_wait: Duration,
     pub(super) clock: FreshnessClock,
     /// Reads of tags under a lease, within a bound, after a barrier, and marked as stale.
     tag_reads: [Counter; 4],
@@ -75,10 +77,11 @@ pub struct StateReader {
 }
 
 impl StateReader {
-    pub fn new(consensus: Arc<Consensus>, settings: ReadSettings) -> Self {
+    pub fn new(consensus: Arc<Consensus>, config: &RegistryConfig) -> Self {
+        let (settings, election_wait) = (config.reads.clone(), ms(config.uploads.commit_timeout_ms));
         let policies = Mutex::new(LruCache::sparse(KEPT_POLICIES));
         let tag_reads = ["lease", "bounded", "barrier", "stale"].map(telemetry::tag_reads);
-        Self { consensus, settings, clock: FreshnessClock::default(), tag_reads, policies }
+        Self { consensus, settings, election_wait, clock: FreshnessClock::default(), tag_reads, policies }
     }
 
     /// Whether a leader has confirmed the state since the start of this node.
@@ -130,9 +133,26 @@ impl StateReader {
         *self.consensus.applied().borrow()
     }
 
-    /// A view that has everything that was committed before this call. At a node that is cut off, this fails without a
-    /// wait, unless a new entry suggests that the partition has ended.
+    /// Whether a leader is to be expected soon: there was one lately, and a majority of the voters answers.
+    pub fn awaits_election(&self) -> bool {
+        self.clock.last().is_some_and(|last| last.elapsed() < self.election_wait) && self.consensus.reaches_majority()
+    }
+
+    /// A view that has everything that was committed before this call. Waits for an election, because clients do not
+    /// repeat such reads. A minority does not wait.
     pub async fn linearizable(&self) -> Result<StateView, RegistryError> {
+        let deadline = Instant::now() + self.election_wait;
+        let mut view = self.try_linearizable().await;
+        while matches!(view, Err(RegistryError::NotConfirmed)) && self.awaits_election() && Instant::now() < deadline {
+            tokio::time::sleep(REFRESH_RETRY).await;
+            view = self.barrier().await;
+        }
+        view
+    }
+
+    /// [`Self::linearizable`] within `reads.linearizable_timeout_ms`, for callers that have another answer. At a node
+    /// that is cut off, this fails without a wait, unless a new entry suggests that the partition has ended.
+    pub async fn try_linearizable(&self) -> Result<StateView, RegistryError> {
         if self.clock.cut_off_at().is_some_and(|index| index == self.applied()) {
             return Err(RegistryError::NotConfirmed);
         }
@@ -174,9 +194,11 @@ impl StateReader {
             return Ok(FreshView { view: self.local(), stale: None, by_bound: true });
         }
         let contract = policy.partition.unwrap_or(self.settings.without_leader);
-        match self.linearizable().await {
+        let may_be_stale = contract == PartitionContract::ServeStale;
+        let confirmed = if may_be_stale { self.try_linearizable().await } else { self.linearizable().await };
+        match confirmed {
             Ok(view) => Ok(FreshView { view, stale: None, by_bound: false }),
-            Err(RegistryError::NotConfirmed) if contract == PartitionContract::ServeStale => {
+            Err(RegistryError::NotConfirmed) if may_be_stale => {
                 let view = self.local();
                 let stale = Some(self.stale(&view)?);
                 Ok(FreshView { view, stale, by_bound: false })
@@ -188,7 +210,7 @@ impl StateReader {
     /// Asks the leader to confirm the state, for reports that are sent in any case. Returns the mark for the report if
     /// no leader does.
     pub async fn confirm(&self) -> Result<Option<Staleness>, RegistryError> {
-        match self.linearizable().await {
+        match self.try_linearizable().await {
             Ok(_) => Ok(None),
             Err(RegistryError::NotConfirmed) => Ok(Some(self.stale(&self.local())?)),
             Err(error) => Err(error),
@@ -246,13 +268,13 @@ impl StateReader {
 
     async fn find_in<T>(
         &self,
-        FreshView { mut view, stale, by_bound }: FreshView,
+        FreshView { mut view, mut stale, by_bound }: FreshView,
         lookup: impl Fn(&StateView) -> Result<Option<T>, RegistryError>,
         unknown: impl FnOnce(&StateView) -> RegistryError,
     ) -> Result<(T, Option<Staleness>), RegistryError> {
         let mut found = lookup(&view)?;
-        if found.is_none() && by_bound {
-            view = self.linearizable().await?;
+        if found.is_none() && (by_bound || stale.is_some() && self.awaits_election()) {
+            (view, stale) = (self.linearizable().await?, None);
             found = lookup(&view)?;
         }
         match found {

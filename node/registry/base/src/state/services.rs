@@ -27,7 +27,7 @@ pub struct StateServices {
 impl StateServices {
     pub fn start(config: &RegistryConfig, layers: &LowerLayers, tasks: &TaskTracker, workers: &WorkerSet) -> Self {
         let LowerLayers { consensus, peers, .. } = layers;
-        let reader = Arc::new(StateReader::new(Arc::clone(consensus), config.reads.clone()));
+        let reader = Arc::new(StateReader::new(Arc::clone(consensus), config));
         reader.keep_fresh(workers);
         let fence = ChangeFence::new(Arc::clone(consensus), Arc::clone(peers), config.deletes.fence_timeout_ms);
         let intents = IntentWaits::start(consensus, &fence, workers);

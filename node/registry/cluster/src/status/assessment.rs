@@ -1,7 +1,8 @@
 //! Derives warnings from the facts that this node knows about the cluster. Pure.
 
+use super::own_faults::{COPIES_MISSING, DISK_FAILING, NOT_READY, REQUESTS_FAILING, STALE};
 use super::probe::PROBED;
-use super::warnings::{JoinMethod, NamedNode, NodeCertificate, NodeDeparture, SilentNode, Warning};
+use super::warnings::{JoinMethod, NamedNode, NodeCertificate, NodeDeparture, NodeFault, SilentNode, Warning};
 use crate::members::Departure;
 use crate::node_maintenance::OngoingMaintenance;
 use portolan_consensus::{ConsensusStatus, NodeProgress, OutdatedEntry};
@@ -66,6 +67,7 @@ pub(crate) fn assess(facts: &ClusterFacts<'_>) -> Vec<Warning> {
     warnings.extend(facts.rows.iter().filter_map(|row| facts.of_state(row, has_majority)));
     for (id, progress) in &facts.status.nodes {
         warnings.extend(facts.of_disk(*id, progress));
+        warnings.extend(facts.of_faults(*id, progress));
         let audit = facts.failure(*id, progress, AUDIT_FAILING);
         warnings.extend(audit.map(|reason| Warning::AuditFailing { node: facts.named(*id), reason }));
         let workers = facts.failure(*id, progress, WORKER_FAILING);
@@ -323,12 +325,29 @@ impl ClusterFacts<'_> {
         let is_full = match free_bytes.zip(condition.disk_reserve_bytes) {
             Some((free, reserve)) => free < reserve || self.failure(id, progress, DISK_FULL).is_some(),
             // An older node reports only whether it accepts uploads. If it is ready, only a full disk prevents that.
-            None => condition.ready && !condition.writable,
+            None => condition.ready && !condition.writable && !condition.failures.contains_key(DISK_FAILING),
         };
         let reserve_bytes = condition.disk_reserve_bytes;
         // A node that is not recorded yet is about to store blobs.
         let stores_blobs = self.rows.iter().find(|row| row.id == id).is_none_or(|row| row.role == NodeRole::Full);
         is_full.then(|| Warning::DiskFull { node: self.named(id), free_bytes, reserve_bytes, stores_blobs })
+    }
+
+    /// The faults that a member reports about itself. One cause may fail several checks, and gets one warning.
+    fn of_faults(&self, id: NodeId, progress: &NodeProgress) -> Vec<Warning> {
+        // Other warnings and the operations describe a node that joins.
+        if !self.rows.iter().any(|row| row.id == id) {
+            return Vec::new();
+        }
+        let fault = |name| Some(NodeFault { reason: self.failure(id, progress, name)?, node: self.named(id) });
+        // Without a leader, no node is fresh.
+        let stale = || fault(STALE).filter(|_| self.status.leader.is_some());
+        let check = fault(NOT_READY)
+            .map(Warning::NodeNotReady)
+            .or_else(|| fault(DISK_FAILING).map(Warning::DiskFailing))
+            .or_else(|| stale().map(Warning::NodeStale))
+            .or_else(|| fault(REQUESTS_FAILING).map(Warning::RequestsFailing));
+        check.into_iter().chain(fault(COPIES_MISSING).map(Warning::CopiesMissing)).collect()
     }
 
     /// The reason why a duty of a node has failed.
@@ -368,7 +387,8 @@ fn single_copies(facts: &ClusterFacts<'_>) -> Vec<Warning> {
         }
         let (full, up) = regions.entry(&row.region).or_default();
         *full += 1;
-        *up += usize::from(state == NodeState::Up);
+        let condition = facts.status.nodes.get(&row.id).and_then(|progress| progress.condition.as_ref());
+        *up += usize::from(state == NodeState::Up && condition.is_none_or(|condition| condition.writable));
     }
     let regions_where = |is_wanted: fn(usize, usize) -> bool| -> Vec<String> {
         let wanted = regions.iter().filter(|(_, (full, up))| is_wanted(*full, *up));

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 pub struct LoadMeter {
     started: Instant,
-    traffic: Arc<TrafficCounters>,
+    pub(super) traffic: Arc<TrafficCounters>,
     uploads: Arc<Uploads>,
     replication: Arc<Replication>,
     blobs: Arc<Blobs>,

@@ -4,6 +4,7 @@
 //!   changes that are in progress. `gauges`: metrics with the same facts.
 //! - `warnings`: warnings for operators. `assessment`, `losses` and `secret_ends` detect them; `warning_log` logs and
 //!   counts them.
+//! - `own_faults`: the faults of this node that its clients feel. `prefixes`: those that accept no pushes.
 //! - `rpo_report`: the data that the loss of a region would destroy.
 //! - `readiness`: readiness for pulls and pushes. `traffic`: counters of client traffic. `load`: the load of this node.
 
@@ -12,6 +13,8 @@ mod gauges;
 mod load;
 mod losses;
 mod operations;
+mod own_faults;
+mod prefixes;
 mod probe;
 mod readiness;
 mod report;
@@ -28,9 +31,11 @@ use crate::members::{Departure, DepartureTracker, MemberOverview};
 use crate::node_maintenance::{NodeMaintenance, OngoingMaintenance};
 use crate::storage::bucket_failure;
 use crate::trust::{TrustReport, trust_report};
-use assessment::{AUDIT_FAILING, ClusterFacts, DISK_FULL, WORKER_FAILING, assess, sort};
+use assessment::{AUDIT_FAILING, ClusterFacts, WORKER_FAILING, assess, sort};
 pub use load::LoadMeter;
 use operations::{OperationFacts, UpgradeProgress, current_operations};
+use own_faults::{COPIES_MISSING, OwnFaults};
+use parking_lot::Mutex;
 use portolan_consensus::{Consensus, ConsensusStatus};
 use portolan_meta::id::NodeId;
 use portolan_meta::level::{NEWEST, TRUST, level};
@@ -46,13 +51,15 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{CachedResult, LongReads, StateReader, StateServices};
 use portolan_replication::Replication;
+use portolan_sabotage::Sabotage;
 use portolan_workers::WorkerSet;
+pub use prefixes::name_prefixes;
 pub use probe::FailureProbe;
 pub use readiness::{Readiness, ReadinessCheck};
 pub use report::{
     CertificateReport, ClusterHealth, ClusterReport, HealthReport, HealthState, IssueReport, LagReport, LinkReport,
-    LoadReport, NodeReport, OperationKind, OperationReport, OrderReport, PullStatus, PushStatus, RegionFailureReport,
-    RegionLinkReport, ToleranceReport,
+    LoadReport, NodeChecks, NodeReport, OperationKind, OperationReport, OrderReport, PullStatus, PushStatus,
+    RegionFailureReport, RegionLinkReport, ToleranceReport,
 };
 pub use rpo_report::{DamagedImage, RegionRpo, RpoReport};
 pub use safeguards::forbidden_prefixes;
@@ -88,6 +95,7 @@ pub struct StatusReports {
     maintenance: Arc<NodeMaintenance>,
     audit: Arc<AuditTrail>,
     probes: Vec<FailureProbe>,
+    own_faults: Mutex<OwnFaults>,
     workers: WorkerSet,
     secret_ends: SecretEndWatch,
     /// The latest report about losses, shared by concurrent requests.
@@ -144,6 +152,7 @@ impl StatusReports {
             maintenance,
             audit,
             probes,
+            own_faults: Mutex::default(),
             workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),
             losses: CachedResult::default(),
@@ -158,9 +167,10 @@ impl StatusReports {
         let status = self.consensus.status();
         let known = self.rows(&status)?;
         let (warnings, operations) = (self.warnings(&known, &status), self.operations(&known, &status)?);
-        let StatusRows { nodes: rows, departures, members, .. } = known;
+        let StatusRows { nodes: rows, departures, members, topology, .. } = known;
         let exposed = self.replication.exposure().regions;
-        let tolerance = tolerance_report(&status, &rows, &members.tolerance.regions, &exposed);
+        let dependent = prefixes::by_critical_region(&topology);
+        let tolerance = tolerance_report(&status, &rows, &members.tolerance.regions, &dependent, &exposed);
         let lags = self.replication.status().lags;
         let links = links(&rows, &status);
         let region_links = region_links(&rows, &links);
@@ -168,6 +178,7 @@ impl StatusReports {
         let own = self.load.measure();
         let node = |row: NodeRow| NodeReport {
             health: self.health(row.id),
+            checks: self.checks(row.id, &status),
             ..node_report(row, &status, &own, &departures, &members.vote_reasons)
         };
         let nodes = rows.into_iter().map(node).collect();
@@ -213,11 +224,13 @@ impl StatusReports {
     /// so that every node reports them.
     #[must_use]
     pub fn failures(&self) -> BTreeMap<String, String> {
-        let disk = self.readiness.has_refused_for_space().then(String::new);
+        let faults = self.own_faults.lock().observe(&self.readiness, &self.load.traffic);
+        let missing = Some(self.replication.missing_files()).filter(|count| *count > 0).map(|count| count.to_string());
         let workers = self.workers.failures().into_iter().chain(self.replication.workers.failures());
         let workers = workers.map(|(name, reason)| format!("{name}: {reason}")).reduce(|all, next| all + "; " + &next);
-        let failures = [(AUDIT_FAILING, self.audit.failure()), (DISK_FULL, disk), (WORKER_FAILING, workers)]
+        let failures = [(AUDIT_FAILING, self.audit.failure()), (COPIES_MISSING, missing), (WORKER_FAILING, workers)]
             .into_iter()
+            .chain(faults.into_iter().map(|(name, reason)| (name, Some(reason))))
             .chain(self.probes.iter().map(|probe| (probe.name, (probe.failure)())));
         failures.filter_map(|(name, reason)| Some((name.to_owned(), reason?))).collect()
     }
@@ -336,6 +349,13 @@ impl StatusReports {
         warnings.extend(known.safeguard_warnings.iter().cloned());
         let ending = self.secret_ends.soon(status.time.at_ms);
         warnings.extend((!ending.is_empty()).then_some(Warning::SecretsEnd(ending)));
+        if status.leader.is_some() {
+            warnings.extend(prefixes::warnings(topology));
+        }
+        // Sabotaged: clients fail, and nothing says so.
+        if portolan_sabotage::is(Sabotage::SilentStatus) {
+            warnings.retain(|warning| warning.severity() == warnings::Severity::Notice);
+        }
         sort(&mut warnings);
         warnings
     }
@@ -348,6 +368,19 @@ impl StatusReports {
             nodes: self.replication.order(region).iter().map(|node| node.0).collect(),
         };
         regions.into_iter().map(order).collect()
+    }
+
+    fn checks(&self, node: NodeId, status: &ConsensusStatus) -> Option<NodeChecks> {
+        if node == status.node {
+            return Some(NodeChecks {
+                serves: self.readiness.for_pulls().is_ok_and(|readiness| readiness.is_ready()),
+                fresh: self.readiness.staleness().is_none(),
+                stores: self.readiness.write_fault().is_none(),
+            });
+        }
+        let condition = status.nodes.get(&node).filter(|progress| progress.answers)?.condition.as_ref()?;
+        let fresh = !condition.failures.contains_key(own_faults::STALE);
+        Some(NodeChecks { serves: condition.ready, fresh, stores: condition.writable })
     }
 
     fn health(&self, node: NodeId) -> HealthReport {

@@ -8,7 +8,7 @@ use portolan_registry_base::config::{ReadSettings, ms};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateReader, StateServices};
-use portolan_store::Blobs;
+use portolan_store::{Blobs, WriteFault};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -109,13 +109,52 @@ impl ReadinessCheck {
             || self.started.elapsed() >= ms(self.settings.ready_wait_ms)
     }
 
-    pub(super) fn has_refused_for_space(&self) -> bool {
-        self.blobs.has_refused_for_space()
+    /// Why this node cannot store; `None` if it can. Readiness, pings and the status all use this one fact.
+    pub fn write_fault(&self) -> Option<WriteFault> {
+        if self.consensus.is_log_stalled() {
+            return Some(WriteFault::Stalled);
+        }
+        let unreadable = self.unreadable.lock().clone();
+        unreadable.map(WriteFault::Failed).or_else(|| self.blobs.write_fault())
     }
 
-    /// Checks at an interval whether the disk is readable, for [`Self::for_pulls`], until `stop` is cancelled.
+    fn has_writable_peer(&self) -> Result<bool, RegistryError> {
+        let (status, rows) = (self.consensus.status(), self.reader.local().read(query::nodes)?);
+        let others = rows.iter().filter(|row| row.id != status.node && row.role == NodeRole::Full);
+        let answering = others.filter_map(|row| status.nodes.get(&row.id)).filter(|progress| progress.answers);
+        Ok(answering.filter_map(|progress| progress.condition.as_ref()).any(|other| other.ready && other.writable))
+    }
+
+    /// Whether the node stops on purpose.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.leaving.is_cancelled()
+    }
+
+    /// Why the tags of this node may be old. With a stalled log, they are as soon as the leader changes.
+    pub(super) fn staleness(&self) -> Option<String> {
+        if self.consensus.is_log_stalled() {
+            return Some(WriteFault::Stalled.to_string());
+        }
+        self.reader.is_cut_off().then(|| "this node is cut off from the majority of the voters".to_owned())
+    }
+
+    /// Checks at an interval whether the disk can be read and written, until `stop` is cancelled.
     /// While a check hangs, no other one starts.
     pub async fn watch_disk(&self, every: Duration, stop: &CancellationToken) {
+        tokio::join!(self.watch_reads(every, stop), stop.run_until_cancelled(self.probe_writes(every)));
+    }
+
+    async fn probe_writes(&self, every: Duration) {
+        loop {
+            tokio::time::sleep(every).await;
+            let blobs = Arc::clone(&self.blobs);
+            if let Err(error) = spawn_blocking(move || blobs.probe_writes()).await {
+                tracing::error!(%error, "cannot probe the disk");
+            }
+        }
+    }
+
+    async fn watch_reads(&self, every: Duration, stop: &CancellationToken) {
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut running = None;
@@ -148,11 +187,16 @@ impl ReadinessCheck {
         let mut readiness = self.for_pulls()?;
         // The other roles pass uploads on to full nodes.
         if self.consensus.role() == NodeRole::Full
-            && let Err(error) = self.blobs.check_space()
+            && let Some(fault) = self.write_fault()
+            // Otherwise the load balancer would have no node for the small pushes that fit.
+ && (fault != WriteFault::NearlyFull || self.has_writable_peer()?)
         {
-            readiness.reasons.push(error.to_string());
+            readiness.reasons.push(fault.to_string());
         }
-        if let Err(error) = self.reader.linearizable().await {
+        // Pushes wait for an election, so the node accepts them meanwhile.
+        if let Err(error) = self.reader.try_linearizable().await
+            && !(matches!(error, RegistryError::NotConfirmed) && self.reader.awaits_election())
+        {
             readiness.reasons.push(error.to_string());
         }
         Ok(readiness)
@@ -161,9 +205,7 @@ impl ReadinessCheck {
     /// Whether the node serves pulls, and its tags are current.
     pub fn for_current_tags(&self) -> Result<Readiness, RegistryError> {
         let mut readiness = self.for_pulls()?;
-        readiness.reasons.extend(
-            self.reader.is_cut_off().then(|| "this node is cut off from the majority of the voters".to_owned()),
-        );
+        readiness.reasons.extend(self.staleness());
         Ok(readiness)
     }
 }

@@ -52,7 +52,8 @@ pub struct ClusterReport {
     #[serde(default)]
     pub summary: String,
     /// Whether the cluster accepts pushes. `ok`: there is a leader with a majority of the voters. `waiting`: pushes
-    /// wait for a leader, or until this node has joined and caught up. `failing`: no majority answers.
+    /// wait for a leader, or until this node has joined and caught up. `failing`: no majority answers. `issues`
+    /// names single nodes and prefixes whose pushes fail.
     #[serde(default)]
     pub pushes: OpenEnum<PushStatus>,
     /// Whether a leader confirms tags. `stale`: reads by digest work; tags may be out of date, or fail if the settings
@@ -97,6 +98,10 @@ pub struct RegionFailureReport {
     pub region: String,
     /// Whether pushes fail without the region.
     pub stops_pushes: bool,
+    /// Prefixes whose pushes work now, but would lack their copies without the region. The empty one stands for all
+    /// repositories without other settings.
+    #[serde(default)]
+    pub stops_prefixes: Vec<String>,
     /// Number of blobs that only this region has, as far as this node knows.
     pub lost_blobs: u64,
 }
@@ -256,6 +261,19 @@ pub struct NodeReport {
     pub vote_reason: String,
     /// URL of the registry port of the node, for clients that look for another node; `null` if unknown.
     pub registry: Option<String>,
+    /// What the node can do for clients; `null` if it does not answer.
+    pub checks: Option<NodeChecks>,
+}
+
+/// The facts behind the health checks of a node. Those of other nodes are a few seconds late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeChecks {
+    /// Whether the node serves pulls.
+    pub serves: bool,
+    /// Whether its tags are current.
+    pub fresh: bool,
+    /// Whether its disk takes new blobs.
+    pub stores: bool,
 }
 
 /// A certificate of a node. For a chain, the one that expires first.

@@ -1,12 +1,13 @@
 //! The parts of the status that are computed from what this node knows about the cluster. Pure.
 
+use super::prefixes::{name_prefixes, name_some};
 use super::report::{
     CertificateReport, ClusterHealth, HealthReport, IssueReport, LagReport, LinkReport, LoadReport, NodeReport,
     PushStatus, RegionLinkReport,
 };
 use super::tolerance::failures_tolerated;
 use super::warnings::text::answers;
-use super::warnings::{Severity, Warning};
+use super::warnings::{NodeFault, Severity, Warning};
 use crate::members::Departure;
 use portolan_consensus::ConsensusStatus;
 use portolan_meta::id::NodeId;
@@ -52,8 +53,40 @@ impl ClusterSummary {
             1 => "the cluster survives 1 more failure".to_owned(),
             more => format!("the cluster survives {more} more failures"),
         };
-        let text = format!("pushes and pulls work: {}; {rest}", answers(answering, voters));
+        let text = format!("{}: {}; {rest}", effect_on_clients(warnings), answers(answering, voters));
         Self { text, pushes: PushStatus::Ok, failures_tolerated }
+    }
+}
+
+/// What clients get from a cluster that has a leader.
+fn effect_on_clients(warnings: &[Warning]) -> String {
+    let (mut failing, mut blocked, mut down) = (BTreeMap::new(), Vec::new(), Vec::new());
+    for warning in warnings {
+        match warning {
+            Warning::NodeNotReady(fault) | Warning::NodeStale(fault) | Warning::RequestsFailing(fault) => {
+                failing.insert(fault.node.name.as_str(), "requests");
+            }
+            Warning::DiskFailing(NodeFault { node, .. }) | Warning::DiskFull { node, stores_blobs: true, .. } => {
+                failing.entry(node.name.as_str()).or_insert("pushes");
+            }
+            Warning::NodeDown(silent) | Warning::NodeOut { silent, .. } => down.push(silent.node.name.as_str()),
+            Warning::PushesBlocked { prefix, .. } => blocked.push(prefix),
+            _ => {}
+        }
+    }
+    let mut effects = Vec::new();
+    if !blocked.is_empty() {
+        effects.push(format!("pushes to {} fail", name_prefixes(&blocked)));
+    }
+    for kind in ["requests", "pushes"] {
+        let nodes: Vec<&str> = failing.iter().filter(|(_, fails)| **fails == kind).map(|(node, _)| *node).collect();
+        effects.extend((!nodes.is_empty()).then(|| format!("{kind} fail at {}", name_some(&nodes))));
+    }
+    match down.len() {
+        _ if !effects.is_empty() => effects.join(", and "),
+        0 => "pushes and pulls work".to_owned(),
+        1 => format!("pushes and pulls work at the other nodes, but {} is down", name_some(&down)),
+        _ => format!("pushes and pulls work at the other nodes, but {} are down", name_some(&down)),
     }
 }
 
@@ -166,6 +199,7 @@ pub(crate) fn node_report(
         version: row.version,
         load: load.map(load_report),
         health: HealthReport::default(),
+        checks: None,
         vote_reason: vote_reasons.get(&row.id).cloned().unwrap_or_default(),
         registry: progress.condition.map(|condition| condition.registry).filter(|registry| !registry.is_empty()),
     }

@@ -1,5 +1,6 @@
 //! The failures that the cluster survives now. Pure.
 
+use super::prefixes::{name_prefixes, name_some};
 use super::report::{RegionFailureReport, ToleranceReport};
 use portolan_consensus::ConsensusStatus;
 use portolan_meta::row::NodeRow;
@@ -12,11 +13,12 @@ pub(crate) fn failures_tolerated(status: &ConsensusStatus) -> usize {
 }
 
 /// Creates the report. `critical_regions` are those with voters that a majority needs, and `exposed` has the blobs that
-/// only one region has.
+/// only one region has. `dependent` has the prefixes whose pushes need a region.
 pub(crate) fn tolerance_report(
     status: &ConsensusStatus,
     rows: &[NodeRow],
     critical_regions: &[String],
+    dependent: &BTreeMap<String, Vec<String>>,
     exposed: &[RegionExposure],
 ) -> ToleranceReport {
     let lost_blobs: BTreeMap<&str, u64> = exposed.iter().map(|row| (row.region.as_str(), row.blobs)).collect();
@@ -25,16 +27,29 @@ pub(crate) fn tolerance_report(
     let critical: Vec<&str> =
         regions.iter().copied().filter(|region| critical_regions.iter().any(|critical| critical == region)).collect();
     let summary = if accepts_pushes {
-        survivable_failures(failures_tolerated(status), &critical, regions.len())
+        survivable_failures(failures_tolerated(status), &critical, regions.len()) + &exceptions(dependent, &critical)
     } else {
         "no further failure: pushes do not work now".to_owned()
     };
     let report = |region: &str| RegionFailureReport {
         region: region.to_owned(),
         stops_pushes: !accepts_pushes || critical.contains(&region),
+        stops_prefixes: dependent.get(region).cloned().unwrap_or_default(),
         lost_blobs: lost_blobs.get(region).copied().unwrap_or_default(),
     };
     ToleranceReport { summary, regions: regions.into_iter().map(report).collect() }
+}
+
+/// Names the prefixes that need a region which the voters could spare.
+fn exceptions(dependent: &BTreeMap<String, Vec<String>>, critical: &[&str]) -> String {
+    let mut regions: BTreeMap<&[String], Vec<&str>> = BTreeMap::new();
+    for (region, prefixes) in dependent.iter().filter(|(region, _)| !critical.contains(&region.as_str())) {
+        regions.entry(prefixes).or_default().push(region);
+    }
+    let needs = regions
+        .iter()
+        .map(|(prefixes, regions)| format!("pushes to {} need {}", name_prefixes(prefixes), name_some(regions)));
+    needs.reduce(|all, next| all + "; " + &next).map(|needs| format!("; but {needs}")).unwrap_or_default()
 }
 
 fn survivable_failures(nodes: usize, critical: &[&str], regions: usize) -> String {

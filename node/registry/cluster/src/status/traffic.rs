@@ -10,6 +10,27 @@ pub struct TrafficCounters {
     faults: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
+    /// Requests of registry clients that read.
+    pub reads: OutcomeCounters,
+    /// Those that write. They are counted apart, because many pulls would hide that all pushes fail.
+    pub writes: OutcomeCounters,
+}
+
+/// Totals of one kind of requests.
+#[derive(Debug, Default)]
+pub struct OutcomeCounters {
+    pub(super) all: AtomicU64,
+    pub(super) failed: AtomicU64,
+}
+
+impl OutcomeCounters {
+    /// Counts a completed request. `has_failed`: the node could not serve it, or was too busy.
+    pub fn ended(&self, has_failed: bool) {
+        self.all.fetch_add(1, Ordering::Relaxed);
+        if has_failed {
+            self.failed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
 }
 
 impl TrafficCounters {

@@ -7,6 +7,7 @@
 mod remedy;
 pub(crate) mod text;
 
+use portolan_meta::placement::AckShortfall;
 use portolan_units::time;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display};
@@ -83,6 +84,13 @@ impl Display for SilentNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.node, self.details())
     }
+}
+
+/// A fault that a node reports about itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeFault {
+    pub node: NamedNode,
+    pub reason: String,
 }
 
 /// A node that gives away its copies and its vote.
@@ -346,6 +354,18 @@ pub enum Warning {
     BackupOverdue { target: String, last_ms: u64, every_ms: u64 },
     /// The cluster has images, but knows no backup.
     NoBackup,
+    /// A node answers, but serves no pulls.
+    NodeNotReady(NodeFault),
+    /// A node answers, but the leader does not confirm its state.
+    NodeStale(NodeFault),
+    /// Writes to a disk fail or stall, although it has space.
+    DiskFailing(NodeFault),
+    /// A node passes its checks, but requests keep failing. The reason has their share.
+    RequestsFailing(NodeFault),
+    /// A node has lost files, and fetches them again. The reason has their number.
+    CopiesMissing(NodeFault),
+    /// Too few nodes can store for the ack policy of a prefix.
+    PushesBlocked { prefix: String, shortfall: AckShortfall },
 }
 
 /// Defines [`KINDS`] and [`Warning::kind`] from one list, so that no warning escapes the tests of alerts and docs.
@@ -415,6 +435,12 @@ kinds! {
     OutsideRegions "outside_regions" Warning,
     BackupOverdue "backup_overdue" Warning,
     NoBackup "no_backup" Notice,
+    NodeNotReady "node_not_ready" Critical,
+    NodeStale "node_stale" Critical,
+    DiskFailing "disk_failing" Critical,
+    RequestsFailing "requests_failing" Warning,
+    CopiesMissing "copies_missing" Warning,
+    PushesBlocked "pushes_blocked" Critical,
 }
 
 impl Warning {
@@ -438,6 +464,11 @@ impl Warning {
             | Self::NodeInMaintenance { node, .. }
             | Self::NotInGroup { node, .. }
             | Self::MemberListOutdated { node, .. } => Some(node),
+            Self::NodeNotReady(fault)
+            | Self::NodeStale(fault)
+            | Self::DiskFailing(fault)
+            | Self::RequestsFailing(fault)
+            | Self::CopiesMissing(fault) => Some(&fault.node),
             Self::NodeDraining(departure) | Self::NodeLeaving(departure) => Some(&departure.node),
             Self::CertificateEnded(certificate) | Self::CertificateEnds(certificate) => Some(&certificate.node),
             Self::LeaderUnreached(silent) | Self::NodeDown(silent) | Self::NodeOut { silent, .. } => Some(&silent.node),
@@ -471,6 +502,7 @@ impl Warning {
             | Self::OutsideRegions { .. }
             | Self::BackupOverdue { .. }
             | Self::NoBackup
+            | Self::PushesBlocked { .. }
             | Self::UnboundCertificates => None,
         }
     }
@@ -482,9 +514,9 @@ impl Warning {
             Self::CertificateEnded(certificate) | Self::CertificateEnds(certificate) => {
                 (self.kind().0, format!("{node} {}", certificate.purpose))
             }
-            Self::BackupOverdue { target: name, .. } | Self::OutsideRegions { prefix: name, .. } => {
-                (self.kind().0, name.clone())
-            }
+            Self::BackupOverdue { target: name, .. }
+            | Self::OutsideRegions { prefix: name, .. }
+            | Self::PushesBlocked { prefix: name, .. } => (self.kind().0, name.clone()),
             Self::BucketDown { url, .. } | Self::BucketUnreached { url, .. } => (self.kind().0, url.clone()),
             _ => (self.kind().0, node),
         }

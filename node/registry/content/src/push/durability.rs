@@ -3,7 +3,7 @@
 use portolan_meta::id::NodeId;
 use portolan_meta::limits::REFUSAL_DIGESTS;
 use portolan_meta::manifest_tree::ManifestWalk;
-use portolan_meta::placement::{Topology, ack_policy, counted_copies};
+use portolan_meta::placement::{AckCapacity, Topology, ack_policy, counted_copies};
 use portolan_meta::row::Child;
 use portolan_meta::view::View;
 use portolan_oci::{Digest, RepoName};
@@ -78,6 +78,7 @@ impl DurabilityCheck {
             let topology = Topology::read(view)?;
             let policy = topology.policies().of(repo);
             let needed = ack_policy(&topology, &policy, self.node);
+            let shortfall = AckCapacity::of(&topology, &policy).shortfall();
             let describe = |region: &str| {
                 let answer = topology.active_bucket(region).and_then(|(_, row)| row.failures.values().next());
                 bucket_name(region) + &answer.map(|answer| format!(" ({answer})")).unwrap_or_default()
@@ -93,7 +94,13 @@ impl DurabilityCheck {
                             && !durable_in.contains_key(*region)
                     };
                     let awaited_buckets = topology.all_regions().filter(is_awaited).map(describe).collect();
-                    Ok(PendingBlob { digest: *digest, durable_in, needed, awaited_buckets })
+                    Ok(PendingBlob {
+                        digest: *digest,
+                        durable_in,
+                        needed,
+                        awaited_buckets,
+                        shortfall: shortfall.clone(),
+                    })
                 })
                 .collect()
         })

@@ -6,7 +6,7 @@
 //! in parallel, and a layer succeeds even if its copies are late. The copies then usually exist before the client puts
 //! the manifest, the only request that fails without them.
 
-use portolan_meta::placement::Topology;
+use portolan_meta::placement::{AckCapacity, Topology};
 use portolan_meta::policies;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName};
@@ -56,16 +56,8 @@ impl CopyWaits {
         self.layers.consensus.local().read(|view| {
             let policy = policies::effective(view, repo)?;
             // By default one region suffices, so most uploads need not read all nodes and stores.
-            let Some(ack) = policy.ack.filter(|ack| ack.regions > 1) else { return Ok(false) };
-            let topology = Topology::read(view)?;
-            let has_bucket = |region: &str| topology.active_bucket(region).is_some_and(|(id, _)| topology.serves(id));
-            let can_store = |region: &&str| {
-                policy.regions.places_copies_in(region)
-                    && (has_bucket(region)
-                        || topology.full_nodes_up(region) >= usize::try_from(ack.copies).unwrap_or(1))
-            };
-            let capable = topology.regions().filter(can_store).count();
-            Ok(capable >= usize::try_from(ack.regions).unwrap_or(usize::MAX))
+            Ok(policy.ack.is_some_and(|ack| ack.regions > 1)
+                && AckCapacity::of(&Topology::read(view)?, &policy).is_sufficient())
         })
     }
 }

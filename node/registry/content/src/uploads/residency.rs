@@ -33,7 +33,8 @@ pub(crate) fn nodes_elsewhere(layers: &LowerLayers, repo: &RepoName) -> Result<O
     let health = peers.health();
     let rtt = |node: NodeId| health.contact(node).and_then(|contact| contact.rtt).unwrap_or(Duration::MAX);
     let mut nodes: Vec<NodeId> = topology.nodes().filter(may_store).map(|node| node.id).collect();
-    nodes.sort_by_cached_key(|node| (health.of(*node) != PeerHealth::Healthy, rtt(*node)));
+    let is_sick = |node: &NodeId| health.of(*node) != PeerHealth::Healthy || topology.unwritable().contains(node);
+    nodes.sort_by_cached_key(|node| (is_sick(node), rtt(*node)));
     // A push that delays a drain is better than one that fails.
     Ok((!is_allowed || !nodes.is_empty()).then_some(nodes))
 }

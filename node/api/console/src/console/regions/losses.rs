@@ -5,7 +5,7 @@ use crate::console::parts::{Tone, counted, mark, notice, section, size};
 use crate::console::times::duration;
 use maud::{Markup, html};
 use portolan_api::query::encode;
-use portolan_registry::{RegionFailureReport, RegionRpo, RpoReport};
+use portolan_registry::{RegionFailureReport, RegionRpo, RpoReport, name_prefixes};
 use std::collections::BTreeSet;
 
 /// Number of images that a list names. `portolan rpo` names more.
@@ -26,6 +26,9 @@ pub(super) fn failure(
     let pushes = match (accepts_pushes, region.stops_pushes) {
         (false, _) => None,
         (true, true) => Some(mark(Tone::Bad, "pushes stop")),
+        (true, false) if !region.stops_prefixes.is_empty() => {
+            Some(mark(Tone::Warning, &format!("pushes to {} stop", name_prefixes(&region.stops_prefixes))))
+        }
         (true, false) => Some(mark(Tone::Good, "pushes continue")),
     };
     html! {
@@ -159,7 +162,15 @@ mod tests {
 
     #[test]
     fn a_card_says_what_the_failure_of_its_region_would_destroy() {
-        let eu = |stops_pushes| RegionFailureReport { region: "eu".to_owned(), stops_pushes, lost_blobs: 7 };
+        let eu = |stops_pushes| RegionFailureReport {
+            region: "eu".to_owned(),
+            stops_pushes,
+            stops_prefixes: Vec::new(),
+            lost_blobs: 7,
+        };
+        let needed = RegionFailureReport { stops_prefixes: vec!["team/prod".to_owned()], ..eu(false) };
+        let card = failure(&needed, true, None, &|_| false).into_string();
+        assert!(card.contains("pushes to team/prod stop") && !card.contains("continue"), "{card}");
         let images = ["team/app:1", "team/app:2", "team/app:3", "team/app:4", "team/app:5", "team/app:6"];
         let (some, none) = (report(vec![region(&images, 4)]), report(vec![region(&[], 0)]));
         for (stops_pushes, losses, expected) in [

@@ -318,6 +318,24 @@ fn the_failures_of_another_node_are_warnings_here() {
 }
 
 #[test]
+fn a_node_that_fails_its_clients_has_one_warning_and_is_named_in_the_first_line() {
+    for (names, first_line) in [
+        (&["node_not_ready", "disk_failing", "node_stale"][..], "requests fail at n3: "),
+        (&["disk_failing", "node_stale"], "pushes fail at n3: "),
+        (&["node_stale"], "requests fail at n3: "),
+        (&["requests_failing"], "requests fail at n3: "),
+        (&["copies_missing"], "pushes and pulls work: "),
+    ] {
+        let mut cluster = ClusterFixture::new(3, 3);
+        let failures = names.iter().map(|name| ((*name).to_owned(), "the reason".to_owned())).collect();
+        cluster.progress(3).condition = Some(NodeCondition { failures, ..condition() });
+        cluster.check(names[0], &names[..1], &["n3 (10.0.3.10:7000)", "the reason"]);
+        let summary = crate::status::summary::ClusterSummary::of(&cluster.status, &cluster.warnings(), &[]).text;
+        assert!(summary.starts_with(first_line), "{summary}");
+    }
+}
+
+#[test]
 fn warnings_about_a_witness_mention_neither_copies_nor_uploads() {
     let mut cluster = ClusterFixture::new(5, 5);
     (cluster.rows[3].role, cluster.rows[4].role, cluster.rows[4].state) =

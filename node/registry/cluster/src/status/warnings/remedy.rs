@@ -1,6 +1,8 @@
 //! The command that solves the problem of a warning, or its first step.
 
-use super::{EndingSecret, JoinMethod, NamedNode, SilentNode, Warning};
+use super::{EndingSecret, JoinMethod, NamedNode, NodeCertificate, SilentNode, Warning};
+use portolan_meta::placement::AckShortfall;
+use portolan_meta::row::AckPolicy;
 
 /// Starts a stopped node on its machine.
 const START: &str = "sudo systemctl start portolan";
@@ -29,7 +31,7 @@ impl Warning {
         let command = match self {
             Self::StatesDiffer { .. } => "curl http://127.0.0.1:9100/statehash",
             Self::NoMajority { .. } => RECOVER,
-            Self::NoLeader { .. } => SHOW_LOAD,
+            Self::NoLeader { .. } | Self::IntentsExpiring(_) | Self::CopiesMissing(_) => SHOW_LOAD,
             Self::LeaderUnreached(leader) => return connection_test(&leader.node),
             // The other nodes know why the leader does not add this one.
             Self::NotAdmitted { joins: JoinMethod::Token, .. } => "portolan cluster status --server ADDRESS",
@@ -46,17 +48,16 @@ impl Warning {
             Self::DiskFull { node, stores_blobs: true, .. } => {
                 return Some(format!("portolan cluster drain {}", node.name));
             }
-            Self::CertificateEnded(certificate) | Self::CertificateEnds(certificate) if certificate.is_of_cluster => {
-                // The nodes renew their own certificates, but not that of the CA.
-                if certificate.purpose == "peer_ca" { "portolan cluster trust rotate" } else { SHOW_LOG }
-            }
+            Self::CertificateEnded(certificate) | Self::CertificateEnds(certificate) => return renewal(certificate),
             Self::UsersMissing(_) => "portolan provider ls --json",
             Self::BucketDown { .. } | Self::BucketUnreached { .. } | Self::BucketFailing(_) => SHOW_STORAGE,
             Self::WebhookFailing(_) => "portolan webhook ls",
             Self::UpstreamFailing(_) => "portolan upstream ls",
-            Self::IntentsExpiring(_) => "portolan top",
             Self::CredentialsUnreadable(_) | Self::EncryptionFailing(_) => "portolan cluster encryption status",
-            Self::AuditFailing { .. } | Self::WorkerFailing { .. } => SHOW_LOG,
+            Self::AuditFailing { .. } | Self::WorkerFailing { .. } | Self::RequestsFailing(_) => SHOW_LOG,
+            Self::NodeNotReady(_) | Self::DiskFailing(_) => "sudo journalctl -k",
+            Self::NodeStale(fault) => return connection_test(&fault.node),
+            Self::PushesBlocked { prefix, shortfall } => return Some(weaker_ack(prefix, shortfall)),
             Self::SecretsEnd(secrets) => return secrets.first().map(new_secret),
             Self::UnboundCertificates => "portolan cluster trust adopt",
             Self::OneMoreFailure { missing, joins, .. } => {
@@ -82,8 +83,6 @@ impl Warning {
                 return regions.first().map(|region| format!("portolan cluster token --region {region}"));
             }
             Self::DiskFull { stores_blobs: false, .. }
-            | Self::CertificateEnded(_)
-            | Self::CertificateEnds(_)
             | Self::NodeDraining(_)
             | Self::NodeLeaving(_)
             | Self::NodeInMaintenance { .. }
@@ -94,6 +93,19 @@ impl Warning {
         };
         Some(command.to_owned())
     }
+}
+
+/// The nodes renew their own certificates, but not that of the CA. An operator replaces all others.
+fn renewal(certificate: &NodeCertificate) -> Option<String> {
+    let command = if certificate.purpose == "peer_ca" { "portolan cluster trust rotate" } else { SHOW_LOG };
+    certificate.is_of_cluster.then(|| command.to_owned())
+}
+
+/// Lets pushes to a prefix succeed with the nodes that are left. If none is, only other regions would help.
+fn weaker_ack(prefix: &str, shortfall: &AckShortfall) -> String {
+    let Some(AckPolicy { regions, copies }) = shortfall.possible else { return "portolan repo ls".to_owned() };
+    let prefix = if prefix.is_empty() { "''" } else { prefix };
+    format!("portolan repo set {prefix} --ack-regions {regions} --ack-copies {copies}")
 }
 
 /// Gives the owner of a secret another one, while the old one still works.

@@ -1,6 +1,9 @@
 use super::{
-    EndingSecret, JoinMethod, KINDS, NamedNode, NodeCertificate, NodeDeparture, Severity, SilentNode, Warning,
+    EndingSecret, JoinMethod, KINDS, NamedNode, NodeCertificate, NodeDeparture, NodeFault, Severity, SilentNode,
+    Warning,
 };
+use portolan_meta::placement::AckShortfall;
+use portolan_meta::row::AckPolicy;
 use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
@@ -10,6 +13,15 @@ fn node() -> NamedNode {
 
 fn departure(copies_left: Option<u64>, is_voter: bool) -> NodeDeparture {
     NodeDeparture { node: node(), copies_left, is_voter }
+}
+
+fn fault() -> NodeFault {
+    NodeFault { node: node(), reason: "3".to_owned() }
+}
+
+fn shortfall() -> AckShortfall {
+    let (needed, possible) = (AckPolicy { regions: 2, copies: 1 }, Some(AckPolicy { regions: 1, copies: 1 }));
+    AckShortfall { needed, capable: 1, possible, causes: vec!["us-1 is down".to_owned()] }
 }
 
 fn all(joins: JoinMethod) -> Vec<Warning> {
@@ -66,6 +78,12 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::OutsideRegions { prefix: "legal".to_owned(), regions: vec!["eu".to_owned()] },
         Warning::BackupOverdue { target: "/mnt".to_owned(), last_ms: 1, every_ms: 1 },
         Warning::NoBackup,
+        Warning::NodeNotReady(fault()),
+        Warning::NodeStale(fault()),
+        Warning::DiskFailing(fault()),
+        Warning::RequestsFailing(fault()),
+        Warning::CopiesMissing(fault()),
+        Warning::PushesBlocked { prefix: "team".to_owned(), shortfall: shortfall() },
     ]
 }
 

@@ -1,5 +1,6 @@
 //! The texts of warnings: what is wrong, with which node, and what to do.
 
+mod faults;
 mod membership;
 mod recovery;
 
@@ -42,19 +43,16 @@ fn text(warning: &Warning) -> String {
         Warning::ClockOff { node, offset_ms } => clock_off(node, *offset_ms, &command),
         Warning::ClocksLeapt { ahead_ms } => clocks_leapt(*ahead_ms, &command),
         Warning::ProfileDiffers { node, profile, expected } => profile_differs(node, profile, expected, &command),
-        Warning::FewVoters { voters, nodes } => {
-            format!(
-                "one more failure may stop all pushes: {voters} of {nodes} nodes vote; `{command}` shows the reason"
-            )
-        }
+        Warning::FewVoters { voters, nodes } => few_voters(*voters, *nodes, &command),
         Warning::NoSpareVoter { voters, .. } => no_spare_voter(*voters, &command),
-        Warning::EvenVoters(voters) => format!(
-            "{voters} voters: an even number tolerates no more failures than one voter fewer; `{command}` shows the \
-             reason"
-        ),
-        Warning::NodeDown(silent) => {
-            format!("{} is down: no answer{}. Start it, with systemd by `{command}`", silent.node, silent.details())
-        }
+        Warning::EvenVoters(voters) => even_voters(*voters, &command),
+        Warning::NodeDown(silent) => node_down(silent, &command),
+        Warning::NodeNotReady(fault) => faults::not_ready(fault, &command),
+        Warning::NodeStale(fault) => faults::stale(fault, &command),
+        Warning::DiskFailing(fault) => faults::disk_failing(fault, &command),
+        Warning::RequestsFailing(fault) => faults::requests_failing(fault, &command),
+        Warning::CopiesMissing(fault) => faults::copies_missing(fault, &command),
+        Warning::PushesBlocked { prefix, shortfall } => faults::pushes_blocked(prefix, shortfall, &command),
         Warning::NodeOut { silent, stores_blobs, .. } => node_out(silent, *stores_blobs, &command),
         Warning::NodeDraining(departure) => draining(departure, &command),
         Warning::NodeLeaving(departure) => leaving(departure),
@@ -91,6 +89,20 @@ fn text(warning: &Warning) -> String {
     }
 }
 
+fn few_voters(voters: usize, nodes: usize, command: &str) -> String {
+    format!("one more failure may stop all pushes: {voters} of {nodes} nodes vote; `{command}` shows the reason")
+}
+
+fn even_voters(voters: usize, command: &str) -> String {
+    format!(
+        "{voters} voters: an even number tolerates no more failures than one voter fewer; `{command}` shows the reason"
+    )
+}
+
+fn node_down(silent: &SilentNode, command: &str) -> String {
+    format!("{} is down: no answer{}. Start it, with systemd by `{command}`", silent.node, silent.details())
+}
+
 fn unbound_certificates(command: &str) -> String {
     format!(
         "the certificates of the nodes are not bound to them, so a machine with one of them can speak for every \
@@ -100,8 +112,8 @@ fn unbound_certificates(command: &str) -> String {
 
 fn one_full_node_left(regions: &[String]) -> String {
     format!(
-        "only one full node is up in {}: a push there is acknowledged with one copy, unless its repository requires \
-         more",
+        "only one full node is up in {} and can store: a push there is acknowledged with one copy, unless its \
+         repository requires more",
         regions.join(", ")
     )
 }

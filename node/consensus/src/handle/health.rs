@@ -1,0 +1,19 @@
+//! Facts for the readiness of this node. None of them makes a call.
+
+use super::Consensus;
+use crate::early_commit::is_majority;
+
+impl Consensus {
+    /// Whether a sync of the Raft log is overdue. The node cannot follow a new leader then.
+    #[must_use]
+    pub fn is_log_stalled(&self) -> bool {
+        self.group.log.is_stalled()
+    }
+
+    /// Whether a majority of the voters answers this node, so that they can elect a leader.
+    #[must_use]
+    pub fn reaches_majority(&self) -> bool {
+        let (health, within) = (self.group.peers.health(), self.group.config.answers_within());
+        is_majority(&self.group.synced.voters(), |node| node == self.group.node || health.answers(node, within))
+    }
+}

@@ -1,0 +1,59 @@
+//! The prefixes that accept no pushes now, or would not after the loss of a region. Pure.
+
+use super::warnings::Warning;
+use portolan_meta::placement::{AckCapacity, Topology};
+use portolan_meta::policy::{Policy, RepoPrefix};
+use portolan_meta::row::{NodeRole, NodeState};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Number of names in a sentence.
+const NAMED: usize = 3;
+
+/// The empty prefix, and those that decide where pushes are acknowledged, each with its policy.
+fn policies(topology: &Topology) -> impl Iterator<Item = (String, Policy)> {
+    let deciding = topology.policies().iter().filter(|(_, row)| row.regions.is_some() || row.ack.is_some());
+    let prefixes: BTreeSet<RepoPrefix> =
+        deciding.map(|(prefix, _)| prefix.clone()).chain([RepoPrefix::default()]).collect();
+    prefixes.into_iter().map(|prefix| (prefix.as_str().to_owned(), topology.policies().below(&prefix)))
+}
+
+pub(super) fn warnings(topology: &Topology) -> Vec<Warning> {
+    // Without settings, the warnings about the disks say everything, and small pushes may still fit. A cluster without
+    // full nodes is being created.
+    let needs_no_default = topology.all_regions().next().is_none()
+        || topology.nodes().any(|node| node.role == NodeRole::Full && node.state == NodeState::Up);
+    let blocked = |(prefix, policy): (String, Policy)| {
+        let shortfall = AckCapacity::of(topology, &policy).shortfall()?;
+        let is_default = policy.ack.is_none() && policy.regions == Policy::default().regions;
+        (!(is_default && needs_no_default)).then_some(Warning::PushesBlocked { prefix, shortfall })
+    };
+    policies(topology).filter_map(blocked).collect()
+}
+
+/// Returns the prefixes whose pushes work now, by each region without which they would stop.
+pub(super) fn by_critical_region(topology: &Topology) -> BTreeMap<String, Vec<String>> {
+    let mut regions: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (prefix, policy) in policies(topology) {
+        for region in AckCapacity::of(topology, &policy).critical_regions() {
+            regions.entry((*region).to_owned()).or_default().push(prefix.clone());
+        }
+    }
+    regions
+}
+
+/// Names some prefixes in a sentence.
+#[must_use]
+pub fn name_prefixes(prefixes: &[impl AsRef<str>]) -> String {
+    let names = prefixes.iter().map(AsRef::as_ref).map(|name| if name.is_empty() { "all repositories" } else { name });
+    name_some(&names.collect::<Vec<_>>())
+}
+
+/// For example `a, b, c and 2 more`.
+pub(super) fn name_some(names: &[&str]) -> String {
+    match names {
+        [] => String::new(),
+        [only] => (*only).to_owned(),
+        [first @ .., last] if names.len() <= NAMED => format!("{} and {last}", first.join(", ")),
+        _ => format!("{} and {} more", names[..NAMED].join(", "), names.len() - NAMED),
+    }
+}
