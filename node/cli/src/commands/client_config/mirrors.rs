@@ -4,7 +4,7 @@ use portolan_config::config::is_name;
 use portolan_config::own_address::is_loopback;
 use portolan_meta::id::NodeId;
 use portolan_meta::placement::rendezvous_rank;
-use portolan_meta::row::{MemberIntent, NodeRole};
+use portolan_meta::row::{MemberIntent, NodeRole, NodeState};
 use portolan_process::error::UsageError;
 use portolan_registry::{ClusterReport, NodeReport};
 use std::collections::BTreeSet;
@@ -66,8 +66,31 @@ impl ClientRegistry {
     }
 }
 
+/// How well a node serves pulls, the best first. A full disk does not matter for them.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum MirrorHealth {
+    Fresh,
+    /// Clients ignore the mark on an old tag, and would run the old image.
+    Stale,
+    NotServing,
+}
+
+impl MirrorHealth {
+    fn of(node: &NodeReport) -> Self {
+        // The leader does not reach such a node, even if the asked one does.
+        let is_down = node.state == NodeState::Down || node.state == NodeState::Out;
+        if !node.answers || node.checks.is_some_and(|checks| !checks.serves) {
+            Self::NotServing
+        } else if is_down || node.checks.is_some_and(|checks| !checks.fresh) {
+            Self::Stale
+        } else {
+            Self::Fresh
+        }
+    }
+}
+
 /// Selects the mirrors for a region, the nearest first: at most [`MAX_MIRRORS`], from at least two regions if there are
-/// so many. Silent nodes come last.
+/// so many. Nodes that a load balancer would avoid come last.
 ///
 /// # Errors
 /// Fails if no node is in the region, or if all nodes serve only their own machines.
@@ -87,7 +110,7 @@ pub(super) fn select(
     let rank = |node: &NodeReport| machine.map_or(node.id, |name| rendezvous_rank(name, NodeId(node.id)));
     let address = |node| Some((node, client_address(node)?));
     let mut nodes: Vec<(&NodeReport, RegistryAddress)> = report.nodes.iter().filter_map(address).collect();
-    nodes.sort_by_key(|(node, _)| (!node.answers, distance(node), node.role != NodeRole::Full, rank(node)));
+    nodes.sort_by_key(|(node, _)| (MirrorHealth::of(node), distance(node), node.role != NodeRole::Full, rank(node)));
     let elsewhere = nodes.iter().position(|(node, _)| node.region != nodes[0].0.region);
     if let Some(elsewhere) = elsewhere.filter(|position| *position >= MAX_MIRRORS) {
         nodes.swap(MAX_MIRRORS - 1, elsewhere);
@@ -167,6 +190,14 @@ mod tests {
         assert_eq!(mirrors(&nodes, &[1, 2], "a").unwrap(), "312");
         let changed = |changes: Value| [node(1, "e", &changes), node(2, "u", &plain), node(3, "a", &plain)];
         assert_eq!(mirrors(&changed(json!({"answers": false})), &[3, 2, 1], "e").unwrap(), "321");
+        for (sick, expected) in [
+            (json!({"state": "down"}), "231"),
+            (json!({"checks": {"serves": false, "fresh": true, "stores": true}}), "231"),
+            (json!({"checks": {"serves": true, "fresh": false, "stores": true}}), "231"),
+            (json!({"checks": {"serves": true, "fresh": true, "stores": false}}), "123"),
+        ] {
+            assert_eq!(mirrors(&changed(sick.clone()), &[1, 2, 3], "e").unwrap(), expected, "{sick}");
+        }
         for unusable in [
             json!({"intent": "draining"}),
             json!({"registry": null}),
