@@ -19,7 +19,8 @@ pub struct ReplicationConfig {
     pub range_bytes: u64,
     /// Additional streams of all transfers together.
     pub max_range_streams: usize,
-    /// Data of ranges that may be on its way to clients without being stored. Further reads wait.
+    /// Data that may be on its way to clients without being stored, beyond 256 KiB for each. The less of it is free, the
+    /// smaller are the pieces that pulls read from other nodes.
     pub max_cold_bytes: u64,
     /// Largest blob that is transferred in a batch. The upper bound is 1 MiB.
     pub batch_blob_bytes: u64,
@@ -31,10 +32,11 @@ pub struct ReplicationConfig {
     pub batches: usize,
     /// Transfers that may exist at the same time, including those for pulls. Further pulls wait.
     pub max_fetches: usize,
-    /// Pulls that may be streamed without being stored, because the disk is full or the node must not store the blob.
-    /// Further pulls wait.
+    /// Pulls that each read `peer.stream_window_bytes` ahead if the disk is full or the node must not store the blob.
+    /// Further pulls share `max_cold_bytes`.
     pub max_passthroughs: usize,
-    /// Time for which a pull waits for a free transfer slot. Then the client gets 429.
+    /// Time for which a pull waits for busy holders, or for a free transfer slot. Without a slot, the node then streams
+    /// the blob without storing it.
     pub place_wait_ms: u64,
     /// Time for which the parts of a blob are kept after the last read, if no policy requires the whole blob.
     pub range_keep_ms: u64,

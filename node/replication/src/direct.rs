@@ -2,7 +2,7 @@
 //! node of its region fetches them for both.
 
 use crate::chunk_sums::ChunkSums;
-use crate::config::ReplicationConfig;
+use crate::read_ahead::{MAX_REQUEST_BYTES, ReadAheadBudget, ReadAheadShare};
 use crate::source::{BannedSources, FailoverReadError, FailoverReader, SourceClient};
 use crate::telemetry::ReadPurpose;
 use bytes::Bytes;
@@ -13,23 +13,17 @@ use portolan_sabotage::Sabotage;
 use portolan_store::{CHUNK_BYTES, PartChunk};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-/// Length of a request in bytes: at first, and at most. Limits the data that waits in memory for a slow client, and
-/// that is transferred in vain if a client disconnects.
-const REQUEST_BYTES: (u64, u64) = (1 << 20, 4 << 20);
+/// Length of the first request in bytes. Limits the data that is transferred in vain if a client disconnects.
+const FIRST_REQUEST_BYTES: u64 = 1 << 20;
 
 /// The state that all such readers share.
 pub(crate) struct DirectReads {
     sources: Arc<SourceClient>,
-    /// One permit per chunk that may wait in memory.
-    permits: Arc<Semaphore>,
-    place_wait: Duration,
+    budget: ReadAheadBudget,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -38,21 +32,17 @@ pub(crate) struct DirectReads {
 pub(crate) enum DirectReadError {
     /// No source delivers them.
     Ended(FailoverReadError),
-    /// Too many chunks are being read, and no slot became free in time.
-    Busy,
     /// The node is stopping.
     Stopped,
 }
 
 impl DirectReads {
     pub(crate) fn new(
-        config: &ReplicationConfig,
+        budget: ReadAheadBudget,
         sources: Arc<SourceClient>,
         (tasks, stop): (TaskTracker, CancellationToken),
     ) -> Self {
-        let max_chunks = (config.max_cold_bytes / CHUNK_BYTES).max(REQUEST_BYTES.1 / CHUNK_BYTES);
-        let permits = usize::try_from(max_chunks).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
-        Self { sources, permits: Arc::new(Semaphore::new(permits)), place_wait: config.place_wait(), tasks, stop }
+        Self { sources, budget, tasks, stop }
     }
 
     /// Returns a reader of consecutive chunks.
@@ -66,10 +56,9 @@ impl DirectReads {
             digest,
             size,
             requested: 0..0,
-            next_request_bytes: REQUEST_BYTES.0,
+            next_request_bytes: FIRST_REQUEST_BYTES,
             buffered: None,
-            permit: None,
-            permit_deadline: None,
+            share: None,
         }
     }
 }
@@ -87,9 +76,7 @@ pub(crate) struct DirectReader {
     next_request_bytes: u64,
     /// Received bytes after the last chunk, and the node that sent them.
     buffered: Option<(NodeId, Bytes)>,
-    permit: Option<OwnedSemaphorePermit>,
-    /// Deadline for the permit, which starts with the first attempt.
-    permit_deadline: Option<Instant>,
+    share: Option<ReadAheadShare>,
 }
 
 impl DirectReader {
@@ -100,12 +87,10 @@ impl DirectReader {
 
     /// Connects a source for the first chunk in advance. An error appears when the chunk is read.
     pub(crate) async fn connect_ahead(&mut self, wanted: Range<u64>) {
-        if self.acquire_permit(&wanted).await.is_ok() {
-            self.request(&wanted);
-            let end = self.requested.end;
-            if self.reader.connect(self.requested.start, &mut |_| end).await.is_err() {
-                self.requested = 0..0;
-            }
+        self.request(&wanted);
+        let end = self.requested.end;
+        if self.reader.connect(self.requested.start, &mut |_| end).await.is_err() {
+            self.requested = 0..0;
         }
     }
 
@@ -116,7 +101,6 @@ impl DirectReader {
         wanted: Range<u64>,
         table: &ChunkSums,
     ) -> Result<(NodeId, Vec<Bytes>), DirectReadError> {
-        self.acquire_permit(&wanted).await?;
         let index = wanted.start / CHUNK_BYTES;
         let end = (wanted.start + CHUNK_BYTES).min(self.size);
         loop {
@@ -162,9 +146,10 @@ impl DirectReader {
     }
 
     fn request(&mut self, wanted: &Range<u64>) {
-        let end = wanted.end.min(wanted.start.saturating_add(self.next_request_bytes));
-        self.requested = wanted.start..end;
-        self.next_request_bytes = (self.next_request_bytes * 2).min(REQUEST_BYTES.1);
+        self.share = None;
+        let share = self.share.insert(self.direct.budget.take(self.next_request_bytes.min(wanted.end - wanted.start)));
+        self.requested = wanted.start..wanted.end.min(wanted.start + share.bytes());
+        self.next_request_bytes = (self.next_request_bytes * 2).min(MAX_REQUEST_BYTES);
     }
 
     async fn pull(&mut self) -> Result<(NodeId, Bytes), DirectReadError> {
@@ -174,18 +159,6 @@ impl DirectReader {
             next = next => next.map_err(DirectReadError::Ended),
             () = self.direct.stop.cancelled() => Err(DirectReadError::Stopped),
         }
-    }
-
-    async fn acquire_permit(&mut self, wanted: &Range<u64>) -> Result<(), DirectReadError> {
-        if self.permit.is_none() {
-            let chunks = (wanted.end - wanted.start).min(REQUEST_BYTES.1).div_ceil(CHUNK_BYTES);
-            let permits =
-                Arc::clone(&self.direct.permits).acquire_many_owned(u32::try_from(chunks).unwrap_or(u32::MAX));
-            let permit_deadline = *self.permit_deadline.get_or_insert_with(|| Instant::now() + self.direct.place_wait);
-            let permit = timeout_at(permit_deadline, permits).await.map_err(|_| DirectReadError::Busy)?;
-            self.permit = Some(permit.map_err(|_| DirectReadError::Stopped)?);
-        }
-        Ok(())
     }
 
     /// Excludes a node that sent a corrupt chunk, and notifies it.

@@ -54,8 +54,8 @@ pub enum BlobReadError {
         /// The error of the disk or the state.
         reason: String,
     },
-    /// The transfer cannot continue without local storage, because too many others do so already.
-    #[error("too many concurrent transfers without local storage; retry later")]
+    /// The next part of a response found no free transfer slot.
+    #[error("too many concurrent transfers; retry later")]
     Busy,
     /// The node is stopping.
     #[error("the node is stopping")]

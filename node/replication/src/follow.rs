@@ -45,11 +45,11 @@ impl SequentialReader for FollowingReader {
                 continue;
             };
             match end.read_error(self.handle.fetch().digest) {
-                _ if end.is_unstored() => self.rest = Some(self.pass_through().await?),
+                _ if end.is_unstored() => self.rest = Some(self.pass_through()),
                 // The transfer began earlier, and may have asked holders that were not ready yet. Readers often have no
                 // byte at that time, because the last chunk is held back.
                 BlobReadError::SourcesLost { .. } if !self.handle.began() && self.position == self.range.start => {
-                    self.rest = Some(self.pass_through().await?);
+                    self.rest = Some(self.pass_through());
                 }
                 error => return Err(error),
             }
@@ -123,9 +123,9 @@ impl FollowingReader {
         }
     }
 
-    async fn pass_through(&mut self) -> Result<PassthroughReader, BlobReadError> {
+    fn pass_through(&self) -> PassthroughReader {
         let fetch = self.handle.fetch();
         let prefix = self.attempt.as_ref().map(|attempt| (attempt.reader.clone(), *attempt.written.borrow()));
-        self.passthrough.read(fetch.digest, fetch.size, self.position..self.range.end, prefix, fetch.served()).await
+        self.passthrough.read(fetch.digest, fetch.size, self.position..self.range.end, prefix, fetch.served())
     }
 }

@@ -16,6 +16,7 @@
 //!   that follow it.
 //! - `demand`, `steer`: readers of ranges, which a transfer fetches before the rest.
 //! - `passthrough`, `direct`: bytes that are not stored, because the node has no space or must not keep them.
+//!   `read_ahead` limits their memory.
 //! - `ranged`: a range of a blob, from any of these.
 //! - `cache`: the files of an edge node or of a node with a bucket, which keep pulled blobs within a disk budget.
 //! - `buckets`: reads, writes and deletes the objects of a region with a bucket.
@@ -79,6 +80,7 @@ mod passthrough;
 mod plan;
 mod pulled;
 mod ranged;
+mod read_ahead;
 mod reads;
 mod reclaim;
 mod region_gauges;

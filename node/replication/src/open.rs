@@ -176,10 +176,13 @@ impl Opener {
         if !known.can_store {
             return Ok(self.pass_through(digest, known.size, range, relay).await?);
         }
-        match self.join(digest, &known, if relay { FetchReason::Relay } else { FetchReason::Pull }).await? {
-            Some(handle) => self.follow(digest, handle, range, relay).await,
+        match self.join(digest, &known, if relay { FetchReason::Relay } else { FetchReason::Pull }).await {
+            Ok(Some(handle)) => self.follow(digest, handle, range, relay).await,
             // The file may have left the cache of an edge node already.
-            None => self.just_finished(digest, &range).await.map_err(LookupError::TooEarly),
+            Ok(None) => self.just_finished(digest, &range).await.map_err(LookupError::TooEarly),
+            // A peer can ask other nodes, but a client cannot.
+            Err(BlobOpenError::Busy(_)) if !relay => Ok(self.pass_through(digest, known.size, range, relay).await?),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -234,11 +237,13 @@ impl Opener {
         range: Range<u64>,
     ) -> Result<Option<OpenedBlob>, BlobOpenError> {
         let transfer = if known.can_store && known.is_relay {
-            let Some(handle) = self.join(digest, known, FetchReason::Range).await? else {
+            match self.join(digest, known, FetchReason::Range).await {
+                Ok(Some(handle)) => Some(SteeringReader::new(handle, range.clone())),
                 // If the file has left the cache of an edge node already, the caller fetches the blob again.
-                return Ok(self.just_finished(digest, &range).await.ok());
-            };
-            Some(SteeringReader::new(handle, range.clone()))
+                Ok(None) => return Ok(self.just_finished(digest, &range).await.ok()),
+                Err(BlobOpenError::Busy(_)) => None,
+                Err(error) => return Err(error),
+            }
         } else {
             None
         };
@@ -313,11 +318,7 @@ impl Opener {
             // There is no first byte to wait for, so any source would seem to fail.
             return Ok(OpenedBlob::new(size, range, BlobSource::Local, empty()));
         }
-        let mut reader = self
-            .passthrough
-            .read(*digest, size, range.clone(), None, relay)
-            .await
-            .map_err(|_| BlobOpenError::Busy("transfers without local storage"))?;
+        let mut reader = self.passthrough.read(*digest, size, range.clone(), None, relay);
         let source = BlobSource::Through(reader.begin().await.map_err(FailoverReadError::open_error)?);
         Ok(OpenedBlob::read(size, range, source, reader))
     }

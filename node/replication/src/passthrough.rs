@@ -4,6 +4,7 @@
 use crate::body::SequentialReader;
 use crate::config::ReplicationConfig;
 use crate::error::BlobReadError;
+use crate::read_ahead::{ReadAheadBudget, ReadAheadShare};
 use crate::source::{FailoverReadError, FailoverReader, RelayGate, SourceClient};
 use crate::telemetry::ReadPurpose;
 use bytes::Bytes;
@@ -15,46 +16,48 @@ use portolan_store::{CHUNK_BYTES, PartReader};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Begins transfers without local storage. Their number is limited, because each may fill the window of a stream.
+/// Begins transfers without local storage. Some get the window of a stream, and request the whole blob. The others
+/// request it in pieces, each of which costs a round trip.
 pub(crate) struct PassthroughReads {
     sources: Arc<SourceClient>,
-    permits: Arc<Semaphore>,
-    place_wait: Duration,
+    windows: Arc<Semaphore>,
+    budget: ReadAheadBudget,
     stop: CancellationToken,
 }
 
 impl PassthroughReads {
-    pub(crate) fn new(config: &ReplicationConfig, sources: Arc<SourceClient>, stop: CancellationToken) -> Self {
-        let permits = Arc::new(Semaphore::new(config.max_passthroughs));
-        Self { sources, permits, place_wait: config.place_wait(), stop }
+    pub(crate) fn new(
+        config: &ReplicationConfig,
+        budget: ReadAheadBudget,
+        sources: Arc<SourceClient>,
+        stop: CancellationToken,
+    ) -> Self {
+        Self { sources, windows: Arc::new(Semaphore::new(config.max_passthroughs)), budget, stop }
     }
 
     /// Reads `range`. `prefix` has the first bytes of the blob that are stored here, and their number. The digest
     /// covers them too, because the client may have received some of them. `served` is set if another node reads
     /// through this one.
-    pub(crate) async fn read(
+    pub(crate) fn read(
         &self,
         digest: Digest,
         size: u64,
         range: Range<u64>,
         prefix: Option<(PartReader, u64)>,
         served: bool,
-    ) -> Result<PassthroughReader, BlobReadError> {
-        // A peer can ask other nodes, and waits for less time than a client.
-        let wait = if served { Duration::ZERO } else { self.place_wait };
-        let permit = timeout(wait, Arc::clone(&self.permits).acquire_owned()).await;
-        let permit = permit.map_err(|_| BlobReadError::Busy)?.map_err(|_| BlobReadError::Stopped)?;
+    ) -> PassthroughReader {
         let relay = Arc::<RelayGate>::default();
         if served {
             relay.serve();
         }
-        Ok(PassthroughReader {
-            reader: FailoverReader::new(Arc::clone(&self.sources), digest, size, relay).over(ConnectionClass::Paced),
+        let window = Arc::clone(&self.windows).try_acquire_owned().ok();
+        let reader = FailoverReader::new(Arc::clone(&self.sources), digest, size, relay).over(ConnectionClass::Paced);
+        PassthroughReader {
+            // A relay would otherwise verify the whole blob before it completes a piece.
+            reader: if window.is_none() && size > CHUNK_BYTES { reader.for_range() } else { reader },
             sources: Arc::clone(&self.sources),
             stop: self.stop.clone(),
             digest,
@@ -67,8 +70,11 @@ impl PassthroughReads {
             held_bytes: 0,
             ready: VecDeque::new(),
             from: None,
-            _permit: permit,
-        })
+            requested_end: if window.is_some() { size } else { 0 },
+            budget: self.budget.clone(),
+            share: None,
+            _window: window,
+        }
     }
 }
 
@@ -90,7 +96,11 @@ pub(crate) struct PassthroughReader {
     /// Bytes that may be returned.
     ready: VecDeque<Bytes>,
     from: Option<NodeId>,
-    _permit: OwnedSemaphorePermit,
+    /// End of the bytes that were requested from the source.
+    requested_end: u64,
+    budget: ReadAheadBudget,
+    share: Option<ReadAheadShare>,
+    _window: Option<OwnedSemaphorePermit>,
 }
 
 impl SequentialReader for PassthroughReader {
@@ -116,10 +126,23 @@ impl PassthroughReader {
     /// Reads the first bytes, and returns the node that sent them. Keeps the bytes for [`Self::next`]. The blob must
     /// not be empty.
     pub(crate) async fn begin(&mut self) -> Result<NodeId, FailoverReadError> {
-        let (from, bytes) = self.reader.next(self.offset, self.size, ReadPurpose::Through).await?;
+        let end = self.request_end();
+        let (from, bytes) = self.reader.next(self.offset, end, ReadPurpose::Through).await?;
         self.from = Some(from);
         self.take(&bytes);
         Ok(from)
+    }
+
+    /// Returns the end of the current request, or of the next one if that is complete.
+    fn request_end(&mut self) -> u64 {
+        if self.offset >= self.requested_end {
+            self.reader.finish();
+            self.share = None;
+            // The pieces double, so that many pulls that begin together do not delay the first bytes of each other.
+            let share = self.share.insert(self.budget.take(self.offset.min(self.size - self.offset)));
+            self.requested_end = self.size.min(self.offset + share.bytes());
+        }
+        self.requested_end
     }
 
     async fn pull(&mut self) -> Result<Bytes, BlobReadError> {
@@ -141,8 +164,9 @@ impl PassthroughReader {
             }
             return Ok(bytes);
         }
+        let end = self.request_end();
         tokio::select! {
-            next = self.reader.next(self.offset, self.size, ReadPurpose::Through) => match next {
+            next = self.reader.next(self.offset, end, ReadPurpose::Through) => match next {
                 Ok((from, bytes)) => {
                     self.from = Some(from);
                     Ok(bytes)

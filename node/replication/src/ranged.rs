@@ -5,10 +5,10 @@
 
 use crate::body::{BlobSource, SequentialReader};
 use crate::chunk_sums::{ChunkSums, ChunkSumsLookup};
-use crate::config::ReplicationConfig;
 use crate::direct::{DirectReadError, DirectReader, DirectReads, is_valid_chunk};
 use crate::error::{BlobOpenError, BlobReadError};
 use crate::fetch::Fetches;
+use crate::read_ahead::ReadAheadBudget;
 use crate::source::{FailoverReadError, SourceClient};
 use crate::steer::SteeringReader;
 use bytes::Bytes;
@@ -30,13 +30,13 @@ pub(crate) struct RangeReads {
 
 impl RangeReads {
     pub(crate) fn new(
-        config: &ReplicationConfig,
+        budget: ReadAheadBudget,
         sources: Arc<SourceClient>,
         tables: Arc<ChunkSumsLookup>,
         fetches: Arc<Fetches>,
         owner: (TaskTracker, CancellationToken),
     ) -> Self {
-        Self { direct: Arc::new(DirectReads::new(config, sources, owner)), tables, fetches }
+        Self { direct: Arc::new(DirectReads::new(budget, sources, owner)), tables, fetches }
     }
 
     /// Whether a range can be verified without the rest of the blob, because a checksum table is committed.
@@ -86,7 +86,6 @@ impl RangeReads {
         match reader.next_chunk().await {
             Ok(first) => reader.first = Some(first),
             Err(DirectReadError::Ended(error)) => return Err(error.open_error()),
-            Err(DirectReadError::Busy) => return Err(BlobOpenError::Busy("range reads")),
             Err(DirectReadError::Stopped) => return Err(BlobOpenError::Stopped),
         }
         Ok(Some(reader))
@@ -125,7 +124,6 @@ impl SequentialReader for RangeReader {
             let digest = self.digest;
             let chunk = self.next_chunk().await.map_err(|stop| match stop {
                 DirectReadError::Stopped => BlobReadError::Stopped,
-                DirectReadError::Busy => BlobReadError::Busy,
                 DirectReadError::Ended(FailoverReadError::Gone | FailoverReadError::Lost { .. })
                     if self.direct.received_wrong_bytes() =>
                 {

@@ -28,6 +28,7 @@ use crate::open::Opener;
 use crate::parts::FetchParts;
 use crate::passthrough::PassthroughReads;
 use crate::ranged::RangeReads;
+use crate::read_ahead::ReadAheadBudget;
 use crate::reclaim::ReclaimWorker;
 use crate::scrub::ScrubWorker;
 use crate::serve::BlobReadHandler;
@@ -78,9 +79,10 @@ fn readers(
         (Arc::clone(confirm), BlobCache::new(&me.region, blobs, consensus)),
         owner.clone(),
     );
+    let budget = ReadAheadBudget::new(config.max_cold_bytes);
     let ranges =
-        RangeReads::new(config, Arc::clone(&sources), Arc::clone(&tables), Arc::clone(&fetches), owner.clone());
-    let passthrough = Arc::new(PassthroughReads::new(config, Arc::clone(&sources), owner.1.clone()));
+        RangeReads::new(budget.clone(), Arc::clone(&sources), Arc::clone(&tables), Arc::clone(&fetches), owner.clone());
+    let passthrough = Arc::new(PassthroughReads::new(config, budget, Arc::clone(&sources), owner.1.clone()));
     let eraser = BlobEraser::new((blobs, consensus), (&fetches, confirm), upkeep);
     let opener = Opener::new(Arc::clone(&holders), Arc::clone(&local), Arc::clone(&fetches), passthrough, ranges);
     let (buckets, permits) = (buckets(), Arc::new(Semaphore::new(config.max_served)));

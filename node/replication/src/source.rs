@@ -17,12 +17,12 @@ use portolan_meta::id::NodeId;
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 use portolan_peer::{ConnectionClass, PeerError, Peers, ReadBlobCall, RelayMode, RemoteBlob};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 /// Retries at a relay that is busy. It may be about to notice that its own source is gone.
@@ -113,7 +113,10 @@ pub(crate) struct SourceClient {
     buckets: Arc<BucketClients>,
     open_timeout: Duration,
     stall_timeout: Duration,
+    place_wait: Duration,
     suspect_wrong: Duration,
+    /// When each node has last sent bytes for any read.
+    delivered_at: Mutex<HashMap<NodeId, Instant>>,
 }
 
 impl SourceClient {
@@ -130,7 +133,9 @@ impl SourceClient {
             buckets,
             open_timeout: config.open_timeout(),
             stall_timeout: config.stall_timeout(),
+            place_wait: config.place_wait(),
             suspect_wrong: Duration::from_millis(config.suspect_wrong_ms),
+            delivered_at: Mutex::default(),
         }
     }
 
@@ -164,6 +169,15 @@ impl SourceClient {
         // If this is unknown, the read itself reports the reason.
         let known = self.holders.of(digest).ok().flatten();
         known.and_then(|known| known.candidates.first().copied()).is_none_or(|first| first.relay)
+    }
+
+    /// Whether a read has failed only because of other reads. On a full link, a response waits behind their data.
+    fn is_busy(&self, node: NodeId, error: &PeerError, asked_at: Instant) -> bool {
+        match error {
+            PeerError::Busy => true,
+            PeerError::Deadline => self.delivered_at.lock().get(&node).is_some_and(|at| *at > asked_at),
+            _ => false,
+        }
     }
 
     async fn open(
@@ -355,6 +369,7 @@ impl FailoverReader {
             Ok(bytes) => {
                 if let Some(active_read) = active_read {
                     active_read.answered();
+                    self.sources.delivered_at.lock().insert(candidate.node, Instant::now());
                     self.sources.bandwidth.take(candidate.node, purpose.traffic(), bytes.len() as u64).await;
                     telemetry::fetched(candidate.node, purpose, bytes.len());
                 }
@@ -393,8 +408,18 @@ impl FailoverReader {
         offset: u64,
         end_of: &mut (dyn FnMut(bool) -> u64 + Send),
     ) -> Result<(), FailoverReadError> {
+        let deadline = Instant::now() + self.sources.open_timeout + self.sources.place_wait;
+        let mut busy_holders = Vec::new();
         loop {
-            let candidate = self.choose()?;
+            let candidate = match self.choose() {
+                Err(FailoverReadError::Lost { .. }) if !busy_holders.is_empty() && Instant::now() < deadline => {
+                    self.tried.retain(|tried| !busy_holders.contains(tried));
+                    busy_holders.clear();
+                    sleep(BUSY_PAUSE.mul_f64(rand::random_range(0.5..1.0))).await;
+                    continue;
+                }
+                chosen => chosen?,
+            };
             if candidate.relay && !self.relay.begin_relay() {
                 continue;
             }
@@ -407,6 +432,7 @@ impl FailoverReader {
             let is_peer = candidate.object.is_none();
             let trusted = is_peer && !self.silent.contains(&candidate.node) && !self.note_silence(candidate.node);
             let mut active_read = is_peer.then(|| self.sources.holders.begin(candidate));
+            let asked_at = Instant::now();
             match self.sources.open((candidate, trusted), (read, self.connection), self.size).await {
                 Ok(RemoteBlob { stream, .. }) => {
                     active_read.iter_mut().for_each(ActiveRead::opened);
@@ -416,6 +442,9 @@ impl FailoverReader {
                 Err(error) => {
                     active_read.iter_mut().for_each(|read| read.failed(&error));
                     drop(active_read);
+                    if !candidate.relay && self.sources.is_busy(candidate.node, &error, asked_at) {
+                        busy_holders.push(candidate);
+                    }
                     self.disconnect_failed(candidate, &error).await;
                 }
             }

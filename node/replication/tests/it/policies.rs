@@ -2,6 +2,7 @@
 //! its copy.
 
 use crate::cluster::{Cluster, Node, Plan, random, read_all, until};
+use futures::future::join_all;
 use portolan_meta::command::Command;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::placement::{self, Topology};
@@ -10,6 +11,7 @@ use portolan_meta::query;
 use portolan_meta::row::{BandwidthLimit, BandwidthRow, NodeState, TrafficClass};
 use portolan_oci::Digest;
 use portolan_replication::{BlobSource, ReplicationConfig};
+use portolan_store::CHUNK_BYTES;
 use tokio::time::Instant;
 
 /// A cluster that drops surplus copies soon.
@@ -100,6 +102,33 @@ async fn residency_allows_streaming_but_no_storage_in_other_regions() {
     }
     assert!(is_settled(&cluster, &digest, &[1, 0, 0]), "{:?}", files(&cluster, &digest));
     assert_eq!(cluster.nodes[1].replication.status().missing.iter().map(|row| row.copies).sum::<u64>(), 0);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn slow_clients_of_a_streaming_node_share_its_memory_and_lock_nobody_out() {
+    const CLIENTS: u64 = 24;
+    const BUDGET: u64 = 2 << 20;
+    let plan = quick(&["a", "b"], 3_600_000);
+    let config = ReplicationConfig { max_passthroughs: 1, max_cold_bytes: BUDGET, max_served: 4, ..plan.config };
+    let cluster = Cluster::start(Plan { config, ..plan }).await;
+    let (holder, node) = (&cluster.nodes[0], &cluster.nodes[1]);
+    holder.set_policy(regions(Regions::NeverOutside(region_names(&["a"])))).await;
+    let bytes = random(2, (2 << 20) + 17);
+    let (digest, size) = (holder.push(&bytes).await, bytes.len() as u64);
+    node.wait_known(&digest).await;
+    for range in [None, Some(1..size)] {
+        let (earlier_reads, mut bodies) = (holder.tamper.reads().len(), Vec::new());
+        for _ in 0..CLIENTS {
+            bodies.push(node.replication.open(&digest, range.clone()).await.unwrap());
+        }
+        let requested: u64 = holder.tamper.reads()[earlier_reads..].iter().map(|read| read.limit.unwrap_or(size)).sum();
+        assert!(requested <= size + BUDGET + CLIENTS * CHUNK_BYTES, "{requested} bytes wait in memory");
+        // More at a time than the holder serves.
+        for body in join_all(bodies.into_iter().map(read_all)).await {
+            assert!(body.unwrap() == bytes[usize::from(range.is_some())..]);
+        }
+    }
     cluster.shutdown().await;
 }
 

@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, Node, Plan, TIMEOUT, random, read_all, read_first,
 use crate::tamper::Behaviour;
 use futures::future::join_all;
 use portolan_oci::Digest;
-use portolan_replication::{BlobOpenError, ReplicationConfig};
+use portolan_replication::{BlobSource, ReplicationConfig};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -120,7 +120,7 @@ async fn a_pull_waits_for_a_slot_and_replaces_an_idle_range_transfer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_pull_without_a_free_slot_in_time_fails_as_busy() {
+async fn a_pull_without_a_free_slot_in_time_is_streamed() {
     let plan = plan(&["a", "b"]).with_long_timeouts();
     let config = ReplicationConfig { max_fetches: 1, place_wait_ms: 50, ..plan.config };
     let cluster = Cluster::start(Plan { config, ..plan }).await;
@@ -129,9 +129,10 @@ async fn a_pull_without_a_free_slot_in_time_fails_as_busy() {
     node.wait_known(&other).await;
     cluster.nodes[0].tamper.set(Behaviour::HoldsAt(1));
     let first = node.replication.open(&one, None).await.unwrap();
-    let refused = node.replication.open(&other, None).await;
-    assert!(matches!(refused, Err(BlobOpenError::Busy(_))), "{refused:?}");
+    let second = node.replication.open(&other, None).await.unwrap();
+    assert!(matches!(second.source, BlobSource::Through(_)), "{:?}", second.source);
     drop(first);
     cluster.nodes[0].tamper.set(Behaviour::Honest);
+    assert!(read_all(second).await.unwrap() == *blob(10, MIB));
     cluster.shutdown().await;
 }
