@@ -18,6 +18,7 @@ use portolan_cli::cli::{
 use portolan_cli::commands as clients;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_process::sabotage;
+use portolan_units::text::printable_lines;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ pub fn main() -> ExitCode {
         Err(error) => {
             let command_error = error.downcast_ref::<CommandError>();
             if !command_error.is_some_and(CommandError::is_reported) {
-                eprintln!("portolan: {}", command_error.map_or_else(|| format!("{error:#}"), CommandError::message));
+                let message = command_error.map_or_else(|| format!("{error:#}"), CommandError::message);
+                eprintln!("portolan: {}", printable_lines(&message));
             }
             command_error.map_or(ExitCode::FAILURE, CommandError::exit_code)
         }

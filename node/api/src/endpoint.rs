@@ -21,10 +21,10 @@ pub use subject::{EndpointSubject, OptionalPrefix, SubjectScope};
 use crate::call::AuthorizedRequest;
 use crate::errors::ApiError;
 use crate::query::Query;
-use crate::{dry_run, json_body};
+use crate::{dry_run, json_body, typed_text};
 use axum::body::Body;
 use futures::future::BoxFuture;
-use http::Response;
+use http::{Method, Response};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -82,6 +82,12 @@ where
         let scope = subject.as_ref().map_or(SubjectScope::Invalid, S::scope);
         let handle = async move |request| {
             let (subject, (call, body)) = (subject?, AdminCall::of(request, &self.route));
+            // A removal must be able to name everything that is stored.
+            if matches!(*self.route.method, Method::POST | Method::PUT) {
+                for parameter in self.route.parameters {
+                    typed_text::check_parameter(&call.query, parameter.name)?;
+                }
+            }
             // The slot is held until the report is complete.
             let _slot = if self.route.is_expensive { Some(call.transfers.reports.take().await?) } else { None };
             let idle_ms = call.registry.config().uploads.idle_timeout_ms;

@@ -2,6 +2,7 @@
 
 use crate::errors::ApiError;
 use crate::request_body::read_body_up_to;
+use crate::typed_text;
 use axum::body::Body;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error};
@@ -23,6 +24,7 @@ pub(crate) async fn parse<T: DeserializeOwned + Serialize>(
 /// accept arrays of their fields.
 fn read<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Result<T, ApiError> {
     let mut input: Value = serde_json::from_slice(bytes)?;
+    typed_text::check_body(&input)?;
     whole_numbers(&mut input);
     let parsed: T = serde_json::from_value(input.clone())?;
     if objects_match(&input, &serde_json::to_value(&parsed)?) {

@@ -83,6 +83,7 @@ mod span;
 mod stall;
 mod starting;
 mod token;
+mod typed_text;
 mod uploads;
 
 pub use incoming::{AcceptedConnection, ConnectionIo, tcp_incoming};

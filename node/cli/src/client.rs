@@ -21,7 +21,7 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A report of a node.
 pub struct ReportResponse<T> {
-    /// The parsed report.
+    /// The parsed report. Its texts are printable, unless the request was strict.
     pub data: T,
     /// The report as JSON.
     pub json: String,

@@ -3,6 +3,7 @@
 
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::lenient;
+use crate::printable_report::printable_report;
 use crate::request::{NodeRequest, NodeResponse, TIMEOUT};
 use futures::future::BoxFuture;
 use http::Method;
@@ -47,7 +48,7 @@ impl NodeClient {
             },
             replies: route.replies,
             is_dry_run: parameters.contains(&("dry_run", "true")),
-            parse: lenient::parse,
+            parse: |json| lenient::parse(&printable_report(json)),
             missing_body: PhantomData,
         }
     }

@@ -13,5 +13,6 @@ pub mod endpoint_request;
 pub mod fake_node;
 mod lenient;
 pub mod node_connection;
+mod printable_report;
 pub mod request;
 mod response_warnings;

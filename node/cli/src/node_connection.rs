@@ -1,6 +1,7 @@
 //! The connection to one node: sends single requests, and explains failures.
 
 use crate::lenient;
+use crate::printable_report::printable_report;
 use crate::request::{DownloadSlot, NodeRequest, NodeResponse};
 use crate::response_warnings::ResponseWarnings;
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use portolan_config::own_node::{authorities_of, registry_instead_of};
 use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_oci::ErrorBody;
 use portolan_process::client_error::ClientError;
+use portolan_units::text::printable;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::time::Duration;
@@ -214,7 +216,8 @@ impl NodeConnection {
     /// Converts an error response into an error.
     pub(crate) fn response_error(&self, response: &NodeResponse) -> ClientError {
         let (server, status) = (self.server.clone(), response.status);
-        match serde_json::from_str::<ErrorBody>(&response.body).ok().and_then(|body| body.errors.into_iter().next()) {
+        let body = serde_json::from_str::<ErrorBody>(&printable_report(&response.body));
+        match body.ok().and_then(|body| body.errors.into_iter().next()) {
             Some(entry) if !entry.message.is_empty() => {
                 let detail = entry.detail.unwrap_or_default();
                 let reasons = detail["reasons"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
@@ -255,7 +258,7 @@ fn address(server: &str) -> Option<Url> {
 /// The beginning of a text on one line, which is enough to recognise a server.
 fn one_line(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").chars().take(160).collect()
+    printable(&words.join(" ")).chars().take(160).collect()
 }
 
 /// The URL that a proxy names instead. Only reads without credentials follow it, and never to another scheme.

@@ -7,11 +7,13 @@
 //! - [`parse`]: from text;
 //! - [`exact`]: to text that parses to the same value;
 //! - [`rounded`]: to text for people, with about three digits;
-//! - [`time`]: dates and times of day.
+//! - [`time`]: dates and times of day;
+//! - [`text`]: texts of other people, for terminals.
 
 pub mod exact;
 pub mod parse;
 pub mod rounded;
+pub mod text;
 pub mod time;
 
 #[cfg(test)]

@@ -65,16 +65,19 @@ pub(super) async fn read_all<R: EndpointReply<Report: PagedReport>, S>(
     first.extend(endpoint.route.declares("n").then_some(("n", PAGE_SIZE)));
     let mut all = client.call(endpoint, &first).await?;
     let Some(mut next) = all.data.take_next() else { return Ok(all) };
+    // The JSON keeps the texts as the node has sent them.
+    let mut verbatim: R::Report = client.parse(&all.json)?;
     loop {
         let page = client.call(endpoint, &[&first[..], &[("after", &next)]].concat()).await?;
         all.data.append(page.data);
+        verbatim.append(client.parse(&page.json)?);
         all.warnings = all.warnings.merge(page.warnings);
         match all.data.take_next() {
             Some(after) => next = after,
             None => break,
         }
     }
-    all.json = serde_json::to_string(&all.data).map_err(std::io::Error::other)?;
+    all.json = serde_json::to_string(&verbatim).map_err(std::io::Error::other)?;
     Ok(all)
 }
 

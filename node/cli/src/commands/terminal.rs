@@ -4,9 +4,13 @@ use super::formatting;
 use crate::client::ReportResponse;
 use crate::response_warnings::ResponseWarnings;
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table, presets};
+use portolan_units::text::is_control;
 use std::fmt::{self, Display};
 use std::io::{self, IsTerminal, Write};
 use std::iter::{repeat, repeat_n};
+
+/// The escape sequences of [`paint`].
+const PAINT_CODES: [&str; 5] = ["[0m", "[1m", "[2m", "[31m", "[32m"];
 
 /// Whether to use colours: standard output is a terminal, and `NO_COLOR` is not set.
 pub(crate) fn colours() -> bool {
@@ -143,8 +147,30 @@ pub(crate) fn render_warnings(warnings: &ResponseWarnings) -> String {
 /// Fails if standard output is closed.
 pub fn print_line(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
+    let line = escape_controls(line, out.is_terminal());
     writeln!(out, "{line}")?;
     out.flush()
+}
+
+/// Escapes the control characters of texts that no report has supplied, such as those of files. The escapes are those
+/// of JSON, which thus keeps its values. In a pipe it also keeps its bytes, because audit lines have hashes.
+fn escape_controls(text: &str, is_terminal: bool) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        let is_kept = match character {
+            '\n' | '\t' => true,
+            '\r' => text[at..].starts_with("\r\n"),
+            '\u{1b}' => is_terminal && PAINT_CODES.iter().any(|code| text[at + 1..].starts_with(code)),
+            '\0'..' ' => false,
+            _ => !is_terminal || !is_control(character),
+        };
+        if is_kept {
+            escaped.push(character);
+        } else {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+        }
+    }
+    escaped
 }
 
 /// Asks a question on standard error, because standard output may be a file. Returns the answer.
@@ -197,7 +223,7 @@ pub enum Colour {
 
 #[cfg(test)]
 mod tests {
-    use super::{Colour, StyledLine};
+    use super::{Colour, StyledLine, escape_controls};
 
     #[test]
     fn only_sentences_are_wrapped_below_their_label() {
@@ -205,5 +231,12 @@ mod tests {
         assert_eq!(line.wrapped(16), std::slice::from_ref(&line));
         let texts: Vec<String> = line.into_sentence().wrapped(16).iter().map(ToString::to_string).collect();
         assert_eq!(texts, ["warning: one two", "         three"]);
+    }
+
+    #[test]
+    fn only_colours_and_line_ends_reach_a_terminal() {
+        let text = "\u{1b}[31ma\u{1b}[2K\rb\u{9b}\n";
+        assert_eq!(escape_controls(text, true), "\u{1b}[31ma\\u001b[2K\\u000db\\u009b\n");
+        assert_eq!(escape_controls(text, false), "\\u001b[31ma\\u001b[2K\\u000db\u{9b}\n");
     }
 }

@@ -48,3 +48,15 @@ async fn only_a_strict_request_refuses_unknown_settings() {
 fn an_undeclared_parameter_fails_the_tests_of_a_command() {
     drop(NodeClient::new("127.0.0.1:1").unwrap().call(&LIST_HOLDS, &[("name", "prod-eu")]));
 }
+
+#[tokio::test]
+async fn reports_and_errors_are_printable_and_the_json_is_unchanged() {
+    let json = r#"{"holds": [], "next": "a\u001b[2K\nb"}"#;
+    let report = client_of_node(200, json.to_owned()).call(&LIST_HOLDS, &[]).await.unwrap();
+    assert_eq!(report.data.next.unwrap(), "a\u{fffd}[2K b");
+    assert_eq!(report.json, json);
+    for body in [r#"{"errors": [{"code": "DENIED", "message": "a\u001b[2K\nb"}]}"#, "a\u{1b}[2K\nb"] {
+        let error = client_of_node(409, body.to_owned()).call(&LIST_HOLDS, &[]).await.err().unwrap();
+        assert!(error.to_string().contains("a\u{fffd}[2K b"), "{error:?}");
+    }
+}

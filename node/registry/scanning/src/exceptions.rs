@@ -105,7 +105,7 @@ impl ScanExceptions {
         if !(1_000..=365 * DAY_MS).contains(&for_ms) {
             return Err(invalid(format_args!("an exception lasts from 1 second to 365 days, not {for_ms} ms")));
         }
-        if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES || reason.contains(char::is_control) {
+        if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES {
             return Err(invalid(format_args!("give a reason in one line of up to {MAX_REASON_BYTES} bytes")));
         }
         self.state.reader.at_level(SCANNING, "exceptions").await?;

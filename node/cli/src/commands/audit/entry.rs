@@ -1,5 +1,6 @@
 //! A line of an audit log, for people.
 
+use portolan_units::text::printable;
 use portolan_units::time::second;
 use serde::Deserialize;
 use std::fmt::{self, Display};
@@ -75,11 +76,6 @@ impl Display for AuditEntry {
         }
         f.write_str(&printable(&text))
     }
-}
-
-/// Replaces control characters, because clients choose some of the texts, and a terminal would obey them.
-pub(super) fn printable(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { '\u{fffd}' } else { letter }).collect()
 }
 
 #[cfg(test)]

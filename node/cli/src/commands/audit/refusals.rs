@@ -1,8 +1,9 @@
 //! The requests that the mode `enforce` would refuse.
 
-use super::entry::{AuditEntry, printable};
+use super::entry::AuditEntry;
 use super::node_log::UnreadLog;
 use crate::commands::terminal::{align_right, render_table, table};
+use portolan_units::text::printable;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::HashMap;
