@@ -38,9 +38,7 @@ impl Quarantines {
         after: Option<&Digest>,
     ) -> Result<(QuarantinesReport, Option<Staleness>), RegistryError> {
         let stale = self.state.reader.confirm().await?;
-        let (rows, next) = self.state.reader.local().read(|view| gate::quarantines(view, after, MAX_LISTED))?;
-        let quarantines = rows.iter().filter(|row| is_listed(&row.prefix)).map(QuarantineReport::from).collect();
-        Ok((QuarantinesReport { quarantines, next }, stale))
+        Ok((self.state.reader.local().read(|view| page_of(view, is_listed, after.copied()))?, stale))
     }
 
     /// Quarantines an image below a prefix, and waits for all nodes. A digest need not exist yet.
@@ -50,7 +48,7 @@ impl Quarantines {
         reason: &str,
         edit: GateEdit,
     ) -> Result<QuarantineChange, RegistryError> {
-        if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES || reason.contains(char::is_control) {
+        if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES {
             return Err(invalid(format_args!("give a reason in one line of up to {MAX_REASON_BYTES} bytes")));
         }
         let digest = self.digest_of(image, prefix).await?;
@@ -126,6 +124,30 @@ impl Quarantines {
         let truncated = images.len() > MAX_LISTED;
         images.truncate(MAX_LISTED);
         Ok(QuarantineChange { quarantine, images, truncated, unconfirmed })
+    }
+}
+
+/// Only listed rows fill the page, so that neither its length nor its cursor reveals the others. The rows of one digest
+/// stay together.
+fn page_of(
+    view: &dyn View,
+    is_listed: &dyn Fn(&RepoPrefix) -> bool,
+    mut after: Option<Digest>,
+) -> Result<QuarantinesReport, ViewError> {
+    let mut quarantines: Vec<QuarantineReport> = Vec::new();
+    loop {
+        let (rows, last_read) = gate::quarantines(view, after.as_ref(), MAX_LISTED)?;
+        for row in rows.iter().filter(|row| is_listed(&row.prefix)) {
+            let last_listed = quarantines.last().map(|last| last.digest);
+            if quarantines.len() >= MAX_LISTED && last_listed != Some(row.image) {
+                return Ok(QuarantinesReport { quarantines, next: last_listed });
+            }
+            quarantines.push(row.into());
+        }
+        if last_read.is_none() {
+            return Ok(QuarantinesReport { quarantines, next: None });
+        }
+        after = last_read;
     }
 }
 

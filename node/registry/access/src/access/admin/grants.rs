@@ -198,6 +198,8 @@ fn page_of(
     n: usize,
 ) -> Result<GrantsReport, ViewError> {
     let mut grants = Vec::new();
+    // `after` also passes roles that the client may not see.
+    let mut last_listed = after.clone();
     let holders: Vec<Option<PrincipalId>> = match visible.own_subjects() {
         // Roles that the client may not see are not even read. So the time does not reveal whether there are any.
         Some(mut subjects) => {
@@ -216,11 +218,11 @@ fn page_of(
                     continue;
                 }
                 if grants.len() >= n {
-                    let next = after.map(|(holder, prefix)| format!("{}:{prefix}", holder.0));
+                    let next = last_listed.map(|(holder, prefix)| format!("{}:{prefix}", holder.0));
                     return Ok(GrantsReport { grants, next });
                 }
                 grants.extend(grant_reports(view, entry)?);
-                after = Some((entry.holder, entry.prefix.clone()));
+                last_listed = Some((entry.holder, entry.prefix.clone()));
             }
             if page.len() < PAGE {
                 break;

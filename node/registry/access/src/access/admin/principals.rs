@@ -271,6 +271,8 @@ fn page_of(
         }
         return Ok(PrincipalsReport { principals, next: None });
     }
+    // `after` also passes principals that the client may not see.
+    let mut last_listed = after;
     loop {
         let page = access::principals(view, Some(kind), after, PAGE)?;
         for (id, row) in &page {
@@ -278,10 +280,10 @@ fn page_of(
                 continue;
             }
             if principals.len() == n {
-                return Ok(PrincipalsReport { principals, next: after.map(|id| id.0.to_string()) });
+                return Ok(PrincipalsReport { principals, next: last_listed.map(|id| id.0.to_string()) });
             }
             principals.push(principal_report(view, (*id, row), None)?);
-            after = Some(*id);
+            last_listed = Some(*id);
         }
         if page.len() < PAGE {
             return Ok(PrincipalsReport { principals, next: None });
