@@ -1,33 +1,49 @@
-//! The log of a node that does not run on a terminal: one JSON object per line.
+//! The log of a node. One thread writes it, so that a reader that hangs stops no request: lines are dropped instead.
 //!
-//! The lines of requests wait for each other, because a write for each would take longer than a small read. Every other
-//! line is written before the call that logs it returns, after all earlier lines.
+//! The lines of requests wait for each other, because a write for each would take longer than a small read. While the
+//! reader keeps up, every other line is written before the call that logs it returns, after all earlier lines.
 
+use metrics::{counter, describe_counter};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Longest time for which the line of a request waits.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
-/// Size of the waiting lines in bytes at which requests wait until they are written.
-const WAITING_BYTES: usize = 1 << 20;
+/// Time for which a caller waits for a write. After that, no caller waits until the reader has caught up.
+const WRITE_TIMEOUT: Duration = Duration::from_millis(50);
+/// Size of the waiting lines in bytes from which those of requests are dropped.
+const REQUEST_BYTES: usize = 1 << 20;
+/// The same for all other lines, which are rarer and say more.
+const WAITING_BYTES: usize = 2 * REQUEST_BYTES;
+const DROPPED_LINES: &str = "portolan_log_dropped_lines_total";
 
 pub(crate) struct LogLines {
-    /// Beginning of each line: the name of the node, because logs of several nodes are collected in one place.
+    /// Beginning of each JSON object: the name of the node, because logs of several nodes are collected in one place.
+    /// Empty for text.
     start: String,
     waiting: Mutex<WaitingLines>,
-    /// Notified when the first line waits, and when the thread has to end.
-    changed: Condvar,
-    output: Mutex<LogOutput>,
+    /// Notified when the first line waits, and when a caller does.
+    added: Condvar,
+    /// Notified after each write.
+    written: Condvar,
 }
 
 #[derive(Default)]
 struct WaitingLines {
     bytes: Vec<u8>,
-    /// Whether the thread that writes them has ended.
-    is_closed: bool,
+    /// Number of all lines so far, without the dropped ones.
+    added: u64,
+    /// Number of those whose write has ended.
+    written: u64,
+    /// Number of dropped lines that the log has not reported yet.
+    dropped: u64,
+    /// Whether a caller waits for these lines.
+    is_awaited: bool,
+    /// Whether a caller has waited in vain since all lines were last written.
+    is_behind: bool,
     head: LineHead,
 }
 
@@ -55,21 +71,31 @@ impl LineHead {
     }
 }
 
-/// Its lock is taken before the waiting lines are, so that all lines keep their order.
-struct LogOutput {
-    file: Box<dyn Write + Send>,
-    /// Exchanged with the waiting lines for each write, so that both keep their memory.
-    lines: Vec<u8>,
+impl WaitingLines {
+    fn drop_line(&mut self) {
+        self.dropped += 1;
+        counter!(DROPPED_LINES).increment(1);
+    }
+}
+
+pub(crate) fn register_metric() {
+    describe_counter!(DROPPED_LINES, "Number of log lines that were dropped because standard error did not take them.");
+    counter!(DROPPED_LINES).increment(0);
 }
 
 impl LogLines {
-    pub(crate) fn new(node: &str, output: impl Write + Send + 'static) -> Arc<Self> {
-        Arc::new(Self {
-            start: format!("{{\"node\":{},", serde_json::Value::from(node)),
+    /// Starts a log of JSON objects with the name of the `node`, or else of text. Its thread ends with the process,
+    /// because nothing can interrupt a write that hangs.
+    pub(crate) fn start(node: Option<&str>, output: impl Write + Send + 'static) -> io::Result<Arc<Self>> {
+        let lines = Arc::new(Self {
+            start: node.map(|node| format!("{{\"node\":{},", serde_json::Value::from(node))).unwrap_or_default(),
             waiting: Mutex::default(),
-            changed: Condvar::new(),
-            output: Mutex::new(LogOutput { file: Box::new(output), lines: Vec::new() }),
-        })
+            added: Condvar::new(),
+            written: Condvar::new(),
+        });
+        let writer = Arc::clone(&lines);
+        thread::Builder::new().name("log".to_owned()).spawn(move || writer.write_forever(output))?;
+        Ok(lines)
     }
 
     /// Adds the line of a request. `event` is a JSON object without time and level.
@@ -77,18 +103,24 @@ impl LogLines {
         // A time before 1970 cannot be formatted.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut waiting = self.waiting.lock();
-        let WaitingLines { bytes, head, .. } = &mut *waiting;
-        let is_first = bytes.is_empty();
-        self.add(bytes, head.at(now), event);
-        waiting.bytes.push(b'\n');
-        let may_wait = !waiting.is_closed && waiting.bytes.len() < WAITING_BYTES;
-        drop(waiting);
-        if !may_wait {
-            // A log that cannot be written has no other place for errors.
-            let _ = self.write_waiting();
-        } else if is_first {
-            self.changed.notify_one();
+        if waiting.is_behind && waiting.bytes.len() >= REQUEST_BYTES {
+            return waiting.drop_line();
         }
+        let WaitingLines { bytes, head, added, .. } = &mut *waiting;
+        if bytes.is_empty() {
+            self.added.notify_one();
+        }
+        self.add(bytes, head.at(now), event);
+        bytes.push(b'\n');
+        *added += 1;
+        if waiting.bytes.len() >= REQUEST_BYTES && !waiting.is_behind {
+            self.await_write(&mut waiting, WRITE_TIMEOUT);
+        }
+    }
+
+    /// Waits until all lines so far are written, for at most `limit`.
+    pub(crate) fn flush_within(&self, limit: Duration) {
+        self.await_write(&mut self.waiting.lock(), limit);
     }
 
     /// Adds a JSON object with further fields at its beginning.
@@ -98,25 +130,38 @@ impl LogLines {
         }
     }
 
-    /// Returns once all lines have been written that were added before the call.
-    fn write_waiting(&self) -> io::Result<()> {
-        let mut output = self.output.lock();
-        let LogOutput { file, lines } = &mut *output;
-        std::mem::swap(&mut self.waiting.lock().bytes, lines);
-        let written = file.write_all(lines);
-        lines.clear();
-        written
+    fn await_write(&self, waiting: &mut MutexGuard<'_, WaitingLines>, limit: Duration) {
+        let last = waiting.added;
+        waiting.is_awaited = true;
+        self.added.notify_one();
+        self.written.wait_while_for(waiting, |waiting| waiting.written < last, limit);
+        waiting.is_behind |= waiting.written < last;
     }
 
-    fn write_until_closed(&self) {
+    fn write_forever(&self, mut output: impl Write) {
+        // Exchanged with the waiting lines for each write, so that both keep their memory.
+        let mut lines = Vec::new();
         let mut waiting = self.waiting.lock();
-        while !waiting.is_closed {
-            if waiting.bytes.is_empty() {
-                self.changed.wait(&mut waiting);
-            } else {
-                self.changed.wait_for(&mut waiting, LONGEST_WAIT);
-                let _ = MutexGuard::unlocked(&mut waiting, || self.write_waiting());
+        loop {
+            self.added.wait_while(&mut waiting, |waiting| waiting.bytes.is_empty());
+            self.added.wait_while_for(&mut waiting, |waiting| !waiting.is_awaited && !waiting.is_behind, LONGEST_WAIT);
+            std::mem::swap(&mut waiting.bytes, &mut lines);
+            waiting.is_awaited = false;
+            let last = waiting.added;
+            if MutexGuard::unlocked(&mut waiting, || output.write_all(&lines)).is_err() {
+                counter!(DROPPED_LINES).increment(last - waiting.written);
             }
+            lines.clear();
+            waiting.written = last;
+            self.written.notify_all();
+            if waiting.dropped > 0 && waiting.bytes.len() < WAITING_BYTES {
+                // The log is still behind, so this line does not wait for its own thread.
+                let lines = std::mem::take(&mut waiting.dropped);
+                MutexGuard::unlocked(&mut waiting, || {
+                    tracing::warn!(lines, "dropped log lines: the reader of standard error is too slow");
+                });
+            }
+            waiting.is_behind &= !waiting.bytes.is_empty();
         }
     }
 }
@@ -124,8 +169,16 @@ impl LogLines {
 impl Write for &LogLines {
     /// Each call gets a whole line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.add(&mut self.waiting.lock().bytes, b"", line);
-        self.write_waiting()?;
+        let mut waiting = self.waiting.lock();
+        if waiting.is_behind && waiting.bytes.len() >= WAITING_BYTES {
+            waiting.drop_line();
+            return Ok(line.len());
+        }
+        self.add(&mut waiting.bytes, b"", line);
+        waiting.added += 1;
+        if !waiting.is_behind {
+            self.await_write(&mut waiting, WRITE_TIMEOUT);
+        }
         Ok(line.len())
     }
 
@@ -134,97 +187,48 @@ impl Write for &LogLines {
     }
 }
 
-/// The thread that writes the lines of requests. Dropping it writes those that still wait. From then on, none waits.
-pub(crate) struct LogThread {
-    lines: Arc<LogLines>,
-    /// `None` once it has ended.
-    thread: Option<JoinHandle<()>>,
-}
-
-impl LogThread {
-    pub(crate) fn start(lines: Arc<LogLines>) -> io::Result<Self> {
-        let writer = Arc::clone(&lines);
-        let thread = thread::Builder::new().name("log".to_owned()).spawn(move || writer.write_until_closed())?;
-        Ok(Self { lines, thread: Some(thread) })
-    }
-}
-
-impl Drop for LogThread {
-    fn drop(&mut self) {
-        self.lines.waiting.lock().is_closed = true;
-        self.lines.changed.notify_one();
-        if let Some(thread) = self.thread.take() {
-            // A panic of the thread is in the log already.
-            let _ = thread.join();
-        }
-        let _ = self.lines.write_waiting();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-    use super::{LineHead, LogLines, LogThread, WAITING_BYTES};
+    use super::{DROPPED_LINES, LineHead, LogLines, WAITING_BYTES};
+    use metrics_exporter_prometheus::PrometheusBuilder;
     use serde_json::Value;
-    use std::io::{self, Write};
+    use std::io::{BufRead, BufReader, Write};
+    use std::os::unix::net::UnixStream;
     use std::sync::Arc;
-    use std::sync::mpsc::{Receiver, Sender, channel};
     use std::time::Duration;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// Sends each write to the test.
-    struct Output(Sender<Vec<u8>>);
-
-    impl Write for Output {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.send(bytes.to_vec()).map_err(io::Error::other)?;
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    /// The messages of the next write.
-    fn messages(output: &Receiver<Vec<u8>>) -> Vec<String> {
-        let text = String::from_utf8(output.recv_timeout(TIMEOUT).unwrap()).unwrap();
-        assert!(text.ends_with('\n'), "{text:?}");
-        let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-        let message = |line: Value| {
-            assert_eq!(line["node"], "eu-\"1", "{line}");
-            line["message"].as_str().unwrap().to_owned()
-        };
-        lines.map(message).collect()
+    /// A log, and its lines. Writes hang once the test has left enough of them unread.
+    fn start(node: Option<&str>) -> (Arc<LogLines>, impl Iterator<Item = String>) {
+        let (output, reader) = UnixStream::pair().unwrap();
+        reader.set_read_timeout(Some(TIMEOUT)).unwrap();
+        (LogLines::start(node, output).unwrap(), BufReader::new(reader).lines().map(Result::unwrap))
     }
 
     #[test]
-    fn only_lines_of_requests_wait_and_all_keep_their_order() {
-        let (sender, output) = channel();
-        let log = LogLines::new("eu-\"1", Output(sender));
-        for message in ["1", "2"] {
-            log.write_request(format!("{{\"message\":\"{message}\"}}").as_bytes());
+    fn all_lines_name_the_node_and_keep_their_order() {
+        let (log, mut lines) = start(Some("eu-\"1"));
+        log.write_request(b"{\"message\":1}");
+        (&*log).write_all(b"{\"level\":\"WARN\",\"message\":2}\n").unwrap();
+        log.write_request(b"{\"message\":3}");
+        for message in 1..=3 {
+            let line: Value = serde_json::from_str(&lines.next().unwrap()).unwrap();
+            assert!(line["node"] == "eu-\"1" && line["message"] == message, "{line}");
         }
-        assert!(output.try_recv().is_err(), "a write for the line of a request");
-        (&*log).write_all(b"{\"level\":\"WARN\",\"message\":\"3\"}\n").unwrap();
-        assert_eq!(messages(&output), ["1", "2", "3"]);
-        assert!(output.try_recv().is_err(), "a line was written twice");
     }
 
     #[test]
     fn a_request_has_time_and_level() {
-        let (sender, output) = channel();
-        let log = LogLines::new("a", Output(sender));
+        let (log, mut lines) = start(Some("a"));
         log.write_request(b"{\"message\":\"request\"}");
-        log.write_waiting().unwrap();
-        let text = String::from_utf8(output.recv_timeout(TIMEOUT).unwrap()).unwrap();
-        let rest = text.strip_prefix("{\"node\":\"a\",\"timestamp\":\"").unwrap();
-        let (time, rest) = rest.split_once('"').unwrap();
-        let shape: String = time.chars().map(|c| if c.is_ascii_digit() { '0' } else { c }).collect();
-        assert_eq!(shape, "0000-00-00T00:00:00.000000Z");
-        assert_eq!(rest, ",\"level\":\"INFO\",\"message\":\"request\"}\n");
+        let shape = lines.next().unwrap().replace(|character: char| character.is_ascii_digit(), "0");
+        assert_eq!(
+            shape,
+            r#"{"node":"a","timestamp":"0000-00-00T00:00:00.000000Z","level":"INFO","message":"request"}"#
+        );
     }
 
     #[test]
@@ -237,27 +241,24 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_writes_lines_of_requests_soon_and_its_end_writes_the_last() {
-        let (sender, output) = channel();
-        let log = LogLines::new("eu-\"1", Output(sender));
-        let thread = LogThread::start(Arc::clone(&log)).unwrap();
-        log.write_request(b"{\"message\":\"soon\"}");
-        assert_eq!(messages(&output), ["soon"]);
-        log.write_request(b"{\"message\":\"last\"}");
-        drop(thread);
-        assert_eq!(messages(&output), ["last"]);
-        log.write_request(b"{\"message\":\"late\"}");
-        assert_eq!(messages(&output), ["late"]);
+    fn a_reader_that_hangs_loses_counted_requests_but_no_warning() {
+        const REQUESTS: usize = 5_000;
+        let (log, lines) = start(Some("a"));
+        let recorder = PrometheusBuilder::new().build_recorder();
+        let event = format!("{{\"message\":\"{}\"}}", "x".repeat(1_000));
+        metrics::with_local_recorder(&recorder, || (0..REQUESTS).for_each(|_| log.write_request(event.as_bytes())));
+        (&*log).write_all(b"{\"message\":\"warning\"}\n").unwrap();
+        let dropped = REQUESTS - lines.take_while(|line| !line.contains("warning")).count();
+        let metrics = recorder.handle().render();
+        assert!(metrics.contains(&format!("{DROPPED_LINES} {dropped}\n")), "{dropped} are missing: {metrics}");
     }
 
     #[test]
-    fn the_waiting_lines_are_limited() {
-        let (sender, output) = channel();
-        let log = LogLines::new("a", Output(sender));
-        let event = format!("{{\"message\":\"{}\"}}", "x".repeat(WAITING_BYTES / 4));
-        for _ in 0..4 {
-            log.write_request(event.as_bytes());
-        }
-        assert!(output.try_recv().is_ok());
+    fn text_for_a_terminal_that_hangs_is_limited_too() {
+        let (log, mut lines) = start(None);
+        let line = "x".repeat(1_000) + "\n";
+        (0..6_000).for_each(|_| (&*log).write_all(line.as_bytes()).unwrap());
+        assert!(log.waiting.lock().bytes.len() < WAITING_BYTES + line.len());
+        assert_eq!(lines.next().unwrap(), line.trim_end());
     }
 }

@@ -1,6 +1,6 @@
 //! Logs, traces and metrics of a serving node.
 
-use crate::log_lines::{LogLines, LogThread};
+use crate::log_lines::{self, LogLines};
 use crate::recorder;
 use metrics_exporter_prometheus::PrometheusHandle;
 use portolan_api::{REQUEST_LOG_TARGET, RequestLog, RequestSpanSubscriber, set_request_log};
@@ -25,6 +25,8 @@ const LEVELS_VARIABLE: &str = "RUST_LOG";
 const LEVEL_NAMES: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// Time limit at a stop for the export of the last traces.
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit at a stop for the last lines of the log.
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which samples are merged into the histograms, and gauges are updated.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,8 +37,7 @@ pub struct Telemetry {
     metrics: PrometheusHandle,
     terminal: bool,
     shows_errors: bool,
-    /// Writes the lines of requests. `None` on a terminal, and if the levels hide these lines.
-    request_lines: Option<LogThread>,
+    lines: Arc<LogLines>,
 }
 
 /// The levels in `RUST_LOG`. If it is invalid, the default levels and the reason. A misspelt level would count as the
@@ -106,16 +107,13 @@ fn is_enabled(levels: &EnvFilter, check: impl FnOnce() -> bool) -> bool {
     tracing::subscriber::with_default(subscriber, check)
 }
 
-/// Sends the lines of requests to the log, past `tracing`. Returns the thread that writes them, unless the levels hide
-/// them.
-fn log_requests(lines: Arc<LogLines>, are_shown: bool) -> Result<Option<LogThread>, CommandError> {
-    if !are_shown {
+/// Sends the lines of requests to the log, past `tracing`, unless the levels hide them.
+fn log_requests(lines: Arc<LogLines>, are_shown: bool) {
+    if are_shown {
+        set_request_log(RequestLog::Lines(Box::new(move |event: &[u8]| lines.write_request(event))));
+    } else {
         set_request_log(RequestLog::Off);
-        return Ok(None);
     }
-    let thread = LogThread::start(Arc::clone(&lines)).map_err(CommandError::start("starting the thread of the log"))?;
-    set_request_log(RequestLog::Lines(Box::new(move |event: &[u8]| lines.write_request(event))));
-    Ok(Some(thread))
 }
 
 /// Whether a word begins like the name of a module that logs.
@@ -134,11 +132,13 @@ impl Telemetry {
             levels(std::env::var_os(LEVELS_VARIABLE).map(|value| value.to_string_lossy().into_owned()));
         let (terminal, shows_errors) = (io::stderr().is_terminal(), shows_errors(&filter));
         let shows_requests = shows_requests(&filter);
-        let lines = (!terminal).then(|| LogLines::new(node, io::stderr()));
-        let log_layer = tracing_subscriber::fmt::layer();
-        let log_layer = match &lines {
-            Some(lines) => log_layer.with_writer(Arc::clone(lines)).json().flatten_event(true).boxed(),
-            None => log_layer.with_writer(io::stderr).with_ansi(std::env::var_os("NO_COLOR").is_none()).boxed(),
+        let lines = LogLines::start((!terminal).then_some(node), io::stderr())
+            .map_err(CommandError::start("starting the thread of the log"))?;
+        let log_layer = tracing_subscriber::fmt::layer().with_writer(Arc::clone(&lines));
+        let log_layer = if terminal {
+            log_layer.with_ansi(std::env::var_os("NO_COLOR").is_none()).boxed()
+        } else {
+            log_layer.json().flatten_event(true).boxed()
         };
         let (traces, traces_error) = match Exporter::from_environment("portolan", node) {
             Ok(traces) => (traces, None),
@@ -161,11 +161,11 @@ impl Telemetry {
             tracing::warn!(error = chain(&error), "no traces are exported");
         }
         let metrics = recorder::install()?;
-        let request_lines = match lines {
-            Some(lines) => log_requests(lines, shows_requests)?,
-            None => None,
-        };
-        Ok(Self { traces, metrics, terminal, shows_errors, request_lines })
+        log_lines::register_metric();
+        if !terminal {
+            log_requests(Arc::clone(&lines), shows_requests);
+        }
+        Ok(Self { traces, metrics, terminal, shows_errors, lines })
     }
 
     /// Returns a handle that renders all metrics in Prometheus format.
@@ -192,15 +192,14 @@ impl Telemetry {
         !self.terminal && self.shows_errors
     }
 
-    /// Exports the remaining traces, with a time limit, and writes the last lines of requests. Only the first call has
-    /// an effect.
+    /// Exports the remaining traces and writes the last lines of the log, each with a time limit.
     pub fn flush(&mut self) {
         if let Some(traces) = self.traces.take()
             && let Err(error) = traces.shutdown(TRACE_FLUSH_TIMEOUT)
         {
             tracing::warn!(%error, "the last traces were not exported");
         }
-        drop(self.request_lines.take());
+        self.lines.flush_within(LOG_FLUSH_TIMEOUT);
     }
 }
 
