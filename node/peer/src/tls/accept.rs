@@ -26,6 +26,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Pause after an accept error, such as "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Time in which a caller has to begin its handshake while half of the permitted handshakes are running. Silent
+/// connections would otherwise keep members in the listen queue.
+const CROWDED_TIMEOUT: Duration = Duration::from_millis(100);
 /// Interval at which refused connections are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of bytes that a newcomer may send over a connection: more than its only request has. The limits of HTTP/2 are
@@ -217,7 +220,11 @@ impl TlsListener {
         };
         let (acceptor, deadline) = (self.acceptor.clone(), self.deadline);
         let newcomers = Arc::clone(&self.newcomers);
+        let is_crowded = self.handshakes.len() > self.max_handshakes / 2;
         self.handshakes.push(Box::pin(async move {
+            if is_crowded && timeout(CROWDED_TIMEOUT, stream.peek(&mut [0])).await.is_err() {
+                return (remote, Err(io::ErrorKind::TimedOut.into()));
+            }
             let result = match timeout(deadline, handshake(acceptor, stream, remote, permit, newcomers)).await {
                 Ok(result) => result,
                 Err(_) => Err(io::ErrorKind::TimedOut.into()),

@@ -239,3 +239,18 @@ fn an_error_names_the_invalid_pem_text() {
         assert!(PeerTlsAcceptor::new(&material).is_err());
     }
 }
+
+#[tokio::test]
+async fn silent_connections_cannot_take_all_handshakes() {
+    let authority = Authority::new();
+    let config = PeerConfig { handshake_timeout_ms: 3_600_000, max_handshakes: 4, ..PeerConfig::default() };
+    let (server, address) = serve(&authority.node(SERVER_NAME), &config).await;
+    let mut silent = Vec::new();
+    for _ in 0..8 {
+        silent.push(TcpStream::connect(address).await.unwrap());
+    }
+    let peers = tls_caller(&authority.node(SERVER_NAME), address);
+    eventually("a handshake", async || peers.ping(PEER, TIMEOUT).await.is_ok()).await;
+    drop(silent);
+    server.stop().await;
+}
