@@ -15,8 +15,8 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   restart: unless-stopped
-  # A node first tells load balancers that it stops, and then finishes its requests.
-  stop_grace_period: 40s
+  # A node first tells load balancers that it stops, and then finishes the pulls and uploads that advance.
+  stop_grace_period: 10m
   healthcheck:
     interval: 2s
 

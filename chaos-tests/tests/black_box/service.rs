@@ -137,8 +137,8 @@ async fn a_node_reports_its_start_a_reload_and_its_stop() -> Result<()> {
 
     service.signal(Signal::TERM)?;
     let reports = service.reports_until("STATUS=stopping").await?;
-    // `limits.shutdown_ms`, and 5 s for the exit.
-    assert_eq!(reports, ["STOPPING=1", "EXTEND_TIMEOUT_USEC=25000000", "STATUS=stopping"]);
+    // `limits.drain_ms`, `limits.shutdown_ms`, and 5 s for the exit.
+    assert_eq!(reports, ["STOPPING=1", "EXTEND_TIMEOUT_USEC=565000000", "STATUS=stopping"]);
     assert_eq!(tokio::time::timeout(WITHIN, service.process.wait()).await??.code(), Some(0));
     Ok(())
 }

@@ -37,7 +37,7 @@ spec:
       {{- with include "portolan.account" $ }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
-      # A node that stops may wait until those of other regions have restarted.
+      # A node that stops may wait until those of other regions have restarted, and for its pulls and uploads.
       terminationGracePeriodSeconds: 600
       {{- include "portolan.pod" $pod | nindent 6 }}
       {{- with .affinity }}

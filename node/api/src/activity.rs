@@ -82,6 +82,13 @@ struct ActivityState {
     unread: HashMap<u64, Instant>,
     next_number: u64,
     moved_at: Option<Instant>,
+    progress: Option<TrafficSample>,
+}
+
+#[derive(Clone, Copy)]
+struct TrafficSample {
+    moved: u64,
+    at: Instant,
 }
 
 impl ActivityState {
@@ -96,6 +103,7 @@ impl ActivityState {
             unread: HashMap::new(),
             next_number: 0,
             moved_at: None,
+            progress: None,
         }
     }
 
@@ -213,6 +221,17 @@ impl ConnectionActivity {
         } else {
             requests.current_wait(&self.traffic, Instant::now()).map(|(_, since)| since)
         }
+    }
+
+    /// Returns the time of the latest call that has found progress. The first call counts as one.
+    pub(crate) fn sample_progress(&self) -> Instant {
+        let now = TrafficSample { moved: self.traffic.moved(), at: Instant::now() };
+        let mut requests = self.lock();
+        let last = requests.progress.get_or_insert(now);
+        if now.moved > last.moved + MOVED_BYTES {
+            *last = now;
+        }
+        last.at
     }
 
     /// Asks the connection to end after the requests in progress.

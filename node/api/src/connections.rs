@@ -67,6 +67,11 @@ impl Connections {
         OpenConnection { connections: Arc::clone(self), number, _slot: slot }
     }
 
+    /// Returns the time at which a call has last found progress on one of the connections that are still open.
+    pub(crate) fn sample_progress(&self) -> Option<Instant> {
+        self.lock().connections.values().map(|activity| activity.sample_progress()).max()
+    }
+
     fn close_idle(&self) {
         let mut open = self.lock();
         let mut idle: Vec<(Instant, u64)> =

@@ -39,6 +39,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const LAST_REQUESTS: Duration = Duration::from_secs(1);
 /// Time in which a new client has to send its first request while other clients wait for its slot.
 const FIRST_REQUEST: Duration = Duration::from_secs(1);
+/// Interval at which a server that stops checks whether its connections advance.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Window of one HTTP/2 stream, in bytes: the data that a client may send ahead.
 const STREAM_WINDOW: u32 = 2 << 20;
 /// Window of all streams of an HTTP/2 connection, in bytes.
@@ -63,7 +65,7 @@ pub struct ServeLimits {
     pub header_timeout: Duration,
     /// Time after which a connection is closed if the client does not read the response.
     pub stall_timeout: Duration,
-    /// Time for which requests in progress may continue once the port is closed. Then their connections are closed.
+    /// Time without progress on any connection after which a server with a closed port closes them all.
     pub drain: Duration,
 }
 
@@ -100,7 +102,7 @@ struct HttpServer {
 }
 
 /// Serves until `stop.closing` is cancelled. Then it accepts the clients that have already connected, lets requests in
-/// progress continue for `limits.drain`, and closes the remaining connections. Returns the number of these.
+/// progress continue while they advance, and closes the remaining connections. Returns the number of these.
 pub fn serve<'s, Io: ConnectionIo>(
     incoming: impl Stream<Item = io::Result<AcceptedConnection<Io>>> + Send + 's,
     service: impl PortService,
@@ -142,14 +144,23 @@ async fn serve_until_closed(
         stop.closing.cancelled().await;
         tokio::time::sleep(LAST_REQUESTS).await;
     };
+    // So that the silence of a client counts from the beginning of the stop.
+    let samples = async {
+        stop.leaving.cancelled().await;
+        loop {
+            server.connections.sample_progress();
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        }
+    };
     tokio::select! {
+        () = samples => {}
         () = accept(incoming, &server, &mut tasks) => {}
         // A handshake that does not end must not delay the stop.
         () = closed => {}
     }
     // The stream of connections may also end on its own.
     stop.closing.cancel();
-    drain(tasks, limits.drain).await
+    drain(tasks, &server.connections, limits.drain).await
 }
 
 async fn accept(
@@ -175,15 +186,21 @@ async fn accept(
     }
 }
 
-/// Waits for the connections to end, then closes the remaining ones and returns their number.
-async fn drain(mut connections: JoinSet<()>, limit: Duration) -> usize {
-    let all_ended = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(limit, all_ended).await.is_ok() {
-        return 0;
+/// Waits for the connections to end, while any of them advances. Then closes the remaining ones and returns their
+/// number.
+async fn drain(mut tasks: JoinSet<()>, connections: &Connections, max_silence: Duration) -> usize {
+    loop {
+        let all_ended = async { while tasks.join_next().await.is_some() {} };
+        if tokio::time::timeout(PROGRESS_INTERVAL, all_ended).await.is_ok() {
+            return 0;
+        }
+        if connections.sample_progress().is_some_and(|at| at.elapsed() >= max_silence) {
+            break;
+        }
     }
-    let cut = connections.len();
+    let cut = tasks.len();
     tracing::warn!(connections = cut, "closed connections with requests in flight at the end of the drain");
-    connections.shutdown().await;
+    tasks.shutdown().await;
     cut
 }
 

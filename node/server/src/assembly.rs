@@ -19,6 +19,7 @@ use crate::members::{other_members, static_members};
 use crate::net::PeerNetwork;
 use crate::peer_tls::PeerCertificateRenewal;
 use crate::recovery::{follow_later_epoch, restart_with};
+use crate::stop::{StopTimes, drain, max_silence};
 use crate::storage::NodeStorage;
 use crate::task_group::TaskGroup;
 use crate::telemetry::Telemetry;
@@ -29,7 +30,7 @@ use portolan_auth::{AdminToken, AuthMode};
 use portolan_config::config::NodeConfig;
 use portolan_config::data_dir;
 use portolan_config::own_address::is_own_address;
-use portolan_consensus::{Consensus, LocalNode, Timing};
+use portolan_consensus::{Consensus, LocalNode};
 use portolan_keyring::Keyring;
 use portolan_meta::id::NodeId;
 use portolan_meta::query;
@@ -47,10 +48,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-/// Number of heartbeats, beyond the election timeout, for which a stopping leader waits for its successor: one for the
-/// voters to report their condition, and two for the takeover.
-const HANDOVER_HEARTBEATS: u32 = 3;
 
 /// Time limit for the commit of pushes whose clients have disconnected, after all other requests have ended.
 const DISCONNECTED_PUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -83,32 +80,6 @@ pub struct RunningNode {
     folder: DataDir,
 }
 
-/// Time limits for the steps of a stop.
-struct StopTimes {
-    /// Until no other node is in maintenance. The node still serves, and the other limits begin afterwards.
-    maintenance_wait: Duration,
-    /// Until another voter has taken over the leadership.
-    handover: Duration,
-    /// Until load balancers notice that the node is not ready. At most half of `shutdown`.
-    leave: Duration,
-    /// The whole stop, from the signal or the end of the wait to the exit.
-    shutdown: Duration,
-    /// Beginning of the stop, if the node continued to serve after it.
-    leaving_since: Option<Instant>,
-}
-
-impl StopTimes {
-    fn of(config: &NodeConfig) -> Self {
-        Self {
-            maintenance_wait: config.maintenance_wait,
-            handover: leadership_transfer_timeout(config.consensus.profile.timing()),
-            leave: config.leave.min(config.shutdown / 2),
-            shutdown: config.shutdown,
-            leaving_since: None,
-        }
-    }
-}
-
 impl RunningNode {
     /// Starts a node. Returns once it serves; it may not have a leader yet.
     ///
@@ -133,7 +104,7 @@ impl RunningNode {
         log_start(&config);
 
         let (serving, progress) = (Arc::new(OnceLock::new()), StartProgress::default());
-        let mut ops = start_ops(Arc::clone(&serving), progress.clone(), listeners.ops, metrics.clone());
+        let mut ops = start_ops(&config, Arc::clone(&serving), progress.clone(), listeners.ops, metrics.clone());
         let tls = node_tls.public.take();
         let mut public = PublicPort::open(&config, listeners.public, tls, progress.clone(), known.is_some());
         let (net, mut peer_server) = PeerNetwork::open(&config, &node_tls, listeners.peer, known.as_ref());
@@ -248,6 +219,21 @@ impl RunningNode {
         }
     }
 
+    /// Transfers the leadership, and waits for the pulls and uploads that advance.
+    ///
+    /// # Errors
+    /// Fails if Raft fails meanwhile.
+    pub async fn finish_transfers(&mut self, signalled_at: Instant) -> Result<(), CommandError> {
+        self.transfer_leadership().await;
+        let ended = tokio::select! {
+            () = drain(&self.registry, &mut self.public.group, &self.times, signalled_at) => Ok(()),
+            error = self.consensus.failed() => Err(CommandError::Consensus(error)),
+        };
+        // The other steps keep half of the limit, however long the transfers took.
+        self.times.leaving_since = self.times.leaving_since.max(Instant::now().checked_sub(self.times.shutdown / 2));
+        ended
+    }
+
     /// Stops the parts of the node in reverse order, within the configured time limit.
     ///
     /// # Errors
@@ -255,7 +241,7 @@ impl RunningNode {
     pub async fn stop(self) -> Result<(), CommandError> {
         let (began, limit) = (self.times.leaving_since.unwrap_or_else(Instant::now), self.times.shutdown);
         // A quarter of the time is for the other steps, however long requests in flight take.
-        let drain_deadline = began + limit.mul_f32(0.75);
+        let drain_deadline = began + max_silence(limit);
         match tokio::time::timeout_at(began + limit, self.shut_down(drain_deadline)).await {
             Ok(()) => {
                 tracing::info!(took_ms = began.elapsed().as_millis() as u64, "stopped");
@@ -268,12 +254,12 @@ impl RunningNode {
     async fn shut_down(mut self, drain_deadline: Instant) {
         self.registry.leave();
         // The leadership goes first, so that writes at other nodes do not wait for an election.
-        self.transfer_leadership().await;
+        let _ = tokio::time::timeout_at(drain_deadline, self.transfer_leadership()).await;
         if tokio::time::timeout_at(drain_deadline, stop_step("the public API", self.public.group.finish()))
             .await
             .is_err()
         {
-            tracing::warn!("cutting requests in flight: they take longer than limits.shutdown_ms allows");
+            tracing::warn!("cutting requests in flight: they take longer than the stop may wait");
             self.public.group.tasks.shutdown().await;
         }
         // A push whose client has disconnected may wait for a quorum that is stopping as well. The shutdown of
@@ -392,11 +378,6 @@ async fn ask_members(
     answers.check_cluster(own_identity, &config.node.data_dir)?;
     follow_later_epoch(&config.node.data_dir, (&answers, &others), own_identity, &net.peers).await?;
     Ok(answers)
-}
-
-/// Time limit for the transfer of the leadership. It takes a few round trips, unless the successor loses its election.
-fn leadership_transfer_timeout(timing: Timing) -> Duration {
-    timing.election_max + timing.heartbeat * HANDOVER_HEARTBEATS
 }
 
 /// Runs one step of a stop, and logs it if it is slow.

@@ -1,10 +1,9 @@
-//! The condition of this node, which its pings report to other nodes, and the limit of open files.
+//! The condition of this node, which its pings report to other nodes.
 
 use crate::recorder;
 use portolan_consensus::{Consensus, NodeCondition};
 use portolan_registry::Registry;
 use portolan_store::Blobs;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
@@ -14,8 +13,6 @@ use tokio_util::sync::CancellationToken;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks of the disk.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of files that connections, blobs and two databases may need at the same time.
-const RECOMMENDED_FILES: u64 = 16_384;
 
 /// Updates the condition that pings report, until `stop` is cancelled. Readiness is that of `/readyz`. The disk is
 /// checked concurrently, so that a hanging disk does not delay the report that the node is stopping. `url` is that of
@@ -60,21 +57,6 @@ fn condition(registry: &Registry, blobs: &Blobs, ready: bool, url: &str) -> Node
         failures: registry.reports.failures(),
         certificates: recorder::certificates(),
         registry: url.to_owned(),
-    }
-}
-
-/// Raises the soft limit of open files to the hard limit. With the usual soft limit of 1,024, the node would refuse
-/// connections long before it reaches the configured limits.
-pub fn raise_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
-    let now = if raised.is_ok() { limit.maximum } else { limit.current };
-    if let Some(files) = now.filter(|files| *files < RECOMMENDED_FILES) {
-        tracing::warn!(
-            files,
-            enough = RECOMMENDED_FILES,
-            "the limit of open files (ulimit -n) is low; the node may refuse connections"
-        );
     }
 }
 

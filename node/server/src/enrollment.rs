@@ -165,7 +165,7 @@ impl WaitingNode<'_> {
         let ops = listeners::bind("ops.listen", self.config.ops_listen).await?;
         let probes = answer_probes(peer, &self.key).map_err(SetupError::Tls)?;
         let progress = StartProgress::default();
-        let mut ops = start_ops(ServingRegistry::default(), progress.clone(), ops, metrics);
+        let mut ops = start_ops(self.config, ServingRegistry::default(), progress.clone(), ops, metrics);
         let enrolled = tokio::select! {
             never = probes => match never {},
             enrolled = stop.run_until_cancelled(self.try_until_enrolled(&progress)) => enrolled,

@@ -1,7 +1,9 @@
 //! The ports for clients and operators: the public API, health and metrics.
 
+use crate::file_limit::{client_handshakes, ops_connections};
 use crate::listeners::{PublicSocket, tls_incoming};
 use crate::public_tls::PublicTls;
+use crate::stop::max_silence;
 use crate::task_group::TaskGroup;
 use metrics_exporter_prometheus::PrometheusHandle;
 use portolan_api::{
@@ -19,15 +21,6 @@ use tokio_util::sync::CancellationToken;
 const PUBLIC_API: &str = "the public API";
 /// Interval at which a restarted node checks whether it is ready.
 const READY_POLL: Duration = Duration::from_millis(20);
-
-/// Limits of the ops port, which serves a few scrapers and probes.
-const OPS_LIMITS: ServeLimits = ServeLimits {
-    connections: 64,
-    idle_timeout: Duration::from_secs(620),
-    header_timeout: Duration::from_secs(10),
-    stall_timeout: Duration::from_secs(10),
-    drain: Duration::from_millis(500),
-};
 
 /// The registry, once the node has started it.
 pub(crate) type ServingRegistry = Arc<OnceLock<Arc<Registry>>>;
@@ -61,6 +54,7 @@ impl PublicPort {
         let service = StartingService::new(Arc::clone(&api), progress);
         let (limits, max_wait) = (serve_limits(config), config.bootstrap_report);
         let stop = ServerStop { leaving: leaving.clone(), closing: group.stop.clone() };
+        let handshakes = client_handshakes(config);
         let current = tls.as_ref().map(PublicTls::current);
         let (open_guard, serving) = (opened.clone().drop_guard(), Arc::clone(&registry));
         group.spawn(async move {
@@ -79,10 +73,10 @@ impl PublicPort {
             let incoming = tcp_incoming(listener, stop.closing.clone());
             let cut = match current {
                 None => serve(incoming, service, limits, stop).await,
-                Some(current) => serve(tls_incoming(incoming, current), service, limits, stop).await,
+                Some(current) => serve(tls_incoming(incoming, current, handshakes), service, limits, stop).await,
             };
             if cut > 0 {
-                tracing::warn!(connections = cut, "cut connections at the shutdown deadline");
+                tracing::warn!(connections = cut, "cutting requests in flight: none of them advances");
             }
             (PUBLIC_API, Ok(()))
         });
@@ -125,8 +119,17 @@ fn serve_limits(config: &NodeConfig) -> ServeLimits {
         idle_timeout: Duration::from_millis(limits.idle_timeout_ms),
         header_timeout: Duration::from_millis(limits.header_timeout_ms),
         stall_timeout: Duration::from_millis(limits.stall_timeout_ms),
-        // The rest of the time is for the other steps of the stop.
-        drain: config.shutdown.mul_f32(0.7),
+        drain: max_silence(config.shutdown),
+    }
+}
+
+fn ops_limits(config: &NodeConfig) -> ServeLimits {
+    ServeLimits {
+        connections: ops_connections(config),
+        idle_timeout: Duration::from_secs(620),
+        header_timeout: Duration::from_secs(10),
+        stall_timeout: Duration::from_secs(10),
+        drain: Duration::from_millis(500),
     }
 }
 
@@ -141,16 +144,18 @@ async fn wait_until_ready(registry: &ServingRegistry) {
 /// Starts to serve health and metrics. Until the registry is set, endpoints that need it describe the progress of the
 /// start.
 pub(crate) fn start_ops(
+    config: &NodeConfig,
     registry: ServingRegistry,
     start: StartProgress,
     listener: TcpListener,
     metrics: PrometheusHandle,
 ) -> TaskGroup {
     let mut group = TaskGroup::new();
+    let limits = ops_limits(config);
     let router = ops_router(OpsApi { registry, start, metrics: Arc::new(move || metrics.render()) });
     let stop = ServerStop { leaving: group.stop.clone(), closing: group.stop.clone() };
     group.spawn(async move {
-        serve(tcp_incoming(listener, stop.closing.clone()), router, OPS_LIMITS, stop).await;
+        serve(tcp_incoming(listener, stop.closing.clone()), router, limits, stop).await;
         ("the ops port", Ok(()))
     });
     group

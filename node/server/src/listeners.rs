@@ -25,8 +25,8 @@ use x509_parser::parse_x509_certificate;
 
 /// Time limit for the TLS handshake of a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Limit of concurrent handshakes with clients. Further connections wait in the listen queue.
-const MAX_HANDSHAKES: usize = 256;
+/// Time in which a client has to begin its handshake while half of the permitted handshakes are running.
+const CROWDED_TIMEOUT: Duration = Duration::from_secs(1);
 /// Length of the listen queue of the public port.
 const BACKLOG: u32 = 1024;
 
@@ -143,12 +143,20 @@ fn check_own_certificate(material: &TlsMaterial, is_renewed: bool) -> Result<(),
 pub(crate) fn tls_incoming(
     incoming: impl Stream<Item = io::Result<AcceptedConnection<TcpStream>>> + Send,
     current: CurrentTls,
+    max_handshakes: usize,
 ) -> impl Stream<Item = io::Result<AcceptedConnection<TlsStream<TcpStream>>>> + Send {
+    // Each handshake has a reference.
+    let running = Arc::new(());
     incoming
         .map(move |accepted| {
             let acceptor = TlsAcceptor::from(Arc::clone(&current.borrow()));
+            let running = Arc::clone(&running);
             async move {
                 let AcceptedConnection { io, peer, .. } = accepted?;
+                let is_silent = tokio::time::timeout(CROWDED_TIMEOUT, io.peek(&mut [0])).await.is_err();
+                if is_silent && Arc::strong_count(&running) > max_handshakes / 2 {
+                    return Ok(None);
+                }
                 match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(io)).await {
                     Ok(Ok(io)) => {
                         let names = client_names(&io);
@@ -162,7 +170,7 @@ pub(crate) fn tls_incoming(
                 }
             }
         })
-        .buffer_unordered(MAX_HANDSHAKES)
+        .buffer_unordered(max_handshakes)
         .filter_map(|handshake| std::future::ready(handshake.transpose()))
 }
 

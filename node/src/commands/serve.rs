@@ -11,8 +11,9 @@ use portolan_server::reload::{ConfigReloads, ReloadRequests, SERVING};
 use portolan_server::restart::start_again;
 use portolan_server::service_manager::{ServiceManager, ServiceState};
 use portolan_server::telemetry::Telemetry;
-use portolan_server::{condition, enrollment, heap, master_key};
+use portolan_server::{enrollment, file_limit, heap, master_key};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Time after which the service manager considers the node started, although it still waits for other nodes or copies
 /// their state. That may take hours, and the installation of a package waits for the service manager.
@@ -38,13 +39,13 @@ pub(crate) async fn run(args: &ServeArgs) -> Result<(), CommandError> {
 }
 
 async fn run_node(args: &ServeArgs, reloads: ReloadRequests, service: &ServiceManager) -> Result<(), CommandError> {
-    let config = config_file::load(&args.config)?;
+    let mut config = config_file::load(&args.config)?;
     let reloads = reloads.for_config(&args.config)?;
     let mut telemetry = Telemetry::install(&config.node.name)?;
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    condition::raise_file_limit();
+    file_limit::fit_settings(&mut config);
     heap::keep_transfer_buffers();
     let stop = StopSignal::watch(args.stop_on_stdin_eof)?;
     if args.silence_ms > 0 {
@@ -83,7 +84,7 @@ async fn serve(
     let token = stop.token();
     let data_dir = config.node.data_dir.clone();
     let recovery = NodeRecovery::new(&config.node.name, &args.config, !config.members.is_empty());
-    let stop_limit = config.maintenance_wait + config.shutdown + EXIT_TIME;
+    let stop_limit = config.maintenance_wait.max(config.drain) + config.shutdown + EXIT_TIME;
     service.notify(ServiceState::Status("starting; see the log"));
     let start = Box::pin(async {
         let keys = master_key::open_keyring(&config).await?;
@@ -115,11 +116,15 @@ async fn serve(
         service.notify(ServiceState::Stopping);
         service.notify(ServiceState::ExtendTimeout(stop_limit));
     }
+    let (signalled_at, mut has_left) = (Instant::now(), false);
     if ended.is_ok() && stop.is_termination() {
         let waiting = ServiceState::Status("waiting for another node to restart");
         let maintenance = service.notify_if_slow(QUICK_MAINTENANCE, waiting, Box::pin(node.begin_maintenance()));
         ended = match stop.unless_urgent(maintenance).await {
-            Some(Ok(())) => node.leave().await,
+            Some(Ok(())) => {
+                has_left = true;
+                node.leave().await
+            }
             Some(Err(error)) => Err(error),
             None => Ok(()),
         };
@@ -127,6 +132,9 @@ async fn serve(
     service.notify(ServiceState::Status("stopping"));
     if ended.is_ok() {
         node.wait_for_last_reports().await;
+    }
+    if ended.is_ok() && has_left {
+        ended = Box::pin(node.finish_transfers(signalled_at)).await;
     }
     let stopped = node.stop().await;
     ended.and(stopped)

@@ -67,6 +67,8 @@ pub struct NodeConfig {
     pub replication: portolan_replication::ReplicationConfig,
     /// Time limit of a stop.
     pub shutdown: Duration,
+    /// Time after SIGTERM until which a stop waits for transfers that advance.
+    pub drain: Duration,
     /// Time for which a stop waits while another node is in maintenance.
     pub maintenance_wait: Duration,
     /// Time for which the node continues to serve after SIGTERM, so that load balancers notice.
@@ -284,6 +286,7 @@ impl ConfigTables {
             registry: self.registry,
             replication: self.replication,
             shutdown: Duration::from_millis(self.process.shutdown_ms),
+            drain: Duration::from_millis(self.process.drain_ms),
             maintenance_wait: Duration::from_millis(self.process.maintenance_wait_ms),
             leave: Duration::from_millis(self.process.leave_ms),
             bootstrap_report: Duration::from_millis(self.process.bootstrap_report_ms),

@@ -127,7 +127,11 @@ pub(crate) struct EncryptionTable {
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ProcessLimits {
     /// Time limit of a stop, from the signal to the end of the process. Begins after the wait of `maintenance_wait_ms`.
+    /// Transfers that advance extend it: see `drain_ms`.
     pub(crate) shutdown_ms: u64,
+    /// Time after SIGTERM until which a node waits for pulls and uploads that advance. The service manager must allow
+    /// this time and `shutdown_ms` for a stop. `0`: transfers do not extend a stop.
+    pub(crate) drain_ms: u64,
     /// Time for which a node continues to serve after SIGTERM while `/readyz` reports that it is not ready, so that
     /// load balancers notice. At most half of `shutdown_ms`.
     pub(crate) leave_ms: u64,
@@ -141,6 +145,12 @@ pub(crate) struct ProcessLimits {
 
 impl Default for ProcessLimits {
     fn default() -> Self {
-        Self { shutdown_ms: 20_000, leave_ms: 7_000, maintenance_wait_ms: 0, bootstrap_report_ms: 5_000 }
+        Self {
+            shutdown_ms: 20_000,
+            drain_ms: 540_000,
+            leave_ms: 7_000,
+            maintenance_wait_ms: 0,
+            bootstrap_report_ms: 5_000,
+        }
     }
 }

@@ -52,7 +52,7 @@ const LONGEST_MS: i64 = 366 * 24 * 3600 * 1000;
 const LARGEST_BYTES: i64 = 1 << 50;
 
 /// Keys for which 0 is valid and means "none" or "immediately".
-const ZERO_ALLOWED: [(&str, &str); 14] = [
+const ZERO_ALLOWED: [(&str, &str); 15] = [
     ("cluster", "remote_peers"),
     ("cluster", "early_commit_rtt_ms"),
     ("replication", "scrub_bytes_per_second"),
@@ -62,6 +62,7 @@ const ZERO_ALLOWED: [(&str, &str); 14] = [
     ("deletes", "grace_ms"),
     ("uploads", "owner_wait_ms"),
     ("limits", "queued_requests"),
+    ("limits", "drain_ms"),
     ("limits", "leave_ms"),
     ("limits", "maintenance_wait_ms"),
     ("limits", "principal_requests"),

@@ -161,6 +161,7 @@ impl BodyWriter {
         while let Some(bytes) = next_bytes(&mut body, writer).await? {
             writer.write(bytes).await?;
             session.set_length(*written.borrow());
+            session.touch();
         }
         Ok(())
     }

@@ -93,7 +93,20 @@ impl LocalUploads {
         algorithm: Algorithm,
     ) -> Result<Arc<UploadSession>, RegistryError> {
         let part = self.files.create(id, repo, algorithm).await?;
-        Ok(slot.fill(UploadSession::new(id, repo.clone(), SessionFile::at_rest(part), 0, Instant::now())))
+        let file = self.put_aside(part).await;
+        Ok(slot.fill(UploadSession::new(id, repo.clone(), file, 0, Instant::now())))
+    }
+
+    /// Returns the place of a part until the next request. Idle sessions must not take the open files of the node.
+    async fn put_aside(&self, part: Part) -> SessionFile {
+        if self.sessions.may_keep_file() {
+            return SessionFile::at_rest(part);
+        }
+        // The part can be opened again, even if the sync fails.
+        if let Err(error) = part.sync_async().await {
+            tracing::warn!(%error, "cannot sync an idle upload to disk");
+        }
+        SessionFile::Closed
     }
 
     /// A session of a repository.
@@ -212,7 +225,7 @@ impl LocalUploads {
             }
         };
         if let Err(error) = check(chunk, part.len()) {
-            *lock.slot = SessionFile::at_rest(part);
+            *lock.slot = self.put_aside(part).await;
             return Err(error);
         }
         Ok(part)
@@ -242,7 +255,7 @@ impl LocalUploads {
     async fn keep(&self, session: &UploadSession, lock: &mut SessionLock, part: Part) -> Result<(), RegistryError> {
         match part.preserve_async().await {
             Ok(part) => {
-                *lock.slot = SessionFile::at_rest(part);
+                *lock.slot = self.put_aside(part).await;
                 Ok(())
             }
             Err(error) => Err(self.write_failed(session, lock, error.into()).await),

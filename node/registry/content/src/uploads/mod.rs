@@ -58,6 +58,7 @@ use replay::ReplayableBody;
 pub use session::{InvalidUploadId, UploadId, UploadProgress};
 use small::SmallUploads;
 use std::sync::Arc;
+use std::time::Duration;
 use sweep::SessionSweep;
 use table::UploadSessions;
 use tokio_util::sync::CancellationToken;
@@ -94,7 +95,7 @@ impl Uploads {
         let files = UploadFiles::new(Arc::clone(&layers.blobs));
         let local = Arc::new(LocalUploads {
             node,
-            sessions: UploadSessions::new(settings.sessions),
+            sessions: UploadSessions::new(settings.sessions, config.limits.uploads),
             commits: BlobCommitter::new(layers, files.clone(), writer.clone(), settings.pin_ms),
             files,
             bodies: BodyWriter::new(config, tasks.stop().clone()),
@@ -297,6 +298,11 @@ impl Uploads {
     /// The number of open sessions of this node.
     pub fn open_sessions(&self) -> usize {
         self.local.sessions.len()
+    }
+
+    /// Waits until each session that this node has now has ended, or was without progress for `max_silence`.
+    pub async fn wait_for_sessions(&self, max_silence: Duration) {
+        self.local.sessions.wait_for_all(max_silence).await;
     }
 
     /// Removes expired sessions, until the node stops.

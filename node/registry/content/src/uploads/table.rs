@@ -1,15 +1,21 @@
 //! The upload sessions of this node, limited in number.
 
-use super::session::{UploadId, UploadSession};
+use super::session::{SessionFile, UploadId, UploadSession};
 use parking_lot::{Mutex, MutexGuard};
 use portolan_oci::RepoName;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::telemetry;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Interval at which a node that stops checks its sessions.
+const STOP_POLL: Duration = Duration::from_millis(100);
 
 pub(crate) struct UploadSessions {
     limit: usize,
+    /// Number of sessions that may keep their file open between two requests.
+    max_idle_files: usize,
     table: Mutex<SessionTable>,
 }
 
@@ -51,8 +57,8 @@ impl SessionTable {
 }
 
 impl UploadSessions {
-    pub(crate) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { limit, table: Mutex::default() })
+    pub(crate) fn new(limit: usize, max_idle_files: usize) -> Arc<Self> {
+        Arc::new(Self { limit, max_idle_files, table: Mutex::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, SessionTable> {
@@ -83,6 +89,24 @@ impl UploadSessions {
 
     pub(crate) fn len(&self) -> usize {
         self.lock().by_id.len()
+    }
+
+    /// Whether another session may keep its file open until its next request.
+    pub(crate) fn may_keep_file(&self) -> bool {
+        let table = self.lock();
+        let idle = table.by_id.values().filter_map(|session| session.try_lock());
+        table.by_id.len() < self.max_idle_files
+            || idle.filter(|slot| matches!(**slot, SessionFile::Open(_))).count() < self.max_idle_files
+    }
+
+    /// Waits until each of the current sessions has ended or is silent. Later ones do not prolong the wait.
+    pub(crate) async fn wait_for_all(&self, max_silence: Duration) {
+        let ids: Vec<UploadId> = self.lock().by_id.keys().copied().collect();
+        let advances =
+            |id: &UploadId| self.lock().by_id.get(id).is_some_and(|session| session.touched().elapsed() < max_silence);
+        while ids.iter().any(advances) {
+            tokio::time::sleep(STOP_POLL).await;
+        }
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<UploadSession>> {
