@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The longest time without an acknowledged call.
+/// The longest time in which calls waited and none was acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     /// For the clients of all regions together.
@@ -40,12 +40,27 @@ impl Gap {
     }
 }
 
+/// Merges overlapping windows and orders them.
+pub(super) fn merged(mut windows: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    windows.sort_by_key(|window| window.start);
+    let mut merged: Vec<Range<u64>> = Vec::new();
+    for window in windows {
+        match merged.last_mut() {
+            Some(last) if window.start <= last.end => last.end = last.end.max(window.end),
+            _ => merged.push(window),
+        }
+    }
+    merged
+}
+
 /// Ordered times of the acknowledged calls of some clients, and the interval in which the clients sent requests. The
 /// time outside of this interval is not a gap.
 #[derive(Default)]
 pub(super) struct AckTimes {
     acked: Vec<u64>,
     load: Range<u64>,
+    /// The ordered intervals in which at least one call waited for its response.
+    waiting: Vec<Range<u64>>,
 }
 
 impl AckTimes {
@@ -53,9 +68,22 @@ impl AckTimes {
         let first = self.load.end == 0;
         self.load.start = if first { record.start.0 } else { self.load.start.min(record.start.0) };
         self.load.end = self.load.end.max(record.end.0);
+        self.waiting.push(record.start.0..record.end.0);
         if is_acknowledged(record) {
             self.acked.push(record.end.0);
         }
+    }
+
+    fn sort(&mut self) {
+        self.acked.sort_unstable();
+        self.waiting = merged(std::mem::take(&mut self.waiting));
+    }
+
+    /// The part of an interval in which a call waited.
+    fn waited(&self, start: u64, end: u64) -> u64 {
+        let first = self.waiting.partition_point(|wait| wait.end <= start);
+        let waits = self.waiting[first..].iter().take_while(|wait| wait.start < end);
+        waits.map(|wait| wait.end.min(end).saturating_sub(wait.start.max(start))).sum()
     }
 
     /// The first acknowledged call at or after a time.
@@ -66,15 +94,17 @@ impl AckTimes {
     /// The longest gap that overlaps the window.
     pub(super) fn gap(&self, window: &Range<u64>) -> u64 {
         let before = self.acked.partition_point(|end| *end <= window.start).checked_sub(1);
-        self.longest(before.map_or(self.load.start, |before| self.acked[before]), window)
+        let start = before.map_or(self.load.start, |before| self.acked[before]);
+        self.longest(start, window, |start, end| self.waited(start, end))
     }
 
-    /// The same, without the part of the gap before the window.
+    /// The longest time without an acknowledged call from the start of the window on. It includes the pauses of
+    /// clients, because a region that refuses each call immediately has not recovered.
     pub(super) fn gap_since(&self, window: &Range<u64>) -> u64 {
-        self.longest(window.start.max(self.load.start), window)
+        self.longest(window.start.max(self.load.start), window, |start, end| end.saturating_sub(start))
     }
 
-    fn longest(&self, mut start: u64, window: &Range<u64>) -> u64 {
+    fn longest(&self, mut start: u64, window: &Range<u64>, length: impl Fn(u64, u64) -> u64) -> u64 {
         let mut longest = 0;
         for at in self.acked.partition_point(|end| *end <= window.start)..=self.acked.len() {
             if start > window.end {
@@ -82,7 +112,7 @@ impl AckTimes {
             }
             let end = self.acked.get(at).copied().unwrap_or(self.load.end);
             if end > window.start {
-                longest = longest.max(end.saturating_sub(start));
+                longest = longest.max(length(start, end));
             }
             start = end;
         }
@@ -96,7 +126,7 @@ impl AckTimes {
         let inside = self.acked.get(place(between.start)..place(between.end)).unwrap_or_default();
         let starts = [between.start].into_iter().chain(inside.iter().copied());
         let ends = inside.iter().copied().chain([between.end]);
-        starts.zip(ends).map(|(start, end)| end.saturating_sub(start)).max().unwrap_or(0)
+        starts.zip(ends).map(|(start, end)| self.waited(start, end)).max().unwrap_or(0)
     }
 }
 
@@ -117,7 +147,7 @@ impl Acks {
                 None => acks.regions.entry(record.region.clone()).or_default().add(record),
             }
         }
-        acks.regions.values_mut().chain([&mut acks.all]).for_each(|ends| ends.acked.sort_unstable());
+        acks.regions.values_mut().chain([&mut acks.all]).for_each(AckTimes::sort);
         acks
     }
 

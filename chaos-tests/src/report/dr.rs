@@ -61,7 +61,7 @@ fn caption(reports: &[Report]) -> String {
     let topologies: Vec<String> = topologies.into_iter().map(escape).collect();
     let micros = reports.iter().map(|report| report.run.length.0).sum();
     format!(
-        "Of {} over {} ({} under load). A call belongs to a fault if they overlap. A gap is the longest time without \
+        "Of {} over {} ({} under load). A call belongs to a fault if they overlap. A gap is the longest wait without \
          an acknowledged call over all clients; the value in parentheses is that of the most affected region. RTO is \
          the longest time until the clients of a region had a write acknowledged again. It starts with the fault, or \
          with its end if the region was stopped or cut off from every majority.",

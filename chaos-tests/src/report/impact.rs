@@ -3,10 +3,11 @@
 //! A call belongs to a fault if both overlap in time. With several active faults, it belongs to each of them. A gap is
 //! the time between two consecutive acknowledged calls of the same kind, either of all clients or of those of one
 //! region, and belongs to a fault if both overlap. Without an acknowledged call, the gap begins with the first call or
-//! ends with the last one. The numbers may therefore overstate the effect of a single fault, but never understate it.
+//! ends with the last one. It counts only the time in which a call waits: the pauses of clients say nothing about the
+//! cluster, and immediate refusals count as failed calls.
 
-use super::acks::{Acks, Gap};
-use super::calls::{Failure, Kind};
+use super::acks::{Acks, Gap, merged};
+use super::calls::{Failure, Kind, is_acknowledged};
 use crate::history::{Micros, Record};
 use crate::invariants::{Event, Evidence};
 use portolan_test_kit::report::text_format;
@@ -26,9 +27,9 @@ pub struct Impact {
     /// Number of pushes during these faults.
     pub pushes: usize,
     pub failed_pushes: usize,
-    /// The longest time without an acknowledged pull.
+    /// The longest wait without an acknowledged pull.
     pub pull_gap: Gap,
-    /// The longest time without an acknowledged write.
+    /// The longest wait without an acknowledged write.
     pub write_gap: Gap,
     /// The longest time from the end of a fault to the next acknowledged write.
     #[serde(rename = "writes_back")]
@@ -104,7 +105,8 @@ pub(super) fn of(evidence: &Evidence, span: Micros) -> (Vec<Impact>, Impact) {
         kinds.entry(&event.kind).or_default().push(event);
     }
     let mut impacts = Vec::new();
-    let mut busy = Vec::new();
+    let start_of_nodes = 0..all_started(evidence, 0);
+    let mut busy = vec![start_of_nodes];
     for (kind, events) in kinds {
         let mut impact = Impact { kind: kind.to_owned(), ..Impact::default() };
         for event in &events {
@@ -118,7 +120,7 @@ pub(super) fn of(evidence: &Evidence, span: Micros) -> (Vec<Impact>, Impact) {
                 _ => once.unrecovered = 1,
             }
             once.rto = rto(event, &writes, evidence);
-            busy.push(window.start..next_write.unwrap_or(window.end).max(window.end));
+            busy.push(window.start..next_write.unwrap_or(window.end).max(all_started(evidence, window.end)));
             impact.join(&once);
         }
         count(&mut impact, evidence, &merged(events.iter().map(|event| window(event, span)).collect()));
@@ -135,17 +137,15 @@ fn window(event: &Event, span: Micros) -> Range<u64> {
     event.begin.0..event.end.unwrap_or(span).0.max(event.begin.0)
 }
 
-/// Merges overlapping windows and orders them.
-fn merged(mut windows: Vec<Range<u64>>) -> Vec<Range<u64>> {
-    windows.sort_by_key(|window| window.start);
-    let mut merged: Vec<Range<u64>> = Vec::new();
-    for window in windows {
-        match merged.last_mut() {
-            Some(last) if window.start <= last.end => last.end = last.end.max(window.end),
-            _ => merged.push(window),
-        }
-    }
-    merged
+/// The time by which each node has acknowledged a call that began after `since`. Until then, a node may still be
+/// starting. Nodes that never do so again do not count.
+fn all_started(evidence: &Evidence, since: u64) -> u64 {
+    let records = &evidence.history.0;
+    let later = &records[records.partition_point(|record| record.end.0 < since)..];
+    let first_ack = |node: usize| {
+        later.iter().find(|record| record.node == node && record.start.0 >= since && is_acknowledged(record))
+    };
+    (0..evidence.nodes.len()).filter_map(first_ack).map(|record| record.end.0).max().unwrap_or(since)
 }
 
 /// Whether a call overlaps one of the windows.

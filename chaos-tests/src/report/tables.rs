@@ -53,7 +53,7 @@ pub(super) fn impacts(report: &Report) -> Markup {
             }
         }
         p class="note" {
-            "A call belongs to a fault if they overlap. A gap is the longest time without an acknowledged call over \
+            "A call belongs to a fault if they overlap. A gap is the longest wait without an acknowledged call over \
              all clients; the value in parentheses is that of the most affected region. RTO is the longest time until \
              the clients of a region had a write acknowledged again. It starts with the fault, or with its end if the \
              region was stopped or cut off from every majority. The last row is the time without faults."

@@ -66,8 +66,8 @@ fn the_impact_of_each_fault_matches_a_manual_calculation() {
         failed_pulls: 1,
         pushes: 1,
         failed_pushes: 1,
-        pull_gap: gap(1.7, 5.0, "a"),
-        write_gap: gap(2.6, 4.7, "a"),
+        pull_gap: gap(0.2, 0.2, "c"),
+        write_gap: gap(1.1, 1.1, "c"),
         write_recovery: gap(0.4, 1.2, "b"),
         unrecovered: 0,
         rto: micros(3.2),
@@ -77,8 +77,8 @@ fn the_impact_of_each_fault_matches_a_manual_calculation() {
         kind: "kill".to_owned(),
         pulls: 3,
         pushes: 2,
-        pull_gap: gap(1.5, 4.0, "c"),
-        write_gap: gap(2.1, 3.3, "a"),
+        pull_gap: gap(0.5, 0.5, "a"),
+        write_gap: gap(0.2, 0.2, "a"),
         write_recovery: gap(0.3, 1.8, "b"),
         rto: micros(2.2),
         ..cut.clone()
@@ -86,13 +86,24 @@ fn the_impact_of_each_fault_matches_a_manual_calculation() {
     assert_eq!(report.impacts, [cut, kill]);
     let baseline = Impact {
         kind: "no fault".to_owned(),
-        pulls: 9,
-        pushes: 6,
-        pull_gap: gap(0.6, 1.5, "a"),
-        write_gap: gap(0.8, 1.7, "a"),
+        pulls: 3,
+        pushes: 2,
+        pull_gap: gap(0.1, 0.1, "a"),
+        write_gap: gap(0.1, 0.1, "b"),
         ..Impact::default()
     };
     assert_eq!(report.baseline, baseline);
+}
+
+#[test]
+fn the_time_without_faults_begins_when_every_node_has_acknowledged_a_call() {
+    // The kill ends at 4 s and writes resume at 4.3 s. `c` acknowledges its first calls at 1.5 s and at 5 s.
+    for (end, failed_pulls) in [(1.2, 0), (4.7, 0), (5.3, 1)] {
+        let mut evidence = sample::evidence();
+        evidence.history.0.push(sample::record("c", end, false, Some(503)));
+        evidence.history.0.sort_by_key(|record| record.end);
+        assert_eq!(Report::new(sample::run(), &evidence).baseline.failed_pulls, failed_pulls, "{end}");
+    }
 }
 
 #[test]
@@ -103,9 +114,9 @@ fn the_tables_of_the_page_show_the_figures() {
     assert_eq!(
         lines,
         [
-            "cut | 1 | 1 50.0 % | 1 100.0 % | 1.7 s (a 5.0 s) | 2.6 s (a 4.7 s) | 400 ms (b 1.2 s) | 3.2 s | 1",
-            "kill | 1 | 1 33.3 % | 1 50.0 % | 1.5 s (c 4.0 s) | 2.1 s (a 3.3 s) | 300 ms (b 1.8 s) | 2.2 s | 1",
-            "no fault |  | 0 | 0 | 600 ms (a 1.5 s) | 800 ms (a 1.7 s) |  |  | ",
+            "cut | 1 | 1 50.0 % | 1 100.0 % | 200 ms | 1.1 s | 400 ms (b 1.2 s) | 3.2 s | 1",
+            "kill | 1 | 1 33.3 % | 1 50.0 % | 500 ms | 200 ms | 300 ms (b 1.8 s) | 2.2 s | 1",
+            "no fault |  | 0 | 0 | 100 ms | 100 ms |  |  | ",
         ]
     );
     assert_eq!(
@@ -204,8 +215,8 @@ fn empty_runs_and_runs_without_faults_have_a_page() {
     let mut evidence = sample::evidence();
     evidence.events.clear();
     let baseline = Report::new(sample::run(), &evidence);
-    assert_eq!((baseline.impacts.len(), baseline.baseline.failed_pulls, baseline.baseline.pulls), (0, 2, 15));
-    assert_eq!(baseline.baseline.pull_gap, gap(1.7, 5.0, "a"));
+    assert_eq!((baseline.impacts.len(), baseline.baseline.failed_pulls, baseline.baseline.pulls), (0, 2, 12));
+    assert_eq!(baseline.baseline.pull_gap, gap(0.5, 0.5, "a"));
     parsed(&page::draw(&baseline));
     assert!(!table::summary(&empty).is_empty());
 }
@@ -271,5 +282,5 @@ fn the_summary_for_a_terminal_has_removable_colors() {
     let small = anstream::adapter::strip_str(&table::summary(&sample::small())).to_string();
     let kill = small.lines().find(|line| line.trim_start().starts_with("kill")).unwrap();
     let cells: Vec<&str> = kill.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
-    assert_eq!(cells, ["kill", "1", "1", "1", "1.5 s (c 4.0 s)", "2.1 s (a 3.3 s)", "300 ms (b 1.8 s)", "1"]);
+    assert_eq!(cells, ["kill", "1", "1", "1", "500 ms", "200 ms", "300 ms (b 1.8 s)", "1"]);
 }
