@@ -59,6 +59,16 @@ pub fn blob_files(data: &Path) -> io::Result<Vec<BlobFile>> {
     Ok(files)
 }
 
+/// Removes the blob folder in one step, so that a running node cannot add files meanwhile.
+///
+/// # Errors
+/// When the folder is missing.
+pub fn remove_blob_folder(data: &Path) -> io::Result<()> {
+    let aside = data.join("removed-blobs");
+    fs::rename(data.join("blobs"), &aside)?;
+    fs::remove_dir_all(aside)
+}
+
 /// The files of one blob in a data folder, without checksum files.
 ///
 /// # Errors

@@ -13,6 +13,7 @@
 //! - [`metrics`] and [`process`] read the metrics and the resource usage of nodes, [`data_folder`] their files, and
 //!   [`state_hash`] compares their metadata; [`samples`] searches files for pushed bytes;
 //! - [`forget`] is a disk that loses unsynced data, and [`tmpfs`] mounts small disks;
+//! - [`sickness`] stalls the syncs of a single node, or cuts it off;
 //! - [`allocations`] counts the allocations of nodes;
 //! - [`wan`] emulates a WAN between network namespaces, and [`geo`] runs a cluster on it;
 //! - [`balancer`] runs haproxy in front of a cluster, [`otlp`] collects the traces of the nodes, and [`faulty_server`]
@@ -49,6 +50,7 @@ pub mod report;
 pub mod samples;
 mod seed;
 mod shim;
+pub mod sickness;
 pub mod state_hash;
 pub mod study;
 pub mod tmpfs;

@@ -48,6 +48,16 @@ impl Tmpfs {
     }
 }
 
+/// Changes the number of inodes of the file system that is mounted at a folder.
+///
+/// # Errors
+/// When more are in use.
+pub async fn limit_inodes(folder: &Path, inodes: u64) -> crate::Result<()> {
+    let options = format!("remount,nr_inodes={inodes}");
+    tool::run(Duration::from_secs(30), "mount", &["-o", &options, &folder.to_string_lossy()]).await?;
+    Ok(())
+}
+
 async fn mount(folder: &Path, size_mib: usize) -> crate::Result<()> {
     let size = format!("size={size_mib}m");
     let target = folder.to_string_lossy();
