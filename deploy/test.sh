@@ -64,6 +64,7 @@ set_up() {
     need haproxy haproxy
     need /usr/lib/python3/dist-packages/cryptography/__init__.py python3-cryptography
     python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
+    if wants soak; then need iptables iptables; fi
     if wants_all_programs; then
         need dockerd docker.io
         need podman podman
@@ -245,6 +246,7 @@ run_soak() {
     step soak "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" soak --for 1h
     step together "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" \
         soak --for 1h --only together
+    step steady "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" run steady
 }
 
 print_summary() {

@@ -132,7 +132,8 @@ impl Fault {
         let injected = (self.kind.inject)(&self.arguments, world).await;
         let (effect, undo) = injected.map_err(|error| format!("{self}: {error}"))?;
         world.record_effect(id, &effect);
-        let sides = world.sides();
+        let mut sides = world.sides();
+        sides.minority.extend(&effect.isolated);
         Ok(Injected {
             fault: self.clone(),
             id,

@@ -33,13 +33,17 @@ mod full_disk;
 mod hang_leader;
 mod isolate;
 mod isolate_leader;
+mod isolate_node;
 mod kill;
 mod kill_all;
 mod late_deletes;
+mod lose_blob_folder;
+mod lose_blobs;
 mod lose_disk;
 mod lossy;
 mod memory;
 mod move_leader;
+mod no_inodes;
 mod old_copy;
 mod pause;
 mod promote;
@@ -53,6 +57,8 @@ mod rot;
 mod rotate;
 mod slow;
 mod slow_fsync;
+mod stalled_fsync;
+mod stop;
 mod thin;
 mod wipe;
 
@@ -71,10 +77,11 @@ pub use kind::Kind;
 pub use world::{World, sides};
 
 /// All kinds of faults, in the order of the documentation.
-pub static ALL: [Kind; 41] = [
+pub static ALL: [Kind; 47] = [
     Kind::of::<kill::Kill>(),
     Kind::of::<kill_all::KillAll>(),
     Kind::of::<pause::Pause>(),
+    Kind::of::<stop::Stop>(),
     Kind::of::<restart::Restart>(),
     Kind::of::<move_leader::MoveLeader>(),
     Kind::of::<end_leases::EndLeases>(),
@@ -85,16 +92,21 @@ pub static ALL: [Kind; 41] = [
     Kind::of::<cut_one_way::CutOneWay>(),
     Kind::of::<isolate::Isolate>(),
     Kind::of::<isolate_leader::IsolateLeader>(),
+    Kind::of::<isolate_node::IsolateNode>(),
     Kind::of::<flap::Flap>(),
     Kind::of::<slow::Slow>(),
     Kind::of::<lossy::Lossy>(),
     Kind::of::<reorder::Reorder>(),
     Kind::of::<thin::Thin>(),
     Kind::of::<full_disk::FullDisk>(),
+    Kind::of::<no_inodes::NoInodes>(),
     Kind::of::<slow_fsync::SlowFsync>(),
+    Kind::of::<stalled_fsync::StalledFsync>(),
     Kind::of::<failing_fsync::FailingFsync>(),
     Kind::of::<forget::Forget>(),
     Kind::of::<rot::Rot>(),
+    Kind::of::<lose_blobs::LoseBlobs>(),
+    Kind::of::<lose_blob_folder::LoseBlobFolder>(),
     Kind::of::<damage_log::DamageLog>(),
     Kind::of::<damage_snapshot::DamageSnapshot>(),
     Kind::of::<lose_disk::LoseDisk>(),

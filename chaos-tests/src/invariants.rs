@@ -30,6 +30,8 @@
 //! | [`usage_is_accurate`] | P9: the reported size of the repositories is that of their images |
 //! | [`no_plain_text`] | encryption: no file on an encrypted disk has pushed bytes |
 //! | [`releases_are_gated`] | P13: exactly the signed images without a critical finding are released |
+//! | [`status_is_truthful`] | P9: the status names each node and prefix whose clients have failed for a minute |
+//! | [`no_election`] | P6: load and lost packets alone cause no election |
 //!
 //! A call precedes another one only if its end is strictly smaller than the start of the other. If clients cannot know
 //! the order or the effect of calls (writes without a response, concurrent calls), the invariants accept every
@@ -38,6 +40,7 @@
 mod evidence;
 mod final_objects;
 mod right_history;
+mod status_sample;
 
 pub mod acked_by_policy;
 pub mod acknowledged_is_pullable;
@@ -48,6 +51,7 @@ pub mod history_order;
 pub mod immutable_never_moves;
 pub mod kept_is_pullable;
 pub mod no_denial_by_lag;
+pub mod no_election;
 pub mod no_false_404;
 pub mod no_leftovers;
 pub mod no_node_errors;
@@ -62,6 +66,7 @@ pub mod retry_after;
 pub mod revoked_is_refused;
 pub mod right_bytes;
 pub mod stale_is_marked;
+pub mod status_is_truthful;
 pub mod tags_linearizable;
 pub mod usage_is_accurate;
 pub mod votes_kept;
@@ -80,6 +85,7 @@ pub use evidence::{
     Sample, Violation,
 };
 pub use right_history::{RightChange, RightHistory, RightUse};
+pub use status_sample::StatusSample;
 
 /// All invariants, in the order of the table.
 pub const ALL: &[&dyn Invariant] = &[
@@ -111,4 +117,6 @@ pub const ALL: &[&dyn Invariant] = &[
     &events_delivered::EventsDelivered,
     &no_plain_text::NoPlainText,
     &releases_are_gated::ReleasesAreGated,
+    &status_is_truthful::StatusIsTruthful,
+    &no_election::NoElection,
 ];

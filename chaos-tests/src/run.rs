@@ -144,6 +144,7 @@ pub async fn run_on(
     }
     let observations = watcher.stop().await?;
     (evidence.samples, evidence.voters) = (observations.samples, observations.voters);
+    evidence.statuses = observations.statuses;
     let run = Run {
         scenario: scenario.name.to_owned(),
         seed: options.seed,

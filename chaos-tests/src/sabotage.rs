@@ -3,6 +3,7 @@
 
 mod cases;
 
+pub(crate) use cases::lasting_refusals;
 pub use cases::{SabotageCase, cases};
 
 use crate::Result;

@@ -79,6 +79,8 @@ pub struct Scenario {
     pub disk: Disk,
     /// Whether clock faults are possible. Requires libfaketime.
     pub clocks: bool,
+    /// Whether single nodes can be stalled in their syncs, and cut off. The latter requires a WAN and iptables.
+    pub sickness: bool,
     /// Whether the nodes enforce access control. Not available with `joins`.
     pub access: bool,
     /// Whether a webhook gets all moves. It needs loopback.
@@ -120,6 +122,7 @@ impl Scenario {
             joins: false,
             disk: Disk::Plain,
             clocks: false,
+            sickness: false,
             access: false,
             webhook: false,
             bucket: false,

@@ -1,5 +1,6 @@
 //! All named runs.
 
+mod availability;
 mod together;
 
 use crate::scenario::{Disk, Faults, Network, Scenario, bounds};
@@ -12,7 +13,7 @@ use std::time::Duration;
 pub const CONTINENTS: &str = include_str!("../topologies/three-continents.toml");
 
 /// Names and seeds of the runs in CI, in order. With its seed, a run has every fault of its pool at least once.
-pub const CI: [(&str, u64); 11] = [
+pub const CI: [(&str, u64); 13] = [
     ("processes", 20_262_321),
     ("links", 20_292_043),
     ("disks", 20_262_321),
@@ -24,6 +25,8 @@ pub const CI: [(&str, u64); 11] = [
     ("leases", 20_262_321),
     ("bucket", 20_262_321),
     ("encryption", 20_262_321),
+    ("sick", 20_262_321),
+    ("status", 20_262_321),
 ];
 
 /// Names of the runs that a soak test repeats.
@@ -48,6 +51,7 @@ const RESUME_OVER_WAN: Duration = Duration::from_secs(40);
 /// When the text form of a fault is invalid, which is an error in this file.
 pub fn all() -> crate::Result<Vec<Scenario>> {
     let loopback = vec![kills()?, processes()?, disks()?, rot()?, access()?, deletion()?, bucket()?, encryption()?];
+    let availability = availability::scenarios(wan)?;
     let wan = vec![
         links()?,
         wipe()?,
@@ -59,7 +63,8 @@ pub fn all() -> crate::Result<Vec<Scenario>> {
         wan_leases()?,
         dr()?,
     ];
-    Ok([loopback, wan, vec![together::scenario(RESUME_DURING_KILLS)?], crate::sabotage::scenarios()?].concat())
+    Ok([loopback, wan, availability, vec![together::scenario(RESUME_DURING_KILLS)?], crate::sabotage::scenarios()?]
+        .concat())
 }
 
 /// The run with this name.
@@ -384,7 +389,9 @@ fn crowded() -> crate::Result<Scenario> {
     let mut scenario = wan("crowded", "all faults on three continents, on disks that fill up");
     scenario.disk = Disk::Small(1024);
     scenario.clocks = true;
-    soak(scenario, &["full-disk *", "full-disk *", "damage-log *", "clock * +1h"])
+    scenario.sickness = true;
+    let sick = ["stop *", "isolate-node *", "no-inodes *", "stalled-fsync *"];
+    soak(scenario, &[["full-disk *", "full-disk *", "damage-log *", "clock * +1h"], sick].concat())
 }
 
 /// A soak test like [`forgetful`], but with the load of [`deletion`].
@@ -528,6 +535,7 @@ mod tests {
                 Need::ForgettingDisk => scenario.disk == Disk::Forgetting,
                 Need::SmallDisk => matches!(scenario.disk, Disk::Small(_)),
                 Need::Clock => scenario.clocks,
+                Need::Sickness => scenario.sickness,
                 // Without it, the run continues without the fault.
                 Need::Root => true,
                 Need::JoinTokens => scenario.joins,
@@ -542,7 +550,12 @@ mod tests {
                 assert!(planned.fault.kind().needs.iter().all(has), "{}: {planned:?}", scenario.name);
             }
             let is_sabotage = scenario.name.starts_with("sabotage-");
-            assert!(is_sabotage || schedule.0.len() > usize::from(scenario.name != "wipe") * 4, "{}", scenario.name);
+            let minimum = match scenario.name {
+                "steady" => 0,
+                "wipe" | "status" => 1,
+                _ => 5,
+            };
+            assert!(is_sabotage || schedule.0.len() >= minimum, "{}", scenario.name);
         }
     }
 

@@ -8,6 +8,8 @@ pub struct Effect {
     pub description: String,
     /// Nodes that the fault stopped, or may stop at any time.
     pub nodes: Vec<usize>,
+    /// Nodes that answer their clients, but reach no other node.
+    pub isolated: Vec<usize>,
     /// Nodes that lost their disk.
     pub wiped: Vec<usize>,
     /// Nodes with damaged files, or without the files that they had.

@@ -67,7 +67,7 @@ impl FaultKind for FullDisk {
 }
 
 /// Whether a folder is on its own small disk, which may be filled.
-fn is_small(data: &Path) -> bool {
+pub(super) fn is_small(data: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
     let is_separate = data.parent().is_some_and(|parent| device(parent) != device(data));
     is_separate && statvfs(data).is_ok_and(|disk| disk.f_blocks * disk.f_frsize <= MAX_DISK_BYTES)

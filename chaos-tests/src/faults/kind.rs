@@ -47,6 +47,8 @@ pub enum Need {
     ForgettingDisk,
     /// A small disk for each node.
     SmallDisk,
+    /// Nodes with the library that stalls their syncs and marks their connections.
+    Sickness,
     /// Clocks that libfaketime can set.
     Clock,
     /// Root, to create a cgroup.
@@ -67,6 +69,7 @@ impl fmt::Display for Need {
             Self::Wan => "emulated WAN",
             Self::ForgettingDisk => "disk that loses unsynced data",
             Self::SmallDisk => "small disk",
+            Self::Sickness => "library for sick nodes",
             Self::Clock => "libfaketime",
             Self::Root => "root",
             Self::JoinTokens => "nodes that join with tokens",

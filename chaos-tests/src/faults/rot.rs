@@ -107,7 +107,7 @@ impl FaultKind for Rot {
 
 /// Blob files of a node whose blobs another running, intact node has too. Damage to the only copy would be a loss that
 /// the node cannot prevent.
-fn redundant_files(world: &World<'_>, node: usize) -> Result<Vec<BlobFile>> {
+pub(super) fn redundant_files(world: &World<'_>, node: usize) -> Result<Vec<BlobFile>> {
     let nodes = world.cluster.nodes();
     let mut elsewhere = BTreeSet::new();
     for other in (0..nodes.len()).filter(|other| *other != node && world.is_intact(*other)) {

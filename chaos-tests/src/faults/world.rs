@@ -147,7 +147,7 @@ impl<'a> World<'a> {
 
     /// Records the stopped and damaged nodes of a fault until [`World::remove_fault`].
     pub(crate) fn record_effect(&mut self, id: u64, effect: &Effect) {
-        self.stopped.insert(id, effect.nodes.clone());
+        self.stopped.insert(id, effect.nodes.iter().chain(&effect.isolated).copied().collect());
         self.damaged.insert(id, effect.damaged.clone());
     }
 

@@ -1,6 +1,7 @@
 //! The evidence of a run, and the interface of the invariants.
 
 use super::right_history::RightHistory;
+use super::status_sample::StatusSample;
 use crate::history::{History, Micros, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,6 +187,8 @@ pub struct Evidence {
     pub samples: Vec<Sample>,
     /// Number of voters from each time on, as the leader reports it.
     pub voters: Vec<(Micros, usize)>,
+    /// The status at each node that responded, every few seconds.
+    pub statuses: Vec<StatusSample>,
     pub final_state: FinalState,
     pub bounds: Bounds,
     /// The entries of each pushed manifest by its digest: its layers and configuration, or the manifests of an index.
@@ -226,6 +229,9 @@ pub struct Bounds {
     /// Minimum number of voters. 0: not checked.
     #[serde(default)]
     pub voters: usize,
+    /// Whether an election is a violation.
+    #[serde(default)]
+    pub keeps_leader: bool,
     /// Minimum time for which a manifest may refer to a blob after HEAD has found the blob, in microseconds. 0: not
     /// checked.
     #[serde(default)]

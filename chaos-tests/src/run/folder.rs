@@ -3,7 +3,7 @@
 
 use crate::Result;
 use crate::history::{History, Micros};
-use crate::invariants::{Bounds, Event, Evidence, FinalState, NodeInfo, Sample};
+use crate::invariants::{Bounds, Event, Evidence, FinalState, NodeInfo, Sample, StatusSample};
 use crate::report::Run;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,6 +26,8 @@ struct RecordedEvidence {
     samples: Vec<Sample>,
     #[serde(default)]
     voters: Vec<(Micros, usize)>,
+    #[serde(default)]
+    statuses: Vec<StatusSample>,
     #[serde(rename = "after")]
     final_state: FinalState,
     bounds: Bounds,
@@ -38,9 +40,20 @@ struct RecordedEvidence {
 /// # Errors
 /// When the folder cannot be written.
 pub fn write(folder: &Path, run: &Run, evidence: &Evidence) -> Result<()> {
-    let Evidence { nodes, events, samples, voters, final_state, bounds, contents, subjects, .. } = evidence.clone();
-    let recorded =
-        RecordedEvidence { run: run.clone(), nodes, events, samples, voters, final_state, bounds, contents, subjects };
+    let Evidence { nodes, events, samples, voters, statuses, final_state, bounds, contents, subjects, .. } =
+        evidence.clone();
+    let recorded = RecordedEvidence {
+        run: run.clone(),
+        nodes,
+        events,
+        samples,
+        voters,
+        statuses,
+        final_state,
+        bounds,
+        contents,
+        subjects,
+    };
     Ok(serde_json::to_writer(BufWriter::new(File::create(folder.join(EVIDENCE))?), &recorded)?)
 }
 
@@ -54,8 +67,9 @@ pub fn read(folder: &Path) -> Result<(Run, Evidence)> {
     let recorded: RecordedEvidence =
         serde_json::from_str(&file).map_err(|error| format!("{}: {error}", path.display()))?;
     let history = History::read(BufReader::new(File::open(folder.join(HISTORY))?))?;
-    let RecordedEvidence { run, nodes, events, samples, voters, final_state, bounds, contents, subjects } = recorded;
-    Ok((run, Evidence { nodes, history, events, samples, voters, final_state, bounds, contents, subjects }))
+    let RecordedEvidence { run, nodes, events, samples, voters, statuses, final_state, bounds, contents, subjects } =
+        recorded;
+    Ok((run, Evidence { nodes, history, events, samples, voters, statuses, final_state, bounds, contents, subjects }))
 }
 
 #[cfg(test)]

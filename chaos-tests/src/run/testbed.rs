@@ -6,6 +6,7 @@ use crate::scenario::{Disk, Network, Scenario};
 use portolan_test_kit::cluster::{Cluster, KEY_FILE, Machines, MasterKeyFile, Options, READY_WITHIN};
 use portolan_test_kit::forget::Forgetting;
 use portolan_test_kit::geo::{self, Geo};
+use portolan_test_kit::sickness;
 use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::tool;
 use portolan_test_kit::wan::{Topology, Wan};
@@ -51,6 +52,9 @@ impl Testbed {
             }
             environment.extend(variables);
             folders.push(clocks);
+        }
+        if scenario.sickness {
+            folders.push(add_sickness(&mut environment)?);
         }
         if scenario.pipeline {
             folders.push(add_scanner(&mut environment)?);
@@ -149,6 +153,13 @@ async fn wait_ready(cluster: &Cluster, scenario: &Scenario) -> Result<()> {
         cluster.set_encryption(scopes).await?;
     }
     Ok(())
+}
+
+/// Preloads the library for sick nodes, and returns its folder.
+fn add_sickness(environment: &mut Vec<(&'static str, String)>) -> Result<TempDir> {
+    let folder = TempDir::with_prefix("portolan-sickness")?;
+    environment.extend(sickness::environment(folder.path())?);
+    Ok(folder)
 }
 
 /// Lets all nodes scan. Returns the folder for their plain layers, which must not be in an encrypted data folder.

@@ -1,7 +1,7 @@
-//! Observes the leader and the resource usage of the nodes during a run.
+//! Observes the leader, the status and the resource usage of the nodes during a run.
 
 use crate::history::Micros;
-use crate::invariants::Sample;
+use crate::invariants::{Sample, StatusSample};
 use crate::workload::Clock;
 use futures::future::join_all;
 use portolan_test_kit::client::Registry;
@@ -22,6 +22,9 @@ const LEADER_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of these intervals between two samples of the processes.
 const ROUNDS_PER_SAMPLE: u32 = 40;
 
+/// Shortest time between two statuses of a node in the evidence, in microseconds.
+const STATUS_INTERVAL: u64 = 2_000_000;
+
 /// Time limit for the response of a node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -31,6 +34,16 @@ pub(super) struct Observations {
     /// Number of voters from each time on, as the leader reports it.
     pub(super) voters: Vec<(Micros, usize)>,
     pub(super) samples: Vec<Sample>,
+    pub(super) statuses: Vec<StatusSample>,
+}
+
+impl Observations {
+    fn record_statuses(&mut self, at: Micros, statuses: &[Option<Value>]) {
+        if self.statuses.last().is_none_or(|last| last.at.0 + STATUS_INTERVAL <= at.0) {
+            let by_node = statuses.iter().enumerate();
+            self.statuses.extend(by_node.filter_map(|(node, status)| StatusSample::parse(at, node, status.as_ref()?)));
+        }
+    }
 }
 
 /// The task that observes the nodes until it is stopped.
@@ -61,7 +74,10 @@ async fn observe(
 ) -> Observations {
     let mut observations = Observations::default();
     for round in 0_u32.. {
-        let Leadership { leader, voters } = leadership(&nodes, &clients).await;
+        let asked = clock.now();
+        let statuses = join_all(clients.iter().map(status)).await;
+        observations.record_statuses(asked, &statuses);
+        let Leadership { leader, voters } = leadership(&nodes, statuses);
         if observations.leaders.last().is_none_or(|(_, last)| *last != leader) {
             observations.leaders.push((clock.now(), leader));
         }
@@ -79,6 +95,11 @@ async fn observe(
     observations
 }
 
+/// `None`: the node does not respond.
+async fn status(client: &Registry) -> Option<Value> {
+    client.get("/api/v1/cluster").await.ok()?.json().await.ok()
+}
+
 /// The leader, as the nodes report it.
 #[derive(Default)]
 struct Leadership {
@@ -88,12 +109,9 @@ struct Leadership {
 }
 
 /// The leader in the response with the latest term.
-async fn leadership(nodes: &[Node], clients: &[Registry]) -> Leadership {
-    let responses = join_all(clients.iter().map(async |client| {
-        let status: Value = client.get("/api/v1/cluster").await.ok()?.json().await.ok()?;
-        Some((status["term"].as_u64()?, status["leader"].as_u64()?, status))
-    }));
-    let responses: Vec<(u64, u64, Value)> = responses.await.into_iter().flatten().collect();
+fn leadership(nodes: &[Node], statuses: Vec<Option<Value>>) -> Leadership {
+    let with_leader = |status: Value| Some((status["term"].as_u64()?, status["leader"].as_u64()?, status));
+    let responses: Vec<(u64, u64, Value)> = statuses.into_iter().flatten().filter_map(with_leader).collect();
     let Some((term, id, status)) = responses.iter().max_by_key(|(term, leader, _)| (*term, *leader)) else {
         return Leadership::default();
     };

@@ -35,6 +35,7 @@ pub fn cases() -> Result<Vec<SabotageCase>> {
         deletion()?,
         buckets()?,
         encryption()?,
+        status()?,
     ];
     Ok(all.into_iter().flatten().collect())
 }
@@ -430,6 +431,23 @@ fn encryption() -> Result<Vec<SabotageCase>> {
     let mut scenario = short("sabotage-state", "uploads keep plain bytes", Mix::writes(), &[(0, 1, "encrypt")])?;
     (scenario.encryption, scenario.plan.pause) = (true, CALM);
     Ok(vec![SabotageCase { name: "plain-state", scenario, detected_by: &["no_plain_text"] }])
+}
+
+/// A node with a full disk refuses uploads for over a minute, and a prefix needs a copy on this node.
+pub(crate) fn lasting_refusals(name: &'static str, about: &'static str) -> Result<Scenario> {
+    // Each image has new blobs, so that no push to the prefix succeeds with old copies.
+    let mix = Mix { turns: vec![(Kind::Push, 1), (Kind::Pull, 1)], ..Mix::writes() };
+    let mut scenario = short(name, about, mix, &[(1, 86, "full-disk us-east-1")])?;
+    scenario.disk = Disk::Small(512);
+    scenario.policies = vec![("acked", json!({"ack": {"regions": 3, "copies": 1}}))];
+    scenario.plan.pause = CALM;
+    scenario.settle_timeout = Duration::from_secs(90);
+    Ok(scenario)
+}
+
+fn status() -> Result<Vec<SabotageCase>> {
+    let scenario = lasting_refusals("sabotage-status", "the status hides sick nodes and blocked prefixes")?;
+    Ok(vec![SabotageCase { name: "silent-status", scenario, detected_by: &["status_is_truthful"] }])
 }
 
 fn events() -> Result<Vec<SabotageCase>> {

@@ -28,6 +28,7 @@ async fn chaos<S: AsRef<OsStr>>(arguments: &[S]) -> Result<()> {
 
 fn is_skipped(scenario: &Scenario, test: &str) -> bool {
     (scenario.requires_root() && !tool::root_or_skip(test))
+        || (scenario.sickness && !tool::installed_or_skip("iptables", test))
         || (scenario.bucket && !tool::installed_or_skip("minio", test))
 }
 
@@ -87,6 +88,8 @@ mod holds {
         leases "leases",
         bucket "bucket",
         encryption "encryption",
+        sick "sick",
+        status "status",
     ]);
 }
 
@@ -137,5 +140,6 @@ mod detects {
         trash_without_edges "trash-without-edges",
         record_before_put "record-before-put",
         plain_state "plain-state",
+        silent_status "silent-status",
     ]);
 }

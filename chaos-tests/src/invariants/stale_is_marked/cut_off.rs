@@ -6,8 +6,19 @@ use crate::history::{Call, Micros, Record};
 
 /// Faults that are fully active from their injection to the start of their end. Other faults may stop nodes only for a
 /// part of this time, or not at all.
-const CERTAIN: [&str; 9] =
-    ["kill", "pause", "forget", "wipe", "lose-disk", "old-copy", "cut", "isolate", "isolate-leader"];
+const CERTAIN: [&str; 11] = [
+    "kill",
+    "pause",
+    "forget",
+    "wipe",
+    "lose-disk",
+    "old-copy",
+    "cut",
+    "isolate",
+    "isolate-leader",
+    "isolate-node",
+    "stop",
+];
 
 /// An interval in which a node was cut off.
 struct Window<'a> {

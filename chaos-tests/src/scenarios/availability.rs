@@ -1,0 +1,43 @@
+//! Runs with nodes that answer but cannot do their work, and a run in which the leader must stay.
+
+use crate::Result;
+use crate::sabotage::lasting_refusals;
+use crate::scenario::{Disk, Faults, Network, Scenario};
+use crate::workload::Mix;
+use std::time::Duration;
+
+/// Three continents whose links lose 1 % of the packets.
+const LOSSY_CONTINENTS: &str = include_str!("../../topologies/lossy-continents.toml");
+
+/// `wan` makes a scenario on three continents from its name and its description.
+pub(super) fn scenarios(wan: fn(&'static str, &'static str) -> Scenario) -> Result<Vec<Scenario>> {
+    Ok(vec![
+        sick(wan("sick", "single nodes that stall, are cut off, stop, and lack space, inodes or their blobs"))?,
+        lasting_refusals("status", "a node and a prefix that refuse pushes for over a minute")?,
+        steady(wan("steady", "load on three continents with 1 % of packet loss, which must cause no election")),
+    ])
+}
+
+fn sick(mut scenario: Scenario) -> Result<Scenario> {
+    scenario.nodes_per_region = 2;
+    scenario.disk = Disk::Small(512);
+    scenario.sickness = true;
+    scenario.faults = Faults::listed(&[
+        (2, 14, "stalled-fsync eu-west-1"),
+        (6, 18, "no-inodes us-east-2"),
+        (20, 32, "isolate-node eu-west-1"),
+        (24, 36, "full-disk ap-south-2"),
+        (38, 60, "lose-blobs us-east-1"),
+        (42, 54, "stop ap-south-1"),
+    ])?;
+    scenario.length = Duration::from_secs(60);
+    Ok(scenario)
+}
+
+fn steady(mut scenario: Scenario) -> Scenario {
+    scenario.network = Network::Wan(LOSSY_CONTINENTS);
+    scenario.bounds.keeps_leader = true;
+    scenario.plan.mix = Mix::study();
+    scenario.length = Duration::from_secs(30 * 60);
+    scenario
+}
