@@ -9,7 +9,7 @@
 //! - [`report`]: collects and prints results;
 //! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
 //! - [`transfer`]: pushes and pulls of large blobs; [`token`]: access tokens of robots and users;
-//! - [`scenario`] and [`bucket`]: the scenarios of `portolan-bench`;
+//! - [`scenario`], [`failover`] and [`bucket`]: the scenarios of `portolan-bench`;
 //! - [`compare`]: the scenarios of `portolan-compare`;
 //! - [`geo`]: the scenarios of `portolan-geo`;
 //! - [`members`]: the scenarios of `portolan-members`;
@@ -24,6 +24,7 @@ pub mod bucket;
 pub mod certificate;
 pub mod compare;
 pub mod deletion;
+pub mod failover;
 pub mod geo;
 pub mod members;
 pub mod peer;

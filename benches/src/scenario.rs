@@ -4,11 +4,9 @@ use crate::peer::Peer;
 use crate::report::Report;
 use crate::transfer::{self, Payload};
 use indicatif::{ProgressBar, ProgressStyle};
-use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
-use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, process};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 pub(crate) fn progress(what: &'static str, steps: usize) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg:10} {bar:40} {pos}/{len} {elapsed}")
@@ -107,36 +105,6 @@ pub async fn transfer(report: &mut Report, repetitions: usize, size_mib: u64) ->
     theirs.report(report, "docker-registry", size_mib);
     report.add_ratio("push: portolan / docker-registry", &ours.push_seconds, &theirs.push_seconds);
     report.add_ratio("pull: portolan / docker-registry", &ours.pull_seconds, &theirs.pull_seconds);
-    cluster.stop().await?;
-    Ok(())
-}
-
-/// Measures the time from the SIGKILL of the leader until another node accepts a push.
-pub async fn failover(report: &mut Report, repetitions: usize) -> Result<()> {
-    let bar = progress("failover", repetitions);
-    let mut cluster = Cluster::start(Options::default()).await?;
-    let mut seconds = Vec::new();
-    for repetition in 0..repetitions {
-        let leader = cluster.leader().await?;
-        let other = (leader + 1) % cluster.nodes().len();
-        cluster.wait_writable(other).await?;
-        let registry = Registry::new(&cluster.nodes()[other].registry, Duration::from_secs(10));
-        let image = Image::seeded(repetition as u64, &[1_000]);
-        let deadline = Instant::now() + Duration::from_secs(60);
-        let started = Instant::now();
-        cluster.kill(leader).await?;
-        while let Err(error) = registry.push("bench/failover", &format!("v{repetition}"), &image).await {
-            if Instant::now() > deadline {
-                return Err(format!("no push accepted: {error}").into());
-            }
-        }
-        seconds.push(started.elapsed().as_secs_f64());
-        cluster.restart(leader)?;
-        cluster.wait_writable(leader).await?;
-        bar.inc(1);
-    }
-    bar.finish();
-    report.add("leader killed until the first accepted push", "s", seconds);
     cluster.stop().await?;
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! docker-registry on a disk and in a bucket, and the interruption of pushes by a failover.
 
 use clap::Parser;
-use portolan_benches::{bucket, report, scenario};
+use portolan_benches::{bucket, failover, report, scenario};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,6 +14,9 @@ struct Arguments {
     /// Number of repetitions.
     #[arg(long, default_value_t = 5)]
     repetitions: usize,
+    /// Timing profiles of the failover scenario, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "lan,wan,global")]
+    profiles: Vec<String>,
     /// Size of the blob in the transfer scenario, in MiB.
     #[arg(long, default_value_t = 1024)]
     transfer_mib: u64,
@@ -53,7 +56,7 @@ async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
         scenario::transfer(&mut report, arguments.repetitions, arguments.transfer_mib).await?;
     }
     if wanted("failover") {
-        scenario::failover(&mut report, arguments.repetitions).await?;
+        failover::run(&mut report, &arguments.profiles, arguments.repetitions).await?;
     }
     if wanted("bucket") {
         bucket::run(&mut report, arguments.repetitions).await?;
