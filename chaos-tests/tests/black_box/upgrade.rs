@@ -8,6 +8,7 @@
 //! - Repeat a push that got 429, 503 or a broken connection, as docker, containerd and skopeo do. The repetition
 //!   succeeds, and every acknowledged push exists at the end.
 
+mod leaders;
 mod load;
 
 use crate::operator_cli::{finish_upgrade, portolan};
@@ -15,10 +16,11 @@ use crate::released::administration::{Round, add_admin};
 use crate::released::capabilities::RecordedCluster;
 use crate::released::fixture::RELEASED;
 use crate::released::world;
+use leaders::change_leaders;
 use load::Load;
 use portolan_oci::Digest;
 use portolan_test_kit::binary::binary;
-use portolan_test_kit::cluster::{Cluster, Machines, Options, fast_changes};
+use portolan_test_kit::cluster::{Cluster, Machines, Options, PATIENT, fast_changes};
 use portolan_test_kit::{Result, seed, state_hash, tool, wait};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -107,6 +109,25 @@ async fn a_cluster_with_a_bucket_and_encryption_returns_to_the_latest_release() 
     recorded.check_content().await?;
     recorded.check_work_continues().await?;
     recorded.cluster.stop().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mixed_cluster_elects_leaders_and_transfers_the_leadership_in_both_directions() -> Result<()> {
+    let Some(released) = binary_or_skip(RELEASED[RELEASED.len() - 1]) else { return Ok(()) };
+    // A node of the release refuses reads that an election delays for longer than this.
+    let environment = vec![(PATIENT.0, "15000".to_owned())];
+    let mut cluster = Cluster::start(Options { program: Some(released), environment, ..Options::default() }).await?;
+    // A killed node must not have the only copy of an acknowledged image.
+    cluster.command(0, &["repo", "set", "upgrade", "--ack-regions", "2", "--ack-copies", "1"]).await?;
+    let load = Load::start(&cluster, seed());
+    replace(&mut cluster, &load, 0, &binary()).await?;
+    change_leaders(&mut cluster, &load, 0, [1, 2]).await?;
+    replace(&mut cluster, &load, 1, &binary()).await?;
+    change_leaders(&mut cluster, &load, 2, [0, 1]).await?;
+    load.stop(&cluster).await?;
+    state_hash::wait_until_equal(&cluster).await?;
+    cluster.stop().await?;
     Ok(())
 }
 
