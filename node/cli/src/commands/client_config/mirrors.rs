@@ -70,16 +70,20 @@ impl ClientRegistry {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum MirrorHealth {
     Fresh,
+    /// It does not answer a node that is itself cut off.
+    Unknown,
     /// Clients ignore the mark on an old tag, and would run the old image.
     Stale,
     NotServing,
 }
 
 impl MirrorHealth {
-    fn of(node: &NodeReport) -> Self {
+    fn of(node: &NodeReport, is_asked_stale: bool) -> Self {
         // The leader does not reach such a node, even if the asked one does.
         let is_down = node.state == NodeState::Down || node.state == NodeState::Out;
-        if !node.answers || node.checks.is_some_and(|checks| !checks.serves) {
+        if !node.answers && is_asked_stale {
+            Self::Unknown
+        } else if !node.answers || node.checks.is_some_and(|checks| !checks.serves) {
             Self::NotServing
         } else if is_down || node.checks.is_some_and(|checks| !checks.fresh) {
             Self::Stale
@@ -110,7 +114,11 @@ pub(super) fn select(
     let rank = |node: &NodeReport| machine.map_or(node.id, |name| rendezvous_rank(name, NodeId(node.id)));
     let address = |node| Some((node, client_address(node)?));
     let mut nodes: Vec<(&NodeReport, RegistryAddress)> = report.nodes.iter().filter_map(address).collect();
-    nodes.sort_by_key(|(node, _)| (MirrorHealth::of(node), distance(node), node.role != NodeRole::Full, rank(node)));
+    let asked = report.nodes.iter().find(|node| node.id == report.asked);
+    let is_asked_stale = asked.and_then(|node| node.checks).is_some_and(|checks| !checks.fresh);
+    nodes.sort_by_key(|(node, _)| {
+        (MirrorHealth::of(node, is_asked_stale), distance(node), node.role != NodeRole::Full, rank(node))
+    });
     let elsewhere = nodes.iter().position(|(node, _)| node.region != nodes[0].0.region);
     if let Some(elsewhere) = elsewhere.filter(|position| *position >= MAX_MIRRORS) {
         nodes.swap(MAX_MIRRORS - 1, elsewhere);
@@ -173,7 +181,7 @@ mod tests {
 
     /// The last numbers of the addresses of the mirrors for a region.
     fn mirrors(nodes: &[Value], order: &[u64], region: &str) -> Result<String, UsageError> {
-        let report = json!({"epoch": 0, "term": 1, "leader": 1, "nodes": nodes,
+        let report = json!({"epoch": 0, "term": 1, "leader": 1, "asked": 1, "nodes": nodes,
             "orders": [{"region": "e", "nodes": order}],
             "region_links": [{"from": "a", "to": "u", "rtt_ms": 9.0}, {"from": "a", "to": "e", "rtt_ms": 5.0}]});
         let report: ClusterReport = serde_json::from_value(report).unwrap();
@@ -198,6 +206,8 @@ mod tests {
         ] {
             assert_eq!(mirrors(&changed(sick.clone()), &[1, 2, 3], "e").unwrap(), expected, "{sick}");
         }
+        let cut_off = node(1, "e", &json!({"checks": {"serves": true, "fresh": false, "stores": true}}));
+        assert_eq!(mirrors(&[cut_off, node(2, "u", &json!({"answers": false}))], &[1, 2], "e").unwrap(), "21");
         for unusable in [
             json!({"intent": "draining"}),
             json!({"registry": null}),
