@@ -31,6 +31,8 @@ const KEPT_POLICIES: NonZeroUsize = NonZeroUsize::new(1_000).expect("not zero");
 /// Interval between the read barriers of an idle node, and the pause after a failed one.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_RETRY: Duration = Duration::from_millis(50);
+/// Interval at which a read that waits for an election checks that there can be one.
+const MAJORITY_CHECK: Duration = Duration::from_millis(200);
 
 /// What a policy says about reads of tags and lists.
 #[derive(Clone, Copy)]
@@ -142,12 +144,26 @@ impl StateReader {
     /// repeat such reads. A minority does not wait.
     pub async fn linearizable(&self) -> Result<StateView, RegistryError> {
         let deadline = Instant::now() + self.election_wait;
-        let mut view = self.try_linearizable().await;
-        while matches!(view, Err(RegistryError::NotConfirmed)) && self.awaits_election() && Instant::now() < deadline {
-            tokio::time::sleep(REFRESH_RETRY).await;
-            view = self.barrier().await;
+        match self.try_linearizable().await {
+            // In a box, so that other reads do not carry its state.
+            Err(RegistryError::NotConfirmed) if self.awaits_election() => {
+                Box::pin(self.wait_for_leader(deadline)).await
+            }
+            view => view,
         }
-        view
+    }
+
+    /// Takes one long barrier. On a busy machine, each of several short ones could fail.
+    async fn wait_for_leader(&self, deadline: Instant) -> Result<StateView, RegistryError> {
+        let minority = async {
+            while self.consensus.reaches_majority() {
+                tokio::time::sleep(MAJORITY_CHECK).await;
+            }
+        };
+        tokio::select! {
+            view = self.barrier_until(deadline) => view,
+            () = minority => Err(RegistryError::NotConfirmed),
+        }
     }
 
     /// [`Self::linearizable`] within `reads.linearizable_timeout_ms`, for callers that have another answer. At a node
@@ -161,8 +177,11 @@ impl StateReader {
 
     /// Also waits at a node that is cut off, so a caller may repeat it without a pause.
     pub async fn barrier(&self) -> Result<StateView, RegistryError> {
+        self.barrier_until(Instant::now() + ms(self.settings.linearizable_timeout_ms)).await
+    }
+
+    async fn barrier_until(&self, deadline: Instant) -> Result<StateView, RegistryError> {
         let sent = BootInstant::now();
-        let deadline = Instant::now() + ms(self.settings.linearizable_timeout_ms);
         match self.consensus.view(Freshness::Linearizable { deadline }).await {
             Ok(view) => {
                 self.clock.confirmed(if portolan_sabotage::is(Sabotage::LeaseFromReply) {
