@@ -102,6 +102,21 @@ impl LocalFiles {
         None
     }
 
+    /// Whether a recorded file is missing or has a wrong length. Reports it then. Reads none of its bytes.
+    pub(crate) async fn is_lost(self: &Arc<Self>, digest: Digest, size: u64, file: FileId) -> bool {
+        let blobs = Arc::clone(&self.blobs);
+        let found = match blobs.try_reader(&digest, file) {
+            Some(reader) => Ok(Some(reader.size())),
+            None => blocking(move || blobs.size_of(&digest, file)).await,
+        };
+        // An error proves no loss, and the blob may have moved since the caller read its location.
+        let is_lost = found.is_ok_and(|found| found != Some(size)) && self.is_recorded(&digest, file);
+        if is_lost {
+            self.accuse(digest, file);
+        }
+        is_lost
+    }
+
     /// Opens a file of the cache, and records the use. A missing or damaged file leaves the cache.
     pub(crate) async fn open_cached(
         self: &Arc<Self>,

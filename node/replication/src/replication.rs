@@ -297,6 +297,13 @@ impl Replication {
         !copies.is_empty() && copies.iter().all(is_unreadable)
     }
 
+    /// Whether a copy of a blob is recorded on this node, and its file is missing or has a wrong length.
+    pub async fn has_lost_copy(&self, digest: &Digest, blob: &BlobRecord) -> bool {
+        let own = StoreId::from(self.consensus.node());
+        let Some(copy) = blob.locations.iter().find(|copy| copy.store == own) else { return false };
+        self.serve.local.is_lost(*digest, blob.size, copy.file).await
+    }
+
     /// Drops the recorded copies of a blob that are missing or unreadable, before the commit of an upload. Copies at
     /// other nodes are verified in the background.
     pub async fn verify_recorded(&self, upload: &StoredFile) {

@@ -1,15 +1,11 @@
 //! What clients and operators see of an election, and of nodes that are missing for a push.
 
-use crate::support::{Server, manifest, until_holds};
+use crate::support::{ADMIN_TOKEN, Server, manifest, until_holds};
 use http::StatusCode;
-use portolan_meta::command::Command;
-use portolan_meta::policy::{PolicyRow, RepoPrefix};
-use portolan_meta::row::AckPolicy;
 use portolan_oci::Digest;
 use portolan_registry::ClusterHealth;
 use portolan_testing::Setup;
-use std::time::Duration;
-use tokio::time::Instant;
+use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_leader_a_majority_waits_for_the_election_and_a_minority_does_not() {
@@ -39,10 +35,9 @@ async fn the_status_and_the_refusal_name_a_prefix_with_too_few_regions() {
     let mut setup = Setup { nodes: 3, ..Setup::default() };
     setup.registry.uploads.ack_timeout_ms = 2_000;
     let server = Server::with(setup).await;
-    let require = async |regions| {
-        let policy = PolicyRow { ack: Some(AckPolicy { regions, copies: 1 }), ..PolicyRow::default() };
-        let command = Command::SetPolicy { prefix: RepoPrefix::parse("team/prod").unwrap(), policy };
-        server.cluster.layers(1).consensus.propose(command, Instant::now() + Duration::from_secs(60)).await.unwrap();
+    let require = async |regions: u32| {
+        let settings = json!({"ack": {"regions": regions, "copies": 1}});
+        server.client(1).with_token(ADMIN_TOKEN).change("PUT", "repos?prefix=team/prod", &settings).await;
     };
     let report = || server.cluster.registry(1).reports.cluster().unwrap();
     require(3).await;
@@ -66,5 +61,19 @@ async fn the_status_and_the_refusal_name_a_prefix_with_too_few_regions() {
     require(2).await;
     let works = || report().summary.starts_with("pushes and pulls work at the other nodes, but n3 is down");
     until_holds("the remedy does not end the warning", works).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_push_repairs_a_blob_whose_only_file_has_vanished() {
+    let server = Server::start().await;
+    let (client, blobs) = (server.client(1), server.cluster.layers(1).blobs);
+    let digest = client.push_blob("app", b"layer").await;
+    let blob = format!("/v2/app/blobs/{digest}");
+    assert_eq!(client.send("HEAD", &blob).await.status(), 200);
+    blobs.remove(&digest, blobs.files_of(&digest).unwrap()[0]).unwrap();
+    assert_eq!(client.send("HEAD", &blob).await.status(), 404, "a client would not upload the blob");
+    client.push_blob("app", b"layer").await;
+    assert_eq!(client.get(&blob).await.text().await.unwrap(), "layer");
     server.stop().await;
 }

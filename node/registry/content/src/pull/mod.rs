@@ -126,7 +126,11 @@ impl Pulls {
             // Sabotaged: promises a blob until its collection, although its pin may have ended.
             if portolan_sabotage::is(Sabotage::PromiseExpiringPins) {
                 let row = view.read(|view| query::blob(view, digest))?;
-                return Ok(row.map(|row| row.size));
+                return Ok(row.map(|row| BlobRecord {
+                    size: row.size,
+                    generation: row.generation,
+                    locations: Vec::new(),
+                }));
             }
             let blob = self.cache.blob(view, repo, digest)?;
             let Some(blob) = blob.filter(|blob| is_promised(blob.until_ms, until_ms)) else { return Ok(None) };
@@ -135,10 +139,16 @@ impl Pulls {
             let is_usable = blob.until_ms.is_none() || self.replication.has_live_copy(&blob.record.locations)?;
             // So that the next push repairs it.
             let is_unreadable = self.replication.is_unreadable(digest, &blob.record.locations);
-            Ok((is_usable && !is_unreadable).then_some(blob.record.size))
+            Ok((is_usable && !is_unreadable).then_some(blob.record))
         };
-        let size = self.find_by_digest(lookup, confirm).await?;
-        Ok(BlobStat { size: size.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))? })
+        let blob =
+            self.find_by_digest(lookup, confirm).await?.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?;
+        let size = blob.size;
+        // The other copies may have vanished with that of this node. Then the client has to upload the blob.
+        if self.replication.has_lost_copy(digest, &blob).await {
+            Box::pin(self.open_recorded(repo, digest, blob, None)).await?;
+        }
+        Ok(BlobStat { size })
     }
 
     /// Opens a blob that the repository shows, or ranges of it, on this node or another. While no holder can be
