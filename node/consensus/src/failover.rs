@@ -52,7 +52,7 @@ pub(crate) fn answer(group: &Arc<RaftGroup>, handlers: &mut QuestionHandlers) {
 pub(crate) async fn run(group: Arc<RaftGroup>) {
     loop {
         sleep(CHECK_INTERVAL).await;
-        if group.leads() && group.log.is_stalled() {
+        if group.leads() && group.is_stalled() {
             step_down(&group).await;
         } else if let Some(loss) = own_loss(&group).await {
             take_over(&group, loss).await;
@@ -67,7 +67,7 @@ async fn own_loss(group: &RaftGroup) -> Option<LeaderLoss> {
     let (health, timing) = (group.peers.health(), group.config.profile.timing());
     let is_closed = matches!(health.last_error(leader), Some(PeerError::Unreachable(_) | PeerError::Starting));
     let limit = if is_closed { timing.heartbeat * 5 / 4 } else { timing.leader_silence };
-    if health.since_answer(leader) < limit || !group.has_vote() || group.log.is_stalled() {
+    if health.since_answer(leader) < limit || !group.has_vote() || group.is_stalled() {
         return None;
     }
     let lost = group.raft.with_raft_state(move |state| {
@@ -108,14 +108,14 @@ fn successor(voters: &[BTreeSet<u64>], ends: &BTreeMap<NodeId, Option<LogId>>) -
     is_majority(voters, |node| ends.contains_key(&node)).then_some(*best)
 }
 
-/// Passes on the leadership of a node whose log is stalled. Its heartbeats prevent an election, but each write needs
+/// Passes on the leadership of a node whose disk is stalled. Its heartbeats prevent an election, but each write needs
 /// one more follower, and all of them stop once the queue of the log is full.
 async fn step_down(group: &RaftGroup) {
     // A process that was paused finds its sync overdue, but the next one is quick.
     sleep(Duration::from_millis(group.config.housekeeping_interval_ms)).await;
-    if group.log.is_stalled() {
+    if group.is_stalled() {
         let result = leadership_transfer::transfer(group, LeadershipTransferRequest { to: None }).await;
-        tracing::warn!(?result, "the disk of the Raft log is stalled; tried to transfer the leadership");
+        tracing::warn!(?result, "the disk of the metadata is stalled; tried to transfer the leadership");
         sleep(Duration::from_millis(group.config.down_after_ms)).await;
     }
 }

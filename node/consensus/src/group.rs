@@ -122,6 +122,11 @@ impl RaftGroup {
         level::level(&self.state.latest()).is_ok_and(|level| level >= level::GEO_READS)
     }
 
+    /// See [`crate::Consensus::is_stalled`].
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.log.is_stalled() || self.state.is_stalled()
+    }
+
     pub(crate) fn leads(&self) -> bool {
         self.leader() == Some(self.node)
     }

@@ -230,9 +230,7 @@ impl Consensus {
         let voters: BTreeMap<u64, EmptyNode> = voters.map(|member| (member.id.0, EmptyNode {})).collect();
         match self.group.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(RaftError::APIError(error)) => {
-                Err(ConsensusError::Settings(error.to_string()))
-            }
+            Err(RaftError::APIError(error)) => Err(ConsensusError::Settings(error.to_string())),
             Err(RaftError::Fatal(error)) => Err(raft_error(error)),
         }
     }

@@ -7,7 +7,7 @@
 use crate::encoding::{decode, encode, own_records};
 use crate::error::{IneligibleReason, LeadershipTransferError};
 use crate::group::RaftGroup;
-use crate::ping_reports::LOG_STALLED;
+use crate::ping_reports::STALLED;
 use crate::types::index_of;
 use crate::voters::LeaderRank;
 use futures::StreamExt;
@@ -263,7 +263,7 @@ async fn check_eligibility(group: &RaftGroup, node: NodeId) -> Result<u64, Ineli
         IneligibleReason::Silent
     })?;
     // It could not store its vote, and writes would wait for the election.
-    if reply.failures.contains_key(LOG_STALLED) {
+    if reply.failures.contains_key(STALLED) {
         return Err(IneligibleReason::Behind { entries: missing_entries(group, node) });
     }
     match wait_for_missing_entries(group, node, deadline).await {

@@ -145,7 +145,8 @@ impl RaftLogStorage<RaftTypes> for LogStore {
             // The receiver is dropped only if Raft stops during the wait.
             let _ = done.send(result);
         });
-        self.log.put_meta(VOTE, &encode(vote)?, done).map_err(io::Error::other)?;
+        let (log, vote) = (Arc::clone(&self.log), encode(vote)?);
+        blocking(move || log.put_meta(VOTE, &vote, done).map_err(io::Error::other)).await?;
         flushed.await.map_err(io::Error::other)?.map_err(io::Error::other)
     }
 
@@ -172,7 +173,9 @@ impl RaftLogStorage<RaftTypes> for LogStore {
             }
             callback.io_completed(result.map_err(io::Error::other));
         });
-        self.log.append(rows, done).map_err(io::Error::other)
+        // A disk that hangs must not take a thread that serves pulls and pings.
+        let log = Arc::clone(&self.log);
+        blocking(move || log.append(rows, done).map_err(io::Error::other)).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {

@@ -1,6 +1,7 @@
 //! The state that the leader commits for each node, by the length of its silence.
 
 use crate::config::ConsensusConfig;
+use crate::ping_reports::NodeCondition;
 use portolan_meta::row::NodeState;
 use std::time::Duration;
 
@@ -23,9 +24,30 @@ pub(crate) fn next_state(
     }
 }
 
+/// Whether pushes may wait for copies on a node that answers. A stale node does not learn of their blobs. But all nodes
+/// are stale after a time without a leader, so that counts only once they have had time to follow this one.
+pub(crate) fn takes_copies(config: &ConsensusConfig, condition: &NodeCondition, led_for: Duration) -> bool {
+    condition.writable && (led_for < config.silent_after() || !condition.failures.contains_key(NodeCondition::STALE))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{ConsensusConfig, Duration, NodeState, next_state};
+    use super::{ConsensusConfig, Duration, NodeCondition, NodeState, next_state, takes_copies};
+    use crate::ping_reports::PingReports;
+
+    #[test]
+    fn a_stale_node_takes_no_copies_unless_the_leader_is_new() {
+        let healthy = PingReports::new().condition();
+        let full = NodeCondition { writable: false, ..healthy.clone() };
+        let failures = [(NodeCondition::STALE.to_owned(), String::new())].into();
+        let stale = NodeCondition { failures, ..healthy.clone() };
+        for (condition, seconds, expected) in
+            [(&healthy, 9, true), (&full, 0, false), (&stale, 1, true), (&stale, 9, false)]
+        {
+            let found = takes_copies(&ConsensusConfig::default(), condition, Duration::from_secs(seconds));
+            assert_eq!(found, expected, "{condition:?} after {seconds} s");
+        }
+    }
 
     #[test]
     fn silence_and_recovery_change_the_state_once_each() {

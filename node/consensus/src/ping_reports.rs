@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Name of the failure in the pings of a node whose Raft log is stalled.
-pub(crate) const LOG_STALLED: &str = "log_stalled";
+/// Name of the failure in the pings of a node whose Raft log or state is stalled.
+pub(crate) const STALLED: &str = "stalled";
 
 /// Condition of a node, which it reports in pings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +29,11 @@ pub struct NodeCondition {
     pub certificates: Vec<CertificateDates>,
     /// URL of the registry port of the node; empty if unknown.
     pub registry: String,
+}
+
+impl NodeCondition {
+    /// Name of the failure of a node whose state no leader has confirmed for some seconds.
+    pub const STALE: &'static str = "node_stale";
 }
 
 /// A node that pings this one but is not in its member list.

@@ -7,7 +7,7 @@ use crate::group::{ProposalResult, RaftGroup};
 use crate::leadership_transfer;
 use crate::member_list::MemberList;
 use crate::ping_plan::listed_round_trips;
-use crate::ping_reports::{LOG_STALLED, PingReports};
+use crate::ping_reports::{PingReports, STALLED};
 use crate::read_index;
 use crate::snapshot::{SnapshotData, announced_file};
 use crate::traces::attach;
@@ -239,8 +239,8 @@ impl ClusterHandler for ConsensusHandler {
     fn ping(&self, from: PeerIdentity, call: PingCall) -> HandlerFuture<'_, PingReply> {
         let status = self.group.raft_status();
         let mut condition = self.reports.condition();
-        if self.group.log.is_stalled() {
-            condition.failures.insert(LOG_STALLED.to_owned(), String::new());
+        if self.group.is_stalled() {
+            condition.failures.insert(STALLED.to_owned(), String::new());
         }
         if !self.members.contains(from.node) {
             self.reports.record_unlisted(from.node, call);

@@ -9,7 +9,7 @@ use crate::change::AppliedChange;
 use crate::group::{RaftGroup, RaftStatus};
 use crate::member_list::MemberList;
 use crate::metrics;
-use crate::node_state::next_state;
+use crate::node_state::{next_state, takes_copies};
 use crate::ping_reports::{LastPingReply, NodeCondition, PingReports};
 use crate::pings::{PeerPings, ticks};
 use crate::propose::Proposer;
@@ -104,14 +104,15 @@ impl ConsensusWorkers {
     /// Compares the states and records new starts. The leader also commits which nodes are silent or back.
     pub(crate) async fn update_node_states(self: Arc<Self>) {
         let mut ticks = ticks(self.group.config.ping_interval_ms);
+        let mut leads_since = Instant::now();
         loop {
             ticks.tick().await;
             self.compare_states();
-            self.update_node_states_once().await;
+            self.update_node_states_once(&mut leads_since).await;
         }
     }
 
-    async fn update_node_states_once(&self) {
+    async fn update_node_states_once(&self, leads_since: &mut Instant) {
         let rows = match self.group.state.read(query::nodes) {
             Ok(rows) => rows,
             Err(error) => {
@@ -126,6 +127,7 @@ impl ConsensusWorkers {
         // Without a majority nothing can be committed, and each attempt would wait for its deadline.
         let status = self.status();
         if !status.is_leader() {
+            *leads_since = Instant::now();
             return;
         }
         for row in &rows {
@@ -154,18 +156,24 @@ impl ConsensusWorkers {
                 tracing::warn!(%error, peer = row.name, "cannot commit the state of a node");
             }
         }
-        if let Err(error) = self.commit_unwritable(&rows, &status).await {
+        if let Err(error) = self.commit_unwritable(&rows, &status, leads_since.elapsed()).await {
             tracing::error!(%error, "cannot read from the state which nodes can store");
         }
     }
 
     /// Commits which full nodes cannot store. A silent node keeps its entry.
-    async fn commit_unwritable(&self, rows: &[NodeRow], status: &ConsensusStatus) -> Result<(), ViewError> {
+    async fn commit_unwritable(
+        &self,
+        rows: &[NodeRow],
+        status: &ConsensusStatus,
+        led_for: Duration,
+    ) -> Result<(), ViewError> {
         let known = self.group.state.read(unwritable_nodes)?;
         let is_unwritable = |node: &NodeId| {
             let reported = status.nodes.get(node).filter(|progress| progress.answers);
             let condition = reported.and_then(|progress| progress.condition.as_ref());
-            condition.map_or_else(|| known.contains(node), |condition| !condition.writable)
+            condition
+                .map_or_else(|| known.contains(node), |condition| !takes_copies(&self.group.config, condition, led_for))
         };
         let full_nodes = rows.iter().filter(|row| row.role == NodeRole::Full).map(|row| row.id);
         let nodes: Vec<NodeId> = full_nodes.filter(is_unwritable).collect();

@@ -39,6 +39,7 @@ pub struct RaftLog {
     layout: DatabaseLayout,
     flusher: Flusher,
     syncs: Arc<SyncTimer>,
+    appends: SyncTimer,
     on_failure: Arc<FsyncFailureHandler>,
     appended_bytes: AtomicU64,
 }
@@ -78,15 +79,23 @@ impl RaftLog {
         let sync = move || timer.time(|| make_durable(&synced, "syncing the log"));
         let on_failure = Arc::new(on_failure);
         let flusher = Flusher::start(config.raft_queue, sync, Arc::clone(&on_failure))?;
-        let log = Self { db, layout, flusher, syncs, on_failure, appended_bytes: AtomicU64::new(0) };
+        let log = Self {
+            db,
+            layout,
+            flusher,
+            syncs,
+            appends: SyncTimer::default(),
+            on_failure,
+            appended_bytes: AtomicU64::new(0),
+        };
         log.appended_bytes.store(log.bytes(), Ordering::Relaxed);
         Ok(Arc::new(log))
     }
 
-    /// Whether the running sync, or the one just before, is overdue.
+    /// Whether the running sync or append, or the one just before, is overdue.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
-        self.syncs.is_overdue()
+        self.syncs.is_overdue() || self.appends.is_overdue()
     }
 
     /// Writes entries. They are readable on return, and durable when `done` is called. An existing entry is replaced,
@@ -107,7 +116,7 @@ impl RaftLog {
             bytes += entry.len() as u64 + 8;
             batch.put_cf(log, index.to_be_bytes(), entry);
         }
-        self.db.write(batch).map_err(engine::failed(NAME, "appending"))?;
+        self.appends.time(|| self.db.write(batch)).map_err(engine::failed(NAME, "appending"))?;
         self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
         if portolan_sabotage::is(Sabotage::SkipFsync) {
             // Sabotaged: entries become durable only when another write is synced.

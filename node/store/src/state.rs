@@ -27,6 +27,7 @@ use crate::engine::{self, DatabaseLayout, FamilySpec};
 use crate::error::StoreError;
 use crate::files;
 use crate::gauges;
+use crate::sync_timer::SyncTimer;
 use bytes::Bytes;
 use hash::MarkerFilter;
 use parking_lot::{Mutex, RwLock};
@@ -56,6 +57,7 @@ pub struct StateDatabase {
     layout: DatabaseLayout,
     live: RwLock<Arc<LiveDatabase>>,
     stamps: RowStamps,
+    write_timer: SyncTimer,
     checkpoint: Mutex<Option<Arc<Checkpoint>>>,
     /// Held while a checkpoint is created or the state is replaced, because concurrent ones would drop each other's
     /// checkpoint. Separate from `checkpoint`, so that callers get the newest one without waiting for the next, which
@@ -138,6 +140,7 @@ impl StateDatabase {
             root,
             layout,
             live: RwLock::new(live),
+            write_timer: SyncTimer::default(),
             stamps: RowStamps::new(),
             checkpoint: Mutex::new(checkpoint),
             replacing: Mutex::new(()),
@@ -208,9 +211,15 @@ impl StateDatabase {
             stamped.mark(Family::Sys, &key);
             batch.put_cf(sys, key, value);
         }
-        live.db.write(batch).map_err(engine::failed(NAME, "writing"))?;
+        self.write_timer.time(|| live.db.write(batch)).map_err(engine::failed(NAME, "writing"))?;
         stamped.publish();
         Ok(())
+    }
+
+    /// Whether the running write, or the one just before, is overdue.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.write_timer.is_overdue()
     }
 
     /// Reads a marker.

@@ -1,4 +1,4 @@
-//! Notices syncs that take too long, while they still run.
+//! Notices syncs and writes that take too long, while they still run.
 
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ pub(crate) const SYNC_OVERDUE: Duration = Duration::from_secs(3);
 /// Time for which a late sync still counts. It outlasts the start of the next one, so that a slow disk does not flap.
 const LATE_KEPT: Duration = Duration::from_secs(5);
 
-/// Times the syncs of one thread.
+/// Times syncs or writes that follow each other.
 #[derive(Debug, Default)]
 pub(crate) struct SyncTimer(Mutex<SyncTimes>);
 

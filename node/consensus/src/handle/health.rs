@@ -4,10 +4,10 @@ use super::Consensus;
 use crate::early_commit::is_majority;
 
 impl Consensus {
-    /// Whether a sync of the Raft log is overdue. The node cannot follow a new leader then.
+    /// Whether a sync of the Raft log or a write of the state is overdue.
     #[must_use]
-    pub fn is_log_stalled(&self) -> bool {
-        self.group.log.is_stalled()
+    pub fn is_stalled(&self) -> bool {
+        self.group.is_stalled()
     }
 
     /// Whether a majority of the voters answers this node, so that they can elect a leader.

@@ -10,7 +10,8 @@ use crate::files;
 use crate::sync_timer::{SYNC_OVERDUE, SyncTimer};
 use parking_lot::Mutex;
 use std::io::{ErrorKind, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,7 @@ pub enum WriteFault {
     NearlyFull,
     #[error("the disk has no free inodes")]
     NoInodes,
-    #[error("a sync of the disk takes more than {SYNC_OVERDUE:?}")]
+    #[error("a write to the disk takes more than {SYNC_OVERDUE:?}")]
     Stalled,
     /// Contains the error of a write.
     #[error("{0}")]
@@ -42,6 +43,8 @@ pub(super) struct WriteHealth {
     probe: SyncTimer,
     /// Number of good probes, which selects the next folder.
     turn: AtomicUsize,
+    /// The folders of the databases, as far as the first probe found them.
+    databases: OnceLock<Vec<PathBuf>>,
 }
 
 impl WriteHealth {
@@ -97,7 +100,7 @@ impl Blobs {
         }
         let folders = [layout.parts(PartKind::Upload), layout.parts(PartKind::Fetch), space.root.join("blobs")];
         let folder = &folders[health.turn.load(Ordering::Relaxed) % folders.len()];
-        match health.probe.time(|| probe(folder)) {
+        match health.probe.time(|| self.check_folders().and_then(|()| probe(folder))) {
             Err(error) => health.fail(&error),
             Ok(()) if health.probe.is_overdue() => {}
             Ok(()) => {
@@ -105,6 +108,22 @@ impl Blobs {
                 health.failure.lock().take_if(|(at, _)| at.elapsed() >= FAILURE_KEPT);
             }
         }
+    }
+
+    fn check_folders(&self) -> Result<(), StoreError> {
+        let root = &self.shared.space.root;
+        let existing = || ["raft", "state"].iter().map(|name| root.join(name)).filter(|path| path.exists()).collect();
+        // Writes to the open files of a removed database still succeed, but no start would find them.
+        for folder in self.shared.health.databases.get_or_init(existing) {
+            files::first_name_in(folder)?;
+        }
+        // Parts are not acknowledged yet, so an empty folder hides no loss.
+        for folder in PartKind::ALL.map(|kind| self.shared.layout.parts(kind)) {
+            if !folder.exists() {
+                files::create_dir(&folder).and_then(|()| files::sync_dir(root))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -147,15 +166,16 @@ mod tests {
         assert!(blobs.write_fault().unwrap().to_string().contains("uploads"));
         assert!((0..4).all(|_| probe_later().is_some()), "a probe of another folder must not end the fault");
         fs::remove_file(&uploads).unwrap();
-        fs::create_dir(&uploads).unwrap();
         assert_eq!(probe_later(), None);
     }
 
     #[test]
     fn probes_find_each_missing_folder_without_a_client() {
-        for name in ["uploads", "fetches", "blobs"] {
+        for name in ["raft", "state", "blobs"] {
             let dir = tempfile::tempdir().unwrap();
             let blobs = open(dir.path(), 0);
+            fs::create_dir_all(dir.path().join(name)).unwrap();
+            blobs.probe_writes();
             fs::remove_dir_all(dir.path().join(name)).unwrap();
             (0..3).for_each(|_| blobs.probe_writes());
             assert!(blobs.write_fault().unwrap().to_string().ends_with(&format!("{name} does not exist")));

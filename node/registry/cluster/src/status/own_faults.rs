@@ -3,6 +3,7 @@
 use super::assessment::DISK_FULL;
 use super::readiness::ReadinessCheck;
 use super::traffic::{OutcomeCounters, TrafficCounters};
+use portolan_consensus::NodeCondition;
 use portolan_store::WriteFault;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Names of the faults in pings, and of their warnings.
 pub(super) const NOT_READY: &str = "node_not_ready";
-pub(super) const STALE: &str = "node_stale";
+pub(super) const STALE: &str = NodeCondition::STALE;
 pub(super) const DISK_FAILING: &str = "disk_failing";
 pub(super) const REQUESTS_FAILING: &str = "requests_failing";
 pub(super) const COPIES_MISSING: &str = "copies_missing";

@@ -111,7 +111,7 @@ impl ReadinessCheck {
 
     /// Why this node cannot store; `None` if it can. Readiness, pings and the status all use this one fact.
     pub fn write_fault(&self) -> Option<WriteFault> {
-        if self.consensus.is_log_stalled() {
+        if self.consensus.is_stalled() {
             return Some(WriteFault::Stalled);
         }
         let unreadable = self.unreadable.lock().clone();
@@ -132,7 +132,7 @@ impl ReadinessCheck {
 
     /// Why the tags of this node may be old. With a stalled log, they are as soon as the leader changes.
     pub(super) fn staleness(&self) -> Option<String> {
-        if self.consensus.is_log_stalled() {
+        if self.consensus.is_stalled() {
             return Some(WriteFault::Stalled.to_string());
         }
         self.reader.is_cut_off().then(|| "this node is cut off from the majority of the voters".to_owned())
@@ -185,11 +185,12 @@ impl ReadinessCheck {
     /// See `Registry::push_readiness`.
     pub async fn for_pushes(&self) -> Result<Readiness, RegistryError> {
         let mut readiness = self.for_pulls()?;
-        // The other roles pass uploads on to full nodes.
-        if self.consensus.role() == NodeRole::Full
-            && let Some(fault) = self.write_fault()
+        if self.consensus.role() != NodeRole::Full {
+            // The other roles pass uploads on to full nodes.
+            readiness.reasons.extend((!self.has_writable_peer()?).then(|| "no full node can store".to_owned()));
+        } else if let Some(fault) = self.write_fault()
             // Otherwise the load balancer would have no node for the small pushes that fit.
- && (fault != WriteFault::NearlyFull || self.has_writable_peer()?)
+            && (fault != WriteFault::NearlyFull || self.has_writable_peer()?)
         {
             readiness.reasons.push(fault.to_string());
         }

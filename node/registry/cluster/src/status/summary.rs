@@ -53,7 +53,9 @@ impl ClusterSummary {
             1 => "the cluster survives 1 more failure".to_owned(),
             more => format!("the cluster survives {more} more failures"),
         };
-        let text = format!("{}: {}; {rest}", effect_on_clients(warnings), answers(answering, voters));
+        let lacks_blobs = |warning: &Warning| matches!(warning, Warning::BlobsLost(_) | Warning::BlobsUnreachable(_));
+        let losses = if warnings.iter().any(lacks_blobs) { "; but some images cannot be pulled" } else { "" };
+        let text = format!("{}: {}; {rest}{losses}", effect_on_clients(warnings), answers(answering, voters));
         Self { text, pushes: PushStatus::Ok, failures_tolerated }
     }
 }
@@ -231,6 +233,12 @@ mod tests {
             let summary = ClusterSummary::of(&status(leader, voters), &[], problems);
             assert_eq!((summary.pushes, summary.failures_tolerated), (pushes, expected), "{}", summary.text);
         }
+    }
+
+    #[test]
+    fn the_first_line_says_that_blobs_are_missing() {
+        let summary = ClusterSummary::of(&cluster_status(3, 3), &[super::Warning::BlobsLost(String::new())], &[]);
+        assert!(summary.text.ends_with("; but some images cannot be pulled"), "{}", summary.text);
     }
 
     #[test]

@@ -12,8 +12,8 @@ pub(super) fn not_ready(NodeFault { node, reason }: &NodeFault, command: &str) -
 }
 
 pub(super) fn stale(NodeFault { node, reason }: &NodeFault, command: &str) -> String {
-    let test = if command.is_empty() { String::new() } else { format!(", from the leader with `{command}`") };
-    format!("{node} refuses pushes, may serve old tags, and reports: {reason}. Check its network{test}")
+    let test = if command.is_empty() { String::new() } else { format!(", the way to it with `{command}`") };
+    format!("{node} refuses pushes, may serve old tags, and reports: {reason}. Check both directions{test}")
 }
 
 pub(super) fn disk_failing(NodeFault { node, reason }: &NodeFault, command: &str) -> String {
