@@ -31,6 +31,7 @@ mod joining;
 mod kill_loop;
 mod kubernetes;
 mod load;
+mod local_limits;
 mod lost_majority;
 mod lost_upload;
 mod membership;
