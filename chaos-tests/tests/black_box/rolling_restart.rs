@@ -11,13 +11,13 @@ use portolan_test_kit::tool::Home;
 use portolan_test_kit::{Result, tool, wait};
 use std::fs::File;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 
-const ROUTING_PAGE: &str = "docs/routing.md";
+pub(crate) const ROUTING_PAGE: &str = "docs/routing.md";
 const WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for a response, from the perspective of a user.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
@@ -26,14 +26,40 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(20);
 pub(crate) struct LoadBalancer {
     name: &'static str,
     pub(crate) address: String,
+    pub(crate) log: PathBuf,
     _process: Child,
 }
 
 impl LoadBalancer {
     /// Starts haproxy or nginx with the configuration in `docs/routing.md` and the addresses of this cluster.
     pub(crate) async fn start(name: &'static str, nodes: &[Node], folder: &Path) -> Result<Self> {
+        Self::start_with(name, example(ROUTING_PAGE, name, "")?, nodes, folder).await
+    }
+
+    /// Starts haproxy with a second node in its own region, which gets the options of the first one.
+    pub(crate) async fn haproxy_with_second_node(nodes: &[Node], second: &Node, folder: &Path) -> Result<Self> {
+        let mut lines = Vec::new();
+        for line in example(ROUTING_PAGE, "haproxy", "")?.lines() {
+            lines.push(line.to_owned());
+            if let Some((_, options)) = line.split_once("10.0.1.10:5000") {
+                lines.push(format!("    server {} {}{options}", second.name, second.registry));
+            }
+        }
+        Self::start_with("haproxy", lines.join("\n"), nodes, folder).await
+    }
+
+    /// Waits until haproxy uses all nodes again.
+    pub(crate) async fn wait_all_up(&self) -> Result<()> {
+        wait::until("haproxy to use all nodes", WITHIN * 2, async || {
+            let log = std::fs::read_to_string(&self.log).map_err(|error| error.to_string())?;
+            let down = log.matches(" is DOWN").count().saturating_sub(log.matches(" is UP").count());
+            if down == 0 { Ok(()) } else { Err(format!("{down} checks fail")) }
+        })
+        .await
+    }
+
+    async fn start_with(name: &'static str, mut config: String, nodes: &[Node], folder: &Path) -> Result<Self> {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let mut config = example(ROUTING_PAGE, name, "")?;
         for (node, address) in nodes.iter().zip(["10.0.1.10:5000", "10.0.2.10:5000", "10.0.3.10:5000"]) {
             config = replace_required(&config, address, &node.registry)?;
         }
@@ -61,7 +87,7 @@ impl LoadBalancer {
             .kill_on_drop(true)
             .spawn()?;
         let address = format!("127.0.0.1:{port}");
-        let balancer = Self { name, address, _process: process };
+        let balancer = Self { name, address, log: path.with_extension("log"), _process: process };
         let client = Registry::new(&balancer.address, RESPONSE_WITHIN);
         wait::until(name, WITHIN, || async {
             let response = client.get("/v2/").await.map_err(|error| error.to_string())?;

@@ -34,6 +34,9 @@ disabled_plugins = [
 address = "HOME/socket"
 [ttrpc]
 address = "HOME/ttrpc"
+# A pull into a new namespace fetches all blobs again.
+[plugins."io.containerd.metadata.v1.bolt"]
+content_sharing_policy = "isolated"
 "#;
 
 /// A daemon with an empty store.
@@ -42,7 +45,7 @@ struct Containerd {
 }
 
 /// Starts containerd with its socket in its home folder.
-pub(super) async fn start_containerd() -> Result<Daemon> {
+pub(crate) async fn start_containerd() -> Result<Daemon> {
     let home = Home::new()?;
     let config = CONFIG.replace("HOME", &home.path().to_string_lossy());
     std::fs::write(home.path().join("config.toml"), config)?;

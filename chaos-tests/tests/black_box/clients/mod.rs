@@ -5,7 +5,7 @@
 
 mod access;
 mod buildah;
-mod containerd;
+pub(crate) mod containerd;
 mod cosign;
 mod crane;
 pub(crate) mod daemon;
@@ -15,7 +15,7 @@ mod first_month;
 mod helm;
 mod mirrors;
 mod oras;
-mod podman;
+pub(crate) mod podman;
 mod regctl;
 mod scanning;
 mod shared;

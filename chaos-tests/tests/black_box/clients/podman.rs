@@ -4,7 +4,7 @@ use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::tool::{self, Home};
 
 /// Keeps all images in the home folder, with a driver for any file system.
-pub(super) const STORE: [&str; 8] =
+pub(crate) const STORE: [&str; 8] =
     ["--root", "storage", "--runroot", "run", "--tmpdir", "tmp", "--storage-driver", "vfs"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
