@@ -26,7 +26,7 @@ async fn each_operation_refuses_control_characters() {
         for method in ["post", "put"].into_iter().filter(|method| operations[method]["requestBody"].is_object()) {
             let mut parameters = operations[method]["parameters"].as_array().into_iter().flatten();
             let has_image = parameters.any(|parameter| parameter["name"] == "image");
-            let query = if has_image { "image=team/app:v1" } else { "prefix=team&name=a" };
+            let query = if has_image { "image=team/app:v1" } else { "prefix=team&name=a&id=CVE-2024-3094" };
             let target = format!("{}?{query}", path.replace(['{', '}'], ""));
             for body in &bodies {
                 assert_refused(&method.to_uppercase(), &target, body).await;
