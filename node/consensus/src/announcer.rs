@@ -23,9 +23,9 @@ pub(crate) struct AnnouncingAppend {
 
 /// For each unanswered request of one stream, in order, whether openraft awaits the answer. Clones share the data.
 #[derive(Clone, Default)]
-pub(crate) struct UnansweredAppends(Arc<Mutex<VecDeque<bool>>>);
+pub(crate) struct AwaitedAnswers(Arc<Mutex<VecDeque<bool>>>);
 
-impl UnansweredAppends {
+impl AwaitedAnswers {
     pub(crate) fn record_request(&self, is_awaited: bool) {
         self.0.lock().push_back(is_awaited);
     }
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn raft_gets_the_answer_to_an_announcement_only_if_it_is_a_refusal() {
-        let appends = super::UnansweredAppends::default();
+        let appends = super::AwaitedAnswers::default();
         for is_awaited in [true, false, false] {
             appends.record_request(is_awaited);
         }

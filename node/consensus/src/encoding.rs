@@ -4,12 +4,11 @@
 //! released nodes wrote and expect. Records are MessagePack without field names: keep the order of their fields, and
 //! the names of their variants. Nodes refuse a record with more fields than they know.
 
-mod messages;
+pub(crate) mod messages;
 mod stored;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use messages::VoteCall;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::io;
@@ -59,7 +58,7 @@ macro_rules! own_records {
 }
 pub(crate) use own_records;
 
-own_records!((), u64, VoteCall);
+own_records!((), u64);
 
 impl<T: Encoding> Encoding for Option<T> {
     type Record = Option<T::Record>;

@@ -1,9 +1,10 @@
 //! openraft's network traits, implemented on [`Peers`].
 
-use crate::announcer::{AnnouncingAppend, UnansweredAppends, announce};
+use crate::announcer::{AnnouncingAppend, AwaitedAnswers, announce};
 use crate::config::ConsensusConfig;
 use crate::early_commit::{SyncedLog, is_distant};
-use crate::encoding::{Encoding, VoteCall, decode, encode};
+use crate::encoding::messages::VoteCall;
+use crate::encoding::{Encoding, decode, encode};
 use crate::pipeline::AppendPipeline;
 use crate::snapshot::{PIECE_BYTES, Snapshot, SnapshotData, SnapshotTransfers, list_files};
 use crate::sole_replica::SoleReplica;
@@ -146,7 +147,7 @@ impl NetStreamAppend<RaftTypes> for RaftTransportClient {
         let pipeline = AppendPipeline::new(self.limits.in_flight, silence);
         let (traces, synced, can_commit_early) =
             (Arc::clone(&self.traces), self.synced.clone(), self.can_commit_early());
-        let (appends, is_raft) = (UnansweredAppends::default(), self.class == ConnectionClass::Raft);
+        let (appends, is_raft) = (AwaitedAnswers::default(), self.class == ConnectionClass::Raft);
         async move {
             // openraft applies its backoff inside the stream of requests. A call to a dead node that failed before it
             // took the first request would be repeated immediately, thousands of times a second.

@@ -2,7 +2,8 @@
 
 use crate::disk::blocking;
 use crate::early_commit::SharedEntry;
-use crate::encoding::{Encoding, VoteCall, decode, encode};
+use crate::encoding::messages::VoteCall;
+use crate::encoding::{Encoding, decode, encode};
 use crate::group::{ProposalResult, RaftGroup};
 use crate::leadership_transfer;
 use crate::member_list::MemberList;

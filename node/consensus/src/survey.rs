@@ -2,7 +2,8 @@
 //! every acknowledged change that any of them has, as Raft's election rule guarantees.
 
 use crate::disk::blocking;
-use crate::encoding::{VoteCall, decode, encode};
+use crate::encoding::messages::VoteCall;
+use crate::encoding::{decode, encode};
 use crate::group::RaftGroup;
 use crate::types::{LogEntry, LogId, Vote, VoteResponse};
 use bytes::Bytes;

@@ -6,7 +6,7 @@ use crate::family::Family;
 use crate::key;
 use crate::view::{Row, RowWrite, View, ViewError, Writes};
 use bytes::Bytes;
-use portolan_oci::Digest;
+use portolan_oci::{Digest, RepoName};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 
@@ -182,6 +182,10 @@ impl Overlay<'_> {
     }
 }
 
+fn blob_keys(repo: &RepoName, digest: &Digest) -> [(Family, Vec<u8>); 2] {
+    [(Family::Repos, key::repo(repo)), (Family::Blobs, key::blob(digest))]
+}
+
 /// Returns the keys that applying a proposal certainly reads. It omits those that depend on other rows, such as the id
 /// of a repository.
 #[must_use]
@@ -193,7 +197,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::SetNodeState { node, .. } => keys.push((Family::Nodes, key::node(*node))),
         Command::CommitBlob { repo, digest, store, .. } => {
             keys.push((Family::Stores, key::store(*store)));
-            keys.extend([(Family::Repos, key::repo(repo)), (Family::Blobs, key::blob(digest))]);
+            keys.extend(blob_keys(repo, digest));
         }
         Command::AddLocations { store, found } => {
             keys.push((Family::Stores, key::store(*store)));
@@ -247,9 +251,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
             let found = found.iter().map(|missing| &missing.manifest);
             keys.extend(found.map(|place| (Family::Manifests, key::manifest(place.repo, &place.digest))));
         }
-        Command::DeleteBlob { repo, digest, .. } => {
-            keys.extend([(Family::Repos, key::repo(repo)), (Family::Blobs, key::blob(digest))]);
-        }
+        Command::DeleteBlob { repo, digest, .. } => keys.extend(blob_keys(repo, digest)),
         Command::PutManifestPart { repo, .. }
         | Command::DeleteTag { repo, .. }
         | Command::DeleteManifest { repo, .. } => keys.push((Family::Repos, key::repo(repo))),

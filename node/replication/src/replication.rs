@@ -135,7 +135,6 @@ impl Replication {
         }
         let name = if fetches.cache().is_edge { "edge_cache" } else { "bucket_cache" };
         workers.spawn(name, Arc::clone(fetches.cache()).run(config.rescan(), stop.clone()));
-        let lost_keys = LostKeys::start(&blobs, &buckets, &workers);
         let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm, fetches.cache()), (&blobs, &buckets));
         let batches = BatchFetcher::new(
             store,
@@ -168,7 +167,7 @@ impl Replication {
         workers.spawn("replication", Arc::new(worker).run());
         Arc::new(Self {
             duplicates: DuplicateCheck { serve: Arc::clone(&serve), upkeep: Arc::clone(&upkeep), peers },
-            lost_keys,
+            lost_keys: LostKeys::start(&local.blobs, &buckets, &workers),
             missing_files: MissingFiles::start(&consensus, &local, &inventory, &workers),
             consensus,
             holders,

@@ -371,6 +371,18 @@ impl Blobs {
         self.shared.space.check()
     }
 
+    /// Returns why this disk cannot store blobs now; `None` if it can.
+    #[must_use]
+    pub fn write_fault(&self) -> Option<WriteFault> {
+        self.shared.health.fault(&self.shared.space)
+    }
+
+    /// Writes and syncs a small file, for [`Self::write_fault`]. Blocks for as long as the disk does; make one call at
+    /// a time.
+    pub fn probe_writes(&self) {
+        self.shared.health.probe_next(&self.shared.layout, &self.shared.space);
+    }
+
     /// Checks for readiness probes whether blob files can be reached. If the disk hangs, this blocks until it responds.
     ///
     /// # Errors

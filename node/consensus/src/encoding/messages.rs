@@ -1,7 +1,7 @@
 //! The records of Raft's requests and answers.
 
 use super::stored::{LogEntryRecord, StoredMembershipRecord};
-use crate::encoding::{self, Encoding};
+use crate::encoding::{self, Encoding, own_records};
 use crate::types::{
     AppendRequest, LogEntry, LogId, RaftTypes, SnapshotMeta, StoredMembership, Vote, VoteRequest, VoteResponse,
 };
@@ -69,6 +69,8 @@ pub(crate) struct VoteCall {
     #[serde(default)]
     pub(crate) is_transfer: bool,
 }
+
+own_records!(VoteCall);
 
 impl From<VoteRequest> for VoteCall {
     fn from(VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest) -> Self {

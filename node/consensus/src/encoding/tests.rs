@@ -1,4 +1,5 @@
-use super::{Encoding, VoteCall, decode, encode};
+use super::messages::VoteCall;
+use super::{Encoding, decode, encode};
 use crate::early_commit::SharedEntry;
 use crate::types::{
     AppendRequest, AppendResult, EncodedProposal, LogEntry, LogId, RaftTypes, SnapshotMeta, StoredMembership, Vote,

@@ -3,8 +3,8 @@
 //! A failed write is a fault until a later probe succeeds. Probes also run without a fault, so that no client has to
 //! find it. They have a fixed size, so their time shows a stall, unlike that of a large blob.
 
-use super::Blobs;
-use super::layout::PartKind;
+use super::layout::{BlobLayout, PartKind};
+use super::space::DiskSpace;
 use crate::error::StoreError;
 use crate::files;
 use crate::sync_timer::{SYNC_OVERDUE, SyncTimer};
@@ -67,15 +67,10 @@ impl WriteHealth {
         };
         *self.failure.lock() = Some((Instant::now(), reason));
     }
-}
 
-impl Blobs {
-    /// Returns why this disk cannot store blobs now; `None` if it can.
-    #[must_use]
-    pub fn write_fault(&self) -> Option<WriteFault> {
-        let (health, space) = (&self.shared.health, &self.shared.space);
+    pub(super) fn fault(&self, space: &DiskSpace) -> Option<WriteFault> {
         // First, because a stalled disk may not report its free space either.
-        if health.probe.is_overdue() {
+        if self.probe.is_overdue() {
             return Some(WriteFault::Stalled);
         }
         match space.check() {
@@ -85,40 +80,37 @@ impl Blobs {
             Err(error) if error.is_full() => Some(WriteFault::Full(error.to_string())),
             Err(error) => Some(WriteFault::Failed(error.to_string())),
             Ok(()) => {
-                let failure = health.failure.lock().clone().map(|(_, reason)| WriteFault::Failed(reason));
+                let failure = self.failure.lock().clone().map(|(_, reason)| WriteFault::Failed(reason));
                 failure.or_else(|| space.has_refused().then_some(WriteFault::NearlyFull))
             }
         }
     }
 
-    /// Writes and syncs a small file, for [`Self::write_fault`]. The folders take turns, but a faulty one keeps its
-    /// turn. Blocks for as long as the disk does; make one call at a time.
-    pub fn probe_writes(&self) {
-        let (health, layout, space) = (&self.shared.health, &self.shared.layout, &self.shared.space);
+    /// The folders take turns, but a faulty one keeps its turn.
+    pub(super) fn probe_next(&self, layout: &BlobLayout, space: &DiskSpace) {
         if space.check().is_err() {
             return;
         }
         let folders = [layout.parts(PartKind::Upload), layout.parts(PartKind::Fetch), space.root.join("blobs")];
-        let folder = &folders[health.turn.load(Ordering::Relaxed) % folders.len()];
-        match health.probe.time(|| self.check_folders().and_then(|()| probe(folder))) {
-            Err(error) => health.fail(&error),
-            Ok(()) if health.probe.is_overdue() => {}
+        let folder = &folders[self.turn.load(Ordering::Relaxed) % folders.len()];
+        match self.probe.time(|| self.check_folders(layout, &space.root).and_then(|()| probe(folder))) {
+            Err(error) => self.fail(&error),
+            Ok(()) if self.probe.is_overdue() => {}
             Ok(()) => {
-                health.turn.fetch_add(1, Ordering::Relaxed);
-                health.failure.lock().take_if(|(at, _)| at.elapsed() >= FAILURE_KEPT);
+                self.turn.fetch_add(1, Ordering::Relaxed);
+                self.failure.lock().take_if(|(at, _)| at.elapsed() >= FAILURE_KEPT);
             }
         }
     }
 
-    fn check_folders(&self) -> Result<(), StoreError> {
-        let root = &self.shared.space.root;
+    fn check_folders(&self, layout: &BlobLayout, root: &Path) -> Result<(), StoreError> {
         let existing = || ["raft", "state"].iter().map(|name| root.join(name)).filter(|path| path.exists()).collect();
         // Writes to the open files of a removed database still succeed, but no start would find them.
-        for folder in self.shared.health.databases.get_or_init(existing) {
+        for folder in self.databases.get_or_init(existing) {
             files::first_name_in(folder)?;
         }
         // Parts are not acknowledged yet, so an empty folder hides no loss.
-        for folder in PartKind::ALL.map(|kind| self.shared.layout.parts(kind)) {
+        for folder in PartKind::ALL.map(|kind| layout.parts(kind)) {
             if !folder.exists() {
                 files::create_dir(&folder).and_then(|()| files::sync_dir(root))?;
             }
@@ -139,8 +131,8 @@ fn probe(folder: &Path) -> Result<(), StoreError> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{Blobs, FAILURE_KEPT, PartKind, Path, WriteFault};
-    use crate::blobs::WholeBlob;
+    use super::{FAILURE_KEPT, PartKind, Path, WriteFault};
+    use crate::blobs::{Blobs, WholeBlob};
     use crate::config::StoreConfig;
     use portolan_oci::{Algorithm, Digest};
     use std::fs;

@@ -1,6 +1,6 @@
 //! Derives warnings from the facts that this node knows about the cluster. Pure.
 
-use super::own_faults::{COPIES_MISSING, DISK_FAILING, NOT_READY, REQUESTS_FAILING, STALE};
+use super::own_faults::{COPIES_MISSING, DISK_FAILING, DISK_FULL, NOT_READY, REQUESTS_FAILING, STALE};
 use super::probe::PROBED;
 use super::warnings::{JoinMethod, NamedNode, NodeCertificate, NodeDeparture, NodeFault, SilentNode, Warning};
 use crate::members::Departure;
@@ -22,7 +22,6 @@ const CLOCK_OFF_MS: u64 = 5_000;
 
 /// Names of the failures in pings.
 pub(super) const AUDIT_FAILING: &str = "audit_failing";
-pub(super) const DISK_FULL: &str = "disk_full";
 pub(super) const WORKER_FAILING: &str = "worker_failing";
 
 pub(crate) struct ClusterFacts<'a> {

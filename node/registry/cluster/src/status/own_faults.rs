@@ -1,6 +1,5 @@
 //! The faults of this node that its clients feel. Pings carry them, so that every node names them.
 
-use super::assessment::DISK_FULL;
 use super::readiness::ReadinessCheck;
 use super::traffic::{OutcomeCounters, TrafficCounters};
 use portolan_consensus::NodeCondition;
@@ -12,6 +11,7 @@ use std::time::{Duration, Instant};
 /// Names of the faults in pings, and of their warnings.
 pub(super) const NOT_READY: &str = "node_not_ready";
 pub(super) const STALE: &str = NodeCondition::STALE;
+pub(super) const DISK_FULL: &str = "disk_full";
 pub(super) const DISK_FAILING: &str = "disk_failing";
 pub(super) const REQUESTS_FAILING: &str = "requests_failing";
 pub(super) const COPIES_MISSING: &str = "copies_missing";
