@@ -24,6 +24,7 @@ mod data_file;
 mod file_ids;
 mod forms;
 mod health;
+mod inode_reserve;
 mod install;
 mod layout;
 mod name_cache;

@@ -3,6 +3,7 @@
 //! A failed write is a fault until a later probe succeeds. Probes also run without a fault, so that no client has to
 //! find it. They have a fixed size, so their time shows a stall, unlike that of a large blob.
 
+use super::inode_reserve::InodeReserve;
 use super::layout::{BlobLayout, PartKind};
 use super::space::DiskSpace;
 use crate::error::StoreError;
@@ -41,6 +42,7 @@ pub(super) struct WriteHealth {
     /// The last failed write, with its time.
     failure: Mutex<Option<(Instant, String)>>,
     probe: SyncTimer,
+    inodes: InodeReserve,
     /// Number of good probes, which selects the next folder.
     turn: AtomicUsize,
     /// The folders of the databases, as far as the first probe found them.
@@ -88,6 +90,12 @@ impl WriteHealth {
 
     /// The folders take turns, but a faulty one keeps its turn.
     pub(super) fn probe_next(&self, layout: &BlobLayout, space: &DiskSpace) {
+        if let Ok(files::FreeSpace { inodes: Some(free), .. }) = files::free_space(&space.root)
+            && let Err(error) = self.inodes.adjust(&space.root, free)
+        {
+            // The probe or the check of the space reports such a disk.
+            tracing::debug!(%error, "cannot adjust the reserve of inodes");
+        }
         if space.check().is_err() {
             return;
         }
