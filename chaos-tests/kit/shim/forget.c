@@ -506,7 +506,7 @@ static int sync_fd(int fd, long call) {
 	pthread_mutex_lock(&lock);
 	if (S_ISDIR(st.st_mode)) {
 		record("Y\t%lu\t%lu\n", (unsigned long)st.st_ino, began);
-	} else if (S_ISREG(st.st_mode)) {
+	} else if (S_ISREG(st.st_mode) && st.st_nlink) { /* the inode of a file that never had a name is used again */
 		struct file *file = register_file(st.st_ino, st.st_size, 0);
 		off_t now = fstat(fd, &after) ? 0 : after.st_size;
 		file->durable = now < st.st_size ? now : st.st_size;
