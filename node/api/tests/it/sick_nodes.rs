@@ -48,7 +48,7 @@ async fn the_status_and_the_refusal_name_a_prefix_with_too_few_regions() {
     server.cluster.cut(3);
     until_holds("the first line hides it", || report().summary.starts_with("pushes to team/prod fail: 2 of 3")).await;
     let found =
-        server.client(1).report_until("the warning", |report| report["issues"][0]["name"] == "pushes_blocked").await;
+        server.client(1).report_until("cluster", |report| report["issues"][0]["name"] == "pushes_blocked").await;
     assert_eq!(found["issues"][0]["command"], "portolan repo set team/prod --ack-regions 2 --ack-copies 1");
     assert_eq!(report().health, ClusterHealth::Critical);
     let (client, image) = (server.client(1), manifest(b"{}", &[]));

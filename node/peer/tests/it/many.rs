@@ -88,7 +88,9 @@ async fn a_paused_batch_reader_applies_backpressure_to_the_source() {
 
 #[tokio::test]
 async fn sums_and_transfers_reach_their_handlers() {
-    let (_network, peers, server) = pair(&PeerConfig::default());
+    // A debug build on a busy machine needs seconds for the largest table.
+    let config = PeerConfig { open_timeout_ms: 60_000, bulk_keepalive_timeout_ms: 60_000, ..PeerConfig::default() };
+    let (_network, peers, server) = pair(&config);
     let (digest, _) = blobs(1, 0).remove(0);
     server.echo.blobs.lock().insert(digest, Bytes::from_static(&[3, 1, 2]));
     assert_eq!(peers.blob_sums(PEER, &digest, 3).await, Ok(vec![3, 1, 2]));

@@ -323,16 +323,17 @@ mod tests {
         let last = whole_blob(Algorithm::Sha256, &bytes(0, 10));
         let first = blobs.store_many(std::slice::from_ref(&last)).unwrap()[0];
         let folder = dir.path().join("blobs/sha256").join(&first.digest.hex()[..2]);
-        // The layout considers the folder durable and does not create it again. The other blobs have their names when
-        // the rename into it fails.
+        // The folder leads to another file system. The other blobs have their names when the rename into it fails.
         std::fs::remove_dir_all(&folder).unwrap();
+        std::os::unix::fs::symlink("/proc/self", &folder).unwrap();
         let mut input: Vec<WholeBlob> =
             (1..40).map(|number| whole_blob(Algorithm::Sha256, &bytes(number, 10))).collect();
         input.retain(|blob| blob.digest().hex()[..2] != last.digest().hex()[..2]);
         assert!(input.len() > 30);
         input.push(last);
         let result = blobs.store_many(&input);
-        assert!(matches!(result, Err(StoreError::NotFound { .. })), "{result:?}");
+        assert!(matches!(result, Err(StoreError::Io { action: "renaming a file to", .. })), "{result:?}");
+        std::fs::remove_file(&folder).unwrap();
         assert_eq!(files_below(dir.path()), Vec::<PathBuf>::new());
         assert_eq!(folders_in(&dir.path().join("fetches")), 0);
         std::fs::create_dir(folder).unwrap();

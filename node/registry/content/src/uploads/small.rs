@@ -202,14 +202,15 @@ mod tests {
             dir.path().join("blobs/sha256").join(&hex[..2])
         };
         let missing = folder(7);
-        let results = store_fifty(&uploads, || std::fs::remove_dir(&missing).unwrap()).await;
+        let replace_by_file = || std::fs::remove_dir(&missing).and_then(|()| std::fs::write(&missing, "")).unwrap();
+        let results = store_fifty(&uploads, replace_by_file).await;
         for (number, result) in results.into_iter().enumerate() {
             match result {
                 Ok(file) => assert!(uploads.blobs.files_of(&file.stored.digest).unwrap() == [file.stored.file]),
                 Err(error) => assert!(folder(number) == missing, "blob {number}: {error}"),
             }
         }
-        assert!(!missing.exists());
+        assert!(missing.is_file());
     }
 
     #[tokio::test]
