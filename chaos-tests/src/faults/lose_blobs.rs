@@ -1,5 +1,5 @@
 //! `lose-blobs NODE`: a running node loses all blob files whose blobs another intact node has too. It has to fetch them
-//! again by itself.
+//! again automatically.
 
 use super::arguments::{Arguments, Parameter};
 use super::effect::Effect;

@@ -71,7 +71,7 @@ fn is_of_healthy_node(evidence: &Evidence, status: &StatusSample) -> bool {
     })
 }
 
-/// `None`: the status tells the truth about the outage.
+/// `None`: the status reports the outage correctly.
 fn describe_untruth(evidence: &Evidence, outage: &Outage<'_>, status: &StatusSample) -> Option<String> {
     let (name, is_excepted) = match outage.subject {
         Subject::Node(node) => (evidence.name(node), status.summary.contains(OTHER_NODES_WORK)),
