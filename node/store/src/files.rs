@@ -1,6 +1,7 @@
 //! File system helpers. Their errors name the failed action and the path.
 
 use crate::error::StoreError;
+use rustix::fs::{Mode, OFlags};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -42,6 +43,16 @@ pub(crate) fn total_bytes(path: &Path) -> Result<u64, StoreError> {
     let stat =
         rustix::fs::statvfs(path).map_err(|source| io("reading the size of the disk of", path, source.into()))?;
     Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
+}
+
+/// `NONBLOCK` has no effect on a regular file. Without it, opening a pipe in its place would never return.
+pub(crate) const READ_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
+
+/// Opens a file for reading.
+pub(crate) fn open(path: &Path) -> Result<File, StoreError> {
+    rustix::fs::open(path, READ_FLAGS, Mode::empty())
+        .map(File::from)
+        .map_err(|source| io("opening", path, source.into()))
 }
 
 /// Creates a folder and its missing parents.

@@ -68,7 +68,7 @@ impl DataFile {
     }
 
     pub(super) fn open_form(forms: &FileForms, path: &Path, digest: &Digest) -> Result<Self, StoreError> {
-        let file = Self::plain(File::open(path).map_err(|source| files::io("opening", path, source))?, path.to_owned());
+        let file = Self::plain(files::open(path)?, path.to_owned());
         if is_encrypted(path) { file.unlock(forms, Some(digest)) } else { Ok(file) }
     }
 

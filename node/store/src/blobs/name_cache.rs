@@ -1,7 +1,8 @@
 //! Opens files whose names the kernel has in its cache. That never waits for the disk, so an async task can do it.
 //! Handing the work to another thread and back would delay each pull.
 
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2, statfs};
+use crate::files::READ_FLAGS;
+use rustix::fs::{CWD, Mode, ResolveFlags, openat2, statfs};
 use std::fs::{File, Metadata};
 use std::io;
 use std::path::Path;
@@ -23,7 +24,7 @@ impl NameCache {
     /// Opens a file for reading.
     #[allow(clippy::unused_self, reason = "the value proves that the file system is local")]
     pub(super) fn open(self, path: &Path) -> io::Result<File> {
-        Ok(openat2(CWD, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::CACHED)?.into())
+        Ok(openat2(CWD, path, READ_FLAGS, Mode::empty(), ResolveFlags::CACHED)?.into())
     }
 
     /// Returns the length and the times of a file.
@@ -61,6 +62,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let Some(cache) = cache_or_skip(dir.path()) else { return };
         assert_eq!(cache.open(&dir.path().join("unknown")).unwrap_err().kind(), ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn a_pipe_in_place_of_a_blob_stalls_no_reader() {
+        let (dir, digest) = (tempfile::tempdir().unwrap(), Digest::sha256_of(b"layer"));
+        let blobs = Blobs::open(dir.path(), &StoreConfig { reserve_bytes: 0, ..StoreConfig::default() }).unwrap();
+        let file = blobs.store_many(&[WholeBlob::check(digest, "layer".into()).unwrap()]).unwrap()[0].file;
+        let path = blobs.shared.layout.blob(&digest, file);
+        std::fs::remove_file(&path).unwrap();
+        rustix::fs::mkfifoat(super::CWD, &path, super::Mode::RUSR).unwrap();
+        for reader in [blobs.try_reader(&digest, file), blobs.reader(&digest, file).ok()] {
+            assert!(reader.is_none_or(|reader| reader.size() == 0));
+        }
     }
 
     #[test]
