@@ -499,6 +499,9 @@ pub fn respond(error: &ApiError, request_id: &str) -> Response<Body> {
         ApiError::Provider(ProviderError::Unreachable { provider, .. }) => {
             format!("cannot reach identity provider {provider}; retry later")
         }
+        ApiError::Registry(RegistryError::Store(_)) => {
+            "the storage of this node has failed; retry at another node, and see `portolan cluster status`".to_owned()
+        }
         _ if status.is_server_error() && !is_public(error) => public_message(code).to_owned(),
         _ => error.to_string(),
     };
