@@ -114,6 +114,13 @@ impl Topology {
         Self { observed, ..self }
     }
 
+    /// Assumes that some nodes can store, whatever they have reported.
+    #[must_use]
+    pub fn with_writable(mut self, is_writable: impl Fn(&NodeRow) -> bool) -> Self {
+        self.unwritable.retain(|id| !self.nodes.get(id).is_some_and(&is_writable));
+        Self { cache: TopologyCache::default(), ..self }
+    }
+
     /// Returns the observed state of a node, or else the committed one.
     pub(super) fn observed_state(&self, node: &NodeRow) -> NodeState {
         self.observed.get(&node.id).copied().unwrap_or(node.state)

@@ -350,7 +350,7 @@ impl StatusReports {
         let ending = self.secret_ends.soon(status.time.at_ms);
         warnings.extend((!ending.is_empty()).then_some(Warning::SecretsEnd(ending)));
         if status.leader.is_some() {
-            warnings.extend(prefixes::warnings(topology));
+            warnings.extend(prefixes::warnings(topology, &warnings));
         }
         // Sabotaged: clients fail, and nothing says so.
         if portolan_sabotage::is(Sabotage::SilentStatus) {

@@ -3,7 +3,8 @@
 use super::warnings::Warning;
 use portolan_meta::placement::{AckCapacity, Topology};
 use portolan_meta::policy::{Policy, RepoPrefix};
-use portolan_meta::row::{NodeRole, NodeState};
+use portolan_meta::row::{NodeRole, NodeRow, NodeState};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of names in a sentence.
@@ -17,7 +18,9 @@ fn policies(topology: &Topology) -> impl Iterator<Item = (String, Policy)> {
     prefixes.into_iter().map(|prefix| (prefix.as_str().to_owned(), topology.policies().below(&prefix)))
 }
 
-pub(super) fn warnings(topology: &Topology) -> Vec<Warning> {
+/// `of_nodes` has the warnings about the disks.
+pub(super) fn warnings(topology: &Topology, of_nodes: &[Warning]) -> Vec<Warning> {
+    let for_small_blobs = LazyCell::new(|| topology.clone().with_writable(|node| is_nearly_full(node, of_nodes)));
     // Without settings, the warnings about the disks say everything, and small pushes may still fit. A cluster without
     // full nodes is being created.
     let needs_no_default = topology.all_regions().next().is_none()
@@ -25,9 +28,19 @@ pub(super) fn warnings(topology: &Topology) -> Vec<Warning> {
     let blocked = |(prefix, policy): (String, Policy)| {
         let shortfall = AckCapacity::of(topology, &policy).shortfall()?;
         let is_default = policy.ack.is_none() && policy.regions == Policy::default().regions;
-        (!(is_default && needs_no_default)).then_some(Warning::PushesBlocked { prefix, shortfall })
+        let small_fit = AckCapacity::of(&for_small_blobs, &policy).is_sufficient();
+        (!(is_default && needs_no_default)).then_some(Warning::PushesBlocked { prefix, shortfall, small_fit })
     };
     policies(topology).filter_map(blocked).collect()
+}
+
+fn is_nearly_full(row: &NodeRow, warnings: &[Warning]) -> bool {
+    warnings.iter().any(|warning| match warning {
+        Warning::DiskFull { node, free_bytes: Some(free), reserve_bytes: Some(reserve), .. } => {
+            node.name == row.name && free > reserve
+        }
+        _ => false,
+    })
 }
 
 /// Returns the prefixes whose pushes work now, by each region without which they would stop.

@@ -62,7 +62,8 @@ impl ClusterSummary {
 
 /// What clients get from a cluster that has a leader.
 fn effect_on_clients(warnings: &[Warning]) -> String {
-    let (mut failing, mut blocked, mut down) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let (mut failing, mut down) = (BTreeMap::new(), Vec::new());
+    let (mut blocked, mut limited) = (Vec::new(), Vec::new());
     for warning in warnings {
         match warning {
             Warning::NodeNotReady(fault) | Warning::NodeStale(fault) | Warning::RequestsFailing(fault) => {
@@ -72,6 +73,7 @@ fn effect_on_clients(warnings: &[Warning]) -> String {
                 failing.entry(node.name.as_str()).or_insert("pushes");
             }
             Warning::NodeDown(silent) | Warning::NodeOut { silent, .. } => down.push(silent.node.name.as_str()),
+            Warning::PushesBlocked { prefix, small_fit: true, .. } => limited.push(prefix),
             Warning::PushesBlocked { prefix, .. } => blocked.push(prefix),
             _ => {}
         }
@@ -79,6 +81,9 @@ fn effect_on_clients(warnings: &[Warning]) -> String {
     let mut effects = Vec::new();
     if !blocked.is_empty() {
         effects.push(format!("pushes to {} fail", name_prefixes(&blocked)));
+    }
+    if !limited.is_empty() {
+        effects.push(format!("large pushes to {} fail", name_prefixes(&limited)));
     }
     for kind in ["requests", "pushes"] {
         let nodes: Vec<&str> = failing.iter().filter(|(_, fails)| **fails == kind).map(|(node, _)| *node).collect();

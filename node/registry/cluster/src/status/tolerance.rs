@@ -26,8 +26,12 @@ pub(crate) fn tolerance_report(
     let accepts_pushes = status.leader.is_some() && !status.voters.is_empty();
     let critical: Vec<&str> =
         regions.iter().copied().filter(|region| critical_regions.iter().any(|critical| critical == region)).collect();
+    // To survive a region that is lost already promises nothing.
+    let answers = |row: &&NodeRow| status.nodes.get(&row.id).is_some_and(|progress| progress.answers);
+    let answering = rows.iter().filter(answers).map(|row| row.region.as_str());
+    let remaining: BTreeSet<&str> = answering.chain(critical.iter().copied()).collect();
     let summary = if accepts_pushes {
-        survivable_failures(failures_tolerated(status), &critical, regions.len()) + &exceptions(dependent, &critical)
+        survivable_failures(failures_tolerated(status), &critical, remaining.len()) + &exceptions(dependent, &critical)
     } else {
         "no further failure: pushes do not work now".to_owned()
     };

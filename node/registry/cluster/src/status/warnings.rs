@@ -364,8 +364,8 @@ pub enum Warning {
     RequestsFailing(NodeFault),
     /// A node has lost files, and fetches them again. The reason has their number.
     CopiesMissing(NodeFault),
-    /// Too few nodes can store for the ack policy of a prefix.
-    PushesBlocked { prefix: String, shortfall: AckShortfall },
+    /// Too few nodes can store for the ack policy of a prefix. `small_fit`: enough of them are only nearly full.
+    PushesBlocked { prefix: String, shortfall: AckShortfall, small_fit: bool },
 }
 
 /// Defines [`KINDS`] and [`Warning::kind`] from one list, so that no warning escapes the tests of alerts and docs.

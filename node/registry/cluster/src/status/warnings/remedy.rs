@@ -57,7 +57,7 @@ impl Warning {
             Self::AuditFailing { .. } | Self::WorkerFailing { .. } | Self::RequestsFailing(_) => SHOW_LOG,
             Self::NodeNotReady(_) | Self::DiskFailing(_) => "sudo journalctl -k",
             Self::NodeStale(fault) => return connection_test(&fault.node),
-            Self::PushesBlocked { prefix, shortfall } => return Some(weaker_ack(prefix, shortfall)),
+            Self::PushesBlocked { prefix, shortfall, .. } => return Some(weaker_ack(prefix, shortfall)),
             Self::SecretsEnd(secrets) => return secrets.first().map(new_secret),
             Self::UnboundCertificates => "portolan cluster trust adopt",
             Self::OneMoreFailure { missing, joins, .. } => {

@@ -83,7 +83,7 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::DiskFailing(fault()),
         Warning::RequestsFailing(fault()),
         Warning::CopiesMissing(fault()),
-        Warning::PushesBlocked { prefix: "team".to_owned(), shortfall: shortfall() },
+        Warning::PushesBlocked { prefix: "team".to_owned(), shortfall: shortfall(), small_fit: false },
     ]
 }
 

@@ -52,7 +52,9 @@ fn text(warning: &Warning) -> String {
         Warning::DiskFailing(fault) => faults::disk_failing(fault, &command),
         Warning::RequestsFailing(fault) => faults::requests_failing(fault, &command),
         Warning::CopiesMissing(fault) => faults::copies_missing(fault, &command),
-        Warning::PushesBlocked { prefix, shortfall } => faults::pushes_blocked(prefix, shortfall, &command),
+        Warning::PushesBlocked { prefix, shortfall, small_fit } => {
+            faults::pushes_blocked(prefix, shortfall, *small_fit, &command)
+        }
         Warning::NodeOut { silent, stores_blobs, .. } => node_out(silent, *stores_blobs, &command),
         Warning::NodeDraining(departure) => draining(departure, &command),
         Warning::NodeLeaving(departure) => leaving(departure),

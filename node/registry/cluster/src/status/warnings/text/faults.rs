@@ -37,10 +37,11 @@ pub(super) fn copies_missing(NodeFault { node, reason }: &NodeFault, command: &s
     )
 }
 
-pub(super) fn pushes_blocked(prefix: &str, shortfall: &AckShortfall, command: &str) -> String {
+pub(super) fn pushes_blocked(prefix: &str, shortfall: &AckShortfall, small_fit: bool, command: &str) -> String {
     let other_way = match shortfall.possible {
         Some(_) => format!(", or accept fewer copies with `{command}`"),
         None => format!(" in the regions that `{command}` shows"),
     };
-    format!("pushes to {} fail: {shortfall}. Repair or add nodes{other_way}", name_prefixes(&[prefix]))
+    let pushes = if small_fit { "large pushes" } else { "pushes" };
+    format!("{pushes} to {} fail: {shortfall}. Repair or add nodes{other_way}", name_prefixes(&[prefix]))
 }
