@@ -68,7 +68,8 @@ impl TimingProfile {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConsensusConfig {
-    /// Timing of heartbeats and elections, by the distance between the voters; the same on all nodes.
+    /// Timing of heartbeats and elections, by the distance between the voters: `lan`, `wan` up to 100 ms, or `global`
+    /// up to 250 ms. The same on all nodes.
     pub profile: TimingProfile,
     /// Size of the log between two snapshots. One to two times this much of the log is kept, so that a node that was
     /// away briefly needs no snapshot.

@@ -106,7 +106,7 @@ pub struct LimitSettings {
     /// 429.
     pub reports: usize,
     /// Requests per second of one user or robot. Clients without credentials count by their address. Further requests
-    /// are refused with 429. `0`: no limit.
+    /// wait for up to a second, or are refused with 429. `0`: no limit.
     pub principal_requests: u32,
     /// Bytes per second that one user or robot may push and pull through this node. `0`: no limit.
     pub principal_bytes: u64,
