@@ -1,6 +1,7 @@
 /* Prepares a process for faults under which it keeps answering, as an LD_PRELOAD library.
  *
- * - No sync returns while the file SICKNESS_DIR/PID.stall exists.
+ * - No sync returns while the file SICKNESS_DIR/PID.stall exists. If SICKNESS_WRITES is set, writes to files with
+ *   that text in their path stall instead.
  * - Each outgoing connection has the process id as its mark, so that a firewall can tell apart the nodes of a network
  *   namespace.
  */
@@ -9,11 +10,12 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static int sync_after_stall(const char *call, int fd) {
+static void stall(void) {
 	char path[PATH_MAX];
 	const char *folder = getenv("SICKNESS_DIR");
 	if (folder) {
@@ -21,6 +23,25 @@ static int sync_after_stall(const char *call, int fd) {
 		while (!access(path, F_OK))
 			usleep(50000);
 	}
+}
+
+ssize_t write(int fd, const void *bytes, size_t length) {
+	static ssize_t (*next)(int, const void *, size_t);
+	const char *part = getenv("SICKNESS_WRITES");
+	if (part) {
+		char link[32], path[PATH_MAX] = "";
+		snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+		if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, part))
+			stall();
+	}
+	if (!next)
+		next = dlsym(RTLD_NEXT, "write");
+	return next(fd, bytes, length);
+}
+
+static int sync_after_stall(const char *call, int fd) {
+	if (!getenv("SICKNESS_WRITES"))
+		stall();
 	/* The next library may be the forgetting disk. */
 	int (*next)(int) = dlsym(RTLD_NEXT, call);
 	return next(fd);

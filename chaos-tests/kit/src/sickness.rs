@@ -15,6 +15,9 @@ const SHIM: &str = include_str!("../shim/sickness.c");
 /// Environment variable with the folder of the files that control the library.
 const FOLDER: &str = "SICKNESS_DIR";
 
+/// Environment variable with a part of a path. [`StalledSyncs`] then stalls the writes to such files instead.
+pub const WRITES: &str = "SICKNESS_WRITES";
+
 /// Time limit for a change of the firewall.
 const FIREWALL_WITHIN: Duration = Duration::from_secs(30);
 

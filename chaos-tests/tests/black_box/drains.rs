@@ -87,14 +87,14 @@ async fn a_drain_is_refused_if_the_copies_have_no_place() -> Result<()> {
     Ok(())
 }
 
-/// Waits until each blob of an image is on two of these nodes.
-async fn wait_two_copies(cluster: &Cluster, nodes: &[usize], image: &Image) -> Result<()> {
-    wait::until("two copies of each blob", WITHIN, async || {
+/// Waits until each blob of an image is on three of these nodes.
+async fn wait_three_copies(cluster: &Cluster, nodes: &[usize], image: &Image) -> Result<()> {
+    wait::until("three copies of each blob", WITHIN, async || {
         let lacking = image.blobs().filter(|blob| {
             let has_copy = |node: &&usize| {
                 files_of(&cluster.nodes()[**node].data, &blob.digest).is_ok_and(|files| !files.is_empty())
             };
-            nodes.iter().filter(has_copy).count() < 2
+            nodes.iter().filter(has_copy).count() < 3
         });
         let lacking = lacking.count();
         if lacking == 0 { Ok(()) } else { Err(format!("{lacking} blobs have fewer")) }
@@ -115,6 +115,8 @@ async fn a_drain_waits_for_disk_space_and_loses_nothing() -> Result<()> {
     let mut cluster = Cluster::start(options).await?;
     let (drained, observer, full) = (0, 1, 3);
     let image = Image::seeded(seed(), &[5_000; 60]);
+    // So that no other node can take the copies of the fourth one.
+    cluster.set_repos(drained, "drains", &json!({"copies": 3})).await?;
     cluster.registry(drained).push(REPO, "v1", &image).await?;
     cluster.wait_settled(0..4, WITHIN).await?;
 
@@ -138,7 +140,7 @@ async fn a_drain_waits_for_disk_space_and_loses_nothing() -> Result<()> {
 
     ballast.heal(&mut world).await?;
     cluster.wait_member(observer, drained, WITHIN, |member| member["copies_left"] == 0).await?;
-    wait_two_copies(&cluster, &[1, 2, 3], &image).await?;
+    wait_three_copies(&cluster, &[1, 2, 3], &image).await?;
     cluster.registry(full).pull_and_compare(REPO, "v1", &image).await?;
     cluster.stop().await?;
     Ok(())
@@ -150,6 +152,8 @@ async fn a_drain_survives_restarts_and_can_be_cancelled_halfway() -> Result<()> 
     let (drained, observer, absent) = (0, 1, 3);
     let seed = seed();
     let image = Image::seeded(seed, &[5_000; 60]);
+    // So that no other node can take the copies of the fourth one.
+    cluster.set_repos(drained, "drains", &json!({"copies": 3})).await?;
     cluster.registry(drained).push(REPO, "v1", &image).await?;
     cluster.wait_settled(0..4, WITHIN).await?;
 
@@ -174,7 +178,7 @@ async fn a_drain_survives_restarts_and_can_be_cancelled_halfway() -> Result<()> 
     cluster.restart(absent)?;
     cluster.wait_writable(absent).await?;
     cluster.wait_settled(0..4, WITHIN).await?;
-    wait_two_copies(&cluster, &[0, 1, 2, 3], &image).await?;
+    wait_three_copies(&cluster, &[0, 1, 2, 3], &image).await?;
 
     // The draining node dies. Its copies do not count any more, long before it is out.
     assert!(change(&cluster, observer, drained, "drain").await?.is_ok());
@@ -186,7 +190,7 @@ async fn a_drain_survives_restarts_and_can_be_cancelled_halfway() -> Result<()> 
     })
     .await?;
     for (tag, image) in [("v1", &image), ("v2", &meanwhile)] {
-        wait_two_copies(&cluster, &others, image).await?;
+        wait_three_copies(&cluster, &others, image).await?;
         cluster.registry(absent).pull_and_compare(REPO, tag, image).await?;
     }
     cluster.restart(drained)?;

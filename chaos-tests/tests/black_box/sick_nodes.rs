@@ -4,8 +4,9 @@ use portolan_test_kit::client::Failure;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::{files_of, remove_blob_folder};
 use portolan_test_kit::geo::{self, Geo, Plan};
-use portolan_test_kit::image::{Blob, Image};
-use portolan_test_kit::tmpfs::Tmpfs;
+use portolan_test_kit::image::{Blob, Image, MANIFEST};
+use portolan_test_kit::sickness::{self, StalledSyncs};
+use portolan_test_kit::tmpfs::{Tmpfs, limit_inodes};
 use portolan_test_kit::{Result, tool, wait};
 use reqwest::StatusCode;
 use std::fs;
@@ -49,6 +50,17 @@ async fn wait_failing(cluster: &Cluster, check: &str) -> Result<()> {
     .await
 }
 
+/// Waits until a field of the status at the healthy node begins with a text.
+async fn wait_status(cluster: &Cluster, field: &str, start: &str) -> Result<()> {
+    wait::until(start, WITHIN, async || {
+        let response = cluster.registry(HEALTHY).get("/api/v1/cluster").await.map_err(|error| error.to_string())?;
+        let status: serde_json::Value = response.json().await.map_err(|error| error.to_string())?;
+        let text = status.pointer(field).and_then(|text| text.as_str()).unwrap_or_default();
+        if text.starts_with(start) { Ok(()) } else { Err(text.to_owned()) }
+    })
+    .await
+}
+
 /// Looks only at the files, because a pull would make the node fetch them.
 async fn wait_files(cluster: &Cluster, image: &Image) -> Result<()> {
     for blob in image.blobs() {
@@ -84,7 +96,7 @@ async fn a_full_node_fails_only_pushes_that_demand_its_copy() -> Result<()> {
     let pushed = cluster.registry(HEALTHY).push("strict/app", "v1", &Image::seeded(2, &[1_000])).await;
     let refusal = pushed.err().ok_or("a push with one of two copies was acknowledged")?.to_string();
     assert!(refusal.contains(&cluster.nodes()[SICK].name), "the refusal does not name the full node: {refusal}");
-    Ok(())
+    wait_status(cluster, "/summary", "pushes to strict fail").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,10 +114,86 @@ async fn a_node_that_refuses_a_layer_fails_its_write_check_until_it_has_space() 
     }
     wait_failing(cluster, "/readyz/write").await?;
     cluster.wait_ready(SICK).await?;
+    cluster.command(HEALTHY, &["repo", "set", "strict", "--ack-regions", "1", "--ack-copies", "2"]).await?;
+    wait_status(cluster, "/summary", "large pushes to strict fail").await?;
+    cluster.registry(HEALTHY).push("strict/app", "small", &Image::seeded(1, &[1_000])).await?;
 
     fs::remove_file(region.disk.path().join("ballast"))?;
     cluster.wait_writable(SICK).await?;
     Ok(cluster.registry(SICK).push_blob(REPO, &layer).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_without_free_inodes_keeps_following_the_log() -> Result<()> {
+    if !tool::root_or_skip("a_node_without_free_inodes_keeps_following_the_log") {
+        return Ok(());
+    }
+    let region = Region::with_free_bytes(2 * RESERVE).await?;
+    let (cluster, disk) = (&region.cluster, region.disk.path());
+    let is_reserved = async || fs::metadata(disk.join("spare/inodes/63")).map_err(|error| error.to_string());
+    wait::until("the reserve of inodes", WITHIN, is_reserved).await?;
+    limit_inodes(disk, 2_000).await?;
+    while fs::write(disk.join(rand::random::<u64>().to_string()), "").is_ok() {}
+    wait_status(cluster, "/summary", "pushes fail at eu-2").await?;
+    let is_released = async || if is_reserved().await.is_err() { Ok(()) } else { Err("none is free".to_owned()) };
+    wait::until("the release of inodes", WITHIN, is_released).await?;
+    // So many bytes make RocksDB create its next files.
+    let mut manifest: serde_json::Value = serde_json::from_slice(&Image::seeded(0, &[1_000]).manifest.bytes)?;
+    for number in 0..12 {
+        manifest["padding"] = format!("{number:02}").repeat(MIB / 2).into();
+        let padded = Blob::new(serde_json::to_vec(&manifest)?);
+        cluster.registry(HEALTHY).push_manifest(REPO, "padded", MANIFEST, &padded).await?;
+        cluster.registry(SICK).manifest(REPO, &padded.digest.to_string()).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_whose_writes_hang_stops_neither_pulls_nor_the_pushes_of_other_nodes() -> Result<()> {
+    for database in ["/raft/", "/state/"] {
+        let (folder, image) = (tempfile::tempdir()?, Image::seeded(1, &[1_000]));
+        let mut options = Options { regions: vec!["eu"], nodes_per_region: 3, ..Options::patient() };
+        options.environment.extend(sickness::environment(folder.path())?);
+        options.environment.push((sickness::WRITES, database.to_owned()));
+        let cluster = Cluster::start(options).await?;
+        cluster.command(HEALTHY, &["cluster", "transfer-leader", "eu-1"]).await?;
+        cluster.registry(SICK).push(REPO, "v1", &image).await?;
+        let stalled = StalledSyncs::begin(&cluster, SICK)?;
+        cluster.registry(HEALTHY).push(REPO, "v2", &Image::seeded(2, &[1_000; 4])).await?;
+        wait_failing(&cluster, "/readyz/write").await?;
+        wait_failing(&cluster, "/readyz/fresh").await?;
+        cluster.registry(SICK).blob(REPO, &image.layers[0].digest.to_string()).await?;
+        stalled.end()?;
+        cluster.wait_writable(SICK).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_region_is_no_failure_that_the_cluster_still_survives() -> Result<()> {
+    let mut cluster = Cluster::start(Options::patient()).await?;
+    cluster.kill(SICK).await?;
+    cluster.wait_down(HEALTHY, SICK, WITHIN).await?;
+    wait_status(&cluster, "/tolerance/summary", "no further failure").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_witness_fails_its_write_check_if_no_full_node_can_store() -> Result<()> {
+    let arguments = vec!["--witness".to_owned(), "us".to_owned()];
+    let cluster = Cluster::start(Options { regions: vec!["eu", "us"], arguments, ..Options::patient() }).await?;
+    cluster.wait_writable(SICK).await?;
+    remove_blob_folder(&cluster.nodes()[0].data)?;
+    wait_failing(&cluster, "/readyz/write").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_that_meets_a_failing_disk_names_the_cause() -> Result<()> {
+    let cluster = Cluster::start(Options::patient()).await?;
+    remove_blob_folder(&cluster.nodes()[SICK].data)?;
+    let pushed = cluster.registry(SICK).push_blob(REPO, &Blob::new(vec![7; MIB])).await;
+    let refusal = pushed.err().ok_or("the node has stored a blob without a folder")?.to_string();
+    assert!(refusal.contains("the storage of this node has failed"), "{refusal}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
