@@ -17,6 +17,7 @@
 //! steps in [`part`] and [`chunked`] preserves this after a crash at any point.
 
 mod batch;
+mod checks;
 mod chunked;
 mod chunks;
 mod conversion;
@@ -38,6 +39,7 @@ mod protection;
 mod pulled;
 mod quarantine;
 mod reader;
+mod recent_files;
 mod removal;
 mod scrub_progress;
 mod shared;
@@ -71,6 +73,7 @@ use crate::error::StoreError;
 use crate::files;
 use crate::gauges::approximate;
 use crate::telemetry::{self, DiskOperation, timed};
+use checks::RunningChecks;
 use file_ids::FileIdSource;
 use forms::{FileForms, in_any_form, in_form, is_encrypted};
 use health::WriteHealth;
@@ -79,6 +82,7 @@ use name_cache::NameCache;
 use portolan_keyring::Keyring;
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
+use recent_files::RecentFiles;
 use shared::{BlobsContext, OpenParts};
 use space::DiskSpace;
 use spare::SpareFolders;
@@ -126,6 +130,8 @@ impl Blobs {
             protected: Arc::default(),
             file_ids: FileIdSource::new(),
             boot_id: unsynced::boot_id(),
+            checks: RunningChecks::default(),
+            recent: RecentFiles::default(),
             loads: Arc::default(),
             names: NameCache::of(&data_dir.join("blobs")),
         });
@@ -173,7 +179,9 @@ impl Blobs {
     /// # Errors
     /// As [`Blobs::store_many`].
     pub fn store_protected(&self, blobs: &[WholeBlob]) -> Result<Vec<SealedFile>, StoreError> {
-        batch::store(&self.shared, blobs)
+        let files = batch::store(&self.shared, blobs)?;
+        files.iter().for_each(|file| self.shared.recent.add(file.stored.digest, file.stored.file));
+        Ok(files)
     }
 
     /// Returns the CRC32C of each chunk ([`CHUNK_BYTES`]) of a blob file. Blocks for a small read. If the checksum file
@@ -196,6 +204,12 @@ impl Blobs {
         found.sort();
         found.dedup();
         Ok(found)
+    }
+
+    /// Returns the files of a digest among the latest ones of this start, without a listing. Some may be deleted.
+    #[must_use]
+    pub fn recent_files_of(&self, digest: &Digest) -> Vec<FileId> {
+        self.shared.recent.of(digest)
     }
 
     /// Returns all blob files in the folder of a digest, with or without a location, in no order. Each folder has 1/256

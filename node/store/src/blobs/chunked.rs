@@ -406,6 +406,13 @@ impl ChunkReader {
         self.growth.present_bytes.subscribe()
     }
 
+    /// Returns the digest of the bytes, once all of them are present and hashed.
+    #[must_use]
+    pub fn digest(&self) -> Option<Digest> {
+        let chunks = &self.growth.lock().chunks;
+        (chunks.hashed == chunks.count()).then(|| chunks.hasher.clone().finish())
+    }
+
     /// Whether all bytes of a range are present.
     #[must_use]
     pub fn has(&self, range: &Range<u64>) -> bool {

@@ -53,6 +53,7 @@ pub(super) fn install(
     }
     // No sync: if a crash restores the folder, it has no data, and the next start removes it.
     folder.release()?;
+    folder.shared.recent.add(*digest, file);
     Ok(SealedFile::new(StoredFile { digest: *digest, size: sums.size, file, sums: sums.digest() }, protection))
 }
 

@@ -83,7 +83,9 @@ impl Part {
         &self.note
     }
 
-    pub(super) fn algorithm(&self) -> Algorithm {
+    /// Returns the algorithm with which the part is hashed while it grows.
+    #[must_use]
+    pub fn algorithm(&self) -> Algorithm {
         self.progress.hasher.algorithm()
     }
 

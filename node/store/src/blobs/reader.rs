@@ -3,6 +3,7 @@
 //! The modification time of the checksum file records the last verification. A file of one chunk needs no checksum
 //! file; then its own modification time counts. Each read of an encrypted file verifies the tags of its chunks instead.
 
+use super::checks::ChecksumCheck;
 use super::data_file::{DataFile, as_length};
 use super::forms::FileForms;
 use super::shared::BlobsContext;
@@ -20,7 +21,7 @@ use std::fs::{File, FileTimes, Metadata};
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
@@ -47,15 +48,9 @@ struct OpenBlobFile {
     size: u64,
     batch_bytes: u64,
     /// Present if a check is due: reads are then verified.
-    check: Option<ChecksumCheck>,
+    check: Option<Arc<ChecksumCheck>>,
     /// See [`BlobsContext::loads`].
     loads: Arc<AtomicUsize>,
-}
-
-#[derive(Debug)]
-struct ChecksumCheck {
-    sums: FileChunkSums,
-    sidecar: PathBuf,
 }
 
 pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<BlobReader, StoreError> {
@@ -66,12 +61,15 @@ pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> R
     // Sabotaged: skips the verification of local files, so that damaged bytes get as far as the other safeguards allow.
     let skips_checks = [ServeRot, TrustPeerBytes, CompleteUnproven].into_iter().any(portolan_sabotage::is);
     let check = if due && !skips_checks {
-        let sums = sums_of(&shared.forms, &file, &sidecar, digest)?;
-        if sums.size != size {
-            let reason = format!("it has {size} bytes instead of {}", sums.size);
+        let check = match shared.checks.get(&sidecar) {
+            Some(check) => check,
+            None => shared.checks.begin(sidecar.clone(), sums_of(&shared.forms, &file, &sidecar, digest)?),
+        };
+        if check.sums.size != size {
+            let reason = format!("it has {size} bytes instead of {}", check.sums.size);
             return Err(StoreError::Corrupt { what: file.path.display().to_string(), reason });
         }
-        Some(ChecksumCheck { sums, sidecar })
+        Some(check)
     } else {
         None
     };
@@ -110,7 +108,8 @@ fn open_file(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<
 pub(super) fn verify_whole(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<(), StoreError> {
     let file = open_file(shared, digest, file_id)?;
     file.size(&file.metadata()?)?;
-    verify_and_record(&shared.forms, &file, &shared.layout.sums(digest, file_id), digest).map(|_| ())
+    let sidecar = shared.layout.sums(digest, file_id);
+    verify_and_record(&shared.forms, &file, &sidecar, digest).map(|_| shared.checks.forget(&sidecar))
 }
 
 pub(super) fn chunk_sums(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<FileChunkSums, StoreError> {
@@ -180,7 +179,7 @@ impl AsFd for BlobReader {
 }
 
 impl BlobReader {
-    fn new(shared: &BlobsContext, file: DataFile, size: u64, check: Option<ChecksumCheck>) -> Self {
+    fn new(shared: &BlobsContext, file: DataFile, size: u64, check: Option<Arc<ChecksumCheck>>) -> Self {
         // Verification needs whole chunks, so each batch has whole chunks.
         let batch_bytes = shared.config.read_batch_bytes.next_multiple_of(CHUNK_BYTES).max(CHUNK_BYTES);
         let loads = Arc::clone(&shared.loads);
@@ -259,9 +258,7 @@ impl BlobReader {
     /// # Errors
     /// As [`BlobReader::read_at`].
     pub fn read_whole(&self) -> Result<Bytes, StoreError> {
-        let bytes = self.read_at(0, as_length(self.open.size))?;
-        self.record_verification();
-        Ok(bytes)
+        self.read_at(0, as_length(self.open.size))
     }
 
     fn read_between(&self, offset: u64, end: u64) -> Result<Bytes, StoreError> {
@@ -269,6 +266,9 @@ impl BlobReader {
         let start = offset - offset % CHUNK_BYTES;
         let bytes = self.read_exactly(start, end.next_multiple_of(CHUNK_BYTES).min(self.open.size))?;
         check.sums.check(&self.open.file.path, start, &bytes)?;
+        if check.add(start..start + bytes.len() as u64) {
+            self.record_verification(check);
+        }
         Ok(bytes.slice(as_length(offset - start)..as_length(end - start)))
     }
 
@@ -278,8 +278,7 @@ impl BlobReader {
     }
 
     /// Records that every chunk has just been verified.
-    pub(super) fn record_verification(&self) {
-        let Some(check) = &self.open.check else { return };
+    fn record_verification(&self, check: &ChecksumCheck) {
         let result = match File::options().write(true).open(&check.sidecar) {
             Err(error) if error.kind() == ErrorKind::NotFound && check.sums.is_one_chunk() => {
                 self.open.file.raw.set_modified(SystemTime::now())

@@ -1,11 +1,13 @@
 //! The state that all blob files and parts of a disk share.
 
+use super::checks::RunningChecks;
 use super::file_ids::FileIdSource;
 use super::forms::FileForms;
 use super::health::WriteHealth;
 use super::layout::{BlobLayout, PartKind};
 use super::name_cache::NameCache;
 use super::protection::ProtectedFiles;
+use super::recent_files::RecentFiles;
 use super::space::DiskSpace;
 use super::spare::SpareFolders;
 use crate::config::StoreConfig;
@@ -30,6 +32,8 @@ pub(super) struct BlobsContext {
     pub(super) boot_id: Vec<u8>,
     /// Number of running calls of [`super::BlobReader::load`].
     pub(super) loads: Arc<AtomicUsize>,
+    pub(super) checks: RunningChecks,
+    pub(super) recent: RecentFiles,
     pub(super) names: Option<NameCache>,
 }
 

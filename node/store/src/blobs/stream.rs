@@ -24,10 +24,6 @@ pub struct BlobStream {
     pending_reads: VecDeque<JoinHandle<Result<Bytes, StoreError>>>,
     batch: Bytes,
     chunk_bytes: usize,
-    /// Whether the stream covers the whole file, so that its end completes a verification.
-    covers_all: bool,
-    /// Number of bytes that were returned or are in `batch`.
-    received: u64,
 }
 
 impl BlobReader {
@@ -44,14 +40,12 @@ impl BlobStream {
     fn new(reader: BlobReader, range: Range<u64>, chunk_bytes: usize) -> Self {
         let end = range.end.min(reader.size());
         Self {
-            covers_all: range.start == 0 && end == reader.size(),
             next: range.start,
             end,
             reader,
             pending_reads: VecDeque::with_capacity(READ_AHEAD),
             batch: Bytes::new(),
             chunk_bytes: chunk_bytes.max(1),
-            received: 0,
         }
     }
 
@@ -63,14 +57,6 @@ impl BlobStream {
             let length = usize::try_from(boundary - offset).unwrap_or(usize::MAX);
             self.next = boundary;
             self.pending_reads.push_back(spawn_blocking(move || reader.read_at(offset, length)));
-        }
-    }
-
-    fn take_batch(&mut self, batch: Bytes) {
-        self.received += batch.len() as u64;
-        self.batch = batch;
-        if self.covers_all && self.received == self.end && self.reader.is_checked() {
-            self.reader.record_verification();
         }
     }
 
@@ -92,7 +78,7 @@ impl Stream for BlobStream {
             let read = ready!(Pin::new(front).poll(context));
             this.pending_reads.pop_front();
             match read {
-                Ok(Ok(batch)) => this.take_batch(batch),
+                Ok(Ok(batch)) => this.batch = batch,
                 Ok(Err(error)) => return this.fail(error),
                 Err(_) => return this.fail(StoreError::Closed { what: "the blob reader" }),
             }
