@@ -47,11 +47,7 @@ pub const READ_FOLDERS: AdminEndpoint<AgedReply<FoldersReport>> =
 pub const READ_HIGHLIGHTS: AdminEndpoint<HighlightsReport> =
     AdminRoute::new(&Method::GET, "highlights", "readHighlights", AdminRight::EVERYBODY)
         .summary("Get the latest pushes and the critical findings of the repositories that the client may read.")
-        .returns(&[(
-            200,
-            "The summary as this node knows it. It may lag by a second for each 1,000 repositories and tags, and by \
-             five minutes at most.",
-        )])
+        .returns(&[(200, "The summary as this node knows it. With many tags, it is that of an earlier count.")])
         .expensive()
         .handled_by(|call, (), ()| {
             Box::pin(async move {

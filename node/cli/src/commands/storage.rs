@@ -8,6 +8,7 @@ use crate::client::{ClientError, NodeClient, ReportResponse};
 use portolan_api::endpoints::storage::{READ_STORAGE, SET_STORAGE};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{RegionStorage, StorageChange, StorageKind, StorageReport, StorageRequest};
+use portolan_units::time::{minute, now_ms, parse_moment};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,10 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Age in milliseconds from which the time of a count is shown.
+const OLD_COUNT_MS: u64 = 60_000;
+const COUNTING: &str = "the node is counting the blobs";
 
 /// Runs a subcommand.
 ///
@@ -111,6 +116,7 @@ async fn wait(client: &NodeClient, region: &str, url: Option<&str>) -> Result<Op
         let line = match read(client).await {
             // After a restart, the node may not have applied the change yet.
             Ok(report) if !report.is_confirmed() => "waiting for a leader".to_owned(),
+            Ok(report) if report.data.counting => COUNTING.to_owned(),
             Ok(report) => match report.data.regions.iter().find(|found| found.region == region) {
                 Some(found) if found.moving && found.url.as_deref() == url => notes(found).join("; "),
                 found if found.and_then(|found| found.url.as_deref()) == url => return Ok(Some(report.data)),
@@ -161,9 +167,17 @@ fn render(report: &StorageReport) -> String {
         let place = row.url.clone().unwrap_or_else(|| row.kind.to_string());
         let sizes =
             [row.bucket_bytes, row.disk_bytes, row.cache_bytes, row.moving_bytes].map(|size| bytes(size as f64));
-        rows.add_row([[row.region.clone(), place, row.state.to_string(), grouped(row.objects)], sizes].concat());
-        below.extend(notes(row).iter().map(|note| format!("\n{}: {note}", row.region)));
+        let mut cells = [[row.region.clone(), place, row.state.to_string(), grouped(row.objects)], sizes].concat();
+        if report.counting {
+            cells[3..].fill("-".to_owned());
+        }
+        rows.add_row(cells);
+        let known = RegionStorage { moving: row.moving && !report.counting, ..row.clone() };
+        below.extend(notes(&known).iter().map(|note| format!("\n{}: {note}", row.region)));
     }
+    let is_old = |at: &&str| parse_moment(at).is_some_and(|at_ms| at_ms + OLD_COUNT_MS < now_ms());
+    below.extend(report.counted_at.as_deref().filter(is_old).map(|at| format!("\ncounted at {}", minute(at))));
+    below.extend(report.counting.then(|| format!("\n{COUNTING}; run this again for the numbers")));
     align_right(&mut rows, 3..8);
     let rows = render_marked_table(&rows, |row| report.regions.get(row).is_some_and(|row| row.error.is_some()));
     format!("{rows}\n{below}").trim_end().to_owned()
@@ -172,9 +186,20 @@ fn render(report: &StorageReport) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{NodeClient, RegionStorage, StorageReport, wait};
+    use super::{NodeClient, RegionStorage, StorageReport, render, wait};
     use crate::fake_node::{error_body, serve};
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[test]
+    fn a_missing_count_is_not_zero_and_an_old_one_has_its_time() {
+        let regions = vec![RegionStorage { moving: true, ..Default::default() }];
+        let text = render(&StorageReport { regions, counting: true, ..Default::default() });
+        assert!(text.contains("counting") && !text.contains('0') && !text.contains("cleaning up"), "{text}");
+        for (at, is_shown) in [("2020-01-02T03:04:05Z", true), ("2999-01-02T03:04:05Z", false)] {
+            let text = render(&StorageReport { counted_at: Some(at.to_owned()), ..Default::default() });
+            assert_eq!(text.contains("counted at"), is_shown, "{text}");
+        }
+    }
 
     #[tokio::test]
     async fn a_wait_outlasts_a_restart_and_notices_another_target() {

@@ -14,29 +14,23 @@ use portolan_meta::scan::FindingSeverity;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::error::RegistryError;
-use portolan_registry_base::state::{CachedResult, LongReads, StateReader};
+use portolan_registry_base::state::{LongReads, PassResult, SharedPass, StateReader};
 use portolan_registry_deletion::retention::tags_in;
 use portolan_registry_scanning as scanning;
 use portolan_replication::ObservedStates;
 use portolan_units::time::rfc3339;
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 /// Number of entries in each list of the report.
 const LISTED: usize = 6;
 /// Number of repositories or tags per read.
 const PAGE: usize = 1_024;
-/// A pass over this number of rows is cheap enough for each request. Each further row keeps it for a millisecond.
-const UNCACHED_ROWS: u64 = 1_000;
-const MAX_AGE_MS: u64 = 300_000;
 
 /// The last pass over all tags.
 #[derive(Default)]
 pub(super) struct HighlightCache {
-    repos: CachedResult<Arc<[RepoHighlights]>>,
-    max_age_ms: Arc<AtomicU64>,
+    repos: SharedPass<Arc<[RepoHighlights]>>,
 }
 
 struct RepoHighlights {
@@ -56,17 +50,17 @@ impl HighlightCache {
         reads: &LongReads,
         readable: Vec<RepoPrefix>,
     ) -> Result<HighlightsReport, RegistryError> {
-        let (state, max_age_ms) = (reader.local(), Arc::clone(&self.max_age_ms));
-        let max_age = Duration::from_millis(max_age_ms.load(Ordering::Relaxed));
+        let (state, began_at_ms) = (reader.local(), reader.now_ms());
         let pass = move || {
             let repos = read_repos(&state)?;
-            let rows: u64 = repos.iter().map(|repo| 1 + repo.tags).sum();
-            max_age_ms.store(rows.saturating_sub(UNCACHED_ROWS).min(MAX_AGE_MS), Ordering::Relaxed);
-            Ok::<_, ViewError>(repos)
+            Ok(PassResult { rows: repos.iter().map(|repo| 1 + repo.tags).sum(), value: repos, began_at_ms })
         };
-        let repos = self.repos.get(reads, max_age, pass).await?;
+        let Some(PassResult { value: repos, began_at_ms, .. }) = self.repos.get(reads, |_| true, pass).await? else {
+            return Ok(HighlightsReport { counting: true, ..HighlightsReport::default() });
+        };
         let (state, observed) = (reader.local(), reader.observed_states()?);
-        Ok(reads.run(move || state.read(|view| select(view, &repos, &readable, &observed))).await??)
+        let report = reads.run(move || state.read(|view| select(view, &repos, &readable, &observed))).await??;
+        Ok(HighlightsReport { counted_at: Some(rfc3339(began_at_ms)), ..report })
     }
 }
 

@@ -76,6 +76,11 @@ pub struct HighlightsReport {
     pub critical_repositories: u64,
     /// Up to six of them, first the one in which such a tag changed last.
     pub critical: Vec<CriticalRepo>,
+    /// When the count began; `null` without one.
+    pub counted_at: Option<String>,
+    /// Whether the node has no count yet, so that the numbers say nothing. Ask again.
+    #[serde(default)]
+    pub counting: bool,
 }
 
 /// A tag that changed recently.

@@ -19,6 +19,7 @@ use attention::{attention, fill_text};
 use maud::{Markup, html};
 use portolan_registry::stats::{SizeTrend, SizesReport, StatsReport};
 use portolan_registry::{HighlightsReport, RecentPush};
+use portolan_units::time::parse_moment;
 use reports::{OptionalReport, OverviewReports, known};
 use std::cmp::Reverse;
 
@@ -26,10 +27,12 @@ pub(crate) const SECTION: ConsoleSection = ConsoleSection { title: "Overview", a
 
 /// Number of quotas on the page.
 const QUOTAS: usize = 6;
+/// Age in milliseconds from which the time of a count is shown.
+const OLD_COUNT_MS: u64 = 60_000;
 
 pub(crate) async fn page(call: &PageCall) -> ConsolePage {
     let reports = Box::pin(OverviewReports::read(call)).await;
-    let is_empty = known(&reports.highlights).is_some_and(|report| report.repositories == 0);
+    let is_empty = known(&reports.highlights).is_some_and(|report| report.repositories == 0 && !report.counting);
     let first = if is_empty { no_repositories(call).await } else { part("Pulls per day", &reports.trend, pulls_chart) };
     let places = part("Regions", &reports.cluster, |report| {
         html! { (regions::summary(report)) p { a href=(REGIONS) { "Nodes and connections" } } }
@@ -68,7 +71,7 @@ fn part<T>(title: &str, report: &OptionalReport<T>, show: impl FnOnce(&T) -> Mar
 fn totals(reports: &OverviewReports) -> Markup {
     html! {
         dl.totals {
-            @if let Some(report) = known(&reports.highlights) {
+            @if let Some(report) = known(&reports.highlights).filter(|report| !report.counting) {
                 div.card { dt { "Repositories" } dd { a href=(REPOS) { (number(report.repositories)) } } }
                 div.card { dt { "Tags" } dd { (number(report.tags)) } }
             }
@@ -91,10 +94,19 @@ fn recent_pushes(report: &HighlightsReport, now_ms: u64) -> Markup {
         ]
     };
     let rows: Vec<_> = report.pushes.iter().map(row).collect();
+    if report.counting {
+        return html! { p.blank { "The node is counting the tags and their critical findings." } };
+    }
     if rows.is_empty() {
         return html! { p.blank { "No image has a tag." } };
     }
-    table("Pushed tags", &["Image", "Pushed", "Size", "Copies"], &rows)
+    let is_old = |at: &&str| parse_moment(at).is_some_and(|at_ms| at_ms + OLD_COUNT_MS < now_ms);
+    html! {
+        (table("Pushed tags", &["Image", "Pushed", "Size", "Copies"], &rows))
+        @if let Some(at) = report.counted_at.as_deref().filter(is_old) {
+            p { small { "Tags and findings were counted " (time(at, now_ms)) "." } }
+        }
+    }
 }
 
 fn most_pulled(report: &StatsReport) -> Markup {

@@ -2,46 +2,77 @@
 
 use super::report::{RegionStorage, StorageReport};
 use crate::members::LastCopies;
+use parking_lot::Mutex;
 use portolan_consensus::StateView;
 use portolan_meta::id::StoreId;
 use portolan_meta::placement::{Topology, desired_placement};
 use portolan_meta::query;
 use portolan_meta::row::{BlobRow, BlobState, NodeState};
 use portolan_meta::view::ViewError;
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::state::{PassResult, SharedPass, StateServices};
+use portolan_units::time::rfc3339;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::sync::Arc;
 
 /// Number of blobs per snapshot, because a long-lived one would hold back compaction.
 const PAGE: usize = 1_000;
-/// A count of a page or more is reused for this multiple of its duration.
-const REUSE_FACTOR: u32 = 10;
 
-/// The latest count.
+/// Each bucket with the log index of its latest move. A count says nothing about another move.
+type BucketMoves = Vec<(StoreId, u64)>;
+
+/// The counts of this node.
 #[derive(Default)]
 pub(super) struct StorageCensus {
-    /// Each bucket with the log index of its latest move. A count says nothing about another move.
-    moves: Vec<(StoreId, u64)>,
-    valid_until: Option<Instant>,
+    passes: SharedPass<StorageCount>,
+    progress: Arc<Mutex<MoveProgress>>,
+}
+
+#[derive(Clone)]
+struct StorageCount {
+    moves: BucketMoves,
     report: StorageReport,
+}
+
+#[derive(Default)]
+struct MoveProgress {
+    moves: BucketMoves,
     /// For each region: the time of the first count during these moves, and the remaining bytes then.
     first: BTreeMap<String, (u64, u64)>,
 }
 
 impl StorageCensus {
-    /// Returns reports that have only the counts. Blocks.
-    pub(super) fn count(
+    /// Returns reports that have only the counts, of a pass that began after the latest change of a region's storage.
+    pub(super) async fn count(
+        &self,
+        services: &StateServices,
+        topology: &Topology,
+    ) -> Result<StorageReport, RegistryError> {
+        let (reader, progress, moves) = (Arc::clone(&services.reader), Arc::clone(&self.progress), moves_of(topology));
+        let known = topology.clone();
+        let pass = move || progress.lock().count(&reader.local(), &known, reader.now_ms());
+        Ok(match self.passes.get(&services.long_reads, |count| count.moves == moves, pass).await? {
+            Some(pass) => StorageReport { counted_at: Some(rfc3339(pass.began_at_ms)), ..pass.value.report },
+            None => StorageReport { regions: empty_reports(topology), counting: true, ..StorageReport::default() },
+        })
+    }
+}
+
+fn moves_of(topology: &Topology) -> BucketMoves {
+    topology.buckets().map(|(store, row)| (store, row.moving_since.0)).collect()
+}
+
+impl MoveProgress {
+    /// Blocks.
+    fn count(
         &mut self,
         state: &StateView,
         topology: &Topology,
         now_ms: u64,
-    ) -> Result<StorageReport, ViewError> {
-        let moves: Vec<_> = topology.buckets().map(|(store, row)| (store, row.moving_since.0)).collect();
+    ) -> Result<PassResult<StorageCount>, ViewError> {
+        let moves = moves_of(topology);
         if moves != self.moves {
-            *self = Self { moves, ..Self::default() };
-        }
-        let began = Instant::now();
-        if self.valid_until > Some(began) {
-            return Ok(self.report.clone());
+            *self = Self { moves: moves.clone(), ..Self::default() };
         }
         let (tallies, lost) = count_all(state, topology)?;
         let counted = tallies.into_iter().map(|RegionTally { report, since, moved_bytes }| {
@@ -51,10 +82,14 @@ impl StorageCensus {
             let eta_ms = estimate_ms(first, now).or_else(|| estimate_ms((since.1, now.1 + moved_bytes), now));
             RegionStorage { eta_ms, ..report }
         });
-        self.report = StorageReport { regions: counted.collect(), lost_blobs: lost.blobs, lost_images: lost.images };
-        let is_large = state.read(|view| query::blobs_after(view, None, PAGE))?.len() == PAGE;
-        self.valid_until = is_large.then(|| Instant::now() + began.elapsed() * REUSE_FACTOR);
-        Ok(self.report.clone())
+        let report = StorageReport {
+            regions: counted.collect(),
+            lost_blobs: lost.blobs,
+            lost_images: lost.images,
+            ..StorageReport::default()
+        };
+        let rows = state.read(|view| query::blobs_after(view, None, PAGE))?.len() as u64;
+        Ok(PassResult { value: StorageCount { moves, report }, began_at_ms: now_ms, rows })
     }
 }
 

@@ -37,7 +37,6 @@ pub use report::{RegionStorage, StorageChange, StorageKind, StorageReport, Stora
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of blobs that a check looks for in a bucket without its marker.
@@ -57,13 +56,13 @@ pub struct StorageAdmin {
     layers: LowerLayers,
     state: StateServices,
     credentials: Arc<CredentialStore>,
-    census: Arc<Mutex<StorageCensus>>,
+    census: StorageCensus,
 }
 
 impl StorageAdmin {
     pub fn new(layers: &LowerLayers, state: &StateServices, credentials: &Arc<CredentialStore>) -> Self {
         let (layers, state, credentials) = (layers.clone(), state.clone(), Arc::clone(credentials));
-        Self { layers, state, credentials, census: Arc::default() }
+        Self { layers, state, credentials, census: StorageCensus::default() }
     }
 
     /// Adds the questions of other nodes.
@@ -85,13 +84,13 @@ impl StorageAdmin {
     pub async fn report(&self, is_brief: bool) -> Result<(StorageReport, Option<Staleness>), RegistryError> {
         let reader = &self.state.reader;
         let stale = if is_brief { None } else { reader.confirm().await? };
-        let census = if is_brief { None } else { Some(Arc::clone(&self.census).lock_owned().await) };
         let topology = reader.local().read(Topology::read)?;
         let mut counted = StorageReport { regions: empty_reports(&topology), ..StorageReport::default() };
-        if let Some(mut census) = census {
-            let (state, known, now_ms) = (reader.local(), topology.clone(), reader.now_ms());
-            counted = self.state.long_reads.run(move || census.count(&state, &known, now_ms)).await??;
+        if !is_brief {
+            counted = self.census.count(&self.state, &topology).await?;
             for report in counted.regions.iter_mut().filter(|report| topology.has_bucket(&report.region)) {
+                // Clients wait until this is false, also those that do not know `counting`.
+                report.moving = counted.counting;
                 report.cache_bytes = self.caches(&topology, &report.region).await.iter().map(|cache| cache.1).sum();
             }
         }
@@ -123,7 +122,7 @@ impl StorageAdmin {
             redirect: active.is_some_and(|(_, row)| row.redirects),
             state: if is_down { StorageState::Down } else { StorageState::Up }.into(),
             error: errors.chain(fault).chain(silence).reduce(|all, next| all + "; " + &next),
-            moving: counts.remaining_blobs > 0 || !leaving.is_empty(),
+            moving: counts.moving || counts.remaining_blobs > 0 || !leaving.is_empty(),
             leaving,
             eta_ms: counts.eta_ms.filter(|_| !is_down),
             revision: buckets().map(|row| row.revision).max().unwrap_or(0),

@@ -98,6 +98,11 @@ pub struct StorageReport {
     /// Some of the images with such blobs.
     #[serde(default)]
     pub lost_images: Vec<String>,
+    /// When the count began; `null` without one.
+    pub counted_at: Option<String>,
+    /// Whether the node has no count yet, so that the numbers say nothing. Ask again.
+    #[serde(default)]
+    pub counting: bool,
 }
 
 /// The storage of one region. With many blobs, the counts may be minutes old.
@@ -134,7 +139,7 @@ pub struct RegionStorage {
     pub cache_bytes: u64,
     /// Size of the blobs that a target in the region still lacks.
     pub moving_bytes: u64,
-    /// Whether a move into or out of a bucket is in progress.
+    /// Whether a move into or out of a bucket is in progress, or may be while the node is `counting`.
     pub moving: bool,
     /// URLs of the buckets that the region is leaving.
     pub leaving: Vec<String>,
