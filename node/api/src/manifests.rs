@@ -108,6 +108,9 @@ pub(crate) async fn put(
     let mut response = headers::empty(StatusCode::CREATED);
     let out = response.headers_mut();
     answer.warnings.iter().for_each(|warning| headers::warn(out, warning));
+    if answer.has_late_objects {
+        headers::warn(out, "the image is on the disks, but not in the bucket yet; `portolan image wait` waits for it");
+    }
     out.insert(LOCATION, headers::text(format!("/v2/{repo}/manifests/{reference}")));
     out.insert(headers::CONTENT_DIGEST, headers::text(answer.digest.to_string()));
     out.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));

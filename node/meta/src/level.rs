@@ -35,6 +35,7 @@
 //! | 3 | write intents for leased tags: [`crate::lease`]; [`crate::policy::BlobChecks`] |
 //! | 4 | claims on buckets: [`crate::storage::OwnerRow`]; their addressing and server-side encryption |
 //! | 4 | acks and new copies skip nodes that cannot store: [`crate::command::Command::SetUnwritable`] |
+//! | 4 | large uploads have mirrors, and disks count for a push whose objects are late |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -80,6 +81,8 @@ pub const GEO_READS: u32 = 3;
 pub const BUCKET_OWNERS: u32 = 4;
 /// Introduces the record of nodes that cannot store, and other targets for the copies that they lack.
 pub const UNWRITABLE: u32 = 4;
+/// Introduces the mirrors of uploads, and acks without the objects of a slow bucket.
+pub const LARGE_BLOBS: u32 = 4;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -50,6 +50,8 @@ pub enum UploadAction {
     Cancel,
     /// Create the session, with this hash for its bytes. The calling node must not store the repository's data.
     Begin(Algorithm),
+    /// Create a session that copies an upload of the calling node.
+    Mirror(Algorithm),
 }
 
 /// What a request announces about its body.
@@ -322,6 +324,7 @@ fn call_to_wire(call: &UploadCall) -> v1::UploadRequest {
         }
         UploadAction::Cancel => Action::Cancel(v1::UploadCancel {}),
         UploadAction::Begin(algorithm) => Action::Begin(v1::UploadBegin { algorithm: algorithm.name().to_owned() }),
+        UploadAction::Mirror(algorithm) => Action::Mirror(v1::UploadBegin { algorithm: algorithm.name().to_owned() }),
     };
     v1::UploadRequest { repo: call.repo.to_string(), session: call.session.clone(), action: Some(action) }
 }
@@ -340,6 +343,9 @@ fn call_from_wire(request: v1::UploadRequest) -> Result<UploadCall, PeerError> {
         // Nodes of an earlier version send no algorithm. The final digest is checked with any algorithm.
         Some(Action::Begin(begin)) => {
             UploadAction::Begin(Algorithm::by_name(&begin.algorithm).unwrap_or(Algorithm::Sha256))
+        }
+        Some(Action::Mirror(begin)) => {
+            UploadAction::Mirror(Algorithm::by_name(&begin.algorithm).unwrap_or(Algorithm::Sha256))
         }
         None => return Err(PeerError::Malformed("the forwarded upload has no action".to_owned())),
     };

@@ -202,6 +202,7 @@ impl Registry {
     pub fn question_handlers(&self) -> QuestionHandlers {
         let mut handlers = self.layers.consensus.question_handlers();
         ChangeFence::answer(&self.layers.consensus, &mut handlers);
+        self.layers.replication.answer(&mut handlers);
         self.regional.answer(&mut handlers);
         self.credentials.answer(&mut handlers);
         self.upstreams.answer(&mut handlers);

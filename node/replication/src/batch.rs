@@ -5,7 +5,6 @@
 //! because the blobs are small, and only one of the two files is recorded ([`crate::confirm`] removes the other).
 
 mod disk;
-mod unrecorded_files;
 
 use crate::adopt::adopt;
 use crate::confirm::{FinishedFile, LocationCommitter};
@@ -15,13 +14,13 @@ use crate::outcome::TransferOutcome;
 use crate::parts::blocking;
 use crate::source::SourceClient;
 use crate::telemetry::{self, ReadPurpose};
+use crate::unrecorded_files::UnrecordedFiles;
 use bytes::Bytes;
 use disk::BatchWriter;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use portolan_consensus::Consensus;
-use portolan_meta::id::{NodeId, StoreId};
+use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
 use portolan_peer::{MAX_BATCH_BLOBS, PeerError};
 use portolan_store::{Blobs, StoredFile, WholeBlob};
@@ -30,7 +29,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
-use unrecorded_files::UnrecordedFiles;
 
 /// Number of nodes that are asked for a blob before a separate transfer follows.
 const ROUNDS: usize = 2;
@@ -111,16 +109,14 @@ impl Drop for BatchClaim<'_> {
 
 impl BatchFetcher {
     pub(crate) fn new(
-        store: StoreId,
         blobs: Arc<Blobs>,
-        consensus: Arc<Consensus>,
+        unrecorded: Arc<UnrecordedFiles>,
         holders: Arc<Holders>,
         sources: Arc<SourceClient>,
         fetches: Arc<Fetches>,
         confirm: Arc<LocationCommitter>,
     ) -> Arc<Self> {
         let (disk, claimed, relay_waits) = (BatchWriter::new(Arc::clone(&blobs)), Mutex::default(), Mutex::default());
-        let unrecorded = Arc::new(UnrecordedFiles::new(store, Arc::clone(&blobs), consensus));
         Arc::new(Self { blobs, unrecorded, holders, sources, fetches, confirm, disk, claimed, relay_waits })
     }
 

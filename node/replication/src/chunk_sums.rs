@@ -3,26 +3,28 @@
 
 use crate::buckets::clients::BucketClients;
 use crate::holders::{Holders, SourceCandidate};
+use lru::LruCache;
 use parking_lot::Mutex;
 use portolan_bucket::SINGLE_PUT_BYTES;
 use portolan_meta::query;
 use portolan_oci::Digest;
 use portolan_peer::{PeerError, Peers};
 use portolan_store::{CHUNK_BYTES, table_digest};
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};
 
 /// Maximum number of holders that are asked for a table.
 const MAX_HOLDERS: usize = 4;
 
-/// Number of cached tables, because clients that read a layer in ranges need each of them many times.
-const MAX_CACHED: usize = 64;
+/// Memory for cached tables, because clients that read a layer in ranges need each of them many times.
+const CACHED_BYTES: usize = 64 << 20;
 
-/// Longer tables (of blobs above 64 GiB) are not cached.
-const MAX_CACHED_CHUNKS: usize = 256 << 10;
+/// Number of cached tables. Most are short, and needed by one transfer only.
+const CACHED_TABLES: usize = 256;
 
 /// The CRC32C of each chunk, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +40,8 @@ impl ChunkSums {
     }
 }
 
+type TableRequest = OnceCell<Option<ChunkSums>>;
+
 /// Loads checksum tables.
 pub(crate) struct ChunkSumsLookup {
     buckets: Arc<BucketClients>,
@@ -46,7 +50,8 @@ pub(crate) struct ChunkSumsLookup {
     holders: Arc<Holders>,
     peers: Arc<Peers>,
     timeout: Duration,
-    cache: Mutex<VecDeque<(Digest, ChunkSums)>>,
+    requests: Mutex<HashMap<Digest, Weak<TableRequest>>>,
+    cache: TableCache,
 }
 
 impl ChunkSumsLookup {
@@ -57,7 +62,15 @@ impl ChunkSumsLookup {
         peers: Arc<Peers>,
         timeout: Duration,
     ) -> Self {
-        Self { buckets, reading: Default::default(), holders, peers, timeout, cache: Mutex::default() }
+        Self {
+            buckets,
+            reading: Default::default(),
+            holders,
+            peers,
+            timeout,
+            requests: Mutex::default(),
+            cache: TableCache::new(CACHED_BYTES),
+        }
     }
 
     /// Returns the committed digest of the table of a blob; `None` for blobs of older versions, and for short ones
@@ -75,12 +88,12 @@ impl ChunkSumsLookup {
         let (committed, record) = (self.committed(&digest)?, self.holders.record(&digest).ok()??);
         let object = self.buckets.objects(&record).into_iter().find(|object| !self.buckets.is_suspect(*object))?;
         let _reading = self.reading[usize::from(digest.raw()[0]) % self.reading.len()].lock().await;
-        if let Some(table) = self.cached(&digest) {
+        if let Some(table) = self.cache.get(&digest) {
             return Some(table);
         }
         let sums = self.buckets.table(object, digest).await.filter(|sums| table_digest(sums) == committed)?;
         let table = ChunkSums(sums.into());
-        self.store(digest, &table);
+        self.cache.store(digest, &table);
         Some(table)
     }
 
@@ -94,12 +107,13 @@ impl ChunkSumsLookup {
     /// Returns the table of a blob; `None` if none is committed, or no node sends the right one in time.
     pub(crate) async fn of(&self, digest: Digest, size: u64) -> Option<ChunkSums> {
         let committed = self.committed(&digest)?;
-        if let Some(table) = self.cached(&digest) {
-            return Some(table);
-        }
-        let table = self.request(digest, size, committed).await?;
-        self.store(digest, &table);
-        Some(table)
+        let load = || async {
+            if let Some(table) = self.cache.get(&digest) {
+                return Some(table);
+            }
+            self.request(digest, size, committed).await.inspect(|table| self.cache.store(digest, table))
+        };
+        self.shared_request(digest).get_or_init(load).await.clone()
     }
 
     async fn request(&self, digest: Digest, size: u64, committed: Digest) -> Option<ChunkSums> {
@@ -120,20 +134,55 @@ impl ChunkSumsLookup {
         None
     }
 
-    fn cached(&self, digest: &Digest) -> Option<ChunkSums> {
-        let cache = self.cache.lock();
-        cache.iter().find(|(known, _)| known == digest).map(|(_, table)| table.clone())
+    /// Returns the result that the concurrent readers of a table share.
+    fn shared_request(&self, digest: Digest) -> Arc<TableRequest> {
+        let mut requests = self.requests.lock();
+        requests.retain(|_, request| request.strong_count() > 0);
+        let request = requests.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
+        requests.insert(digest, Arc::downgrade(&request));
+        request
+    }
+}
+
+/// The tables that were used last.
+struct TableCache {
+    max_bytes: usize,
+    tables: Mutex<LruCache<Digest, ChunkSums>>,
+}
+
+impl TableCache {
+    fn new(max_bytes: usize) -> Self {
+        Self { max_bytes, tables: Mutex::new(LruCache::unbounded()) }
+    }
+
+    fn get(&self, digest: &Digest) -> Option<ChunkSums> {
+        self.tables.lock().get(digest).cloned()
     }
 
     fn store(&self, digest: Digest, table: &ChunkSums) {
-        if table.0.len() > MAX_CACHED_CHUNKS {
-            return;
+        let mut tables = self.tables.lock();
+        tables.put(digest, table.clone());
+        let mut bytes: usize = tables.iter().map(|(_, table)| size_of_val(table.sums())).sum();
+        while (bytes > self.max_bytes || tables.len() > CACHED_TABLES)
+            && let Some((_, oldest)) = tables.pop_lru()
+        {
+            bytes -= size_of_val(oldest.sums());
         }
-        let mut cache = self.cache.lock();
-        cache.retain(|(known, _)| *known != digest);
-        if cache.len() >= MAX_CACHED {
-            cache.pop_front();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CACHED_BYTES, CHUNK_BYTES, ChunkSums, Digest, TableCache};
+
+    #[test]
+    fn the_table_of_a_model_stays_while_it_is_used_and_the_memory_is_limited() {
+        let (cache, digest) = (TableCache::new(CACHED_BYTES), |number: u8| Digest::sha256_of(&[number]));
+        let table = ChunkSums(vec![0; ((100 << 30) / CHUNK_BYTES) as usize].into());
+        for number in 0..100 {
+            cache.store(digest(number), &table);
+            assert!(cache.get(&digest(0)).is_some(), "after {number} others");
         }
-        cache.push_back((digest, table.clone()));
+        assert_eq!((0..100).filter_map(|number| cache.get(&digest(number))).count(), 40);
     }
 }

@@ -30,6 +30,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument, debug, debug_span, info, info_span, warn};
 
+/// Length above which readers do not wait for the syncs of a blob's file.
+const SLOW_SYNC_BYTES: u64 = 16 << 20;
+
 /// Why a transfer is joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FetchReason {
@@ -39,6 +42,8 @@ pub(crate) enum FetchReason {
     Relay,
     /// A pull of a range at this node.
     Range,
+    /// One of the long ranges in which a client of this node pulls a whole object.
+    LongRange,
     /// A pull of a range at another node of the region that reads through this one.
     RelayRange,
     /// The worker fetches a copy that a policy requires.
@@ -53,6 +58,7 @@ impl FetchReason {
     const fn scope(self) -> ReadScope {
         match self {
             Self::Range | Self::RelayRange => ReadScope::Range,
+            Self::LongRange => ReadScope::LongRange,
             Self::Pull | Self::Relay | Self::Policy(_) => ReadScope::Whole,
         }
     }
@@ -216,9 +222,10 @@ impl Fetches {
     }
 
     /// Checks the transfers for policies again. One that has no readers and is no longer required here ends, because
-    /// its bytes might arrive where they must no longer be stored.
-    pub(crate) fn recheck_policies(&self) {
-        let running: Vec<_> = self.running.lock().values().map(Arc::clone).collect();
+    /// an upload has brought the copy, or its bytes might arrive where they must no longer be stored.
+    pub(crate) fn recheck_policies(&self, has_changed: impl Fn(&Digest) -> bool) {
+        let running: Vec<_> =
+            self.running.lock().values().filter(|fetch| has_changed(&fetch.digest)).map(Arc::clone).collect();
         for fetch in running.iter().filter(|fetch| fetch.wanted.load(Ordering::Acquire)) {
             if matches!(self.holders.lacks(&fetch.digest), Ok(false)) {
                 let running = self.running.lock();
@@ -345,6 +352,10 @@ impl Fetches {
     /// Turns a complete file into a blob. Returns an error if the digest is wrong. The file is removed then.
     async fn seal(&self, fetch: &Fetch, part: ChunkedPart) -> Result<TransferOutcome, DigestMismatch> {
         let span = debug_span!("store", digest = %fetch.digest, size = fetch.size);
+        // The syncs of a short file take milliseconds, and then the end of its pull implies that the node has it.
+        if fetch.size > SLOW_SYNC_BYTES && part.reader().digest() == Some(fetch.digest) {
+            fetch.progress.send_modify(|progress| progress.is_verified = true);
+        }
         match part.seal_async(fetch.digest).instrument(span).await {
             Ok(stored) => Ok(TransferOutcome::Sealed(stored.file)),
             Err(StoreError::DigestMismatch { .. }) => match self.parts.remove(&fetch.digest).await {

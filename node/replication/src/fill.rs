@@ -8,14 +8,13 @@
 
 use crate::chunk_sums::{ChunkSums, ChunkSumsLookup};
 use crate::config::ReplicationConfig;
-use crate::segments::Segments;
+use crate::segments::{OBJECT_SEGMENT_BYTES, Segments};
 use crate::source::{BannedSources, FailoverReadError, FailoverReader, ReadStep, SourceClient};
 use crate::transfer::Fetch;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FusedFuture, FutureExt, Shared, join};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use portolan_bucket::SINGLE_PUT_BYTES;
 use portolan_meta::id::NodeId;
 use portolan_peer::ConnectionClass;
 use portolan_sabotage::Sabotage;
@@ -30,6 +29,11 @@ use tracing::warn;
 /// Number of chunks per stream that may be on their way to the disk.
 const MAX_PENDING_WRITES: usize = 2;
 
+/// Number of streams that read one object, because a bucket limits the rate of each connection.
+const OBJECT_STREAMS: usize = 8;
+/// Number of further streams for all objects together.
+const ALL_OBJECT_STREAMS: usize = 32;
+
 /// The checksum table of a transfer, which may still be loading.
 pub(crate) type PendingChunkSums = Shared<BoxFuture<'static, Option<ChunkSums>>>;
 
@@ -42,6 +46,8 @@ pub(crate) struct PartFiller {
     parallel: usize,
     /// One permit for each stream of a transfer after its first.
     streams: Arc<Semaphore>,
+    /// The same for transfers from a bucket.
+    object_streams: Arc<Semaphore>,
     /// One permit for each stream that reads only the ranges of waiting readers.
     range_streams: Arc<Semaphore>,
     /// Number of the connection for the first stream of the next transfer.
@@ -81,6 +87,7 @@ impl PartFiller {
             segment_bytes: config.range_bytes.max(CHUNK_BYTES),
             parallel: config.parallel_ranges.max(1),
             streams: Arc::new(Semaphore::new(config.max_range_streams)),
+            object_streams: Arc::new(Semaphore::new(ALL_OBJECT_STREAMS)),
             range_streams: Arc::new(Semaphore::new(config.max_range_streams)),
             next_connection: AtomicUsize::new(0),
             tasks,
@@ -109,18 +116,21 @@ impl PartFiller {
 
     /// Reads the missing bytes.
     pub(crate) async fn fill(&self, fetch: &Fetch, part: &ChunkedPart, table: PendingChunkSums) -> FillResult {
-        let parallel = if fetch.size >= self.large_bytes { self.parallel } else { 1 };
-        // Each request to a bucket costs money, so its segments are long, and do not shrink towards the end.
-        let is_object = fetch.size > self.segment_bytes && self.sources.has_object(&fetch.digest);
-        let segment_bytes = self.segment_bytes.max(if is_object { SINGLE_PUT_BYTES } else { 0 });
+        let is_object = fetch.size > OBJECT_SEGMENT_BYTES && self.sources.has_object(&fetch.digest);
+        let (parallel, segment_bytes) = match fetch.size {
+            _ if is_object => (OBJECT_STREAMS, OBJECT_SEGMENT_BYTES),
+            size if size >= self.large_bytes => (self.parallel, self.segment_bytes),
+            _ => (1, self.segment_bytes),
+        };
         let workers = FetchWorkers {
             filler: self,
             fetch,
             part,
             table,
             parallel,
+            is_object,
             first_connection: self.next_connection.fetch_add(parallel, Ordering::Relaxed),
-            segments: Mutex::new(Segments::new(part.missing(), segment_bytes, if is_object { 1 } else { parallel })),
+            segments: Mutex::new(Segments::new(part.missing(), segment_bytes, parallel)),
             banned: Arc::default(),
             contributors: Mutex::default(),
             progressed: Notify::new(),
@@ -139,6 +149,8 @@ struct FetchWorkers<'a> {
     part: &'a ChunkedPart,
     table: PendingChunkSums,
     parallel: usize,
+    /// Whether the bucket of this region has the blob.
+    is_object: bool,
     /// Number of the connection for the first stream.
     first_connection: usize,
     segments: Mutex<Segments>,
@@ -278,7 +290,8 @@ impl FetchWorkers<'_> {
             if self.parallel - streams.slots.len() >= limit {
                 break;
             }
-            let Ok(permit) = permit(streams.slots.len() == self.parallel, &self.filler.streams) else { break };
+            let permits = if self.is_object { &self.filler.object_streams } else { &self.filler.streams };
+            let Ok(permit) = permit(streams.slots.len() == self.parallel, permits) else { break };
             let Some(claim) = self.claim(slot) else { break };
             streams.slots.pop();
             streams.running.push(self.stream(slot, claim, permit).boxed());
@@ -453,7 +466,7 @@ impl FetchWorkers<'_> {
         // A relay delivers its bytes in order.
         let demanded = if self.fetch.relay.is_relaying() { None } else { self.claim_demanded() };
         let is_front_reader = slot < self.parallel && self.fetch.is_whole();
-        demanded.or_else(|| is_front_reader.then(|| self.segments.lock().take()).flatten().map(ActiveSegment::new))
+        demanded.or_else(|| is_front_reader.then(|| self.claim_front()).flatten())
     }
 
     /// Returns the segment that the stream in this slot reads after its current one. Ranges of waiting readers must not
@@ -461,14 +474,22 @@ impl FetchWorkers<'_> {
     fn claim_next(&self, slot: usize) -> Option<ActiveSegment> {
         let reads_front = slot < self.parallel && self.fetch.is_whole();
         if reads_front && self.filler.range_streams.available_permits() > 0 {
-            return self.segments.lock().take().map(ActiveSegment::new);
+            return self.claim_front();
         }
         self.claim(slot)
     }
 
+    fn claim_front(&self) -> Option<ActiveSegment> {
+        let mut segments = self.segments.lock();
+        let front = if self.is_object { segments.take_aligned(&(0..self.fetch.size)) } else { segments.take() };
+        front.map(ActiveSegment::new)
+    }
+
     fn claim_demanded(&self) -> Option<ActiveSegment> {
         let mut segments = self.segments.lock();
-        self.fetch.demands.serve(|range| segments.take_within(range)).map(ActiveSegment::new)
+        // Only the short ranges of a lazy pull are worth short requests to a bucket.
+        let take = if self.is_object && self.fetch.is_whole() { Segments::take_aligned } else { Segments::take_within };
+        self.fetch.demands.serve(|range| take(&mut segments, range)).map(ActiveSegment::new)
     }
 
     /// Returns the rest of a segment for other streams, including the incomplete chunk.

@@ -21,6 +21,8 @@ pub(crate) struct FollowingReader {
     range: Range<u64>,
     position: u64,
     attempt: Option<FetchAttempt>,
+    /// Whether the bytes of that attempt have the digest.
+    is_verified: bool,
     passthrough: Arc<PassthroughReads>,
     /// Reads the rest without the transfer and without local storage.
     rest: Option<PassthroughReader>,
@@ -62,7 +64,16 @@ impl FollowingReader {
     /// continues without the transfer.
     pub(crate) fn new(handle: FetchHandle, range: Range<u64>, passthrough: Arc<PassthroughReads>) -> Self {
         let progress = handle.progress();
-        Self { progress, handle, position: range.start, range, attempt: None, passthrough, rest: None }
+        Self {
+            progress,
+            handle,
+            position: range.start,
+            range,
+            attempt: None,
+            is_verified: false,
+            passthrough,
+            rest: None,
+        }
     }
 
     /// Reads the state of the transfer. The bytes of two attempts must not be mixed, so a reader that has returned
@@ -78,6 +89,7 @@ impl FollowingReader {
                 self.attempt = Some(current.clone());
             }
         }
+        self.is_verified = progress.is_verified;
         Ok(progress.end)
     }
 
@@ -86,6 +98,7 @@ impl FollowingReader {
         let Some(attempt) = &mut self.attempt else { return self.position };
         match end {
             Some(TransferOutcome::Sealed(_)) => self.range.end,
+            _ if self.is_verified => self.range.end,
             // Sabotaged: no bytes are held back.
             _ if portolan_sabotage::is(Sabotage::CompleteUnproven) => {
                 (*attempt.written.borrow_and_update()).min(self.range.end)

@@ -25,9 +25,12 @@ pub(crate) struct CopyInventory {
     plan: Mutex<ReplicationPlan>,
     exposed: Mutex<ExposureTracker>,
     surplus: Mutex<Surplus>,
+    /// The blobs with a target that stands in for another node; `None` if there were too many.
+    substituted: Mutex<Option<HashSet<Digest>>>,
+    max_substituted: usize,
     pub(crate) pulled: PulledCopies,
     scanning: Mutex<bool>,
-    /// The nodes whose copies could be read when the latest complete scan began.
+    /// The nodes whose copies could be read when the latest scan began.
     serving: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -43,6 +46,8 @@ impl CopyInventory {
             plan: Mutex::new(plan),
             exposed: Mutex::new(ExposureTracker::new(config.max_planned)),
             surplus: Mutex::new(surplus),
+            substituted: Mutex::default(),
+            max_substituted: config.max_planned,
             pulled: PulledCopies::open(config, blobs),
             scanning: Mutex::new(true),
             serving: Mutex::default(),
@@ -69,10 +74,26 @@ impl CopyInventory {
         let is_missed =
             |digest: &Digest| portolan_sabotage::is(Sabotage::DropWakeUps) && digest.raw()[0].is_multiple_of(4);
         for (digest, status) in facts.into_iter().filter(|(digest, _)| !is_missed(digest)) {
+            self.note_substitute(digest, status.as_ref().is_some_and(|status| status.has_substitute));
             exposed.note(digest, status.as_ref());
             surplus.note(digest, status.as_ref(), now);
             plan.note(digest, status.as_ref().and_then(|status| MissingCopies::of(status, self.me.node)));
         }
+    }
+
+    fn note_substitute(&self, digest: Digest, has_substitute: bool) {
+        let mut substituted = self.substituted.lock();
+        match &mut *substituted {
+            Some(known) if !has_substitute => _ = known.remove(&digest),
+            Some(known) if known.len() < self.max_substituted => _ = known.insert(digest),
+            _ => *substituted = None,
+        }
+    }
+
+    /// Whether [`Self::digests`] has each blob whose targets depend on a node without a copy of it.
+    pub(crate) fn knows_all_targets(&self) -> bool {
+        let has_overflowed = self.plan().overflowed();
+        !has_overflowed && self.substituted.lock().is_some()
     }
 
     /// Returns all blobs with an entry.
@@ -80,6 +101,7 @@ impl CopyInventory {
         let mut known: HashSet<Digest> = self.plan().digests().into_iter().collect();
         known.extend(self.exposed().digests());
         known.extend(self.surplus().digests());
+        known.extend(self.substituted.lock().iter().flatten());
         known.into_iter().collect()
     }
 
@@ -88,7 +110,7 @@ impl CopyInventory {
         self.plan().needs_scan() || self.exposed().needs_scan() || self.surplus().needs_scan()
     }
 
-    /// Marks the beginning of a scan of some repositories.
+    /// Marks the beginning of a scan of some repositories or nodes.
     pub(crate) fn begin_partial_scan(&self) {
         *self.scanning.lock() = true;
     }
@@ -96,12 +118,13 @@ impl CopyInventory {
     /// Marks the beginning of a complete scan.
     pub(crate) fn begin_scan(&self) {
         *self.scanning.lock() = true;
+        *self.substituted.lock() = Some(HashSet::new());
         self.plan().begin_scan();
         self.exposed().begin_scan();
         self.surplus().begin_scan();
     }
 
-    /// Sets the nodes whose copies can be read. Call this when a complete scan begins.
+    /// Sets the nodes whose copies can be read. Call this when a scan begins.
     pub(crate) fn set_serving(&self, serving: BTreeSet<NodeId>) {
         *self.serving.lock() = serving;
     }

@@ -34,6 +34,7 @@
 //!   purged blobs.
 //! - `scrub`: finds damaged copies that nobody reads. `duplicate`: those of a blob that is uploaded again.
 //!   `missing_files`: copies whose files have vanished.
+//! - `mirrored`: copies that arrive during the upload of their blob.
 //! - `lost_keys`: the copies that this node cannot decrypt.
 //! - `bandwidth`: bandwidth limits for bytes from other regions.
 //! - `lag`: the replication lag between regions. `region_gauges`: the metrics per region.
@@ -71,7 +72,9 @@ mod lag;
 mod local;
 mod locality;
 mod lost_keys;
+mod mirrored;
 mod missing_files;
+mod node_blobs;
 mod observed;
 pub mod open;
 mod outcome;
@@ -102,6 +105,7 @@ mod telemetry;
 mod transfer;
 mod unneeded;
 mod unrecorded;
+mod unrecorded_files;
 mod worker;
 
 pub use arrival::{ArrivingBlob, ArrivingBlobs};
@@ -112,6 +116,7 @@ pub use conversion::ConversionBacklog;
 pub use error::{BlobOpenError, BlobReadError, DurabilityError};
 pub use holders::BlobRecord;
 pub use locality::NodeLocality;
+pub use mirrored::{ExpectedCopy, MIRRORED_BYTES, MirroredCopies};
 pub use observed::{ObservedStates, observed_states};
 pub use replication::Replication;
 pub use sendable_file::SendableFile;

@@ -8,6 +8,7 @@ use crate::error::BlobReadError;
 use crate::parts::blocking;
 use crate::sendable_file::SendableFile;
 use crate::telemetry;
+use crate::unrecorded_files::UnrecordedFiles;
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -32,6 +33,7 @@ use tracing::{debug, error, info, warn};
 pub(crate) struct LocalFiles {
     store: StoreId,
     pub(crate) blobs: Arc<Blobs>,
+    pub(crate) unrecorded: Arc<UnrecordedFiles>,
     consensus: Arc<Consensus>,
     /// Reported files: `None` while one is being verified, then the time until which further reports are ignored.
     accused: Mutex<HashMap<FileId, Option<Instant>>>,
@@ -57,6 +59,7 @@ impl LocalFiles {
         (tasks, stop): (TaskTracker, CancellationToken),
     ) -> Arc<Self> {
         Arc::new(Self {
+            unrecorded: Arc::new(UnrecordedFiles::new(store, Arc::clone(&blobs), Arc::clone(&consensus))),
             store,
             blobs,
             consensus,
@@ -167,11 +170,19 @@ impl LocalFiles {
         self.tasks.spawn_blocking(move || cache.delete(&digest, file));
     }
 
-    /// Opens any complete local file of a digest, with or without a location; `None` if there is none. Only for misses,
-    /// because it lists a folder.
+    /// Returns the files of a digest that the state of this node may not know. Some may be deleted by now. Blocks.
+    fn unknown_files(&self, digest: &Digest) -> Result<Vec<FileId>, StoreError> {
+        let recent = self.blobs.recent_files_of(digest);
+        if recent.is_empty() {
+            return Ok(self.unrecorded.find(&[*digest])?.into_iter().map(|(_, file)| file).collect());
+        }
+        Ok(recent)
+    }
+
+    /// Opens a complete local file of a digest that has no known location; `None` if there is none.
     pub(crate) async fn open_any(self: &Arc<Self>, digest: &Digest) -> Option<LocalFile> {
-        let (blobs, name) = (Arc::clone(&self.blobs), *digest);
-        let files = blocking(move || blobs.files_of(&name)).await.unwrap_or_else(|error| {
+        let (local, name) = (Arc::clone(self), *digest);
+        let files = blocking(move || local.unknown_files(&name)).await.unwrap_or_else(|error| {
             warn!(%digest, %error, "cannot search the disk for a blob");
             Vec::new()
         });
@@ -243,7 +254,7 @@ impl LocalFiles {
 
     /// Returns the recorded files of a digest on this node, and other files to try if there are none: the `finished`
     /// one, which waits for its location, or those on the disk. The disk is searched only if the state knows no copy at
-    /// all, because this node may have committed its own just now. That costs a listing.
+    /// all, because this node may have committed its own just now.
     fn files(&self, digest: &Digest, finished: Option<FileId>) -> Result<(Vec<FileId>, Vec<FileId>), StoreError> {
         let locations = self.consensus.local().read(|view| query::locations(view, digest)).unwrap_or_else(|error| {
             error!(%digest, %error, "cannot read the locations of a blob");
@@ -254,7 +265,7 @@ impl LocalFiles {
         let others = match finished {
             _ if !recorded.is_empty() => Vec::new(),
             Some(file) => vec![file],
-            None if locations.is_empty() => self.blobs.files_of(digest)?,
+            None if locations.is_empty() => self.unknown_files(digest)?,
             None => Vec::new(),
         };
         Ok((recorded, others))

@@ -9,6 +9,7 @@ use crate::local::{LocalFile, LocalFiles};
 use crate::outcome::TransferOutcome;
 use crate::passthrough::PassthroughReads;
 use crate::ranged::{RangeReads, chunk_of, clip};
+use crate::segments::OBJECT_SEGMENT_BYTES;
 use crate::source::FailoverReadError;
 use crate::steer::SteeringReader;
 use crate::telemetry;
@@ -236,8 +237,10 @@ impl Opener {
         known: &BlobAvailability,
         range: Range<u64>,
     ) -> Result<Option<OpenedBlob>, BlobOpenError> {
+        // Such clients want the whole blob.
+        let is_long = range.end - range.start >= OBJECT_SEGMENT_BYTES && known.has_object();
         let transfer = if known.can_store && known.is_relay {
-            match self.join(digest, known, FetchReason::Range).await {
+            match self.join(digest, known, if is_long { FetchReason::LongRange } else { FetchReason::Range }).await {
                 Ok(Some(handle)) => Some(SteeringReader::new(handle, range.clone())),
                 // If the file has left the cache of an edge node already, the caller fetches the blob again.
                 Ok(None) => return Ok(self.just_finished(digest, &range).await.ok()),
@@ -247,7 +250,11 @@ impl Opener {
         } else {
             None
         };
-        let reader = self.ranges.read(*digest, known.size, range.clone(), transfer).await?;
+        // Its reads are short, so only a transfer of this node makes the relay fetch the whole blob.
+        let needs_transfer = is_long && known.can_store && !known.is_relay;
+        let join = || self.fetches.join(*digest, known.size, known.generation, FetchReason::LongRange).ok().flatten();
+        let whole = needs_transfer.then(join).flatten();
+        let reader = self.ranges.read(*digest, known.size, range.clone(), transfer, whole).await?;
         let Some(reader) = reader else { return Ok(None) };
         Ok(Some(OpenedBlob::read(known.size, range, reader.source(), reader)))
     }

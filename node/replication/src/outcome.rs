@@ -12,7 +12,7 @@ pub(crate) enum TransferOutcome {
     Sealed(FileId),
     /// No transfer is necessary: this node already has the blob, or another task fetches it.
     Redundant,
-    /// The relay of the region does not have the blob yet, but will soon. Ask it again after this time.
+    /// A relay, a mirror or another writer is about to provide the blob. Try again after this time.
     Awaited(Duration),
     /// No Live blob with this digest is recorded (any more).
     Gone,

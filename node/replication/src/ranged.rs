@@ -11,6 +11,7 @@ use crate::fetch::Fetches;
 use crate::read_ahead::ReadAheadBudget;
 use crate::source::{FailoverReadError, SourceClient};
 use crate::steer::SteeringReader;
+use crate::transfer::FetchHandle;
 use bytes::Bytes;
 use portolan_oci::Digest;
 use portolan_store::{CHUNK_BYTES, ChunkReader};
@@ -52,6 +53,7 @@ impl RangeReads {
         size: u64,
         range: Range<u64>,
         transfer: Option<SteeringReader>,
+        whole: Option<FetchHandle>,
     ) -> Result<Option<RangeReader>, BlobOpenError> {
         let mut direct = self.direct.reader(digest, size);
         let local_chunks = self.fetches.chunks(&digest);
@@ -72,6 +74,7 @@ impl RangeReads {
         let next = first.start;
         let mut reader = RangeReader {
             transfer,
+            _whole: whole,
             local_chunks,
             direct,
             fetches,
@@ -96,6 +99,8 @@ impl RangeReads {
 pub(crate) struct RangeReader {
     /// The transfer of this node, if the reader has joined it, until that ends without having delivered everything.
     transfer: Option<SteeringReader>,
+    /// A transfer that the reader keeps running, without waiting for it.
+    _whole: Option<FetchHandle>,
     /// The chunks of a transfer for other readers.
     local_chunks: Option<ChunkReader>,
     direct: DirectReader,

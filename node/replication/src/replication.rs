@@ -22,6 +22,7 @@ use crate::inventory::CopyInventory;
 use crate::local::LocalFiles;
 use crate::locality::NodeLocality;
 use crate::lost_keys::LostKeys;
+use crate::mirrored::MirroredCopies;
 use crate::missing_files::MissingFiles;
 use crate::observed::{ObservedStates, observed_states};
 use crate::open::Opener;
@@ -44,7 +45,7 @@ use portolan_meta::placement::Topology;
 use portolan_meta::row::Location;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName};
-use portolan_peer::{BlobHandler, PeerError, Peers};
+use portolan_peer::{BlobHandler, PeerError, Peers, QuestionHandlers};
 use portolan_store::{Blobs, ScrubProgress, StoredFile};
 use portolan_workers::WorkerSet;
 use std::ops::Range;
@@ -90,6 +91,20 @@ fn readers(
     (Arc::new(serve), sources)
 }
 
+/// Starts the tasks that take the files of transfers: they record them, or keep them in the cache.
+fn keep_finished_files(
+    config: &ReplicationConfig,
+    confirm: &Arc<LocationCommitter>,
+    cache: &Arc<BlobCache>,
+    workers: &WorkerSet,
+) {
+    for _ in 0..config.confirmations.max(1) {
+        workers.spawn("locations", Arc::clone(confirm).run(workers.stop().clone()));
+    }
+    let name = if cache.is_edge { "edge_cache" } else { "bucket_cache" };
+    workers.spawn(name, Arc::clone(cache).run(config.rescan(), workers.stop().clone()));
+}
+
 /// Replication of blobs between nodes.
 pub struct Replication {
     consensus: Arc<Consensus>,
@@ -106,6 +121,8 @@ pub struct Replication {
     lost_keys: Arc<LostKeys>,
     missing_files: Arc<MissingFiles>,
     tasks: TaskTracker,
+    /// Takes the files of mirrors.
+    pub mirrored: Arc<MirroredCopies>,
     /// The background work.
     pub workers: WorkerSet,
 }
@@ -130,34 +147,31 @@ impl Replication {
         let (serve, sources) =
             readers(&config, (&blobs, &peers, &buckets), (&confirm, &upkeep), &(tasks.clone(), stop.clone()));
         let BlobReadHandler { opener, holders, local, fetches, inventory, .. } = BlobReadHandler::clone(&serve);
-        for _ in 0..config.confirmations.max(1) {
-            workers.spawn("locations", Arc::clone(&confirm).run(stop.clone()));
-        }
-        let name = if fetches.cache().is_edge { "edge_cache" } else { "bucket_cache" };
-        workers.spawn(name, Arc::clone(fetches.cache()).run(config.rescan(), stop.clone()));
+        keep_finished_files(&config, &confirm, fetches.cache(), &workers);
         let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm, fetches.cache()), (&blobs, &buckets));
+        let mirrored = MirroredCopies::new(&consensus, &peers, &sources.bandwidth, &confirm);
+        let sweep = SweepWorker::new(&config, me, (&blobs, &consensus), (&fetches, &confirm));
+        let scrub = ScrubWorker::new(&config, store, (&blobs, &consensus), &local);
+        let conversion = DiskConversion::start(&config, (&blobs, &consensus), &local, (&workers, &stop));
         let batches = BatchFetcher::new(
-            store,
-            Arc::clone(&blobs),
-            Arc::clone(&consensus),
+            blobs,
+            Arc::clone(&local.unrecorded),
             Arc::clone(&holders),
             sources,
             Arc::clone(&fetches),
             Arc::clone(&confirm),
         );
-        let sweep = SweepWorker::new(&config, me, (&blobs, &consensus), (&fetches, &confirm));
-        let scrub = ScrubWorker::new(&config, store, (&blobs, &consensus), &local);
-        let conversion = DiskConversion::start(&config, (&blobs, &consensus), &local, (&workers, &stop));
         let worker = ReplicationWorker {
             config,
             inventory: Arc::clone(&inventory),
-            blobs,
+            local: Arc::clone(&local),
+            mirrored: Arc::clone(&mirrored),
             consensus: Arc::clone(&consensus),
             holders: Arc::clone(&holders),
             fetches: Arc::clone(&fetches),
             batches,
             confirm: Arc::clone(&confirm),
-            objects: ObjectWriter::start(&buckets, (&opener, &holders), &workers),
+            objects: ObjectWriter::start(&buckets, (&opener, &holders), &peers, &workers),
             stop: stop.clone(),
         };
         workers.spawn("reclaim", reclaim.run(stop.clone()));
@@ -180,6 +194,7 @@ impl Replication {
             scrub,
             conversion,
             tasks,
+            mirrored,
             workers,
         })
     }
@@ -327,6 +342,12 @@ impl Replication {
     #[must_use]
     pub fn blob_handler(&self) -> Arc<dyn BlobHandler> {
         Arc::clone(&self.serve) as Arc<dyn BlobHandler>
+    }
+
+    /// Adds the questions of other nodes.
+    pub fn answer(&self, handlers: &mut QuestionHandlers) {
+        self.mirrored.answer(handlers);
+        ObjectWriter::answer(&self.serve.buckets, handlers);
     }
 
     fn topology(&self) -> Topology {

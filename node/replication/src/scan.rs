@@ -6,10 +6,12 @@
 //! affected:
 //!
 //! - at the start, and after a snapshot has replaced the state;
-//! - after a change of the nodes, or of the policy for all repositories. Without a leader, the state announces no
-//!   failure of a node, so the worker regularly checks which nodes answer;
+//! - after a change of the full nodes, of the gateways of a bucket, or of the policy for all repositories;
 //! - after missed announcements, and after a failed read;
 //! - after more copies were missing than the inventory can remember.
+//!
+//! When a node fails or returns, the scan reads only its blobs, and for a full node those of the inventory. Without a
+//! leader, the state announces no failure of a node, so the worker regularly checks which nodes answer.
 //!
 //! After a change of another policy, the scan reads only the blobs below its prefix. Each read also returns the inputs
 //! that it has used, because a change may be undone before the worker looks at it.
@@ -22,6 +24,7 @@
 //! If the inputs change meanwhile, another scan follows.
 
 use crate::inventory::CopyInventory;
+use crate::node_blobs::NodeBlobSearch;
 use crate::observed::{ObservedStates, SteadyStates, observed_states};
 use crate::scan_scope::{PlacementInputs, ScanScope};
 use futures::FutureExt;
@@ -40,7 +43,12 @@ pub(crate) struct ScannedBlobs {
     inputs: PlacementInputs,
     blobs: Vec<(Digest, Option<PlacementStatus>)>,
     /// The rest of the search that has found the blobs.
-    search: Option<RepoBlobSearch>,
+    search: Option<BlobSearch>,
+}
+
+enum BlobSearch {
+    Repos(RepoBlobSearch),
+    Nodes(NodeBlobSearch),
 }
 
 type ScanPage = BoxFuture<'static, Result<ScannedBlobs, ViewError>>;
@@ -49,8 +57,8 @@ enum ScanStage {
     Idle,
     /// Reads the blobs that have a row.
     Rows(ScanPage),
-    /// Reads the blobs of some repositories.
-    Repos(ScanPage),
+    /// Reads the blobs of some repositories or nodes, and then the known ones in the list.
+    Search(ScanPage, Vec<Digest>),
     /// Checks the known blobs without a row, which no page of rows contains.
     Known(ScanPage, Vec<Digest>),
 }
@@ -147,20 +155,30 @@ impl BlobScan {
         let mut scope = std::mem::replace(&mut self.due, ScanScope::NOTHING);
         scope.add_difference(self.inputs.as_ref(), inputs.as_ref());
         self.inputs = inputs;
-        if let ScanScope::Below(prefixes) = scope
-            && !self.inventory.needs_scan()
-        {
-            self.inventory.begin_partial_scan();
-            self.read_repos(move |view| RepoBlobSearch::below(view, &prefixes));
-            return;
+        let mut is_target_affected = false;
+        self.inventory.begin_partial_scan();
+        if let Some(inputs) = &self.inputs {
+            self.inventory.surplus().set_leaving(inputs.cluster.is_leaving);
+            self.inventory.set_serving(inputs.serving());
+            is_target_affected = matches!(&scope, ScanScope::On(nodes) if inputs.has_full_node(nodes));
         }
-        if let Some(PlacementInputs { cluster, .. }) = &self.inputs {
-            self.inventory.surplus().set_leaving(cluster.is_leaving);
-            self.inventory.set_serving(cluster.serving.clone());
+        if self.inventory.needs_scan() || is_target_affected && !self.inventory.knows_all_targets() {
+            scope = ScanScope::All;
         }
-        self.is_complete = true;
-        self.inventory.begin_scan();
-        self.read_rows(None);
+        match scope {
+            ScanScope::Below(prefixes) => {
+                self.search(move |view| Ok(BlobSearch::Repos(RepoBlobSearch::below(view, &prefixes)?)), Vec::new());
+            }
+            ScanScope::On(nodes) => {
+                let known = if is_target_affected { self.inventory.digests() } else { Vec::new() };
+                self.search(|_| Ok(BlobSearch::Nodes(NodeBlobSearch::new(nodes))), known);
+            }
+            ScanScope::All => {
+                self.is_complete = true;
+                self.inventory.begin_scan();
+                self.read_rows(None);
+            }
+        }
     }
 
     fn read_inputs(&self) -> Option<PlacementInputs> {
@@ -195,7 +213,7 @@ impl BlobScan {
     pub(crate) async fn page(&mut self) -> Result<ScannedBlobs, ViewError> {
         match &mut self.stage {
             ScanStage::Idle => std::future::pending().await,
-            ScanStage::Rows(page) | ScanStage::Repos(page) | ScanStage::Known(page, _) => page.await,
+            ScanStage::Rows(page) | ScanStage::Search(page, _) | ScanStage::Known(page, _) => page.await,
         }
     }
 
@@ -213,10 +231,12 @@ impl BlobScan {
         self.inventory.note(blobs);
         let mut known = match stage {
             ScanStage::Known(_, remaining) => remaining,
-            ScanStage::Repos(_) => {
-                let Some(search) = search else { return Ok(true) };
-                self.read_repos(|_| Ok(search));
-                return Ok(false);
+            ScanStage::Search(_, known) => {
+                if let Some(search) = search {
+                    self.search(|_| Ok(search), known);
+                    return Ok(false);
+                }
+                known
             }
             ScanStage::Rows(_) | ScanStage::Idle => {
                 if self.is_complete && last.is_some() {
@@ -255,10 +275,22 @@ impl BlobScan {
         }));
     }
 
-    fn read_repos(&mut self, search: impl FnOnce(&dyn View) -> Result<RepoBlobSearch, ViewError> + Send + 'static) {
+    /// Reads the next page of a search. The `known` blobs follow after its end.
+    fn search(
+        &mut self,
+        search: impl FnOnce(&dyn View) -> Result<BlobSearch, ViewError> + Send + 'static,
+        known: Vec<Digest>,
+    ) {
         let limit = self.page_blobs;
-        let pick = move |view: &dyn View| search(view)?.next_page(view, limit);
-        self.stage = ScanStage::Repos(read_copies(&self.consensus, self.observed.get(), pick));
+        let pick = move |view: &dyn View| match search(view)? {
+            BlobSearch::Repos(search) => {
+                search.next_page(view, limit).map(|(blobs, rest)| (blobs, rest.map(BlobSearch::Repos)))
+            }
+            BlobSearch::Nodes(search) => {
+                search.next_page(view, limit).map(|(blobs, rest)| (blobs, rest.map(BlobSearch::Nodes)))
+            }
+        };
+        self.stage = ScanStage::Search(read_copies(&self.consensus, self.observed.get(), pick), known);
     }
 }
 
@@ -266,7 +298,7 @@ impl BlobScan {
 fn read_copies(
     consensus: &Consensus,
     observed: &ObservedStates,
-    pick: impl FnOnce(&dyn View) -> Result<(Vec<Digest>, Option<RepoBlobSearch>), ViewError> + Send + 'static,
+    pick: impl FnOnce(&dyn View) -> Result<(Vec<Digest>, Option<BlobSearch>), ViewError> + Send + 'static,
 ) -> ScanPage {
     let (state, own, observed) = (consensus.local(), consensus.node(), observed.clone());
     let read = tokio::task::spawn_blocking(move || {

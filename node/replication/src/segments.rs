@@ -9,6 +9,10 @@ use std::ops::Range;
 /// Minimum length of a segment in bytes, because each one costs a round trip and a header.
 const SHORTEST: u64 = 1 << 20;
 
+/// Length and alignment of the segments of an object. Each request to a bucket costs money, and waits long for its
+/// first byte.
+pub(crate) const OBJECT_SEGMENT_BYTES: u64 = 8 << 20;
+
 /// The remaining bytes of a blob, in whole chunks.
 #[derive(Debug)]
 pub(crate) struct Segments {
@@ -49,7 +53,19 @@ impl Segments {
         let begin = start.max(from);
         let quarter = ((to - from) / 4).next_multiple_of(CHUNK_BYTES);
         let longest = quarter.clamp(SHORTEST, self.longest.max(SHORTEST));
-        let cut = end.min(to).min(begin.saturating_add(longest));
+        Some(self.take_from(start..end, begin..to.min(begin.saturating_add(longest))))
+    }
+
+    /// Takes all that remains of the first segment of an object in which `wanted` lacks bytes.
+    pub(crate) fn take_aligned(&mut self, wanted: &Range<u64>) -> Option<Range<u64>> {
+        let (start, end) = self.run_within(wanted)?;
+        let begin = start.max(wanted.start) / OBJECT_SEGMENT_BYTES * OBJECT_SEGMENT_BYTES;
+        Some(self.take_from(start..end, begin..begin + OBJECT_SEGMENT_BYTES))
+    }
+
+    /// Takes the part of a remaining run that is within a range.
+    fn take_from(&mut self, Range { start, end }: Range<u64>, within: Range<u64>) -> Range<u64> {
+        let (begin, cut) = (start.max(within.start), end.min(within.end));
         self.remaining.remove(&start);
         if start < begin {
             self.remaining.insert(start, begin);
@@ -58,7 +74,7 @@ impl Segments {
             self.remaining.insert(cut, end);
         }
         self.remaining_bytes -= cut - begin;
-        Some(begin..cut)
+        begin..cut
     }
 
     /// Returns the first remaining run that overlaps `wanted`.

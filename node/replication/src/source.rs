@@ -107,7 +107,7 @@ impl FailoverReadError {
 /// The dependencies of all reads from peers.
 pub(crate) struct SourceClient {
     /// Limits the bandwidth from other regions.
-    bandwidth: Arc<BandwidthLimiter>,
+    pub(crate) bandwidth: Arc<BandwidthLimiter>,
     holders: Arc<Holders>,
     peers: Arc<Peers>,
     buckets: Arc<BucketClients>,

@@ -186,6 +186,7 @@ mod tests {
     /// A blob that the target 9 has, too.
     fn status(surplus: &[u64], missing: &[u64], forbidden: &[&str]) -> PlacementStatus {
         PlacementStatus {
+            has_substitute: false,
             tasks: Vec::new(),
             size: 1,
             generation: 1,

@@ -39,6 +39,8 @@ pub(crate) struct FetchProgress {
     pub(crate) from: Option<NodeId>,
     /// No further source will be tried. No more bytes arrive, and `end` follows once the received ones are saved.
     pub(crate) ending: bool,
+    /// The digest is right, so readers may get the last bytes while the file is synced.
+    pub(crate) is_verified: bool,
     pub(crate) end: Option<TransferOutcome>,
 }
 
@@ -59,7 +61,7 @@ impl ReaderCounts {
 
     const fn of(&mut self, scope: ReadScope) -> &mut usize {
         match scope {
-            ReadScope::Whole => &mut self.whole,
+            ReadScope::Whole | ReadScope::LongRange => &mut self.whole,
             ReadScope::Range => &mut self.ranges,
         }
     }
@@ -72,6 +74,8 @@ pub(crate) enum ReadScope {
     Whole,
     /// The ranges that the reader requests.
     Range,
+    /// These first, but further readers will request all others.
+    LongRange,
 }
 
 /// A transfer. It fetches the whole blob while a policy or a reader needs that, and otherwise only the ranges that its
@@ -107,7 +111,7 @@ impl FetchHandle {
     /// `began` is set if this reader began the transfer.
     pub(crate) fn new(fetch: &Arc<Fetch>, scope: ReadScope, began: bool) -> Self {
         fetch.readers.send_modify(|readers| *readers.of(scope) += 1);
-        fetch.ranged.fetch_or(scope == ReadScope::Range, Ordering::AcqRel);
+        fetch.ranged.fetch_or(scope != ReadScope::Whole, Ordering::AcqRel);
         fetch.demands.wake();
         Self { fetch: Arc::clone(fetch), scope, began }
     }
@@ -181,14 +185,18 @@ impl Fetch {
 
     /// Whether the transfer has no readers, and no policy requires it.
     pub(crate) fn is_idle(&self) -> bool {
-        self.readers.borrow().all() == 0 && !self.wanted.load(Ordering::Acquire)
+        self.readers.borrow().all() == 0 && !self.outlasts_readers()
+    }
+
+    fn outlasts_readers(&self) -> bool {
+        self.wanted.load(Ordering::Acquire) || self.progress.borrow().is_verified
     }
 
     /// Waits until the transfer has no readers and no policy requires it. If ranges were read, this has to last for
     /// `pause`, because clients that read a blob in ranges pause between them.
     pub(crate) async fn wait_idle(&self, pause: Duration) {
         let mut readers = self.readers.subscribe();
-        let is_idle = |readers: &ReaderCounts| readers.all() == 0 && !self.wanted.load(Ordering::Acquire);
+        let is_idle = |readers: &ReaderCounts| readers.all() == 0 && !self.outlasts_readers();
         loop {
             // Cannot fail, because `self` has the sender.
             let _ = readers.wait_for(is_idle).await;
@@ -233,11 +241,12 @@ impl Fetch {
     }
 
     pub(crate) fn status(&self) -> FetchStatus {
+        let from = self.progress.borrow().from;
         FetchStatus {
             digest: self.digest,
             size: self.size,
             received: self.received.load(Ordering::Relaxed),
-            from: self.progress.borrow().from,
+            from,
             readers: self.readers.borrow().all(),
             bytes_per_second: self.rate.lock().per_second(Instant::now()),
         }

@@ -10,6 +10,8 @@ use crate::confirm::{FinishedFile, LocationCommitter};
 use crate::fetch::{FetchReason, Fetches};
 use crate::holders::Holders;
 use crate::inventory::CopyInventory;
+use crate::local::LocalFiles;
+use crate::mirrored::{MIRRORED_BYTES, MirroredCopies};
 use crate::outcome::TransferOutcome;
 use crate::parts::blocking;
 use crate::plan::{MissingCopies, SizeClass};
@@ -23,7 +25,6 @@ use portolan_meta::row::{NodeRole, TrafficClass};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 use portolan_peer::MAX_BATCH_BLOBS;
-use portolan_store::Blobs;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,11 +39,15 @@ const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest interval between checks of the nodes that answer, which matter while there is no leader.
 const NODE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Interval at which the worker checks whether a mirror has become a copy.
+const MIRROR_INTERVAL: Duration = Duration::from_millis(200);
+
 /// The background task that fetches missing copies.
 pub(crate) struct ReplicationWorker {
     pub(crate) config: ReplicationConfig,
     pub(crate) inventory: Arc<CopyInventory>,
-    pub(crate) blobs: Arc<Blobs>,
+    pub(crate) local: Arc<LocalFiles>,
+    pub(crate) mirrored: Arc<MirroredCopies>,
     pub(crate) consensus: Arc<Consensus>,
     pub(crate) holders: Arc<Holders>,
     pub(crate) fetches: Arc<Fetches>,
@@ -103,6 +108,7 @@ impl ReplicationWorker {
             scan.topology_changed();
         }
         if !blobs.is_empty() {
+            self.fetches.recheck_policies(|digest| blobs.contains(digest));
             scan.read_changed(blobs).await;
         }
     }
@@ -112,7 +118,7 @@ impl ReplicationWorker {
         match scan.process_page(page) {
             Ok(false) => {}
             Ok(true) => {
-                self.fetches.recheck_policies();
+                self.fetches.recheck_policies(|_| true);
                 self.sweep_leftovers().await;
                 scan.end();
             }
@@ -217,6 +223,9 @@ impl ReplicationWorker {
 
     /// Fetches a blob in a separate transfer.
     async fn fetch(&self, digest: Digest, traffic: TrafficClass) -> TransferOutcome {
+        if self.mirrored.is_expected(&digest) {
+            return TransferOutcome::Awaited(MIRROR_INTERVAL);
+        }
         let known = match self.holders.of(&digest) {
             Ok(Some(known)) => known,
             Ok(None) => return TransferOutcome::Gone,
@@ -232,6 +241,9 @@ impl ReplicationWorker {
         {
             return TransferOutcome::Redundant;
         }
+        if known.size > MIRRORED_BYTES && self.mirrored.is_expected_nearby(digest).await {
+            return TransferOutcome::Awaited(MIRROR_INTERVAL);
+        }
         let mut progress = match self.fetches.join(digest, known.size, known.generation, FetchReason::Policy(traffic)) {
             // Drops the handle immediately, because the worker is no reader.
             Ok(Some(handle)) => handle.progress(),
@@ -245,15 +257,15 @@ impl ReplicationWorker {
 
     /// Looks for a cached file, or one of an earlier start. Returns whether one is being recorded.
     async fn adopt(&self, digest: Digest, generation: u64) -> bool {
-        let (blobs, confirm) = (Arc::clone(&self.blobs), Arc::clone(&self.confirm));
+        let (local, confirm) = (Arc::clone(&self.local), Arc::clone(&self.confirm));
         let cache = Arc::clone(self.fetches.cache());
         let found = blocking(move || {
             if let Some(file) = cache.promote(&digest)? {
                 confirm.push(FinishedFile { digest, file, generation, adopted: false });
                 return Ok(true);
             }
-            let found: Vec<_> = blobs.files_of(&digest)?.into_iter().map(|file| (digest, file)).collect();
-            Ok(!adopt(&confirm, &blobs, &found, |_| Some(generation)).is_empty())
+            let found = local.unrecorded.find(&[digest])?;
+            Ok(!adopt(&confirm, &local.blobs, &found, |_| Some(generation)).is_empty())
         });
         found.await.unwrap_or_else(|error| {
             warn!(%digest, %error, "cannot search the disk for an earlier copy");

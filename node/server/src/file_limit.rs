@@ -70,8 +70,8 @@ fn divide(files: usize, config: &mut NodeConfig) -> Vec<String> {
     let mut of_clients = [
         FileSetting { key: "limits.connections", value: &mut limits.connections, files_each: 1 },
         FileSetting { key: "limits.downloads", value: &mut limits.downloads, files_each: 1 },
-        // As many sessions keep their file open between two requests.
-        FileSetting { key: "limits.uploads", value: &mut limits.uploads, files_each: 2 },
+        // As many sessions keep their file open between two requests, and for their mirrors.
+        FileSetting { key: "limits.uploads", value: &mut limits.uploads, files_each: 3 },
     ];
     lowered.extend(lower(&mut of_clients, remaining - of_listeners));
     lowered

@@ -23,6 +23,8 @@ pub struct DesiredPlacement {
     pub targets: Vec<StoreId>,
     /// Number of copies per region. Regions without copies are omitted.
     pub copies: BTreeMap<String, u32>,
+    /// Whether a target stands in for a disk that takes no new copies now.
+    pub(super) has_substitute: bool,
     /// Regions that must not store the blob.
     barred: BTreeSet<String>,
 }
@@ -87,6 +89,7 @@ pub fn targets(digest: &Digest, topology: &Topology, policy: &Policy) -> Vec<Sto
 /// The only target of a bucket region is its bucket. During an outage, the disks take the blobs that have no object among
 /// the `recorded` copies.
 fn select_targets(union: PolicyUnion, topology: &Topology, digest: &Digest, recorded: &[Location]) -> DesiredPlacement {
+    let mut has_substitute = false;
     let best = |(region, copies): (&String, &u32)| {
         let disks = topology.stores_in(region);
         let is_object = |copy: &Location| topology.bucket(copy.store).is_some_and(|row| row.region == *region);
@@ -94,12 +97,16 @@ fn select_targets(union: PolicyUnion, topology: &Topology, digest: &Digest, reco
             Some((bucket, row)) if !disks.is_empty() && (!row.is_down || recorded.iter().any(is_object)) => {
                 vec![bucket]
             }
-            _ => best_disks(topology, digest, disks, *copies, recorded),
+            _ => {
+                let best = best_disks(topology, digest, disks, *copies, recorded);
+                has_substitute |= topology.has_outage() && best != rendezvous::best(digest, disks, best.len());
+                best
+            }
         }
     };
     let targets = union.copies.iter().flat_map(best).collect();
     let barred = topology.all_regions().filter(|region| !union.allowed.contains(*region));
-    DesiredPlacement { targets, barred: barred.map(str::to_owned).collect(), copies: union.copies }
+    DesiredPlacement { targets, has_substitute, barred: barred.map(str::to_owned).collect(), copies: union.copies }
 }
 
 /// A disk that takes no new copies stays the target of those that it has, so that its failure moves none. For other

@@ -6,12 +6,14 @@
 //! - [`placement_status`]: the copies of a blob compared with its targets: deficit and surplus;
 //! - [`RepoBlobSearch`]: the blobs that a change of a policy affects;
 //! - [`ack_policy`], [`durable`]: the copies that a push waits for;
-//! - [`AckCapacity`]: whether the nodes can make these copies now;
+//! - [`AckCapacity`]: whether the nodes can make these copies now; [`mirror_nodes`]: those that make them during
+//!   an upload;
 //! - [`voters`]: the voters of a new cluster.
 
 mod ack;
 mod capacity;
 mod desired;
+mod mirrors;
 mod rendezvous;
 mod search;
 mod status;
@@ -24,6 +26,7 @@ mod voters;
 pub use ack::{BUCKET_COPIES, ack_policy, counted_copies, counts_for_acks, default_ack, durability, durable};
 pub use capacity::{AckCapacity, AckShortfall};
 pub use desired::{DesiredPlacement, desired_placement, may_cache, may_store, targets};
+pub use mirrors::mirror_nodes;
 pub use rendezvous::rendezvous_rank;
 pub use search::RepoBlobSearch;
 pub use status::{BucketTask, PlacementStatus, is_surplus, placement_status, serving_nodes};

@@ -33,6 +33,8 @@ pub struct PlacementStatus {
     pub unreachable_regions: BTreeSet<String>,
     /// Targets without a copy: the deficit.
     pub missing: Vec<StoreId>,
+    /// Whether the targets change when a node can store again, although it has no copy.
+    pub has_substitute: bool,
     /// Files in stores that are no targets: the surplus. The apply of `DropLocation` decides whether a file may be
     /// dropped.
     pub surplus: Vec<(StoreId, FileId)>,
@@ -87,6 +89,7 @@ pub fn placement_status(
         forbidden_regions: forbidden_regions.map(str::to_owned).collect(),
         surplus: surplus.iter().map(|copy| (copy.store, copy.file)).collect(),
         holders,
+        has_substitute: desired.has_substitute,
         tasks: Vec::new(),
     };
     Ok(Some(PlacementStatus { tasks: bucket_tasks(view, topology, digest, &status)?, ..status }))

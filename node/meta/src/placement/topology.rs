@@ -3,7 +3,7 @@
 use super::rendezvous;
 use super::union::PolicyUnion;
 use crate::id::{NodeId, RepoId, StoreId};
-use crate::level::{RELEASED, UNWRITABLE, level};
+use crate::level::{LARGE_BLOBS, RELEASED, UNWRITABLE, level};
 use crate::membership::{members, unwritable_nodes};
 use crate::policies::Policies;
 use crate::policy::{Policy, Regions};
@@ -119,6 +119,19 @@ impl Topology {
     pub fn with_writable(mut self, is_writable: impl Fn(&NodeRow) -> bool) -> Self {
         self.unwritable.retain(|id| !self.nodes.get(id).is_some_and(&is_writable));
         Self { cache: TopologyCache::default(), ..self }
+    }
+
+    /// Lets the disks beside each bucket count for acks, as after an outage, unless a node reports its failure.
+    #[must_use]
+    pub fn with_late_objects(mut self) -> Self {
+        for store in self.stores.values_mut().filter(|_| self.level >= LARGE_BLOBS) {
+            if let StoreRow::Bucket(bucket) = store
+                && bucket.failures.is_empty()
+            {
+                bucket.up_since = u64::MAX;
+            }
+        }
+        self
     }
 
     /// Returns the observed state of a node, or else the committed one.

@@ -60,6 +60,7 @@ pub fn describe() {
     upload_sessions().set(0.0);
     upload_bytes().increment(0);
     stale_answers().increment(0);
+    describe_mirrors();
     describe_leases();
     describe_gates();
 }
@@ -70,6 +71,20 @@ pub fn upload_sessions() -> Gauge {
 
 pub fn upload_bytes() -> Counter {
     counter!("portolan_upload_bytes_total")
+}
+
+fn describe_mirrors() {
+    describe_counter!(
+        "portolan_upload_mirrors_total",
+        "Number of copies that began during an upload, by their outcome."
+    );
+    for outcome in ["stored", "cancelled", "failed"] {
+        upload_mirrors(outcome).increment(0);
+    }
+}
+
+pub fn upload_mirrors(outcome: &'static str) -> Counter {
+    counter!("portolan_upload_mirrors_total", "outcome" => outcome)
 }
 
 pub(crate) fn stale_answers() -> Counter {

@@ -15,11 +15,15 @@ use portolan_keyring::DataKey;
 use portolan_meta::command::{Command, NewCopy};
 use portolan_meta::id::StoreId;
 use portolan_meta::outcome::Outcome;
+use portolan_meta::placement::Topology;
+use portolan_meta::query;
 use portolan_meta::storage::BucketStage;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, Hasher};
+use portolan_peer::{PeerQuestion, Peers, QuestionHandlers};
 use portolan_sabotage::Sabotage;
 use portolan_workers::WorkerSet;
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,11 +37,24 @@ const COMMIT_PAUSE: Duration = Duration::from_millis(500);
 /// Shortest and longest pause before a write that the bucket keeps refusing is repeated.
 const REPEAT_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
+/// Asks a node whether it writes the object of a blob, or knows that it exists.
+#[derive(Serialize, Deserialize)]
+struct ObjectWriteQuestion {
+    store: StoreId,
+    digest: Digest,
+}
+
+impl PeerQuestion for ObjectWriteQuestion {
+    const TOPIC: &'static str = "object_write";
+    type Answer = bool;
+}
+
 /// Writes objects.
 pub(crate) struct ObjectWriter {
     pub(crate) clients: Arc<BucketClients>,
     opener: Arc<Opener>,
     holders: Arc<Holders>,
+    peers: Arc<Peers>,
 }
 
 impl ObjectWriter {
@@ -45,17 +62,49 @@ impl ObjectWriter {
     pub(crate) fn start(
         clients: &Arc<BucketClients>,
         (opener, holders): (&Arc<Opener>, &Arc<Holders>),
+        peers: &Arc<Peers>,
         workers: &WorkerSet,
     ) -> Arc<Self> {
-        let writer =
-            Arc::new(Self { clients: Arc::clone(clients), opener: Arc::clone(opener), holders: Arc::clone(holders) });
+        let writer = Arc::new(Self {
+            clients: Arc::clone(clients),
+            opener: Arc::clone(opener),
+            holders: Arc::clone(holders),
+            peers: Arc::clone(peers),
+        });
         workers.controller_of("bucket_health", clients, health::step);
         workers.controller_of("bucket_writes", &writer, Self::repeat_refused);
         writer
     }
 
+    pub(crate) fn answer(clients: &Arc<BucketClients>, handlers: &mut QuestionHandlers) {
+        handlers.add(clients, |clients, _, ObjectWriteQuestion { store, digest }| async move {
+            let is_written =
+                || matches!(clients.state().read(|view| query::copy_in(view, &digest, store)), Ok(Some(_)));
+            Ok(clients.is_writing(|key| key.digest == digest) || is_written())
+        });
+    }
+
+    /// Whether another holder in the region has begun the object. The copy of a mirror is recorded just after that of
+    /// its owner, and may change the elected writer.
+    async fn has_other_writer(&self, store: StoreId, digest: Digest, record: &BlobRecord) -> bool {
+        let Ok(topology) = self.clients.state().read(Topology::read) else { return false };
+        let mut others: Vec<_> = topology.gateways(store).map(|node| node.id).collect();
+        others.retain(|node| {
+            !self.holders.is_me(*node) && record.locations.iter().any(|copy| copy.store == (*node).into())
+        });
+        for node in others {
+            if self.peers.ask(node, &ObjectWriteQuestion { store, digest }, WATCH_INTERVAL).await == Ok(true) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Writes the object of a blob; `None` if this node has no file of it.
     pub(crate) async fn write(&self, store: StoreId, digest: Digest, record: &BlobRecord) -> Option<TransferOutcome> {
+        if record.size > SINGLE_PUT_BYTES && self.has_other_writer(store, digest, record).await {
+            return Some(TransferOutcome::Awaited(WATCH_INTERVAL));
+        }
         self.write_until(store, digest, record, self.wait_unwanted(store)).await
     }
 

@@ -11,6 +11,7 @@ fn digest(seed: u8) -> Digest {
 /// A blob whose holders answer.
 fn status(size: u64, at_ms: u64, region: Option<&str>, holders: &[u64]) -> PlacementStatus {
     PlacementStatus {
+        has_substitute: false,
         tasks: Vec::new(),
         size,
         generation: 1,

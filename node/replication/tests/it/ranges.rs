@@ -342,3 +342,18 @@ async fn a_corrupt_chunk_of_a_range_is_fetched_from_another_node() {
     assert_eq!(honest.accusations(), []);
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn all_ranges_of_a_pull_share_one_request_for_the_table() {
+    let cluster = Cluster::start(plan()).await;
+    let digest = cluster.nodes[0].push(&blob(31, 8 * MIB)).await;
+    let node = &cluster.nodes[1];
+    node.wait_known(&digest).await;
+    let read = async |mib: u64| {
+        let body = node.replication.open(&digest, Some(mib * MIB..(mib + 1) * MIB)).await.unwrap();
+        read_all(body).await.unwrap();
+    };
+    futures::stream::iter(0..8).for_each_concurrent(3, read).await;
+    assert_eq!(cluster.nodes[0].tamper.tables(), 1);
+    cluster.shutdown().await;
+}

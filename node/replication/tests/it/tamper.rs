@@ -53,6 +53,7 @@ pub(crate) struct Tamper {
     reads: Mutex<Vec<ReadBlobCall>>,
     batches: Mutex<Vec<Vec<Digest>>>,
     bytes: Mutex<u64>,
+    tables: Mutex<usize>,
     accusations: Mutex<Vec<Digest>>,
 }
 
@@ -64,6 +65,7 @@ impl Tamper {
             reads: Mutex::default(),
             batches: Mutex::default(),
             bytes: Mutex::default(),
+            tables: Mutex::default(),
             accusations: Mutex::default(),
         })
     }
@@ -89,6 +91,11 @@ impl Tamper {
     /// Returns the number of bytes sent so far.
     pub(crate) fn bytes(&self) -> u64 {
         *self.bytes.lock()
+    }
+
+    /// Returns the number of requests for checksum tables so far.
+    pub(crate) fn tables(&self) -> usize {
+        *self.tables.lock()
     }
 
     pub(crate) fn accusations(&self) -> Vec<Digest> {
@@ -234,6 +241,7 @@ impl BlobHandler for Gate {
     }
 
     fn sums(&self, from: PeerIdentity, digest: Digest) -> HandlerFuture<'_, Vec<u32>> {
+        *self.0.tables.lock() += 1;
         let tamper = Arc::clone(&self.0);
         Box::pin(async move { tamper.inner().sums(from, digest).await })
     }

@@ -24,6 +24,7 @@ mod location;
 mod maintenance;
 mod manifest;
 mod member;
+mod mirrors;
 mod node;
 mod property;
 mod recovery;

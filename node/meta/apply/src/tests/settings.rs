@@ -15,7 +15,7 @@ fn only(regions: &[&str]) -> PolicyRow {
     PolicyRow { regions: Some(regions), ..PolicyRow::default() }
 }
 
-fn never_outside(region: &str) -> PolicyRow {
+pub(super) fn never_outside(region: &str) -> PolicyRow {
     let regions = Regions::NeverOutside([region.to_owned()].into());
     PolicyRow { regions: Some(regions), ..PolicyRow::default() }
 }

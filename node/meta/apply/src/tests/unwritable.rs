@@ -6,7 +6,7 @@ use portolan_meta::placement::{AckCapacity, Topology, desired_placement};
 use portolan_meta::row::{AckPolicy, NodeState};
 
 /// A cluster with further nodes beside node 1 in `eu`.
-fn world(level: u32, further: &[u64]) -> World {
+pub(super) fn world(level: u32, further: &[u64]) -> World {
     let mut world = World::at_level_3();
     if level > 3 {
         assert_eq!(world.run(1, Command::RaiseLevel { level }), Outcome::Done);
@@ -17,7 +17,7 @@ fn world(level: u32, further: &[u64]) -> World {
     world
 }
 
-fn set_unwritable(world: &mut World, nodes: &[u64]) -> Outcome {
+pub(super) fn set_unwritable(world: &mut World, nodes: &[u64]) -> Outcome {
     world.run(1, Command::SetUnwritable { nodes: nodes.iter().copied().map(NodeId).collect() })
 }
 

@@ -3,9 +3,10 @@
 use portolan_meta::id::NodeId;
 use portolan_meta::limits::REFUSAL_DIGESTS;
 use portolan_meta::manifest_tree::ManifestWalk;
-use portolan_meta::placement::{AckCapacity, Topology, ack_policy, counted_copies};
+use portolan_meta::placement::{AckCapacity, Topology, ack_policy, counted_copies, durable};
+use portolan_meta::query;
 use portolan_meta::row::Child;
-use portolan_meta::view::View;
+use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::{PendingBlob, RegistryError, bucket_name};
 use portolan_registry_base::layers::LowerLayers;
@@ -18,6 +19,9 @@ use tokio::time::Instant;
 
 /// Number of manifests and blobs per step of a durability check.
 const STEP: usize = 1 << 14;
+
+/// A bucket that has not taken a blob of this length during the whole wait of a push is broken, not slow.
+const QUICK_OBJECT_BYTES: u64 = 1 << 20;
 
 pub(crate) struct DurabilityCheck {
     node: NodeId,
@@ -69,6 +73,35 @@ impl DurabilityCheck {
                 return Ok(());
             }
         }
+    }
+
+    /// Whether all blobs below these children are that durable if disks count in place of the objects that a slow
+    /// bucket still lacks. They count during an outage too, and an object cannot begin before its digest is known.
+    pub(crate) async fn lacks_only_objects(
+        &self,
+        repo: &RepoName,
+        children: Vec<Child>,
+    ) -> Result<bool, RegistryError> {
+        let (state, repo, node) = (self.reader.local(), repo.clone(), self.node);
+        let check = move || {
+            let topology = state.read(Topology::read)?;
+            let (policy, lenient) = (topology.policies().of(&repo), topology.clone().with_late_objects());
+            let ack = ack_policy(&topology, &policy, node);
+            let is_durable = |view: &dyn View, digest: &Digest| {
+                let may_be_late = query::blob(view, digest)?.is_some_and(|row| row.size > QUICK_OBJECT_BYTES);
+                durable(view, if may_be_late { &lenient } else { &topology }, digest, &policy.regions, ack)
+            };
+            let mut walk = ManifestWalk::new(children);
+            while !walk.is_done() {
+                for digest in state.read(|view| walk.step(view, &repo, STEP))? {
+                    if !state.read(|view| is_durable(view, &digest))? {
+                        return Ok(false);
+                    }
+                }
+            }
+            Ok::<_, ViewError>(true)
+        };
+        Ok(outcome(tokio::task::spawn_blocking(check)).await??)
     }
 
     /// The nodes on which the pending blobs of a push are durable, and the copies that the push requires. Omits copies

@@ -71,6 +71,8 @@ pub struct PushResult {
     pub subject: Option<Digest>,
     /// The gates that were rehearsed or overridden.
     pub warnings: Vec<String>,
+    /// Whether disks count in place of objects that a bucket still lacks.
+    pub has_late_objects: bool,
 }
 
 /// The data that all attempts of a push share.
@@ -80,6 +82,8 @@ struct PushContext<'a> {
     bytes: &'a Bytes,
     entries: Arc<ManifestEntries>,
     deadline: Instant,
+    /// Whether the wait for the copies has ended, and those on disks suffice.
+    has_late_objects: bool,
 }
 
 /// Pushes of manifests through this node.
@@ -150,12 +154,13 @@ impl Pushes {
             Reference::Digest(expected) => return Err(RegistryError::DigestMismatch { expected }),
         };
         let subject = parsed.subject.as_ref().map(|subject| subject.digest);
-        let context = PushContext {
+        let mut context = PushContext {
             repo,
             digest,
             bytes: &push.bytes,
             entries: Arc::new(ManifestEntries::of(&parsed)),
             deadline: Instant::now() + ms(self.ack_timeout_ms),
+            has_late_objects: false,
         };
         let PushCondition { only_if, unless } = push.condition;
         let condition =
@@ -166,20 +171,20 @@ impl Pushes {
         let write = TagWrite { repo, digest, tags: &tags, manifest: manifest.as_ref(), source: None, overriding, verb };
         let mut command = facts::put_command(repo, digest, &push.bytes, parsed, tags.clone(), push.by);
         command.condition = self.compare_early(&context, condition).await?;
-        let put = self.put_gated(&context, command, &write, origin);
+        let put = self.put_gated(&mut context, command, &write, origin);
         let warnings = if portolan_sabotage::is(Sabotage::AckBeforeQuorum) {
             // Sabotaged: a push that takes longer than 300 ms is acknowledged without an outcome.
             tokio::time::timeout(ms(300), put).await.unwrap_or(Ok(Vec::new()))?
         } else {
             put.await?
         };
-        Ok(PushResult { digest, subject, warnings })
+        Ok(PushResult { digest, subject, warnings, has_late_objects: context.has_late_objects })
     }
 
     /// Proposes the manifest with the evidence for its gates. Returns their warnings.
     async fn put_gated(
         &self,
-        push: &PushContext<'_>,
+        push: &mut PushContext<'_>,
         mut put: PutManifest,
         write: &TagWrite<'_>,
         origin: WriteOrigin,
@@ -190,13 +195,13 @@ impl Pushes {
                 // docker cannot push by digest, so this is how an image arrives before its signature.
                 if origin == WriteOrigin::Client && !verdict.refused.is_empty() {
                     let mut untagged = PutManifest { tags: Vec::new(), evidence: TagEvidence::default(), ..put };
-                    Box::pin(self.put_with_platforms(push, &mut untagged)).await?;
+                    Box::pin(self.put_despite_late_objects(push, &mut untagged)).await?;
                 }
                 verdict.count();
                 return Err(error.into());
             }
             put.evidence.clone_from(&verdict.evidence);
-            match self.put_with_platforms(push, &mut put).await {
+            match self.put_despite_late_objects(push, &mut put).await {
                 Err(RegistryError::Gate(GateError::Outdated)) => {}
                 result => return result.inspect(|()| verdict.count()).map(|()| verdict.warnings()),
             }
@@ -224,6 +229,28 @@ impl Pushes {
             }
         }
         Ok(is_compared_by_apply.then_some(condition))
+    }
+
+    /// Proposes the manifest. If its whole wait for a slow bucket is in vain, proposes it again without those objects.
+    async fn put_despite_late_objects(
+        &self,
+        push: &mut PushContext<'_>,
+        put: &mut PutManifest,
+    ) -> Result<(), RegistryError> {
+        loop {
+            let pending = match self.put_with_platforms(push, put).await {
+                Err(RegistryError::AckPending(pending)) if !push.has_late_objects => pending,
+                result => return result,
+            };
+            if pending.iter().any(|blob| !blob.awaited_buckets.is_empty()) {
+                let children = all_children(&push.entries.resolve(&self.reader, push.repo).await?);
+                push.has_late_objects = self.durability.lacks_only_objects(push.repo, children).await?;
+            }
+            if !push.has_late_objects {
+                return Err(RegistryError::AckPending(pending));
+            }
+            push.deadline = self.writer.deadline();
+        }
     }
 
     /// Proposes the manifest. If it lists manifests that a retention rule has deleted, restores them first: the client
@@ -344,7 +371,7 @@ impl Pushes {
         put: &mut PutManifest,
         mut refused_before: Option<(ChildGroups, Vec<Digest>)>,
     ) -> Result<ChildGroups, RegistryError> {
-        let PushContext { repo, digest, bytes, entries, deadline } = push;
+        let PushContext { repo, digest, bytes, entries, deadline, has_late_objects } = push;
         loop {
             let groups = entries.resolve(&self.reader, repo).await?;
             if let Some((_, unknown)) = refused_before.take_if(|(before, _)| *before == groups) {
@@ -358,7 +385,7 @@ impl Pushes {
             }
             let parts = pieces::put_parts(&self.writer, repo, *digest, bytes, *deadline).await?;
             put.bytes = if parts == 0 { ManifestBytes::Inline((*bytes).clone()) } else { ManifestBytes::Parts(parts) };
-            put.is_durable = is_large;
+            put.is_durable = is_large || *has_late_objects;
             put.absent = Vec::new();
             if !is_large {
                 (put.children, put.groups) = (all_children(&groups), 0);
@@ -376,7 +403,9 @@ impl Pushes {
                 Some(refusal) => return Err(refused(refusal)),
             }
             (put.children, put.groups) = (Vec::new(), u16::try_from(groups.len()).unwrap_or(u16::MAX));
-            self.durability.wait_durable_below(repo, all_children(&groups), *deadline).await?;
+            if !has_late_objects {
+                self.durability.wait_durable_below(repo, all_children(&groups), *deadline).await?;
+            }
             return Ok(groups);
         }
     }

@@ -1,15 +1,17 @@
 //! Writes the body of a request to the part of a session, and keeps the received bytes if the body fails. Small bodies
 //! can also be received in memory.
 
+use super::mirrors::MirrorStarter;
 use super::session::{SessionLock, UploadSession};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use portolan_oci::ContentRange;
+use portolan_oci::{Algorithm, ContentRange};
 pub use portolan_peer::ChunkHeaders;
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::{BodyError, RegistryError};
 use portolan_registry_base::telemetry;
+use portolan_replication::MIRRORED_BYTES;
 use portolan_store::{Part, PartWriter};
 use std::pin::pin;
 use std::time::Duration;
@@ -51,6 +53,8 @@ struct LimitedBody {
     remaining: u64,
     received: u64,
     is_exceeded: bool,
+    /// Whether the bytes count as those of replication instead.
+    is_mirror: bool,
 }
 
 impl LimitedBody {
@@ -76,7 +80,9 @@ impl LimitedBody {
         let length = bytes.len() as u64;
         self.remaining -= length;
         self.received += length;
-        telemetry::upload_bytes().increment(length);
+        if !self.is_mirror {
+            telemetry::upload_bytes().increment(length);
+        }
         Ok(Some(bytes))
     }
 }
@@ -91,12 +97,13 @@ pub(crate) struct BodyWriteResult {
 pub(crate) struct BodyWriter {
     idle_timeout_ms: u64,
     blob_bytes: u64,
+    mirrors: MirrorStarter,
     stop: CancellationToken,
 }
 
 impl BodyWriter {
-    pub(crate) const fn new(config: &RegistryConfig, stop: CancellationToken) -> Self {
-        Self { idle_timeout_ms: config.uploads.idle_timeout_ms, blob_bytes: config.limits.blob_bytes, stop }
+    pub(crate) const fn new(config: &RegistryConfig, mirrors: MirrorStarter, stop: CancellationToken) -> Self {
+        Self { idle_timeout_ms: config.uploads.idle_timeout_ms, blob_bytes: config.limits.blob_bytes, mirrors, stop }
     }
 
     /// Appends a body to a part. Returns the part with the received bytes also if the client disconnects or stops
@@ -112,8 +119,8 @@ impl BodyWriter {
         chunk: ChunkHeaders,
         body: UploadBody,
     ) -> Result<BodyWriteResult, RegistryError> {
-        let mut writer = part.into_writer();
-        let end = self.unless_stopped(&lock.taken_over, self.copy(session, &mut writer, chunk, body)).await;
+        let (algorithm, mut writer) = (part.algorithm(), part.into_writer());
+        let end = self.unless_stopped(&lock.taken_over, self.copy(session, &mut writer, algorithm, chunk, body)).await;
         if let Err(error @ (RegistryError::StorageFull | RegistryError::Store(_))) = end {
             return Err(error);
         }
@@ -152,16 +159,23 @@ impl BodyWriter {
         &self,
         session: &UploadSession,
         writer: &mut PartWriter,
+        algorithm: Algorithm,
         chunk: ChunkHeaders,
         body: UploadBody,
     ) -> Result<(), RegistryError> {
         let written = writer.written();
         let length = *written.borrow();
-        let mut body = self.limit(chunk, body, length)?;
+        let mut body = LimitedBody { is_mirror: session.is_mirror, ..self.limit(chunk, body, length)? };
         while let Some(bytes) = next_bytes(&mut body, writer).await? {
             writer.write(bytes).await?;
             session.set_length(*written.borrow());
             session.touch();
+            if !session.is_mirror && length + body.announced.unwrap_or(body.received) > MIRRORED_BYTES {
+                let stored = session.length();
+                let mirrors = session.mirrors.get_or_init(|| self.mirrors.start(&session.repo, algorithm, stored));
+                mirrors.offer(writer.reader(), stored);
+                mirrors.keep_pace(stored).await;
+            }
         }
         Ok(())
     }
@@ -188,7 +202,16 @@ impl BodyWriter {
             return Err(RegistryError::BlobTooLarge { limit: blob_bytes });
         }
         let remaining = announced.unwrap_or(max_bytes);
-        Ok(LimitedBody { body, idle_ms, blob_bytes, announced, remaining, received: 0, is_exceeded: false })
+        Ok(LimitedBody {
+            body,
+            idle_ms,
+            blob_bytes,
+            announced,
+            remaining,
+            received: 0,
+            is_exceeded: false,
+            is_mirror: false,
+        })
     }
 
     /// Runs `work` until another request takes over the session, or the node stops.
@@ -222,6 +245,9 @@ async fn finish(session: &UploadSession, writer: PartWriter) -> Result<Part, Reg
     let part = writer.finish().await?;
     session.set_length(part.len());
     session.touch();
+    if let Some(mirrors) = session.mirrors.get() {
+        mirrors.offer(part.reader(), part.len());
+    }
     Ok(part)
 }
 

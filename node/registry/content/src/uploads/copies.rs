@@ -5,30 +5,55 @@
 //! to wait. The uploads of layers are the best ones: Docker retries a layer but never a manifest, layers are uploaded
 //! in parallel, and a layer succeeds even if its copies are late. The copies then usually exist before the client puts
 //! the manifest, the only request that fails without them.
+//!
+//! Within a region, an upload does not wait for its own copy. But many layers that are each too small for a mirror
+//! could outrun a slow link together, so it waits for those of earlier ones.
 
+use lru::LruCache;
+use parking_lot::Mutex;
 use portolan_meta::placement::{AckCapacity, Topology};
-use portolan_meta::policies;
 use portolan_meta::view::ViewError;
+use portolan_meta::{policies, query};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::layers::LowerLayers;
-use portolan_replication::DurabilityError;
+use portolan_replication::{DurabilityError, MIRRORED_BYTES};
 use portolan_sabotage::Sabotage;
+use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+
+/// Number of bytes by which the uploads to a repository may be ahead of their copies.
+const BACKLOG_BYTES: u64 = 2 * MIRRORED_BYTES;
+/// Length in bytes up to which a blob does not count for that.
+const NEGLIGIBLE_BYTES: u64 = 1 << 20;
+/// Number of repositories whose latest uploads are remembered.
+const TRACKED_REPOS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
+
+struct RecentUpload {
+    digest: Digest,
+    size: u64,
+}
 
 pub(crate) struct CopyWaits {
     layers: LowerLayers,
     ack_timeout: Duration,
     /// One permit for each upload that may wait.
     slots: Semaphore,
+    recent: Mutex<LruCache<RepoName, VecDeque<RecentUpload>>>,
 }
 
 impl CopyWaits {
     pub(crate) fn new(config: &RegistryConfig, layers: LowerLayers) -> Self {
         let slots = Semaphore::new(config.limits.uploads.div_ceil(4).min(Semaphore::MAX_PERMITS));
-        Self { layers, ack_timeout: ms(config.uploads.ack_timeout_ms), slots }
+        Self {
+            layers,
+            ack_timeout: ms(config.uploads.ack_timeout_ms),
+            slots,
+            recent: Mutex::new(LruCache::new(TRACKED_REPOS)),
+        }
     }
 
     /// See [`Uploads::wait_for_copies`](super::Uploads::wait_for_copies).
@@ -40,24 +65,46 @@ impl CopyWaits {
         }
         let Ok(_permit) = self.slots.try_acquire() else { return };
         let deadline = Instant::now() + self.ack_timeout;
-        let result = match self.needs_other_regions(repo) {
-            Ok(true) => self.layers.replication.wait_durable(repo, &[*digest], deadline).await,
-            Ok(false) => Ok(()),
+        let result = match self.awaited(repo, *digest) {
+            Ok(blobs) if blobs.is_empty() => Ok(()),
+            Ok(blobs) => self.layers.replication.wait_durable(repo, &blobs, deadline).await,
             Err(error) => Err(DurabilityError::View(error)),
         };
         // The blob is committed in any case. The push of the manifest continues to wait, or reports the error.
         if let Err(error) = result {
-            tracing::info!(%repo, %digest, %error, "acknowledging an upload before other regions have a copy");
+            tracing::info!(%repo, %digest, %error, "acknowledging an upload although copies are missing");
         }
     }
 
-    /// Whether pushes require copies in several regions, and enough regions can store them now.
-    fn needs_other_regions(&self, repo: &RepoName) -> Result<bool, ViewError> {
+    /// The blobs for whose copies an upload waits; none if too few nodes can store them now.
+    fn awaited(&self, repo: &RepoName, digest: Digest) -> Result<Vec<Digest>, ViewError> {
         self.layers.consensus.local().read(|view| {
-            let policy = policies::effective(view, repo)?;
-            // By default one region suffices, so most uploads need not read all nodes and stores.
-            Ok(policy.ack.is_some_and(|ack| ack.regions > 1)
-                && AckCapacity::of(&Topology::read(view)?, &policy).is_sufficient())
+            let (policy, mut awaited) = (policies::effective(view, repo)?, Vec::new());
+            if policy.ack.is_some_and(|ack| ack.regions > 1) {
+                awaited.push(digest);
+            } else if let Some(row) = query::blob(view, &digest)? {
+                for earlier in self.displace(repo, RecentUpload { digest, size: row.size }) {
+                    // A blob that was deleted since gets no copies.
+                    awaited.extend(query::repos_showing(view, &earlier, 1)?.first().map(|_| earlier));
+                }
+            }
+            // Most uploads need not read all nodes and stores.
+            let is_possible = awaited.is_empty() || AckCapacity::of(&Topology::read(view)?, &policy).is_sufficient();
+            Ok(if is_possible { awaited } else { Vec::new() })
         })
+    }
+
+    /// Remembers an upload, and returns the earlier ones that no longer fit into the backlog.
+    fn displace(&self, repo: &RepoName, upload: RecentUpload) -> Vec<Digest> {
+        let mut displaced = Vec::new();
+        if upload.size > NEGLIGIBLE_BYTES && upload.size <= MIRRORED_BYTES {
+            let mut repos = self.recent.lock();
+            let recent = repos.get_or_insert_mut_ref(repo, VecDeque::new);
+            recent.push_back(upload);
+            while recent.iter().map(|upload| upload.size).sum::<u64>() > BACKLOG_BYTES {
+                displaced.extend(recent.pop_front().map(|upload| upload.digest));
+            }
+        }
+        displaced
     }
 }

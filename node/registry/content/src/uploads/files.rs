@@ -1,7 +1,7 @@
 //! The files of uploads on the disk of this node: the parts of sessions, and finished blobs.
 
 use super::session::{SessionMetadata, UploadId, UploadSession};
-use portolan_oci::{Algorithm, RepoName};
+use portolan_oci::Algorithm;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::tasks::blocking;
 use portolan_sabotage::Sabotage;
@@ -25,10 +25,10 @@ impl UploadFiles {
     pub(crate) async fn create(
         &self,
         id: UploadId,
-        repo: &RepoName,
+        metadata: &SessionMetadata,
         algorithm: Algorithm,
     ) -> Result<Part, RegistryError> {
-        let metadata = serde_json::to_vec(&SessionMetadata { repo: repo.clone() }).unwrap_or_default();
+        let metadata = serde_json::to_vec(metadata).unwrap_or_default();
         let (parts, name) = (self.parts(), id.session.to_string());
         blocking(move || parts.create(&name, algorithm, &metadata)).await
     }
@@ -62,7 +62,7 @@ impl UploadFiles {
     /// Whether the file of a blob is still on the disk.
     pub(crate) async fn has(&self, stored: &StoredFile) -> Result<bool, RegistryError> {
         let (blobs, StoredFile { digest, file, .. }) = (Arc::clone(&self.0), *stored);
-        Ok(blocking(move || blobs.files_of(&digest)).await?.contains(&file))
+        Ok(blocking(move || blobs.size_of(&digest, file)).await?.is_some())
     }
 
     /// Removes the file of a blob that no commit uses.

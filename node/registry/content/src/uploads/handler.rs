@@ -2,8 +2,9 @@
 
 use super::body::UploadBody;
 use super::local::LocalUploads;
-use super::session::{UploadId, UploadProgress};
-use futures::{FutureExt, StreamExt};
+use super::session::{SessionMetadata, UploadId, UploadProgress};
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use portolan_meta::id::NodeId;
 use portolan_peer::{
     HandlerFuture, PeerIdentity, UploadAction, UploadCall, UploadFault, UploadHandler, UploadReply, WaitingBody,
 };
@@ -16,7 +17,7 @@ impl UploadHandler for ForwardedUploadHandler {
     fn forwarded(&self, from: PeerIdentity, call: UploadCall, body: WaitingBody) -> HandlerFuture<'_, UploadReply> {
         async move {
             let session = call.session.clone();
-            let result = self.serve(call, body).await;
+            let result = self.serve(from.node, call, body).await;
             Ok(result.unwrap_or_else(|error| {
                 let fault = fault(&error);
                 if fault == UploadFault::Failed {
@@ -31,7 +32,7 @@ impl UploadHandler for ForwardedUploadHandler {
 }
 
 impl ForwardedUploadHandler {
-    async fn serve(&self, call: UploadCall, body: WaitingBody) -> Result<UploadReply, RegistryError> {
+    async fn serve(&self, from: NodeId, call: UploadCall, body: WaitingBody) -> Result<UploadReply, RegistryError> {
         let UploadCall { repo, session, action } = call;
         let unknown = || RegistryError::UploadUnknown(session.clone());
         let id: UploadId = session.parse().map_err(|_| unknown())?;
@@ -39,14 +40,19 @@ impl ForwardedUploadHandler {
         if id.node != uploads.node {
             return Err(unknown());
         }
-        if let UploadAction::Begin(algorithm) = action {
-            return uploads.begin(id, &repo, algorithm).await.map(progress);
+        if let UploadAction::Begin(algorithm) | UploadAction::Mirror(algorithm) = action {
+            let is_mirror = matches!(action, UploadAction::Mirror(_));
+            return uploads.begin(id, SessionMetadata { repo, is_mirror }, algorithm).await.map(progress);
         }
         let session = uploads.session(&repo, id)?;
+        let mirrored = session.is_mirror.then(|| Arc::clone(&uploads.mirrored));
         // The other node sends the body only when it is first polled: after the previous writer has ended and the
         // request was found valid.
         let body = async move { body.accept(session.length()) }.into_stream().flatten();
-        let body: UploadBody = body.map(|piece| piece.map_err(|error| BodyError(Box::new(error)))).boxed();
+        let mut body: UploadBody = body.map(|piece| piece.map_err(|error| BodyError(Box::new(error)))).boxed();
+        if let Some(mirrored) = mirrored {
+            body = body.and_then(move |piece| Arc::clone(&mirrored).receive(from, piece).map(Ok)).boxed();
+        }
         match action {
             UploadAction::Status => uploads.status(&repo, id).await.map(progress),
             UploadAction::Append(chunk) => uploads.append(&repo, id, chunk, body).await.map(progress),
@@ -54,7 +60,7 @@ impl ForwardedUploadHandler {
                 uploads.finish(&repo, id, digest, chunk, body).await.map(|()| UploadReply::Done)
             }
             UploadAction::Cancel => uploads.cancel(&repo, id).await.map(|()| UploadReply::Done),
-            UploadAction::Begin(_) => Err(unknown()),
+            UploadAction::Begin(_) | UploadAction::Mirror(_) => Err(unknown()),
         }
     }
 }

@@ -6,7 +6,7 @@
 use super::body::{BodyWriteResult, BodyWriter, ChunkHeaders, UploadBody, announced_length, check};
 use super::commit::BlobCommitter;
 use super::files::{UploadFiles, discard_empty};
-use super::session::{SessionFile, SessionLock, UploadId, UploadProgress, UploadSession};
+use super::session::{SessionFile, SessionLock, SessionMetadata, UploadId, UploadProgress, UploadSession};
 use super::small::SmallUploads;
 use super::table::{SessionSlot, UploadSessions};
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use portolan_meta::id::NodeId;
 use portolan_oci::{Algorithm, Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::tasks::RequestTasks;
+use portolan_replication::MirroredCopies;
 use portolan_store::{Part, SealFailure, SealedFile, StoreError, StoredFile};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,7 @@ pub(crate) struct LocalUploads {
     pub(crate) sessions: Arc<UploadSessions>,
     pub(crate) files: UploadFiles,
     pub(crate) commits: BlobCommitter,
+    pub(crate) mirrored: Arc<MirroredCopies>,
     pub(crate) bodies: BodyWriter,
     pub(crate) small: SmallUploads,
     pub(crate) tasks: RequestTasks,
@@ -48,7 +50,7 @@ impl LocalUploads {
         repo: &RepoName,
         algorithm: Algorithm,
     ) -> Result<UploadProgress, RegistryError> {
-        self.begin(self.fresh_id(), repo, algorithm).await
+        self.begin(self.fresh_id(), SessionMetadata { repo: repo.clone(), is_mirror: false }, algorithm).await
     }
 
     fn fresh_id(&self) -> UploadId {
@@ -60,17 +62,17 @@ impl LocalUploads {
     pub(crate) async fn begin(
         self: &Arc<Self>,
         id: UploadId,
-        repo: &RepoName,
+        metadata: SessionMetadata,
         algorithm: Algorithm,
     ) -> Result<UploadProgress, RegistryError> {
-        if let Some(existing) = self.sessions.get(id, repo) {
+        if let Some(existing) = self.sessions.get(id, &metadata.repo) {
             return Ok(existing.progress());
         }
         let slot = self.sessions.reserve()?;
-        let (me, repo) = (Arc::clone(self), repo.clone());
+        let (me, repo) = (Arc::clone(self), metadata.repo.clone());
         self.tasks
             .run(async move {
-                match me.create(slot, id, &repo, algorithm).await {
+                match me.create(slot, id, metadata, algorithm).await {
                     Ok(session) => Ok(session.progress()),
                     // Another request for the same session has claimed its folder.
                     Err(error) => match (me.sessions.get(id, &repo), error) {
@@ -89,12 +91,14 @@ impl LocalUploads {
         &self,
         slot: SessionSlot,
         id: UploadId,
-        repo: &RepoName,
+        metadata: SessionMetadata,
         algorithm: Algorithm,
     ) -> Result<Arc<UploadSession>, RegistryError> {
-        let part = self.files.create(id, repo, algorithm).await?;
+        let part = self.files.create(id, &metadata, algorithm).await?;
         let file = self.put_aside(part).await;
-        Ok(slot.fill(UploadSession::new(id, repo.clone(), file, 0, Instant::now())))
+        let mut session = UploadSession::new(id, metadata.repo, file, 0, Instant::now());
+        session.is_mirror = metadata.is_mirror;
+        Ok(slot.fill(session))
     }
 
     /// Returns the place of a part until the next request. Idle sessions must not take the open files of the node.
@@ -166,6 +170,9 @@ impl LocalUploads {
     ) -> Result<(), RegistryError> {
         let session = self.session(repo, id)?;
         let me = Arc::clone(self);
+        if session.is_mirror {
+            return self.tasks.run(async move { me.complete_mirror(&session, digest).await }).await;
+        }
         self.tasks.run(async move { me.complete(&session, digest, chunk, body).await }).await
     }
 
@@ -184,7 +191,8 @@ impl LocalUploads {
             drop(memory);
             return self.commit_new(slot, repo, stored?).await;
         }
-        let session = self.create(slot, self.fresh_id(), repo, digest.algorithm()).await?;
+        let metadata = SessionMetadata { repo: repo.clone(), is_mirror: false };
+        let session = self.create(slot, self.fresh_id(), metadata, digest.algorithm()).await?;
         let result = self.complete(&session, digest, chunk, body).await;
         if result.is_err() {
             self.discard(&session).await;
@@ -310,9 +318,26 @@ impl LocalUploads {
                 stored
             }
         };
+        if let Some(mirrors) = session.mirrors.get() {
+            self.tasks.stop().run_until_cancelled(mirrors.wait_for_last_bytes()).await;
+        }
         // The blob file has the bytes now. After a crash, an empty part would continue as a session without them.
         let (result, ()) = tokio::join!(self.commit(session, &mut lock, &stored), discard_empty(unused));
         result
+    }
+
+    /// Turns a mirror, which has all bytes, into a copy of the blob that its owner commits.
+    async fn complete_mirror(&self, session: &UploadSession, digest: Digest) -> Result<(), RegistryError> {
+        let expected = self.mirrored.expect(digest);
+        let mut lock = session.take_over().await?;
+        let part = self.open_part(session, &mut lock, ChunkHeaders::default()).await?;
+        let sealed = self.seal(session, &mut lock, part, digest).await?;
+        self.end(session, &mut lock.slot);
+        if self.tasks.stop().run_until_cancelled(self.mirrored.record(expected, &sealed.stored)).await == Some(true) {
+            return Ok(());
+        }
+        self.files.unlink(&sealed.stored).await;
+        Err(RegistryError::NoQuorum)
     }
 
     /// Receives the body and stores the blob. Also returns the part if the blob did not need it. After an error, the
@@ -329,6 +354,9 @@ impl LocalUploads {
         let length = announced_length(chunk).filter(|_| part.is_empty());
         let Some(_memory) = length.and_then(|length| self.small.reserve(length)) else {
             let part = self.write(session, lock, part, chunk, body).await?;
+            if let Some(mirrors) = session.mirrors.get() {
+                mirrors.finish(digest);
+            }
             return Ok((self.seal(session, lock, part, digest).await?, None));
         };
         let (bytes, stored) = self.store_in_memory(&lock.taken_over, digest, chunk, body).await;

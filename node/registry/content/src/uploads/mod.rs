@@ -14,8 +14,9 @@
 //! - `local`: the sessions of this node. `sweep`: resumes them after a restart, and removes expired ones.
 //! - `session`, `table`: one session, and all of them. `body`: writes the body of a request to a session.
 //! - `small`: stores small blobs together, without a part for each.
+//! - `mirrors`, `mirror_sender`: copy a large upload to other nodes while it arrives.
 //! - `files`, `commit`: files on the disk, and their commit as blobs.
-//! - `residency`: the nodes that may store the bytes of a repository. `copies`: waits for copies in other regions.
+//! - `residency`: the nodes that may store the bytes of a repository. `copies`: waits for copies.
 
 mod body;
 mod commit;
@@ -23,6 +24,8 @@ mod copies;
 mod files;
 mod handler;
 mod local;
+mod mirror_sender;
+mod mirrors;
 mod owners;
 mod replay;
 mod residency;
@@ -40,6 +43,7 @@ use copies::CopyWaits;
 use files::UploadFiles;
 use handler::ForwardedUploadHandler;
 use local::LocalUploads;
+use mirrors::MirrorStarter;
 use owners::SessionOwners;
 use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
@@ -98,7 +102,8 @@ impl Uploads {
             sessions: UploadSessions::new(settings.sessions, config.limits.uploads),
             commits: BlobCommitter::new(layers, files.clone(), writer.clone(), settings.pin_ms),
             files,
-            bodies: BodyWriter::new(config, tasks.stop().clone()),
+            mirrored: Arc::clone(&layers.replication.mirrored),
+            bodies: BodyWriter::new(config, MirrorStarter::new(config, layers, tasks), tasks.stop().clone()),
             small: SmallUploads::new(Arc::clone(&layers.blobs)),
             tasks: tasks.clone(),
         });
@@ -283,8 +288,9 @@ impl Uploads {
     }
 
     /// Waits until an uploaded blob has the copies that the push of a manifest will require, for at most
-    /// `uploads.ack_timeout_ms`. Does not wait if one region suffices, if too few regions can store a copy now, or if
-    /// many uploads wait already: uploads to other repositories need the remaining slots.
+    /// `uploads.ack_timeout_ms`. If one region suffices, waits only for earlier uploads whose copies are far behind.
+    /// Does not wait if too few regions can store a copy now, or if many uploads wait already: uploads to other
+    /// repositories need the remaining slots.
     pub async fn wait_for_copies(&self, repo: &RepoName, digest: &Digest) {
         self.copies.wait(repo, digest).await;
     }

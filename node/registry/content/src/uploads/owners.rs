@@ -219,7 +219,7 @@ const fn for_remaining_body(action: UploadAction) -> UploadAction {
     match action {
         UploadAction::Append(_) => UploadAction::Append(chunk),
         UploadAction::Finish { digest, .. } => UploadAction::Finish { digest, chunk },
-        UploadAction::Status | UploadAction::Cancel | UploadAction::Begin(_) => action,
+        UploadAction::Status | UploadAction::Cancel | UploadAction::Begin(_) | UploadAction::Mirror(_) => action,
     }
 }
 
@@ -235,9 +235,11 @@ fn convert_reply(reply: UploadReply, id: UploadId, action: UploadAction) -> Resu
         UploadFault::SizeMismatch { expected, found } => RegistryError::SizeMismatch { expected, found },
         UploadFault::DigestMismatch => match action {
             UploadAction::Finish { digest, .. } => RegistryError::DigestMismatch { expected: digest },
-            UploadAction::Status | UploadAction::Append(_) | UploadAction::Cancel | UploadAction::Begin(_) => {
-                RegistryError::OwnerFailed(id.node)
-            }
+            UploadAction::Status
+            | UploadAction::Append(_)
+            | UploadAction::Cancel
+            | UploadAction::Begin(_)
+            | UploadAction::Mirror(_) => RegistryError::OwnerFailed(id.node),
         },
         UploadFault::TooLarge { limit } => RegistryError::BlobTooLarge { limit },
         UploadFault::BrokenOff => RegistryError::Body(BodyError(Box::new(IncompleteBody))),

@@ -1,5 +1,6 @@
 //! One upload session: its id, its bytes, and the exclusive right to write to it.
 
+use super::mirrors::UploadMirrors;
 use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
 use portolan_oci::RepoName;
@@ -8,8 +9,8 @@ use portolan_store::{Part, SealedFile};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -62,6 +63,8 @@ pub struct UploadProgress {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionMetadata {
     pub(crate) repo: RepoName,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_mirror: bool,
 }
 
 /// The place of a session's bytes.
@@ -89,6 +92,10 @@ impl SessionFile {
 pub(crate) struct UploadSession {
     pub(crate) id: UploadId,
     pub(crate) repo: RepoName,
+    /// Whether the session copies an upload of another node.
+    pub(crate) is_mirror: bool,
+    /// Present once the upload of a client is large.
+    pub(crate) mirrors: OnceLock<UploadMirrors>,
     slot: Arc<tokio::sync::Mutex<SessionFile>>,
     /// Cancelled when another request takes the session over.
     writer: Mutex<CancellationToken>,
@@ -107,6 +114,8 @@ impl UploadSession {
         Self {
             id,
             repo,
+            is_mirror: false,
+            mirrors: OnceLock::new(),
             slot: Arc::new(tokio::sync::Mutex::new(slot)),
             writer: Mutex::new(CancellationToken::new()),
             length: AtomicU64::new(length),

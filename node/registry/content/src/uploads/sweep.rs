@@ -1,6 +1,7 @@
 //! Upload sessions on disk: resumed after a restart, removed when they expire.
 
 use super::local::LocalUploads;
+use super::mirror_sender::MIRROR_TTL;
 use super::session::{SessionFile, SessionMetadata, UploadId, UploadSession};
 use futures::StreamExt;
 use futures::stream;
@@ -65,6 +66,9 @@ impl SessionSweep {
     fn resume(&self, part: &PartInfo) -> Result<(), &'static str> {
         let age = part.modified.elapsed().unwrap_or_default();
         let session = self.session_of(part, age).ok_or("its id or its metadata is invalid")?;
+        if session.is_mirror {
+            return Err("it is a mirror, which its owner has given up");
+        }
         if age >= self.session_ttl {
             return Err("it has expired");
         }
@@ -78,7 +82,9 @@ impl SessionSweep {
         let metadata: SessionMetadata = serde_json::from_slice(&part.note).ok()?;
         let touched = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
         let id = UploadId { node: self.uploads.node, session };
-        Some(UploadSession::new(id, metadata.repo, SessionFile::Closed, part.bytes, touched))
+        let mut session = UploadSession::new(id, metadata.repo, SessionFile::Closed, part.bytes, touched);
+        session.is_mirror = metadata.is_mirror;
+        Some(session)
     }
 
     /// Sweeps immediately and then at each interval, until the node stops. Then syncs all sessions, so that they also
@@ -128,7 +134,10 @@ impl SessionSweep {
     async fn sweep(&self) {
         for session in self.uploads.sessions.all() {
             let idle = session.touched().elapsed();
-            if idle < self.session_ttl {
+            if let Some(mirrors) = session.mirrors.get() {
+                mirrors.release_file();
+            }
+            if idle < self.session_ttl && !(session.is_mirror && idle >= MIRROR_TTL) {
                 if idle >= self.interval
                     && let Some(mut slot) = session.try_lock()
                 {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tracing::warn;
 
 /// The unrecorded files of earlier starts. Each folder is listed on the first request for it.
-pub(super) struct UnrecordedFiles {
+pub(crate) struct UnrecordedFiles {
     store: StoreId,
     blobs: Arc<Blobs>,
     consensus: Arc<Consensus>,
@@ -21,12 +21,12 @@ pub(super) struct UnrecordedFiles {
 }
 
 impl UnrecordedFiles {
-    pub(super) fn new(store: StoreId, blobs: Arc<Blobs>, consensus: Arc<Consensus>) -> Self {
+    pub(crate) fn new(store: StoreId, blobs: Arc<Blobs>, consensus: Arc<Consensus>) -> Self {
         Self { store, blobs, consensus, folders: Mutex::default() }
     }
 
     /// Returns such files of these blobs. Some may be deleted by now. Blocks.
-    pub(super) fn find(&self, digests: &[Digest]) -> Result<Vec<(Digest, FileId)>, StoreError> {
+    pub(crate) fn find(&self, digests: &[Digest]) -> Result<Vec<(Digest, FileId)>, StoreError> {
         let mut folders = self.folders.lock();
         let mut found = Vec::new();
         for digest in digests {

@@ -1,0 +1,228 @@
+//! Feeds one mirror from the file of an upload, across the requests and pauses of its client.
+
+use futures::{StreamExt, stream};
+use portolan_meta::id::NodeId;
+use portolan_meta::view::{View, ViewError};
+use portolan_meta::{policies, query};
+use portolan_oci::{Algorithm, Digest, RepoName};
+use portolan_peer::{
+    ChunkHeaders, ForwardResult, ForwardedBody, IncompleteBody, PeerError, UploadAction, UploadCall, UploadFault,
+    UploadReply,
+};
+use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::telemetry;
+use portolan_store::PartReader;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::{Instant, sleep, timeout};
+use ulid::Ulid;
+
+/// Time without new bytes after which the owner ends a mirror.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time without a call of its owner after which a mirror expires. The owner calls at least once in [`LINGER`].
+pub(crate) const MIRROR_TTL: Duration = Duration::from_secs(45);
+/// Time for which a mirror may take none of the bytes that wait for it.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a call waits for the next request of the client. A new call would cost two round trips.
+const LINGER: Duration = Duration::from_secs(20);
+/// Number of calls in a row that may break without adding a byte, and the pause after each.
+const ATTEMPTS: u32 = 3;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Bytes per read of the file. A mirror on a slow link has to take one piece within [`STALL_TIMEOUT`].
+const PIECE_BYTES: u64 = 512 << 10;
+/// Time that the bytes of one call should take on a slow link. Only the reply shows that they have arrived: flow control
+/// alone would let each upload get a whole window ahead, which then takes longer than its client waits.
+const CALL_TIME: Duration = Duration::from_secs(2);
+const WINDOW_BYTES: u64 = 16 << 20;
+/// Interval at which the owner checks that the region of a mirror may still store the bytes.
+const RESIDENCY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The state of an upload, for its mirrors.
+#[derive(Clone, Default)]
+pub(crate) struct MirrorFeed {
+    pub(crate) file: Option<PartReader>,
+    pub(crate) length: u64,
+    /// Present once the client has sent all bytes.
+    pub(crate) digest: Option<Digest>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct MirrorProgress {
+    /// Number of bytes that the mirror has, or that are on their way.
+    pub(crate) sent: u64,
+    /// Whether it needs no more: it has all, or has failed.
+    pub(crate) is_over: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum MirrorError {
+    #[error("the client has ended or abandoned the upload")]
+    Abandoned,
+    #[error("its region must no longer store the bytes")]
+    Forbidden,
+    #[error("it took no bytes for {STALL_TIMEOUT:?}")]
+    Stalled,
+    #[error("it refused the upload: {0:?}")]
+    Refused(UploadFault),
+    #[error(transparent)]
+    Call(#[from] PeerError),
+}
+
+pub(crate) struct MirrorSender {
+    pub(crate) layers: LowerLayers,
+    pub(crate) repo: RepoName,
+    pub(crate) node: NodeId,
+    /// Id of the session on that node. No client learns it.
+    pub(crate) session: Ulid,
+    pub(crate) feed: watch::Receiver<MirrorFeed>,
+    pub(crate) progress: watch::Sender<MirrorProgress>,
+    pub(crate) _slot: Arc<OwnedSemaphorePermit>,
+}
+
+impl MirrorSender {
+    pub(crate) async fn run(self, algorithm: Algorithm) {
+        let sent = tokio::select! {
+            sent = self.send_all(algorithm) => sent,
+            () = self.wait_for_stall() => Err(MirrorError::Stalled),
+            () = self.wait_until_forbidden() => Err(MirrorError::Forbidden),
+        };
+        self.progress.send_modify(|progress| progress.is_over = true);
+        let finish = async { self.call(UploadAction::Finish { digest: sent?, chunk: ChunkHeaders::default() }).await };
+        let outcome = match finish.await {
+            Ok(_) => return telemetry::upload_mirrors("stored").increment(1),
+            Err(
+                MirrorError::Abandoned | MirrorError::Forbidden | MirrorError::Refused(UploadFault::DigestMismatch),
+            ) => "cancelled",
+            Err(error) => {
+                let (repo, name) = (&self.repo, self.layers.peers.name(self.node));
+                tracing::warn!(%repo, name, %error, "a mirror has failed; its copy follows after the upload");
+                "failed"
+            }
+        };
+        telemetry::upload_mirrors(outcome).increment(1);
+        if let Err(error) = self.call(UploadAction::Cancel).await {
+            tracing::debug!(peer = %self.node, %error, "cannot cancel a mirror; it expires");
+        }
+    }
+
+    /// Returns the digest once the mirror has all bytes.
+    async fn send_all(&self, algorithm: Algorithm) -> Result<Digest, MirrorError> {
+        let (mut stored, mut failures) = (self.call(UploadAction::Mirror(algorithm)).await?, 0);
+        let mut call_bytes = 2 * PIECE_BYTES;
+        loop {
+            let feed = self.wait_for_client(stored).await?;
+            if let Some(digest) = feed.digest.filter(|_| stored >= feed.length) {
+                return Ok(digest);
+            }
+            let began = Instant::now();
+            match self.call_with(UploadAction::Append(ChunkHeaders::default()), call_bytes).await {
+                Ok(length) => {
+                    call_bytes = next_call_bytes(length.saturating_sub(stored), began.elapsed());
+                    stored = length;
+                }
+                Err(MirrorError::Call(_) | MirrorError::Refused(UploadFault::Idle { .. })) if failures < ATTEMPTS => {
+                    sleep(RETRY_PAUSE).await;
+                    let length = self.call(UploadAction::Status).await.unwrap_or(stored);
+                    failures = if length > stored { 0 } else { failures + 1 };
+                    stored = length;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Waits until the upload has bytes after `offset`, or is complete. Keeps the mirror from expiring meanwhile.
+    async fn wait_for_client(&self, offset: u64) -> Result<MirrorFeed, MirrorError> {
+        let began = Instant::now();
+        loop {
+            if let Some(feed) = next_feed(self.feed.clone(), offset, LINGER).await {
+                return Ok(feed);
+            }
+            if self.feed.has_changed().is_err() || began.elapsed() >= IDLE_TIMEOUT {
+                return Err(MirrorError::Abandoned);
+            }
+            self.call(UploadAction::Status).await?;
+        }
+    }
+
+    async fn wait_until_forbidden(&self) {
+        let is_allowed = |view: &dyn View| -> Result<bool, ViewError> {
+            let regions = policies::effective(view, &self.repo)?.regions;
+            Ok(query::node(view, self.node)?.is_some_and(|node| regions.allow(&node.region)))
+        };
+        while self.layers.consensus.local().read(is_allowed).unwrap_or(false) {
+            sleep(RESIDENCY_INTERVAL).await;
+        }
+    }
+
+    async fn wait_for_stall(&self) {
+        let (mut feed, mut progress) = (self.feed.clone(), self.progress.subscribe());
+        loop {
+            let sent = progress.borrow().sent;
+            if feed.wait_for(|feed| feed.length > sent).await.is_err() {
+                return std::future::pending().await;
+            }
+            if timeout(STALL_TIMEOUT, progress.wait_for(|progress| progress.sent != sent)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the length of the mirror while it exists.
+    async fn call(&self, action: UploadAction) -> Result<u64, MirrorError> {
+        self.call_with(action, 0).await
+    }
+
+    /// Makes a call with up to `max_bytes` that the mirror lacks.
+    async fn call_with(&self, action: UploadAction, max_bytes: u64) -> Result<u64, MirrorError> {
+        let call = UploadCall { repo: self.repo.clone(), session: format!("{}.{}", self.node, self.session), action };
+        let reply = match self.layers.peers.forward_upload(self.node, &call, STALL_TIMEOUT).await? {
+            ForwardResult::Answer(reply) => reply,
+            ForwardResult::Go(sender) => {
+                let body = self.bytes_in(sender.length()..sender.length().saturating_add(max_bytes));
+                sender.send(body).await?
+            }
+        };
+        match reply {
+            UploadReply::Progress(length) => Ok(length),
+            UploadReply::Done => Ok(0),
+            UploadReply::Fault(fault) => Err(MirrorError::Refused(fault)),
+        }
+    }
+
+    /// Follows the file through a range, until its end or a pause of the client.
+    fn bytes_in(&self, Range { start, end }: Range<u64>) -> ForwardedBody {
+        let (feed, progress) = (self.feed.clone(), self.progress.clone());
+        let pieces = stream::try_unfold(start, move |offset| {
+            let (feed, progress) = (feed.clone(), progress.clone());
+            async move {
+                let feed = if offset < end { next_feed(feed, offset, LINGER).await } else { None };
+                let feed = feed.filter(|feed| feed.length > offset && !progress.borrow().is_over);
+                let Some(MirrorFeed { file: Some(file), length, .. }) = feed else { return Ok(None) };
+                let read = file.read(offset, PIECE_BYTES.min(length.min(end) - offset) as usize).await;
+                let bytes = read.ok().filter(|bytes| !bytes.is_empty()).ok_or(IncompleteBody)?;
+                let sent = offset + bytes.len() as u64;
+                progress.send_modify(|progress| progress.sent = sent);
+                Ok(Some((bytes, sent)))
+            }
+        });
+        pieces.boxed()
+    }
+}
+
+/// Returns the limit for the call after one that has delivered `bytes` in this time.
+fn next_call_bytes(bytes: u64, took: Duration) -> u64 {
+    let in_time = u128::from(bytes) * CALL_TIME.as_millis() / took.as_millis().max(1);
+    let next = u64::try_from(in_time).unwrap_or(u64::MAX).min(bytes.saturating_mul(4)).max(PIECE_BYTES / 2);
+    // A fast link delivers the window in time, and long calls save round trips.
+    if next >= WINDOW_BYTES { next.saturating_mul(8) } else { next }
+}
+
+/// Waits until the upload has bytes after `offset`, or is complete. `None` after the time limit, or if it was cancelled.
+async fn next_feed(mut feed: watch::Receiver<MirrorFeed>, offset: u64, within: Duration) -> Option<MirrorFeed> {
+    let grown = feed.wait_for(|feed| feed.length > offset || feed.digest.is_some());
+    let next = timeout(within, grown).await.ok()?.ok()?.clone();
+    (next.digest.is_some() || feed.has_changed().is_ok()).then_some(next)
+}
