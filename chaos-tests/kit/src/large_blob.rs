@@ -4,7 +4,7 @@ use crate::cluster::Node;
 use crate::content::Blob;
 use crate::data_folder::files_of;
 use crate::plain_http::http_client;
-use futures::stream;
+use futures::{StreamExt, TryStreamExt, stream};
 use portolan_oci::Digest;
 use reqwest::Body;
 use std::ops::Range;
@@ -28,6 +28,16 @@ pub enum PullOutcome {
     /// An unexpected status.
     Refused(u16),
     NoResponse,
+}
+
+/// How a client divides the pull of a layer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PullPattern {
+    Whole,
+    /// Open ranges, three at a time, each of which the client closes after 8 MiB.
+    Containerd,
+    /// Four equal ranges at the same time.
+    Ollama,
 }
 
 impl LargeBlob {
@@ -77,6 +87,23 @@ impl LargeBlob {
         }
     }
 
+    /// Pushes the blob to any registry as docker does: in one `PATCH` of unknown length.
+    ///
+    /// # Errors
+    /// When the push is not acknowledged.
+    pub async fn push_streamed(&self, address: &str, repo: &str) -> crate::Result<()> {
+        let next_url = async |request: reqwest::RequestBuilder| -> crate::Result<reqwest::Url> {
+            let response = request.send().await?.error_for_status()?;
+            Ok(response.url().join(response.headers()["location"].to_str()?)?)
+        };
+        let (http, body) =
+            (http_client(), stream::iter(self.content.chunks(0..self.size()).map(Ok::<_, std::io::Error>)));
+        let session = next_url(http.post(format!("http://{address}/v2/{repo}/blobs/uploads/"))).await?;
+        let mut session = next_url(http.patch(session).body(Body::wrap_stream(body))).await?;
+        session.query_pairs_mut().append_pair("digest", &self.digest.to_string());
+        next_url(http.put(session).header("content-length", 0)).await.map(drop)
+    }
+
     /// Pulls the blob. `on_progress` gets the number of received bytes after each piece.
     ///
     /// # Errors
@@ -117,6 +144,36 @@ impl LargeBlob {
             Some(offset) => Err(format!("completed with a wrong byte at {offset}").into()),
             None => Ok(PullOutcome::Complete),
         }
+    }
+
+    /// Pulls the blob as a real client does, and compares its bytes.
+    ///
+    /// # Errors
+    /// When a response fails, ends early or has wrong bytes.
+    pub async fn pull_as(&self, pattern: PullPattern, address: &str, repo: &str) -> crate::Result<()> {
+        let (http, url) = (http_client(), format!("http://{address}/v2/{repo}/blobs/{}", self.digest));
+        let (step, concurrency) = match pattern {
+            PullPattern::Whole => (self.size(), 1),
+            PullPattern::Containerd => (8 * MIB, 3),
+            PullPattern::Ollama => (self.size().div_ceil(4), 4),
+        };
+        let read = async |number: u64| -> crate::Result<()> {
+            let (mut offset, end) = (number * step, self.size().min((number + 1) * step));
+            let request = match pattern {
+                PullPattern::Whole => http.get(&url),
+                PullPattern::Containerd => http.get(&url).header("range", format!("bytes={offset}-")),
+                PullPattern::Ollama => http.get(&url).header("range", format!("bytes={offset}-{}", end - 1)),
+            };
+            let (mut response, mut comparison) =
+                (request.send().await?.error_for_status()?, self.content.compare(offset));
+            while offset < end {
+                let bytes = response.chunk().await?.ok_or("the response has ended early")?;
+                comparison.update(&bytes);
+                offset += bytes.len() as u64;
+            }
+            comparison.first_difference().map_or(Ok(()), |at| Err(format!("a wrong byte at {at}").into()))
+        };
+        stream::iter(0..self.size().div_ceil(step)).map(read).buffered(concurrency).try_collect().await
     }
 
     /// The files of the blob on a node.

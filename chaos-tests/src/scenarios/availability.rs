@@ -1,4 +1,4 @@
-//! Runs with nodes that answer but cannot do their work, and a run in which the leader must stay.
+//! Runs with nodes that answer but cannot do their work, with mirrors that fail, and with a leader that must stay.
 
 use crate::Result;
 use crate::sabotage::lasting_refusals;
@@ -14,6 +14,7 @@ pub(super) fn scenarios(wan: fn(&'static str, &'static str) -> Scenario) -> Resu
     Ok(vec![
         sick(wan("sick", "single nodes that stall, are cut off, stop, and lack space, inodes or their blobs"))?,
         lasting_refusals("status", "a node and a prefix that refuse pushes for over a minute")?,
+        mirrors()?,
         steady(wan("steady", "load on three continents with 1 % of packet loss, which must cause no election")),
     ])
 }
@@ -31,6 +32,23 @@ fn sick(mut scenario: Scenario) -> Result<Scenario> {
         (42, 54, "stop ap-south-1"),
     ])?;
     scenario.length = Duration::from_secs(60);
+    Ok(scenario)
+}
+
+fn mirrors() -> Result<Scenario> {
+    let mut scenario =
+        Scenario::loopback("mirrors", "large layers whose owners and mirrors are killed, paused and restarted");
+    scenario.nodes_per_region = 2;
+    scenario.plan.mix = Mix { large_layers: 20, blobs: 1, ..Mix::uploads() };
+    (scenario.plan.clients_per_region, scenario.plan.ack_repos) = (1, 4);
+    scenario.plan.pause = Duration::from_millis(200);
+    scenario.faults = Faults::listed(&[
+        (5, 9, "kill eu-west-2"),
+        (12, 24, "pause us-east-2"),
+        (27, 31, "kill ap-south-1"),
+        (34, 38, "restart eu-west-1"),
+    ])?;
+    scenario.length = Duration::from_secs(45);
     Ok(scenario)
 }
 

@@ -141,7 +141,11 @@ impl<D: Transport> Client<D> {
 
     /// A layer that was never pushed before.
     pub(super) fn fresh_layer(&mut self) -> Blob {
-        let size = self.shared.sizes.layer(&mut self.rng);
+        let mut size = self.shared.sizes.layer(&mut self.rng);
+        let share = self.shared.plan.mix.large_layers;
+        if share > 0 && self.chance(share) {
+            size += 17 << 20;
+        }
         self.shared.run_content.blob(self.rng.random(), size)
     }
 

@@ -53,6 +53,8 @@ pub struct Mix {
     pub turns: Vec<(Kind, u32)>,
     /// Pushes of an index with two images.
     pub indexes: u32,
+    /// New layers that are long enough for mirrors.
+    pub large_layers: u32,
     /// Tag moves that two clients make at the same time.
     pub races: u32,
     /// Tag moves to an unchanged image, in repositories with retention rules.
@@ -114,6 +116,7 @@ impl Mix {
         Self {
             turns: Kind::ALL.into_iter().zip(weights).collect(),
             indexes: 15,
+            large_layers: 0,
             races: 30,
             repeats: 30,
             blobs: 3,

@@ -90,6 +90,7 @@ mod holds {
         encryption "encryption",
         sick "sick",
         status "status",
+        mirrors "mirrors",
     ]);
 }
 

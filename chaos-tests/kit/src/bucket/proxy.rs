@@ -3,6 +3,7 @@
 use crate::faulty_server::FaultyServer;
 use crate::plain_http::http_builder;
 use bytes::Bytes;
+use futures::stream;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -12,7 +13,9 @@ use portolan_oci::Digest;
 use reqwest::{Body, Client};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// What happens to a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,8 +94,30 @@ struct ProxyState {
     next_faults: Mutex<VecDeque<BucketFault>>,
     held: Mutex<Vec<Request<Bytes>>>,
     refusal: Mutex<Option<RequestRefusal>>,
+    limits: Mutex<Option<ConnectionLimits>>,
     /// Digests in hexadecimal. Each waiting request has a receiver.
     paused: watch::Sender<Vec<String>>,
+}
+
+#[derive(Clone, Copy)]
+struct ConnectionLimits {
+    bytes_per_second: u64,
+    latency: Duration,
+}
+
+impl ConnectionLimits {
+    fn time_for(self, bytes: usize) -> Duration {
+        Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64)
+    }
+
+    fn throttle(self, body: Body) -> Body {
+        Body::wrap_stream(stream::unfold((body, Instant::now()), move |(mut body, due)| async move {
+            let piece = body.frame().await?.map(|frame| frame.into_data().unwrap_or_default());
+            let due = due + self.time_for(piece.as_ref().map_or(0, Bytes::len));
+            sleep_until(due).await;
+            Some((piece, (body, due)))
+        }))
+    }
 }
 
 struct RequestRefusal {
@@ -112,6 +137,7 @@ impl BucketProxy {
             next_faults: Mutex::default(),
             held: Mutex::default(),
             refusal: Mutex::default(),
+            limits: Mutex::default(),
             paused: watch::Sender::default(),
         });
         let shared = Arc::clone(&state);
@@ -156,6 +182,11 @@ impl BucketProxy {
     pub fn refuse(&self, words: &[&str], status: u16, code: &'static str) {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         *self.state.refusal.lock() = Some(RequestRefusal { words, status, code });
+    }
+
+    /// Limits the rate of each connection in both directions, and delays each response.
+    pub fn limit(&self, bytes_per_second: u64, latency: Duration) {
+        *self.state.limits.lock() = Some(ConnectionLimits { bytes_per_second, latency });
     }
 
     pub fn end_refusal(&self) {
@@ -242,8 +273,14 @@ impl ProxyState {
             | BucketFault::DenyWrites
             | BucketFault::DenyDeletes
             | BucketFault::DenyUnencrypted
-            | BucketFault::HoldDeletes => Ok(self.forward(request).await?.into()),
+            | BucketFault::HoldDeletes => self.forward_within_limits(request).await,
         }
+    }
+
+    async fn forward_within_limits(&self, request: Request<Bytes>) -> crate::Result<Response<Body>> {
+        let Some(limits) = *self.limits.lock() else { return Ok(self.forward(request).await?.into()) };
+        sleep(limits.latency + limits.time_for(request.body().len())).await;
+        Ok(Response::from(self.forward(request).await?).map(|body| limits.throttle(body)))
     }
 
     /// Keeps the header `Host`, because the signature covers it.

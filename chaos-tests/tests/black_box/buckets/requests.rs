@@ -8,8 +8,8 @@ use portolan_test_kit::binary::binary;
 use portolan_test_kit::bucket::{Minio, RequestCounts};
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::blob_files;
-use portolan_test_kit::image::Image;
-use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
+use portolan_test_kit::image::{Image, MANIFEST};
+use portolan_test_kit::large_blob::{LargeBlob, PullOutcome, PullPattern};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::tool::{self, Home};
 use portolan_test_kit::{Result, layout, process, wait};
@@ -63,11 +63,11 @@ async fn pull_together(cluster: &Cluster, image: &Image, clients: usize) -> Resu
     Ok(())
 }
 
-/// Lets a node write its calls of `sendfile` to `log`, with the names of the files, from its next start on.
-fn trace_sendfile(cluster: &mut Cluster, node: usize, log: &Path) -> Result<()> {
+/// Lets a node write its uses of a system call to `log`, with the names of the files, from its next start on.
+pub(crate) fn trace_calls(cluster: &mut Cluster, node: usize, call: &str, log: &Path) -> Result<()> {
     let script = log.with_extension("sh");
     // With `-D`, the node keeps the process id of the script.
-    let strace = format!("strace -D -f -y --seccomp-bpf -e trace=sendfile -o '{}'", log.display());
+    let strace = format!("strace -D -f -y --seccomp-bpf -e trace={call} -o '{}'", log.display());
     fs::write(&script, format!("#!/bin/sh\nexec {strace} '{}' \"$@\"\n", binary().display()))?;
     fs::set_permissions(&script, Permissions::from_mode(0o755))?;
     cluster.replace_program(node, &script);
@@ -104,7 +104,7 @@ async fn each_blob_is_written_once_and_read_once_per_region() -> Result<()> {
     assert_eq!(take_counts(&minio), RequestCounts::default(), "further pulls");
 
     let log = home.path().join("sendfile.log");
-    trace_sendfile(&mut cluster, 0, &log)?;
+    trace_calls(&mut cluster, 0, "sendfile", &log)?;
     cluster.kill_all().await?;
     restart(&mut cluster, &[0, 1, 2]).await?;
     wait_connected(&cluster).await?;
@@ -167,6 +167,59 @@ async fn a_large_blob_is_written_in_parts_and_read_in_ranges() -> Result<()> {
         check_range(&cluster, node, &blob, blob.size() - 1_000..blob.size()).await?;
         check_range(&cluster, node, &blob, 32 * MIB - 7..32 * MIB + 7).await?;
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cold_pull_costs_one_request_for_each_segment_and_one_for_the_table() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("the requests of cold pulls").await? else { return Ok(()) };
+    let mut cluster = start(&minio, counting_options(2)).await?;
+    let (small, large) = (LargeBlob::new(1, 48), LargeBlob::new(2, 128));
+    for blob in [small, large] {
+        blob.push(&cluster.nodes()[0], REPO).await?;
+    }
+    for (blob, pattern, most) in [
+        (small, PullPattern::Whole, 7),
+        (large, PullPattern::Whole, 17),
+        (large, PullPattern::Containerd, 20),
+        (large, PullPattern::Ollama, 21),
+    ] {
+        // One of them is the relay.
+        for node in 0..2 {
+            empty_caches(&mut cluster).await?;
+            wait_connected(&cluster).await?;
+            take_counts(&minio);
+            blob.pull_as(pattern, &cluster.nodes()[node].registry, REPO).await?;
+            let reads = take_counts(&minio).reads;
+            eprintln!("{} MiB, {pattern:?}, node {node}: {reads} reads", blob.size() / MIB);
+            assert!((most - 4..=most).contains(&reads), "{pattern:?}: {reads} reads");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_whose_object_is_late_needs_the_copies_on_disks_and_warns() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("a late object").await? else { return Ok(()) };
+    let cluster = start(&minio, counting_options(2)).await?;
+    let (mirrored, single) = (Image::seeded(1, &[17 << 20]), Image::seeded(2, &[2 << 20]));
+    minio.proxy.pause([mirrored.layers[0].digest, single.layers[0].digest]);
+    let push = async |image: &Image, tag: &str| {
+        for blob in image.blobs() {
+            cluster.registry(0).push_blob(REPO, blob).await?;
+        }
+        let url = format!("http://{}/v2/{REPO}/manifests/{tag}", cluster.nodes()[0].registry);
+        let put = http_client().put(url).header("content-type", MANIFEST).body(image.manifest.bytes.clone());
+        Result::Ok(put.send().await?)
+    };
+    let (accepted, refused) = tokio::try_join!(push(&mirrored, "v1"), push(&single, "v2"))?;
+    assert_eq!((accepted.status().as_u16(), refused.status().as_u16()), (201, 429));
+    assert!(accepted.headers()["warning"].to_str()?.contains("not in the bucket yet"));
+    let name = format!("{REPO}:v1");
+    assert!(cluster.command(0, &["image", "wait", &name, "--timeout", "1s"]).await.is_err());
+    minio.proxy.pause([]);
+    cluster.command(0, &["image", "wait", &name, "--timeout", "60s"]).await?;
+    assert!(!push(&mirrored, "v3").await?.error_for_status()?.headers().contains_key("warning"));
     Ok(())
 }
 

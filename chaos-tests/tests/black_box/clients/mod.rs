@@ -13,6 +13,7 @@ mod debian;
 mod docker;
 mod first_month;
 mod helm;
+mod large_layers;
 mod mirrors;
 mod oras;
 pub(crate) mod podman;
