@@ -2,7 +2,7 @@
 # Measures Portolan on this machine, and Debian's docker-registry for comparison.
 #
 #   benches/run.sh                     every scenario
-#   benches/run.sh start failover      only these, of: start memory transfer failover bucket
+#   benches/run.sh start failover      only these, of: start memory transfer failover bucket model
 #   benches/run.sh --json FILE ...     write the results as JSON too
 set -euo pipefail
 # shellcheck source=benches/measure.sh
@@ -12,4 +12,5 @@ set -euo pipefail
 need docker-registry docker-registry
 mkdir -p "$tools"
 install_minio
+if [ $# -eq 0 ] || [[ " $* " = *" model "* ]]; then install_go_servers; fi
 measure portolan-bench "$@"

@@ -10,6 +10,7 @@ use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::blob_files;
 use portolan_test_kit::image::MANIFEST;
+use portolan_test_kit::large_blob::{LargeBlob, PullPattern};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use reqwest::Client;
@@ -22,6 +23,18 @@ const WITHIN: Duration = Duration::from_secs(60);
 /// The name of each kind of image, and the sizes of its layers. The large layer needs a multipart upload.
 const IMAGES: [(&str, &[u64]); 2] = [("5 × 1 MB", &[1_000_000; 5]), ("64 MiB", &[64 << 20])];
 const STEPS: [(&str, Step); 3] = [("push", Step::Push), ("cold pull", Step::ColdPull), ("warm pull", Step::WarmPull)];
+
+/// What S3 gives one connection.
+const S3_BYTES_PER_SECOND: u64 = 90_000_000;
+const S3_LATENCY: Duration = Duration::from_millis(50);
+/// The size of each layer in MiB, and how it is pulled from Portolan.
+const LIMITED_PULLS: [(u64, PullPattern); 5] = [
+    (32, PullPattern::Whole),
+    (48, PullPattern::Whole),
+    (128, PullPattern::Whole),
+    (128, PullPattern::Containerd),
+    (128, PullPattern::Ollama),
+];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -36,6 +49,8 @@ enum Step {
 enum Quantity {
     Time,
     Requests,
+    /// The time through the proxy, while that has limits.
+    LimitedTime,
 }
 
 /// Measures the time and the requests to the bucket for pushes, cold pulls and warm pulls.
@@ -71,8 +86,33 @@ pub async fn run(report: &mut Report, repetitions: usize) -> Result<()> {
         }
         servers.cluster.stop().await?;
     }
+    pull_within_limits(report, &minio, repetitions).await?;
     bar.finish();
     Ok(())
+}
+
+/// Measures cold pulls of large layers behind the limits of S3. A redirected client reads with one connection.
+async fn pull_within_limits(report: &mut Report, minio: &Minio, repetitions: usize) -> Result<()> {
+    let mut servers = Servers::start(minio, Quantity::LimitedTime).await?;
+    minio.proxy.limit(S3_BYTES_PER_SECOND, S3_LATENCY);
+    for (mib, pattern) in LIMITED_PULLS {
+        let (layer, mut seconds) = (LargeBlob::new(next_seed(), mib), [Vec::new(), Vec::new()]);
+        for address in servers.addresses() {
+            layer.push_streamed(address, REPO).await?;
+        }
+        for _ in 0..repetitions {
+            servers.empty_caches().await?;
+            for (server, pattern) in [pattern, PullPattern::Whole].into_iter().enumerate() {
+                let started = Instant::now();
+                layer.pull_as(pattern, servers.addresses()[server], REPO).await?;
+                seconds[server].push(started.elapsed().as_secs_f64());
+            }
+        }
+        let title =
+            format!("bucket with the limits of S3, cold pull of {mib} MiB, {pattern:?}: portolan / docker-registry");
+        report.add_ratio(title, &seconds[0], &seconds[1]);
+    }
+    servers.cluster.stop().await.map(drop)
 }
 
 struct Servers<'a> {
@@ -87,6 +127,7 @@ impl Quantity {
     fn place(self, minio: &Minio, server: &str) -> (String, String) {
         match self {
             Self::Time => (minio.direct_endpoint(), format!("time/{server}")),
+            Self::LimitedTime => (minio.proxy.endpoint(), format!("limited/{server}")),
             Self::Requests => (minio.proxy.endpoint(), format!("requests/{server}")),
         }
     }
@@ -131,7 +172,7 @@ impl<'a> Servers<'a> {
                     Step::ColdPull | Step::WarmPull => pull(&http, address, image).await?,
                 }
                 values[server].push(match self.quantity {
-                    Quantity::Time => started.elapsed().as_secs_f64() * 1e3,
+                    Quantity::Time | Quantity::LimitedTime => started.elapsed().as_secs_f64() * 1e3,
                     Quantity::Requests => (self.requests()[server] - before) as f64,
                 });
             }

@@ -9,7 +9,7 @@
 //! - [`report`]: collects and prints results;
 //! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
 //! - [`transfer`]: pushes and pulls of large blobs; [`token`]: access tokens of robots and users;
-//! - [`scenario`], [`failover`] and [`bucket`]: the scenarios of `portolan-bench`;
+//! - [`scenario`], [`failover`], [`model`] and [`bucket`]: the scenarios of `portolan-bench`;
 //! - [`compare`]: the scenarios of `portolan-compare`;
 //! - [`geo`]: the scenarios of `portolan-geo`;
 //! - [`members`]: the scenarios of `portolan-members`;
@@ -27,6 +27,7 @@ pub mod deletion;
 pub mod failover;
 pub mod geo;
 pub mod members;
+pub mod model;
 pub mod peer;
 pub mod recovery;
 pub mod report;

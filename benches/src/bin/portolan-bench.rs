@@ -2,14 +2,14 @@
 //! docker-registry on a disk and in a bucket, and the interruption of pushes by a failover.
 
 use clap::Parser;
-use portolan_benches::{bucket, failover, report, scenario};
+use portolan_benches::{bucket, failover, model, report, scenario};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Measure Portolan on this machine.
 #[derive(Parser)]
 struct Arguments {
-    /// Scenarios to run: start, memory, transfer, failover, bucket [default: all]
+    /// Scenarios to run: start, memory, transfer, failover, bucket, model [default: all]
     scenarios: Vec<String>,
     /// Number of repetitions.
     #[arg(long, default_value_t = 5)]
@@ -23,6 +23,9 @@ struct Arguments {
     /// Size of the blob in the memory scenario, in MiB.
     #[arg(long, default_value_t = 2048)]
     memory_mib: u64,
+    /// Size of the layer in the model scenario, in MiB. The disk needs three times as much.
+    #[arg(long, default_value_t = 8192)]
+    model_mib: u64,
     /// Write the results to this file as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -40,7 +43,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
-    const KNOWN: [&str; 5] = ["start", "memory", "transfer", "failover", "bucket"];
+    const KNOWN: [&str; 6] = ["start", "memory", "transfer", "failover", "bucket", "model"];
     if let Some(unknown) = arguments.scenarios.iter().find(|name| !KNOWN.contains(&name.as_str())) {
         return Err(format!("unknown scenario {unknown}; known scenarios: {}", KNOWN.join(", ")).into());
     }
@@ -60,6 +63,9 @@ async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
     }
     if wanted("bucket") {
         bucket::run(&mut report, arguments.repetitions).await?;
+    }
+    if wanted("model") {
+        model::run(&mut report, arguments.model_mib).await?;
     }
     report.print();
     if let Some(file) = arguments.json {

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 const INTRODUCTION: &str = "All servers run on one machine and get the same load in turn: closed loops with a warm-up \
     and interleaved repetitions, each of which begins with another server. Bars show the median of the repetitions, \
-    whiskers the minimum and the maximum, dashed lines the goals for one node. Latencies are those of the median \
+    whiskers the minimum and the maximum. Latencies are those of the median \
     repetition. CPU is the time that all processes of the server used for a request or a GiB; it depends less than the \
     rate on the load generator. ◆ The load generator used most of the CPU time of a busy machine, so the server could \
     be faster. ▲ The machine was busy to this degree, which may have limited the result.";

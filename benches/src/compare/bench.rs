@@ -4,7 +4,6 @@ use super::load::Sample;
 use super::options::ScenarioSelection;
 use super::outcome::{Bar, Better, Chart, Part};
 use super::plan::{Plan, TimeLimit};
-use super::ratio::{self, Limit};
 use super::target::Target;
 use indicatif::{ProgressBar, ProgressStyle};
 use portolan_test_kit::Result;
@@ -84,11 +83,6 @@ impl<P> Bench<P> {
     /// Sets the target value of a chart.
     pub fn set_goal(&mut self, chart: ChartId, goal: f64) {
         self.charts[chart.0].goal = Some(goal);
-    }
-
-    /// Compares a server with limits, after the measurements of a chart with a single load.
-    pub fn set_limits(&mut self, chart: ChartId, server: &str, limits: &[Limit]) {
-        ratio::evaluate(&mut self.charts[chart.0], server, limits);
     }
 
     /// Adds a plot below the bars of a chart.

@@ -2,10 +2,9 @@
 
 use super::bench::Bench;
 use super::http::Check;
-use super::ratio::Limit;
 use super::read::{self, REPO, Reference, TAG};
 use super::row::{self, Row};
-use super::target::{ANSWER_WITHIN, NGINX, PORTOLAN_1, Target, Targets};
+use super::target::{ANSWER_WITHIN, PORTOLAN_1, Target, Targets};
 use crate::token;
 use bytes::Bytes;
 use hyper::Method;
@@ -46,8 +45,7 @@ pub async fn reads(bench: &mut Bench) -> Result<()> {
         // For each row, because tokens expire.
         let signed_in = sign_in(&targets, &secrets).await?;
         let (title, load) = (format!("{title} with a token"), format!("{CLIENTS} clients"));
-        let limits = &[Limit::Rate(0.85, NGINX)];
-        let row = Row { scenario: "enforced", title: &title, load: &load, unit: "requests/s", note, limits };
+        let row = Row { scenario: "enforced", title: &title, load: &load, unit: "requests/s", note };
         let check = Check { length: Some(content.bytes.len() as u64), digest: Some(content.digest) };
         row::measure(bench, &row, &signed_in, |target| read::readers(CLIENTS, target, &Method::GET, &path, check))
             .await;

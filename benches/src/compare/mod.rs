@@ -4,7 +4,7 @@
 //! - [`plan`]: size of the load and time limits; [`outcome`]: results of a run;
 //! - [`target`]: starts the servers; [`host`]: properties of the machine; [`memory`]: its free memory;
 //! - [`load`]: runs clients against a server; [`http`]: their connections;
-//! - [`ratio`]: relations between the servers, and goals; [`bench`] and [`row`]: common parts of the scenarios;
+//! - [`ratio`]: relations between the servers; [`bench`] and [`row`]: common parts of the scenarios;
 //! - [`read`], [`package`] and [`small_images`], [`push`], [`enforced`], [`tls`]: the default scenarios; [`images`],
 //!   [`study`] and [`replay`], [`listing`], [`variants`]: further ones; [`wan`]: those on the emulated WAN;
 //! - [`table`], [`chart`] and [`page`]: tables and charts;

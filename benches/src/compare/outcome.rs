@@ -65,23 +65,10 @@ pub struct Chart {
     pub note: String,
     /// Target value in the same unit.
     pub goal: Option<f64>,
-    /// Targets relative to other servers.
-    pub goals: Vec<Goal>,
     /// Loads, in the order of the measurements.
     pub cases: Vec<Case>,
     /// Plots of the first repetition.
     pub plots: Vec<Plot>,
-}
-
-/// A target relative to another server, with the result.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Goal {
-    /// The limit, for example `≥ 0.9 × nginx, static`.
-    pub limit: String,
-    /// Measured value in the unit of the limit. `None` if a server has no result.
-    pub measured: Option<f64>,
-    /// Whether the measured value satisfies the limit.
-    pub reached: bool,
 }
 
 /// One load.
@@ -187,17 +174,7 @@ impl Chart {
     /// Creates a chart without values.
     #[must_use]
     pub fn new(scenario: &'static str, title: String, (unit, better): (&'static str, Better), note: String) -> Self {
-        Self {
-            scenario,
-            title,
-            unit,
-            better,
-            note,
-            goal: None,
-            goals: Vec::new(),
-            cases: Vec::new(),
-            plots: Vec::new(),
-        }
+        Self { scenario, title, unit, better, note, goal: None, cases: Vec::new(), plots: Vec::new() }
     }
 
     /// Returns the bar of a load and a target, and creates it if it does not exist.

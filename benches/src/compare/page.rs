@@ -1,7 +1,7 @@
 //! The page with all results.
 
 use super::chart::{self, SERVERS};
-use super::outcome::{Bar, Better, Case, Chart, Goal, Outcome};
+use super::outcome::{Bar, Better, Case, Chart, Outcome};
 use super::ratio::BEST_REGISTRY;
 use super::target::NGINX;
 use maud::{Markup, html};
@@ -93,22 +93,9 @@ fn section(chart: &Chart) -> Markup {
                 span class="unit" { (chart.unit) ", " (better) (goal) }
             }
             @if !chart.note.is_empty() { p class="note" { (chart.note) } }
-            @if !chart.goals.is_empty() { p class="note" { "Goals: " (goals(&chart.goals)) } }
             (chart::bars(chart))
             @for one in &chart.plots { (plot::draw(one)) }
             (table(chart))
-        }
-    }
-}
-
-fn goals(goals: &[Goal]) -> Markup {
-    html! {
-        @for (at, goal) in goals.iter().enumerate() {
-            @if at > 0 { " · " }
-            (goal.limit) ": "
-            span class=(if goal.reached { "reached" } else { "missed" }) {
-                @match goal.measured { Some(value) => (number(value)), None => "no result" }
-            }
         }
     }
 }
@@ -181,7 +168,7 @@ fn row(case: &Case, bar: &Bar) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use super::{Better, Chart, Goal, Outcome, draw};
+    use super::{Better, Chart, Outcome, draw};
     use crate::compare::outcome::Part;
     use crate::compare::target::{DOCKER_REGISTRY, PORTOLAN_1};
 
@@ -195,7 +182,6 @@ mod tests {
             chart
         };
         let mut charts = vec![chart("manifests", "Reads"), chart("wan-commit", "Commits")];
-        charts[0].goals = vec![Goal { limit: "≥ 3 × zot".to_owned(), measured: Some(2.5), reached: false }];
         let bar = charts[0].bar("a case", DOCKER_REGISTRY);
         (bar.errors, bar.first_error) = (2, Some("<500>".to_owned()));
         let part = Part { name: "loopback", seconds: 61.0, bound_seconds: 900.0, skipped: vec!["x & y".to_owned()] };
@@ -227,7 +213,6 @@ mod tests {
             "5.00 ms",
             "2: &lt;500&gt;",
             "2.00×",
-            "≥ 3 × zot: <span class=\"missed\">2.50</span>",
         ] {
             assert!(page.contains(part), "{part} is missing in {page}");
         }

@@ -5,8 +5,7 @@ use super::load::{self, Client, Kind, Meter, Until};
 use super::memory::touch_memory;
 use super::outcome::Better;
 use super::plan::{Plan, size_name};
-use super::ratio::Limit;
-use super::target::{DISTRIBUTION, PORTOLAN_1, Target, Targets, ZOT, rotated};
+use super::target::{Target, Targets, rotated};
 use crate::peer::Program;
 use crate::transfer::{self, Payload, PushMethod};
 use portolan_test_kit::Result;
@@ -73,15 +72,7 @@ pub(super) fn loads(plan: &Plan) -> Vec<PushLoad> {
 /// Portolan does not start.
 pub async fn sizes(bench: &mut Bench, programs: &[Program]) -> Result<()> {
     let rows = add_charts(bench, "pushes", "Blob push", DURABILITY);
-    measure(bench, programs, &rows).await?;
-    for (chart, _, load) in rows {
-        let mut limits = vec![Limit::Rate(0.8, ZOT)];
-        if load.size_mib > 1 {
-            limits.extend([Limit::Rate(1.9, DISTRIBUTION), Limit::CpuCost(2.2)]);
-        }
-        bench.set_limits(chart, PORTOLAN_1, &limits);
-    }
-    Ok(())
+    measure(bench, programs, &rows).await
 }
 
 /// Measures the loads of [`sizes`] beside a zot that fsyncs.

@@ -5,9 +5,8 @@ use super::http::{Check, Connection};
 use super::load::{Client, Kind, Meter};
 use super::outcome::Better;
 use super::plan::Plan;
-use super::ratio::{BEST_REGISTRY, Limit};
 use super::row::{self, Row};
-use super::target::{BASELINE_3, NGINX, PORTOLAN_1, PORTOLAN_3, Target, Targets, ZOT};
+use super::target::{BASELINE_3, NGINX, Target, Targets};
 use crate::transfer::{self, Payload};
 use bytes::Bytes;
 use hyper::Method;
@@ -31,8 +30,8 @@ pub(super) const MANIFEST_ROWS: [(Method, Reference, usize); 6] = [
     (Method::HEAD, Reference::Tag, 64),
     (Method::HEAD, Reference::Digest, 64),
 ];
-/// The rows for one of three nodes, and the smallest acceptable rate relative to a single node.
-pub(super) const CLUSTER_ROWS: [(Reference, f64); 2] = [(Reference::Tag, 0.25), (Reference::Digest, 0.6)];
+/// The rows for one of three nodes.
+pub(super) const CLUSTER_ROWS: [Reference; 2] = [Reference::Tag, Reference::Digest];
 const CLUSTER_CLIENTS: usize = 64;
 
 /// Numbers of readers for a small blob, and for large ones.
@@ -40,9 +39,6 @@ pub(super) const READERS: [&[usize]; 2] = [&[1, 64], &[1, 8, 32]];
 
 /// Size from which the rate of blobs is in bytes instead of requests.
 pub(super) const LARGE_BYTES: u64 = 1 << 20;
-
-/// Largest acceptable memory of a node with 32 readers of a large blob, in MiB.
-const MEMORY_MIB: f64 = 90.0;
 
 /// How a request names a manifest.
 #[derive(Clone, Copy, Debug)]
@@ -82,12 +78,7 @@ pub async fn manifests(bench: &mut Bench, targets: &Targets) {
         linearizable: the leader first confirms with a majority that it still leads. nginx sends the same bytes as a \
         file.";
     for (method, reference, clients) in MANIFEST_ROWS {
-        let limits: &[Limit] = if method == Method::GET {
-            &[Limit::Rate(0.9, NGINX), Limit::Cpu(1.2, NGINX)]
-        } else {
-            &[Limit::Rate(0.7, NGINX)]
-        };
-        measure_manifest(bench, ("manifests", note), &ready, &image, (&method, reference, clients), limits).await;
+        measure_manifest(bench, ("manifests", note), &ready, &image, (&method, reference, clients)).await;
         note = "";
     }
 }
@@ -107,10 +98,9 @@ pub async fn cluster(bench: &mut Bench) -> Result<()> {
     let ready = prepare_manifest(bench, "cluster", &targets, &image).await;
     let mut note = "The clients use one of three nodes, which share the cores of this machine. A read by tag needs the \
         confirmation of a second node.";
-    for (reference, least) in CLUSTER_ROWS {
+    for reference in CLUSTER_ROWS {
         let requests = (&Method::GET, reference, CLUSTER_CLIENTS);
-        let chart = measure_manifest(bench, ("cluster", note), &ready, &image, requests, &[]).await;
-        bench.set_limits(chart, PORTOLAN_3, &[Limit::Rate(least, PORTOLAN_1)]);
+        measure_manifest(bench, ("cluster", note), &ready, &image, requests).await;
         note = "";
     }
     targets.stop().await
@@ -148,17 +138,16 @@ async fn measure_manifest(
     targets: &[Target],
     image: &Image,
     (method, reference, clients): (&Method, Reference, usize),
-    limits: &[Limit],
-) -> ChartId {
+) {
     let by = match reference {
         Reference::Tag => "tag",
         Reference::Digest => "digest",
     };
     let (title, load) = (format!("Manifest {method} by {by}"), plural(clients, "client", "clients"));
-    let row = Row { scenario, title: &title, load: &load, unit: "requests/s", note, limits };
+    let row = Row { scenario, title: &title, load: &load, unit: "requests/s", note };
     let check = Check { length: Some(image.manifest.bytes.len() as u64), digest: Some(image.manifest.digest) };
     let path = manifest_path(reference, image);
-    row::measure(bench, &row, targets, |target| readers(clients, target, method, &path, check)).await
+    row::measure(bench, &row, targets, |target| readers(clients, target, method, &path, check)).await;
 }
 
 /// Measures GET of blobs with 4 KiB, 10 MiB and the largest size, and the memory of the servers during the last one.
@@ -220,24 +209,13 @@ async fn measure_blob(bench: &mut Bench, targets: &[Target], payload: &Payload, 
         sends files with sendfile, and Portolan those that it does not keep in memory.";
     let mut last = None;
     for count in counts {
-        let (load, limits) = (plural(*count, "reader", "readers"), blob_limits(is_small, *count));
-        let row = Row { scenario: "blobs", title: &title, load: &load, unit, note, limits: &limits };
+        let load = plural(*count, "reader", "readers");
+        let row = Row { scenario: "blobs", title: &title, load: &load, unit, note };
         let clients = |target: &Target| readers(*count, target, &Method::GET, path, check);
         last = Some((row::measure(bench, &row, targets, clients).await, load));
         note = "";
     }
     last.expect("there is a row for each size")
-}
-
-fn blob_limits(is_small: bool, readers: usize) -> Vec<Limit> {
-    match (is_small, readers) {
-        (true, 1) => Vec::new(),
-        (true, _) => vec![Limit::Rate(0.8, NGINX), Limit::Rate(4.0, ZOT)],
-        (false, _) => {
-            let least = if readers == 32 { 0.8 } else { 0.9 };
-            vec![Limit::Rate(least, NGINX), Limit::Cpu(1.5, NGINX), Limit::Rate(1.5, BEST_REGISTRY)]
-        }
-    }
 }
 
 /// Adds a chart with the peak memory of the servers during the reads of another chart.
@@ -250,5 +228,4 @@ fn add_memory(bench: &mut Bench, targets: &[Target], (reads, load): (ChartId, &s
             bench.add_value(chart, load, target.name, peak);
         }
     }
-    bench.set_limits(chart, PORTOLAN_1, &[Limit::AtMost(MEMORY_MIB)]);
 }

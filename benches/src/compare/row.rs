@@ -3,11 +3,10 @@
 use super::bench::{Bench, ChartId};
 use super::load::{self, Client, Until};
 use super::outcome::Better;
-use super::ratio::Limit;
-use super::target::{PORTOLAN_1, Target, rotated};
+use super::target::{Target, rotated};
 use std::time::Duration;
 
-/// A load, and its limits for Portolan with one node.
+/// A load.
 pub struct Row<'a> {
     /// Name of the scenario.
     pub scenario: &'static str,
@@ -19,8 +18,6 @@ pub struct Row<'a> {
     pub unit: &'static str,
     /// Description of the method, in sentences.
     pub note: &'a str,
-    /// Limits relative to other servers.
-    pub limits: &'a [Limit],
 }
 
 /// Measures a row in a chart of its own. Each repetition begins with another target.
@@ -48,6 +45,5 @@ pub async fn measure<C: Client>(
             }
         }
     }
-    bench.set_limits(chart, PORTOLAN_1, row.limits);
     chart
 }

@@ -4,9 +4,8 @@ use super::bench::Bench;
 use super::load::{Client, Kind, Meter};
 use super::package::Package;
 use super::push::next_seed;
-use super::ratio::Limit;
 use super::row::{self, Row};
-use super::target::{DISTRIBUTION, Target, Targets, ZOT};
+use super::target::{Target, Targets};
 use crate::transfer::PushMethod;
 use portolan_test_kit::Result;
 use portolan_test_kit::plain_http::http_client;
@@ -46,8 +45,7 @@ pub async fn small_images(bench: &mut Bench, targets: &Targets) {
         distribution and docker-registry fsync files, but no folders; zot by default fsyncs nothing.";
     for (method, requests) in METHODS {
         let title = format!("Push of small images, {requests}");
-        let limits = &[Limit::Rate(1.5, ZOT), Limit::Rate(3.0, DISTRIBUTION)];
-        let row = Row { scenario: "small-images", title: &title, load: "8 clients", unit: "images/s", note, limits };
+        let row = Row { scenario: "small-images", title: &title, load: "8 clients", unit: "images/s", note };
         let pusher = |target: &Target| SmallImagePusher {
             http: http_client(),
             address: target.address.clone(),

@@ -16,7 +16,7 @@ const RATIOS: [((&str, &str), &str); 5] = [
     ((PORTOLAN_3, BASELINE_3), "3 nodes / baseline"),
 ];
 
-/// Returns tables for charts with the same targets, followed by the goals that are missed.
+/// Returns tables for charts with the same targets.
 #[must_use]
 pub fn comparison(charts: &[Chart]) -> String {
     let mut targets: Vec<&str> = Vec::new();
@@ -25,7 +25,7 @@ pub fn comparison(charts: &[Chart]) -> String {
             targets.push(&bar.name);
         }
     }
-    format!("{}\n\n{}\n{}", medians(charts, &targets), cpu_times(charts, &targets), goals(charts))
+    format!("{}\n\n{}", medians(charts, &targets), cpu_times(charts, &targets))
 }
 
 /// Returns a table in which each load has a row with the median of each target, and the ratios of Portolan to others.
@@ -67,23 +67,6 @@ fn cpu_times(charts: &[Chart], targets: &[&str]) -> String {
     table.to_string()
 }
 
-/// Returns the number of reached goals, and a line for each other one.
-fn goals(charts: &[Chart]) -> String {
-    let (mut reached, mut missed) = (0, Vec::new());
-    for (chart, goal) in charts.iter().flat_map(|chart| chart.goals.iter().map(move |goal| (chart, goal))) {
-        if goal.reached {
-            reached += 1;
-        } else {
-            let measured = goal.measured.map_or_else(|| "no result".to_owned(), number);
-            missed.push(format!("\n  {}: {}, measured: {measured}", chart.title, goal.limit));
-        }
-    }
-    if reached + missed.len() == 0 {
-        return String::new();
-    }
-    format!("\n{reached} of {} goals reached{}", reached + missed.len(), missed.concat())
-}
-
 /// Returns a table for charts with any bars. Each bar has a row with its minimum, median and maximum.
 #[must_use]
 pub fn ranges(charts: &[Chart]) -> String {
@@ -113,7 +96,6 @@ fn format_goal(better: Better, goal: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Better, Chart, NGINX, PORTOLAN_1, comparison, ranges};
-    use crate::compare::ratio::{Limit, evaluate};
     use crate::compare::target::{DOCKER_REGISTRY, ZOT};
 
     fn line(table: &str, name: &str) -> String {
@@ -136,18 +118,14 @@ mod tests {
     }
 
     #[test]
-    fn the_cpu_time_for_each_request_and_the_missed_goals_follow() {
+    fn the_cpu_time_for_each_request_follows() {
         let mut chart = Chart::new("x", "Reads, 1 client".to_owned(), ("requests/s", Better::Higher), String::new());
         for (server, rate) in [(PORTOLAN_1, 800.0), (NGINX, 1_000.0)] {
             let bar = chart.bar("1 client", server);
             (bar.values, bar.requests, bar.cpu_seconds) = (vec![rate], 2_000, 0.1);
         }
-        evaluate(&mut chart, PORTOLAN_1, &[Limit::Rate(0.9, NGINX), Limit::Cpu(1.2, NGINX), Limit::Rate(2.0, ZOT)]);
         let table = comparison(&[chart]);
         assert!(table.lines().any(|line| line.contains("µs") && line.matches("50.0").count() == 2), "{table}");
-        assert!(table.contains("\n1 of 3 goals reached\n"), "{table}");
-        assert!(table.contains("\n  Reads, 1 client: ≥ 0.9 × nginx, static, measured: 0.800\n"), "{table}");
-        assert!(table.ends_with("\n  Reads, 1 client: ≥ 2 × zot, measured: no result"), "{table}");
     }
 
     #[test]

@@ -3,10 +3,9 @@
 use super::bench::{Bench, flush_disks};
 use super::http::{Check, Connection};
 use super::load::Meter;
-use super::ratio::Limit;
 use super::read::{self, Reference};
 use super::row::{self, Row};
-use super::target::{NGINX, Target, Targets};
+use super::target::{Target, Targets};
 use crate::certificate::Certificate;
 use crate::transfer::Payload;
 use hyper::Method;
@@ -85,9 +84,9 @@ async fn measure(bench: &mut Bench, targets: &Targets, reads: &TlsReads, note: &
         async |target: &Target| Connection::to(target).read(Method::GET, path, *check, &Meter::default()).await;
     let stored = targets.all().into_iter().filter(|target| servers.contains(&target.name)).collect();
     let ready = bench.prepare_each(SCENARIO, stored, verify).await;
-    let (unit, least) = if check.length < Some(read::LARGE_BYTES) { ("requests/s", 0.6) } else { ("MiB/s", 0.9) };
+    let unit = if check.length < Some(read::LARGE_BYTES) { "requests/s" } else { "MiB/s" };
     let load = plural(*readers, "reader", "readers");
-    let row = Row { scenario: SCENARIO, title, load: &load, unit, note, limits: &[Limit::Rate(least, NGINX)] };
+    let row = Row { scenario: SCENARIO, title, load: &load, unit, note };
     let check = Check { digest: None, ..*check };
     row::measure(bench, &row, &ready, |target| read::readers(*readers, target, &Method::GET, path, check)).await;
 }

@@ -3,9 +3,8 @@
 use super::bench::{Bench, flush_disks};
 use super::http::{Check, Connection};
 use super::load::Meter;
-use super::ratio::Limit;
 use super::row::{self, Row};
-use super::target::{ENCRYPTED, PORTOLAN_1, Target, Targets};
+use super::target::{Target, Targets};
 use super::{push, read, tls};
 use crate::certificate::Certificate;
 use crate::transfer::Payload;
@@ -33,21 +32,17 @@ pub async fn encryption(bench: &mut Bench) -> Result<()> {
         }
     }
     flush_disks().await?;
-    pulls(bench, &targets, &payloads, "Encryption: GET", &[]).await;
+    pulls(bench, &targets, &payloads, "Encryption: GET").await;
     targets.restart_with_tls(&Certificate::create()?).await?;
-    pulls(bench, &targets, &payloads, "Encryption: GET over TLS", &[Limit::Rate(0.6, PORTOLAN_1)]).await;
+    pulls(bench, &targets, &payloads, "Encryption: GET over TLS").await;
     targets.stop().await?;
     drop(payloads);
 
     let rows = push::add_charts(bench, SCENARIO, "Encryption: push", "");
-    push::measure_at(bench, start, &rows).await?;
-    for (chart, ..) in rows.iter().filter(|(.., load)| load.size_mib > 1) {
-        bench.set_limits(*chart, ENCRYPTED, &[Limit::Rate(0.8, PORTOLAN_1)]);
-    }
-    Ok(())
+    push::measure_at(bench, start, &rows).await
 }
 
-async fn pulls(bench: &mut Bench, targets: &Targets, payloads: &[Payload], title: &str, limits: &[Limit]) {
+async fn pulls(bench: &mut Bench, targets: &Targets, payloads: &[Payload], title: &str) {
     for (payload, readers) in payloads.iter().zip(tls::READERS) {
         let (path, size) = (read::blob_path(payload), payload.size());
         let check = Check { length: Some(size), digest: Some(payload.digest()) };
@@ -55,11 +50,10 @@ async fn pulls(bench: &mut Bench, targets: &Targets, payloads: &[Payload], title
             async |target: &Target| Connection::to(target).read(Method::GET, &path, check, &Meter::default()).await;
         let ready = bench.prepare_each(SCENARIO, targets.all(), verify).await;
         let (title, load) = (format!("{title}, {}", exact::size(size)), plural(readers, "reader", "readers"));
-        let (unit, limits) = if size < read::LARGE_BYTES { ("requests/s", &[][..]) } else { ("MiB/s", limits) };
-        let row = Row { scenario: SCENARIO, title: &title, load: &load, unit, note: "", limits: &[] };
+        let unit = if size < read::LARGE_BYTES { "requests/s" } else { "MiB/s" };
+        let row = Row { scenario: SCENARIO, title: &title, load: &load, unit, note: "" };
         let check = Check { digest: None, ..check };
         let clients = |target: &Target| read::readers(readers, target, &Method::GET, &path, check);
-        let chart = row::measure(bench, &row, &ready, clients).await;
-        bench.set_limits(chart, ENCRYPTED, limits);
+        row::measure(bench, &row, &ready, clients).await;
     }
 }

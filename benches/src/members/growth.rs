@@ -1,4 +1,4 @@
-//! Measures whether requests and the start of a node take longer when it has many manifests.
+//! Measures whether requests and the start of a node take longer when it has many manifests and blobs.
 
 use super::fill::{REPOS, fill_single_node};
 use super::plan::MembersPlan;
@@ -12,6 +12,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use hyper::Method;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::{self, Image};
+use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::report::stats::median;
 use portolan_test_kit::report::text_format::count;
 use portolan_test_kit::{Error, Result};
@@ -22,8 +23,13 @@ use std::time::{Duration, Instant};
 pub const MIN_MANIFESTS: usize = 2 * PAGE * REPOS;
 /// Number of manifests for comparison.
 const FEW: usize = 10_000;
-/// Disk space for a manifest and its tag, in bytes.
-const BYTES_PER_MANIFEST: u64 = 1_500;
+/// Disk space for a manifest, its tag and its share of the blobs, in bytes.
+const BYTES_PER_MANIFEST: u64 = 2_000;
+const MANIFESTS_PER_BLOB: usize = 10;
+/// Number of concurrent uploads of blobs, which share the syncs of the node.
+const UPLOADERS: usize = 128;
+/// The reports that need a pass over all blobs or tags.
+const COUNTING_REPORTS: [&str; 2] = ["storage", "highlights"];
 /// Number of names on a page of a list.
 const PAGE: usize = 1_000;
 /// Number of repositories without tags. They only fill the catalog.
@@ -45,7 +51,8 @@ pub async fn run(bench: &mut Bench<MembersPlan>) -> Result<()> {
     let note = format!(
         "Two single nodes have {} and {} manifests with a tag each, in {REPOS} repositories. They take turns. One \
          client waits for each response. A value is the median of {REQUESTS} requests, or of {PUSHES} pushes. The \
-         pulls read the same manifests in each repetition. `portolan-tag-writer` writes the manifests.",
+         pulls read the same manifests in each repetition. `portolan-tag-writer` writes the manifests. \
+         Each node also has one small blob for {MANIFESTS_PER_BLOB} manifests.",
         count(FEW),
         count(plan.manifests)
     );
@@ -59,7 +66,7 @@ pub async fn run(bench: &mut Bench<MembersPlan>) -> Result<()> {
     let note = "From the start of the process until the node accepts pushes.";
     let start = bench.chart("growth", "Start of a node", ("s", Better::Lower), note);
     bench.set_goal(start, 5.0);
-    let writing = Duration::from_secs(120 + plan.manifests as u64 / 20_000);
+    let writing = Duration::from_secs(120 + plan.manifests as u64 / 10_000);
     if !bench.enter("two nodes with manifests", writing) {
         return Ok(());
     }
@@ -71,6 +78,12 @@ pub async fn run(bench: &mut Bench<MembersPlan>) -> Result<()> {
                 bench.add_value(lists, &many.name, name, ms);
             }
         }
+    }
+    let note = "The slowest request from the start of the first count until its end, at the node with more manifests.";
+    let reports = bench.chart("growth", "Reports that count everything", ("s", Better::Lower), note);
+    bench.set_goal(reports, 3.0);
+    for report in COUNTING_REPORTS {
+        bench.add_value(reports, &many.name, report, many.slowest_report(report).await?);
     }
     for node in [&mut few, &mut many] {
         for _ in 0..plan.repetitions {
@@ -158,6 +171,7 @@ impl FilledNode {
             cluster.registry(0).push(&repo(number), "first", &Image::seeded(next_seed(), &[1_000])).await?;
         }
         create_untagged_repos(&cluster).await?;
+        upload_blobs(&cluster, manifests / MANIFESTS_PER_BLOB).await?;
         fill_single_node(&mut cluster, created, manifests).await?;
         let connection = Connection::new(&cluster.nodes()[0].registry);
         let tags_page = format!("/v2/{}/tags/list?n={PAGE}&last={}", repo(REPOS / 2), tag(manifests / 2));
@@ -231,6 +245,19 @@ impl FilledNode {
         median_of(0..REQUESTS, async |_: usize| connection.page(path, &meter).await.map(drop)).await
     }
 
+    /// Requests a report until it has its counts. Returns the longest wait in seconds.
+    async fn slowest_report(&self, name: &str) -> Result<f64> {
+        let mut slowest = Duration::ZERO;
+        loop {
+            let started = Instant::now();
+            let response = self.cluster.registry(0).get(&format!("/api/v1/{name}")).await?.error_for_status()?;
+            slowest = slowest.max(started.elapsed());
+            if response.json::<serde_json::Value>().await?["counting"] != true {
+                return Ok(slowest.as_secs_f64());
+            }
+        }
+    }
+
     /// Returns the time until the restarted node accepts pushes, in seconds.
     async fn restart(&mut self) -> Result<f64> {
         self.cluster.terminate(0).await?;
@@ -257,6 +284,16 @@ async fn median_of<T>(items: impl IntoIterator<Item = T>, mut send: impl AsyncFn
         times.push(started.elapsed().as_secs_f64() * 1e3);
     }
     Ok(median(&times))
+}
+
+async fn upload_blobs(cluster: &Cluster, count: usize) -> Result<()> {
+    let (http, address) = (&http_client(), &cluster.nodes()[0].registry);
+    let uploads = stream::iter(0..count).map(|number| async move {
+        let blob = image::Blob::new(number.to_string().into_bytes());
+        let url = format!("http://{address}/v2/{}/blobs/uploads/?digest={}", repo(number % REPOS), blob.digest);
+        http.post(url).body(blob.bytes).send().await?.error_for_status().map(drop)
+    });
+    Ok(uploads.buffer_unordered(UPLOADERS).try_collect::<()>().await?)
 }
 
 async fn create_untagged_repos(cluster: &Cluster) -> Result<()> {

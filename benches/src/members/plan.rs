@@ -24,7 +24,7 @@ impl TopicPlan for MembersPlan {
         ("join", "time for a node to join a cluster with many tags, and writes at the leader meanwhile"),
         ("tenth", "data that moves when the tenth node joins"),
         ("remove", "interruption of writes when the leader is removed, without distance and at 100 ms"),
-        ("growth", "requests and start of a node with ten million manifests; runs only if it is selected by name"),
+        ("growth", "requests and start of a node with ten million manifests and a million blobs; runs only if named"),
     ];
 
     fn full() -> Self {

@@ -21,8 +21,6 @@ const REPO: &str = "compare/cold";
 const NEAR_REPO: &str = "compare/near";
 /// Size of the blobs in it, in MiB.
 const NEAR_MIB: u64 = 10;
-/// Largest acceptable time until the first bytes: round trips, and milliseconds for the work of the nodes.
-const FIRST_BYTES: (f64, f64) = (1.5, 10.0);
 const WITHIN: Duration = Duration::from_secs(120);
 
 /// Metric: bytes that a node has read from its peers.
@@ -58,7 +56,6 @@ pub async fn first_bytes(bench: &mut Bench, site: &Site) -> Result<ChartId> {
     );
     let title = "First bytes of a cold blob in a far region";
     let chart = bench.chart("wan-pull", title, ("round trips", Better::Lower), note);
-    bench.set_goal(chart, FIRST_BYTES.0 + FIRST_BYTES.1 / rtt);
     site.keep_near_leader(NEAR_REPO).await?;
     // Once, because a repetition may get a used connection.
     add_first_bytes(bench, site, chart, "new connections").await;
