@@ -57,8 +57,17 @@ impl Invariant for StatusIsTruthful {
 fn statuses_that_know<'a>(evidence: &'a Evidence, outage: &'a Outage<'_>) -> impl Iterator<Item = &'a StatusSample> {
     evidence.statuses.iter().filter(move |status| {
         let is_due = outage.from.0 + NOTICED_WITHIN <= status.at.0 && status.at.0 + ANSWERED_WITHIN <= outage.to.0;
+        let is_due = is_due && !was_removed(evidence, outage, status);
         is_due && outage.subject != Subject::Node(status.node) && is_of_healthy_node(evidence, status)
     })
+}
+
+/// Whether an operator has removed the failing node within the last minute. The status covers only members.
+fn was_removed(evidence: &Evidence, outage: &Outage<'_>, status: &StatusSample) -> bool {
+    let Subject::Node(node) = outage.subject else { return false };
+    let removals = ["remove", "replace"].map(|fault| format!("{fault} {}", evidence.name(node)));
+    let from = Micros(status.at.0.saturating_sub(NOTICED_WITHIN));
+    evidence.events.iter().any(|event| removals.contains(&event.fault) && event.overlaps(from, status.at))
 }
 
 fn is_of_healthy_node(evidence: &Evidence, status: &StatusSample) -> bool {

@@ -155,6 +155,7 @@ async fn a_drain_survives_restarts_and_can_be_cancelled_halfway() -> Result<()> 
     // So that no other node can take the copies of the fourth one.
     cluster.set_repos(drained, "drains", &json!({"copies": 3})).await?;
     cluster.registry(drained).push(REPO, "v1", &image).await?;
+    cluster.registry(drained).push("movable", "v1", &Image::seeded(seed + 2, &[5_000; 40])).await?;
     cluster.wait_settled(0..4, WITHIN).await?;
 
     // The absent node should get some of the copies, so the drain cannot end.

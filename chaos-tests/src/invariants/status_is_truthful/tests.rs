@@ -90,6 +90,14 @@ fn only_the_status_of_a_healthy_node_is_judged() {
 }
 
 #[test]
+fn the_status_need_not_name_a_removed_node() {
+    for (fault, violations) in [("remove b-1", 0), ("replace b-1", 0), ("kill b-1", 1)] {
+        let evidence = Evidence { events: vec![event(fault, 0, None)], ..with_status(sick_node(), ALL_WORK, &[]) };
+        assert_eq!(StatusIsTruthful.check(&evidence).len(), violations, "{fault}");
+    }
+}
+
+#[test]
 fn invalid_requests_and_lost_calls_from_other_regions_are_no_outage() {
     let mut remote = put("m").lost();
     remote.0.node = 1;

@@ -107,6 +107,6 @@ async fn a_region_stays_in_its_bucket_if_its_disks_lack_the_space() -> Result<()
     let config = &cluster.nodes()[0].data.join("portolan.toml");
     std::fs::write(config, std::fs::read_to_string(config)? + "\n[storage]\nreserve_bytes = \"1000TB\"\n")?;
     cluster.restart(0)?;
-    wait_text(&cluster, "/api/v1/cluster", "pushes and pulls work").await?;
+    wait_text(&cluster, "/api/v1/cluster", "pushes fail at eu-west-1").await?;
     check_refused(&cluster, &[], &["--disks"], "lack the space").await
 }
