@@ -47,6 +47,7 @@ fn mirrors() -> Result<Scenario> {
         (12, 24, "pause us-east-2"),
         (27, 31, "kill ap-south-1"),
         (34, 38, "restart eu-west-1"),
+        (40, 43, "kill us-east-1"),
     ])?;
     scenario.length = Duration::from_secs(45);
     Ok(scenario)

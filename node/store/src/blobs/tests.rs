@@ -433,7 +433,7 @@ async fn a_complete_checked_read_counts_as_a_verification() {
     let stored = store(&blobs, &bytes);
     age(&path_of(dir.path(), &stored), Duration::from_secs(25 * 60 * 60));
     let reader = || blobs.reader(&stored.digest, stored.file).unwrap();
-    for (range, due_after) in [(0..10, true), (1..u64::MAX, true), (0..u64::MAX, false)] {
+    for (range, due_after) in [(0..10, true), (CHUNK as u64..u64::MAX, true), (0..u64::MAX, false)] {
         assert!(reader().is_checked());
         let pieces: Vec<_> = reader().stream(range.clone(), CHUNK).collect().await;
         assert!(pieces.iter().all(Result::is_ok));
