@@ -66,7 +66,8 @@ pub async fn run(report: &mut Report, size_mib: u64) -> Result<()> {
 }
 
 async fn start_cluster() -> Result<Cluster> {
-    let mut cluster = Cluster::create(Machines::loopback(&["eu", "us"]), Options::default()).await?;
+    let options = Options { nodes_per_region: 1, ..Options::default() };
+    let mut cluster = Cluster::create(Machines::loopback(&["eu", "us"]), options).await?;
     cluster.join(&["eu"]).await?;
     cluster.wait_writable(2).await?;
     cluster.command(0, &["repo", "set", "bench", "--regions", "eu"]).await?;
