@@ -352,7 +352,7 @@ impl Fetches {
     /// Turns a complete file into a blob. Returns an error if the digest is wrong. The file is removed then.
     async fn seal(&self, fetch: &Fetch, part: ChunkedPart) -> Result<TransferOutcome, DigestMismatch> {
         let span = debug_span!("store", digest = %fetch.digest, size = fetch.size);
-        // The syncs of a short file take milliseconds, and then the end of its pull implies that the node has it.
+        // Readers of a short file wait for its syncs, which are quick, so a completed pull implies a stored file.
         if fetch.size > SLOW_SYNC_BYTES && part.reader().digest() == Some(fetch.digest) {
             fetch.progress.send_modify(|progress| progress.is_verified = true);
         }
