@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use super::{Blobs, CHUNK_BYTES, PartKind, StoredFile};
+use super::{BlobReader, Blobs, CHUNK_BYTES, PartKind, StoredFile};
 use crate::config::{StoreConfig, VerifyReads};
 use crate::error::StoreError;
 use bytes::Bytes;
@@ -181,7 +181,7 @@ fn an_open_reader_outlives_the_removal_of_its_file() {
 }
 
 /// Leaves only the pages at these offsets of a file in the page cache.
-fn cache_only(path: &Path, offsets: &[u64]) -> std::fs::File {
+fn cache_only(path: &Path, offsets: &[u64]) {
     let file = std::fs::File::open(path).unwrap();
     for advice in [Advice::DontNeed, Advice::Random] {
         fadvise(&file, 0, None, advice).unwrap();
@@ -189,7 +189,16 @@ fn cache_only(path: &Path, offsets: &[u64]) -> std::fs::File {
     for offset in offsets {
         file.read_exact_at(&mut [0], *offset).unwrap();
     }
-    file
+}
+
+/// Whether the reader notices that only these pages are cached. Tries repeatedly: the probe of a missing page starts
+/// its read, and finds the page if the thread is preempted until that has ended.
+fn notices_gaps(reader: &BlobReader, path: &Path, cached: &[u64]) -> bool {
+    let whole = 0..path.metadata().unwrap().len();
+    (0..100).any(|_| {
+        cache_only(path, cached);
+        !reader.is_cached(&whole)
+    })
 }
 
 #[test]
@@ -200,9 +209,10 @@ fn a_range_is_cached_only_if_the_middle_is_cached_too() {
     let stored = store(&blobs, &vec![7; 4 << 20]);
     let reader = blobs.reader(&stored.digest, stored.file).unwrap();
     // Another reader has loaded both ends.
-    let file = cache_only(&path_of(dir.path(), &stored), &[0, LENGTH - 1]);
-    assert!(!reader.is_cached(&(0..LENGTH)));
+    let path = path_of(dir.path(), &stored);
+    assert!(notices_gaps(&reader, &path, &[0, LENGTH - 1]));
     reader.load(&(0..LENGTH)).unwrap();
+    let file = std::fs::File::open(path).unwrap();
     let can_tell = preadv2(&file, &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT).is_ok();
     assert_eq!(reader.is_cached(&(0..LENGTH)), can_tell);
     assert!(reader.is_cached(&(5..5)));
@@ -214,9 +224,9 @@ fn during_a_load_a_range_with_small_gaps_is_not_cached() {
     let dir = tempfile::tempdir().unwrap();
     let (blobs, length) = (open(dir.path()), 1 << 20);
     let stored = store(&blobs, &vec![7; 1 << 20]);
-    cache_only(&path_of(dir.path(), &stored), &[0, length / 2, length - 1]);
+    let reader = blobs.reader(&stored.digest, stored.file).unwrap();
     blobs.shared.loads.fetch_add(1, Ordering::Relaxed);
-    assert!(!blobs.reader(&stored.digest, stored.file).unwrap().is_cached(&(0..length)));
+    assert!(notices_gaps(&reader, &path_of(dir.path(), &stored), &[0, length / 2, length - 1]));
 }
 
 #[test]

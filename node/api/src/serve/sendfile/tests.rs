@@ -225,11 +225,17 @@ async fn responses_have_the_requested_bytes_in_order() {
 #[tokio::test]
 async fn a_partly_evicted_piece_is_loaded_on_another_thread() {
     let (server, _) = FileServer::start().await;
-    let mut body = server.service.body(FileLane::default(), &(0..SIZE)).await;
-    evict_partly(&body.file);
-    body.frame().await.unwrap().unwrap();
-    assert!(body.loading.is_some(), "the second piece would block the thread of the connection");
-    drop(body);
+    let deadline = Instant::now() + TIMEOUT;
+    // The probe of a missing page starts its read, and finds the page if the thread is preempted until that has ended.
+    loop {
+        let mut body = server.service.body(FileLane::default(), &(0..SIZE)).await;
+        evict_partly(&body.file);
+        body.frame().await.unwrap().unwrap();
+        if body.loading.is_some() {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the second piece would block the thread of the connection");
+    }
     server.stop().await;
 }
 
