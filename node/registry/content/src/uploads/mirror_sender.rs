@@ -62,6 +62,8 @@ enum MirrorError {
     Abandoned,
     #[error("its region must no longer store the bytes")]
     Forbidden,
+    #[error("cannot read whether its region may store the bytes: {0}")]
+    Policy(ViewError),
     #[error("it took no bytes for {STALL_TIMEOUT:?}")]
     Stalled,
     #[error("it refused the upload: {0:?}")]
@@ -86,7 +88,7 @@ impl MirrorSender {
         let sent = tokio::select! {
             sent = self.send_all(algorithm) => sent,
             () = self.wait_for_stall() => Err(MirrorError::Stalled),
-            () = self.wait_until_forbidden() => Err(MirrorError::Forbidden),
+            read = self.wait_until_forbidden() => Err(read.map_or_else(MirrorError::Policy, |()| MirrorError::Forbidden)),
         };
         self.progress.send_modify(|progress| progress.is_over = true);
         let finish = async { self.call(UploadAction::Finish { digest: sent?, chunk: ChunkHeaders::default() }).await };
@@ -121,6 +123,7 @@ impl MirrorSender {
                 Ok(length) => {
                     call_bytes = next_call_bytes(length.saturating_sub(stored), began.elapsed());
                     stored = length;
+                    failures = 0;
                 }
                 Err(MirrorError::Call(_) | MirrorError::Refused(UploadFault::Idle { .. })) if failures < ATTEMPTS => {
                     sleep(RETRY_PAUSE).await;
@@ -147,14 +150,15 @@ impl MirrorSender {
         }
     }
 
-    async fn wait_until_forbidden(&self) {
+    async fn wait_until_forbidden(&self) -> Result<(), ViewError> {
         let is_allowed = |view: &dyn View| -> Result<bool, ViewError> {
             let regions = policies::effective(view, &self.repo)?.regions;
             Ok(query::node(view, self.node)?.is_some_and(|node| regions.allow(&node.region)))
         };
-        while self.layers.consensus.local().read(is_allowed).unwrap_or(false) {
+        while self.layers.consensus.local().read(is_allowed)? {
             sleep(RESIDENCY_INTERVAL).await;
         }
+        Ok(())
     }
 
     async fn wait_for_stall(&self) {
