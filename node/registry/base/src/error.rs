@@ -291,7 +291,7 @@ pub enum RegistryError {
     #[error("too many concurrent {0}; retry later")]
     Busy(&'static str),
     /// The blobs do not have the copies that the ack policy requires within the deadline. Repeat the push.
-    #[error("{} blobs of the image do not have enough copies yet; {}", .0.len(), ack_advice(.0.first()))]
+    #[error("{} not have enough copies yet; {}", pending_subject(.0.len()), ack_advice(.0.first()))]
     AckPending(Vec<PendingBlob>),
     /// The write found no quorum in time. It may still take effect; repeating it is safe.
     #[error("the cluster did not confirm the write in time")]
@@ -396,6 +396,10 @@ fn ack_advice(blob: Option<&PendingBlob>) -> String {
         Some(shortfall) => format!("{shortfall}; see `portolan cluster status`, then push again"),
         None => "copying continues, push again".to_owned(),
     }
+}
+
+fn pending_subject(blobs: usize) -> String {
+    if blobs == 1 { "1 blob of the image does".to_owned() } else { format!("{blobs} blobs of the image do") }
 }
 
 /// The name of a bucket in reports that otherwise name nodes. Their readers need not know its URL.
