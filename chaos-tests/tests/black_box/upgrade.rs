@@ -21,6 +21,7 @@ use load::Load;
 use portolan_oci::Digest;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Machines, Options, PATIENT, fast_changes};
+use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, seed, state_hash, tool, wait};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -127,6 +128,26 @@ async fn a_mixed_cluster_elects_leaders_and_transfers_the_leadership_in_both_dir
     change_leaders(&mut cluster, &load, 2, [0, 1]).await?;
     load.stop(&cluster).await?;
     state_hash::wait_until_equal(&cluster).await?;
+    cluster.stop().await?;
+    Ok(())
+}
+
+/// The release knows no mirrors, so the copies follow the upload, whichever version has received it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mixed_cluster_copies_large_layers_after_their_upload() -> Result<()> {
+    let Some(released) = binary_or_skip(RELEASED[RELEASED.len() - 1]) else { return Ok(()) };
+    let mut cluster = Cluster::start(Options { program: Some(released), ..Options::patient() }).await?;
+    cluster.command(0, &["repo", "set", "models", "--ack-regions", "3", "--ack-copies", "1"]).await?;
+    cluster.terminate(0).await?;
+    cluster.replace_program(0, &binary());
+    cluster.restart(0)?;
+    cluster.wait_writable(0).await?;
+    for (from, to) in [(0, 1), (1, 0)] {
+        let (tag, image) = (format!("v{from}"), Image::seeded(from as u64, &[20 << 20]));
+        cluster.registry(from).push("models/a", &tag, &image).await?;
+        cluster.registry(to).pull_and_compare("models/a", &tag, &image).await?;
+    }
+    assert!(cluster.metrics(0).await?.sum("portolan_upload_mirrors_total") < 1.0);
     cluster.stop().await?;
     Ok(())
 }

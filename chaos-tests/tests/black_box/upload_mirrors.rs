@@ -8,7 +8,7 @@ use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
 use std::fs;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const REPO: &str = "team/model";
 const MIB: u64 = 1 << 20;
@@ -84,7 +84,11 @@ pub(crate) async fn wait_outcomes(cluster: &Cluster, outcome: &str, count: u32) 
 }
 
 async fn wait_no_mirror(cluster: &Cluster) -> Result<()> {
-    wait::until("the removal of the mirror", WITHIN, async || {
+    wait_no_mirror_within(cluster, WITHIN).await
+}
+
+async fn wait_no_mirror_within(cluster: &Cluster, within: Duration) -> Result<()> {
+    wait::until("the removal of the mirror", within, async || {
         let parts = fs::read_dir(cluster.nodes()[MIRROR].data.join("uploads")).map_err(|error| error.to_string())?;
         if parts.count() == 0 { Ok(()) } else { Err("its part exists".to_owned()) }
     })
@@ -112,6 +116,18 @@ async fn a_mirror_whose_call_has_ended_continues_from_its_own_length() -> Result
     upload.send(17..20).await?;
     upload.complete(&cluster).await?;
     wait_outcomes(&cluster, "stored", 1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_ends_after_ten_idle_minutes_and_its_upload_continues() -> Result<()> {
+    const IDLE: Duration = Duration::from_secs(600);
+    let (cluster, began) = (start(&[]).await?, Instant::now());
+    let upload = SteppedUpload::mirrored(&cluster, 20).await?;
+    wait_no_mirror_within(&cluster, IDLE + WITHIN).await?;
+    assert!(began.elapsed() >= IDLE, "the mirror ended after {:?}", began.elapsed());
+    wait_outcomes(&cluster, "cancelled", 1).await?;
+    upload.send(17..20).await?;
+    upload.complete(&cluster).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

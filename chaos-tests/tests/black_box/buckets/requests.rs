@@ -182,7 +182,7 @@ async fn a_cold_pull_costs_one_request_for_each_segment_and_one_for_the_table() 
         (small, PullPattern::Whole, 7),
         (large, PullPattern::Whole, 17),
         (large, PullPattern::Containerd, 20),
-        (large, PullPattern::Ollama, 21),
+        (large, PullPattern::Ollama, 20),
     ] {
         // One of them is the relay.
         for node in 0..2 {
