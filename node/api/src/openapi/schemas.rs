@@ -1,10 +1,14 @@
 //! Generates the schemas of the API description from the types of requests and responses.
 
 use crate::endpoint::AnyEndpoint;
+use crate::typed_text::FILE_FIELDS;
 use schemars::generate::SchemaSettings;
 use schemars::transform::transform_subschemas;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
+
+/// A text without the characters that [`crate::typed_text`] refuses.
+const ONE_LINE: &str = r"^[^\u0000-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]*$";
 
 /// The schemas of the endpoints so far.
 pub(super) struct ApiSchemas {
@@ -38,10 +42,28 @@ impl ApiSchemas {
             schema.remove("additionalProperties");
             schema.remove("example");
         }
+        self.bodies.values_mut().for_each(restrict_texts);
         schemas.extend(self.bodies);
         schemas.values_mut().filter_map(|schema| <&mut Schema>::try_from(schema).ok()).for_each(simplify);
         schemas.extend([("Errors".to_owned(), errors()), ("Description".to_owned(), openapi())]);
         schemas
+    }
+}
+
+/// Adds the rule for all texts in a request to those that have no stricter one.
+fn restrict_texts(schema: &mut Value) {
+    let is_text = schema["type"] == "string" || schema["type"][0] == "string";
+    if is_text && ["pattern", "enum", "const", "format"].iter().all(|keyword| schema[keyword].is_null()) {
+        schema["pattern"] = ONE_LINE.into();
+    }
+    for (name, field) in schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten() {
+        if !FILE_FIELDS.contains(&name.as_str()) {
+            restrict_texts(field);
+        }
+    }
+    schema.get_mut("items").into_iter().for_each(restrict_texts);
+    for keyword in ["anyOf", "oneOf"] {
+        schema.get_mut(keyword).and_then(Value::as_array_mut).into_iter().flatten().for_each(restrict_texts);
     }
 }
 
