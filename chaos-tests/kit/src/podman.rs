@@ -1,7 +1,7 @@
 //! Runs containers with podman. Each test has its own images and containers, in a temporary folder.
 
 use crate::Result;
-use crate::tool::Home;
+use crate::tool::{Home, is_installed};
 
 /// Options of `podman run` for machines on which root may not raise limits. Without them, the container does not start.
 const LIMITS: [&str; 4] = ["--ulimit", "nofile=16384:16384", "--ulimit", "nproc=4096:4096"];
@@ -24,7 +24,11 @@ impl Podman {
         let [storage, run, tmp] = ["storage", "run", "tmp"].map(folder);
         // This driver works on any file system.
         let store = ["--storage-driver", "vfs", "--root", &storage, "--runroot", &run, "--tmpdir", &tmp];
-        let store = store.map(str::to_owned).to_vec();
+        let mut store = store.map(str::to_owned).to_vec();
+        // podman prefers crun, which does not support machines with both versions of cgroups.
+        if is_installed("runc") {
+            store.push("--runtime=runc".to_owned());
+        }
         Ok(Self { home, store })
     }
 
