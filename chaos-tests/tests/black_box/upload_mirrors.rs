@@ -157,7 +157,10 @@ async fn an_upload_continues_without_a_mirror_that_refuses() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_continues_without_a_mirror_that_stalls() -> Result<()> {
-    let cluster = start(&[("PORTOLAN_PEER_BULK_KEEPALIVE_TIMEOUT_MS", "10min")]).await?;
+    // The paused node may miss the cancellation. Its mirror then has to expire.
+    let cluster =
+        start(&[("PORTOLAN_PEER_BULK_KEEPALIVE_TIMEOUT_MS", "10min"), ("PORTOLAN_UPLOADS_SWEEP_INTERVAL_MS", "1s")])
+            .await?;
     let upload = SteppedUpload::mirrored(&cluster, 80).await?;
     cluster.pause(MIRROR)?;
     upload.send(17..80).await?;
@@ -222,7 +225,10 @@ async fn concurrent_layers_do_not_outrun_a_slow_link() -> Result<()> {
     };
     assert_eq!(futures::future::try_join_all([18, 19, 21, 22].map(push)).await?, [201; 4]);
     wait_outcomes(&cluster, "stored", 4).await?;
-    wait_metric(&cluster, MIRROR, (FETCHED, ""), (80 * MIB) as f64).await
+    // Replication may begin a copy of its own just before a mirror has recorded its location.
+    let copied_mib = cluster.metrics(MIRROR).await?.sum(FETCHED) / MIB as f64;
+    assert!((80.0..88.0).contains(&copied_mib), "{copied_mib} MiB");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

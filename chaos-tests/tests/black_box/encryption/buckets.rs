@@ -150,7 +150,8 @@ async fn encryption_adds_no_request_to_pushes_and_pulls_and_ends_redirects() -> 
     cluster.registry(0).pull_and_compare(REPO, "v1", &image).await?;
     assert_eq!(take_counts(&minio), RequestCounts { reads: 3, ..RequestCounts::default() });
     pull(&cluster, 0, &blob).await?;
-    assert_eq!(take_counts(&minio), RequestCounts { reads: 4, ..RequestCounts::default() });
+    // Six pieces and the checksum table, as without encryption.
+    assert_eq!(take_counts(&minio), RequestCounts { reads: 7, ..RequestCounts::default() });
 
     empty_caches(&mut cluster).await?;
     for range in [(40 << 20) - 1..(40 << 20) + 1, (48 << 20) - 5..48 << 20, 3..700_000] {
