@@ -8,12 +8,13 @@ use crate::invariants::Invariant;
 use crate::invariants::fixtures::{Step, caught, delete, delete_manifest, evidence, get, passes, put};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::time::{Duration, Instant};
+use rustix::time::{ClockId, clock_gettime};
+use std::time::Duration;
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
 use todc_utils::specifications::Specification;
 
-/// Time limit for a search that would otherwise take hours, also on a busy machine.
+/// Limit of the processor time for a search that would otherwise take hours.
 const LIMIT: Duration = Duration::from_secs(100);
 
 const NAMED: &str = "no order of the writes to r:t explains";
@@ -217,6 +218,11 @@ fn valid_history(random: &mut StdRng, count: usize, clients: u64, lose: u32) -> 
     steps
 }
 
+/// Unlike the time on a clock, that of this thread does not grow on a busy machine.
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap()
+}
+
 #[test]
 fn thousands_of_operations_with_lost_responses_are_checked_in_time() {
     let seed = 6;
@@ -224,15 +230,15 @@ fn thousands_of_operations_with_lost_responses_are_checked_in_time() {
     let steps = valid_history(&mut StdRng::seed_from_u64(seed), 3_000, 6, 12);
     let unknown = steps.iter().filter(|step| step.0.outcome() == crate::history::Outcome::Unknown).count();
     assert!(unknown >= 50, "only {unknown}");
-    let begun = Instant::now();
+    let begun = cpu_time();
     fits(steps.clone());
-    eprintln!("fits in {:?}", begun.elapsed());
+    eprintln!("fits in {:?}", cpu_time() - begun);
     // The worst case: a contradiction at the end, which is then shortened.
     let read = steps.iter().find(|step| step.0.seen.digest.is_some()).unwrap().0.seen.digest.clone();
     let bad = get(read.as_deref()).at(100_000, 100_001);
     let found = caught(&TagsLinearizable, &evidence(steps.into_iter().chain([bad])), NAMED, 3);
-    eprintln!("found and shortened in {:?}: {found:#?}", begun.elapsed());
-    assert!(begun.elapsed() < LIMIT, "{:?}", begun.elapsed());
+    eprintln!("found and shortened in {:?}: {found:#?}", cpu_time() - begun);
+    assert!(cpu_time() - begun < LIMIT, "{:?}", cpu_time() - begun);
 }
 
 #[test]
@@ -240,11 +246,11 @@ fn many_lost_pushes_before_many_deletes_are_checked_in_time() {
     let lost = (0..200).map(|number| put(&format!("u{number}")).lost().at(number, number + 10));
     let deletes = (0..200).map(|number| delete().at(1_000 + number * 10, 1_001 + number * 10));
     let steps: Vec<Step> = lost.chain(deletes).collect();
-    let begun = Instant::now();
+    let begun = cpu_time();
     fits(steps.clone());
     let one_more = steps.into_iter().chain([delete().at(5_000, 5_001)]);
     contradicts(one_more, 201);
-    assert!(begun.elapsed() < LIMIT, "{:?}", begun.elapsed());
+    assert!(cpu_time() - begun < LIMIT, "{:?}", cpu_time() - begun);
 }
 
 #[test]
@@ -258,10 +264,10 @@ fn many_lost_pushes_that_are_read_late_are_checked_in_time() {
     let seen =
         (0..50).rev().map(|number| get(Some(&format!("u{number}"))).at(20_000 - number * 10, 20_001 - number * 10));
     let steps: Vec<Step> = lost.chain(busy).chain(seen).collect();
-    let begun = Instant::now();
+    let begun = cpu_time();
     fits(steps.clone());
     contradicts(steps.into_iter().chain([get(Some("d1399")).at(30_000, 30_001)]), 4);
-    assert!(begun.elapsed() < LIMIT, "{:?}", begun.elapsed());
+    assert!(cpu_time() - begun < LIMIT, "{:?}", cpu_time() - begun);
 }
 
 /// A register for the oracle.
