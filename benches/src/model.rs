@@ -51,13 +51,11 @@ pub async fn run(report: &mut Report, size_mib: u64) -> Result<()> {
 
     let mut peaks = Vec::new();
     for pattern in [PullPattern::Whole, PullPattern::Containerd, PullPattern::Ollama] {
-        if pattern != PullPattern::Whole {
-            remove_far_copy(&mut cluster, &layer).await?;
-        }
         let started = Instant::now();
         layer.pull_as(pattern, &cluster.nodes()[FAR].registry, REPO).await?;
         report.add_ratio(format!("model, cold pull / link: {pattern:?}"), &[started.elapsed().as_secs_f64()], &[link]);
         peaks.push(process::peak_mib(cluster.pid(FAR)?.as_raw_nonzero().get())?);
+        remove_far_copy(&mut cluster, &layer).await?;
     }
     for node in [0, 2] {
         peaks.push(process::peak_mib(cluster.pid(node)?.as_raw_nonzero().get())?);
