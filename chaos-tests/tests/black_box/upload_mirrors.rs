@@ -225,10 +225,7 @@ async fn concurrent_layers_do_not_outrun_a_slow_link() -> Result<()> {
     };
     assert_eq!(futures::future::try_join_all([18, 19, 21, 22].map(push)).await?, [201; 4]);
     wait_outcomes(&cluster, "stored", 4).await?;
-    // Replication may begin a copy of its own just before a mirror has recorded its location.
-    let copied_mib = cluster.metrics(MIRROR).await?.sum(FETCHED) / MIB as f64;
-    assert!((80.0..88.0).contains(&copied_mib), "{copied_mib} MiB");
-    Ok(())
+    wait_metric(&cluster, MIRROR, (FETCHED, ""), (80 * MIB) as f64).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
