@@ -188,8 +188,9 @@ impl Fetch {
         self.readers.borrow().all() == 0 && !self.outlasts_readers()
     }
 
+    /// A complete file is worth its digest, although the hash may be minutes behind the readers of ranges.
     fn outlasts_readers(&self) -> bool {
-        self.wanted.load(Ordering::Acquire) || self.progress.borrow().is_verified
+        self.wanted.load(Ordering::Acquire) || self.chunks().is_some_and(|chunks| chunks.bytes() == self.size)
     }
 
     /// Waits until the transfer has no readers and no policy requires it. If ranges were read, this has to last for
@@ -213,6 +214,8 @@ impl Fetch {
         self.received.store(chunks.bytes(), Ordering::Relaxed);
         let attempt = FetchAttempt { number, reader: chunks.bytes_reader(), written: chunks.front(), chunks };
         self.progress.send_modify(|progress| progress.attempt = Some(attempt));
+        // Wakes the task in `wait_idle`, because the previous attempt may have outlasted its readers.
+        self.readers.send_modify(|_| {});
     }
 
     pub(crate) fn receiving_from(&self, node: NodeId) {

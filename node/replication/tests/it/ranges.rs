@@ -357,3 +357,20 @@ async fn all_ranges_of_a_pull_share_one_request_for_the_table() {
     assert_eq!(cluster.nodes[0].tamper.tables(), 1);
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn complete_ranges_become_a_copy_although_the_hash_is_behind() {
+    let cluster =
+        Cluster::start(Plan { config: ReplicationConfig { range_keep_ms: 1, ..plan().config }, ..plan() }).await;
+    let (size, reader) = (48 * MIB, &cluster.nodes[2]);
+    let digest = cluster.nodes[0].push(&blob(30, size)).await;
+    reader.wait_known(&digest).await;
+    let between_ranges = reader.replication.open(&digest, Some(CHUNK..size)).await.unwrap();
+    // The hash can only begin with the last range.
+    for range in [CHUNK..size, 0..CHUNK] {
+        read_all(reader.replication.open(&digest, Some(range)).await.unwrap()).await.unwrap();
+    }
+    drop(between_ranges);
+    reader.wait_recorded(&digest).await;
+    cluster.shutdown().await;
+}
