@@ -109,6 +109,14 @@ impl HttpsClient {
             // Plain HTTP also works on a system without certificates.
             None => TrustStore::from_system().unwrap_or_else(|_| TrustStore::empty()),
         };
+        Self::within(trust, reach)
+    }
+
+    /// Creates a client that connects only within `reach`, and trusts these CA certificates.
+    ///
+    /// # Errors
+    /// The certificates cannot be used.
+    pub fn within(trust: TrustStore, reach: NetworkReach) -> Result<Self, IdentityError> {
         Self::build(&tls_config(trust, None)?, Some(reach))
     }
 

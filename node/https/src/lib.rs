@@ -5,13 +5,16 @@
 //!
 //! In reading order:
 //! - [`TrustStore`]: CA certificates of a file or of the system;
-//! - [`HttpsClient`]: sends requests to `https://` and `http://` URLs.
+//! - [`HttpsClient`]: sends requests to `https://` and `http://` URLs;
+//! - [`CredentialHelper`]: gets the login for a registry from another program.
 
 mod client;
+mod credential_helper;
 mod guard;
 mod trust;
 mod verifier;
 
 pub use client::{ClientIdentity, HttpsClient, IdentityError, ResponseBody, SendError, tls_config};
+pub use credential_helper::{CredentialHelper, DockerLogin, HelperFailure};
 pub use guard::{NetworkReach, RefusedAddress};
 pub use trust::{TrustStore, TrustStoreError};

@@ -123,6 +123,17 @@ impl TrustStore {
         Ok(Self { roots, certificates: found.certs, origin })
     }
 
+    /// Adds the certificates of the system, if it has any.
+    #[must_use]
+    pub fn and_system(mut self) -> Self {
+        if let Ok(system) = Self::from_system() {
+            self.roots.roots.extend(system.roots.roots);
+            self.certificates.extend(system.certificates);
+            self.origin = format!("{} and the {}", self.origin, system.origin);
+        }
+        self
+    }
+
     /// Begins the TLS settings of a client that trusts these certificates.
     ///
     /// # Errors

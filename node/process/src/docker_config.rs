@@ -1,37 +1,19 @@
 //! The logins that docker stores: in its configuration file, or with the credential helper that this file names.
 
 use data_encoding::BASE64;
+pub use portolan_https::DockerLogin;
+use portolan_https::{CredentialHelper, HelperFailure};
 use serde_json::{Map, Value, json};
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 
 /// Time limit for a credential helper, which may ask the user to unlock a keychain.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
-/// User name with which credential helpers store a token instead of a password.
-const TOKEN_NAME: &str = "<token>";
-/// Begin of the message of a credential helper that has no login for a registry.
-const NOT_FOUND: &str = "credentials not found";
 /// Key of the logins in the file.
 const LOGINS: &str = "auths";
-
-/// A login.
-pub enum DockerLogin {
-    /// A user or robot with its password or secret.
-    Password {
-        /// The name.
-        name: String,
-        /// The password or secret.
-        password: String,
-    },
-    /// A sign-in token.
-    Token(String),
-}
 
 /// Why the logins of docker cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -48,13 +30,8 @@ pub enum DockerConfigError {
         source: io::Error,
     },
     /// The credential helper failed.
-    #[error("{program}: {reason}")]
-    Helper {
-        /// The program.
-        program: String,
-        /// Its message, or the reason why it has none.
-        reason: String,
-    },
+    #[error(transparent)]
+    Helper(#[from] HelperFailure),
 }
 
 /// The configuration of docker.
@@ -93,7 +70,7 @@ impl DockerConfig {
     /// Fails if the credential helper does.
     pub async fn login(&self, registry: &str) -> Result<Option<DockerLogin>, DockerConfigError> {
         match self.helper(registry) {
-            Some(program) => ask_helper(&program, registry).await,
+            Some(helper) => Ok(helper.get(registry).await?),
             None => Ok(self.stored_login(registry)),
         }
     }
@@ -103,12 +80,8 @@ impl DockerConfig {
     /// # Errors
     /// Fails if the credential helper does, or the file cannot be written.
     pub async fn store(mut self, registry: &str, name: &str, token: &str) -> Result<(), DockerConfigError> {
-        let login = if let Some(program) = self.helper(registry) {
-            let login = json!({ "ServerURL": registry, "Username": TOKEN_NAME, "Secret": token });
-            let output = run_helper(&program, "store", &login.to_string()).await?;
-            if !output.status.success() {
-                return Err(helper_failure(&program, &output));
-            }
+        let login = if let Some(helper) = self.helper(registry) {
+            helper.store_token(registry, token).await?;
             // `docker logout` looks for this entry.
             json!({})
         } else {
@@ -131,10 +104,10 @@ impl DockerConfig {
     }
 
     /// The program that has the login for a registry; `None` if the file itself has it.
-    fn helper(&self, registry: &str) -> Option<String> {
+    fn helper(&self, registry: &str) -> Option<CredentialHelper> {
         let of_registry = self.content.get("credHelpers").and_then(|helpers| helpers.get(registry));
         let name = of_registry.or_else(|| self.content.get("credsStore"))?.as_str()?;
-        (!name.is_empty()).then(|| format!("docker-credential-{name}"))
+        (!name.is_empty()).then(|| CredentialHelper::new(name, HELPER_TIMEOUT))
     }
 
     fn stored_login(&self, registry: &str) -> Option<DockerLogin> {
@@ -155,48 +128,6 @@ impl DockerConfig {
 fn host_of(key: &str) -> &str {
     let address = key.split_once("://").map_or(key, |(_, address)| address);
     address.split('/').next().unwrap_or_default()
-}
-
-async fn ask_helper(program: &str, registry: &str) -> Result<Option<DockerLogin>, DockerConfigError> {
-    let output = run_helper(program, "get", registry).await?;
-    if !output.status.success() {
-        let has_none = String::from_utf8_lossy(&output.stdout).trim_start().starts_with(NOT_FOUND);
-        return if has_none { Ok(None) } else { Err(helper_failure(program, &output)) };
-    }
-    let login: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    Ok(match (login["Username"].as_str(), login["Secret"].as_str()) {
-        (_, None | Some("")) => None,
-        (Some(TOKEN_NAME), Some(token)) => Some(DockerLogin::Token(token.to_owned())),
-        (name, Some(password)) => {
-            Some(DockerLogin::Password { name: name.unwrap_or_default().to_owned(), password: password.to_owned() })
-        }
-    })
-}
-
-async fn run_helper(program: &str, action: &str, input: &str) -> Result<Output, DockerConfigError> {
-    let run = async {
-        let mut command = Command::new(program);
-        command.arg(action).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
-        let mut helper = command.spawn()?;
-        if let Some(mut stdin) = helper.stdin.take() {
-            // A helper that does not read its input says why.
-            let _ = stdin.write_all(input.as_bytes()).await;
-        }
-        helper.wait_with_output().await
-    };
-    let failure = |reason| DockerConfigError::Helper { program: program.to_owned(), reason };
-    match tokio::time::timeout(HELPER_TIMEOUT, run).await {
-        Ok(output) => output.map_err(|error| failure(error.to_string())),
-        Err(_) => Err(failure(format!("no answer within {} s", HELPER_TIMEOUT.as_secs()))),
-    }
-}
-
-/// The error of a helper, which prints its message to standard output.
-fn helper_failure(program: &str, output: &Output) -> DockerConfigError {
-    let message = String::from_utf8_lossy(&output.stdout);
-    let reason = message.lines().next().filter(|line| !line.trim().is_empty());
-    let reason = reason.map_or_else(|| output.status.to_string(), str::to_owned);
-    DockerConfigError::Helper { program: program.to_owned(), reason }
 }
 
 /// Names under which docker may have stored a login for a node, the usual one first. The two names of this machine

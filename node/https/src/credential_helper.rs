@@ -1,0 +1,110 @@
+//! Programs that keep or create the logins for registries, with the protocol of docker.
+
+use serde_json::{Value, json};
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// User name with which credential helpers store a token instead of a password.
+const TOKEN_NAME: &str = "<token>";
+/// Begin of the message of a credential helper that has no login for a registry.
+const NOT_FOUND: &str = "credentials not found";
+const MAX_OUTPUT_BYTES: u64 = 64 << 10;
+
+/// A login.
+#[derive(Clone, PartialEq, Eq)]
+pub enum DockerLogin {
+    /// A user or robot with its password or secret.
+    Password {
+        /// The name.
+        name: String,
+        /// The password or secret.
+        password: String,
+    },
+    /// A sign-in token.
+    Token(String),
+}
+
+/// A credential helper has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{program}: {reason}")]
+pub struct HelperFailure {
+    program: String,
+    /// Its message, or the reason why it has none.
+    reason: String,
+}
+
+/// The program `docker-credential-NAME`. It runs without a shell.
+pub struct CredentialHelper {
+    program: String,
+    within: Duration,
+}
+
+impl CredentialHelper {
+    /// `within` is the time limit of one run.
+    #[must_use]
+    pub fn new(name: &str, within: Duration) -> Self {
+        Self { program: format!("docker-credential-{name}"), within }
+    }
+
+    /// Returns the login for a registry, `host` or `host:port`.
+    ///
+    /// # Errors
+    /// The program is missing, fails, or takes too long.
+    pub async fn get(&self, registry: &str) -> Result<Option<DockerLogin>, HelperFailure> {
+        let login: Value = match self.run("get", registry).await {
+            Err(failure) if failure.reason.starts_with(NOT_FOUND) => return Ok(None),
+            output => serde_json::from_slice(&output?).unwrap_or_default(),
+        };
+        Ok(match (login["Username"].as_str(), login["Secret"].as_str()) {
+            (_, None | Some("")) => None,
+            (Some(TOKEN_NAME), Some(token)) => Some(DockerLogin::Token(token.to_owned())),
+            (name, Some(password)) => {
+                Some(DockerLogin::Password { name: name.unwrap_or_default().to_owned(), password: password.to_owned() })
+            }
+        })
+    }
+
+    /// Stores a sign-in token for a registry.
+    ///
+    /// # Errors
+    /// As [`Self::get`].
+    pub async fn store_token(&self, registry: &str, token: &str) -> Result<(), HelperFailure> {
+        let login = json!({ "ServerURL": registry, "Username": TOKEN_NAME, "Secret": token });
+        self.run("store", &login.to_string()).await.map(drop)
+    }
+
+    async fn run(&self, action: &str, input: &str) -> Result<Vec<u8>, HelperFailure> {
+        let reason = match timeout(self.within, self.exchange(action, input)).await {
+            Ok(Ok((status, output))) if status.success() => return Ok(output),
+            // A helper prints its message to standard output. An object there would be a login.
+            Ok(Ok((status, output))) => {
+                let output = String::from_utf8_lossy(&output);
+                let message = output.trim_start().lines().next().filter(|line| !line.starts_with('{'));
+                message.map_or_else(|| status.to_string(), |line| format!("{line:.300}"))
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no answer within {} s", self.within.as_secs()),
+        };
+        Err(HelperFailure { program: self.program.clone(), reason })
+    }
+
+    async fn exchange(&self, action: &str, input: &str) -> io::Result<(ExitStatus, Vec<u8>)> {
+        let mut command = Command::new(&self.program);
+        command.arg(action).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+        let (mut helper, mut output) = (command.spawn()?, Vec::new());
+        if let Some(mut stdin) = helper.stdin.take() {
+            // A helper that does not read its input says why.
+            let _ = stdin.write_all(input.as_bytes()).await;
+        }
+        if let Some(stdout) = helper.stdout.take()
+            && stdout.take(MAX_OUTPUT_BYTES + 1).read_to_end(&mut output).await? as u64 > MAX_OUTPUT_BYTES
+        {
+            return Err(io::Error::other("its output exceeds 64 KiB"));
+        }
+        Ok((helper.wait().await?, output))
+    }
+}
