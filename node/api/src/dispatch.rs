@@ -89,11 +89,14 @@ async fn serve(
     route: impl Fn(&Method, &str, &Query) -> Result<FoundRoute, RouteError>,
 ) -> Response<Body> {
     let RequestContext { id, client, meter } = context;
-    let ((mut action, admin), query) = match find_action(&request, &id.0, prefix, route) {
+    let (upstreams, mut query) = (&state.api.registry.upstreams, Query::of(request.uri()));
+    mirror::lengthen_subject(upstreams, &request, &mut query);
+    let (mut action, admin) = match find_action(&request, &query, &id.0, prefix, route) {
         Ok(found) => found,
         Err(response) => return response,
     };
-    mirror::rename(&state.api.registry.upstreams, &mut action, &request, &query);
+    mirror::rename(upstreams, &mut action, &request, &query);
+    mirror::lengthen(upstreams, &mut action);
     let subject = Arc::new(RequestSubject::of(&action));
     let mut span = span::begin(&request, &id.0, Some(&subject));
     let (parts, body) = request.into_parts();
@@ -105,18 +108,18 @@ async fn serve(
     span::end(span, response)
 }
 
-/// The action and the query of a request, or the response if there is no such action.
+/// The action of a request, or the response if there is no such action.
 fn find_action(
     request: &Request,
+    query: &Query,
     id: &Arc<str>,
     prefix: &str,
     route: impl Fn(&Method, &str, &Query) -> Result<FoundRoute, RouteError>,
-) -> Result<(FoundRoute, Query), Response<Body>> {
-    let query = Query::of(request.uri());
+) -> Result<FoundRoute, Response<Body>> {
     let path = request.uri().path();
-    let action_at = |path: &str| route(request.method(), below(prefix, path), &query);
+    let action_at = |path: &str| route(request.method(), below(prefix, path), query);
     match action_at(path) {
-        Ok(action) => Ok((action, query)),
+        Ok(action) => Ok(action),
         Err(error) => {
             let may_redirect = prefix == REGISTRY && matches!(error, RouteError::NoSuchPath);
             let path = path.strip_suffix('/').filter(|path| may_redirect && action_at(path).is_ok());

@@ -299,7 +299,7 @@ fn storage(error: &StorageChangeError) -> ErrorResponse {
 fn upstream(error: &UpstreamError) -> ErrorResponse {
     use UpstreamError as E;
     match error {
-        E::NotFound | E::Hidden => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::ManifestUnknown),
+        E::NotFound | E::Hidden | E::Barred => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::ManifestUnknown),
         E::RateLimited { retry_s } => ErrorResponse::too_many().with(RETRY_AFTER, HeaderValue::from(*retry_s)),
         E::Down(_) | E::Failed(_) => ErrorResponse::unavailable(ErrorCode::Unavailable, RETRY_SOON),
         E::Denied(_) => ErrorResponse::new(StatusCode::FORBIDDEN, ErrorCode::Denied),

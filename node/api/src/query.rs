@@ -40,6 +40,15 @@ impl Query {
         self.0.extend(other.0.iter().filter(|(key, _)| keys.contains(&key.as_str())).cloned());
     }
 
+    /// Replaces the start of the first value of a key, if that is `old`.
+    pub(crate) fn replace_start(&mut self, key: &str, old: &str, new: &str) {
+        if let Some((_, value)) = self.0.iter_mut().find(|(found, _)| found == key)
+            && value.starts_with(old)
+        {
+            value.replace_range(..old.len(), new);
+        }
+    }
+
     /// The first value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(found, _)| found == key).map(|(_, value)| value.as_str())

@@ -6,6 +6,7 @@
 use crate::call::AuthorizedRequest;
 use crate::errors::ApiError;
 use crate::listing::{JSON, json};
+use crate::mirror::add_long_names;
 use crate::query::Query;
 use crate::request_body::read_small_body;
 use axum::body::Body;
@@ -49,7 +50,8 @@ fn credentials(form: &Query) -> Credentials {
 /// Issues a token for the permitted part of the requested scopes.
 pub(crate) async fn issue(call: AuthorizedRequest) -> Result<Response<Body>, ApiError> {
     let too_many = || ApiError::Query { key: "scope", reason: format!("has more than {SCOPES} values; ask for fewer") };
-    let asked = parse_scopes(call.query.all("scope")).ok_or_else(too_many)?;
+    let mut asked = parse_scopes(call.query.all("scope")).ok_or_else(too_many)?;
+    add_long_names(&call.registry.upstreams, &mut asked);
     let wants_sign_in = call.query.all("offline_token").any(|value| value == "true")
         || call.query.all("access_type").any(|value| value == "offline");
     let wanted = words(&asked);

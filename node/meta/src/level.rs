@@ -36,6 +36,9 @@
 //! | 4 | claims on buckets: [`crate::storage::OwnerRow`]; their addressing and server-side encryption |
 //! | 4 | acks and new copies skip nodes that cannot store: [`crate::command::Command::SetUnwritable`] |
 //! | 4 | large uploads have mirrors, and disks count for a push whose objects are late |
+//! | 4 | migrations: a repeated push makes a tag local; the lines of all imports; the counts of the last pass |
+//! | 4 | caches: credential helpers; [`crate::command::DeletionCommand::EmptyTrash`]; the cause of their deletions |
+//! | 4 | webhooks keep rejected events: [`crate::webhook::RejectedEvents`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -83,6 +86,10 @@ pub const BUCKET_OWNERS: u32 = 4;
 pub const UNWRITABLE: u32 = 4;
 /// Introduces the mirrors of uploads, and acks without the objects of a slow bucket.
 pub const LARGE_BLOBS: u32 = 4;
+/// Introduces the further records of migrations, credential helpers, and the rules for deletions in caches.
+pub const UPSTREAM_RECORDS: u32 = 4;
+/// Introduces the record of the events that a receiver has rejected.
+pub const REJECTED_EVENTS: u32 = 4;
 
 impl StorageCommand {
     /// The committed level that the command requires.

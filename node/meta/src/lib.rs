@@ -18,7 +18,7 @@
 //! - changes: [`command`], [`outcome`], [`limits`], [`mod@level`];
 //! - access to the state: [`view`], [`overlay`], [`codec`], and [`memory`] for tests;
 //! - policies, placement and queries: [`policy`], [`policies`], [`placement`], [`query`], [`manifest_tree`];
-//! - reads without a round trip: [`lease`]; other registries: [`upstream`]; buckets: [`mod@storage`];
+//! - reads without a round trip: [`lease`]; other registries: [`upstream`], [`short_name`]; buckets: [`mod@storage`];
 //! - the feed and its consumers: [`events`], [`mod@webhook`]; usage: [`mod@stats`];
 //! - signers, gates and quarantines: [`mod@gate`]; vulnerabilities: [`mod@scan`];
 //! - deletion: [`mod@deletion`], [`lifecycle`], [`mod@immutable`], [`tag_pattern`];
@@ -60,6 +60,7 @@ pub mod query;
 pub mod recovery;
 pub mod row;
 pub mod scan;
+pub mod short_name;
 pub mod source_network;
 pub mod stats;
 pub mod storage;

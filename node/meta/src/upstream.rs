@@ -5,16 +5,21 @@
 //!       "meta.upstream.settings" prefix                   UpstreamRow
 //!       "meta.upstream.pending" prefix 0 repo '@' digest  PendingManifest
 //!       "meta.upstream.gone" repo:8 tag                   revision of the tag that the upstream no longer has
+//!       "meta.upstream.local" repo:8 tag                  revision of the fetched tag that a client has written again
 //!       "meta.upstream.deleted" repo:8 'r' digest         id of the migration in which a client deleted it
 //!       "meta.upstream.import.pass" prefix                ImportRow
 //!       "meta.upstream.import.list" prefix 0 part:1       lines of `--from`
+//!       "meta.upstream.scope" prefix 0 line               a line of any import of a migration; empty for the catalog
+//!       "meta.upstream.finished"                          the latest FinishedMigrations
 //! ```
 //!
 //! A fetched manifest is stored unchanged before its children. It awaits them as a pushed one awaits a foreign layer.
 
 mod rows;
 
-pub use rows::{ImportProgress, ImportRow, PendingManifest, UpstreamChange, UpstreamRow};
+pub use rows::{
+    FinishedMigration, ImportProgress, ImportRow, PassOmissions, PendingManifest, UpstreamChange, UpstreamRow,
+};
 
 use crate::codec::{decode, read};
 use crate::family::Family;
@@ -22,6 +27,7 @@ use crate::gate::GateRow;
 use crate::glob::matches_glob;
 use crate::id::RepoId;
 use crate::key;
+use crate::level::{UPSTREAM_RECORDS, level};
 use crate::policy::RepoPrefix;
 use crate::query;
 use crate::row::{Child, ChildKind};
@@ -30,12 +36,16 @@ use portolan_oci::{Digest, RepoName, Tag};
 
 /// The author of fetched tags. No principal has a colon in its name.
 pub const UPSTREAM_AUTHOR: &str = "upstream:";
+/// The beginning of the author of a deletion by a retention rule. The rule and a quotation mark follow.
+pub const RULE_AUTHOR: &str = "the rule \"";
 /// Maximum number of upstreams.
 pub const MAX_UPSTREAMS: usize = 64;
 
 pub const REVISION: &[u8] = b"meta.upstream.revision";
 pub const SETTINGS: &[u8] = b"meta.upstream.settings";
 pub const IMPORTS: &[u8] = b"meta.upstream.import.";
+pub const FINISHED: &[u8] = b"meta.upstream.finished";
+const DELETED: &[u8] = b"meta.upstream.deleted";
 
 #[must_use]
 pub fn settings_key(prefix: &RepoPrefix) -> Vec<u8> {
@@ -54,8 +64,16 @@ pub fn gone_key(repo: RepoId, tag: &Tag) -> Vec<u8> {
     [b"meta.upstream.gone".into(), key::tag(repo, tag)].concat()
 }
 
+pub fn local_key(repo: RepoId, tag: &Tag) -> Vec<u8> {
+    [b"meta.upstream.local".into(), key::tag(repo, tag)].concat()
+}
+
+pub fn scope_key(prefix: &RepoPrefix, line: &str) -> Vec<u8> {
+    format!("meta.upstream.scope{}\0{line}", prefix.as_str()).into()
+}
+
 pub fn deleted_key(repo: RepoId, digest: &Digest) -> Vec<u8> {
-    [b"meta.upstream.deleted".into(), key::manifest(repo, digest)].concat()
+    [DELETED, &key::manifest(repo, digest)].concat()
 }
 
 pub fn import_key(prefix: &RepoPrefix) -> Vec<u8> {
@@ -72,27 +90,37 @@ pub fn credential_name(prefix: &RepoPrefix) -> String {
     format!("upstream/{}", prefix.as_str())
 }
 
-fn joined(above: &str, below: &str) -> String {
+pub(crate) fn joined(above: &str, below: &str) -> String {
     format!("{above}/{below}").trim_matches('/').to_owned()
 }
 
-fn below<'n>(above: &str, name: &'n str) -> Option<&'n str> {
+pub(crate) fn below<'n>(above: &str, name: &'n str) -> Option<&'n str> {
     let rest = name.strip_prefix(above)?;
     if above.is_empty() || rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
 }
 
 impl UpstreamRow {
+    /// The host and port, as in the names of its images.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        self.origin.split_once("://").map_or(&self.origin, |(_, host)| host)
+    }
+
     /// The name of a repository at the upstream, if it is to be fetched.
     #[must_use]
     pub fn remote_name(&self, repo: &RepoName) -> Option<String> {
         let rest = below(self.prefix.as_str(), repo.as_str())?;
-        let is_official = self.mirror_of.as_deref() == Some("docker.io")
-            && self.namespace.is_empty()
-            && !rest.is_empty()
-            && !rest.contains('/');
-        let rest = joined(if is_official { "library" } else { "" }, rest);
+        let rest = joined(if self.is_short(rest) { "library" } else { "" }, rest);
         let is_wanted = self.only.is_empty() || self.only.iter().any(|glob| matches_glob(&rest, glob));
         Some(joined(&self.namespace, &rest)).filter(|name| is_wanted && !name.is_empty())
+    }
+
+    /// Whether a name below the prefix is Docker Hub's short form of `library/NAME`.
+    pub(crate) fn is_short(&self, rest: &str) -> bool {
+        self.mirror_of.as_deref() == Some("docker.io")
+            && self.namespace.is_empty()
+            && !rest.is_empty()
+            && !rest.contains('/')
     }
 
     /// The name here of a repository of the upstream, if it is in the namespace. The result may be no valid name.
@@ -140,6 +168,11 @@ pub fn upstream_of(view: &dyn View, repo: &RepoName) -> Result<Option<UpstreamRo
         .transpose()
 }
 
+/// Whether a repository belongs to a cache.
+pub fn is_cached(view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
+    Ok(upstream_of(view, repo)?.is_some_and(|row| !row.migrates))
+}
+
 /// A tag, as far as an upstream is concerned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FollowedTag {
@@ -160,7 +193,11 @@ pub fn followed_tag(view: &dyn View, row: &UpstreamRow, repo: &RepoName, tag: &T
     let Some((revision, last)) = query::tag_moves(view, repo.id, tag, 1)?.pop() else {
         return Ok(FollowedTag::default());
     };
-    let is_local = row.migrates && last.by != UPSTREAM_AUTHOR;
+    // A cache that becomes a migration has to fetch again what it has evicted.
+    let is_evicted = last.by.starts_with(RULE_AUTHOR) && level(view)? >= UPSTREAM_RECORDS;
+    let is_local = row.migrates
+        && !is_evicted
+        && (last.by != UPSTREAM_AUTHOR || read(view, Family::Sys, &local_key(repo.id, tag))? == Some(revision));
     Ok(FollowedTag { digest: last.digest, revision, is_local, is_gone: is_gone(view, repo.id, tag, revision)? })
 }
 
@@ -176,6 +213,13 @@ pub fn is_deleted(view: &dyn View, row: &UpstreamRow, repo: &RepoName, digest: &
     let Some(repo) = query::repo(view, repo)? else { return Ok(false) };
     Ok(read(view, Family::Sys, &deleted_key(repo.id, digest))? == Some(row.id)
         && query::manifest_row(view, repo.id, digest)?.is_none())
+}
+
+/// Returns the first manifests of a repository that [`is_deleted`] may apply to.
+pub fn deleted_manifests(view: &dyn View, repo: &RepoName, limit: usize) -> Result<Vec<Digest>, ViewError> {
+    let Some(repo) = query::repo(view, repo)? else { return Ok(Vec::new()) };
+    let keys = [DELETED, &key::manifests(repo.id)].concat();
+    query::list(view, Family::Sys, &keys, None, limit, |rest, _: u64| Some(key::split_digest(rest)?.0))
 }
 
 /// Whether a repository has a manifest, or shows a blob.
@@ -263,4 +307,15 @@ pub fn import(view: &dyn View, prefix: &RepoPrefix) -> Result<Option<ImportRow>,
 pub fn import_list(view: &dyn View, prefix: &RepoPrefix) -> Result<Vec<String>, ViewError> {
     Ok(query::list(view, Family::Sys, &list_keys(prefix), None, usize::MAX, |_, part: Vec<String>| Some(part))?
         .concat())
+}
+
+/// Returns the lines of all imports of a migration. The empty line stands for the catalog.
+pub fn import_scope(view: &dyn View, prefix: &RepoPrefix) -> Result<Vec<String>, ViewError> {
+    let line = |rest: &[u8], (): ()| String::from_utf8(rest.to_vec()).ok();
+    query::list(view, Family::Sys, &scope_key(prefix, ""), None, usize::MAX, line)
+}
+
+/// Returns the latest finished migrations, the newest first.
+pub fn finished_migrations(view: &dyn View) -> Result<Vec<FinishedMigration>, ViewError> {
+    Ok(read(view, Family::Sys, FINISHED)?.unwrap_or_default())
 }

@@ -9,8 +9,8 @@
 mod rows;
 
 pub use rows::{
-    AttemptRow, DeliveryFailure, DeliveryQueue, DeliveryRecord, DeliveryRow, PayloadFormat, Redelivery, WebhookChange,
-    WebhookName, WebhookRow,
+    AttemptRow, DeliveryFailure, DeliveryQueue, DeliveryRecord, DeliveryRow, PayloadFormat, Redelivery, RejectedEvents,
+    WebhookChange, WebhookName, WebhookRow,
 };
 
 use crate::codec::read;

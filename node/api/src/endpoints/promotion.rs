@@ -4,6 +4,7 @@ use super::gates::overriding;
 use super::shared::{BAD_DELETION, DRY_RUN, NO_SUCH_IMAGE};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiRefusal};
 use crate::errors::ApiError;
+use crate::mirror::stored_image;
 use http::Method;
 use portolan_auth::{Need, Who};
 use portolan_oci::Reference;
@@ -61,7 +62,7 @@ fn describe(call: &AdminCall, wanted: &PromotionRequest) {
 
 async fn promote(call: AdminCall, wanted: PromotionRequest) -> Result<PromotionReport, ApiError> {
     describe(&call, &wanted);
-    let pairs = wanted.images.iter().map(pair).collect::<Result<Vec<_>, _>>()?;
+    let pairs = wanted.images.iter().map(|wanted| pair(&call, wanted)).collect::<Result<Vec<_>, _>>()?;
     // Before anything else, because the other failures reveal what a repository has.
     for pair in pairs.iter().filter(|_| !matches!(call.identity.who, Who::AdminToken)) {
         for (repo, role) in [(&pair.source.repo, Role::Reader), (&pair.repo, Role::Writer)] {
@@ -81,11 +82,12 @@ async fn promote(call: AdminCall, wanted: PromotionRequest) -> Result<PromotionR
     Ok(outcome?)
 }
 
-fn pair(wanted: &WantedPromotion) -> Result<PromotedPair, ApiError> {
+fn pair(call: &AdminCall, wanted: &WantedPromotion) -> Result<PromotedPair, ApiError> {
     match wanted.destination.parse()? {
         // A release must not move `latest` because somebody has forgotten the tag.
         ImageRef { repo, reference: Reference::Tag(tag) } if wanted.destination.ends_with(&format!(":{tag}")) => {
-            Ok(PromotedPair { source: wanted.source.parse()?, repo, tag, only_if: wanted.if_match })
+            let source = stored_image(&call.registry.upstreams, wanted.source.parse()?);
+            Ok(PromotedPair { source, repo, tag, only_if: wanted.if_match })
         }
         _ => {
             let reason = format!("invalid destination {:?}; give REPOSITORY:TAG", wanted.destination);

@@ -7,7 +7,7 @@ use http::Method;
 use portolan_registry::{ImportRequest, RepoPrefix, UpstreamSettings, UpstreamsReport};
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] =
-    &[&LIST_UPSTREAMS, &SET_UPSTREAM, &REMOVE_UPSTREAM, &START_IMPORT, &CANCEL_IMPORT];
+    &[&LIST_UPSTREAMS, &SET_UPSTREAM, &REMOVE_UPSTREAM, &COMPARE_UPSTREAM, &START_IMPORT, &CANCEL_IMPORT];
 
 const ALL: &[(u16, &str)] = &[(200, "All upstreams.")];
 const UNKNOWN: ApiRefusal = ApiRefusal(404, "NoUpstream", "The prefix has no upstream. The code is UPSTREAM_UNFIT.");
@@ -36,9 +36,13 @@ pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
             Box::pin(async move {
                 let prefix = RepoPrefix::of_query(&call.query)?;
                 let (url, migrate) = (wanted.url.clone(), wanted.migrate.to_string());
+                let helper = wanted.credential_helper.clone();
                 let report = call.registry.upstreams.set(prefix.clone(), wanted).await?;
                 // A URL that was refused may contain a password.
                 call.detail.set(&[("prefix", prefix.as_str()), ("url", &url), ("migrate", &migrate)]);
+                if let Some(helper) = &helper {
+                    call.detail.add(&[("credential_helper", helper)]);
+                }
                 Ok(report)
             })
         });
@@ -56,6 +60,19 @@ pub const REMOVE_UPSTREAM: AdminEndpoint<UpstreamsReport> =
                     .upstreams
                     .remove(RepoPrefix::of_query(&call.query)?, call.flag("force")?, call.flag("dry_run")?)
                     .await?)
+            })
+        });
+
+/// The dry run of [`REMOVE_UPSTREAM`] has a path of its own, because a node of version 0.3 ignores that parameter.
+pub const COMPARE_UPSTREAM: AdminEndpoint<UpstreamsReport> =
+    AdminRoute::new(&Method::POST, "upstreams/compare", "compareUpstream", AdminRight::ADMINS)
+        .summary("Start to compare every tag of a migration's old registry with the cluster. This changes nothing.")
+        .takes(&[PREFIX])
+        .returns(&[(200, "All upstreams. Their list shows the progress and the result in `comparison`.")])
+        .refuses(&[BAD_ACCESS, UNKNOWN, CONFLICT])
+        .handled_by(|call, (), ()| {
+            Box::pin(async move {
+                Ok(call.registry.upstreams.remove(RepoPrefix::of_query(&call.query)?, false, true).await?)
             })
         });
 

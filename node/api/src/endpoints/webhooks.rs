@@ -103,8 +103,12 @@ pub const PAUSE_WEBHOOK: AdminEndpoint<WebhooksReport, (), WebhookName> =
 
 pub const RESUME_WEBHOOK: AdminEndpoint<WebhooksReport, (), WebhookName> =
     AdminRoute::new(&Method::POST, "webhooks/resume", "resumeWebhook", AdminRight::MAINTAINERS_OR_OPERATORS)
-        .summary("End a pause or a backoff, and the warnings about lost and rejected events.")
-        .takes(&[PREFIX, NAME, ApiParameter::new("skip", Flag, "Give up the event that fails.")])
+        .summary("End a pause or a backoff, and the warnings about lost events. Repeat the latest rejected events.")
+        .takes(&[
+            PREFIX,
+            NAME,
+            ApiParameter::new("skip", Flag, "Give up the event that fails, or else the rejected ones."),
+        ])
         .returns(CHANGED)
         .refuses(&[BAD_ACCESS, UNKNOWN, CONFLICT])
         .handled_by(|call, name, ()| {

@@ -57,11 +57,11 @@ pub enum WebhookCommand {
     Redeliver(RedeliverArgs),
     /// Hold back the events
     Pause(WebhookArgs),
-    /// End a pause, or retry now
+    /// End a pause, retry now, or repeat rejected events
     Resume {
         #[command(flatten)]
         webhook: WebhookArgs,
-        /// Give up the event that fails
+        /// Give up the event that fails, or else the rejected ones
         #[arg(long)]
         skip: bool,
     },

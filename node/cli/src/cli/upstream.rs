@@ -15,13 +15,13 @@ pub enum UpstreamCommand {
     Ls(QueryArgs),
     /// Copy the images of an upstream in the background
     Import(UpstreamImportArgs),
-    /// End a migration with a last import, or a cache by moving its images to the trash
+    /// End a migration if no tag is missing, or a cache by moving its images to the trash
     Rm(UpstreamRemoveArgs),
 }
 
 /// Arguments of `portolan upstream set`.
 #[derive(Debug, Args)]
-#[command(after_help = "Options that are left out return to their defaults; only the credentials stay.
+#[command(after_help = "Options that are left out return to their defaults; only the credentials or their helper stay.
 
 Examples:
   portolan upstream set hub --url https://docker.io --mirror-of docker.io
@@ -36,6 +36,9 @@ pub struct UpstreamSetArgs {
     /// File with USER:PASSWORD; an empty one removes the credentials
     #[arg(long, value_name = "FILE")]
     pub(crate) credentials_file: Option<PathBuf>,
+    /// Let the nodes get the login from docker-credential-NAME, also when it expires
+    #[arg(long, value_name = "NAME", conflicts_with = "credentials_file")]
+    pub(crate) credential_helper: Option<String>,
     /// CA certificates of the registry [default: those of the system]
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
@@ -73,7 +76,7 @@ pub struct UpstreamImportArgs {
     /// Prefix of repository names, or '' for all
     #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
-    /// File with lines REPO, REPO:GLOB or REPO@DIGEST, named as at the upstream [default: its catalog]
+    /// File with lines REPO, REPO:GLOB or REPO@DIGEST, with or without a host [default: the catalog]
     #[arg(long, value_name = "FILE")]
     pub(crate) from: Option<PathBuf>,
     /// Repeat the import at this interval
@@ -98,6 +101,9 @@ pub struct UpstreamRemoveArgs {
     /// Remove it immediately, and leave its images as they are, also incomplete ones
     #[arg(long)]
     pub(crate) force: bool,
+    /// Only compare the tags of a migration; exit with 1 if one is missing
+    #[arg(long, conflicts_with = "force")]
+    pub(crate) dry_run: bool,
     /// Do not ask for a confirmation
     #[arg(long)]
     pub(crate) yes: bool,

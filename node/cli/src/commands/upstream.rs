@@ -5,9 +5,14 @@ use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
 use super::terminal::{confirm, render_table, table};
 use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 use crate::client::{NodeClient, ReportResponse};
-use portolan_api::endpoints::upstreams::{CANCEL_IMPORT, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT};
+use portolan_api::endpoints::upstreams::{
+    CANCEL_IMPORT, COMPARE_UPSTREAM, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT,
+};
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::{ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamsReport};
+use portolan_registry::{
+    ImportReport, ImportRequest, OpenEnum, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
+};
+use portolan_units::text::printable;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
@@ -15,10 +20,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time for which the node may be away during a wait.
 const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
+/// A node may wait for the other registry, and for a credential helper.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const MIGRATION_LIMITS: &str = "\
 Registries cannot list images without a tag: import the digests that are in use with --from first.
 Imported images count as pushed now, and retention rules apply again after the removal.
-The old registry lacks everything that was pushed here.";
+The old registry lacks everything that was pushed here.
+Only repositories that the login can list and --only permits are compared; --dry-run shows their number.
+If you interrupt this command, the cluster continues; `portolan upstream import PREFIX --cancel` stops it.";
 
 /// Runs a subcommand.
 ///
@@ -28,6 +37,7 @@ pub async fn run(command: &UpstreamCommand) -> Result<(), CommandError> {
     match command {
         UpstreamCommand::Set(args) => set(args).await,
         UpstreamCommand::Import(args) => import(args).await,
+        UpstreamCommand::Rm(args) if args.dry_run => compare(args).await,
         UpstreamCommand::Rm(args) => remove(args).await,
         UpstreamCommand::Ls(query) => {
             let listed = NodeClient::from_args(&query.server)?.call(&LIST_UPSTREAMS, &[]).await?;
@@ -46,6 +56,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     let wanted = UpstreamSettings {
         url: args.url.clone(),
         credentials: read_file(args.credentials_file.as_deref())?.map(|login| login.trim().to_owned()),
+        credential_helper: args.credential_helper.clone(),
         ca: read_file(args.ca_file.as_deref())?,
         allow_hosts: args.allow_host.clone(),
         check_ms: args.check.map(milliseconds),
@@ -56,7 +67,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         mirror_of: args.mirror_of.clone(),
         mirror_host: args.mirror_host.clone(),
     };
-    let report = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).await?;
+    let report = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT).await?;
     let mut lines = vec![format!(
         "{}: {} {}",
         prefix_label(prefix),
@@ -66,7 +77,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     lines.extend(
         find(&report.data, prefix).and_then(|upstream| Some(format!("token service: {}", upstream.realm.as_ref()?))),
     );
-    if wanted.credentials.is_some_and(|login| !login.is_empty()) {
+    if wanted.credential_helper.is_some() || wanted.credentials.is_some_and(|login| !login.is_empty()) {
         lines
             .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
     }
@@ -99,6 +110,25 @@ async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
     }
 }
 
+async fn compare(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
+    let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
+    let started = client.call(&COMPARE_UPSTREAM, &[("prefix", prefix)]).await?;
+    let ReportResponse { data: report, json, .. } =
+        follow(&client, prefix, started, |upstream| upstream.comparison.as_ref().is_none_or(is_done)).await?;
+    let (lines, is_ok) = match find(&report, prefix) {
+        Some(UpstreamReport { migrate: false, .. }) => {
+            (vec!["the cached images would go to the trash, except for held ones".to_owned()], true)
+        }
+        Some(UpstreamReport { comparison: Some(pass), .. }) => (describe(pass), pass.failed.is_empty()),
+        other => {
+            let reason = other.and_then(|upstream| upstream.error.as_deref());
+            let reason = reason.unwrap_or("its node or its settings have changed; repeat the command");
+            (vec![format!("the comparison has ended early: {reason}")], false)
+        }
+    };
+    finish(&args.query, &json, &lines, is_ok)
+}
+
 async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
     let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
     if let Some(known) = find(&client.call(&LIST_UPSTREAMS, &[]).await?.data, prefix) {
@@ -108,7 +138,7 @@ async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
                 if known.migrate {
                     MIGRATION_LIMITS
                 } else {
-                    "The cached images go to the trash, except for held ones."
+                    "The cached images go to the trash, except for held ones. A later cache fetches purged images again."
                 }
             );
         }
@@ -119,19 +149,27 @@ async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
             return Err(CommandError::NotApproved);
         }
     }
-    let started = client.call(&REMOVE_UPSTREAM, &[("prefix", prefix), ("force", &args.force.to_string())]).await?;
+    let started = client
+        .call(&REMOVE_UPSTREAM, &[("prefix", prefix), ("force", &args.force.to_string())])
+        .within(CHANGE_TIMEOUT)
+        .await?;
     let is_blocked = |upstream: &UpstreamReport| {
         let has_failed = upstream.import.as_ref().is_some_and(|pass| is_done(pass) && !pass.failed.is_empty());
-        !upstream.ending || has_failed || upstream.migrate && upstream.error.is_some()
+        !upstream.ending
+            || has_failed
+            || upstream.migrate && matches!(upstream.state, OpenEnum::Known(UpstreamState::Failing))
     };
     let ReportResponse { data: report, json, .. } = follow(&client, prefix, started, is_blocked).await?;
     let Some(left) = find(&report, prefix) else {
-        let mut lines = vec!["the upstream is removed".to_owned()];
+        let mut lines = report.finished.get(prefix).map(describe).unwrap_or_default();
+        lines.push("the upstream is removed".to_owned());
+        let left = report.left_behind.iter().map(|image| format!("left behind: {}: {}", image.reference, image.error));
+        lines.extend(left.map(|line| printable(&line)));
         lines.extend(report.incomplete.iter().map(|image| format!("incomplete: {image}")));
         return finish(&args.query, &json, &lines, true);
     };
     let mut lines: Vec<String> = left.import.iter().flat_map(describe).chain(left.error.clone()).collect();
-    lines.push("the upstream stays until a last pass succeeds; repair that and repeat, or use --force".to_owned());
+    lines.push("the upstream stays until nothing is missing; import the rest and repeat, or use --force".to_owned());
     finish(&args.query, &json, &lines, false)
 }
 
@@ -145,7 +183,8 @@ async fn follow(
     let (mut shown, mut answered) = (Instant::now(), Instant::now());
     while let Some(upstream) = find(&listed.data, prefix).filter(|upstream| !has_ended(upstream)) {
         if shown.elapsed() >= PROGRESS_INTERVAL {
-            let line = upstream.error.clone().or_else(|| upstream.import.as_ref().map(progress));
+            let pass = upstream.comparison.as_ref().filter(|pass| !is_done(pass)).or(upstream.import.as_ref());
+            let line = upstream.error.clone().or_else(|| pass.map(progress));
             eprintln!("portolan: {}", line.as_deref().unwrap_or("deleting the cached images"));
             shown = Instant::now();
         }
@@ -164,17 +203,22 @@ fn is_done(pass: &ImportReport) -> bool {
 
 fn progress(pass: &ImportReport) -> String {
     let end = pass.ends_at.as_ref().filter(|_| !is_done(pass)).map(|at| format!("; ends {}", distance(at, now_ms())));
-    format!("import {pass}; {} fetched{}", bytes(pass.bytes as f64), end.unwrap_or_default())
+    let kind = if pass.compared.is_some() { "comparison" } else { "import" };
+    format!("{kind} {pass}; {} fetched{}", bytes(pass.bytes as f64), end.unwrap_or_default())
 }
 
 /// Names and errors come from another registry, so they must not control the terminal.
 fn describe(pass: &ImportReport) -> Vec<String> {
-    let failed = pass.failed.iter().map(|failure| format!("  failed: {}: {}", failure.reference, failure.error));
+    let label = if pass.compared.is_some() { "missing" } else { "failed" };
+    let limit =
+        "  the old registry shows no catalog: repositories that were never listed or used here are not compared";
+    let failed = pass.failed.iter().map(|failure| format!("  {label}: {}: {}", failure.reference, failure.error));
     let conflicts = pass.conflicts.iter().map(|image| format!("  changed or deleted here, and left so: {image}"));
     std::iter::once(progress(pass))
         .chain(failed)
         .chain(conflicts)
-        .map(|line| line.replace(char::is_control, " "))
+        .chain(pass.compared.is_some_and(|compared| compared.without_catalog).then(|| limit.to_owned()))
+        .map(|line| printable(&line))
         .collect()
 }
 
@@ -190,6 +234,8 @@ fn render(report: &UpstreamsReport) -> Vec<String> {
         let [state, pulls, miss] = [state.as_str(), pulls.as_deref(), miss.as_deref()].map(|cell| cell.unwrap_or("-"));
         rows.add_row([prefix, &upstream.url, if upstream.migrate { "migration" } else { "cache" }, state, pulls, miss]);
         lines.extend(upstream.error.iter().map(|error| format!("\n{prefix}: {error}")));
+        lines.extend(upstream.credential_helper.iter().map(|name| format!("\n{prefix}: credential helper {name}")));
+        lines.extend(upstream.last_failure.iter().map(|text| format!("\n{prefix}: last failure: {}", printable(text))));
         lines.extend(upstream.import.iter().map(|pass| format!("\n{prefix}: {}", describe(pass).join("\n"))));
     }
     lines.insert(0, render_table(&rows));

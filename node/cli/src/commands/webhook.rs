@@ -130,7 +130,8 @@ fn render(report: &WebhooksReport) -> Vec<String> {
             sender,
             lag,
         ]);
-        let missed = (rejected + lost > 0).then(|| format!("{rejected} rejected, {lost} lost"));
+        let missed = (rejected + lost > 0)
+            .then(|| format!("{rejected} rejected, {lost} lost so far; `portolan webhook redeliver` repeats events"));
         lines.extend(webhook.error.iter().chain(&missed).map(|note| format!("\n{name} of {prefix}: {note}")));
     }
     lines.insert(0, render_table(&rows));

@@ -18,7 +18,7 @@ use toml::Value;
 use toml::de::DeTable;
 
 /// The tables of a configuration, in the order of the documentation.
-pub(crate) const TABLES: [&str; 16] = [
+pub(crate) const TABLES: [&str; 17] = [
     "node",
     "cluster",
     "public",
@@ -34,6 +34,7 @@ pub(crate) const TABLES: [&str; 16] = [
     "auth",
     "audit",
     "scan",
+    "upstreams",
     "encryption",
 ];
 

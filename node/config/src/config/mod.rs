@@ -61,7 +61,7 @@ pub struct NodeConfig {
     pub ops_listen: SocketAddr,
     /// `[storage]`.
     pub storage: portolan_store::StoreConfig,
-    /// `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]`.
+    /// `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]`, `[upstreams]`.
     pub registry: portolan_registry::RegistryConfig,
     /// `[replication]`.
     pub replication: portolan_replication::ReplicationConfig,
@@ -225,6 +225,7 @@ impl ConfigTables {
                 deletes: settings.take("deletes"),
                 audit: settings.take("audit"),
                 scan: settings.take("scan"),
+                upstreams: settings.take("upstreams"),
             },
             process: settings.take("limits"),
             replication: settings.take("replication"),

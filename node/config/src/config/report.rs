@@ -153,6 +153,7 @@ pub(super) fn groups() -> Vec<SettingsGroup> {
         SettingsGroup::new("deletes", &registry.deletes),
         SettingsGroup::new("audit", &registry.audit),
         SettingsGroup::new("scan", &registry.scan),
+        SettingsGroup::new("upstreams", &registry.upstreams),
         SettingsGroup::new("replication", &portolan_replication::ReplicationConfig::default()),
         SettingsGroup::new("encryption", &EncryptionTable::default()),
     ]

@@ -3,13 +3,15 @@
 use super::tx::ApplyTransaction;
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::events::{
-    self, EVENTS_PER_TRIM, EventRow, EventType, FeedCommand, FeedRange, KEPT_EVENTS, KEPT_MS, MARKS_PER_COMMAND,
+    self, EVENTS_PER_TRIM, EventCause, EventRow, EventType, FeedCommand, FeedRange, KEPT_EVENTS, KEPT_MS,
+    MARKS_PER_COMMAND,
 };
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
-use portolan_meta::level::{EVENTS, level};
+use portolan_meta::level::{EVENTS, UPSTREAM_RECORDS, level};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::ManifestPlace;
+use portolan_meta::upstream::is_cached;
 use portolan_meta::view::ViewError;
 use portolan_meta::{query, webhook};
 
@@ -34,6 +36,10 @@ pub(super) fn record(
         return Ok(());
     }
     let Some(name) = query::repo_name(tx.view(), repo)? else { return Ok(()) };
+    let is_deletion = matches!(event.kind, EventType::TagDeleted | EventType::ManifestDeleted);
+    if is_deletion && level(tx.view())? >= UPSTREAM_RECORDS && is_cached(tx.view(), &name)? {
+        event.cause = Some(EventCause::Upstream);
+    }
     let pending = event.tag.as_ref().map(|tag| events::pending_key(&name, tag));
     (event.repo, event.by) = (Some(name), Some(by.to_owned()).filter(|by| !by.is_empty()));
     event.region = query::node(tx.view(), tx.proposer)?.map(|node| node.region);
@@ -90,6 +96,12 @@ fn trim(tx: &mut ApplyTransaction<'_>) -> Result<Outcome, ViewError> {
     tx.put(Family::Sys, events::RANGE.to_vec(), &FeedRange { removed, ..range });
     for row in webhook::webhooks(tx.view())? {
         let mut progress = webhook::progress(tx.view(), &row)?;
+        if let Some(kept) = progress.kept.filter(|kept| kept.cursor < removed.number) {
+            let lost = due.iter().filter(|event| kept.contains(event.id.number) && row.filter.selects(event));
+            progress.lost += lost.count() as u64;
+            progress.kept = kept.after(removed.number);
+            tx.put(Family::Sys, webhook::progress_key(row.id), &progress);
+        }
         if progress.cursor < removed.number {
             let lost = due.iter().filter(|event| event.id.number > progress.cursor && row.filter.selects(event));
             progress.lost += lost.count() as u64;

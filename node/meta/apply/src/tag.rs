@@ -7,10 +7,11 @@ use portolan_meta::events::{EventRow, EventType};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
-use portolan_meta::level::{DELETION, level};
+use portolan_meta::level::{DELETION, UPSTREAM_RECORDS, level};
 use portolan_meta::limits;
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, TagHistoryRow, TagRow};
+use portolan_meta::upstream::{UPSTREAM_AUTHOR, local_key};
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, Tag};
 
@@ -25,6 +26,17 @@ pub(super) fn point(
 ) -> Result<u64, ViewError> {
     let key = key::tag(repo, tag);
     let known: Option<TagRow> = read(tx.view(), Family::Tags, &key)?;
+    // A migration must not move a tag that a client has written, even if that write has moved nothing.
+    if let Some(row) = known.as_ref().filter(|row| row.by == UPSTREAM_AUTHOR)
+        && level(tx.view())? >= UPSTREAM_RECORDS
+    {
+        let mark = local_key(repo, tag);
+        if by != UPSTREAM_AUTHOR && to == Some(&row.digest) {
+            tx.put(Family::Sys, mark, &row.revision);
+        } else if tx.view().get(Family::Sys, &mark)?.is_some() {
+            tx.delete(Family::Sys, mark);
+        }
+    }
     if known.as_ref().map(|row| &row.digest) == to {
         return Ok(known.map_or(0, |row| row.revision));
     }

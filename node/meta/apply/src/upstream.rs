@@ -11,18 +11,23 @@ use portolan_meta::events::EventCause;
 use portolan_meta::family::Family;
 use portolan_meta::gate::{TagEvidence, gates, quarantine_within};
 use portolan_meta::immutable::immutable;
+use portolan_meta::key;
+use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{Child, ChildKind};
 use portolan_meta::upstream::{
-    self, ImportProgress, ImportRow, MAX_UPSTREAMS, PendingManifest, UPSTREAM_AUTHOR, UpstreamChange, UpstreamRow,
+    self, FinishedMigration, ImportProgress, ImportRow, MAX_UPSTREAMS, PassOmissions, PendingManifest, UPSTREAM_AUTHOR,
+    UpstreamChange, UpstreamRow,
 };
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 
-/// Number of failures and of conflicts that a pass lists, and of rows that one apply deletes.
+/// Number of rows of one kind that an apply changes.
 const MAX_LISTED: usize = 1_000;
+/// Number of finished migrations on record, and of the conflicts that each lists.
+const MAX_FINISHED: usize = 16;
 
 fn conflict(reason: impl Into<String>) -> Result<Outcome, ViewError> {
     refused(Refusal::Upstream(reason.into()))
@@ -77,7 +82,8 @@ pub(super) fn change(
             }
         }
         (UpstreamChange::CancelImport, _) => cancel_import(tx, prefix)?,
-        (UpstreamChange::SetImportList { part, lines }, _) => {
+        (UpstreamChange::SetImportList { part, lines }, Some(row)) => {
+            widen_scope(tx, &row, lines)?;
             tx.put(Family::Sys, [upstream::list_keys(prefix), vec![*part]].concat(), lines);
         }
         (UpstreamChange::BeginPass { revision, .. } | UpstreamChange::RecordPass { revision, .. }, _)
@@ -88,8 +94,8 @@ pub(super) fn change(
         (UpstreamChange::BeginPass { every_ms, .. }, _) => {
             store_import(tx, prefix, ImportRow { every_ms: *every_ms, began_ms: tx.now_ms, ..ImportRow::default() });
         }
-        (UpstreamChange::RecordPass { step, is_done, .. }, _) => {
-            return record_pass(tx, prefix, step.clone(), *is_done);
+        (UpstreamChange::RecordPass { step, is_done, .. }, Some(row)) => {
+            return record_pass(tx, &row, step.clone(), *is_done);
         }
     }
     Ok(Outcome::Done)
@@ -123,10 +129,24 @@ fn objection(view: &dyn View, row: &UpstreamRow) -> Result<Option<String>, ViewE
         )));
     }
     let is_cache = all.iter().any(|known| !known.migrates && known.prefix.contains(&row.prefix));
-    let pushed = repos_below(view, &row.prefix, None, 1)?.pop().filter(|_| !row.migrates && !is_cache);
-    Ok(pushed.map(|(name, _)| {
-        format!("{name} has images, which a cache would evict; choose an empty prefix, or use --migrate")
-    }))
+    let pushed = repo_in_use(view, &row.prefix)?.filter(|_| !row.migrates && !is_cache);
+    Ok(pushed
+        .map(|name| format!("{name} has images, which a cache would evict; choose an empty prefix, or use --migrate")))
+}
+
+/// Returns a repository of a prefix that has images. Below level 4, an empty one counts too.
+fn repo_in_use(view: &dyn View, prefix: &RepoPrefix) -> Result<Option<String>, ViewError> {
+    if level(view)? < UPSTREAM_RECORDS {
+        return Ok(repos_below(view, prefix, None, 1)?.pop().map(|(name, _)| name.to_string()));
+    }
+    let all = key::repos_listed();
+    let below = match prefix.as_str().parse().ok().as_ref().map(key::repo_listed) {
+        Some(own) if view.get(Family::Repos, &own)?.is_some() => return Ok(Some(prefix.as_str().to_owned())),
+        Some(own) => [&own[..], b"/"].concat(),
+        None => all.clone(),
+    };
+    let first = view.scan(Family::Repos, &below, None, 1)?.pop();
+    Ok(first.map(|(key, _)| String::from_utf8_lossy(&key[all.len()..]).into_owned()))
 }
 
 fn store(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow) {
@@ -137,19 +157,47 @@ fn store(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow) {
 
 fn remove(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, force: bool) -> Result<Outcome, ViewError> {
     let prefix = &row.prefix;
-    let has_passed = upstream::import(tx.view(), prefix)?
-        .is_some_and(|pass| pass.is_last && pass.ended_ms.is_some() && pass.progress.failed.is_empty());
-    if !(force || row.is_ending || has_passed && upstream::pending(tx.view(), prefix, None, 1)?.is_empty()) {
+    let passed = upstream::import(tx.view(), prefix)?
+        .filter(|pass| pass.is_last && pass.ended_ms.is_some() && pass.progress.failed.is_empty());
+    if !(force || row.is_ending || passed.is_some() && upstream::pending(tx.view(), prefix, None, 1)?.is_empty()) {
         return conflict("some images are not complete yet");
     }
-    if tx.delete_below(&upstream::pending_keys(prefix), MAX_LISTED)? == MAX_LISTED {
+    if tx.delete_below(&upstream::pending_keys(prefix), MAX_LISTED)? == MAX_LISTED
+        || tx.delete_below(&upstream::scope_key(prefix, ""), MAX_LISTED)? == MAX_LISTED
+    {
         return Ok(Outcome::MoreToDo);
+    }
+    if level(tx.view())? >= UPSTREAM_RECORDS {
+        record_end(tx, prefix, passed.filter(|_| !force))?;
     }
     cancel_import(tx, prefix)?;
     set_sealed(tx, &upstream::credential_name(prefix), None);
     store(tx, row);
     tx.delete(Family::Sys, upstream::settings_key(prefix));
     Ok(Outcome::Done)
+}
+
+/// Keeps the result of the last pass, which would otherwise disappear before the operator has seen it.
+fn record_end(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix, passed: Option<ImportRow>) -> Result<(), ViewError> {
+    let mut finished = upstream::finished_migrations(tx.view())?;
+    finished.retain(|earlier| earlier.prefix != *prefix);
+    if let Some(mut pass) = passed {
+        pass.progress.shorten(MAX_FINISHED);
+        finished.insert(0, FinishedMigration { prefix: prefix.clone(), pass });
+    }
+    finished.truncate(MAX_FINISHED);
+    tx.put(Family::Sys, upstream::FINISHED.to_vec(), &finished);
+    Ok(())
+}
+
+/// Each import replaces the list, but the last pass of a migration covers all of them.
+fn widen_scope(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, lines: &[String]) -> Result<(), ViewError> {
+    if row.migrates && level(tx.view())? >= UPSTREAM_RECORDS {
+        for line in lines.iter().take(MAX_LISTED) {
+            tx.put(Family::Sys, upstream::scope_key(&row.prefix, line), &());
+        }
+    }
+    Ok(())
 }
 
 fn store_import(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix, row: ImportRow) {
@@ -163,20 +211,22 @@ fn cancel_import(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix) -> Result<(
 
 fn record_pass(
     tx: &mut ApplyTransaction<'_>,
-    prefix: &RepoPrefix,
+    settings: &UpstreamRow,
     step: ImportProgress,
     is_done: bool,
 ) -> Result<Outcome, ViewError> {
-    let row = upstream::import(tx.view(), prefix)?.unwrap_or_default();
-    let progress = ImportProgress {
-        repositories: row.progress.repositories + step.repositories,
-        tags: row.progress.tags + step.tags,
-        bytes: row.progress.bytes.saturating_add(step.bytes),
-        failed: row.progress.failed.into_iter().chain(step.failed).take(MAX_LISTED).collect(),
-        conflicts: row.progress.conflicts.into_iter().chain(step.conflicts).take(MAX_LISTED).collect(),
-        ..step
-    };
-    store_import(tx, prefix, ImportRow { progress, ended_ms: is_done.then_some(tx.now_ms), ..row });
+    let prefix = &settings.prefix;
+    let mut row = upstream::import(tx.view(), prefix)?.unwrap_or_default();
+    // An attempt with a catalog that cannot be read has no repositories, and does not count.
+    let has_list = !tx.view().scan(Family::Sys, &upstream::list_keys(prefix), None, 1)?.is_empty();
+    if step.repositories > 0 && !has_list && !row.is_last {
+        widen_scope(tx, settings, &[String::new()])?;
+    }
+    row.progress.add(step);
+    if level(tx.view())? < UPSTREAM_RECORDS {
+        row.progress.omitted = PassOmissions::default();
+    }
+    store_import(tx, prefix, ImportRow { ended_ms: is_done.then_some(tx.now_ms), ..row });
     Ok(Outcome::Revised(tx.index))
 }
 

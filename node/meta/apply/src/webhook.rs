@@ -3,13 +3,14 @@
 use super::keyring::set_sealed;
 use super::tx::{ApplyTransaction, refused};
 use portolan_meta::codec::read;
-use portolan_meta::events;
+use portolan_meta::events::{self, EventId};
 use portolan_meta::family::Family;
+use portolan_meta::level::{REJECTED_EVENTS, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::view::ViewError;
 use portolan_meta::webhook::{
     self, AttemptRow, DeliveryFailure, DeliveryQueue, DeliveryRecord, DeliveryRow, LOGGED_ATTEMPTS, MAX_PER_PREFIX,
-    MAX_WEBHOOKS, Redelivery, WebhookChange, WebhookName, WebhookRow,
+    MAX_WEBHOOKS, Redelivery, RejectedEvents, WebhookChange, WebhookName, WebhookRow,
 };
 
 fn conflict(reason: impl Into<String>) -> Result<Outcome, ViewError> {
@@ -54,10 +55,13 @@ pub(super) fn change(
             set_sealed(tx, &name.credential(), Some(target));
             row = WebhookRow { id: row.id, paused: row.paused, ..(**new).clone() };
             progress.failure = None;
+            repeat_rejected(&mut progress, revision);
         }
         WebhookChange::Pause { reason } => row.paused = Some(reason.clone()),
         WebhookChange::Resume { skips } => {
-            if *skips {
+            if *skips && progress.failure.is_none() && progress.kept.is_some() {
+                progress.kept = None;
+            } else if *skips {
                 let Some(DeliveryFailure { number, .. }) = progress.failure.take() else {
                     return conflict("no event is failing, so there is none to skip; leave out --skip");
                 };
@@ -66,6 +70,7 @@ pub(super) fn change(
                     _ => progress.cursor = progress.cursor.max(number),
                 }
             }
+            repeat_rejected(&mut progress, revision);
             (row.paused, progress.lost, progress.rejected_ms) = (None, 0, 0);
         }
         WebhookChange::Test => progress.test = Some(revision),
@@ -109,6 +114,17 @@ fn record(
         for _ in batch.attempts.iter().filter(|attempt| attempt.is_rejected()) {
             (progress.rejected, progress.rejected_ms) = (progress.rejected + 1, tx.now_ms);
         }
+        if level(tx.view())? >= REJECTED_EVENTS {
+            progress.kept = batch.attempts.iter().fold(progress.kept, kept_after);
+            // New filters may no longer select them.
+            if batch.queue != DeliveryQueue::Feed && batch.attempts.is_empty() {
+                progress.kept.take_if(|kept| kept.last <= batch.cursor);
+            }
+            // A new secret may have been set while this batch was sent.
+            if batch.revision != row.revision {
+                repeat_rejected(&mut progress, tx.index);
+            }
+        }
         let last = batch.attempts.last().filter(|last| !last.is_rejected() && batch.revision == row.revision);
         let number = batch.cursor + 1;
         let since_ms = progress.failure.filter(|old| old.number == number).map_or(tx.now_ms, |old| old.since_ms);
@@ -121,6 +137,29 @@ fn record(
     progress.redelivery.take_if(|range| range.cursor >= range.last);
     tx.put(Family::Sys, webhook::progress_key(row.id), &progress);
     Ok(Outcome::Done)
+}
+
+/// A success ends the record of earlier events: the secret is right, and they would arrive after their successor.
+fn kept_after(kept: Option<RejectedEvents>, attempt: &AttemptRow) -> Option<RejectedEvents> {
+    let Some(EventId { number, .. }) = EventId::parse(&attempt.event) else { return kept };
+    match attempt.status {
+        Some(status) if attempt.is_rejected() => Some(RejectedEvents {
+            cursor: kept.map_or(u64::MAX, |kept| kept.cursor).min(number.saturating_sub(1)),
+            last: kept.map_or(0, |kept| kept.last).max(number),
+            status,
+        }),
+        _ if attempt.error.is_none() => kept?.after(number),
+        _ => kept,
+    }
+}
+
+/// Adds the rejected events to those that are sent again.
+fn repeat_rejected(progress: &mut DeliveryRow, revision: u64) {
+    let Some(RejectedEvents { cursor, last, .. }) = progress.unrepeated() else { return };
+    let known =
+        progress.redelivery.filter(|range| range.cursor < range.last).unwrap_or(Redelivery { revision, cursor, last });
+    progress.redelivery = Some(Redelivery { revision, cursor: cursor.min(known.cursor), last: last.max(known.last) });
+    progress.rejected_ms = 0;
 }
 
 /// Failures have lines of their own, so that later successes do not displace them.

@@ -132,6 +132,8 @@ pub enum DeletionCommand {
     /// [`Self::Collect`] for the blobs of a purged image, also during the wait after a recovery. Requires
     /// [`crate::level::DECISIONS`].
     CollectPurged { blobs: Vec<Digest> },
+    /// [`Self::Forget`] as a purge that names no image, so a cache may fetch these manifests again. Requires level 4.
+    EmptyTrash { manifests: Vec<ManifestPlace>, tags: Vec<TrashedTag> },
 }
 
 /// An image that a retention rule selects.
@@ -158,7 +160,7 @@ impl DeletionCommand {
         match self {
             Self::Expire { .. } => "ExpireImages",
             Self::Restore { .. } => "RestoreImage",
-            Self::Forget { .. } => "ForgetTrash",
+            Self::Forget { .. } | Self::EmptyTrash { .. } => "ForgetTrash",
             Self::ForgetHistories { .. } => "ForgetTagHistories",
             Self::Collect { .. } => "CollectBlobs",
             Self::SetLifecycle { .. } => "SetLifecycle",

@@ -20,6 +20,7 @@ use crate::query;
 use crate::row::{Decision, GrantRow, HoldRow, MemberIntent, SecretRow};
 use crate::scan::ScanCommand;
 use crate::storage::StorageCommand;
+use crate::upstream::is_cached;
 use crate::view::{View, ViewError};
 use crate::webhook::WebhookChange;
 use portolan_oci::{Digest, RepoName};
@@ -132,14 +133,15 @@ fn of_deletion(command: &DeletionCommand, before: &dyn View, after: &dyn View) -
         DeletionCommand::Release { repo, digests, name } => holds(repo, digests, name, None),
         DeletionCommand::Pause(pause) => Ok(vec![Decision::Pause(pause.clone())]),
         // This step of a purge names each manifest, also the platforms and referrers.
-        DeletionCommand::Forget { manifests, is_purge: true, .. } => {
-            let mut purged = Vec::new();
+        DeletionCommand::Forget { manifests, is_purge: true, .. } | DeletionCommand::EmptyTrash { manifests, .. } => {
+            let (mut purged, is_named) = (Vec::new(), matches!(command, DeletionCommand::Forget { .. }));
             for place in manifests {
-                if stored_manifest(before, place)?.is_some() && stored_manifest(after, place)?.is_none() {
-                    purged.extend(
-                        query::repo_name(before, place.repo)?
-                            .map(|repo| Decision::Purge { repo, digest: place.digest }),
-                    );
+                if stored_manifest(before, place)?.is_some()
+                    && stored_manifest(after, place)?.is_none()
+                    && let Some(repo) = query::repo_name(before, place.repo)?
+                    && (is_named || !is_cached(before, &repo)?)
+                {
+                    purged.push(Decision::Purge { repo, digest: place.digest });
                 }
             }
             Ok(purged)

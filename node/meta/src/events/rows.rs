@@ -87,7 +87,7 @@ impl EventType {
     }
 }
 
-/// Why a tag or a manifest has appeared.
+/// Why a tag or a manifest has appeared. Of the deletions, only those in a cache have a cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventCause {
     Push,

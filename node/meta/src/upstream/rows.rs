@@ -37,6 +37,9 @@ pub struct UpstreamRow {
     pub trouble: Option<(u64, String)>,
     /// Whether the images of a cache are being deleted, after which it ends.
     pub is_ending: bool,
+    /// Name of the program that supplies its login. Requires level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credential_helper: Option<String>,
 }
 
 /// An import, with its current or last pass.
@@ -65,6 +68,56 @@ pub struct ImportProgress {
     /// References, each with its error.
     pub failed: Vec<(String, String)>,
     pub conflicts: Vec<String>,
+    /// Requires level 4.
+    #[serde(default, skip_serializing_if = "PassOmissions::is_empty")]
+    pub omitted: PassOmissions,
+}
+
+/// What the lists of a pass leave out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PassOmissions {
+    pub failures: u64,
+    pub conflicts: u64,
+    /// Whether a comparison had no catalog, and so knows only some repositories.
+    pub catalog: bool,
+}
+
+impl PassOmissions {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl ImportProgress {
+    /// Number of failures and of conflicts that a pass lists.
+    const MAX_LISTED: usize = 1_000;
+
+    /// Adds the next step of the pass.
+    pub fn add(&mut self, step: Self) {
+        (self.cursor, self.permille) = (step.cursor, step.permille);
+        self.repositories += step.repositories;
+        self.tags += step.tags;
+        self.bytes = self.bytes.saturating_add(step.bytes);
+        self.failed.extend(step.failed);
+        self.conflicts.extend(step.conflicts);
+        self.omitted.catalog |= step.omitted.catalog;
+        self.shorten(Self::MAX_LISTED);
+    }
+
+    /// Keeps the first entries of both lists, and counts the others.
+    pub fn shorten(&mut self, length: usize) {
+        self.omitted.failures += self.failed.len().saturating_sub(length) as u64;
+        self.omitted.conflicts += self.conflicts.len().saturating_sub(length) as u64;
+        self.failed.truncate(length);
+        self.conflicts.truncate(length);
+    }
+}
+
+/// A migration whose upstream was removed after a successful last pass.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinishedMigration {
+    pub prefix: RepoPrefix,
+    pub pass: ImportRow,
 }
 
 /// A fetched manifest with the children that it lacked. Platforms count only in a migration.

@@ -88,6 +88,41 @@ pub struct DeliveryRow {
     pub lost: u64,
     /// The numbers of failed and of successful attempts that the log has got.
     pub logged: [u64; 2],
+    /// Requires level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<RejectedEvents>,
+}
+
+impl DeliveryRow {
+    /// The rejected events, unless all of them are about to be sent again.
+    #[must_use]
+    pub fn unrepeated(&self) -> Option<RejectedEvents> {
+        self.kept
+            .filter(|kept| self.redelivery.is_none_or(|range| range.cursor > kept.cursor || range.last < kept.last))
+    }
+}
+
+/// The events that a receiver has rejected since it last accepted one. Some receivers answer so to a wrong secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RejectedEvents {
+    /// The number before that of the first one.
+    pub cursor: u64,
+    pub last: u64,
+    /// The HTTP status of the latest response.
+    pub status: u16,
+}
+
+impl RejectedEvents {
+    #[must_use]
+    pub const fn contains(self, number: u64) -> bool {
+        self.cursor < number && number <= self.last
+    }
+
+    /// Those that follow the event with this number.
+    #[must_use]
+    pub fn after(self, number: u64) -> Option<Self> {
+        (number < self.last).then_some(Self { cursor: self.cursor.max(number), ..self })
+    }
 }
 
 /// Past events that are sent again.

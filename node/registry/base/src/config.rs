@@ -1,4 +1,5 @@
-//! Settings of the use cases: the tables `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]` and `[scan]`.
+//! Settings of the use cases: the tables `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]` and
+//! `[upstreams]`.
 
 use portolan_meta::policy::PartitionContract;
 use serde::Deserialize;
@@ -21,6 +22,8 @@ pub struct RegistryConfig {
     pub audit: AuditSettings,
     /// `[scan]`.
     pub scan: ScanSettings,
+    /// `[upstreams]`.
+    pub upstreams: UpstreamNodeSettings,
 }
 
 /// `[uploads]`: sessions and what a push waits for.
@@ -261,6 +264,15 @@ impl Default for ScanSettings {
     fn default() -> Self {
         Self { trivy: None, jobs: 1, work_dir: None, timeout_ms: 900_000, memory_bytes: 2 << 30, image_bytes: 20 << 30 }
     }
+}
+
+/// `[upstreams]`: caches and migrations on this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct UpstreamNodeSettings {
+    /// Names that `portolan upstream set --credential-helper` may use, such as `["ecr-login"]`. The node runs
+    /// `docker-credential-NAME` from its `PATH`.
+    pub credential_helpers: Vec<String>,
 }
 
 /// Milliseconds from the configuration.

@@ -482,6 +482,7 @@ impl From<RegistryError> for UpstreamError {
             RegistryError::Gate(GateError::Denied(reason) | GateError::Quarantined { message: reason, .. }) => {
                 Self::Denied(reason)
             }
+            RegistryError::TooMany { .. } | RegistryError::BlobTooLarge { .. } => Self::Denied(error.to_string()),
             other => Self::failed(other),
         }
     }

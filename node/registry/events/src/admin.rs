@@ -64,7 +64,7 @@ impl EventService {
         self.change(name, WebhookChange::Pause { reason: format!("{by} has paused it") }).await
     }
 
-    /// Ends a pause or a backoff. `skips`: gives up the event that fails.
+    /// Ends a pause or a backoff, and repeats rejected events. `skips`: gives up the event that fails, or else those.
     pub async fn resume(&self, name: &WebhookName, skips: bool) -> ChangedWebhook {
         self.change(name, WebhookChange::Resume { skips }).await
     }

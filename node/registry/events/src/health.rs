@@ -5,9 +5,9 @@ use crate::payload::is_sent;
 use crate::report::{WebhookReport, WebhookState, WebhooksReport};
 use crate::service::{EventService, search, sender_of};
 use crate::telemetry;
-use portolan_meta::events;
+use portolan_meta::events::{self, EventId};
 use portolan_meta::placement::Topology;
-use portolan_meta::webhook::{self, DeliveryRow, WebhookName, WebhookRow};
+use portolan_meta::webhook::{self, DeliveryRow, RejectedEvents, WebhookName, WebhookRow};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_units::time::DAY_MS;
@@ -75,7 +75,10 @@ impl EventService {
             (_, Some(failure)) => {
                 (WebhookState::Failing, Some(format!("event {}: {}", id(failure.number)?, failure.error)))
             }
-            _ => (WebhookState::Ok, None),
+            _ => match progress.unrepeated() {
+                Some(kept) => (WebhookState::Failing, Some(describe_rejection(&row.name, kept, id(kept.cursor + 1)?))),
+                None => (WebhookState::Ok, None),
+            },
         };
         let on = row.filter.types.iter().map(|kind| kind.name()).chain(row.filter.has_fetched.then_some(FETCHED));
         let report = WebhookReport {
@@ -98,11 +101,18 @@ impl EventService {
     }
 }
 
+fn describe_rejection(name: &WebhookName, RejectedEvents { status, .. }: RejectedEvents, first: EventId) -> String {
+    format!(
+        "the receiver answers {status} from event {first} on, and these events are kept; check the secret, then send \
+         them again with `portolan webhook resume {name}`, or give them up with --skip"
+    )
+}
+
 fn trouble(report: &WebhookReport, progress: &DeliveryRow, now_ms: u64) -> Option<String> {
     let failing_ms = progress.failure.as_ref().map_or(report.lag_ms, |failure| now_ms.saturating_sub(failure.since_ms));
     if report.lost > 0 {
         Some(format!("has lost {} events", report.lost))
-    } else if report.needs_attention() && failing_ms > TOLERATED_FAILURE_MS {
+    } else if report.needs_attention() && (failing_ms > TOLERATED_FAILURE_MS || progress.kept.is_some()) {
         report.error.as_ref().map(|error| format!("fails: {error}"))
     } else if report.lag_ms > TOLERATED_LAG_MS {
         Some(format!("is {} minutes behind", report.lag_ms / 60_000))

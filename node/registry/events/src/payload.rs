@@ -60,6 +60,14 @@ pub(crate) fn cloud_event(event: EventRow, cluster: &str, registry: &str) -> Clo
     }
 }
 
+/// The test for a receiver that refuses all events but those about images, as Argo CD Image Updater does. No deployment
+/// uses this image, because no registry has its host.
+pub(crate) fn as_image_test(mut event: Value) -> Value {
+    event["type"] = json!("portolan.image.test");
+    event["data"] = json!({"registry": "portolan.invalid", "repository": "webhook", "tag": "test"});
+    event
+}
+
 /// The action in the format `distribution`, which lacks the other types.
 const fn action(kind: EventType) -> Option<&'static str> {
     use EventType as T;

@@ -59,7 +59,7 @@ pub struct EventData {
     /// The region in which the change was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// Why the image has appeared, such as `push`, `promotion`, `restore` or `upstream`.
+    /// Why the image has appeared, such as `push`, `promotion`, `restore` or `upstream`. Deletions in a cache have `upstream`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// The digest of the image to which an artifact is attached.

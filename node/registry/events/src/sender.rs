@@ -3,7 +3,7 @@
 //! Each batch begins at the committed cursor, and commits the cursor at its end. So first arrivals are in order even
 //! while two nodes send, and a failover repeats at most one batch.
 
-use crate::payload::{is_sent, public_id, render};
+use crate::payload::{as_image_test, is_sent, public_id, render};
 use crate::service::{EventService, search, sender_of};
 use crate::target::{REDELIVERY, WebhookTarget, reach};
 use crate::telemetry;
@@ -13,9 +13,12 @@ use portolan_https::{HttpsClient, SendError};
 use portolan_meta::command::Command;
 use portolan_meta::events::{EventId, EventRow, EventType};
 use portolan_meta::placement::Topology;
-use portolan_meta::webhook::{self, AttemptRow, DeliveryQueue, DeliveryRecord, WebhookChange, WebhookRow};
+use portolan_meta::webhook::{
+    self, AttemptRow, DeliveryQueue, DeliveryRecord, PayloadFormat, WebhookChange, WebhookRow,
+};
 use portolan_registry_base::error::RegistryError;
 use portolan_sabotage::Sabotage;
+use serde_json::Value;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, timeout};
@@ -188,7 +191,14 @@ impl WebhookSender {
         let mut attempt =
             AttemptRow { event: public_id(&event), at_ms, node: self.node.clone(), ..AttemptRow::default() };
         let mut pause = self.backoff.mul_f64(rand::random_range(0.75..=1.0));
-        match self.post(event, &attempt, record.queue).await {
+        let (media_type, body) = render(&self.row, event, self.service.consensus.cluster_id());
+        let mut response = self.post((media_type, &body), &attempt, record.queue).await;
+        if matches!((record.queue, &response), (DeliveryQueue::Test(_), Ok((StatusCode::BAD_REQUEST, _))))
+            && self.row.format == PayloadFormat::CloudEvents
+        {
+            response = self.post((media_type, &as_image_test(body)), &attempt, record.queue).await;
+        }
+        match response {
             Ok((status, wanted)) => {
                 attempt.status = Some(status.as_u16());
                 attempt.error = (!status.is_success()).then(|| format!("the receiver answers {status}"));
@@ -215,7 +225,7 @@ impl WebhookSender {
     /// Returns the status and the `Retry-After` of the response, or the text for the log.
     async fn post(
         &mut self,
-        event: EventRow,
+        (media_type, body): (&'static str, &Value),
         attempt: &AttemptRow,
         queue: DeliveryQueue,
     ) -> Result<(StatusCode, Option<Duration>), String> {
@@ -224,7 +234,6 @@ impl WebhookSender {
             Some(connection) => connection,
             None => connection.insert(connect(service, row)?),
         };
-        let (media_type, body) = render(row, event, service.consensus.cluster_id());
         let mut request = target
             .request((&attempt.event, attempt.at_ms / 1_000), media_type, body.to_string())
             .map_err(|error| error.to_string())?;

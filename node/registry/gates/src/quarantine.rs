@@ -11,7 +11,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
-use portolan_oci::{Digest, Reference, RepoName};
+use portolan_oci::{Digest, Reference, RepoName, manifest};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{Staleness, StateServices};
@@ -52,10 +52,7 @@ impl Quarantines {
             return Err(invalid(format_args!("give a reason in one line of up to {MAX_REASON_BYTES} bytes")));
         }
         let digest = self.digest_of(image, prefix).await?;
-        let platforms = self.state.reader.local().read(|view| {
-            query::repo(view, &image.repo)?.map(|repo| gate::platforms(view, repo.id, &digest)).transpose()
-        })?;
-        let platforms = Vec::from_iter(platforms.unwrap_or_default());
+        let platforms = self.state.reader.local().read(|view| all_platforms(view, &image.repo, &digest))?;
         if platforms.len() > QUARANTINED_PLATFORMS {
             let what = "platforms in a quarantined index".to_owned();
             return Err(RegistryError::TooMany { what, limit: QUARANTINED_PLATFORMS });
@@ -125,6 +122,18 @@ impl Quarantines {
         images.truncate(MAX_LISTED);
         Ok(QuarantineChange { quarantine, images, truncated, unconfirmed })
     }
+}
+
+/// The platforms of an index, also those that a cache has not fetched yet.
+fn all_platforms(view: &dyn View, name: &RepoName, index: &Digest) -> Result<Vec<Digest>, ViewError> {
+    let Some(repo) = query::repo(view, name)? else { return Ok(Vec::new()) };
+    let mut platforms = gate::platforms(view, repo.id, index)?;
+    if let Some(stored) = query::manifest_in(view, repo.id, index)?
+        && let Ok(parsed) = manifest::parse(Some(&stored.row.media_type), &stored.bytes)
+    {
+        platforms.extend(parsed.manifests.iter().map(|entry| entry.digest));
+    }
+    Ok(Vec::from_iter(platforms))
 }
 
 /// Only listed rows fill the page, so that neither its length nor its cursor reveals the others. The rows of one digest

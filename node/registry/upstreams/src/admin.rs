@@ -1,26 +1,35 @@
 //! Sets, lists and removes upstreams, and starts imports.
 
-use crate::client::{UpstreamClient, host_and_port};
-use crate::import::parse_list;
-use crate::questions::{HealthQuestion, ResolverHealth, SignInQuestion};
+use crate::client::UpstreamClient;
+use crate::import::CATALOG;
+use crate::import_list::ImportLine;
+use crate::questions::{CompareQuestion, HealthQuestion, ResolverHealth, SignInQuestion};
 use crate::report::{
-    ImportFailure, ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
+    ImportFailure, ImportReport, ImportRequest, TagComparison, UpstreamReport, UpstreamSettings, UpstreamState,
+    UpstreamsReport,
 };
 use crate::table::Upstreams;
+use crate::transport::host_and_port;
 use crate::upstream::{Upstream, within};
-use futures::future::{BoxFuture, try_join_all};
-use portolan_meta::level::UPSTREAMS;
+use futures::future::{BoxFuture, join_all, try_join_all};
+use portolan_meta::level::{UPSTREAM_RECORDS, UPSTREAMS};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
+use portolan_meta::row::NodeRow;
+use portolan_meta::upstream::{self, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_content::services::ContentServices;
 use portolan_units::time::{DAY_MS, rfc3339};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::sleep;
 use url::Url;
 
 const HEALTH_WITHIN: Duration = Duration::from_secs(3);
+/// Time for which a forced removal compares tags, so that it can name those that it leaves behind.
+const FORCED_COMPARISON: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_SETTINGS_BYTES: usize = 64 << 10;
 const MAX_LINES: usize = 10_000;
 const MAX_LINE_BYTES: usize = 1_000;
@@ -32,8 +41,14 @@ impl Upstreams {
     /// Lists the upstreams, each as its resolver sees it.
     pub fn report(&self) -> UpstreamsAnswer<'_> {
         Box::pin(async move {
-            let upstreams = try_join_all(self.with_all(<[_]>::to_vec)?.into_iter().map(Upstream::report)).await?;
-            Ok(UpstreamsReport { upstreams, incomplete: Vec::new() })
+            let mut upstreams = try_join_all(self.with_all(<[_]>::to_vec)?.into_iter().map(Upstream::report)).await?;
+            // One that was removed meanwhile has lost its last pass, and would seem to stay.
+            let current = self.node.state.reader.local().read(upstream::upstreams)?;
+            upstreams.retain(|report| current.iter().any(|row| row.prefix.as_str() == report.prefix));
+            let finished = self.node.state.reader.local().read(upstream::finished_migrations)?.into_iter();
+            let finished =
+                finished.map(|last| (last.prefix.as_str().to_owned(), import_report(last.pass, 0))).collect();
+            Ok(UpstreamsReport { upstreams, finished, ..UpstreamsReport::default() })
         })
     }
 
@@ -46,14 +61,19 @@ impl Upstreams {
                 return Err(UpstreamError::invalid("credentials", "expected USER:PASSWORD").into());
             }
             let mut row = checked_row(prefix, wanted)?;
+            if let Some(helper) = &row.credential_helper {
+                check_helper(helper, given.is_some())?;
+                node.state.reader.at_level(UPSTREAM_RECORDS, "credential helpers").await?;
+            }
+            let has_new_login = given.is_some() || row.credential_helper.is_some();
             let state = node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
             node.state.reader.check_regions(&row.via)?;
             let kept = state.read(|view| {
                 let known = upstream::upstreams(view)?
                     .into_iter()
                     .find(|known| known.prefix == row.prefix && known.origin == row.origin);
-                let Some(known) = known.filter(|_| given.is_none()) else { return Ok(None) };
-                row.realm = known.realm;
+                let Some(known) = known.filter(|_| !has_new_login) else { return Ok(None) };
+                (row.realm, row.credential_helper) = (known.realm, known.credential_helper);
                 node.credentials.decrypt(view, &name)
             })?;
             let login = given
@@ -61,11 +81,9 @@ impl Upstreams {
                 .map(String::into_bytes)
                 .or_else(|| Some(kept.as_ref()?.expose().to_vec()));
             let trial = Upstream::new(row.clone(), node);
-            let question = SignInQuestion { row: row.clone(), credentials: login.clone(), are_kept: kept.is_some() };
-            let tried = trial
-                .ask(&trial.resolvers()?, question, |own, question| async move { question.answer(&own.node).await })
-                .await;
-            row.realm = tried.map_err(|error| UpstreamError::invalid("upstream", error))?.1;
+            let are_kept = !has_new_login && (kept.is_some() || row.credential_helper.is_some());
+            row.realm =
+                trial.try_settings(SignInQuestion { row: row.clone(), credentials: login.clone(), are_kept }).await?;
             let credentials = match login {
                 Some(login) => Some(node.credentials.encrypt(&name, &login).await?),
                 None => None,
@@ -110,14 +128,17 @@ impl Upstreams {
                     }
                 }
             }
-            if is_dry_run {
+            let left_behind = if force && own.row.migrates { own.left_behind().await? } else { Vec::new() };
+            if is_dry_run && own.row.migrates && !force {
+                own.start_comparison().await?;
+            } else if is_dry_run {
                 own.rehearse(if force { UpstreamChange::Remove { force } } else { UpstreamChange::End }).await?;
             } else if force {
                 own.remove(true).await?;
             } else {
                 own.change(UpstreamChange::End).await?;
             }
-            Ok(UpstreamsReport { incomplete, ..self.report().await? })
+            Ok(UpstreamsReport { incomplete, left_behind, ..self.report().await? })
         })
     }
 }
@@ -125,17 +146,17 @@ impl Upstreams {
 impl SignInQuestion {
     pub(crate) async fn answer(self, node: &ContentServices) -> Result<Option<String>, RegistryError> {
         let Self { mut row, credentials, are_kept } = self;
-        let client =
-            |row: &UpstreamRow| UpstreamClient::new(row, credentials.as_deref(), node.layers.consensus.cluster_id());
+        let client = UpstreamClient::new(&row, credentials.as_deref(), node)?;
+        client.logins.check().await?;
         let recorded = realm_origin(&row);
-        row.realm = client(&row)?.find_realm().await?.map(String::from);
+        row.realm = client.find_realm().await?.map(String::from);
         if let Some(origin) = realm_origin(&row).filter(|origin| are_kept && Some(origin) != recorded.as_ref()) {
             return Err(UpstreamError::Conflict(format!(
                 "its token service is now {origin}; to send the credentials there, give them again"
             ))
             .into());
         }
-        client(&row)?.sign_in().await?;
+        client.sign_in().await?;
         Ok(row.realm)
     }
 }
@@ -146,20 +167,107 @@ impl Upstream {
         format!("{}/{}", self.row.origin, self.row.remote_name(repo).unwrap_or_default())
     }
 
+    /// Returns the realm. Each node that may fetch has to run a credential helper itself, so all of them try that.
+    async fn try_settings(self: &Arc<Self>, question: SignInQuestion) -> Result<Option<String>, RegistryError> {
+        let nodes = self.resolvers()?;
+        let mut attempts = vec![self.sign_in_at(&nodes, question.clone())];
+        if self.row.credential_helper.is_some() && !nodes.is_empty() {
+            attempts = nodes.chunks(1).map(|node| self.sign_in_at(node, question.clone())).collect();
+        }
+        Ok(try_join_all(attempts).await?.swap_remove(0))
+    }
+
+    async fn sign_in_at(
+        self: &Arc<Self>,
+        nodes: &[NodeRow],
+        question: SignInQuestion,
+    ) -> Result<Option<String>, UpstreamError> {
+        let tried = self.ask(nodes, question, |own, question| async move { question.answer(&own.node).await }).await;
+        tried.map(|(_, realm)| realm).map_err(|error| match nodes {
+            [node] if self.row.credential_helper.is_some() => {
+                UpstreamError::invalid("upstream", format_args!("at the node {}: {error}", node.name))
+            }
+            _ => UpstreamError::invalid("upstream", error),
+        })
+    }
+
+    async fn start_comparison(self: &Arc<Self>) -> Result<(), RegistryError> {
+        self.ask(&self.resolvers()?, CompareQuestion {}, Self::compare_here).await.map(drop)
+    }
+
+    /// The tags that are missing, as far as a short comparison and the last import show them.
+    async fn left_behind(self: &Arc<Self>) -> Result<Vec<ImportFailure>, RegistryError> {
+        let mut compared = ImportRow::default();
+        let comparing = async {
+            self.start_comparison().await?;
+            while compared.ended_ms.is_none() {
+                sleep(POLL_INTERVAL).await;
+                let (_, health) = self.ask(&self.resolvers()?, HealthQuestion {}, Self::health_here).await?;
+                compared = health.comparison.ok_or(RegistryError::Stopping)?;
+            }
+            Ok(())
+        };
+        let is_whole =
+            within(FORCED_COMPARISON, comparing).await.is_ok() && compared.progress.omitted == PassOmissions::default();
+        let mut missing = BTreeMap::from_iter(compared.progress.failed);
+        // The import knows why an image is missing.
+        for (image, error) in
+            self.read(|view| upstream::import(view, &self.row.prefix))?.unwrap_or_default().progress.failed
+        {
+            if !is_whole || missing.contains_key(&image) {
+                missing.insert(image, error);
+            }
+        }
+        if !is_whole {
+            missing.insert(
+                CATALOG.to_owned(),
+                "not all tags of the old registry were compared, so more may be missing".to_owned(),
+            );
+        }
+        Ok(missing.into_iter().map(|(reference, error)| ImportFailure { reference, error }).collect())
+    }
+
+    /// Each node runs its own credential helper.
+    async fn trouble_of_fetchers(self: &Arc<Self>) -> Result<Option<UpstreamError>, RegistryError> {
+        let nodes = self.resolvers()?;
+        let asked: Vec<_> = nodes
+            .chunks(1)
+            .map(|node| within(HEALTH_WITHIN, self.ask(node, HealthQuestion {}, Self::health_here)))
+            .collect();
+        let answers = join_all(asked).await;
+        Ok(nodes.iter().zip(answers).find_map(|(node, answer)| match answer.ok()?.1.trouble? {
+            UpstreamError::Down(cause) => Some(UpstreamError::Down(format!("at the node {}: {cause}", node.name))),
+            _ => None,
+        }))
+    }
+
     async fn report(self: Arc<Self>) -> Result<UpstreamReport, RegistryError> {
         let (row, asked) = (
             &self.row,
             within(HEALTH_WITHIN, self.ask(&self.resolvers()?, HealthQuestion {}, Self::health_here)).await,
         );
-        let health = asked.map_or_else(
+        if asked.is_err() {
+            // The resolver may have seen the removal earlier than this node.
+            let _ = within(HEALTH_WITHIN, self.node.state.reader.linearizable()).await;
+        }
+        let mut health = asked.map_or_else(
             |error| ResolverHealth { trouble: Some(error.into()), ..ResolverHealth::default() },
             |(_, health)| health,
         );
+        if health.trouble.is_none() && row.credential_helper.is_some() {
+            health.trouble = self.trouble_of_fetchers().await?;
+        }
         let pass = self.read(|view| upstream::import(view, &row.prefix))?;
+        let (now_ms, has_counts) = (self.node.state.reader.now_ms(), self.is_upgraded()?);
+        let import = |pass: ImportRow| ImportReport {
+            waiting: health.import_wait.filter(|_| pass.ended_ms.is_none()),
+            ..import_report(ImportRow { is_last: pass.is_last && has_counts, ..pass }, now_ms)
+        };
         Ok(UpstreamReport {
             prefix: row.prefix.as_str().to_owned(),
             url: format!("{}/{}", row.origin, row.namespace).trim_end_matches('/').to_owned(),
             realm: realm_origin(row),
+            credential_helper: row.credential_helper.clone(),
             migrate: row.migrates,
             ending: row.is_ending || pass.as_ref().is_some_and(|pass| pass.is_last),
             state: OpenEnum::Known(match health.trouble {
@@ -170,13 +278,21 @@ impl Upstream {
             error: health.trouble.map(|error| error.to_string()),
             pulls_left: health.pulls_left,
             last_miss_at: health.last_miss_ms.map(rfc3339),
-            import: pass.map(|pass| import_report(pass, self.node.state.reader.now_ms())),
+            import: pass.map(import),
+            last_failure: health.last_failure,
+            comparison: health.comparison.map(|pass| import_report(pass, now_ms)),
         })
     }
 }
 
-fn import_report(ImportRow { began_ms, ended_ms, progress, .. }: ImportRow, now_ms: u64) -> ImportReport {
+fn import_report(ImportRow { is_last, began_ms, ended_ms, progress, .. }: ImportRow, now_ms: u64) -> ImportReport {
     let total_ms = (now_ms.saturating_sub(began_ms) * 1_000).checked_div(progress.permille);
+    let compared = is_last.then_some(TagComparison {
+        equal: progress.tags,
+        changed_here: progress.conflicts.len() as u64 + progress.omitted.conflicts,
+        missing: progress.failed.len() as u64 + progress.omitted.failures,
+        without_catalog: progress.omitted.catalog,
+    });
     ImportReport {
         state: if ended_ms.is_some() { "done" } else { "running" }.to_owned(),
         percent: progress.permille / 10,
@@ -186,6 +302,8 @@ fn import_report(ImportRow { began_ms, ended_ms, progress, .. }: ImportRow, now_
         bytes: progress.bytes,
         failed: progress.failed.into_iter().map(|(reference, error)| ImportFailure { reference, error }).collect(),
         conflicts: progress.conflicts,
+        waiting: None,
+        compared,
     }
 }
 
@@ -206,7 +324,19 @@ fn check_import(row: &UpstreamRow, ImportRequest { from, every_ms }: &ImportRequ
     if every_ms.is_some_and(|ms| ms < 1_000) {
         return Err(UpstreamError::invalid("every_ms", "the minimum is 1 s"));
     }
-    parse_list(row, from).map(drop)
+    from.iter().try_for_each(|line| ImportLine::parse(row, line).map(drop))
+}
+
+fn check_helper(name: &str, has_credentials: bool) -> Result<(), UpstreamError> {
+    let is_word = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if !is_word || name.starts_with("docker-credential-") {
+        let reason = format!("{name:?}; give the part after \"docker-credential-\", such as ecr-login");
+        return Err(UpstreamError::invalid("credential_helper", reason));
+    }
+    if has_credentials {
+        return Err(UpstreamError::invalid("credential_helper", "give either a helper or credentials"));
+    }
+    Ok(())
 }
 
 fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamRow, UpstreamError> {
@@ -220,8 +350,10 @@ fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamR
     if url.host_str() == Some("docker.io") {
         url.set_host(Some("registry-1.docker.io")).map_err(UpstreamError::failed)?;
     }
-    let namespace =
-        RepoPrefix::parse(url.path().trim_matches('/')).map_err(|error| UpstreamError::invalid("url", error))?;
+    // Configurations of mirrors have the path of the API. A namespace of that name is given as `/v2/v2`.
+    let path = format!("{}/", url.path());
+    let namespace = RepoPrefix::parse(path.strip_prefix("/v2/").unwrap_or(&path).trim_matches('/'))
+        .map_err(|error| UpstreamError::invalid("url", error))?;
     let host = |text: &String| {
         let url = Url::parse(&format!("https://{text}")).ok().filter(|url| url.path() == "/");
         url.as_ref()
@@ -242,6 +374,7 @@ fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamR
         keep_ms: time("keep_ms", wanted.keep_ms, 30 * DAY_MS)?,
         migrates: wanted.migrate,
         ca: wanted.ca,
+        credential_helper: wanted.credential_helper,
         via: wanted.via,
         only: wanted.only,
         mirror_of: wanted.mirror_of,

@@ -1,90 +1,89 @@
-//! HTTP requests to another registry: sign-in, redirects and pages. Errors never show the query of a URL.
+//! Requests to another registry, and what their failures mean.
+//!
+//! One response does not show whether the whole upstream fails: registries answer an expired login like an unknown
+//! repository, and a damaged repository like an outage. So a *probe* decides, which signs in as `docker login` does.
 
 use crate::backoff::UpstreamBackoff;
-use crate::telemetry;
-use bytes::{Bytes, BytesMut};
-use data_encoding::BASE64;
-use http::header::{ACCEPT, AUTHORIZATION, RANGE, USER_AGENT, VIA};
-use http::{Method, Request, Response};
+use crate::challenges::{AuthorizedResponse, CATALOG_SCOPE, UpstreamAuthorizer};
+use crate::lists::ForeignPage;
+use crate::logins::LoginSource;
+use crate::transport::{
+    FinalResponse, RESPONSE_TIMEOUT, UpstreamRequest, UpstreamResponse, UpstreamTransport, checked, header,
+    host_and_port, read_body,
+};
+use http::Method;
 use lru::LruCache;
 use parking_lot::Mutex;
-use portolan_https::{HttpsClient, NetworkReach, ResponseBody};
 use portolan_meta::upstream::UpstreamRow;
-use portolan_oci::media_type::{DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
-use portolan_registry_base::error::UpstreamError::{self, Down};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use portolan_registry_base::error::UpstreamError::{self, Down, Failed, RateLimited};
+use portolan_registry_content::services::ContentServices;
 use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-const MAX_REDIRECTS: usize = 5;
-const MAX_TOKEN_BYTES: usize = 64 << 10;
-const MAX_TOKENS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 /// For all pages of a list together. Each page counts as at least 1 KiB, so that endless empty ones end too.
 const MAX_LIST_BYTES: usize = 16 << 20;
+const MAX_BASE_BYTES: usize = 64 << 10;
+const MAX_SCOPES: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
+/// Time for which a request waits for the end of a rate limit, because clients do not repeat theirs.
+const RATE_LIMIT_WAIT: Duration = Duration::from_secs(4);
+/// Times for which a probe also explains further errors, and further refusals.
+const ERROR_PROBE_VALID: Duration = Duration::from_secs(1);
+const LOGIN_PROBE_VALID: Duration = Duration::from_secs(5);
+/// Time limit of a probe after a request has had no response at all.
+const SILENCE_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const API_VERSION: &str = "docker-distribution-api-version";
 
-pub(crate) type UpstreamResponse = Response<ResponseBody>;
-/// Locked while a token is fetched, so that concurrent requests share it.
-type TokenSlot = tokio::sync::Mutex<Option<(String, Instant)>>;
-
-#[derive(Deserialize)]
-struct UpstreamToken {
-    token: Option<String>,
-    access_token: Option<String>,
-    expires_in: Option<u64>,
+struct UpstreamProbe {
+    ended: Instant,
+    result: Result<(), UpstreamError>,
 }
 
 pub(crate) struct UpstreamClient {
-    origin: Url,
-    /// The recorded token service. A challenge may change its path and service, but not its origin.
-    realm: Mutex<Option<Url>>,
-    basic: Option<String>,
-    allow_hosts: Vec<String>,
-    private: HttpsClient,
-    public: HttpsClient,
-    via: String,
-    tokens: Mutex<LruCache<String, Arc<TokenSlot>>>,
+    authorizer: UpstreamAuthorizer,
+    pub(crate) logins: LoginSource,
+    /// The last probe after a failed request. Locked while one runs.
+    last_probe: tokio::sync::Mutex<Option<UpstreamProbe>>,
+    /// The scopes whose last request was permitted. A refusal there is news, and gets a probe of its own.
+    permitted: Mutex<LruCache<String, ()>>,
     pub(crate) backoff: Mutex<UpstreamBackoff>,
 }
 
 impl UpstreamClient {
-    pub(crate) fn new(row: &UpstreamRow, credentials: Option<&[u8]>, cluster_id: &str) -> Result<Self, UpstreamError> {
-        let client =
-            |reach| HttpsClient::guarded(row.ca.as_deref(), reach).map_err(|error| UpstreamError::invalid("ca", error));
+    pub(crate) fn new(
+        row: &UpstreamRow,
+        credentials: Option<&[u8]>,
+        node: &ContentServices,
+    ) -> Result<Self, UpstreamError> {
+        let transport = UpstreamTransport::new(row, node.layers.consensus.cluster_id())?;
         Ok(Self {
-            origin: row.origin.parse().map_err(|error| UpstreamError::invalid("url", error))?,
-            realm: Mutex::new(row.realm.as_ref().and_then(|realm| realm.parse().ok())),
-            basic: credentials.map(|login| format!("Basic {}", BASE64.encode(login))),
-            allow_hosts: row.allow_hosts.clone(),
-            private: client(NetworkReach::Private)?,
-            public: client(NetworkReach::Public)?,
-            via: format!("1.1 portolan-{cluster_id}"),
-            tokens: Mutex::new(LruCache::sparse(MAX_TOKENS)),
+            authorizer: UpstreamAuthorizer::new(transport, row.realm.as_ref().and_then(|realm| realm.parse().ok())),
+            logins: LoginSource::new(row, credentials, &node.config.upstreams.credential_helpers),
+            last_probe: tokio::sync::Mutex::default(),
+            permitted: Mutex::new(LruCache::sparse(MAX_SCOPES)),
             backoff: Mutex::default(),
         })
     }
 
-    fn url(&self, path: &str) -> Result<Url, UpstreamError> {
-        self.origin.join(&format!("/v2/{path}")).map_err(UpstreamError::failed)
+    fn at(&self, path: &str) -> Result<UpstreamRequest, UpstreamError> {
+        let url = self.authorizer.transport.origin.join(&format!("/v2/{path}"));
+        url.map(UpstreamRequest::get).map_err(UpstreamError::failed)
     }
 
-    /// Asks for the token service, without credentials.
+    fn in_repo(&self, repo: &str, path: &str) -> Result<UpstreamRequest, UpstreamError> {
+        Ok(UpstreamRequest { scope: format!("repository:{repo}:pull"), ..self.at(&format!("{repo}/{path}"))? })
+    }
+
+    /// See [`UpstreamAuthorizer::find_realm`].
     pub(crate) async fn find_realm(&self) -> Result<Option<Url>, UpstreamError> {
-        Ok(challenged_realm(&self.send(&Method::GET, self.url("")?, None, None).await?))
+        self.authorizer.find_realm(&self.at("")?).await
     }
 
     /// Checks that the upstream is a registry, and accepts the credentials.
     pub(crate) async fn sign_in(&self) -> Result<(), UpstreamError> {
-        match self.request(&Method::GET, self.url("")?, "", None).await {
-            Err(UpstreamError::NotFound) => Err(Down(format!("{}v2/ does not exist", self.origin))),
-            // Some registries accept no token without a scope.
-            Ok(_) | Err(UpstreamError::Hidden) => Ok(()),
-            Err(error) => Err(error),
-        }
+        self.backoff.lock().admit(false, Instant::now())?;
+        self.probe().await
     }
 
     /// Requests a path below a repository. `offset` is given for blobs.
@@ -95,211 +94,174 @@ impl UpstreamClient {
         path: &str,
         offset: Option<u64>,
     ) -> Result<UpstreamResponse, UpstreamError> {
-        self.request(method, self.url(&format!("{repo}/{path}"))?, &scope(Some(repo)), offset).await
+        self.request(&UpstreamRequest { method: method.clone(), offset, ..self.in_repo(repo, path)? }).await
     }
 
-    /// Reads all pages of a list of a repository, or of the catalog.
-    pub(crate) async fn pages<T: DeserializeOwned>(
-        &self,
-        repo: Option<&str>,
-        path: &str,
-    ) -> Result<Vec<T>, UpstreamError> {
-        let mut url = self.url(&repo.map_or_else(|| path.to_owned(), |repo| format!("{repo}/{path}")))?;
+    /// Reads all pages of a list of a repository, or of a catalog.
+    pub(crate) async fn pages(&self, repo: Option<&str>, path: &str) -> Result<Vec<ForeignPage>, UpstreamError> {
+        let mut request = match repo {
+            Some(repo) => self.in_repo(repo, path)?,
+            None => UpstreamRequest { scope: CATALOG_SCOPE.to_owned(), ..self.at(path)? },
+        };
         let (mut pages, mut left) = (Vec::new(), MAX_LIST_BYTES);
         loop {
-            let response = self.request(&Method::GET, url.clone(), &scope(repo), None).await?;
+            let response = match self.request(&request).await {
+                Err(error) if !pages.is_empty() && error.is_permanent() => {
+                    return Err(Failed(format!("page {} of a list: {error}", pages.len() + 1)));
+                }
+                response => response?,
+            };
             let links = response.headers().get_all("link").iter().filter_map(|value| value.to_str().ok());
-            let next = links.filter_map(next_link).map(|link| url.join(link)).next();
+            let next = links.filter_map(next_link).map(|link| next_page(&request.url, link)).next();
             let page = read_body(response, left).await?;
             left = left.saturating_sub(page.len().max(1 << 10));
-            pages.push(
-                serde_json::from_slice(&page)
-                    .map_err(|error| UpstreamError::failed(format_args!("invalid list: {error}")))?,
-            );
-            match next {
-                None => return Ok(pages),
-                Some(Ok(next)) if next.origin() == self.origin.origin() => url = next,
-                Some(_) => return Err(UpstreamError::failed("the next page of a list is on another server")),
-            }
+            pages.push(ForeignPage::parse(&page)?);
+            let Some(next) = next else { return Ok(pages) };
+            request.url = next?;
         }
     }
 
-    async fn request(
-        &self,
-        method: &Method,
-        url: Url,
-        scope: &str,
-        offset: Option<u64>,
-    ) -> Result<UpstreamResponse, UpstreamError> {
-        self.backoff.lock().admit(offset.is_some(), Instant::now())?;
-        let result = Box::pin(self.authorized(method, url, scope, offset)).await;
-        let mut backoff = self.backoff.lock();
-        backoff.record(result.as_ref().err(), Instant::now());
-        let number = |name| header(result.as_ref().ok()?, name)?.split(';').next()?.parse().ok();
-        backoff.pulls = number("ratelimit-remaining").zip(number("ratelimit-limit")).or(backoff.pulls);
-        result
-    }
-
-    async fn authorized(
-        &self,
-        method: &Method,
-        url: Url,
-        scope: &str,
-        offset: Option<u64>,
-    ) -> Result<UpstreamResponse, UpstreamError> {
-        let first = self.authorization(scope, None).await?;
-        let response = self.send(method, url.clone(), first.as_deref(), offset).await?;
-        let Some(realm) = challenged_realm(&response) else {
-            let is_login_refused = response.status() == 401 && self.realm.lock().is_none();
-            return if is_login_refused { Err(refused_login()) } else { checked(response) };
-        };
-        if realm.origin() != self.realm.lock().as_ref().unwrap_or(&self.origin).origin() {
-            let origin = realm.origin().ascii_serialization();
-            return Err(Down(format!(
-                "its token service has moved to {origin}; to accept that, repeat `portolan upstream set`"
-            )));
-        }
-        *self.realm.lock() = Some(realm);
-        let fresh = self.authorization(scope, first.as_deref()).await?;
-        checked(self.send(method, url, fresh.as_deref(), offset).await?)
-    }
-
-    /// Returns the value of `Authorization`, but no token that has been `refused`.
-    async fn authorization(&self, scope: &str, refused: Option<&str>) -> Result<Option<String>, UpstreamError> {
-        let Some(mut realm) = self.realm.lock().clone() else { return Ok(self.basic.clone()) };
-        let slot = Arc::clone(self.tokens.lock().get_or_insert_ref(scope, Arc::default));
-        let mut slot = slot.lock().await;
-        if let Some((token, _)) =
-            slot.as_ref().filter(|(token, until)| Some(token.as_str()) != refused && Instant::now() < *until)
-        {
-            return Ok(Some(token.clone()));
-        }
-        realm.query_pairs_mut().extend_pairs((!scope.is_empty()).then_some(("scope", scope)));
-        let response = self.send(&Method::GET, realm, self.basic.as_deref(), None).await?;
-        if response.status() == 401 && self.basic.is_some() {
-            return Err(refused_login());
-        }
-        let no_token = || Down("its token service has sent no token".to_owned());
-        let response =
-            checked(response).map_err(|error| if error == UpstreamError::NotFound { no_token() } else { error })?;
-        let issued: UpstreamToken =
-            serde_json::from_slice(&read_body(response, MAX_TOKEN_BYTES).await?).map_err(|_| no_token())?;
-        let token = format!("Bearer {}", issued.token.or(issued.access_token).ok_or_else(no_token)?);
-        *slot = Some((
-            token.clone(),
-            Instant::now() + Duration::from_secs(issued.expires_in.unwrap_or(60).min(3_600) * 9 / 10),
-        ));
-        Ok(Some(token))
-    }
-
-    /// Follows redirects. `authorization` goes only to the origin of the first URL.
-    async fn send(
-        &self,
-        method: &Method,
-        mut url: Url,
-        authorization: Option<&str>,
-        offset: Option<u64>,
-    ) -> Result<UpstreamResponse, UpstreamError> {
-        let first = url.origin();
-        for _ in 0..=MAX_REDIRECTS {
-            let is_first = url.origin() == first;
-            let mut request = Request::builder()
-                .method(method)
-                .uri(url.as_str())
-                .header(VIA, &self.via)
-                .header(USER_AGENT, concat!("portolan/", env!("CARGO_PKG_VERSION")))
-                .header(ACCEPT, [OCI_INDEX, OCI_MANIFEST, DOCKER_LIST, DOCKER_MANIFEST, "*/*"].join(", "));
-            if let Some(authorization) = authorization.filter(|_| is_first) {
-                request = request.header(AUTHORIZATION, authorization);
-            }
-            if let Some(offset @ 1..) = offset {
-                request = request.header(RANGE, format!("bytes={offset}-"));
-            }
-            let host = host_and_port(&url);
-            let http = if url.origin() == self.origin.origin() || self.allow_hosts.contains(&host) {
-                &self.private
-            } else {
-                &self.public
-            };
-            telemetry::requests().increment(1);
-            let sent = http.open(request.body(Bytes::new()).map_err(UpstreamError::failed)?, RESPONSE_TIMEOUT).await;
-            // A storage service that fails says nothing about other objects.
-            let failure = if is_first { Down } else { UpstreamError::Failed };
-            let response = sent.map_err(|error| match error.root_cause() {
-                cause if cause.is::<portolan_https::RefusedAddress>() => {
-                    failure(format!("{cause} (--allow-host {host})"))
+    async fn request(&self, request: &UpstreamRequest) -> Result<UpstreamResponse, UpstreamError> {
+        let deadline = Instant::now() + RATE_LIMIT_WAIT;
+        loop {
+            match Box::pin(self.attempt(request)).await {
+                Err(RateLimited { retry_s }) if Instant::now() + Duration::from_secs(retry_s) <= deadline => {
+                    sleep(Duration::from_secs(retry_s)).await;
                 }
-                cause => failure(format!("{host}: {cause}")),
-            })?;
-            match header(&response, "location").filter(|_| response.status().is_redirection()) {
-                Some(location) => url = url.join(location).map_err(UpstreamError::failed)?,
-                None if is_first || response.status().is_success() => return Ok(response),
-                None => return Err(failure(format!("{host} answers {}", response.status()))),
+                result => return result,
             }
         }
-        Err(UpstreamError::failed(format_args!("more than {MAX_REDIRECTS} redirects")))
+    }
+
+    async fn attempt(&self, request: &UpstreamRequest) -> Result<UpstreamResponse, UpstreamError> {
+        let began = Instant::now();
+        let is_in_outage = self.backoff.lock().admit(request.offset.is_some(), began)?;
+        if is_in_outage {
+            self.probe().await?;
+        }
+        match self.send(request).await {
+            Ok(response) => {
+                let number = |name| header(&response, name)?.split(';').next()?.parse().ok();
+                let is_pull = request.method == Method::GET && request.offset.is_none();
+                let mut backoff = self.backoff.lock();
+                backoff.record_success(is_pull);
+                backoff.pulls = number("ratelimit-remaining").zip(number("ratelimit-limit")).or(backoff.pulls);
+                Ok(response)
+            }
+            Err(RateLimited { retry_s }) => Err(self.backoff.lock().record_limit(retry_s, Instant::now())),
+            Err(Down(cause)) => {
+                let limit = if began.elapsed() >= RESPONSE_TIMEOUT { SILENCE_PROBE_TIMEOUT } else { RESPONSE_TIMEOUT };
+                let probed = timeout(limit, self.shared_probe(ERROR_PROBE_VALID)).await;
+                let mut backoff = self.backoff.lock();
+                probed.unwrap_or_else(|_| backoff.record_probe(Err(Down(cause.clone())), Instant::now()))?;
+                backoff.record_failure(&cause, Instant::now());
+                Err(Failed(cause))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tests the login after a refusal, and repeats the request if a helper has supplied a new one.
+    async fn send(&self, request: &UpstreamRequest) -> Result<UpstreamResponse, UpstreamError> {
+        let login = self.logins.get(None).await?;
+        let mut answer = Box::pin(self.authorizer.send(request, login.as_ref())).await?;
+        if answer.is_login_refused {
+            let is_news = self.permitted.lock().pop(&request.scope).is_some();
+            self.shared_probe(if is_news { Duration::ZERO } else { LOGIN_PROBE_VALID }).await?;
+            let current = self.logins.get(None).await?;
+            if current != login {
+                answer = Box::pin(self.authorizer.send(request, current.as_ref())).await?;
+            }
+        }
+        if !answer.is_login_refused {
+            self.permitted.lock().put(request.scope.clone(), ());
+        }
+        let AuthorizedResponse { last: FinalResponse { url, response }, has_foreign_token, .. } = answer;
+        let is_registry =
+            self.authorizer.transport.is_own(&url) || has_foreign_token || header(&response, API_VERSION).is_some();
+        let is_for_referrers = request.url.path().rsplit('/').nth(1) == Some("referrers");
+        match response.status().as_u16() {
+            400 | 405 | 406 | 501 if is_for_referrers => Err(UpstreamError::NotFound),
+            // A repository without tags may answer 404, so the page of a proxy must not pass for that.
+            404 if request.url.path().ends_with("/tags/list") => Err(match is_web_page(response).await {
+                true => UpstreamError::Denied("a web page with the status 404 stands for its list of tags".to_owned()),
+                false => UpstreamError::NotFound,
+            }),
+            404 | 429 if request.offset.is_none() => checked(response).await,
+            // The refusal of a storage service says nothing about the image.
+            300.. if !is_registry => Err(Down(format!("{} answers {}", host_and_port(&url), response.status()))),
+            _ => checked(response).await,
+        }
+    }
+
+    /// Probes, unless another request has done so within `valid`. The check of the health then probes after that time.
+    async fn shared_probe(&self, valid: Duration) -> Result<(), UpstreamError> {
+        let asked = Instant::now();
+        let mut last = self.last_probe.lock().await;
+        if let Some(UpstreamProbe { ended, result }) = &*last {
+            let until = *ended + if result.is_ok() { valid } else { valid.min(ERROR_PROBE_VALID) };
+            if asked <= until {
+                self.backoff.lock().request_probe(until);
+                return result.clone();
+            }
+        }
+        let result = self.probe().await;
+        last.insert(UpstreamProbe { ended: Instant::now(), result }).result.clone()
+    }
+
+    async fn probe(&self) -> Result<(), UpstreamError> {
+        let result = Box::pin(self.try_login()).await;
+        self.backoff.lock().record_probe(result, Instant::now())
+    }
+
+    async fn try_login(&self) -> Result<(), UpstreamError> {
+        let (base, login) = (self.at("")?, self.logins.get(None).await?);
+        self.authorizer.forget_sign_in();
+        let mut answer = Box::pin(self.authorizer.send(&base, login.as_ref())).await?;
+        if answer.is_login_refused {
+            let renewed = self.logins.get(login.as_ref()).await?;
+            if renewed != login {
+                answer = Box::pin(self.authorizer.send(&base, renewed.as_ref())).await?;
+            }
+        }
+        if answer.is_login_refused {
+            return Err(self.logins.refusal());
+        }
+        let problem = match checked(answer.last.response).await {
+            Err(UpstreamError::NotFound) => "does not exist",
+            // Some registries accept no anonymous token without a scope, or issue none.
+            Err(UpstreamError::Hidden) => return Ok(()),
+            response => match is_web_page(response?).await {
+                true => "is a web page",
+                false => return Ok(()),
+            },
+        };
+        Err(Down(format!("{} {problem}; give the host that is part of the names of its images", base.url)))
     }
 }
 
-pub(crate) fn host_and_port(url: &Url) -> String {
-    format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default())
+/// The media type does not show it: Quay answers with `true` as `text/html`.
+async fn is_web_page(response: UpstreamResponse) -> bool {
+    header(&response, API_VERSION).is_none()
+        && header(&response, "content-type").is_some_and(|media_type| media_type.contains("html"))
+        && read_body(response, MAX_BASE_BYTES).await.ok().is_none_or(|body| body.contains(&b'<'))
 }
 
-fn scope(repo: Option<&str>) -> String {
-    repo.map_or_else(|| "registry:catalog:*".to_owned(), |repo| format!("repository:{repo}:pull"))
-}
-
-fn refused_login() -> UpstreamError {
-    Down("it refuses the login; give `portolan upstream set` valid credentials".to_owned())
-}
-
-pub(crate) fn header<'r>(response: &'r UpstreamResponse, name: &str) -> Option<&'r str> {
-    response.headers().get(name)?.to_str().ok()
-}
-
-fn checked(response: UpstreamResponse) -> Result<UpstreamResponse, UpstreamError> {
-    let retry_s = header(&response, "retry-after").and_then(|seconds| seconds.parse().ok()).unwrap_or(60_u64);
-    Err(match response.status().as_u16() {
-        200 | 206 => return Ok(response),
-        401 | 403 => UpstreamError::Hidden,
-        404 => UpstreamError::NotFound,
-        429 => UpstreamError::RateLimited { retry_s: retry_s.clamp(1, 3_600) },
-        508 => Down(UpstreamError::Loop.to_string()),
-        500.. => Down(format!("it answers {}", response.status())),
-        _ => UpstreamError::Failed(format!("it answers {}", response.status())),
-    })
-}
-
-fn challenged_realm(response: &UpstreamResponse) -> Option<Url> {
-    let values = response.headers().get_all("www-authenticate").iter().filter(|_| response.status() == 401);
-    let mut challenges = values.filter_map(|value| http_auth::parse_challenges(value.to_str().ok()?).ok()).flatten();
-    let bearer = challenges.find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
-    let parameter = |wanted| {
-        bearer.params.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.to_unescaped())
-    };
-    let mut realm: Url = parameter("realm")?.parse().ok()?;
-    realm.query_pairs_mut().extend_pairs(parameter("service").map(|service| ("service", service)));
-    Some(realm)
+/// A registry behind a proxy links to its own address, and Artifactory omits the key before `_catalog`.
+fn next_page(current: &Url, link: &str) -> Result<Url, UpstreamError> {
+    let target = current.join(link).map_err(|error| Failed(format!("invalid link in a list: {error}")))?;
+    let mut next = current.clone();
+    if !target.path().ends_with("/_catalog") {
+        next.set_path(target.path());
+    }
+    next.set_query(target.query());
+    Ok(next)
 }
 
 /// The target of `rel="next"` in a `Link` header.
 fn next_link(value: &str) -> Option<&str> {
     let mut links = value.split('<').filter_map(|link| link.split_once('>'));
     links.find(|(_, parameters)| parameters.replace(['"', ' '], "").contains("rel=next")).map(|(target, _)| target)
-}
-
-pub(crate) async fn read_body(mut response: UpstreamResponse, limit: usize) -> Result<Bytes, UpstreamError> {
-    let reading = async {
-        let mut body = BytesMut::new();
-        while let Some(piece) = response.body_mut().next().await {
-            body.extend_from_slice(&piece.map_err(UpstreamError::failed)?);
-            if body.len() > limit {
-                return Err(UpstreamError::failed("a manifest, list or token exceeds its size limit"));
-            }
-        }
-        Ok(body.freeze())
-    };
-    timeout(RESPONSE_TIMEOUT, reading).await.map_err(|_| UpstreamError::failed("a response took too long"))?
 }
 
 #[cfg(test)]

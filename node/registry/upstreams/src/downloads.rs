@@ -114,7 +114,10 @@ impl Upstream {
         self.node.tasks.spawn(async move {
             let result = Box::pin(own.download(&blob, is_fetcher, &state)).await.map_err(UpstreamError::from);
             if let Err(error) = &result {
-                tracing::warn!(%error, repo = %blob.repo, digest = %blob.digest, "a download from an upstream failed");
+                // A client may ask for any digest.
+                if blob.size > 0 || !error.is_absent() {
+                    tracing::warn!(%error, repo = %blob.repo, digest = %blob.digest, "a download from an upstream failed");
+                }
                 own.failed.put(name, error.clone(), BLOB_BACKOFF);
             }
             own.downloads.lock().remove(&blob.digest);
@@ -131,9 +134,6 @@ impl Upstream {
     ) -> Result<(), RegistryError> {
         let (node, limit) = (&self.node, self.node.config.limits.blob_bytes);
         let is_stored = || self.has(&blob.repo, ChildKind::Blob, &blob.digest);
-        if blob.size > limit {
-            return Err(RegistryError::BlobTooLarge { limit });
-        }
         if is_stored()? {
             return Ok(());
         }
@@ -151,11 +151,14 @@ impl Upstream {
         if is_stored()? {
             return Ok(());
         }
+        if feed.size() > limit {
+            return Err(RegistryError::BlobTooLarge { limit });
+        }
         let mut file = node
             .layers
             .replication
             .arriving()
-            .begin(&node.layers.blobs, (blob.digest, blob.size), !feed.reads_upstream())
+            .begin(&node.layers.blobs, (blob.digest, feed.size()), !feed.reads_upstream())
             .await?;
         state.send_modify(|state| *state = Ok(DownloadState::Arriving(file.key)));
         let result = self.receive(blob, feed, &mut file).await;
@@ -202,10 +205,12 @@ impl Upstream {
         self.node.uploads.mount(WriteOrigin::Upstream, &blob.repo, &sources, &blob.digest).await
     }
 
+    /// ECR Public refuses each `HEAD` of a blob. The start of a download proves as much.
     async fn confirm_blob(&self, blob: &ForeignBlob) -> Result<(), RegistryError> {
-        self.client()?
-            .get(&Method::HEAD, &self.remote_name(&blob.repo)?, &format!("blobs/{}", blob.digest), Some(0))
-            .await?;
+        let (client, name, path) = (self.client()?, self.remote_name(&blob.repo)?, format!("blobs/{}", blob.digest));
+        if client.get(&Method::HEAD, &name, &path, Some(0)).await.is_err() {
+            client.get(&Method::GET, &name, &path, Some(0)).await?;
+        }
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! The bytes of a blob that is not stored yet, as one stream that continues at its offset if its source fails.
 
-use crate::client::header;
 use crate::questions::{DownloadState, ForeignBlob};
 use crate::telemetry;
+use crate::transport::{UpstreamResponse, header};
 use crate::upstream::Upstream;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -17,15 +17,23 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections without progress after which a download fails. A reader of another node tries ten times as often,
 /// because a new fetcher first has to reach its offset.
 const MAX_ATTEMPTS: u32 = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Time after which a queued download is assumed to have the size that its manifest states.
+const SIZE_WAIT: Duration = Duration::from_secs(4);
 
 type BlobPieces = BoxStream<'static, Result<Bytes, UpstreamError>>;
+
+struct BlobConnection {
+    /// The size of the whole blob, unless its download is queued or has just ended.
+    size: Option<u64>,
+    pieces: BlobPieces,
+}
 
 pub(crate) struct BlobFeed {
     upstream: Arc<Upstream>,
@@ -49,14 +57,28 @@ impl BlobFeed {
             offset: 0,
             pieces: stream::empty().boxed(),
         };
-        feed.connect().await.map(|()| feed)
+        // Some builders have stated wrong sizes. Clients accept these, because the digest decides.
+        let began = Instant::now();
+        loop {
+            match feed.connect().await? {
+                Some(size) => return Ok(Self { blob: ForeignBlob { size, ..feed.blob }, ..feed }),
+                None if blob.size > 0 && began.elapsed() >= SIZE_WAIT => return Ok(feed),
+                None if began.elapsed() >= STALL_TIMEOUT => return Err(RegistryError::Busy("downloads")),
+                None => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    pub(crate) const fn size(&self) -> u64 {
+        self.blob.size
     }
 
     pub(crate) fn reads_upstream(&self) -> bool {
         self.is_fetcher.as_ref().is_some_and(|is_fetcher| is_fetcher.load(Ordering::Relaxed))
     }
 
-    fn connect(&mut self) -> BoxFuture<'_, Result<(), RegistryError>> {
+    /// Returns the size that the source reports.
+    fn connect(&mut self) -> BoxFuture<'_, Result<Option<u64>, RegistryError>> {
         Box::pin(async move {
             let own = self.upstream.node.layers.consensus.node();
             if let Some(is_fetcher) = &self.is_fetcher
@@ -64,12 +86,13 @@ impl BlobFeed {
             {
                 is_fetcher.store(true, Ordering::Relaxed);
             }
-            self.pieces = if self.reads_upstream() {
+            let connection = if self.reads_upstream() {
                 from_upstream(&self.upstream, &self.blob, self.offset).await?
             } else {
                 from_node(&self.upstream, &self.blob, self.offset, self.is_fetcher.is_none()).await?
             };
-            Ok(())
+            self.pieces = connection.pieces;
+            Ok(connection.size)
         })
     }
 
@@ -94,7 +117,9 @@ impl BlobFeed {
             }
             sleep(RETRY_PAUSE * attempts.min(5)).await;
             attempts += 1;
-            self.connect().await?;
+            if self.connect().await?.is_some_and(|size| size != self.blob.size) {
+                return Err(wrong_size(&self.blob).into());
+            }
         }
         Ok(None)
     }
@@ -126,20 +151,22 @@ impl BlobFeed {
 }
 
 fn wrong_size(blob: &ForeignBlob) -> UpstreamError {
-    UpstreamError::failed(format_args!(
-        "{} does not have the {} bytes that its manifest states",
-        blob.digest, blob.size
-    ))
+    UpstreamError::failed(format_args!("{} does not have the announced {} bytes", blob.digest, blob.size))
 }
 
-async fn from_upstream(upstream: &Upstream, blob: &ForeignBlob, offset: u64) -> Result<BlobPieces, RegistryError> {
+async fn from_upstream(upstream: &Upstream, blob: &ForeignBlob, offset: u64) -> Result<BlobConnection, RegistryError> {
     let (name, path) = (upstream.remote_name(&blob.repo)?, format!("blobs/{}", blob.digest));
     let response = upstream.client()?.get(&Method::GET, &name, &path, Some(offset)).await?;
     // A server may ignore the range.
     let mut skipped = if response.status() == 206 { 0 } else { offset };
-    if header(&response, "content-length").is_some_and(|length| length.parse() != Ok(blob.size - offset + skipped)) {
-        return Err(wrong_size(blob).into());
-    }
+    let length = |response: &UpstreamResponse| header(response, "content-length")?.parse::<u64>().ok();
+    let size = match length(&response) {
+        Some(length) => length.saturating_add(offset - skipped),
+        None => {
+            let head = upstream.client()?.get(&Method::HEAD, &name, &path, Some(0)).await;
+            head.ok().as_ref().and_then(length).filter(|length| *length > 0).unwrap_or(blob.size)
+        }
+    };
     let pieces = stream::unfold(response.into_body(), |mut body| async move { Some((body.next().await?, body)) });
     let rest = move |bytes: Bytes| {
         telemetry::bytes().increment(bytes.len() as u64);
@@ -147,7 +174,7 @@ async fn from_upstream(upstream: &Upstream, blob: &ForeignBlob, offset: u64) -> 
         skipped -= known;
         bytes.slice(known as usize..)
     };
-    Ok(pieces.map_ok(rest).map_err(UpstreamError::failed).boxed())
+    Ok(BlobConnection { size: Some(size), pieces: pieces.map_ok(rest).map_err(UpstreamError::failed).boxed() })
 }
 
 /// A download that has just ended yields an empty stream. The next connection then finds the stored blob.
@@ -156,7 +183,7 @@ async fn from_node(
     blob: &ForeignBlob,
     offset: u64,
     may_relay: bool,
-) -> Result<BlobPieces, RegistryError> {
+) -> Result<BlobConnection, RegistryError> {
     let layers = &upstream.node.layers;
     let opened = match upstream.start_download(blob, may_relay).await? {
         (_, DownloadState::Queued) => None,
@@ -170,12 +197,12 @@ async fn from_node(
         (node, DownloadState::Arriving(key)) => {
             let read = ReadBlobCall { digest: key, offset, limit: None, relay: RelayMode::Never };
             let remote = layers.peers.read_blob_over(node, ConnectionClass::Paced, read).await;
-            return Ok(stream::iter([remote])
-                .map_ok(|remote| remote.stream)
-                .try_flatten()
-                .map_err(UpstreamError::failed)
-                .boxed());
+            let size = remote.as_ref().ok().map(|remote| remote.size);
+            let pieces = stream::iter([remote]).map_ok(|remote| remote.stream).try_flatten();
+            return Ok(BlobConnection { size, pieces: pieces.map_err(UpstreamError::failed).boxed() });
         }
     };
-    Ok(stream::iter(opened).flat_map(|opened| opened.stream).map_err(UpstreamError::failed).boxed())
+    let size = opened.as_ref().map(|opened| opened.size);
+    let pieces = stream::iter(opened).flat_map(|opened| opened.stream);
+    Ok(BlobConnection { size, pieces: pieces.map_err(UpstreamError::failed).boxed() })
 }

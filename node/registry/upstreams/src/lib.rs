@@ -5,30 +5,39 @@
 //!                 └─────blobs──► relay of its region ──► fetcher of the digest ──► upstream
 //! ```
 //!
-//! Reading order: `client` with `backoff`; `upstream` with `flights` and `questions`; `resolver`; `downloads` with
-//! `feed`; `lists`; `requests`, which the API calls; `import`; `upkeep` with `eviction`; `table`; `admin` with `report`.
+//! Reading order: `transport`, `logins` and `challenges`; `client` with `backoff`; `upstream` with `flights` and
+//! `questions`; `resolver`; `downloads` with `feed`; `lists`; `barred`; `requests`, which the API calls; `import_list`,
+//! `import_plan`, `import_repo` and `import`; `upkeep` with `eviction`; `table`; `admin` with `report`.
 
 mod admin;
 mod backoff;
+mod barred;
+mod challenges;
 mod client;
 mod downloads;
 mod eviction;
 mod feed;
 mod flights;
 mod import;
+mod import_list;
+mod import_plan;
+mod import_repo;
 mod lists;
+mod logins;
 mod questions;
 mod report;
 mod requests;
 mod resolver;
 mod table;
 mod telemetry;
+mod transport;
 mod upkeep;
 mod upstream;
 mod whole;
 
 pub use report::{
-    ImportFailure, ImportReport, ImportRequest, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
+    ImportFailure, ImportReport, ImportRequest, ImportWait, TagComparison, UpstreamReport, UpstreamSettings,
+    UpstreamState, UpstreamsReport,
 };
 pub use table::Upstreams;
 pub use upstream::Upstream;

@@ -5,10 +5,11 @@ use crate::upstream::{MISS_WAIT, Upstream, if_present, within};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portolan_oci::{Descriptor, Digest, RepoName, Tag};
-use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::Staleness;
 use portolan_registry_content::list::{Listing, Referrer};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,18 @@ pub(crate) struct ForeignPage {
     pub(crate) repositories: Option<Vec<String>>,
     tags: Option<Vec<String>>,
     manifests: Option<Vec<Descriptor>>,
+    errors: Option<Vec<IgnoredAny>>,
+}
+
+impl ForeignPage {
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, UpstreamError> {
+        let page: Self =
+            serde_json::from_slice(body).map_err(|error| UpstreamError::Failed(format!("invalid list: {error}")))?;
+        if page.errors.as_ref().is_some_and(|errors| !errors.is_empty()) {
+            return Err(UpstreamError::failed("it sends errors instead of a list"));
+        }
+        Ok(page)
+    }
 }
 
 /// The tag that stands for the referrers API, and with which the tags of cosign begin.
@@ -41,10 +54,11 @@ impl Upstream {
         repo: &RepoName,
         subject: &Digest,
     ) -> Result<Option<Vec<Descriptor>>, RegistryError> {
-        let pages =
-            self.client()?.pages::<ForeignPage>(Some(&self.remote_name(repo)?), &format!("referrers/{subject}")).await;
-        Ok(if_present(pages.map_err(RegistryError::from))?
-            .map(|pages| pages.into_iter().filter_map(|page| page.manifests).flatten().collect()))
+        let pages = self.client()?.pages(Some(&self.remote_name(repo)?), &format!("referrers/{subject}")).await;
+        match pages {
+            Err(UpstreamError::NotFound) => Ok(None),
+            pages => Ok(Some(pages?.into_iter().filter_map(|page| page.manifests).flatten().collect())),
+        }
     }
 
     async fn foreign_list(&self, repo: &RepoName, subject: Option<Digest>) -> Result<ForeignList, RegistryError> {
@@ -55,16 +69,22 @@ impl Upstream {
                 .map(|tag| (tag, None))
                 .collect());
         };
-        let referrers = match self.foreign_referrers(repo, &subject).await? {
+        let referrers = match if_present(self.foreign_referrers(repo, &subject).await)?.flatten() {
             Some(referrers) => referrers,
-            None => {
-                let index = if_present(self.get_manifest(repo, &referrers_tag(&subject)).await)?;
-                index
-                    .and_then(|(bytes, _)| serde_json::from_slice::<ForeignPage>(&bytes).ok()?.manifests)
-                    .unwrap_or_default()
-            }
+            None => self.tagged_referrers(repo, subject).await?,
         };
         Ok(referrers.into_iter().map(|referrer| (referrer.digest.to_string(), Some(Box::new(referrer)))).collect())
+    }
+
+    async fn tagged_referrers(&self, repo: &RepoName, subject: Digest) -> Result<Vec<Descriptor>, RegistryError> {
+        let bytes = match self.get_manifest(repo, &referrers_tag(&subject)).await {
+            Err(RegistryError::Upstream(error)) if error.is_permanent() => return Ok(Vec::new()),
+            index => index?.0,
+        };
+        // GitLab answers this tag with the subject itself.
+        let list = serde_json::from_slice::<ForeignPage>(&bytes).ok();
+        let list = list.filter(|_| Digest::of(subject.algorithm(), &bytes) != subject);
+        Ok(list.and_then(|list| list.manifests).unwrap_or_default())
     }
 
     pub(crate) async fn list_here(self: Arc<Self>, question: ListQuestion) -> Result<ForeignList, RegistryError> {

@@ -1,7 +1,8 @@
 //! What nodes ask the resolver and the fetchers of an upstream.
 
+use crate::report::ImportWait;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::upstream::UpstreamRow;
+use portolan_meta::upstream::{ImportRow, UpstreamRow};
 use portolan_oci::{Descriptor, Digest, RepoName, Tag};
 use portolan_peer::PeerQuestion;
 use portolan_registry_base::error::UpstreamError;
@@ -33,6 +34,9 @@ impl PeerQuestion for ResolveQuestion {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Resolution {
     pub(crate) exists: bool,
+    /// Whether the upstream has it, but the cluster must not fetch it.
+    #[serde(default)]
+    pub(crate) is_barred: bool,
     /// The state has the result from this log index on.
     pub(crate) index: u64,
     pub(crate) valid: Duration,
@@ -42,7 +46,17 @@ pub(crate) struct Resolution {
 pub(crate) struct ForeignBlob {
     pub(crate) repo: RepoName,
     pub(crate) digest: Digest,
+    /// As a manifest states it, or 0. The response of the upstream decides.
     pub(crate) size: u64,
+}
+
+/// Asks the resolver whether a blob may be part of a purged or quarantined image.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct BarredBlobQuestion(pub(crate) ForeignBlob);
+
+impl PeerQuestion for BarredBlobQuestion {
+    const TOPIC: &'static str = "upstream_barred_blob";
+    type Answer = bool;
 }
 
 /// Asks a node to receive a blob, from the upstream or as the relay of its region.
@@ -99,10 +113,22 @@ pub(crate) struct ResolverHealth {
     pub(crate) trouble: Option<UpstreamError>,
     pub(crate) pulls_left: Option<u64>,
     pub(crate) last_miss_ms: Option<u64>,
+    pub(crate) last_failure: Option<String>,
+    pub(crate) import_wait: Option<ImportWait>,
+    pub(crate) comparison: Option<ImportRow>,
+}
+
+/// Asks the resolver to begin a comparison of all tags, unless one runs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct CompareQuestion {}
+
+impl PeerQuestion for CompareQuestion {
+    const TOPIC: &'static str = "upstream_compare";
+    type Answer = ();
 }
 
 /// Asks a node to try new settings, because only nodes in `--via` may reach the upstream. The answer is the realm.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SignInQuestion {
     pub(crate) row: UpstreamRow,
     pub(crate) credentials: Option<Vec<u8>>,

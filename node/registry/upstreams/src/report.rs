@@ -3,6 +3,7 @@
 use portolan_registry_base::open_enum::OpenEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The registry behind a prefix.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -12,7 +13,11 @@ pub struct UpstreamSettings {
     pub url: String,
     /// `USER:PASSWORD`, or empty for none. If absent, the stored ones stay, unless the origin changes.
     pub credentials: Option<String>,
-    /// CA certificates in PEM, instead of those of the system.
+    /// Instead of `credentials`: the nodes get the login from `docker-credential-NAME`, which their
+    /// `upstreams.credential_helpers` has to list. It stays like those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credential_helper: Option<String>,
+    /// CA certificates in PEM, instead of those of the system. Other hosts may have either.
     pub ca: Option<String>,
     /// `HOST:PORT` of private or plain HTTP servers to which it may refer for tokens and blobs.
     #[serde(default)]
@@ -40,20 +45,26 @@ pub struct UpstreamSettings {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ImportRequest {
-    /// Lines `REPO`, `REPO:GLOB` or `REPO@DIGEST`, named as at the upstream; empty for its catalog.
+    /// Lines `REPO`, `REPO:GLOB` or `REPO@DIGEST`, named as at the upstream or here; empty for its catalog.
     pub from: Vec<String>,
     /// Interval at which the import is repeated.
     pub every_ms: Option<u64>,
 }
 
 /// All upstreams.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamsReport {
     /// In the order of their prefixes.
     pub upstreams: Vec<UpstreamReport>,
     /// After a forced removal, the first 1,000 images that lack blobs or platforms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
+    /// After a forced removal, the first tags of the old registry that are missing here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_behind: Vec<ImportFailure>,
+    /// The last passes of the latest 16 finished migrations, by their prefixes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub finished: BTreeMap<String, ImportReport>,
 }
 
 /// Whether an upstream answers.
@@ -74,6 +85,8 @@ pub struct UpstreamReport {
     pub url: String,
     /// Origin of its token service, which also gets the credentials.
     pub realm: Option<String>,
+    /// The name of its credential helper.
+    pub credential_helper: Option<String>,
     /// Whether it is a migration instead of a cache.
     pub migrate: bool,
     /// Whether its removal has been requested.
@@ -88,6 +101,10 @@ pub struct UpstreamReport {
     pub last_miss_at: Option<String>,
     /// The current or last pass of its import.
     pub import: Option<ImportReport>,
+    /// The last image that could not be fetched within an hour, with the reason.
+    pub last_failure: Option<String>,
+    /// The current or last dry run of its removal, while its resolver and its settings stay the same.
+    pub comparison: Option<ImportReport>,
 }
 
 /// One pass of an import.
@@ -109,12 +126,45 @@ pub struct ImportReport {
     pub failed: Vec<ImportFailure>,
     /// The first 1,000 images that clients have replaced or deleted here. They stay so.
     pub conflicts: Vec<String>,
+    /// Present while a running pass is paused.
+    pub waiting: Option<ImportWait>,
+    /// Present in the last pass of a migration, and in its dry run.
+    pub compared: Option<TagComparison>,
+}
+
+/// Why an import is paused.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ImportWait {
+    /// The cause.
+    pub reason: String,
+    /// The start of the pause, in RFC 3339.
+    pub since: String,
+}
+
+/// The tags of the old registry and the listed digests, compared with the cluster.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TagComparison {
+    /// Number of those that have the same, complete image here.
+    pub equal: u64,
+    /// Number of those that clients have replaced or deleted here, or that are immutable here.
+    pub changed_here: u64,
+    /// Number of all others. A list that cannot be read counts as one.
+    pub missing: u64,
+    /// Whether the old registry has no catalog for this login, so that only listed and used repositories are compared.
+    pub without_catalog: bool,
 }
 
 impl std::fmt::Display for ImportReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { state, percent, repositories, tags, failed, .. } = self;
-        write!(f, "{state}, {percent} %; repositories: {repositories}, tags: {tags}, failed: {}", failed.len())
+        write!(f, "{state}, {percent} %; repositories: {repositories}, ")?;
+        match self.compared {
+            Some(TagComparison { equal, changed_here, missing, .. }) => {
+                write!(f, "equal: {equal}, changed here: {changed_here}, missing: {missing}")?;
+            }
+            None => write!(f, "tags: {tags}, failed: {}", failed.len())?,
+        }
+        self.waiting.as_ref().map_or(Ok(()), |wait| write!(f, "; paused, because {}", wait.reason))
     }
 }
 

@@ -4,11 +4,12 @@ use crate::feed::BlobFeed;
 use crate::questions::{ForeignBlob, ResolveQuestion};
 use crate::upstream::{MISS_WAIT, Upstream, if_present, within};
 use futures::future::BoxFuture;
+use portolan_meta::row::ChildKind;
 use portolan_meta::upstream::awaiting_manifest;
 use portolan_meta::{lifecycle, query};
 use portolan_oci::{ByteRanges, Digest, Reference, RepoName, Tag, manifest};
 use portolan_registry_base::config::ms;
-use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::Staleness;
 use portolan_registry_content::pull::{BlobDownload, BlobStat, ManifestAnswer};
 use portolan_registry_content::push::{ManifestPush, PushCondition};
@@ -29,7 +30,11 @@ impl Upstream {
     ) -> BoxFuture<'a, Result<ManifestAnswer, RegistryError>> {
         Box::pin(async move {
             let confirmed = self.refresh(repo, reference, CHECK_WAIT).await;
-            match (self.node.pulls.manifest(repo, reference).await, confirmed, reference) {
+            let stored = self.node.pulls.manifest(repo, reference).await;
+            if let Ok(found) = &stored {
+                self.check_other_name(repo, found.digest)?;
+            }
+            match (stored, confirmed, reference) {
                 (Ok(mut found), confirmed @ (Ok(false) | Err(_)), Reference::Tag(tag)) => {
                     let cause = if confirmed.is_ok() {
                         "the upstream no longer has this tag"
@@ -52,15 +57,20 @@ impl Upstream {
         reference: &Reference,
         patience: Duration,
     ) -> Result<bool, RegistryError> {
-        match reference {
-            Reference::Digest(digest) => within(MISS_WAIT, self.has_or_gets(repo, *digest)).await,
+        let (question, limit) = match reference {
+            Reference::Digest(digest) if self.has(repo, ChildKind::Manifest, digest)? => return Ok(true),
+            Reference::Digest(digest) => (ResolveQuestion::Manifest(repo.clone(), *digest), MISS_WAIT),
             Reference::Tag(tag) => {
                 let known = self.followed(repo, tag)?;
+                if known.is_local {
+                    return Ok(true);
+                }
                 let limit = if known.digest.is_some() { patience } else { MISS_WAIT };
-                Ok(known.is_local
-                    || within(limit, self.resolve(ResolveQuestion::Tag(repo.clone(), tag.clone()))).await?)
+                (ResolveQuestion::Tag(repo.clone(), tag.clone()), limit)
             }
-        }
+        };
+        let resolution = within(limit, self.resolve(question)).await?;
+        if resolution.is_barred { Err(UpstreamError::Barred.into()) } else { Ok(resolution.exists) }
     }
 
     /// The time since the last check that this node knows, or else since the tag was fetched.
@@ -73,7 +83,7 @@ impl Upstream {
             .map_or(stored, |overdue| stored.min(overdue + ms(self.row.check_ms))))
     }
 
-    /// Only a blob that a stored manifest awaits is fetched. So purged layers stay away, and the size is known.
+    /// Returns a blob that a stored manifest awaits.
     fn awaited(&self, repo: &RepoName, digest: &Digest) -> Result<Option<ForeignBlob>, RegistryError> {
         let Some(parent) = self.read(|view| awaiting_manifest(view, repo, digest))? else { return Ok(None) };
         let parsed = manifest::parse(Some(&parent.row.media_type), &parent.bytes)?;
@@ -82,7 +92,7 @@ impl Upstream {
         Ok(entry.map(|entry| ForeignBlob { repo: repo.clone(), digest: *digest, size: entry.size }))
     }
 
-    /// Finds a blob that a download would find, without fetching it.
+    /// Finds a blob that is stored or that a stored manifest awaits, without fetching it.
     pub fn blob_stat<'a>(
         self: Arc<Self>,
         repo: &'a RepoName,
@@ -115,7 +125,7 @@ impl Upstream {
                 Some(blob) => drop(within(ms(self.node.config.uploads.ack_timeout_ms), self.store_blob(blob)).await),
                 None => {}
             }
-            if self.has(repo, portolan_meta::row::ChildKind::Blob, digest)? {
+            if self.has(repo, ChildKind::Blob, digest)? {
                 self.node.pulls.blob_check(repo, digest).await
             } else {
                 Err(unknown)
@@ -140,17 +150,29 @@ impl Upstream {
                     stored => return stored,
                 }
             }
-            let Some(blob @ ForeignBlob { size, .. }) = self.awaited(repo, digest)? else { return open_stored().await };
+            // containerd may have got the manifest from another mirror.
+            let awaited = self.awaited(repo, digest)?;
+            let blob = awaited.clone().unwrap_or_else(|| ForeignBlob { repo: repo.clone(), digest: *digest, size: 0 });
+            if awaited.is_none()
+                && (!self.is_upgraded()?
+                    || self.has(repo, ChildKind::Blob, digest)?
+                    || within(MISS_WAIT, self.is_barred(&blob)).await?)
+            {
+                return open_stored().await;
+            }
+            let feed = if_present(within(MISS_WAIT, BlobFeed::open(&self, &blob, None)).await)?;
+            let feed = feed.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?;
+            let size = feed.size();
             let parts = match ranges {
                 Some(ranges) => ranges.resolve(size).map_err(|_| RegistryError::RangeUnsatisfiable { size })?,
                 None => std::iter::once(0..size).collect(),
             };
             if parts.len() != 1 || size == 0 {
+                drop(feed);
                 if_present(within(MISS_WAIT, self.store_blob(blob)).await)?;
                 return open_stored().await;
             }
-            let feed = if_present(within(MISS_WAIT, BlobFeed::open(&self, &blob, None)).await)?;
-            let stream = feed.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?.verified(parts[0].clone());
+            let stream = feed.verified(parts[0].clone());
             Ok(BlobDownload::Opened(OpenedBlob { size, parts, source: BlobSource::Following, stream, direct: None }))
         })
     }
@@ -162,7 +184,11 @@ impl Upstream {
         reference: &'a Reference,
     ) -> BoxFuture<'a, Result<(), RegistryError>> {
         Box::pin(async move {
-            if self.row.migrates { self.refresh(repo, reference, MISS_WAIT).await.map(drop) } else { Ok(()) }
+            if self.row.migrates {
+                if_present(self.refresh(repo, reference, MISS_WAIT).await).map(drop)
+            } else {
+                Ok(())
+            }
         })
     }
 
@@ -193,7 +219,7 @@ impl Upstream {
         let is_immutable =
             matches!((reference, &immutable), (Reference::Tag(tag), Some(pattern)) if pattern.matches(tag));
         if is_immutable || has_condition {
-            self.refresh(repo, reference, MISS_WAIT).await?;
+            if_present(self.refresh(repo, reference, MISS_WAIT).await)?;
         }
         Ok(())
     }

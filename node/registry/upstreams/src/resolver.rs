@@ -1,7 +1,7 @@
 //! The resolver makes all requests for the manifests of an upstream, and commits the results.
 
-use crate::client::{header, read_body};
 use crate::questions::{ForeignBlob, Resolution, ResolveQuestion};
+use crate::transport::{header, read_body};
 use crate::upstream::{Upstream, if_present};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -10,7 +10,7 @@ use http::Method;
 use portolan_meta::gate::{TagEvidence, quarantine_within};
 use portolan_meta::query;
 use portolan_meta::row::ChildKind;
-use portolan_meta::upstream::{FollowedTag, UpstreamChange, followed_tag, is_deleted};
+use portolan_meta::upstream::{FollowedTag, UpstreamChange, followed_tag};
 use portolan_oci::manifest::{self, ParsedManifest};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
@@ -25,6 +25,28 @@ use std::time::Duration;
 const ABSENCE_VALID: Duration = Duration::from_secs(30);
 /// Maximum number of manifests in one image, with its platforms and referrers.
 const MAX_MANIFESTS: usize = 4_096;
+/// Name of the last failure of a single image, and the time for which reports show it.
+pub(crate) const LAST_FAILURE: &str = "last failure";
+const FAILURE_SHOWN: Duration = Duration::from_secs(3_600);
+
+/// The result of [`Upstream::complete`].
+#[derive(Default)]
+pub(crate) struct FetchedImages {
+    pub(crate) bytes: u64,
+    /// The manifests that the upstream lacks, or of which it lacks a blob.
+    pub(crate) lacking: Vec<Digest>,
+}
+
+impl FetchedImages {
+    /// Returns the fetched bytes, unless something is lacking.
+    pub(crate) fn whole(self) -> Result<u64, UpstreamError> {
+        let Some((first, others)) = self.lacking.split_first() else { return Ok(self.bytes) };
+        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        Err(UpstreamError::Denied(format!(
+            "the upstream lacks the platform or attachment {first}{others}; the rest is stored"
+        )))
+    }
+}
 
 #[derive(Default, Deserialize)]
 struct PlatformIndex {
@@ -55,16 +77,16 @@ impl ResolveQuestion {
 }
 
 impl Upstream {
-    /// Brings the state of this node up to date with the upstream. Returns whether the upstream has the reference.
-    pub(crate) async fn resolve(self: &Arc<Self>, question: ResolveQuestion) -> Result<bool, RegistryError> {
+    /// Brings the state of this node up to date with the upstream.
+    pub(crate) async fn resolve(self: &Arc<Self>, question: ResolveQuestion) -> Result<Resolution, RegistryError> {
         if let Some(known) = self.remembered(&question)? {
-            return Ok(known.exists);
+            return Ok(known);
         }
         let name = question.name();
         let (_, resolution) = self.ask(&self.resolvers()?, question, Self::resolve_here).await?;
         self.catch_up(resolution.index).await?;
         self.resolved.put(name, resolution, resolution.valid);
-        Ok(resolution.exists)
+        Ok(resolution)
     }
 
     /// An answer holds only while its result is stored: a deleted image is fetched again.
@@ -84,15 +106,16 @@ impl Upstream {
             if let Some(known) = own.remembered(&question)? {
                 return Ok(known);
             }
-            let exists = match &question {
-                ResolveQuestion::Tag(repo, tag) => own.check_tag(repo, tag).await?,
-                ResolveQuestion::Manifest(repo, digest) => {
-                    if_present(own.store_manifest(repo, *digest).await)?.is_some()
-                }
+            let found = match &question {
+                ResolveQuestion::Tag(repo, tag) => own.check_tag(repo, tag).await,
+                ResolveQuestion::Manifest(repo, digest) => own.check_manifest(repo, *digest).await,
             };
+            let is_barred = matches!(found, Err(RegistryError::Upstream(UpstreamError::Barred)));
+            let exists = !is_barred && found.inspect_err(|error| own.note_failure(&question.name(), error))?;
             let check = Duration::from_millis(own.row.check_ms);
             let resolution = Resolution {
                 exists,
+                is_barred,
                 index: own.applied(),
                 valid: if exists { check } else { check.min(ABSENCE_VALID) },
             };
@@ -106,8 +129,17 @@ impl Upstream {
         self.read(|view| followed_tag(view, &self.row, repo, tag))
     }
 
-    pub(crate) fn is_deleted(&self, repo: &RepoName, digest: &Digest) -> Result<bool, RegistryError> {
-        self.read(|view| is_deleted(view, &self.row, repo, digest))
+    fn note_failure(&self, image: &str, error: &RegistryError) {
+        if !matches!(error, RegistryError::Upstream(UpstreamError::Down(_) | UpstreamError::RateLimited { .. })) {
+            self.failed.put(LAST_FAILURE.to_owned(), UpstreamError::Denied(format!("{image}: {error}")), FAILURE_SHOWN);
+        }
+    }
+
+    async fn check_manifest(self: &Arc<Self>, repo: &RepoName, digest: Digest) -> Result<bool, RegistryError> {
+        if self.is_deleted(repo, &digest)? {
+            return Err(UpstreamError::Barred.into());
+        }
+        Ok(if_present(self.store_manifest(repo, digest).await)?.is_some())
     }
 
     async fn check_tag(self: &Arc<Self>, repo: &RepoName, tag: &Tag) -> Result<bool, RegistryError> {
@@ -115,7 +147,10 @@ impl Upstream {
         self.node.state.reader.confirm().await?;
         let known = self.followed(repo, tag)?;
         let digest = match if_present(self.digest_of(repo, tag).await)? {
-            Some(digest) if self.is_deleted(repo, &digest)? => None,
+            Some(digest) if self.is_deleted(repo, &digest)? => {
+                self.follow(repo, tag, known, None, None).await?;
+                return Err(UpstreamError::Barred.into());
+            }
             digest => digest,
         };
         if let Some(digest) = digest.filter(|digest| Some(*digest) != known.digest) {
@@ -125,7 +160,10 @@ impl Upstream {
             }
             // An outage must never break a tag that has worked.
             if let Some(old) = known.digest {
-                self.complete(repo, self.successors(repo, old, digest)?, &mut BTreeSet::new()).await?;
+                let fetched = self.complete(repo, self.successors(repo, old, digest)?, &mut BTreeSet::new()).await?;
+                if let Err(error) = fetched.whole() {
+                    self.note_failure(&format!("{repo}:{tag}"), &error.into());
+                }
             }
         }
         self.follow(repo, tag, known, digest, None).await.map(|()| digest.is_some())
@@ -178,9 +216,16 @@ impl Upstream {
 
     /// Asks for the digest of a tag. Docker Hub does not count a `HEAD` as a pull.
     pub(crate) async fn digest_of(&self, repo: &RepoName, tag: &Tag) -> Result<Digest, RegistryError> {
-        let response =
-            self.client()?.get(&Method::HEAD, &self.remote_name(repo)?, &format!("manifests/{tag}"), None).await?;
-        match header(&response, "docker-content-digest").and_then(|digest| digest.parse().ok()) {
+        let named = match self
+            .client()?
+            .get(&Method::HEAD, &self.remote_name(repo)?, &format!("manifests/{tag}"), None)
+            .await
+        {
+            // The registry may have no `HEAD`. Otherwise, the response to a `GET` has its reason.
+            Err(UpstreamError::Denied(_)) => None,
+            response => header(&response?, "docker-content-digest").and_then(|digest| digest.parse().ok()),
+        };
+        match named {
             Some(digest) => Ok(digest),
             None => Ok(Digest::sha256_of(&self.get_manifest(repo, tag.as_str()).await?.0)),
         }
@@ -196,7 +241,16 @@ impl Upstream {
         let content_type = header(&response, "content-type").map(str::to_owned);
         let bytes =
             read_body(response, self.node.config.limits.manifest_bytes.try_into().unwrap_or(usize::MAX)).await?;
-        let parsed = manifest::parse(content_type.as_deref(), &bytes).map_err(UpstreamError::failed)?;
+        let parsed = manifest::parse(content_type.as_deref(), &bytes).map_err(|error| {
+            // Anything else may be the error page of a proxy.
+            let is_manifest =
+                serde_json::from_slice(&bytes).is_ok_and(|body: serde_json::Value| body["schemaVersion"].is_number());
+            if is_manifest {
+                UpstreamError::Denied(format!("the manifest of the upstream is refused: {error}"))
+            } else {
+                UpstreamError::failed(error)
+            }
+        })?;
         Ok((bytes, parsed))
     }
 
@@ -221,15 +275,16 @@ impl Upstream {
         Ok(self.chores.join(&self.node.tasks, name, work.boxed()).await?)
     }
 
-    /// Stores these manifests with all their platforms and blobs, and adds them to `seen`. Returns the fetched bytes.
+    /// Stores these manifests with all their platforms and blobs, and adds them to `seen`. Skips those that the
+    /// upstream lacks, unless that leaves no image.
     pub(crate) fn complete<'a>(
         self: &'a Arc<Self>,
         repo: &'a RepoName,
         mut open: Vec<Digest>,
         seen: &'a mut BTreeSet<Digest>,
-    ) -> BoxFuture<'a, Result<u64, RegistryError>> {
+    ) -> BoxFuture<'a, Result<FetchedImages, RegistryError>> {
         Box::pin(async move {
-            let mut bytes = 0;
+            let (mut fetched, mut has_image, mut absence) = (FetchedImages::default(), false, None);
             while let Some(digest) = open.pop() {
                 if !seen.insert(digest) {
                     continue;
@@ -240,21 +295,50 @@ impl Upstream {
                         limit: MAX_MANIFESTS,
                     });
                 }
-                self.has_or_gets(repo, digest).await?;
-                let stored = self.read(|view| query::manifest(view, repo, &digest))?;
-                let stored = stored.ok_or(UpstreamError::NotFound)?;
-                let (manifests, fetched) =
-                    self.store_blobs(repo, manifest::parse(Some(&stored.row.media_type), &stored.bytes)?).await?;
-                open.extend(manifests);
-                bytes += fetched;
+                match self.store_with_blobs(repo, digest).await {
+                    Ok((manifests, bytes)) => {
+                        has_image = has_image || manifests.is_empty() && !self.is_attestation(repo, &digest)?;
+                        open.extend(manifests);
+                        fetched.bytes += bytes;
+                    }
+                    Err(RegistryError::Upstream(error)) if error.is_absent() => {
+                        fetched.lacking.push(digest);
+                        absence = Some(error);
+                    }
+                    Err(error) => return Err(error),
+                }
             }
-            Ok(bytes)
+            absence.filter(|_| !has_image).map_or(Ok(fetched), |error| Err(error.into()))
         })
+    }
+
+    /// BuildKit lists attestations in an index like platforms.
+    fn is_attestation(&self, repo: &RepoName, digest: &Digest) -> Result<bool, RegistryError> {
+        let blobs = self.stored_manifest(repo, digest)?.map(|parsed| parsed.blobs).unwrap_or_default();
+        Ok(blobs.iter().any(|blob| blob.media_type == "application/vnd.in-toto+json"))
+    }
+
+    async fn store_with_blobs(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        digest: Digest,
+    ) -> Result<(Vec<Digest>, u64), RegistryError> {
+        self.has_or_gets(repo, digest).await?;
+        self.store_blobs(repo, self.stored_manifest(repo, &digest)?.ok_or(UpstreamError::NotFound)?).await
+    }
+
+    pub(crate) fn stored_manifest(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+    ) -> Result<Option<ParsedManifest>, RegistryError> {
+        let stored = self.read(|view| query::manifest(view, repo, digest))?;
+        Ok(stored.map(|stored| manifest::parse(Some(&stored.row.media_type), &stored.bytes)).transpose()?)
     }
 
     pub(crate) async fn has_or_gets(self: &Arc<Self>, repo: &RepoName, digest: Digest) -> Result<bool, RegistryError> {
         Ok(self.has(repo, ChildKind::Manifest, &digest)?
-            || self.resolve(ResolveQuestion::Manifest(repo.clone(), digest)).await?)
+            || self.resolve(ResolveQuestion::Manifest(repo.clone(), digest)).await?.exists)
     }
 
     /// Stores the blobs that a manifest lists. Returns the manifests that it lists, and the fetched bytes.

@@ -5,8 +5,8 @@ use crate::telemetry;
 use crate::upstream::Upstream;
 use parking_lot::{Mutex, RwLock};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::upstream;
-use portolan_oci::RepoName;
+use portolan_meta::{short_name, upstream};
+use portolan_oci::{Reference, RepoName};
 use portolan_peer::{PeerQuestion, QuestionHandlers};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_content::services::ContentServices;
@@ -81,6 +81,19 @@ impl Upstreams {
         self.with_all(find).ok()?
     }
 
+    /// The long name for a short one of Docker Hub, if both belong to the same cache.
+    pub fn long_name(&self, repo: &RepoName) -> Option<RepoName> {
+        let cache = self.of(repo).ok()??;
+        let long = cache.row.long_name(repo)?;
+        (self.of(&long).ok()??.row.id == cache.row.id && cache.is_upgraded().ok()?).then_some(long)
+    }
+
+    /// See [`short_name::is_in_use`].
+    pub fn keeps_short_name(&self, short: &RepoName, reference: Option<&Reference>) -> bool {
+        // The handler of the request reports a state that cannot be read.
+        self.node.state.reader.local().read(|view| short_name::is_in_use(view, short, reference)).unwrap_or(true)
+    }
+
     /// Whether the value of `Via` shows that a request comes from this cluster.
     pub fn is_own_request(&self, via: &str) -> bool {
         via.contains(&format!("portolan-{}", self.node.layers.consensus.cluster_id()))
@@ -92,6 +105,8 @@ impl Upstreams {
         self.route(handlers, Upstream::download_here);
         self.route(handlers, Upstream::list_here);
         self.route(handlers, Upstream::health_here);
+        self.route(handlers, Upstream::compare_here);
+        self.route(handlers, Upstream::is_barred_here);
         handlers.add(self, async |own, _, AboutUpstream(_, question)| {
             Ok(SignInQuestion::answer(question, &own.node).await.map_err(UpstreamError::from))
         });
@@ -127,7 +142,10 @@ impl Upstreams {
                     .or(trouble)
                     .or((failed > 0).then(|| format!("failures in its import: {failed}")))
             } else {
-                own.resolvers()?.is_empty().then(|| "no node that may connect to it is up".to_owned())
+                own.resolvers()?
+                    .is_empty()
+                    .then(|| "no node that may connect to it is up".to_owned())
+                    .or(own.unlisted_helper()?)
             };
             failure = failure.or(problem.map(|problem| format!("{:?}: {problem:.300}", row.prefix.as_str())));
         }

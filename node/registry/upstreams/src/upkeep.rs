@@ -1,12 +1,13 @@
 //! The background work of a resolver. Each chore reads its work from the state, and runs at most once at a time.
 
 use crate::import::ImportPass;
-use crate::questions::{HealthQuestion, ResolverHealth};
+use crate::questions::{CompareQuestion, HealthQuestion, ResolverHealth};
+use crate::resolver::LAST_FAILURE;
 use crate::upstream::Upstream;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use portolan_meta::outcome::Outcome;
-use portolan_meta::upstream::{self, PendingManifest, UpstreamChange};
+use portolan_meta::upstream::{self, ImportRow, PendingManifest, UpstreamChange};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::refused;
 use portolan_registry_base::tasks::unless_leaderless;
@@ -62,12 +63,19 @@ impl Upstream {
         drop(self.chores.join(&self.node.tasks, name.to_owned(), watched.boxed()));
     }
 
+    /// A node that has joined after `upstream set` may not permit its helper, and would fail its share of the blobs.
+    pub(crate) fn unlisted_helper(&self) -> Result<Option<String>, RegistryError> {
+        let permitted = &self.node.config.upstreams.credential_helpers;
+        let Some(name) = self.row.credential_helper.as_ref().filter(|name| !permitted.contains(name)) else {
+            return Ok(None);
+        };
+        let connects = self.resolvers()?.iter().any(|node| node.id == self.node.layers.consensus.node());
+        Ok(connects.then(|| format!("upstreams.credential_helpers of this node lacks {name:?}")))
+    }
+
     pub(crate) async fn health_here(self: Arc<Self>, _: HealthQuestion) -> Result<ResolverHealth, RegistryError> {
         let client = self.client()?;
-        let needs_probe = {
-            let backoff = client.backoff.lock();
-            !backoff.has_evidence || matches!(backoff.trouble(Instant::now()), Some(UpstreamError::Down(_)))
-        };
+        let needs_probe = client.backoff.lock().needs_probe(Instant::now());
         if needs_probe {
             // The backoff paces the probes, and records the result.
             let _ = client.sign_in().await;
@@ -77,7 +85,27 @@ impl Upstream {
             trouble: backoff.trouble(Instant::now()),
             pulls_left: backoff.pulls.map(|(left, _)| left),
             last_miss_ms: *self.last_miss_ms.lock(),
+            last_failure: self.failed.get(LAST_FAILURE).map(|(error, _)| error.to_string()),
+            import_wait: self.import_wait.lock().clone(),
+            comparison: self.comparison.lock().clone(),
         })
+    }
+
+    pub(crate) async fn compare_here(self: Arc<Self>, _: CompareQuestion) -> Result<(), RegistryError> {
+        self.node.state.reader.linearizable().await?;
+        let mut comparison = self.comparison.lock();
+        if comparison.as_ref().is_none_or(|pass| pass.ended_ms.is_some()) {
+            let row = ImportRow { is_last: true, began_ms: self.node.state.reader.now_ms(), ..ImportRow::default() };
+            let (own, pass) = (Arc::clone(&self), ImportPass::new(Arc::clone(&self), &row, true));
+            *comparison = Some(row);
+            self.node.tasks.spawn(async move {
+                if let Err(error) = Box::pin(pass.run()).await {
+                    tracing::warn!(%error, prefix = %own.row.prefix, "the comparison with an upstream has ended early");
+                    *own.comparison.lock() = None;
+                }
+            });
+        }
+        Ok(())
     }
 
     async fn record_health(self: Arc<Self>) -> Result<(), RegistryError> {
@@ -129,7 +157,7 @@ impl Upstream {
     pub(crate) async fn complete_pending(self: &Arc<Self>, row: &PendingManifest) -> Result<(), RegistryError> {
         let missing = self.read(|view| upstream::missing_children(view, &self.row.prefix, &row.repo, &row.digest))?;
         if !missing.is_empty() {
-            self.complete(&row.repo, vec![row.digest], &mut BTreeSet::new()).await?;
+            self.complete(&row.repo, vec![row.digest], &mut BTreeSet::new()).await?.whole()?;
         }
         Ok(())
     }
@@ -137,7 +165,9 @@ impl Upstream {
     async fn continue_import(self: Arc<Self>) -> Result<(), RegistryError> {
         let Some(row) = self.read(|view| upstream::import(view, &self.row.prefix))? else { return Ok(()) };
         if row.ended_ms.is_none() {
-            return ImportPass::run(self, row).await;
+            let result = ImportPass::new(Arc::clone(&self), &row, false).run().await;
+            *self.import_wait.lock() = None;
+            return result;
         }
         if row.is_last
             && row.progress.failed.is_empty()

@@ -3,12 +3,14 @@
 use crate::client::UpstreamClient;
 use crate::flights::{Flights, Remembered};
 use crate::questions::{AboutUpstream, DownloadState, ForeignList, Resolution};
+use crate::report::ImportWait;
 use parking_lot::Mutex;
 use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
+use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::placement::{Topology, rendezvous_rank};
-use portolan_meta::row::{ChildKind, NodeRole, NodeRow, NodeState};
-use portolan_meta::upstream::{self, UpstreamChange, UpstreamRow};
+use portolan_meta::row::{Child, ChildKind, NodeRole, NodeRow, NodeState};
+use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_peer::PeerQuestion;
@@ -50,6 +52,11 @@ pub struct Upstream {
     /// For the downloads that no client waits for.
     pub(crate) background_slots: Semaphore,
     pub(crate) last_miss_ms: Mutex<Option<u64>>,
+    /// The children of purged and quarantined manifests.
+    pub(crate) barred_children: Remembered<Arc<[Child]>>,
+    /// The dry run of the last pass of a migration.
+    pub(crate) comparison: Mutex<Option<ImportRow>>,
+    pub(crate) import_wait: Mutex<Option<ImportWait>>,
 }
 
 impl Upstream {
@@ -68,6 +75,9 @@ impl Upstream {
             download_slots: Semaphore::new(16),
             background_slots: Semaphore::new(4),
             last_miss_ms: Mutex::default(),
+            barred_children: Remembered::new(256),
+            comparison: Mutex::default(),
+            import_wait: Mutex::default(),
         })
     }
 
@@ -77,6 +87,11 @@ impl Upstream {
 
     pub(crate) fn has(&self, repo: &RepoName, kind: ChildKind, digest: &Digest) -> Result<bool, RegistryError> {
         self.read(|view| upstream::is_stored(view, repo, kind, digest))
+    }
+
+    /// Whether no node runs version 0.3 any more, which needs the manifest of a blob under the requested name.
+    pub(crate) fn is_upgraded(&self) -> Result<bool, RegistryError> {
+        Ok(self.read(level)? >= UPSTREAM_RECORDS)
     }
 
     pub(crate) fn applied(&self) -> u64 {
@@ -115,11 +130,8 @@ impl Upstream {
             self.current_row(view)?.ok_or_else(|| UpstreamError::failed("its settings have just changed"))?;
             self.node.credentials.decrypt(view, &upstream::credential_name(&self.row.prefix))
         })?;
-        let client = UpstreamClient::new(
-            &self.row,
-            credentials.as_ref().map(portolan_keyring::PlainText::expose),
-            self.node.layers.consensus.cluster_id(),
-        )?;
+        let client =
+            UpstreamClient::new(&self.row, credentials.as_ref().map(portolan_keyring::PlainText::expose), &self.node)?;
         Ok(self.client.get_or_init(|| client))
     }
 

@@ -24,8 +24,9 @@ impl Upstream {
         let (mut open, mut seen) = (Vec::from_iter(root), BTreeSet::new());
         while !open.is_empty() {
             let before = seen.clone();
-            self.complete(repo, std::mem::take(&mut open), &mut seen).await?;
+            self.complete(repo, std::mem::take(&mut open), &mut seen).await?.whole()?;
             for subject in seen.difference(&before) {
+                self.check_other_name(repo, *subject)?;
                 let (subject, after) = (*subject, String::new());
                 let question = ListQuestion {
                     repo: repo.clone(),

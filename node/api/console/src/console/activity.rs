@@ -103,7 +103,10 @@ fn upstreams(upstreams: &[UpstreamReport], now_ms: u64) -> Markup {
         vec![
             html! { (prefix_name(&upstream.prefix)) },
             html! { @if upstream.migrate { "migration from " } @else { "cache of " } (upstream.url) },
-            html! { @if let Some(error) = &upstream.error { (mark(Tone::Warning, error)) } @else { "ok" } },
+            html! {
+                @if let Some(error) = &upstream.error { (mark(Tone::Warning, error)) } @else { "ok" }
+                @if let Some(failure) = &upstream.last_failure { br; small { "Last failure: " (failure) } }
+            },
             html! { (import.map_or_else(|| "–".to_owned(), ToString::to_string)) },
             import.map_or_else(|| html! { "–" }, |import| end(import.ends_at.as_deref(), now_ms)),
         ]

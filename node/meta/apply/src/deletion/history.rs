@@ -5,11 +5,13 @@ use portolan_meta::deletion::{attached_tag, is_history_over};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
+use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::lifecycle::effective;
 use portolan_meta::limits;
 use portolan_meta::outcome::{DeletionProgress, Outcome};
 use portolan_meta::query;
 use portolan_meta::row::ManifestPlace;
+use portolan_meta::upstream::upstream_of;
 use portolan_meta::view::ViewError;
 use portolan_oci::Tag;
 
@@ -52,6 +54,10 @@ fn is_needed(tx: &ApplyTransaction<'_>, repo: RepoId, tag: &Tag) -> Result<bool,
         }
     }
     let Some(name) = query::repo_name(tx.view(), repo)? else { return Ok(false) };
+    // Without the record of the deletion, a migration would fetch the tag again.
+    if level(tx.view())? >= UPSTREAM_RECORDS && upstream_of(tx.view(), &name)?.is_some_and(|row| row.migrates) {
+        return Ok(true);
+    }
     let immutable = effective(tx.view(), &name)?.immutable;
     Ok(attached_tag(tag).is_none() && immutable.is_some_and(|pattern| pattern.matches(tag)))
 }

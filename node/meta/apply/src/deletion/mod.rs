@@ -23,7 +23,7 @@ pub(super) mod trash;
 use super::tx::{ApplyTransaction, refused};
 use portolan_meta::command::DeletionCommand;
 use portolan_meta::deletion::is_ready;
-use portolan_meta::level::{DECISIONS, DELETION, STATS, level};
+use portolan_meta::level::{DECISIONS, DELETION, STATS, UPSTREAM_RECORDS, level};
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::view::ViewError;
 
@@ -54,6 +54,9 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &DeletionCommand) -
         }
         DeletionCommand::Forget { manifests, tags, pin_ms, is_purge } => {
             forget::forget(tx, manifests, tags, (*pin_ms, *is_purge))
+        }
+        DeletionCommand::EmptyTrash { manifests, tags } => {
+            super::level::from(tx, UPSTREAM_RECORDS, |tx| forget::forget(tx, manifests, tags, (0, true)))
         }
         DeletionCommand::ForgetHistories { tags } => history::forget(tx, tags),
         DeletionCommand::Collect { blobs, ends_audit } => collect::collect(tx, blobs, (*ends_audit, false)),

@@ -17,6 +17,7 @@ use portolan_meta::limits;
 use portolan_meta::outcome::{DeletionRefusal, Refusal};
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, ManifestRow, ReferrerRow, TrashRow};
+use portolan_meta::upstream::RULE_AUTHOR;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{RepoName, Tag};
 use portolan_sabotage::Sabotage;
@@ -145,6 +146,6 @@ pub(crate) fn remove_uses(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) 
 fn author(deleted: &TrashRow) -> String {
     match deleted.rule.as_str() {
         "" => deleted.by.clone(),
-        rule => format!("the rule \"{rule}\""),
+        rule => format!("{RULE_AUTHOR}{rule}\""),
     }
 }

@@ -61,6 +61,35 @@ fn each_change_has_one_event_from_level_3_on() {
 }
 
 #[test]
+fn rejected_events_are_kept_from_level_4_on_until_a_success_or_their_expiry() {
+    for (level, statuses, lost) in [(3, [200, 400, 400], 0), (4, [200, 400, 422], 2), (4, [400, 200, 400], 1)] {
+        let mut world = World::at_level_3();
+        world.run(1, Command::RaiseLevel { level });
+        let row = subscribe(&mut world);
+        for name in ["a", "b", "c"] {
+            world.put_ok(image(name, &[], &["v1"]));
+        }
+        let attempts = feed(&world).into_iter().zip(statuses).map(|(event, status)| AttemptRow {
+            event: event.id.to_string(),
+            status: Some(status),
+            error: (status != 200).then(String::new),
+            ..AttemptRow::default()
+        });
+        let batch = DeliveryRecord {
+            revision: row.revision,
+            queue: DeliveryQueue::Feed,
+            cursor: 3,
+            attempts: attempts.collect(),
+        };
+        change(&mut world, WebhookChange::Record(batch));
+        world.now_ms += KEPT_MS;
+        world.run(1, Command::Feed(FeedCommand::Trim));
+        let progress = webhook::progress(&world.state, &row).unwrap();
+        assert_eq!((progress.lost, progress.kept), (lost, None), "level {level}: {statuses:?}");
+    }
+}
+
+#[test]
 fn removed_and_undone_events_invalidate_cursors() {
     let mut world = World::at_level_3();
     let row = subscribe(&mut world);

@@ -36,4 +36,5 @@ mod settings;
 mod stats;
 mod trust;
 mod unwritable;
+mod upstreams;
 mod world;

@@ -18,7 +18,7 @@ pub enum UpstreamError {
     /// Only this object fails.
     #[error("cannot fetch from the upstream: {0}")]
     Failed(String),
-    /// A quota is full, or the repository is a cache.
+    /// A repetition would not help: a quota is full, the repository is a cache, or the upstream refuses the request.
     #[error("{0}")]
     Denied(String),
     #[error("invalid {field}: {reason}")]
@@ -29,6 +29,11 @@ pub enum UpstreamError {
     Unknown(String),
     #[error("the URL of an upstream leads back to this cluster; give the other registry a name of its own")]
     Loop,
+    /// Never sent to another node, because version 0.3 cannot decode it.
+    #[error(
+        "this image was purged here, or deleted during the migration, so it is not fetched from the upstream again"
+    )]
+    Barred,
 }
 
 impl UpstreamError {
@@ -40,8 +45,13 @@ impl UpstreamError {
         Self::Invalid { field: field.to_owned(), reason: reason.to_string() }
     }
 
+    /// Whether a repetition would fail in the same way.
+    pub const fn is_permanent(&self) -> bool {
+        self.is_absent() || matches!(self, Self::Denied(_))
+    }
+
     /// Whether a client gets 404.
     pub const fn is_absent(&self) -> bool {
-        matches!(self, Self::NotFound | Self::Hidden)
+        matches!(self, Self::NotFound | Self::Hidden | Self::Barred)
     }
 }

@@ -18,6 +18,19 @@ pub async fn put_fetched(
     digest: Digest,
     (bytes, parsed): (Bytes, ParsedManifest),
 ) -> Result<(), RegistryError> {
+    let children = fetched_children(&parsed)?;
+    let optional = parsed.optional.iter().map(|layer| layer.digest).collect();
+    let mut put = facts::put_command(repo, digest, &bytes, parsed, Vec::new(), UPSTREAM_AUTHOR.to_owned());
+    (put.children, put.absent) = (children, optional);
+    put.bytes = match pieces::put_parts(writer, repo, digest, &bytes, writer.deadline()).await? {
+        0 => ManifestBytes::Inline(bytes),
+        parts => ManifestBytes::Parts(parts),
+    };
+    writer.commit(Command::PutFetched(Box::new(put))).await
+}
+
+/// Returns all entries of a manifest, unless it has too many.
+pub fn fetched_children(parsed: &ParsedManifest) -> Result<Vec<Child>, RegistryError> {
     let lists = [
         (&parsed.blobs, ChildKind::Blob),
         (&parsed.optional, ChildKind::Blob),
@@ -34,12 +47,5 @@ pub async fn put_fetched(
             limit: MANIFEST_CHILDREN,
         });
     }
-    let optional = parsed.optional.iter().map(|layer| layer.digest).collect();
-    let mut put = facts::put_command(repo, digest, &bytes, parsed, Vec::new(), UPSTREAM_AUTHOR.to_owned());
-    (put.children, put.absent) = (children, optional);
-    put.bytes = match pieces::put_parts(writer, repo, digest, &bytes, writer.deadline()).await? {
-        0 => ManifestBytes::Inline(bytes),
-        parts => ManifestBytes::Parts(parts),
-    };
-    writer.commit(Command::PutFetched(Box::new(put))).await
+    Ok(children)
 }

@@ -19,7 +19,7 @@ use durability::DurabilityCheck;
 use entries::{ChildGroups, all_children};
 pub(crate) use entries::{ManifestEntries, accepts_large_manifests};
 pub(crate) use facts::annotation_bytes;
-pub use fetched::put_fetched;
+pub use fetched::{fetched_children, put_fetched};
 use portolan_meta::command::{Command, DeletionCommand, ManifestBytes, ManifestMatch, PutCondition, PutManifest};
 use portolan_meta::deletion;
 use portolan_meta::gate::TagEvidence;

@@ -1,7 +1,7 @@
 //! Removes images permanently, and deletes their files on all nodes.
 
 use super::erase::{ErasedNode, erase_everywhere, erase_metadata};
-use super::forget::{collect_command, forget};
+use super::forget::{collect_command, purge_command};
 use super::pending::{answering_nodes, pending_files, wait_for_deletion};
 use super::purge_record::PurgeRecord;
 use super::purged::{PurgedBlobs, PurgedImage, blob_sizes};
@@ -18,8 +18,9 @@ use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, NodeRow};
+use portolan_meta::short_name::other_name;
 use portolan_meta::view::{View, ViewError};
-use portolan_oci::{Digest, RepoName};
+use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::layers::LowerLayers;
@@ -75,9 +76,37 @@ impl Purges {
         by: &'a str,
     ) -> BoxFuture<'a, Result<PurgeReport, RegistryError>> {
         match target {
-            TrashTarget::Image(image) => Box::pin(self.purge_image(image, by)),
+            TrashTarget::Image(image) => Box::pin(self.purge_all_names(image, by)),
             TrashTarget::Below(prefix) => Box::pin(self.purge_trash(prefix)),
         }
+    }
+
+    /// A cache may store an image under two names. The requested one comes last, so that a repetition still finds it.
+    async fn purge_all_names(&self, image: &ImageRef, by: &str) -> Result<PurgeReport, RegistryError> {
+        let Some(other) = self.other_copy(image).await? else { return self.purge_image(image, by).await };
+        let first = self.purge_image(&other, by).await?;
+        let mut report = match self.purge_image(image, by).await {
+            Err(RegistryError::ManifestUnknown { .. }) => return Ok(first),
+            report => report?,
+        };
+        report.images += first.images;
+        report.freed_blobs += first.freed_blobs;
+        report.freed_bytes += first.freed_bytes;
+        report.done &= first.done;
+        Ok(report)
+    }
+
+    /// Finds the same image under the other name of its repository, unless its purge is going to be refused.
+    async fn other_copy(&self, image: &ImageRef) -> Result<Option<ImageRef>, RegistryError> {
+        let Some(repo) = self.reader.local().read(|view| other_name(view, &image.repo))? else { return Ok(None) };
+        let reference = match self.find(image).await? {
+            (Some(found), _) if found.hold.is_some() => return Ok(None),
+            (_, Some(unfinished)) => Reference::Digest(unfinished.image.digest),
+            (Some(found), None) => Reference::Digest(found.digest),
+            (None, None) => image.reference.clone(),
+        };
+        let other = ImageRef { repo, reference };
+        Ok((!matches!(self.find(&other).await?, (None, None))).then_some(other))
     }
 
     async fn purge_image(&self, image: &ImageRef, by: &str) -> Result<PurgeReport, RegistryError> {
@@ -183,7 +212,7 @@ impl Purges {
             // What is attached to the image comes to the trash once the image is removed, unless others need it.
             let (repo, manifests) = (found.repo, found.manifests.clone());
             let entries = self.steps.read(move |view| trashed_among(view, repo, &manifests)).await?;
-            let (images, is_useful) = self.forget(&entries).await?;
+            let (images, is_useful) = self.forget(&entries, true).await?;
             removed += images;
             if !is_useful {
                 return Ok((removed, entries.is_empty()));
@@ -252,7 +281,7 @@ impl Purges {
                 };
                 let (entries, sizes, next) = self.steps.read(read).await?;
                 blobs.extend(&sizes);
-                let (images, has_removed) = self.forget(&entries).await?;
+                let (images, has_removed) = self.forget(&entries, false).await?;
                 report.images += images;
                 is_useful |= has_removed;
                 if blobs.len() >= MAX_BLOBS {
@@ -270,10 +299,11 @@ impl Purges {
     }
 
     /// Returns the number of removed manifests, and whether anything was removed.
-    async fn forget(&self, entries: &[TrashEntry]) -> Result<(u64, bool), RegistryError> {
+    async fn forget(&self, entries: &[TrashEntry], is_for_image: bool) -> Result<(u64, bool), RegistryError> {
+        let purge = self.reader.local().read(|view| purge_command(view, is_for_image))?;
         let (mut images, mut is_useful) = (0, false);
         for entries in entries.chunks(TRASH_PER_FORGET) {
-            let removed = self.steps.carry_out(entries.to_vec(), |entries| forget(entries, 0, true)).await?;
+            let removed = self.steps.carry_out(entries.to_vec(), purge).await?;
             images += u64::from(removed.images);
             is_useful |= removed.images > 0 || removed.tags > 0;
         }

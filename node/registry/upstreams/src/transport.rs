@@ -1,0 +1,174 @@
+//! Connections to another registry, and to the servers to which it redirects. Errors never show the query of a URL.
+
+use crate::telemetry;
+use bytes::{Bytes, BytesMut};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RANGE, USER_AGENT, VIA};
+use http::{Method, Request, Response};
+use portolan_https::{HttpsClient, IdentityError, NetworkReach, RefusedAddress, ResponseBody, TrustStore};
+use portolan_meta::upstream::UpstreamRow;
+use portolan_oci::media_type::{DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
+use portolan_registry_base::error::UpstreamError::{self, Down};
+use std::time::Duration;
+use tokio::time::timeout;
+use url::Url;
+
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_REDIRECTS: usize = 5;
+const MAX_ERROR_BYTES: usize = 16 << 10;
+
+pub(crate) type UpstreamResponse = Response<ResponseBody>;
+
+#[derive(Clone)]
+pub(crate) struct UpstreamRequest {
+    pub(crate) method: Method,
+    pub(crate) url: Url,
+    /// The scope of a token that should permit it.
+    pub(crate) scope: String,
+    /// Given for blobs.
+    pub(crate) offset: Option<u64>,
+    pub(crate) form: Option<String>,
+}
+
+impl UpstreamRequest {
+    pub(crate) const fn get(url: Url) -> Self {
+        Self { method: Method::GET, url, scope: String::new(), offset: None, form: None }
+    }
+}
+
+/// The response at the end of the redirects.
+pub(crate) struct FinalResponse {
+    pub(crate) url: Url,
+    pub(crate) response: UpstreamResponse,
+}
+
+pub(crate) struct UpstreamTransport {
+    pub(crate) origin: Url,
+    allow_hosts: Vec<String>,
+    to_origin: HttpsClient,
+    to_allowed: HttpsClient,
+    to_public: HttpsClient,
+    via: String,
+}
+
+impl UpstreamTransport {
+    pub(crate) fn new(row: &UpstreamRow, cluster_id: &str) -> Result<Self, UpstreamError> {
+        let invalid = |error: IdentityError| UpstreamError::invalid("ca", error);
+        let given = row.ca.as_ref().map(|pem| TrustStore::from_pem(pem.as_bytes(), "the field `ca`")).transpose();
+        let given = given.map_err(|error| invalid(error.into()))?;
+        // A registry with a private CA may store its blobs at a public service.
+        let all = given.clone().unwrap_or_else(TrustStore::empty).and_system();
+        let client = |trust: &TrustStore, reach| HttpsClient::within(trust.clone(), reach).map_err(invalid);
+        Ok(Self {
+            origin: row.origin.parse().map_err(|error| UpstreamError::invalid("url", error))?,
+            allow_hosts: row.allow_hosts.clone(),
+            to_origin: client(given.as_ref().unwrap_or(&all), NetworkReach::Private)?,
+            to_allowed: client(&all, NetworkReach::Private)?,
+            to_public: client(&all, NetworkReach::Public)?,
+            via: format!("1.1 portolan-{cluster_id}"),
+        })
+    }
+
+    pub(crate) fn is_own(&self, url: &Url) -> bool {
+        url.origin() == self.origin.origin()
+    }
+
+    /// Follows redirects. `authorization` and the form go only to the origin of the first URL.
+    pub(crate) async fn send(
+        &self,
+        wanted: &UpstreamRequest,
+        authorization: Option<&str>,
+    ) -> Result<FinalResponse, UpstreamError> {
+        let mut url = wanted.url.clone();
+        for _ in 0..=MAX_REDIRECTS {
+            let (request, host) = (self.build(wanted, &url, authorization)?, host_and_port(&url));
+            let http = match (self.is_own(&url), self.allow_hosts.contains(&host)) {
+                (true, _) => &self.to_origin,
+                (false, true) => &self.to_allowed,
+                (false, false) => &self.to_public,
+            };
+            telemetry::requests().increment(1);
+            let response = http.open(request, RESPONSE_TIMEOUT).await.map_err(|error| match error.root_cause() {
+                cause if cause.is::<RefusedAddress>() => Down(format!("{cause} (--allow-host {host})")),
+                cause => Down(format!("{host}: {cause}")),
+            })?;
+            match header(&response, "location").filter(|_| response.status().is_redirection()) {
+                Some(location) => url = url.join(location).map_err(UpstreamError::failed)?,
+                None => return Ok(FinalResponse { url, response }),
+            }
+        }
+        Err(UpstreamError::failed(format_args!("more than {MAX_REDIRECTS} redirects")))
+    }
+
+    fn build(
+        &self,
+        wanted: &UpstreamRequest,
+        url: &Url,
+        authorization: Option<&str>,
+    ) -> Result<Request<Bytes>, UpstreamError> {
+        let is_first = url.origin() == wanted.url.origin();
+        let mut request = Request::builder()
+            .method(&wanted.method)
+            .uri(url.as_str())
+            .header(VIA, &self.via)
+            .header(USER_AGENT, concat!("portolan/", env!("CARGO_PKG_VERSION")))
+            .header(ACCEPT, [OCI_INDEX, OCI_MANIFEST, DOCKER_LIST, DOCKER_MANIFEST, "*/*"].join(", "));
+        if let Some(authorization) = authorization.filter(|_| is_first) {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        if let Some(offset @ 1..) = wanted.offset {
+            request = request.header(RANGE, format!("bytes={offset}-"));
+        }
+        let form = wanted.form.clone().filter(|_| is_first);
+        if form.is_some() {
+            request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        }
+        request.body(form.unwrap_or_default().into()).map_err(UpstreamError::failed)
+    }
+}
+
+pub(crate) fn host_and_port(url: &Url) -> String {
+    format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default())
+}
+
+pub(crate) fn header<'r>(response: &'r UpstreamResponse, name: &str) -> Option<&'r str> {
+    response.headers().get(name)?.to_str().ok()
+}
+
+/// Turns a status into an error. A rate limit without `Retry-After` has 0 s, and the backoff chooses its time.
+pub(crate) async fn checked(response: UpstreamResponse) -> Result<UpstreamResponse, UpstreamError> {
+    let retry_s = header(&response, "retry-after").and_then(|seconds| seconds.parse().ok()).unwrap_or(0_u64);
+    let status = response.status();
+    Err(match status.as_u16() {
+        200 | 206 => return Ok(response),
+        401 | 403 => UpstreamError::Hidden,
+        404 => UpstreamError::NotFound,
+        429 => UpstreamError::RateLimited { retry_s: retry_s.min(3_600) },
+        508 => Down(UpstreamError::Loop.to_string()),
+        407 | 408 | 421 | 425 | 500.. => Down(format!("it answers {status}")),
+        400.. => {
+            let reason = error_message(response).await.map(|message| format!(": {message:.200}"));
+            UpstreamError::Denied(format!("the upstream refuses it with {status}{}", reason.unwrap_or_default()))
+        }
+        _ => UpstreamError::Failed(format!("it answers {status}")),
+    })
+}
+
+async fn error_message(response: UpstreamResponse) -> Option<String> {
+    let body: serde_json::Value = serde_json::from_slice(&read_body(response, MAX_ERROR_BYTES).await.ok()?).ok()?;
+    let message = body["errors"][0]["message"].as_str().or(body["error"].as_str())?;
+    (!message.is_empty()).then(|| message.replace(char::is_control, " "))
+}
+
+pub(crate) async fn read_body(mut response: UpstreamResponse, limit: usize) -> Result<Bytes, UpstreamError> {
+    let reading = async {
+        let mut body = BytesMut::new();
+        while let Some(piece) = response.body_mut().next().await {
+            body.extend_from_slice(&piece.map_err(UpstreamError::failed)?);
+            if body.len() > limit {
+                return Err(UpstreamError::failed("a manifest, list or token exceeds its size limit"));
+            }
+        }
+        Ok(body.freeze())
+    };
+    timeout(RESPONSE_TIMEOUT, reading).await.map_err(|_| UpstreamError::failed("a response took too long"))?
+}
