@@ -97,7 +97,7 @@ set_up() {
     if wants libraries; then install_deny; fi
     if wants setup smoke chaos packages clients soak; then install_trivy; fi
     if wants setup smoke chaos faults clients conformance soak; then install_minio; fi
-    if wants clients; then install_helm; install_python receivers; fi
+    if wants clients; then install_helm; install_python receivers; install_go_servers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
     if wants setup smoke conformance; then (need_go_programs conformance && install_go_programs); fi
 }
@@ -286,7 +286,7 @@ if wants lint; then step lint run_lint; fi
 if wants libraries; then step libraries "$tools/deny/bin/cargo-deny" --locked -L error check bans licenses sources; fi
 # The fuzz targets are a workspace of their own, which nothing else compiles.
 if wants fuzz; then step fuzz cargo clippy --locked --manifest-path node/oci/fuzz/Cargo.toml -- -D warnings; fi
-if wants upgrade; then step released build_releases; fi
+if wants upgrade clients; then step released build_releases; fi
 if wants unit smoke demo slow soak "${optimized[@]}" && step build build_quick; then
     test_quick_build
     if wants soak "${optimized[@]}"; then test_optimized_build; fi

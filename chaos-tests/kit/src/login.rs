@@ -26,7 +26,7 @@ impl Login {
     }
 
     /// Sends a request with the latest token. If the registry asks for another one, gets it and repeats the request.
-    /// The admin API gets the name and the password instead.
+    /// The admin API, and a registry that asks for them, get the name and the password instead.
     pub(crate) async fn send(&self, request: RequestBuilder) -> reqwest::Result<Response> {
         let (http, request) = request.build_split();
         let request = request?;
@@ -38,7 +38,12 @@ impl Login {
         let token = self.token.lock().clone();
         let request = if let Some(token) = token { request.bearer_auth(token) } else { request };
         let response = request.send().await?;
-        let (Some(url), Some(again)) = (token_url(&response), again) else { return Ok(response) };
+        let Some(again) = again else { return Ok(response) };
+        let challenge = response.headers().get("www-authenticate").filter(|_| response.status() == 401);
+        if challenge.is_some_and(|value| value.as_bytes().starts_with(b"Basic")) {
+            return RequestBuilder::from_parts(http, again).basic_auth(&self.name, Some(&self.password)).send().await;
+        }
+        let Some(url) = token_url(&response) else { return Ok(response) };
         let response = http.get(url).basic_auth(&self.name, Some(&self.password)).send().await?;
         if !response.status().is_success() {
             return Ok(response);

@@ -178,3 +178,31 @@ async fn a_restored_cluster_calls_nobody_until_it_is_resumed() -> Result<()> {
     assert_eq!(receiver.accepted("/type")[1], "portolan.cluster.recovered");
     cluster.kill_all().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejected_events_are_kept_until_a_command_repeats_or_skips_them() -> Result<()> {
+    let mut cluster = single_node().await?;
+    let receiver = subscribe(&cluster, "ci").await?;
+    let set = format!("set team ci --url {}", receiver.url);
+    for (rejected, tags, command) in
+        [(2, "a b", set.as_str()), (3, "c", "resume team ci --skip"), (5, "d e", "resume team ci")]
+    {
+        receiver.respond(|_| StatusCode::BAD_REQUEST);
+        for tag in words(tags) {
+            push(&cluster, tag, 1).await?;
+        }
+        until("the rejections", async || Ok(first_webhook(&cluster).await?["rejected"] == rejected)).await?;
+        assert!(first_webhook(&cluster).await?["error"].to_string().contains("these events are kept"));
+        assert!(run(&cluster, "webhook ls").await.is_err());
+        receiver.respond(|_| StatusCode::OK);
+        run(&cluster, &format!("webhook {command}")).await?;
+        expect_tags(&receiver, if rejected < 5 { "a b" } else { "a b d e" }).await?;
+        run(&cluster, "webhook ls").await?;
+    }
+    // Argo CD Image Updater refuses events without an image, and answers a wrong secret in the same way.
+    receiver.respond(|event| if event.pointer(TAG).is_some() { StatusCode::OK } else { StatusCode::BAD_REQUEST });
+    run(&cluster, "webhook test team ci").await?;
+    receiver.respond(|_| StatusCode::BAD_REQUEST);
+    assert!(run(&cluster, "webhook test team ci").await.is_err());
+    cluster.kill_all().await
+}
