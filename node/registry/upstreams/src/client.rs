@@ -5,8 +5,8 @@
 
 use crate::backoff::UpstreamBackoff;
 use crate::challenges::{AuthorizedResponse, CATALOG_SCOPE, UpstreamAuthorizer};
-use crate::lists::ForeignPage;
 use crate::logins::LoginSource;
+use crate::page::ForeignPage;
 use crate::transport::{
     FinalResponse, RESPONSE_TIMEOUT, UpstreamRequest, UpstreamResponse, UpstreamTransport, checked, header,
     host_and_port, read_body,

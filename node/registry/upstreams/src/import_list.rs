@@ -24,7 +24,9 @@ pub(crate) struct ImportLine {
 
 impl ImportLine {
     pub(crate) fn parse(row: &UpstreamRow, line: &str) -> Result<Self, UpstreamError> {
-        let invalid = |reason: &dyn Display| UpstreamError::invalid("from", format_args!("{line:.200}: {reason}"));
+        let invalid = |reason: &dyn Display| {
+            UpstreamError::invalid("from", format_args!("{line:.200}: {:.300}", reason.to_string()))
+        };
         // Kubernetes reports images as `docker-pullable://…`.
         let text = line.split_once("://").map_or(line, |(_, text)| text);
         let (image, digest) = text.split_once('@').map_or((text, None), |(image, digest)| (image, Some(digest)));

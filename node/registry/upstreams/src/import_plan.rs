@@ -1,7 +1,7 @@
 //! The repositories that a pass visits. The last pass of a migration also visits those that it only compares.
 
 use crate::import_list::{ImportLine, ListedImages, imported_name};
-use crate::lists::ForeignPage;
+use crate::page::ForeignPage;
 use crate::upstream::Upstream;
 use http::Method;
 use portolan_meta::deletion::all_repos_below;

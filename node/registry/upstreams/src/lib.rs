@@ -24,6 +24,7 @@ mod import_plan;
 mod import_repo;
 mod lists;
 mod logins;
+mod page;
 mod questions;
 mod report;
 mod requests;

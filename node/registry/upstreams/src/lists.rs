@@ -1,5 +1,6 @@
 //! Lists of tags and referrers: the union of both registries.
 
+use crate::page::ForeignPage;
 use crate::questions::{ForeignList, ListQuestion};
 use crate::upstream::{MISS_WAIT, Upstream, if_present, within};
 use futures::FutureExt;
@@ -8,34 +9,12 @@ use portolan_oci::{Descriptor, Digest, RepoName, Tag};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::Staleness;
 use portolan_registry_content::list::{Listing, Referrer};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Encoded size up to which a list counts as short.
 const SHORT_BYTES: usize = 16 << 10;
-
-/// A page of the catalog, of tags or of referrers.
-#[derive(Deserialize)]
-pub(crate) struct ForeignPage {
-    pub(crate) repositories: Option<Vec<String>>,
-    tags: Option<Vec<String>>,
-    manifests: Option<Vec<Descriptor>>,
-    errors: Option<Vec<IgnoredAny>>,
-}
-
-impl ForeignPage {
-    pub(crate) fn parse(body: &[u8]) -> Result<Self, UpstreamError> {
-        let page: Self =
-            serde_json::from_slice(body).map_err(|error| UpstreamError::Failed(format!("invalid list: {error}")))?;
-        if page.errors.as_ref().is_some_and(|errors| !errors.is_empty()) {
-            return Err(UpstreamError::failed("it sends errors instead of a list"));
-        }
-        Ok(page)
-    }
-}
 
 /// The tag that stands for the referrers API, and with which the tags of cosign begin.
 pub(crate) fn referrers_tag(subject: &Digest) -> String {
