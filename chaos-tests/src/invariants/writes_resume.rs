@@ -3,7 +3,7 @@
 //! without any attempt to write are not checked.
 
 use super::evidence::{Event, Evidence, Invariant, Violation};
-use crate::history::{Micros, Outcome, Record};
+use crate::history::{Call, Micros, Outcome, Record};
 
 /// Maximum number of failed calls in a violation.
 const SHOWN: usize = 5;
@@ -76,7 +76,9 @@ impl WritesResume {
         let is_inside = |write: &&Record| from < write.end && write.start < to;
         let is_tried =
             |write: &&Record| write.outcome() == Outcome::Unknown || next.is_some_and(|next| next.id == write.id);
-        let is_free = |write: &&Record| stopped.within(write.start, write.end) < write.end.0 - write.start.0;
+        let is_free = |write: &&Record| {
+            stopped.within(write.start, write.end) < write.end.0 - write.start.0 && !meets_paused_node(evidence, write)
+        };
         let is_early = |write: &&Record| write.start.0 + bound / 2 <= to.0;
         let tried: Vec<&Record> = writes.iter().copied().filter(is_inside).filter(is_tried).collect();
         if !tried.iter().filter(|write| is_free(write)).any(is_early) {
@@ -91,6 +93,14 @@ impl WritesResume {
         let shown = tried.into_iter().filter(|write| !write.is_ok()).take(SHOWN).chain(next);
         Some(Violation { at: to, ..Violation::new(self.name(), message, shown) })
     }
+}
+
+/// Whether the client itself sent a request to a paused process. Its wait says nothing about the other nodes.
+fn meets_paused_node(evidence: &Evidence, write: &Record) -> bool {
+    let is_addressed =
+        |node: &usize| *node == write.node || matches!(&write.call, Call::PutBlob { hops, .. } if hops.contains(node));
+    let mut pauses = evidence.events.iter().filter(|event| event.kind == "pause");
+    pauses.any(|pause| pause.overlaps(write.start, write.end) && pause.nodes.iter().any(is_addressed))
 }
 
 /// Describes the faults within an interval.
@@ -128,7 +138,7 @@ impl StoppedTime {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{Step, caught, event, evidence, get, passes, put};
+    use super::super::fixtures::{Step, caught, event, evidence, get, passes, put, put_blob};
     use super::{Evidence, WritesResume};
 
     /// A fault stops writes from 100 to 200 ms; the bound is 50 ms.
@@ -179,6 +189,19 @@ mod tests {
         evidence.events[1].stops_writes = true;
         evidence.events[1].end = Some(crate::history::Micros(260_000));
         passes(&WritesResume, &evidence);
+    }
+
+    #[test]
+    fn a_pause_excuses_only_the_writes_that_were_sent_to_its_node() {
+        // The upload begins at node 1, and continues at node 0.
+        let mut evidence = faulty([put_blob("a", 1).on(1).at(101, 201)]);
+        evidence.events = vec![event("pause", 100, Some(200))];
+        for addressed in [0, 1] {
+            evidence.events[0].nodes = vec![addressed];
+            passes(&WritesResume, &evidence);
+        }
+        evidence.events[0].nodes = vec![2];
+        caught(&WritesResume, &evidence, "during `pause`: the next was acknowledged after 102 ms", 1);
     }
 
     #[test]
