@@ -12,8 +12,6 @@ use serde_json::json;
 use std::time::{Duration, Instant};
 
 const REPO: &str = "bench/model";
-/// 1 Gbit/s between any two nodes. A limit of the nodes sets it, because the emulated WAN would take one of two cores.
-const LINK_BYTES_PER_SECOND: u64 = 125_000_000;
 const WITHIN: Duration = Duration::from_secs(120);
 /// The node in the other region.
 const FAR: usize = 1;
@@ -22,7 +20,7 @@ const FAR: usize = 1;
 ///
 /// # Errors
 /// A server does not start, a push fails at its first attempt, or a pull has wrong bytes.
-pub async fn run(report: &mut Report, size_mib: u64) -> Result<()> {
+pub async fn run(report: &mut Report, size_mib: u64, link_bytes_per_second: u64) -> Result<()> {
     let (bar, layer) = (progress("model", 5), LargeBlob::new(1, size_mib));
     for program in [Program::Distribution, Program::Zot] {
         if program.path().is_some() {
@@ -39,9 +37,9 @@ pub async fn run(report: &mut Report, size_mib: u64) -> Result<()> {
     drop(single);
     bar.inc(1);
 
-    let mut cluster = start_cluster().await?;
+    let mut cluster = start_cluster(link_bytes_per_second).await?;
     let (mirrored, link) =
-        (push(&cluster.nodes()[0].registry, &layer).await?, layer.size() as f64 / LINK_BYTES_PER_SECOND as f64);
+        (push(&cluster.nodes()[0].registry, &layer).await?, layer.size() as f64 / link_bytes_per_second as f64);
     let copied = cluster.metrics(2).await?.sum("portolan_replication_fetched_bytes_total");
     report.add("model, push with one copy: portolan", "s", vec![alone]);
     report.add("model, push with two copies", "s", vec![mirrored]);
@@ -65,7 +63,8 @@ pub async fn run(report: &mut Report, size_mib: u64) -> Result<()> {
     cluster.stop().await.map(drop)
 }
 
-async fn start_cluster() -> Result<Cluster> {
+/// A limit of the nodes sets the rate between them, because the emulated WAN would take one of two cores.
+async fn start_cluster(link_bytes_per_second: u64) -> Result<Cluster> {
     let options = Options { nodes_per_region: 1, ..Options::default() };
     let mut cluster = Cluster::create(Machines::loopback(&["eu", "us"]), options).await?;
     cluster.join(&["eu"]).await?;
@@ -73,7 +72,7 @@ async fn start_cluster() -> Result<Cluster> {
     cluster.command(0, &["repo", "set", "bench", "--regions", "eu"]).await?;
     // The nodes of the receiving region share a limit.
     for (region, nodes) in [("eu", 2), ("us", 1)] {
-        let rate = format!("{}B", LINK_BYTES_PER_SECOND * nodes);
+        let rate = format!("{}B", link_bytes_per_second * nodes);
         cluster.command(0, &["bandwidth", "set", &rate, "--from", "eu", "--to", region]).await?;
     }
     Ok(cluster)

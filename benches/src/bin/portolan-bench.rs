@@ -26,6 +26,9 @@ struct Arguments {
     /// Size of the layer in the model scenario, in MiB. The disk needs three times as much.
     #[arg(long, default_value_t = 8192)]
     model_mib: u64,
+    /// Rate between the nodes in the model scenario, in Mbit/s.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(10..=1_000_000))]
+    model_mbit: u64,
     /// Write the results to this file as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -65,7 +68,7 @@ async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
         bucket::run(&mut report, arguments.repetitions).await?;
     }
     if wanted("model") {
-        model::run(&mut report, arguments.model_mib).await?;
+        model::run(&mut report, arguments.model_mib, arguments.model_mbit * 1_000_000 / 8).await?;
     }
     report.print();
     if let Some(file) = arguments.json {
