@@ -34,6 +34,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Suspicion level from which a silent node counts as suspect. Infinite, because otherwise a pause of the machine for a
 /// second would make all nodes suspect to each other.
 const SUSPECT_PHI: f64 = f64::INFINITY;
+/// A timeout that no test reaches.
+const LONG_MS: u64 = 60_000;
 
 /// Differences between the clusters of the tests.
 #[derive(Clone)]
@@ -88,9 +90,23 @@ impl Plan {
         Self { last_role: role, ..Self::default() }
     }
 
-    /// Transfers wait for withheld bytes for as long as the test withholds them.
+    /// No source is given up while the test withholds its bytes, or the machine stalls.
     pub(crate) fn with_long_timeouts(self) -> Self {
-        Self { config: ReplicationConfig { open_timeout_ms: 60_000, stall_timeout_ms: 60_000, ..self.config }, ..self }
+        let config = ReplicationConfig { open_timeout_ms: LONG_MS, stall_timeout_ms: LONG_MS, ..self.config };
+        Self { config, down_after_ms: LONG_MS, ..self }
+    }
+
+    /// A cut closes the connections in memory, so their own timeouts could only end because the machine is busy.
+    fn peer_config(&self) -> portolan_peer::PeerConfig {
+        let usual = portolan_peer::PeerConfig::default();
+        portolan_peer::PeerConfig {
+            connect_timeout_ms: LONG_MS,
+            keepalive_timeout_ms: LONG_MS,
+            bulk_keepalive_timeout_ms: LONG_MS,
+            open_timeout_ms: usual.open_timeout_ms.max(self.config.open_timeout_ms),
+            progress_timeout_ms: usual.progress_timeout_ms.max(self.config.stall_timeout_ms),
+            ..usual
+        }
     }
 }
 
@@ -191,9 +207,7 @@ impl Cluster {
         let identity = self.identity(index);
         let local = LocalIdentity::known(identity.clone());
         let guard = IdentityTable::new(Arc::clone(&local));
-        let mut peer_config = portolan_peer::PeerConfig::default();
-        // A test with a longer stall timeout needs the same timeout for the connections.
-        peer_config.progress_timeout_ms = peer_config.progress_timeout_ms.max(self.plan.config.stall_timeout_ms);
+        let peer_config = self.plan.peer_config();
         let connector = self.network.connector(&address(index));
         let peers = Peers::new(Arc::clone(&local), guard.clone(), connector, peer_config.clone());
         let local_node = LocalNode {

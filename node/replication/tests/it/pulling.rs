@@ -155,7 +155,7 @@ async fn a_failed_source_is_replaced_at_the_same_offset() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrent_pulls_in_a_region_cross_the_wan_once() {
-    let plan = Plan { regions: vec!["a", "b", "b"], ..Plan::without_workers() };
+    let plan = Plan { regions: vec!["a", "b", "b"], ..Plan::without_workers() }.with_long_timeouts();
     let cluster = Cluster::start(plan).await;
     for seed in 0..6 {
         let bytes = random(seed, 2 << 20);

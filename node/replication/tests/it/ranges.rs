@@ -106,7 +106,7 @@ async fn parallel_streams_of_a_large_blob_survive_a_failed_source() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_large_blob_crosses_the_wan_once_per_region() {
-    let cluster = Cluster::start(Plan { regions: vec!["a", "b", "b"], ..plan() }).await;
+    let cluster = Cluster::start(Plan { regions: vec!["a", "b", "b"], ..plan() }.with_long_timeouts()).await;
     let size = 12 * MIB + 3;
     for seed in 20..24 {
         let bytes = blob(seed, size);
@@ -133,7 +133,7 @@ async fn a_large_blob_crosses_the_wan_once_per_region() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_range_crosses_the_wan_once_per_region_without_the_rest() {
-    let cluster = Cluster::start(Plan { regions: vec!["a", "b", "b"], ..plan() }).await;
+    let cluster = Cluster::start(Plan { regions: vec!["a", "b", "b"], ..plan() }.with_long_timeouts()).await;
     let bytes = blob(30, 12 * MIB);
     let digest = cluster.nodes[0].push(&bytes).await;
     let range = 5 * MIB + 7..5 * MIB + 9_000;

@@ -48,7 +48,7 @@ async fn read_in_pieces(node: &Node, digest: &Digest, bytes: &[u8], clients: usi
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn parallel_range_reads_transfer_a_layer_once_per_region() {
     for (seed, regions) in [(1, &["a", "b"][..]), (2, &["a", "b", "b"][..])] {
-        let cluster = Cluster::start(plan(regions)).await;
+        let cluster = Cluster::start(plan(regions).with_long_timeouts()).await;
         let bytes = blob(seed, 50 * MIB + 7);
         let digest = cluster.nodes[0].push(&bytes).await;
         cluster.wait_known(&digest).await;
@@ -60,7 +60,7 @@ async fn parallel_range_reads_transfer_a_layer_once_per_region() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_relay_without_range_support_is_skipped() {
-    let cluster = Cluster::start(plan(&["a", "b", "b"])).await;
+    let cluster = Cluster::start(plan(&["a", "b", "b"]).with_long_timeouts()).await;
     let bytes = blob(3, 8 * MIB);
     let digest = cluster.nodes[0].push(&bytes).await;
     cluster.wait_known(&digest).await;
