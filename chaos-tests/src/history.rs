@@ -191,6 +191,12 @@ pub enum Outcome {
 }
 
 impl Record {
+    /// Whether the client sent any request of the call to this node.
+    #[must_use]
+    pub fn is_sent_to(&self, node: usize) -> bool {
+        node == self.node || matches!(&self.call, Call::PutBlob { hops, .. } if hops.contains(&node))
+    }
+
     /// The effect according to the response. A write certainly had no effect only if the registry itself refused it. A
     /// failed read never has one.
     #[must_use]

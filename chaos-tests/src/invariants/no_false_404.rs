@@ -75,11 +75,11 @@ fn may_miss(evidence: &Evidence, repo: &str, head: &Record, push: &Record) -> bo
 /// Whether the push is only an upload, and a fault has affected its node, a link or the bucket. `HEAD` then asks for
 /// another upload if no other node has a copy yet.
 fn may_be_down(evidence: &Evidence, head: &Record, push: &Record) -> bool {
-    let Call::PutBlob { hops, .. } = &push.call else { return false };
+    let Call::PutBlob { .. } = &push.call else { return false };
     let since = Micros(head.start.0.saturating_sub(RETURN_MICROS));
     evidence.events.iter().filter(|event| event.overlaps(since, head.end)).any(|event| {
         let mut affected = event.nodes.iter().chain(&event.minority);
-        affected.any(|node| *node == push.node || hops.contains(node))
+        affected.any(|node| push.is_sent_to(*node))
             || ["cut", "cut-one-way", "flap", "bucket-outage"].contains(&event.kind.as_str())
     })
 }

@@ -3,7 +3,7 @@
 //! without any attempt to write are not checked.
 
 use super::evidence::{Event, Evidence, Invariant, Violation};
-use crate::history::{Call, Micros, Outcome, Record};
+use crate::history::{Micros, Outcome, Record};
 
 /// Maximum number of failed calls in a violation.
 const SHOWN: usize = 5;
@@ -97,10 +97,8 @@ impl WritesResume {
 
 /// Whether the client itself sent a request to a paused process. Its wait says nothing about the other nodes.
 fn meets_paused_node(evidence: &Evidence, write: &Record) -> bool {
-    let is_addressed =
-        |node: &usize| *node == write.node || matches!(&write.call, Call::PutBlob { hops, .. } if hops.contains(node));
     let mut pauses = evidence.events.iter().filter(|event| event.kind == "pause");
-    pauses.any(|pause| pause.overlaps(write.start, write.end) && pause.nodes.iter().any(is_addressed))
+    pauses.any(|pause| pause.overlaps(write.start, write.end) && pause.nodes.iter().any(|node| write.is_sent_to(*node)))
 }
 
 /// Describes the faults within an interval.

@@ -39,10 +39,10 @@ fn at_lost_disks(evidence: &Evidence) -> BTreeSet<(&str, &str)> {
     let listed: BTreeSet<&String> =
         pushes.filter_map(|push| evidence.contents.get(push.call.digest()?)).flatten().collect();
     let uploads = evidence.history.0.iter().filter_map(|record| {
-        let Call::PutBlob { repo, digest, hops, .. } = &record.call else { return None };
+        let Call::PutBlob { repo, digest, .. } = &record.call else { return None };
         let loses = |event: &Event| {
             record.start <= event.active_from.unwrap_or(event.begin)
-                && event.wiped.iter().any(|node| *node == record.node || hops.contains(node))
+                && event.wiped.iter().any(|node| record.is_sent_to(*node))
         };
         (record.outcome() != Outcome::Failed && !listed.contains(digest) && evidence.events.iter().any(loses))
             .then_some((repo.as_str(), digest.as_str()))
