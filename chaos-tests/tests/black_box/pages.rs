@@ -96,11 +96,7 @@ async fn inline_commands_are_valid_for_their_programs() -> Result<()> {
                 }
             };
             let known = tool::run(Duration::from_secs(30), &program, &[arguments, &["--help"]].concat()).await;
-            // A program asks for the value of the last option only if it knows that option.
-            let lacks_value = format!("a value is required for '{} ", arguments.last().unwrap_or(&""));
-            if let Some(error) = known.err().filter(|error| !error.to_string().contains(&lacks_value)) {
-                return Err(format!("{page}: `{command}`: {error}").into());
-            }
+            known.map_err(|error| format!("{page}: `{command}`: {error}"))?;
         }
     }
     Ok(())

@@ -270,7 +270,7 @@ impl Default for ScanSettings {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UpstreamNodeSettings {
-    /// Names that `portolan upstream set --credential-helper` may use, such as `["ecr-login"]`. The node runs
+    /// Names that `portolan upstream set --credential-helper NAME` may use, such as `["ecr-login"]`. The node runs
     /// `docker-credential-NAME` from its `PATH`.
     pub credential_helpers: Vec<String>,
 }
