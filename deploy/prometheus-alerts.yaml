@@ -699,7 +699,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: No node can scan images, or the vulnerability database is older than three days.
+          summary: Scans fail, or the vulnerability database is unusable or older than three days.
           description: >-
             New vulnerabilities go unnoticed, and gates may refuse tags. `portolan scan status` shows the cause.
           runbook: docs/scanning.md#when-scans-fail

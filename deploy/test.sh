@@ -286,7 +286,7 @@ if wants lint; then step lint run_lint; fi
 if wants libraries; then step libraries "$tools/deny/bin/cargo-deny" --locked -L error check bans licenses sources; fi
 # The fuzz targets are a workspace of their own, which nothing else compiles.
 if wants fuzz; then step fuzz cargo clippy --locked --manifest-path node/oci/fuzz/Cargo.toml -- -D warnings; fi
-if wants upgrade clients; then step released build_releases; fi
+if wants chaos upgrade clients; then step released build_releases; fi
 if wants unit smoke demo slow soak "${optimized[@]}" && step build build_quick; then
     test_quick_build
     if wants soak "${optimized[@]}"; then test_optimized_build; fi

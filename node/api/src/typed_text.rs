@@ -8,8 +8,19 @@ use serde::de::Error;
 use serde_json::Value;
 
 /// Fields with the content of a file or with a secret of another system. They may have tabs and line breaks.
-pub(crate) const FILE_FIELDS: [&str; 9] =
-    ["bind_password", "ca", "client_secret", "credentials", "headers", "key", "keys", "secrets", "trusted_root"];
+pub(crate) const FILE_FIELDS: [&str; 11] = [
+    "bind_password",
+    "ca",
+    "certificates",
+    "client_secret",
+    "credentials",
+    "headers",
+    "key",
+    "keys",
+    "secrets",
+    "timestamp_ca",
+    "trusted_root",
+];
 /// Does not quote the text, which may be a secret.
 const PROBLEM: &str = "has a control character; give printable text in one line";
 

@@ -31,7 +31,7 @@ pub use access::{
 pub(crate) use access::{AccessModeArgs, AccessSubcommand, CutOffLimit, RotateKeysArgs};
 use arguments::interval;
 pub(crate) use arguments::repo_prefix;
-pub use arguments::{CredentialArgs, QueryArgs, ServerArgs};
+pub use arguments::{CredentialArgs, MergeArgs, QueryArgs, ServerArgs};
 pub use audit::AuditArgs;
 pub(crate) use audit::{AccessReportArgs, AuditCommand, AuditShowArgs, AuditVerifyArgs};
 pub(crate) use bandwidth::BandwidthRate;
@@ -50,7 +50,9 @@ pub use deletion::{
 pub use dev::DevArgs;
 pub use encryption::EncryptionCommand;
 pub use events::{BelowPrefixArgs, EventsArgs, RedeliverArgs, WebhookArgs, WebhookCommand, WebhookSetArgs};
-pub use gates::{GateAction, GateArgs, GateSetArgs, PromoteArgs, QuarantineArgs, SignerCommand, SignerSetArgs};
+pub use gates::{
+    GateAction, GateArgs, GateSetArgs, PromoteArgs, QuarantineArgs, SignerArgs, SignerCommand, SignerSetArgs,
+};
 pub(crate) use image::RefQueryArgs;
 pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs, VerifyArgs};
 pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, MasterKeyArgs, NewNodeArgs, ReplaceArgs, TokenArgs};
@@ -75,7 +77,8 @@ pub use recovery::{
 pub(crate) use repo::InheritableSetting;
 pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs, RepoStatsArgs};
 pub use scan::{
-    ExceptionArgs, ExceptionCommand, SandboxArgs, ScanAction, ScanFindArgs, ScanShowArgs, ScannedImageArgs,
+    ExceptionArgs, ExceptionCommand, SandboxArgs, ScanAction, ScanEnableArgs, ScanFindArgs, ScanShowArgs,
+    ScannedImageArgs,
 };
 use std::path::PathBuf;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! sys   "meta.signer.settings" prefix 0 name   SignerRow
-//!       "meta.signer.root" prefix 0 name       the trusted root of a keyless signer, as JSON
+//!       "meta.signer.root" prefix 0 name       the trusted root of a keyless signer, or its certificates, as JSON
 //!       "meta.gate" prefix                     GateRow
 //!       "meta.quarantine.digest" digest        the QuarantineRows that cover the digest
 //!       "meta.quarantine.count"                number of these digests
@@ -22,6 +22,7 @@ use crate::codec::read;
 use crate::deletion::attached_tag_stem;
 use crate::family::Family;
 use crate::id::RepoId;
+use crate::level::{FURTHER_SIGNATURES, level};
 use crate::limits::{ACK_CLOSURE, GATES, SIGNERS};
 use crate::manifest_tree::for_each_group;
 use crate::policy::RepoPrefix;
@@ -97,6 +98,13 @@ pub fn gates_of(view: &dyn View, repo: &RepoName) -> Result<Vec<GateRow>, ViewEr
 #[must_use]
 pub fn signature_tag(image: &Digest) -> Option<Tag> {
     format!("{}.sig", attached_tag_stem(image)?).parse().ok()
+}
+
+/// Returns the manifest with the legacy attestations of an image. They count from level 4 on.
+pub fn legacy_attestations(view: &dyn View, repo: &RepoName, image: &Digest) -> Result<Option<Digest>, ViewError> {
+    let tag = attached_tag_stem(image).and_then(|stem| format!("{stem}.att").parse().ok());
+    let Some(row) = tag.map(|tag| query::tag(view, repo, &tag)).transpose()?.flatten() else { return Ok(None) };
+    Ok((level(view)? >= FURTHER_SIGNATURES).then_some(row.digest))
 }
 
 /// Returns the quarantines that cover a digest, below any prefix.

@@ -90,6 +90,10 @@ pub const LARGE_BLOBS: u32 = 4;
 pub const UPSTREAM_RECORDS: u32 = 4;
 /// Introduces the record of the events that a receiver has rejected.
 pub const REJECTED_EVENTS: u32 = 4;
+/// Introduces the stored analysis of layers, unchecked operating systems, and databases that pass gates.
+pub const SCAN_COVERAGE: u32 = 4;
+/// Introduces signers with certificates, and legacy attestations as evidence.
+pub const FURTHER_SIGNATURES: u32 = 4;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -17,8 +17,9 @@
 mod rows;
 
 pub use rows::{
-    ExceptionName, ExceptionRow, FailureRow, FindingCounts, FindingSeverity, MatchRow, SbomRow, ScanCommand,
-    ScanDatabase, ScanEvent, ScanEvidence, ScanRow, ScanSettingsRow, ScanTarget, ScannerRow, SeverityRule, TagName,
+    ExceptionName, ExceptionRow, FailureRow, FindingCounts, FindingSeverity, JavaReading, LayerAnalysis, MatchRow,
+    SbomRow, ScanCommand, ScanDatabase, ScanEvent, ScanEvidence, ScanRow, ScanSettingsRow, ScanTarget, ScannerRow,
+    SeverityRule, TagName, UncheckedCause, UncheckedSystem,
 };
 
 use crate::codec::read;
@@ -26,12 +27,13 @@ use crate::deletion::stored_manifest;
 use crate::family::Family;
 use crate::id::{NodeId, RepoId};
 use crate::key;
+use crate::level::{SCAN_COVERAGE, level};
 use crate::limits::{NODES, PLACEMENT_REPOS, SCAN_EXCEPTIONS};
 use crate::policy::RepoPrefix;
 use crate::query::{self, list};
 use crate::row::{ChildKind, ManifestPlace, NodeState};
 use crate::view::{View, ViewError};
-use portolan_oci::Digest;
+use portolan_oci::{Digest, RepoName, Tag};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const DAY_MS: u64 = 24 * 3_600_000;
@@ -72,6 +74,13 @@ pub fn exception_key(name: &ExceptionName) -> Vec<u8> {
 /// Returns the settings while scanning is enabled.
 pub fn settings(view: &dyn View) -> Result<Option<ScanSettingsRow>, ViewError> {
     read(view, Family::Sys, SETTINGS)
+}
+
+/// Whether all these tags are those of databases. They need no report to pass a gate, because none could be made.
+pub fn are_databases(view: &dyn View, repo: &RepoName, tags: &[&Tag]) -> Result<bool, ViewError> {
+    let Some(row) = settings(view)? else { return Ok(false) };
+    let names = || [&row.database].into_iter().chain(&row.java_database).filter(|name| name.repo == *repo);
+    Ok(tags.iter().all(|tag| names().any(|name| name.tag == **tag)) && level(view)? >= SCAN_COVERAGE)
 }
 
 /// Returns the nodes whose configuration names a scanner.

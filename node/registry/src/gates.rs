@@ -8,4 +8,4 @@ pub use portolan_registry_gates::report::{
     RequirementReport, RequirementSettings, SignatureReport, SignatureState, SignaturesReport, SignerReport,
     SignerSettings, SignersReport, WantedPromotion,
 };
-pub use portolan_registry_gates::{GateEdit, GateServices, PromotedPair, Promotion};
+pub use portolan_registry_gates::{GateEdit, GateServices, PromotedPair, Promotion, certificates_pem};

@@ -52,7 +52,7 @@ pub use portolan_registry_base::config::RegistryConfig;
 pub use portolan_registry_base::contents::ImageSearch;
 pub use portolan_registry_base::credentials::{
     BucketConversionReport, DataKeysReport, EncryptedPlace, EncryptionReport, EncryptionRequest, NodeKeysReport,
-    RotationTarget,
+    RotationTarget, SecretChange, SecretChanges,
 };
 pub use portolan_registry_base::error::{
     AccessChangeError, BodyError, CredentialError, DeletionError, EventError, GateError, LeaderChangeError,

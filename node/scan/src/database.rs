@@ -2,6 +2,7 @@
 
 use crate::error::{TrivyError, plain};
 use crate::output::parse_date;
+use crate::sources::AdvisorySources;
 use flate2::read::GzDecoder;
 use serde::Deserialize;
 use std::fs::File;
@@ -110,6 +111,35 @@ pub fn database_date(kind: DatabaseKind, folder: &Path) -> Result<u64, TrivyErro
         return Err(TrivyError::Database(format!("its schema has version {version} instead of {schema}")));
     }
     parse_date(&updated_at).ok_or_else(|| TrivyError::Database(format!("{METADATA} has no valid UpdatedAt")))
+}
+
+/// Checks the file of the database in a folder, and returns its sources. The Java database has none.
+///
+/// # Errors
+/// `Database` or `Io`.
+pub fn database_sources(kind: DatabaseKind, folder: &Path) -> Result<AdvisorySources, TrivyError> {
+    let file = File::open(folder.join(kind.format().0)).map_err(TrivyError::io("read the database"))?;
+    match kind {
+        DatabaseKind::Vulnerabilities => AdvisorySources::read(file),
+        DatabaseKind::Java if is_whole_sqlite(file).unwrap_or(false) => Ok(AdvisorySources::default()),
+        DatabaseKind::Java => Err(TrivyError::Database("trivy-java.db is truncated, or lacks its tables".to_owned())),
+    }
+}
+
+/// Trivy takes a failed query for an unknown archive, so no test scan would show the damage.
+fn is_whole_sqlite(mut file: File) -> io::Result<bool> {
+    let mut head = [0; 32];
+    file.read_exact(&mut head)?;
+    let page_bytes = match u16::from_be_bytes([head[16], head[17]]) {
+        1 => 1 << 16,
+        bytes => u64::from(bytes),
+    };
+    let pages = u32::from_be_bytes([head[28], head[29], head[30], head[31]]);
+    // The first page has the schema.
+    let mut schema = Vec::new();
+    (&file).take(page_bytes).read_to_end(&mut schema)?;
+    let has_tables = ["artifacts", "indices"].iter().all(|table| String::from_utf8_lossy(&schema).contains(table));
+    Ok(head.starts_with(b"SQLite format 3\0") && has_tables && file.metadata()?.len() >= page_bytes * u64::from(pages))
 }
 
 #[cfg(test)]

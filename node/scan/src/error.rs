@@ -15,8 +15,10 @@ pub enum TrivyError {
     Disk,
     #[error("Trivy has failed ({status}): {line}")]
     Failed { status: ExitStatus, line: String },
-    #[error("the image has a Java archive; run `portolan scan enable` with --java-database")]
+    #[error("the image has a Java archive; give a working --java-database to `portolan scan enable --merge`")]
     JavaDatabase,
+    #[error("Trivy cannot use its earlier analysis of the layers; run `portolan scan run`")]
+    NeedsLayers,
     #[error("Trivy has printed invalid output: {0}")]
     Output(String),
     #[error("{what} exceeds the limit of {}", exact::size(*.limit))]

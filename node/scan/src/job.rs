@@ -3,6 +3,7 @@
 use crate::child::{self, JobLimits};
 use crate::database::DatabaseKind;
 use crate::error::TrivyError;
+use crate::output::MatchOutput;
 use crate::sandbox::SANDBOX_COMMAND;
 use std::path::{Path, PathBuf};
 use tokio::fs;
@@ -10,14 +11,23 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
 /// Trivy opens no socket with these, and writes nothing outside its working folder.
-const OFFLINE: &str = "--cache-dir cache --cache-backend memory --quiet --offline-scan --skip-db-update \
-                       --skip-java-db-update --skip-vex-repo-update --skip-version-check --disable-telemetry";
+const OFFLINE: &str = "--quiet --offline-scan --skip-db-update --skip-java-db-update --skip-vex-repo-update \
+                       --skip-version-check --disable-telemetry";
+const IN_MEMORY: &str = "--cache-dir cache --cache-backend memory";
+const ON_DISK: &str = "--cache-dir cache --cache-backend fs";
+/// The same cache, but with the Java database.
+const WITH_JAVA: &str = "--cache-dir java --cache-backend fs";
+const FINDINGS: &str = "--format json --scanners vuln --list-all-pkgs=false";
+/// Makes Trivy open its database, and search it.
+const PROBE: &str = r#"{"bomFormat": "CycloneDX", "specVersion": "1.5", "components": [
+    {"type": "library", "bom-ref": "probe", "name": "lodash", "version": "1.0.0", "purl": "pkg:npm/lodash@1.0.0"}]}"#;
 
 /// A folder with the plain bytes of an image. It is removed when it is dropped.
 #[derive(Debug)]
 pub struct JobFolder {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     databases: Vec<PathBuf>,
+    has_java_database: bool,
 }
 
 impl JobFolder {
@@ -27,10 +37,16 @@ impl JobFolder {
     /// `Io`.
     pub async fn create(path: PathBuf, databases: &[(DatabaseKind, &Path)]) -> Result<Self, TrivyError> {
         let failed = TrivyError::io("create the folder of the scan");
-        let folder = Self { path, databases: databases.iter().map(|(_, path)| path.to_path_buf()).collect() };
-        let cache = folder.path.join("cache");
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&cache).await.map_err(failed)?;
+        let has_java_database = databases.iter().any(|(kind, _)| *kind == DatabaseKind::Java);
+        let folder =
+            Self { path, databases: databases.iter().map(|(_, path)| path.to_path_buf()).collect(), has_java_database };
+        let [cache, layers, java] = ["cache", "cache/fanal", "java"].map(|name| folder.path.join(name));
+        for path in [&layers, &java] {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(path).await.map_err(failed)?;
+        }
+        fs::symlink(&layers, java.join("fanal")).await.map_err(failed)?;
         for (kind, database) in databases {
+            let cache = if *kind == DatabaseKind::Java { &java } else { &cache };
             fs::symlink(database, cache.join(kind.folder())).await.map_err(failed)?;
         }
         Ok(folder)
@@ -74,6 +90,14 @@ impl Drop for JobFolder {
     }
 }
 
+/// The result of the step "sbom".
+#[derive(Debug)]
+pub struct ListedPackages {
+    /// In CycloneDX.
+    pub sbom: Vec<u8>,
+    pub has_java: bool,
+}
+
 /// The program, and the limits of its runs.
 #[derive(Clone, Debug)]
 pub struct Trivy {
@@ -82,13 +106,29 @@ pub struct Trivy {
 }
 
 impl Trivy {
-    /// Lists the packages of the OCI layout `image` in a folder, as CycloneDX.
+    /// Lists the packages of the OCI layout `image` in a folder, and leaves a cache there.
     ///
     /// # Errors
     /// Any but `Database` and `Output`.
-    pub async fn sbom(&self, folder: &JobFolder) -> Result<Vec<u8>, TrivyError> {
+    pub async fn sbom(&self, folder: &JobFolder, repeats_a_layer: bool) -> Result<ListedPackages, TrivyError> {
+        let limit = format!("--max-image-size {}B", self.limits.image_bytes);
+        let listed = if repeats_a_layer {
+            // With the limit, Trivy empties its copy of a repeated layer. So a first run only checks the size.
+            self.list(folder, &format!("{IN_MEMORY} {limit} --skip-files **")).await?;
+            self.list(folder, ON_DISK).await
+        } else {
+            self.list(folder, &format!("{ON_DISK} {limit}")).await
+        };
+        // An unknown archive leaves no trace in the output, so only this failure shows that there are any. The next run
+        // skips the layers before it.
+        let has_java = folder.has_java_database && matches!(listed, Err(TrivyError::JavaDatabase));
+        let sbom = if has_java { self.list(folder, WITH_JAVA).await } else { listed }?;
+        Ok(ListedPackages { sbom, has_java })
+    }
+
+    async fn list(&self, folder: &JobFolder, options: &str) -> Result<Vec<u8>, TrivyError> {
         let limit = self.limits.image_bytes;
-        let step = format!("image --input image --format cyclonedx --parallel 1 --max-image-size {limit}B");
+        let step = format!("image --input image --format cyclonedx --parallel 1 {options}");
         self.run(folder, &step).await.map_err(|error| match error {
             TrivyError::Failed { line, .. } if line.contains("'--skip-java-db-update'") => TrivyError::JavaDatabase,
             TrivyError::Failed { line, .. } if line.contains("exceeds maximum allowed size") => {
@@ -103,7 +143,27 @@ impl Trivy {
     /// # Errors
     /// Any but `Database` and `Output`.
     pub async fn matches(&self, folder: &JobFolder) -> Result<Vec<u8>, TrivyError> {
-        self.run(folder, "sbom sbom.json --format json --scanners vuln --list-all-pkgs=false").await
+        self.run(folder, &format!("sbom sbom.json {FINDINGS} {IN_MEMORY}")).await
+    }
+
+    /// Matches the cache in a folder against the database. The OCI layout `image` needs no layers.
+    ///
+    /// # Errors
+    /// Any but `Database` and `Output`.
+    pub async fn matches_cache(&self, folder: &JobFolder) -> Result<Vec<u8>, TrivyError> {
+        match self.run(folder, &format!("image --input image {FINDINGS} {ON_DISK}")).await {
+            Err(TrivyError::Failed { line, .. }) if line.contains("image/blobs/") => Err(TrivyError::NeedsLayers),
+            result => result,
+        }
+    }
+
+    /// Checks that Trivy starts, knows the options, and can use the database of a folder.
+    ///
+    /// # Errors
+    /// Any but `Database`.
+    pub async fn probe(&self, folder: &JobFolder) -> Result<(), TrivyError> {
+        folder.write("probe.json", PROBE.as_bytes()).await?;
+        MatchOutput::parse(&self.run(folder, &format!("sbom probe.json {FINDINGS} {IN_MEMORY}")).await?).map(drop)
     }
 
     async fn run(&self, folder: &JobFolder, step: &str) -> Result<Vec<u8>, TrivyError> {

@@ -2,8 +2,9 @@
 
 use crate::error::{TrivyError, plain};
 use crate::rows::RowText;
+use crate::sources::AdvisorySources;
 use chrono::DateTime;
-use portolan_meta::scan::{DAY_MS, FindingCounts, FindingSeverity};
+use portolan_meta::scan::{DAY_MS, FindingCounts, FindingSeverity, UncheckedCause, UncheckedSystem};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_OBJECTS: usize = 1_000_000;
 const MAX_ID_BYTES: usize = 128;
 const MAX_TITLE_BYTES: usize = 200;
+const MAX_SYSTEM_BYTES: usize = 64;
+const OS_PACKAGES: [&str; 3] = ["pkg:deb/", "pkg:apk/", "pkg:rpm/"];
 
 /// The result of the step "sbom".
 #[derive(Debug)]
@@ -19,6 +22,7 @@ pub struct SbomOutput {
     /// Such as `debian 12.5`.
     pub os: Option<String>,
     pub packages: RowText,
+    pub has_os_packages: bool,
 }
 
 /// The result of the step "match".
@@ -28,6 +32,9 @@ pub struct MatchOutput {
     pub counts: FindingCounts,
     /// By the ids of the vulnerabilities.
     pub titles: BTreeMap<String, String>,
+    system: Option<TrivySystem>,
+    /// The number of findings in the packages of the operating system, if Trivy has matched these.
+    system_findings: Option<usize>,
 }
 
 #[derive(Deserialize)]
@@ -58,12 +65,29 @@ struct SbomProperty {
 #[serde(rename_all = "PascalCase")]
 struct TrivyReport {
     schema_version: u32,
+    metadata: Option<TrivyMetadata>,
     results: Option<Vec<TrivyResult>>,
+}
+
+#[derive(Deserialize)]
+struct TrivyMetadata {
+    #[serde(rename = "OS")]
+    system: Option<TrivySystem>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TrivySystem {
+    family: String,
+    name: String,
+    #[serde(rename = "EOSL")]
+    has_ended: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct TrivyResult {
+    class: Option<Box<str>>,
     vulnerabilities: Option<Vec<TrivyVulnerability>>,
 }
 
@@ -72,6 +96,8 @@ struct TrivyResult {
 struct TrivyVulnerability {
     #[serde(rename = "VulnerabilityID")]
     id: Box<str>,
+    #[serde(rename = "VendorIDs")]
+    aliases: Option<BTreeSet<String>>,
     pkg_name: Box<str>,
     installed_version: Option<Box<str>>,
     fixed_version: Option<Box<str>>,
@@ -101,7 +127,9 @@ impl SbomOutput {
                 lines.insert(line(&[&name, version, source.unwrap_or_default()]));
             }
         }
-        Ok(Self { os, packages: RowText::of_lines(&lines) })
+        let mut urls = components.iter().flatten().filter_map(|component| component.purl.as_deref());
+        let has_os_packages = urls.any(|url| OS_PACKAGES.iter().any(|kind| url.starts_with(kind)));
+        Ok(Self { os, packages: RowText::of_lines(&lines), has_os_packages })
     }
 }
 
@@ -120,7 +148,7 @@ impl MatchOutput {
     /// # Errors
     /// `Output`.
     pub fn parse(json: &[u8]) -> Result<Self, TrivyError> {
-        let TrivyReport { schema_version, results } = parse(json)?;
+        let TrivyReport { schema_version, metadata, results } = parse(json)?;
         if schema_version != 2 {
             return Err(TrivyError::Output(format!("its schema has version {schema_version} instead of 2")));
         }
@@ -134,15 +162,41 @@ impl MatchOutput {
                     .map(|text| text.as_deref().unwrap_or_default());
             let severity = FindingSeverity::parse(severity).unwrap_or(FindingSeverity::Unknown);
             let day = parse_date(date).map(|at_ms| (at_ms / DAY_MS).to_string()).unwrap_or_default();
-            if lines.insert(line(&[&found.id, &found.pkg_name, version, severity.name(), fix, &day])) {
+            let aliases = found.aliases.iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" ");
+            let fields: [&str; 7] = [&found.id, &found.pkg_name, version, severity.name(), fix, &day, &aliases];
+            if lines.insert(line(&fields[..fields.len() - usize::from(aliases.is_empty())])) {
                 output.counts[severity as usize] += 1;
             }
             if !title.is_empty() {
                 output.titles.insert(plain(&found.id, MAX_ID_BYTES), plain(title, MAX_TITLE_BYTES));
             }
         }
-        Ok(Self { findings: RowText::of_lines(&lines), ..output })
+        let of_system = results.iter().flatten().find(|result| result.class.as_deref() == Some("os-pkgs"));
+        let system_findings = of_system.map(|result| result.vulnerabilities.as_ref().map_or(0, Vec::len));
+        let system = metadata.and_then(|metadata| metadata.system).filter(|system| !system.family.is_empty());
+        Ok(Self { findings: RowText::of_lines(&lines), system, system_findings, ..output })
     }
+
+    /// Returns the operating system, if the lack of findings in its packages means nothing.
+    #[must_use]
+    pub fn unchecked(&self, sources: &AdvisorySources, has_os_packages: bool) -> Option<UncheckedSystem> {
+        let TrivySystem { family, name, has_ended } = self.system.as_ref()?;
+        let cause = match self.system_findings {
+            None => UncheckedCause::Unsupported,
+            Some(0) if is_only_listed(family, name) => UncheckedCause::Unsupported,
+            Some(0) if !has_os_packages => UncheckedCause::NoPackageList,
+            _ if *has_ended => UncheckedCause::Ended,
+            Some(0) if sources.lack(family, name) => UncheckedCause::NoAdvisories,
+            Some(_) => return None,
+        };
+        Some(UncheckedSystem { family: plain(family, MAX_SYSTEM_BYTES), release: plain(name, MAX_SYSTEM_BYTES), cause })
+    }
+}
+
+/// Trivy documents these systems as "SBOM only", but reports an empty result for them.
+fn is_only_listed(family: &str, release: &str) -> bool {
+    let major = release.split('.').next().and_then(|major| major.parse::<u32>().ok());
+    ["bottlerocket", "coreos"].contains(&family) || family == "redhat" && major >= Some(10)
 }
 
 fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, TrivyError> {

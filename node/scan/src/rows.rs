@@ -32,6 +32,15 @@ pub struct Finding<'a> {
     pub fixed_version: &'a str,
     /// Counted from the Unix epoch.
     pub published_day: Option<u64>,
+    /// The ids of vendors for the same vulnerability, separated by spaces.
+    pub aliases: &'a str,
+}
+
+impl<'a> Finding<'a> {
+    /// Its id, and then its aliases.
+    pub fn ids(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        [self.id].into_iter().chain(self.aliases.split_whitespace())
+    }
 }
 
 /// The lines of a row.
@@ -99,6 +108,7 @@ impl RowText {
                 severity: FindingSeverity::parse(fields.next()?)?,
                 fixed_version: fields.next()?,
                 published_day: fields.next()?.parse().ok(),
+                aliases: fields.next().unwrap_or_default(),
             })
         })
     }

@@ -21,8 +21,10 @@ pub enum SignatureError {
     Malformed(String),
     #[error("the signature exceeds the limit of {limit} {what}")]
     TooLarge { what: &'static str, limit: usize },
-    #[error("Notation signatures are not verified")]
-    Notation,
+    #[error("this signer accepts only signatures of {0}")]
+    OtherTool(&'static str),
+    #[error("the certificate of \"{subject}\" has no valid chain to those of this signer: {reason}")]
+    Untrusted { subject: String, reason: &'static str },
     #[error("the signed content does not name {0}")]
     OtherImage(Digest),
     #[error("the signature was not made with this key")]
@@ -35,7 +37,6 @@ pub enum SignatureError {
     OtherIssuer(String),
     #[error("{0}; if the trusted root is outdated, repeat `portolan signer set` with a newer one")]
     OutsideRoot(String),
-    /// The only verdict that can change with time.
     #[error("the log entry is from the future; check the clock of the node")]
     Early,
     #[error("{0}")]
@@ -46,6 +47,14 @@ impl SignatureError {
     pub(crate) fn malformed(reason: impl Display) -> Self {
         Self::Malformed(quoted(reason))
     }
+
+    pub(crate) fn invalid(reason: impl Display) -> Self {
+        Self::Invalid(quoted(reason))
+    }
+}
+
+pub(crate) fn check_size(size: usize, what: &'static str, limit: usize) -> Result<(), SignatureError> {
+    if size > limit { Err(SignatureError::TooLarge { what, limit }) } else { Ok(()) }
 }
 
 /// Why the settings of a signer are invalid. No message has content of a key file.
@@ -55,7 +64,7 @@ pub enum SignerError {
     Pem(#[from] portolan_pem::PemError),
     #[error("the file has a private key; give the public one, such as cosign.pub")]
     PrivateKey,
-    #[error("the file must have exactly one PUBLIC KEY in PEM, such as cosign.pub")]
+    #[error("the file must have exactly one PUBLIC KEY in PEM, such as cosign.pub; for Notation, use --certificates")]
     NoKey,
     #[error("unsupported key; use ECDSA P-256, ECDSA P-384, or RSA with 2048 to 8192 bits")]
     UnsupportedKey,
@@ -69,4 +78,12 @@ pub enum SignerError {
     Identity(String),
     #[error("invalid trusted root: {0}")]
     Root(String),
+    #[error("invalid certificates: {0}")]
+    Certificates(String),
+    #[error("invalid subject \"{text}\": {reason}; give a name such as 'C=DE, ST=Berlin, O=Example'")]
+    Subject { text: String, reason: String },
+    #[error("invalid AWS profile \"{0}\"; give arn:aws:signer:REGION:ACCOUNT:/signing-profiles/NAME")]
+    Profile(String),
+    #[error("{0}")]
+    Identities(&'static str),
 }

@@ -2,11 +2,13 @@
 
 use crate::error::SignatureError;
 use crate::json::check_values;
+use crate::notation::{COSE, JWS};
 use portolan_oci::Descriptor;
 use portolan_oci::manifest::{ManifestKind, ParsedManifest};
 use serde::Deserialize;
 
 const LEGACY_PAYLOAD: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
+const DSSE_ENVELOPE: &str = "application/vnd.dsse.envelope.v1+json";
 /// Maximum number of JSON values in a manifest with signatures. This is enough for a thousand signatures.
 const MAX_VALUES: usize = 50_000;
 
@@ -16,7 +18,9 @@ pub enum SignatureFormat {
     Bundle,
     /// A JSON payload with the signature in an annotation, under the tag `sha256-….sig` or as a referrer.
     Legacy,
-    /// Recognized, but not verified.
+    /// A DSSE envelope with everything else in annotations, under the tag `sha256-….att`.
+    LegacyAttestation,
+    /// A JWS or COSE envelope, as a referrer.
     Notation,
 }
 
@@ -35,7 +39,7 @@ impl SignatureFormat {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bundle => "bundle",
-            Self::Legacy => "legacy",
+            Self::Legacy | Self::LegacyAttestation => "legacy",
             Self::Notation => "notation",
         }
     }
@@ -55,19 +59,16 @@ pub fn signature_layers(format: SignatureFormat, manifest: &[u8]) -> Result<Vec<
     struct SignatureManifest {
         layers: Vec<Descriptor>,
     }
-    if format == SignatureFormat::Notation {
-        return Err(SignatureError::Notation);
-    }
     check_values(manifest, "JSON values in its manifest", MAX_VALUES)?;
     let mut layers = serde_json::from_slice::<SignatureManifest>(manifest).map_err(SignatureError::malformed)?.layers;
     layers.retain(|layer| match format {
         SignatureFormat::Legacy => layer.media_type == LEGACY_PAYLOAD,
-        SignatureFormat::Bundle | SignatureFormat::Notation => {
-            SignatureFormat::of_artifact(&layer.media_type) == Some(format)
-        }
+        SignatureFormat::LegacyAttestation => layer.media_type == DSSE_ENVELOPE,
+        SignatureFormat::Notation => [JWS, COSE].contains(&layer.media_type.as_str()),
+        SignatureFormat::Bundle => SignatureFormat::of_artifact(&layer.media_type) == Some(format),
     });
     if layers.is_empty() {
-        return Err(SignatureError::malformed("its manifest has no layer with a signature"));
+        return Err(SignatureError::malformed("its manifest has no layer with the media type of a signature"));
     }
     Ok(layers.into_iter().rev().map(|blob| SignatureLayer { format, blob }).collect())
 }

@@ -5,7 +5,7 @@ use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use portolan_oci::Digest;
 use serde::Deserialize;
 use serde_json::json;
-use sigstore_verify::types::Bundle;
+use sigstore_verify::types::{Bundle, DsseEnvelope};
 use std::collections::BTreeMap;
 
 pub(crate) const SIGNATURE: &str = "dev.cosignproject.cosign/signature";
@@ -49,6 +49,13 @@ struct PromisedEntry {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LoggedKind {
+    kind: String,
+    api_version: String,
+}
+
+#[derive(Deserialize)]
 struct LegacyTimestamp {
     #[serde(rename = "SignedRFC3161Timestamp")]
     signed: String,
@@ -59,38 +66,58 @@ pub(crate) fn signed_image(payload: &[u8]) -> Result<Digest, SignatureError> {
     Ok(serde_json::from_slice::<LegacyPayload>(payload).map_err(SignatureError::malformed)?.critical.image.digest)
 }
 
-/// Returns a keyless signature as a bundle of version 0.1, which needs no proof of inclusion besides the log's promise.
-pub(crate) fn to_bundle(annotations: &BTreeMap<String, String>, payload: &[u8]) -> Result<Bundle, SignatureError> {
+#[derive(Clone, Copy)]
+pub(crate) enum LegacyContent<'a> {
+    Signature(&'a [u8]),
+    Attestation(&'a DsseEnvelope),
+}
+
+/// Returns a keyless signature or attestation as a bundle.
+pub(crate) fn to_bundle(
+    annotations: &BTreeMap<String, String>,
+    content: LegacyContent<'_>,
+) -> Result<Bundle, SignatureError> {
     let annotation = |name: &str| annotations.get(name).filter(|text| !text.is_empty());
     let pem = annotation(CERTIFICATE).ok_or(SignatureError::NoCertificate)?;
     let certificates = portolan_pem::certificates(pem.as_bytes()).map_err(SignatureError::malformed)?;
     let certificates: Vec<_> = certificates.iter().map(|der| json!({ "rawBytes": BASE64.encode(der) })).collect();
     let entry = annotation(LOG_ENTRY).map(|text| log_entry(text)).transpose()?;
-    let timestamp = annotation(TIMESTAMP).map(|text| serde_json::from_str::<LegacyTimestamp>(text)).transpose();
+    // That of an attestation covers its whole envelope, which a bundle cannot express.
+    let timestamp = annotation(TIMESTAMP).filter(|_| matches!(content, LegacyContent::Signature(_)));
+    let timestamp = timestamp.map(|text| serde_json::from_str::<LegacyTimestamp>(text)).transpose();
     let timestamp = timestamp.map_err(SignatureError::malformed)?.map(|at| json!({ "signedTimestamp": at.signed }));
-    let hash = ring::digest::digest(&ring::digest::SHA256, payload);
-    let bundle = json!({
-        "mediaType": "application/vnd.dev.sigstore.bundle+json;version=0.1",
+    // Version 0.1 needs the log's promise, but no proof of inclusion. Version 0.2 can do with a timestamp alone.
+    let version = if entry.is_some() { "0.1" } else { "0.2" };
+    let mut bundle = json!({
+        "mediaType": format!("application/vnd.dev.sigstore.bundle+json;version={version}"),
         "verificationMaterial": {
             "x509CertificateChain": { "certificates": certificates },
             "tlogEntries": Vec::from_iter(entry),
             "timestampVerificationData": { "rfc3161Timestamps": Vec::from_iter(timestamp) },
         },
-        "messageSignature": {
-            "messageDigest": { "algorithm": "SHA2_256", "digest": BASE64.encode(hash.as_ref()) },
-            "signature": annotation(SIGNATURE),
-        },
     });
+    match content {
+        LegacyContent::Attestation(envelope) => bundle["dsseEnvelope"] = json!(envelope),
+        LegacyContent::Signature(payload) => {
+            let hash = ring::digest::digest(&ring::digest::SHA256, payload);
+            bundle["messageSignature"] = json!({
+                "messageDigest": { "algorithm": "SHA2_256", "digest": BASE64.encode(hash.as_ref()) },
+                "signature": annotation(SIGNATURE),
+            });
+        }
+    }
     Bundle::from_json(&bundle.to_string()).map_err(SignatureError::malformed)
 }
 
 fn log_entry(annotation: &str) -> Result<serde_json::Value, SignatureError> {
     let promise: LogPromise = serde_json::from_str(annotation).map_err(SignatureError::malformed)?;
     let log_id = HEXLOWER_PERMISSIVE.decode(promise.payload.log_id.as_bytes()).map_err(SignatureError::malformed)?;
+    let body = BASE64.decode(promise.payload.body.as_bytes()).map_err(SignatureError::malformed)?;
+    let LoggedKind { kind, api_version } = serde_json::from_slice(&body).map_err(SignatureError::malformed)?;
     Ok(json!({
         "logIndex": promise.payload.log_index.to_string(),
         "logId": { "keyId": BASE64.encode(&log_id) },
-        "kindVersion": { "kind": "hashedrekord", "version": "0.0.1" },
+        "kindVersion": { "kind": kind, "version": api_version },
         "integratedTime": promise.payload.integrated_time.to_string(),
         "inclusionPromise": { "signedEntryTimestamp": promise.signed_entry_timestamp },
         "canonicalizedBody": promise.payload.body,

@@ -1,14 +1,16 @@
 //! Reads the signed content of a signature. Nothing outside of the signed bytes says what it vouches for.
 
-use crate::error::SignatureError;
+use crate::error::{SignatureError, check_size};
 use crate::json::check_values;
 use crate::layers::{SignatureFormat, SignatureLayer};
+use crate::legacy::LegacyContent;
+use crate::notation::NotationSignature;
 use crate::{engine, legacy};
 use data_encoding::HEXLOWER;
 use portolan_oci::{Algorithm, Digest};
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use sigstore_verify::types::{ArtifactDigest, Bundle, HashAlgorithm, SignatureBytes, SignatureContent};
+use sigstore_verify::types::{ArtifactDigest, Bundle, DsseEnvelope, HashAlgorithm, SignatureBytes, SignatureContent};
 use sigstore_verify::{VerificationPolicy, VerificationResult, Verifier};
 
 /// Maximum size of the blob of a signature or an attestation.
@@ -48,16 +50,21 @@ struct SubjectDigests {
 pub struct Signature {
     /// `None` for a plain signature.
     pub predicate_type: Option<String>,
+    pub(crate) proof: SignatureProof,
+}
+
+pub(crate) enum SignatureProof {
+    Cosign(Box<CosignSignature>),
+    Notation(Box<NotationSignature>),
+}
+
+pub(crate) struct CosignSignature {
     /// The bytes that were signed.
     pub(crate) message: Vec<u8>,
     pub(crate) signed: SignatureBytes,
     /// An error matters only to keyless signers.
     bundle: Result<Bundle, SignatureError>,
     image: Digest,
-}
-
-fn check_size(size: usize, what: &'static str, limit: usize) -> Result<(), SignatureError> {
-    if size > limit { Err(SignatureError::TooLarge { what, limit }) } else { Ok(()) }
 }
 
 impl Signature {
@@ -68,8 +75,32 @@ impl Signature {
         match layer.format {
             SignatureFormat::Bundle => Self::of_bundle(blob, image),
             SignatureFormat::Legacy => Self::of_legacy(layer, blob, image),
-            SignatureFormat::Notation => Err(SignatureError::Notation),
+            SignatureFormat::LegacyAttestation => Self::of_attestation(layer, blob, image),
+            SignatureFormat::Notation => {
+                let signature = NotationSignature::parse(&layer.blob.media_type, blob, image)?;
+                Ok(Self { predicate_type: None, proof: SignatureProof::Notation(Box::new(signature)) })
+            }
         }
+    }
+
+    fn of_cosign(predicate_type: Option<String>, signature: CosignSignature) -> Self {
+        Self { predicate_type, proof: SignatureProof::Cosign(Box::new(signature)) }
+    }
+
+    fn of_attestation(layer: &SignatureLayer, blob: &[u8], image: &Digest) -> Result<Self, SignatureError> {
+        let annotations = &layer.blob.annotations;
+        check_size(annotations.values().map(String::len).sum(), "bytes in its annotations", MAX_PART_BYTES)?;
+        check_values(blob, "JSON values", MAX_BUNDLE_VALUES)?;
+        let envelope: DsseEnvelope = serde_json::from_slice(blob).map_err(SignatureError::malformed)?;
+        if envelope.payload_type != IN_TOTO {
+            return Err(SignatureError::malformed("the envelope has no in-toto statement"));
+        }
+        let statement = envelope.payload.as_bytes();
+        let predicate_type = read_statement(statement, image)?;
+        let bundle = check_values(statement, "JSON values in a keyless statement", MAX_STATEMENT_VALUES)
+            .and_then(|()| legacy::to_bundle(annotations, LegacyContent::Attestation(&envelope)));
+        let (message, signed) = (envelope.pae(), envelope.signature.sig.clone());
+        Ok(Self::of_cosign(Some(predicate_type), CosignSignature { message, signed, bundle, image: *image }))
     }
 
     fn of_legacy(layer: &SignatureLayer, payload: &[u8], image: &Digest) -> Result<Self, SignatureError> {
@@ -80,13 +111,13 @@ impl Signature {
             return Err(SignatureError::OtherImage(*image));
         }
         let signed = annotations.get(legacy::SIGNATURE).map_or("", String::as_str);
-        Ok(Self {
-            predicate_type: None,
+        let signature = CosignSignature {
             message: payload.to_vec(),
             signed: SignatureBytes::from_base64(signed).map_err(SignatureError::malformed)?,
-            bundle: legacy::to_bundle(annotations, payload),
+            bundle: legacy::to_bundle(annotations, LegacyContent::Signature(payload)),
             image: *image,
-        })
+        };
+        Ok(Self::of_cosign(None, signature))
     }
 
     fn of_bundle(blob: &[u8], image: &Digest) -> Result<Self, SignatureError> {
@@ -107,9 +138,12 @@ impl Signature {
             Some(_) => check_values(payload, "JSON values in a keyless statement", MAX_STATEMENT_VALUES),
             None => Err(SignatureError::NoCertificate),
         };
-        Ok(Self { predicate_type, message, signed, bundle: is_usable.map(|()| bundle), image: *image })
+        let bundle = is_usable.map(|()| bundle);
+        Ok(Self::of_cosign(predicate_type, CosignSignature { message, signed, bundle, image: *image }))
     }
+}
 
+impl CosignSignature {
     /// Verifies the certificate, the log entry and the time. The inner error is that of the library.
     pub(crate) fn verify_keyless(
         &self,

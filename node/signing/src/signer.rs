@@ -2,7 +2,8 @@
 
 use crate::engine;
 use crate::error::{SignatureError, SignerError, quoted};
-use crate::signature::Signature;
+use crate::notation::{NotationVerifier, SigningCertificate};
+use crate::signature::{Signature, SignatureProof};
 use portolan_meta::gate::SignerTrust;
 use portolan_oci::Digest;
 use sigstore_verify::crypto::{self, KeyAlgorithm, SigningScheme, VerificationKey};
@@ -52,16 +53,29 @@ pub fn keyless_trust(issuer: &str, identity: &str, root: Option<&str>) -> Result
     }
     let (issuer, identity) = (issuer.to_owned(), identity.to_owned());
     let trust = SignerTrust::Keyless { issuer, identity, root: Digest::sha256_of(root.as_bytes()) };
-    SignerVerifier::new(&trust, Some(root)).map(|_| (trust, root.to_owned()))
+    SignerVerifier::new(&trust, Some(root))?;
+    if has_rsa_authority(root) {
+        let reason = "its timestamp authority has an RSA key, whose timestamps cannot be verified; use one with ECDSA";
+        return Err(SignerError::Root(reason.to_owned()));
+    }
+    Ok((trust, root.to_owned()))
 }
 
-/// cosign hashes with SHA-256 or SHA-384 for a P-384 key, depending on its version.
+fn has_rsa_authority(root: &str) -> bool {
+    let authorities = TrustedRoot::from_json(root).map(|root| root.timestamp_authorities).unwrap_or_default();
+    let mut own = authorities.iter().filter_map(|authority| authority.cert_chain.certificates.first());
+    own.any(|entry| SigningCertificate::parse(entry.raw_bytes.as_bytes()).is_ok_and(|parsed| parsed.is_rsa()))
+}
+
+/// cosign hashes with SHA-256 or SHA-384 for a P-384 key, depending on its version. For RSA, a KMS chooses the hash.
 fn verification_keys(pem: &str) -> Result<Vec<VerificationKey>, SignerError> {
     let der = DerPublicKey::from_pem(pem).map_err(|_| SignerError::UnsupportedKey)?;
     let schemes: &[SigningScheme] = match KeyAlgorithm::from_spki(&der) {
         Ok(KeyAlgorithm::EcdsaP256) => &[SigningScheme::EcdsaP256Sha256],
         Ok(KeyAlgorithm::EcdsaP384) => &[SigningScheme::EcdsaP384Sha384, SigningScheme::EcdsaP384Sha256],
-        Ok(KeyAlgorithm::Rsa) => &[SigningScheme::RsaPkcs1Sha256],
+        Ok(KeyAlgorithm::Rsa) => {
+            &[SigningScheme::RsaPkcs1Sha256, SigningScheme::RsaPkcs1Sha384, SigningScheme::RsaPkcs1Sha512]
+        }
         _ => return Err(SignerError::UnsupportedKey),
     };
     let key = |scheme: &SigningScheme| {
@@ -77,15 +91,20 @@ pub struct SignerVerifier(VerificationMethod);
 enum VerificationMethod {
     Key(Vec<VerificationKey>),
     Keyless(Box<(Verifier, VerificationPolicy, SignerTrust)>),
+    Notation(NotationVerifier),
 }
 
 impl SignerVerifier {
-    /// `root` is the trusted root of a keyless signer.
+    /// `root` is the trusted root of a keyless signer, or the row with its certificates.
     pub fn new(trust: &SignerTrust, root: Option<&str>) -> Result<Self, SignerError> {
         engine::install();
         let issuer = match trust {
             SignerTrust::Key(pem) => return Ok(Self(VerificationMethod::Key(verification_keys(pem)?))),
             SignerTrust::Keyless { issuer, .. } => issuer,
+            SignerTrust::X509 { subjects, aws_profiles, .. } => {
+                let verifier = NotationVerifier::new(root.unwrap_or_default(), subjects, aws_profiles)?;
+                return Ok(Self(VerificationMethod::Notation(verifier)));
+            }
         };
         let root =
             TrustedRoot::from_json(root.unwrap_or_default()).map_err(|error| SignerError::Root(quoted(error)))?;
@@ -105,15 +124,31 @@ impl SignerVerifier {
         Ok(Self(VerificationMethod::Keyless(Box::new((verifier, policy, trust.clone())))))
     }
 
-    /// Succeeds if this signer has made the signature. Returns the identity in the certificate of a keyless one.
-    pub fn verify(&self, signature: &Signature) -> Result<Option<String>, SignatureError> {
-        let (verifier, policy, trust) = match &self.0 {
+    /// The next time at which the verdict of a signature may differ.
+    #[must_use]
+    pub fn next_change_ms(&self, signature: &Signature, now_ms: u64) -> Option<u64> {
+        match (&self.0, &signature.proof) {
+            (VerificationMethod::Notation(own), SignatureProof::Notation(signature)) => {
+                own.next_change_ms(signature, now_ms)
+            }
+            _ => None,
+        }
+    }
+
+    /// Succeeds if this signer has made the signature. Returns the identity in its certificate, if it has one.
+    pub fn verify(&self, signature: &Signature, now_ms: u64) -> Result<Option<String>, SignatureError> {
+        let ((verifier, policy, trust), signature) = match (&self.0, &signature.proof) {
+            (VerificationMethod::Notation(own), SignatureProof::Notation(signature)) => {
+                return own.verify(signature, now_ms).map(Some);
+            }
+            (VerificationMethod::Notation(_), _) => return Err(SignatureError::OtherTool("Notation")),
+            (_, SignatureProof::Notation(_)) => return Err(SignatureError::OtherTool("cosign")),
             // Not with the `Verifier`, which insists on a log entry or a timestamp.
-            VerificationMethod::Key(keys) => {
+            (VerificationMethod::Key(keys), SignatureProof::Cosign(signature)) => {
                 let is_valid = keys.iter().any(|key| key.verify(&signature.message, &signature.signed).is_ok());
                 return if is_valid { Ok(None) } else { Err(SignatureError::OtherKey) };
             }
-            VerificationMethod::Keyless(keyless) => &**keyless,
+            (VerificationMethod::Keyless(keyless), SignatureProof::Cosign(signature)) => (&**keyless, signature),
         };
         let verified = signature.verify_keyless(verifier, policy)?.map_err(explain)?;
         let identity = verified.identity().map_or("", |name| name.as_str());

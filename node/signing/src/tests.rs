@@ -29,7 +29,7 @@ fn by_identity(root: &str, glob: &str) -> SignerVerifier {
 }
 
 fn check(verifier: &SignerVerifier, signed: &SignedBlob) -> Result<Option<String>, SignatureError> {
-    verifier.verify(&parse(signed, &image())?)
+    verifier.verify(&parse(signed, &image())?, 0)
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn the_statement_decides_the_predicate_type_for_any_digest() {
         let attestation = parse(&key.bundle(&image, "https://spdx.dev/Document"), &image).unwrap();
         assert_eq!(attestation.predicate_type.as_deref(), Some("https://spdx.dev/Document"));
         let keyless = parse(&instance.claims().bundle(&image), &image).unwrap();
-        assert!(by_identity(&instance.trusted_root(), IDENTITY).verify(&keyless).is_ok());
+        assert!(by_identity(&instance.trusted_root(), IDENTITY).verify(&keyless, 0).is_ok());
     }
 }
 
@@ -170,4 +170,49 @@ fn nothing_that_a_runtime_could_unpack_is_an_attachment() {
             "{media_type}"
         );
     }
+}
+
+fn recorded(name: &str) -> String {
+    let all: Value = serde_json::from_str(include_str!("../fixtures/recorded.json")).unwrap();
+    all[name].as_str().unwrap().to_owned()
+}
+
+fn recorded_signature(name: &str) -> SignedBlob {
+    let annotations = json!({"dev.cosignproject.cosign/signature": recorded(name)});
+    SignedBlob { bytes: recorded("payload").into(), annotations, is_legacy: true }
+}
+
+fn root_without_log(timestamp_authority: &str) -> String {
+    let mut root: Value = serde_json::from_str(&SigstoreInstance::new("ca").trusted_root()).unwrap();
+    let (ca, own) = (json!({"rawBytes": recorded("ca")}), json!({"rawBytes": recorded(timestamp_authority)}));
+    root["tlogs"] = json!([]);
+    root["timestampAuthorities"] = root["certificateAuthorities"].clone();
+    root["certificateAuthorities"][0]["certChain"]["certificates"] = json!([ca]);
+    root["timestampAuthorities"][0]["certChain"]["certificates"] = json!([own, ca]);
+    root.to_string()
+}
+
+#[test]
+fn an_rsa_key_may_use_each_hash_of_sha_2() {
+    let verifier = SignerVerifier::new(&key_trust(recorded("rsa_key").as_bytes()).unwrap(), None).unwrap();
+    for hash in ["sha256", "sha384", "sha512"] {
+        assert_eq!(check(&verifier, &recorded_signature(hash)), Ok(None), "{hash}");
+    }
+    assert_eq!(check(&verifier, &recorded_signature("sha1")), Err(SignatureError::OtherKey));
+}
+
+#[test]
+fn a_timestamp_replaces_the_log_for_a_legacy_signature() {
+    let (verifier, mut signed) = (by_identity(&root_without_log("ecdsa"), IDENTITY), recorded_signature("signature"));
+    signed.annotations["dev.sigstore.cosign/certificate"] = json!(recorded("leaf"));
+    assert!(check(&verifier, &signed).is_err());
+    let timestamp = json!({"SignedRFC3161Timestamp": recorded("timestamp")});
+    signed.annotations["dev.sigstore.cosign/rfc3161timestamp"] = json!(timestamp.to_string());
+    assert_eq!(check(&verifier, &signed), Ok(Some(IDENTITY.to_owned())));
+}
+
+#[test]
+fn a_root_with_an_rsa_timestamp_authority_is_refused() {
+    let error = keyless_trust(ISSUER, IDENTITY, Some(&root_without_log("rsa"))).unwrap_err();
+    assert!(error.to_string().contains("has an RSA key"), "{error}");
 }

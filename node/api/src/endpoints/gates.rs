@@ -59,7 +59,7 @@ pub const VERIFY_SIGNATURES: AdminEndpoint<AgedReply<SignaturesReport>, (), Imag
         .refuses(&[BAD_ACCESS, NO_SUCH_IMAGE])
         .handled_by(|call, image, ()| {
             Box::pin(async move {
-                let (report, stale) = call.registry.gates.signatures.verify(&image).await?;
+                let (report, stale) = call.registry.gates.verify(&image).await?;
                 Ok(AgedReply::new(&report, stale))
             })
         });
@@ -184,6 +184,13 @@ pub(super) fn edit(call: &AdminCall) -> Result<GateEdit, ApiError> {
 pub(super) fn is_observer(call: &AdminCall) -> Result<bool, ApiError> {
     Ok(matches!(call.identity.who, Who::AdminToken)
         || call.registry.access.may_need(&call.identity, &AdminRight::OBSERVERS.need(&SubjectScope::Cluster))?)
+}
+
+pub(super) fn prefixes_of(readable: Readable) -> Vec<RepoPrefix> {
+    match readable {
+        Readable::All => vec![RepoPrefix::default()],
+        Readable::Below(prefixes) => prefixes,
+    }
 }
 
 /// Selects the prefixes whose settings apply to something that the client has asked for, and may read.

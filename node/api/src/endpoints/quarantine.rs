@@ -1,6 +1,7 @@
 //! `/api/v1/quarantine`: images that must not be pulled.
 
-use super::gates::{GATE_CONFLICT, NO_GATE, edit, listed};
+use super::catalog::readable;
+use super::gates::{GATE_CONFLICT, NO_GATE, edit, listed, prefixes_of};
 use super::shared::{AFTER, BAD_DELETION, BAD_REQUEST, DRY_RUN, IMAGE, PREFIX_BELOW, PREFIX_PATTERN};
 use crate::endpoint::ParameterKind::NameMatching;
 use crate::endpoint::{
@@ -76,7 +77,9 @@ async fn change(
 ) -> Result<QuarantineChange, ApiError> {
     let quarantines = &call.registry.gates.quarantines;
     let changed = match &wanted {
-        Some(wanted) => quarantines.order((&image, &prefix), &wanted.reason, edit(&call)?).await?,
+        Some(wanted) => {
+            quarantines.order((&image, &prefix), &wanted.reason, prefixes_of(readable(&call)?), edit(&call)?).await?
+        }
         None => quarantines.lift((&image, &prefix), edit(&call)?).await?,
     };
     call.detail.add(&[("digest", &changed.quarantine.digest.to_string()), ("reason", &changed.quarantine.reason)]);

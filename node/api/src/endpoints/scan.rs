@@ -1,12 +1,12 @@
 //! `/api/v1/scan`: the vulnerabilities of images, and exceptions from the gates that refuse them.
 
 use super::catalog::readable;
-use super::gates::{is_observer, listed};
+use super::gates::{is_observer, listed, prefixes_of};
 use super::shared::{
     AFTER, BAD_ACCESS, DRY_RUN, ENTRIES, IF_MATCH, IMAGE, NO_SUCH_IMAGE, PREFIX, PREFIX_BELOW, PREFIX_PATTERN,
     SETTINGS_CHANGED,
 };
-use crate::endpoint::ParameterKind::{Matching, NameMatching, TextUpTo};
+use crate::endpoint::ParameterKind::{Flag, Matching, NameMatching, TextUpTo};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal,
     EndpointSubject, RevisedReply, StreamReply, SubjectScope, one_of,
@@ -37,6 +37,8 @@ pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[
 
 /// Each result may list many tags and packages.
 const MAX_RESULTS: usize = 1_000;
+const UNCOUNTED: ApiParameter =
+    ApiParameter::new("uncounted", Flag, "true: count no images, which saves a pass over all.");
 const ID_PATTERN: &str = "^[A-Za-z0-9_.:-]{1,128}$";
 
 const PLATFORM: ApiParameter =
@@ -67,7 +69,9 @@ const SCAN_CONFLICT: ApiRefusal = ApiRefusal(
 pub const READ_SCANNING: AdminEndpoint<AgedReply<ScanningReport>> =
     AdminRoute::new(&Method::GET, "scan", "getScanning", AdminRight::LISTERS)
         .summary("Read the state of scanning, and count the images that the client may read.")
+        .takes(&[UNCOUNTED])
         .returns(&[(200, "The state, also while scanning is not enabled.")])
+        .refuses(&[BAD_ACCESS])
         .expensive()
         .handled_by(|call, (), ()| Box::pin(read_scanning(call)));
 
@@ -200,8 +204,8 @@ impl EndpointSubject for ExceptionName {
 
 async fn read_scanning(call: AdminCall) -> Result<AgedReply<ScanningReport>, ApiError> {
     let observes = is_observer(&call)?;
-    let (mut report, stale) =
-        call.registry.scans.status(scope(&call, if observes { Readable::All } else { readable(&call)? })?).await?;
+    let counted = scope(&call, if observes { Readable::All } else { readable(&call)? })?;
+    let (mut report, stale) = call.registry.scans.status((!call.flag("uncounted")?).then_some(counted)).await?;
     // They name repositories, nodes and their folders.
     if !observes {
         (report.settings, report.nodes, report.warnings) = (None, Vec::new(), Vec::new());
@@ -221,10 +225,7 @@ async fn find(call: AdminCall) -> Result<AgedReply<ScanSearchReport>, ApiError> 
 }
 
 fn scope(call: &AdminCall, readable: Readable) -> Result<SearchScope, ApiError> {
-    let readable = match readable {
-        Readable::All => vec![RepoPrefix::default()],
-        Readable::Below(prefixes) => prefixes,
-    };
+    let readable = prefixes_of(readable);
     Ok(SearchScope { prefix: RepoPrefix::parse(call.query.get("prefix").unwrap_or_default())?, readable })
 }
 

@@ -1,6 +1,6 @@
 //! Arguments of the commands about access: its mode, roles and identity providers.
 
-use super::arguments::{QueryArgs, duration, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, duration, repo_prefix};
 use super::audit::AccessReportArgs;
 use super::principals::{principal, principal_or_everybody};
 use clap::{ArgGroup, Args, Subcommand};
@@ -176,7 +176,12 @@ pub enum ProviderCommand {
 
 /// Arguments of `portolan provider set`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("address").args(["oidc", "ldap"]).required(true)))]
+#[command(group(ArgGroup::new("address").args(["oidc", "ldap", "merge"]).required(true).multiple(true)))]
+#[command(group(ArgGroup::new("has_oidc").args(["oidc", "merge"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_client_id").args(["client_id", "merge"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_ldap").args(["ldap", "merge"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_users").args(["users", "merge"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_bind_dn").args(["bind_dn", "merge"]).multiple(true)))]
 pub struct ProviderSetArgs {
     /// Name of the provider in this cluster
     #[arg(value_name = "NAME", value_parser = principal)]
@@ -185,46 +190,46 @@ pub struct ProviderSetArgs {
     #[arg(long, value_name = "URL")]
     pub(crate) oidc: Option<String>,
     /// Id of this cluster at the issuer; necessary for people, and not for CI jobs
-    #[arg(long, value_name = "ID", requires = "oidc", conflicts_with = "ldap")]
+    #[arg(long, value_name = "ID", requires = "has_oidc", conflicts_with = "ldap")]
     pub(crate) client_id: Option<String>,
     /// File with the secret of this cluster at the issuer
-    #[arg(long, value_name = "FILE", requires = "client_id", conflicts_with = "ldap")]
+    #[arg(long, value_name = "FILE", requires = "has_client_id", conflicts_with = "ldap")]
     pub(crate) client_secret_file: Option<PathBuf>,
-    /// Audience in the identity tokens of CI jobs
-    #[arg(long, value_name = "TEXT", default_value = "portolan", conflicts_with = "ldap")]
-    pub(crate) audience: String,
+    /// Audience in the identity tokens of CI jobs [default: portolan]
+    #[arg(long, value_name = "TEXT", conflicts_with = "ldap")]
+    pub(crate) audience: Option<String>,
     /// Claim with the groups of a person [default: groups are not used]
-    #[arg(long, value_name = "CLAIM", requires = "oidc", conflicts_with = "ldap")]
+    #[arg(long, value_name = "CLAIM", requires = "has_oidc", conflicts_with = "ldap")]
     pub(crate) groups_claim: Option<String>,
     /// Claim that a person must have, such as hd=example.org at Google; repeat it for further claims
-    #[arg(long, value_name = "CLAIM=VALUE", value_parser = claim, requires = "client_id", conflicts_with = "ldap")]
+    #[arg(long, value_name = "CLAIM=VALUE", value_parser = claim, requires = "has_client_id", conflicts_with = "ldap")]
     pub(crate) require: Vec<(String, String)>,
     /// File with the keys of the issuer (JWKS) [default: the nodes fetch them]
-    #[arg(long, value_name = "FILE", requires = "oidc", conflicts_with = "ldap")]
+    #[arg(long, value_name = "FILE", requires = "has_oidc", conflicts_with = "ldap")]
     pub(crate) keys: Option<PathBuf>,
     /// URL of an LDAP directory: ldaps://HOST, or ldap://HOST for StartTLS
-    #[arg(long, value_name = "URL", requires = "users")]
+    #[arg(long, value_name = "URL", requires = "has_users", conflicts_with = "oidc")]
     pub(crate) ldap: Option<String>,
     /// LDAP entry below which the people are
-    #[arg(long, value_name = "DN", requires = "ldap", conflicts_with = "oidc")]
+    #[arg(long, value_name = "DN", requires = "has_ldap", conflicts_with = "oidc")]
     pub(crate) users: Option<String>,
-    /// LDAP filter that finds a person
-    #[arg(long, value_name = "FILTER", default_value = "(uid={name})", conflicts_with = "oidc")]
-    pub(crate) users_filter: String,
+    /// LDAP filter that finds a person [default: (uid={name})]
+    #[arg(long, value_name = "FILTER", conflicts_with = "oidc")]
+    pub(crate) users_filter: Option<String>,
     /// LDAP attribute with the name of a person [default: the one that --users-filter compares with {name}]
-    #[arg(long, value_name = "NAME", requires = "ldap", conflicts_with = "oidc")]
+    #[arg(long, value_name = "NAME", requires = "has_ldap", conflicts_with = "oidc")]
     pub(crate) name_attribute: Option<String>,
     /// LDAP entry below which the groups are [default: groups are not used]
-    #[arg(long, value_name = "DN", requires = "ldap", conflicts_with = "oidc")]
+    #[arg(long, value_name = "DN", requires = "has_ldap", conflicts_with = "oidc")]
     pub(crate) groups: Option<String>,
-    /// LDAP filter that finds the groups of a person or group
-    #[arg(long, value_name = "FILTER", default_value = "(member={dn})", conflicts_with = "oidc")]
-    pub(crate) groups_filter: String,
+    /// LDAP filter that finds the groups of a person or group [default: (member={dn})]
+    #[arg(long, value_name = "FILTER", conflicts_with = "oidc")]
+    pub(crate) groups_filter: Option<String>,
     /// LDAP entry with which the nodes search [default: they search anonymously]
     #[arg(long, value_name = "DN", conflicts_with = "oidc", requires = "bind_password_file")]
     pub(crate) bind_dn: Option<String>,
     /// File with the password of --bind-dn
-    #[arg(long, value_name = "FILE", requires = "bind_dn", conflicts_with = "oidc")]
+    #[arg(long, value_name = "FILE", requires = "has_bind_dn", conflicts_with = "oidc")]
     pub(crate) bind_password_file: Option<PathBuf>,
     /// CA certificates of the provider (PEM) [default: system store of each node]
     #[arg(long, value_name = "FILE")]
@@ -232,6 +237,8 @@ pub struct ProviderSetArgs {
     /// Save the settings even if the node cannot reach the provider, or no admin can sign in any more
     #[arg(long)]
     pub(crate) unchecked: bool,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }

@@ -25,6 +25,14 @@ pub struct QueryArgs {
     pub json: bool,
 }
 
+/// The option of each command that replaces a whole setting.
+#[derive(Debug, Args)]
+pub struct MergeArgs {
+    /// Keep the options that are not given, instead of resetting them
+    #[arg(long)]
+    pub(crate) merge: bool,
+}
+
 /// Server of a command, and the identity of the client.
 #[derive(Clone, Debug, Args)]
 pub struct ServerArgs {

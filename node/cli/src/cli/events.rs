@@ -1,6 +1,6 @@
 //! Arguments of `portolan events` and `portolan webhook`.
 
-use super::arguments::{QueryArgs, region, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, region, repo_prefix};
 use super::audit::{Moment, moment};
 use clap::{Args, Subcommand};
 use portolan_registry::{EventId, RepoPrefix};
@@ -86,20 +86,20 @@ pub struct WebhookArgs {
 #[derive(Debug, Args)]
 #[command(after_help = format!("{TYPES}
 
-Options that are left out return to their defaults; only the secret and the headers stay."))]
+Without --merge, omitted options return to their defaults. The secret stays, and so do the headers while the URL does."))]
 pub struct WebhookSetArgs {
     /// Address of the receiver, or - to read it from standard input
-    #[arg(long, value_name = "URL")]
-    pub(crate) url: String,
+    #[arg(long, value_name = "URL", required_unless_present = "merge")]
+    pub(crate) url: Option<String>,
     /// Types of events; `upstream` adds cached and imported images [default: image.pushed]
     #[arg(long, value_name = "TYPES", value_delimiter = ',')]
     pub(crate) on: Vec<String>,
     /// Only events of these tags, such as 'v*,!v*-rc*'
     #[arg(long, value_name = "GLOBS")]
     pub(crate) tags: Option<String>,
-    /// Format of the requests
-    #[arg(long, default_value = "cloudevents", value_parser = ["cloudevents", "distribution", "chat"])]
-    pub(crate) format: String,
+    /// Format of the requests [default: cloudevents]
+    #[arg(long, value_parser = ["cloudevents", "distribution", "chat"])]
+    pub(crate) format: Option<String>,
     /// File with the secret for signatures, or two during a rotation [default: a generated one]
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
@@ -115,6 +115,8 @@ pub struct WebhookSetArgs {
     /// Regions whose nodes may send [default: all]
     #[arg(long, value_name = "REGIONS", value_delimiter = ',', value_parser = region)]
     pub(crate) via: Vec<String>,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
     #[command(flatten)]
     pub(crate) webhook: WebhookArgs,
 }

@@ -1,8 +1,8 @@
 //! Arguments of the commands about signers, gates, promotion and quarantine.
 
-use super::arguments::{QueryArgs, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, repo_prefix};
 use super::events::BelowPrefixArgs;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use portolan_oci::Digest;
 use portolan_registry::RepoPrefix;
 use portolan_registry::gates::RequirementSettings;
@@ -13,8 +13,8 @@ use std::path::PathBuf;
 /// The subcommands of `portolan signer`.
 #[derive(Debug, Subcommand)]
 pub enum SignerCommand {
-    /// Trust a cosign key or a keyless identity below a prefix
-    Set(SignerSetArgs),
+    /// Trust a cosign key, a keyless identity or certificates for Notation below a prefix
+    Set(Box<SignerSetArgs>),
     /// List the signers
     Ls(BelowPrefixArgs),
     /// Remove a signer; its signatures then satisfy no gate
@@ -35,22 +35,39 @@ pub struct SignerArgs {
 
 /// Arguments of `portolan signer set`.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("has_issuer").args(["issuer", "merge"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_identity").args(["identity", "merge"]).multiple(true)))]
+#[command(group(ArgGroup::new("has_certificates").args(["certificates", "merge"]).multiple(true)))]
 pub struct SignerSetArgs {
     #[command(flatten)]
     pub(crate) signer: SignerArgs,
     /// Public key in PEM, such as cosign.pub
-    #[arg(long, value_name = "FILE", required_unless_present_any = ["issuer", "identity"])]
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["issuer", "identity", "certificates", "merge"])]
     #[arg(conflicts_with_all = ["issuer", "identity", "trusted_root"])]
     pub(crate) key: Option<PathBuf>,
     /// OpenID Connect issuer of keyless signatures
-    #[arg(long, value_name = "URL", requires = "identity")]
+    #[arg(long, value_name = "URL", requires = "has_identity")]
     pub(crate) issuer: Option<String>,
     /// Name in the certificates of keyless signatures; * stands for any text
-    #[arg(long, value_name = "GLOB", requires = "issuer")]
+    #[arg(long, value_name = "GLOB", requires = "has_issuer")]
     pub(crate) identity: Option<String>,
     /// trusted_root.json of a Sigstore instance [default: the public one]
-    #[arg(long, value_name = "FILE", requires = "issuer")]
+    #[arg(long, value_name = "FILE", requires = "has_issuer")]
     pub(crate) trusted_root: Option<PathBuf>,
+    /// For Notation: CA certificates or self-signed signing certificates, in PEM or DER
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["key", "issuer", "identity", "trusted_root"])]
+    pub(crate) certificates: Option<PathBuf>,
+    /// Trusted subject below a CA, such as 'C=DE, ST=Berlin, O=Example', or '*'; repeatable
+    #[arg(long, value_name = "DN", requires = "has_certificates")]
+    pub(crate) subject: Vec<String>,
+    /// Roots of timestamp authorities, with which signatures outlive their certificates
+    #[arg(long, value_name = "FILE", requires = "has_certificates")]
+    pub(crate) timestamp_ca: Option<PathBuf>,
+    /// Signing profile of AWS Signer, or one of its versions; repeatable
+    #[arg(long, value_name = "ARN", requires = "has_certificates", conflicts_with_all = ["subject", "timestamp_ca"])]
+    pub(crate) aws_profile: Vec<String>,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
 }
 
 /// The subcommands of `portolan gate`.
@@ -78,6 +95,7 @@ pub struct GateArgs {
 
 /// Arguments of `portolan gate set`.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("has_deny_severity").args(["deny_severity", "merge"]).multiple(true)))]
 pub struct GateSetArgs {
     #[command(flatten)]
     pub(crate) gate: GateArgs,
@@ -85,7 +103,7 @@ pub struct GateSetArgs {
     #[arg(long, value_name = "GLOBS")]
     pub(crate) tags: Option<String>,
     /// Require a signature by one of these signers; repeat it to require several
-    #[arg(long, value_name = "A,B", value_parser = signed_by, required_unless_present_any = ["attested", "deny_severity"])]
+    #[arg(long, value_name = "A,B", value_parser = signed_by, required_unless_present_any = ["attested", "deny_severity", "merge"])]
     pub(crate) signed_by: Vec<RequirementSettings>,
     /// Require an attestation with the predicate type TYPE, a URI, by one of these signers; repeatable
     #[arg(long, value_name = "TYPE=A,B", value_parser = attested)]
@@ -94,17 +112,22 @@ pub struct GateSetArgs {
     #[arg(long, value_name = "SEVERITY[=TIME],…", value_delimiter = ',', value_parser = denied)]
     pub(crate) deny_severity: Vec<DeniedSeverity>,
     /// Also refuse findings without a fix
-    #[arg(long, requires = "deny_severity")]
+    #[arg(long, requires = "has_deny_severity")]
     pub(crate) include_unfixed: bool,
     /// Refuse reports of an older vulnerability database, such as 7d
-    #[arg(long, value_name = "TIME", requires = "deny_severity", value_parser = parse::milliseconds)]
+    #[arg(long, value_name = "TIME", requires = "has_deny_severity", value_parser = parse::milliseconds)]
     pub(crate) max_database_age: Option<u64>,
     /// Only warn, in the response and in the audit log
     #[arg(long)]
     pub(crate) rehearse: bool,
+    /// End a rehearsal that --merge would keep
+    #[arg(long, conflicts_with = "rehearse")]
+    pub(crate) enforce: bool,
     /// Only list the existing tags that would not pass; exit with 1 if there are any
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
 }
 
 /// Arguments of `portolan image promote`.

@@ -1,6 +1,6 @@
 //! Arguments of the commands about vulnerability scans.
 
-use super::arguments::{QueryArgs, duration, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, duration, repo_prefix};
 use super::events::BelowPrefixArgs;
 use clap::{ArgGroup, Args, Subcommand};
 use portolan_registry::RepoPrefix;
@@ -32,14 +32,16 @@ pub enum ScanAction {
 #[derive(Debug, Args)]
 pub struct ScanEnableArgs {
     /// Tag of Trivy's database in this registry, such as tools/trivy-db:2
-    #[arg(long, value_name = "REF")]
-    pub(crate) database: String,
+    #[arg(long, value_name = "REF", required_unless_present = "merge")]
+    pub(crate) database: Option<String>,
     /// Tag of Trivy's Java database; without it, the scan of an image with a Java archive fails
     #[arg(long, value_name = "REF")]
     pub(crate) java_database: Option<String>,
     /// Do not scan the images below this prefix; repeatable
     #[arg(long, value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) exclude: Vec<RepoPrefix>,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }
@@ -104,7 +106,7 @@ pub struct ExceptionArgs {
     /// Prefix of the gate, or one above it; '' for all
     #[arg(value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
-    /// Vulnerability, such as CVE-2021-44228
+    /// Vulnerability, such as CVE-2021-44228, or an unchecked operating system, such as os:fedora
     pub(crate) id: String,
     /// Only for the repositories below this longer prefix
     #[arg(long, value_name = "SUBPREFIX", value_parser = repo_prefix)]

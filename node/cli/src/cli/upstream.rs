@@ -1,6 +1,6 @@
 //! Arguments of `portolan upstream`.
 
-use super::arguments::{QueryArgs, duration, region, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, duration, region, repo_prefix};
 use clap::{Args, Subcommand};
 use portolan_registry::RepoPrefix;
 use std::path::PathBuf;
@@ -21,7 +21,8 @@ pub enum UpstreamCommand {
 
 /// Arguments of `portolan upstream set`.
 #[derive(Debug, Args)]
-#[command(after_help = "Options that are left out return to their defaults; only the credentials or their helper stay.
+#[command(after_help = "Without --merge, omitted options return to their defaults.
+The credentials or their helper stay while the host does.
 
 Examples:
   portolan upstream set hub --url https://docker.io --mirror-of docker.io
@@ -31,8 +32,8 @@ pub struct UpstreamSetArgs {
     #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Address of the registry; a namespace replaces the prefix in the names there
-    #[arg(long, value_name = "URL[/NAMESPACE]")]
-    pub(crate) url: String,
+    #[arg(long, value_name = "URL[/NAMESPACE]", required_unless_present = "merge")]
+    pub(crate) url: Option<String>,
     /// File with USER:PASSWORD; an empty one removes the credentials
     #[arg(long, value_name = "FILE")]
     pub(crate) credentials_file: Option<PathBuf>,
@@ -66,6 +67,8 @@ pub struct UpstreamSetArgs {
     /// A second name of the cluster, for registry-mirrors of docker
     #[arg(long, value_name = "HOST")]
     pub(crate) mirror_host: Option<String>,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }

@@ -1,26 +1,34 @@
 //! `portolan signer`, `portolan gate` and `portolan image verify`.
 
 use super::admin_api::{finish, print_result, read_file};
-use super::formatting::{counted, minute, prefix_label, short_digest};
+use super::formatting::{counted, minute, now_ms, prefix_label, short_digest};
 use super::image_query::ImageQuery;
+use super::replacement::SettingReplacement;
 use super::terminal::{print_report, render_table, table};
-use crate::cli::{GateAction, GateArgs, GateSetArgs, SignerCommand, SignerSetArgs, VerifyArgs};
+use super::unused_prefix::warn_if_unused;
+use crate::cli::{GateAction, GateArgs, GateSetArgs, SignerArgs, SignerCommand, SignerSetArgs, VerifyArgs};
 use crate::client::NodeClient;
 use indicatif::ProgressBar;
 use portolan_api::endpoints::gates::{
     CHECK_GATES, LIST_GATES, LIST_SIGNERS, REMOVE_GATE, REMOVE_SIGNER, SET_GATE, SET_SIGNER, VERIFY_SIGNATURES,
 };
+use portolan_config::text_file::read_text;
 use portolan_process::error::CommandError;
 use portolan_registry::ImageRef;
 use portolan_registry::gates::{
-    GateCheckReport, GateReport, GateSettings, SignatureState, SignaturesReport, SignerReport, SignerSettings,
+    GateCheckReport, GateReport, GateSettings, RequirementReport, RequirementSettings, SignatureState,
+    SignaturesReport, SignerReport, SignerSettings, certificates_pem,
 };
 use portolan_registry::scanning::SeveritySettings;
-use std::io;
+use portolan_units::time::parse_moment;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
 use std::time::Duration;
 
 /// Time limit of a request for which the node reads signatures.
 pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(300);
+const MAX_CERTIFICATE_BYTES: u64 = 1 << 20;
 
 /// Runs a subcommand of `portolan signer`.
 pub async fn signer(command: &SignerCommand) -> Result<(), CommandError> {
@@ -47,21 +55,57 @@ pub async fn signer(command: &SignerCommand) -> Result<(), CommandError> {
     }
 }
 
-async fn set_signer(
-    SignerSetArgs { signer, key, issuer, identity, trusted_root }: &SignerSetArgs,
-) -> Result<(), CommandError> {
-    let mut wanted = SignerSettings {
-        key: read_file(key.as_deref())?,
-        issuer: issuer.clone(),
-        identity: identity.clone(),
-        trusted_root: read_file(trusted_root.as_deref())?,
+async fn set_signer(args: &SignerSetArgs) -> Result<(), CommandError> {
+    let SignerArgs { prefix, name, query } = &args.signer;
+    let mut files = SignerSettings {
+        key: read_file(args.key.as_deref())?,
+        trusted_root: read_file(args.trusted_root.as_deref())?,
+        certificates: args.certificates.as_deref().map(read_certificates).transpose()?,
+        timestamp_ca: args.timestamp_ca.as_deref().map(read_certificates).transpose()?,
+        ..SignerSettings::default()
     };
-    if let Some(path) = key.as_ref().or(trusted_root.as_ref()) {
-        wanted.keep_public().map_err(|error| CommandError::file(path)(io::Error::other(error)))?;
+    if let Some(path) = args.key.as_ref().or(args.trusted_root.as_ref()) {
+        files.keep_public().map_err(|error| CommandError::file(path)(io::Error::other(error)))?;
     }
-    let named = [("prefix", signer.prefix.as_str()), ("name", &signer.name)];
-    let report = NodeClient::from_args(&signer.query.server)?.call(&SET_SIGNER, &named).body(&wanted).await?;
-    finish(&signer.query, &report.json, &[render_signers(&[report.data])], true)
+    let (client, named) = (NodeClient::from_args(&query.server)?, [("prefix", prefix.as_str()), ("name", name)]);
+    let is_meant = |one: &SignerReport| one.prefix == prefix.as_str() && one.name == *name;
+    let listed = client.call(&LIST_SIGNERS, &named[..1]).strict().await;
+    let old = SettingReplacement::new(&args.merging, listed.map(|all| all.data.signers.into_iter().find(is_meant)))?;
+    let wanted = SignerSettings {
+        key: old.value(files.key, |old| old.key.clone()),
+        issuer: old.value(args.issuer.clone(), |old| old.issuer.clone()),
+        identity: old.value(args.identity.clone(), |old| old.identity.clone()),
+        trusted_root: old.value(files.trusted_root, |old| old.trusted_root_json.clone()),
+        certificates: old.value(files.certificates, |old| old.certificates.clone()),
+        subjects: old.list(&args.subject, |old| old.subjects.clone()),
+        timestamp_ca: old.value(files.timestamp_ca, |old| old.timestamp_ca.clone()),
+        aws_profiles: old.list(&args.aws_profile, |old| old.aws_profiles.clone()),
+    };
+    let report = client.call(&SET_SIGNER, &named).body(&wanted).if_match(old.etag(|old| old.revision)).await?;
+    old.print(query, Some(&report.data))?;
+    warn_if_unused(&client, prefix.as_str()).await;
+    if let Some(end) = report.data.certificates_end.as_ref().filter(|end| parse_moment(end) < Some(now_ms())) {
+        eprintln!(
+            "warning: a certificate has ended on {end:.10}; only signatures with a trusted time before that count"
+        );
+    }
+    finish(query, &report.json, &[render_signers(&[report.data])], true)
+}
+
+/// The file may be in DER, which is no text.
+fn read_certificates(path: &Path) -> Result<String, CommandError> {
+    let read = || {
+        let mut bytes = Vec::new();
+        if File::open(path)?.take(MAX_CERTIFICATE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_CERTIFICATE_BYTES {
+            return Err(io::Error::other("it has more than 1 MiB; give only the certificates that are needed"));
+        }
+        // The byte-order marks of UTF-16.
+        if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+            bytes = read_text(path)?.into();
+        }
+        certificates_pem(&bytes).map_err(io::Error::other)
+    };
+    read().map_err(CommandError::file(path))
 }
 
 fn render_signers(signers: &[SignerReport]) -> String {
@@ -105,22 +149,54 @@ pub async fn gate(command: &GateAction) -> Result<(), CommandError> {
 
 async fn set_gate(args: &GateSetArgs) -> Result<(), CommandError> {
     let (client, prefix) = (NodeClient::from_args(&args.gate.query.server)?, ("prefix", args.gate.prefix.as_str()));
-    let requirements = [&args.signed_by[..], &args.attested].concat();
-    let severity = (!args.deny_severity.is_empty()).then(|| SeveritySettings {
-        deny: args.deny_severity.clone(),
-        include_unfixed: args.include_unfixed,
-        max_database_age_ms: args.max_database_age,
-    });
-    let wanted = GateSettings { tags: args.tags.clone(), requirements, severity, rehearse: args.rehearse };
+    let (listed, is_meant) =
+        (client.call(&LIST_GATES, &[prefix]).strict().await, |one: &GateReport| one.prefix == prefix.1);
+    let old = SettingReplacement::new(&args.merging, listed.map(|all| all.data.gates.into_iter().find(is_meant)))?;
+    let signers =
+        if args.merging.merge { client.call(&LIST_SIGNERS, &[prefix]).await?.data.signers } else { Vec::new() };
+    let wanted = gate_settings(args, &old, &signers);
+    let print_changes = |new: &GateReport| {
+        old.print(&args.gate.query, Some(new))?;
+        for warning in &new.warnings {
+            eprintln!("warning: {warning}");
+        }
+        Ok::<_, CommandError>(())
+    };
     if !args.dry_run {
-        let report = client.call(&SET_GATE, &[prefix]).body(&wanted).await?;
+        let report = client.call(&SET_GATE, &[prefix]).body(&wanted).if_match(old.etag(|old| old.revision)).await?;
+        print_changes(&report.data)?;
         return finish(&args.gate.query, &report.json, &[render_gates(&[report.data])], true);
     }
     check(&args.gate, async |after| {
         let request = client.call(&SET_GATE, &[prefix, ("dry_run", "true"), ("after", after)]).body(&wanted);
-        Ok(request.within(VERIFY_TIMEOUT).await?.data.check.unwrap_or_default())
+        let tried = request.within(VERIFY_TIMEOUT).await?.data;
+        if after.is_empty() {
+            print_changes(&tried)?;
+        }
+        Ok(tried.check.unwrap_or_default())
     })
     .await
+}
+
+fn gate_settings(args: &GateSetArgs, old: &SettingReplacement<GateReport>, signers: &[SignerReport]) -> GateSettings {
+    let settings = |one: &RequirementReport| one.settings(&args.gate.prefix, signers);
+    let required = |given: &[RequirementSettings], is_attestation: bool| {
+        let is_meant = |one: &&RequirementReport| one.predicate_type.is_some() == is_attestation;
+        old.list(given, |old| old.requirements.iter().filter(is_meant).map(settings).collect())
+    };
+    let severity = SeveritySettings {
+        deny: old.list(&args.deny_severity, |old| old.severity.iter().flat_map(|rule| rule.deny.clone()).collect()),
+        include_unfixed: args.include_unfixed
+            || old.kept().and_then(|old| old.severity.as_ref()).is_some_and(|rule| rule.include_unfixed),
+        max_database_age_ms: old.value(args.max_database_age, |old| old.severity.as_ref()?.max_database_age_ms),
+    };
+    GateSettings {
+        tags: old.value(args.tags.clone(), |old| old.tags.clone()),
+        requirements: [required(&args.signed_by, false), required(&args.attested, true)].concat(),
+        severity: Some(severity)
+            .filter(|rule| !rule.deny.is_empty() || rule.include_unfixed || rule.max_database_age_ms.is_some()),
+        rehearse: args.rehearse || !args.enforce && old.kept().is_some_and(|old| old.rehearse),
+    }
 }
 
 /// Reads all pages of a check, and prints them as one.

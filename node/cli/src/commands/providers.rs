@@ -1,13 +1,14 @@
 //! `portolan provider`: identity providers.
 
 use super::admin_api::print_result;
+use super::replacement::SettingReplacement;
 use super::terminal::{print_report, render_table, table};
 use crate::cli::{ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, QueryArgs};
 use crate::client::NodeClient;
 use crate::request::TIMEOUT;
 use portolan_api::endpoints::providers::{LIST_PROVIDERS, REMOVE_PROVIDER, SET_PROVIDER};
 use portolan_config::text_file::read_text;
-use portolan_process::error::CommandError;
+use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{LdapSettings, OidcSettings, ProviderSettings, ProvidersReport, SearchSettings};
 use std::path::Path;
 
@@ -31,17 +32,21 @@ pub async fn run(command: &ProviderCommand) -> Result<(), CommandError> {
 }
 
 async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
-    let wanted = settings(args)?;
-    if args.oidc.as_deref() == Some(GOOGLE)
-        && args.client_id.is_some()
-        && !args.require.iter().any(|(name, _)| name == "hd")
+    let client = NodeClient::from_args(&args.query.server)?;
+    let find = |all: &ProvidersReport| Some(all.providers.iter().find(|one| one.name == args.name)?.settings.clone());
+    let listed = client.call(&LIST_PROVIDERS, &[]).strict().await;
+    let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data)))?;
+    let wanted = settings(args, old.kept().cloned())?;
+    if let ProviderSettings::Oidc(OidcSettings { issuer, client_id: Some(_), required_claims, .. }) = &wanted
+        && issuer == GOOGLE
+        && !required_claims.contains_key("hd")
     {
         eprintln!("warning: every Google account may be able to sign in; limit that with --require hd=YOUR-DOMAIN");
     }
     let checked = if args.unchecked { "saved without a check" } else { "saved; this node can use it" };
-    let client = NodeClient::from_args(&args.query.server)?;
     let request = client.call(&SET_PROVIDER, &parameters(&args.name, args.unchecked)).body(&wanted);
     let report = request.within(TIMEOUT.saturating_mul(TRIAL_FACTOR)).await?;
+    old.with_secrets(&report.data.changed).print(&args.query, find(&report.data).as_ref())?;
     print_result(&args.query, &report, |_| format!("provider {}: {checked}", args.name))
 }
 
@@ -62,31 +67,62 @@ fn parameters(name: &str, unchecked: bool) -> Vec<(&'static str, &str)> {
 }
 
 /// The settings in the arguments, with the content of the files that they name.
-fn settings(args: &ProviderSetArgs) -> Result<ProviderSettings, CommandError> {
-    let ca = read(args.ca_file.as_deref())?;
-    let Some(url) = &args.ldap else {
-        return Ok(ProviderSettings::Oidc(OidcSettings {
-            issuer: args.oidc.clone().unwrap_or_default(),
-            client_id: args.client_id.clone(),
-            client_secret: read_secret(args.client_secret_file.as_deref())?,
-            audience: args.audience.clone(),
-            groups_claim: args.groups_claim.clone(),
-            required_claims: args.require.iter().cloned().collect(),
-            keys: read(args.keys.as_deref())?,
-            ca,
-        }));
-    };
-    let search = |base: &str, filter: &str| SearchSettings { base: base.to_owned(), filter: filter.to_owned() };
-    let name_attribute = args.name_attribute.as_deref().or_else(|| compared_attribute(&args.users_filter));
-    Ok(ProviderSettings::Ldap(LdapSettings {
-        url: url.clone(),
-        ca,
-        bind_dn: args.bind_dn.clone(),
+fn settings(args: &ProviderSetArgs, kept: Option<ProviderSettings>) -> Result<ProviderSettings, CommandError> {
+    let is_oidc = [&args.oidc, &args.client_id, &args.audience, &args.groups_claim].iter().any(|text| text.is_some())
+        || args.client_secret_file.is_some()
+        || args.keys.is_some()
+        || !args.require.is_empty();
+    let of_ldap =
+        [&args.ldap, &args.users, &args.users_filter, &args.name_attribute, &args.groups, &args.groups_filter];
+    let is_ldap = of_ldap.iter().any(|text| text.is_some()) || args.bind_password_file.is_some();
+    Ok(match kept {
+        None if is_ldap => ProviderSettings::Ldap(ldap_settings(args, None)?),
+        None => ProviderSettings::Oidc(oidc_settings(args, None)?),
+        Some(ProviderSettings::Ldap(kept)) if !is_oidc => ProviderSettings::Ldap(ldap_settings(args, Some(&kept))?),
+        Some(ProviderSettings::Oidc(kept)) if !is_ldap => ProviderSettings::Oidc(oidc_settings(args, Some(&kept))?),
+        Some(_) => return Err(CommandError::Usage(UsageError::Merge("the options are for another kind of provider"))),
+    })
+}
+
+/// The given value, or else the kept one, or else the default.
+fn first_of(values: [Option<&String>; 2], default: &str) -> String {
+    values.into_iter().flatten().next().map_or(default, String::as_str).to_owned()
+}
+
+fn oidc_settings(args: &ProviderSetArgs, kept: Option<&OidcSettings>) -> Result<OidcSettings, CommandError> {
+    Ok(OidcSettings {
+        issuer: first_of([args.oidc.as_ref(), kept.map(|old| &old.issuer)], ""),
+        client_id: args.client_id.clone().or_else(|| kept?.client_id.clone()),
+        client_secret: read_secret(args.client_secret_file.as_deref())?,
+        audience: first_of([args.audience.as_ref(), kept.map(|old| &old.audience)], "portolan"),
+        groups_claim: args.groups_claim.clone().or_else(|| kept?.groups_claim.clone()),
+        required_claims: match kept {
+            Some(old) if args.require.is_empty() => old.required_claims.clone(),
+            _ => args.require.iter().cloned().collect(),
+        },
+        keys: read(args.keys.as_deref())?.or_else(|| kept?.keys.clone()),
+        ca: read(args.ca_file.as_deref())?.or_else(|| kept?.ca.clone()),
+    })
+}
+
+fn ldap_settings(args: &ProviderSetArgs, kept: Option<&LdapSettings>) -> Result<LdapSettings, CommandError> {
+    let (users, groups) = (kept.map(|old| &old.users), kept.and_then(|old| old.groups.as_ref()));
+    let compared = args.users_filter.as_deref().and_then(compared_attribute).unwrap_or(NAME_ATTRIBUTE);
+    Ok(LdapSettings {
+        url: first_of([args.ldap.as_ref(), kept.map(|old| &old.url)], ""),
+        ca: read(args.ca_file.as_deref())?.or_else(|| kept?.ca.clone()),
+        bind_dn: args.bind_dn.clone().or_else(|| kept?.bind_dn.clone()),
         bind_password: read_secret(args.bind_password_file.as_deref())?,
-        users: search(args.users.as_deref().unwrap_or_default(), &args.users_filter),
-        groups: args.groups.as_ref().map(|base| search(base, &args.groups_filter)),
-        name_attribute: name_attribute.unwrap_or(NAME_ATTRIBUTE).to_owned(),
-    }))
+        users: SearchSettings {
+            base: first_of([args.users.as_ref(), users.map(|old| &old.base)], ""),
+            filter: first_of([args.users_filter.as_ref(), users.map(|old| &old.filter)], "(uid={name})"),
+        },
+        groups: args.groups.as_ref().or(groups.map(|old| &old.base)).map(|base| SearchSettings {
+            base: base.clone(),
+            filter: first_of([args.groups_filter.as_ref(), groups.map(|old| &old.filter)], "(member={dn})"),
+        }),
+        name_attribute: first_of([args.name_attribute.as_ref(), kept.map(|old| &old.name_attribute)], compared),
+    })
 }
 
 /// The attribute that a filter such as `(sAMAccountName={name})` compares with the name of a person.
@@ -141,7 +177,7 @@ mod tests {
     }
 
     fn wanted(arguments: &[&str]) -> Value {
-        serde_json::to_value(settings(&args(arguments)).unwrap()).unwrap()
+        serde_json::to_value(settings(&args(arguments), None).unwrap()).unwrap()
     }
 
     #[test]
@@ -170,13 +206,14 @@ mod tests {
     fn the_list_says_what_each_provider_is_for() {
         let provider = |name: &str, arguments: &[&str]| ProviderReport {
             name: name.to_owned(),
-            settings: settings(&args(arguments)).unwrap(),
+            settings: settings(&args(arguments), None).unwrap(),
+            has_secret: false,
         };
         let providers = vec![
             provider("github", &["--oidc", "https://token.example.org"]),
             provider("corp", &["--ldap", "ldaps://dc", "--users", "dc=corp"]),
         ];
-        let text = render_list(&ProvidersReport { providers });
+        let text = render_list(&ProvidersReport { providers, changed: [].into() });
         let rows: Vec<&str> = text.lines().skip(1).map(str::trim).collect();
         assert!(rows[0].starts_with("github") && rows[0].ends_with("jobs"), "{text}");
         assert!(rows[1].contains("ldaps://dc") && rows[1].ends_with("people"), "{text}");

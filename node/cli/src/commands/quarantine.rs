@@ -42,6 +42,9 @@ pub async fn run(args: &QuarantineArgs) -> Result<(), CommandError> {
     }
     let report = send(&mut query, args, false).await?;
     print_report(&report, args.query.json, |change| render(change, args.lift, !asks))?;
+    if !args.lift && report.data.images.is_empty() {
+        eprintln!("warning: this quarantine covers no stored image; it applies once the digest is pushed or fetched");
+    }
     if report.data.unconfirmed.is_empty() { Ok(()) } else { Err(CommandError::NeedsAttention) }
 }
 

@@ -5,10 +5,16 @@ mod render;
 use super::admin_api::{finish, print_result};
 use super::formatting::{counted, milliseconds};
 use super::image_query::ImageQuery;
+use super::replacement::SettingReplacement;
 use super::terminal::{print_line, print_report};
-use crate::cli::{ExceptionArgs, ExceptionCommand, ScanAction, ScanFindArgs, ScanShowArgs, ScannedImageArgs};
+use super::unused_prefix::warn_if_unused;
+use crate::cli::{
+    ExceptionArgs, ExceptionCommand, QueryArgs, ScanAction, ScanEnableArgs, ScanFindArgs, ScanShowArgs,
+    ScannedImageArgs,
+};
 use crate::client::{NodeClient, ReportResponse};
 use indicatif::ProgressBar;
+use portolan_api::endpoints::gates::LIST_GATES;
 use portolan_api::endpoints::scan::{
     DISABLE_SCANNING, ENABLE_SCANNING, FIND_IMAGES, LIST_EXCEPTIONS, READ_SBOM, READ_SCAN, READ_SCANNING,
     REMOVE_EXCEPTION, RUN_SCAN, SET_EXCEPTION,
@@ -27,22 +33,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// Runs a subcommand of `portolan scan`.
 pub async fn run(command: &ScanAction) -> Result<(), CommandError> {
     match command {
-        ScanAction::Enable(args) => {
-            let (database, java_database) = (args.database.clone(), args.java_database.clone());
-            let exclude = args.exclude.iter().map(ToString::to_string).collect();
-            let (client, wanted) =
-                (NodeClient::from_args(&args.query.server)?, ScanningRequest { database, java_database, exclude });
-            let report = client.call(&ENABLE_SCANNING, &[]).body(&wanted).await?;
-            let mut lines = vec!["scanning is enabled; `portolan scan status` shows its progress".to_owned()];
-            if report.data.nodes.is_empty() {
-                lines.push("no node can scan yet; set scan.trivy on a full node, and restart it".to_owned());
-            }
-            finish(&args.query, &report.json, &lines, true)
-        }
-        ScanAction::Disable(args) => {
-            let report = NodeClient::from_args(&args.server)?.call(&DISABLE_SCANNING, &[]).await?;
-            print_result(args, &report, |_| "scanning is disabled; reports and SBOMs stay".to_owned())
-        }
+        ScanAction::Enable(args) => enable(args).await,
+        ScanAction::Disable(args) => disable(args).await,
         ScanAction::Status(args) => {
             let report = NodeClient::from_args(&args.server)?.call(&READ_SCANNING, &[]).within(READ_TIMEOUT).await?;
             print_report(&report, args.json, render::status)?;
@@ -52,6 +44,65 @@ pub async fn run(command: &ScanAction) -> Result<(), CommandError> {
         ScanAction::Run(args) => run_again(args).await,
         ScanAction::Find(args) => find(args).await,
         ScanAction::Exception(command) => exception(command).await,
+    }
+}
+
+async fn enable(args: &ScanEnableArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let known = client.call(&READ_SCANNING, &[("uncounted", "true")]).within(READ_TIMEOUT).strict().await;
+    let old = SettingReplacement::new(&args.merging, known.map(|known| Some(known.data).filter(|old| old.enabled)))?;
+    let exclude: Vec<String> = args.exclude.iter().map(ToString::to_string).collect();
+    let wanted = ScanningRequest {
+        database: old.value(args.database.clone(), |old| Some(old.settings.clone()?.database)).unwrap_or_default(),
+        java_database: old.value(args.java_database.clone(), |old| old.settings.clone()?.java_database),
+        exclude: old.list(&exclude, |old| old.settings.iter().flat_map(|own| own.exclude.clone()).collect()),
+    };
+    let report = client.call(&ENABLE_SCANNING, &[]).body(&wanted).if_match(old.etag(|old| old.revision)).await?;
+    old.print(&args.query, Some(&report.data))?;
+    if wanted.exclude.iter().any(String::is_empty) {
+        eprintln!("warning: --exclude '' leaves out all repositories");
+    }
+    let mut lines = vec!["scanning is enabled; `portolan scan status` shows its progress".to_owned()];
+    if report.data.nodes.is_empty() {
+        lines.push("no node can scan yet; set scan.trivy on a full node, and restart it".to_owned());
+    }
+    finish(&args.query, &report.json, &lines, true)
+}
+
+async fn disable(args: &QueryArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.server)?;
+    let known = client.call(&READ_SCANNING, &[("uncounted", "true")]).within(READ_TIMEOUT).await;
+    let report = client.call(&DISABLE_SCANNING, &[]).await?;
+    if let Some(ScanningRequest { database, java_database, exclude }) = known.ok().and_then(|old| old.data.settings) {
+        let java = java_database.map(|name| format!(" --java-database {name}")).unwrap_or_default();
+        let excluded: String = exclude.iter().map(|prefix| format!(" --exclude '{prefix}'")).collect();
+        eprintln!("to restore the settings, run `portolan scan enable --database {database}{java}{excluded}`");
+    }
+    print_result(args, &report, |_| "scanning is disabled; reports and SBOMs stay".to_owned())
+}
+
+/// Databases may bring new kinds of ids, so this only warns.
+fn warn_if_misspelt(id: &str) {
+    let is_usual = match id.to_ascii_lowercase().split(['-', ':']).collect::<Vec<_>>()[..] {
+        ["cve", year, number] => year.len() == 4 && number.len() >= 4,
+        ["cve", ..] | [] | [_] => false,
+        ["os", ..] => !id.contains(char::is_numeric),
+        [kind, ..] => kind.starts_with(char::is_alphabetic),
+    };
+    if !is_usual {
+        eprintln!("warning: {id} probably matches nothing; give an id such as CVE-2021-44228, GHSA-… or os:fedora");
+    }
+}
+
+async fn warn_about_gates_above(client: &NodeClient, prefix: &str) {
+    let listed = client.call(&LIST_GATES, &[("prefix", prefix)]).await;
+    for gate in listed.into_iter().flat_map(|all| all.data.gates) {
+        if gate.severity.is_some() && gate.prefix.len() < prefix.len() {
+            eprintln!(
+                "warning: the gate of {:?} ignores this exception; set it there, with --only {prefix}",
+                gate.prefix
+            );
+        }
     }
 }
 
@@ -120,10 +171,17 @@ async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(),
         let next = page(&after).await?;
         all.data.images.extend(next.data.images);
         all.data.not_scanned += next.data.not_scanned;
+        all.data.unchecked += next.data.unchecked;
         all.data.out_of_scope += next.data.out_of_scope;
         (all.data.next, all.warnings) = (next.data.next, all.warnings.merge(next.warnings));
     }
     progress.finish_and_clear();
+    if all.data.images.is_empty() {
+        warn_if_unused(&client, below.prefix.as_str()).await;
+        if !cve.is_empty() {
+            warn_if_misspelt(cve);
+        }
+    }
     all.json = serde_json::to_string(&all.data).map_err(std::io::Error::other)?;
     Ok(print_report(&all, below.query.json, |report| {
         render::search(if cve.is_empty() { package } else { cve }, report)
@@ -144,6 +202,8 @@ async fn exception(command: &ExceptionCommand) -> Result<(), CommandError> {
                 (&set.exception, ExceptionRequest { for_ms: milliseconds(set.time), reason: set.reason.clone() });
             let client = NodeClient::from_args(&args.query.server)?;
             let report = client.call(&SET_EXCEPTION, &named(args)).body(&wanted).await?;
+            warn_if_misspelt(&args.id);
+            warn_about_gates_above(&client, args.prefix.as_str()).await;
             finish(&args.query, &report.json, &[render::exceptions(&[report.data])], true)
         }
         ExceptionCommand::Ls(args) => {

@@ -2,9 +2,11 @@
 
 use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
+use super::replacement::SettingReplacement;
 use super::terminal::{confirm, render_table, table};
 use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 use crate::client::{NodeClient, ReportResponse};
+use portolan_api::endpoints::gates::LIST_GATES;
 use portolan_api::endpoints::upstreams::{
     CANCEL_IMPORT, COMPARE_UPSTREAM, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT,
 };
@@ -53,26 +55,35 @@ fn find<'r>(report: &'r UpstreamsReport, prefix: &str) -> Option<&'r UpstreamRep
 
 async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
+    let credentials = read_file(args.credentials_file.as_deref())?.map(|login| login.trim().to_owned());
+    let listed = client.call(&LIST_UPSTREAMS, &[]).strict().await;
+    let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data, prefix).cloned()))?;
     let wanted = UpstreamSettings {
-        url: args.url.clone(),
-        credentials: read_file(args.credentials_file.as_deref())?.map(|login| login.trim().to_owned()),
+        url: old.value(args.url.clone(), |old| Some(old.url.clone())).unwrap_or_default(),
+        credentials,
         credential_helper: args.credential_helper.clone(),
-        ca: read_file(args.ca_file.as_deref())?,
-        allow_hosts: args.allow_host.clone(),
-        check_ms: args.check.map(milliseconds),
-        keep_ms: args.keep.map(milliseconds),
-        migrate: args.migrate,
-        via: args.via.clone(),
-        only: args.only.clone(),
-        mirror_of: args.mirror_of.clone(),
-        mirror_host: args.mirror_host.clone(),
+        ca: old.value(read_file(args.ca_file.as_deref())?, |old| old.ca.clone()),
+        allow_hosts: old.list(&args.allow_host, |old| old.allow_hosts.clone()),
+        check_ms: old.value(args.check.map(milliseconds), |old| old.check_ms),
+        keep_ms: old.value(args.keep.map(milliseconds), |old| old.keep_ms),
+        migrate: args.migrate || old.kept().is_some_and(|old| old.migrate),
+        via: old.list(&args.via, |old| old.via.clone()),
+        only: old.list(&args.only, |old| old.only.clone()),
+        mirror_of: old.value(args.mirror_of.clone(), |old| old.mirror_of.clone()),
+        mirror_host: old.value(args.mirror_host.clone(), |old| old.mirror_host.clone()),
     };
     let report = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT).await?;
+    old.with_secrets(&report.data.changed).print(&args.query, find(&report.data, prefix))?;
+    if !wanted.migrate
+        && client.call(&LIST_GATES, &[("prefix", prefix)]).await.is_ok_and(|all| !all.data.gates.is_empty())
+    {
+        eprintln!("warning: the prefix has a gate, but pulls through a cache pass none; promote from it instead");
+    }
     let mut lines = vec![format!(
         "{}: {} {}",
         prefix_label(prefix),
-        if args.migrate { "migration from" } else { "cache of" },
-        args.url
+        if wanted.migrate { "migration from" } else { "cache of" },
+        wanted.url
     )];
     lines.extend(
         find(&report.data, prefix).and_then(|upstream| Some(format!("token service: {}", upstream.realm.as_ref()?))),
@@ -234,6 +245,7 @@ fn render(report: &UpstreamsReport) -> Vec<String> {
         let [state, pulls, miss] = [state.as_str(), pulls.as_deref(), miss.as_deref()].map(|cell| cell.unwrap_or("-"));
         rows.add_row([prefix, &upstream.url, if upstream.migrate { "migration" } else { "cache" }, state, pulls, miss]);
         lines.extend(upstream.error.iter().map(|error| format!("\n{prefix}: {error}")));
+        lines.extend((!upstream.only.is_empty()).then(|| format!("\n{prefix}: only {}", upstream.only.join(","))));
         lines.extend(upstream.credential_helper.iter().map(|name| format!("\n{prefix}: credential helper {name}")));
         lines.extend(upstream.last_failure.iter().map(|text| format!("\n{prefix}: last failure: {}", printable(text))));
         lines.extend(upstream.import.iter().map(|pass| format!("\n{prefix}: {}", describe(pass).join("\n"))));

@@ -2,7 +2,9 @@
 
 use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{age, now_ms, prefix_label};
+use super::replacement::SettingReplacement;
 use super::terminal::{render_table, table};
+use super::unused_prefix::warn_if_unused;
 use crate::cli::{RedeliverArgs, WebhookArgs, WebhookCommand, WebhookSetArgs};
 use crate::client::NodeClient;
 use portolan_api::endpoint::AdminEndpoint;
@@ -89,20 +91,31 @@ fn read_lines(path: Option<&Path>) -> Result<Option<Vec<String>>, CommandError> 
 
 async fn set(args: &WebhookSetArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.webhook.query.server)?;
-    let url = if args.url == "-" { io::read_to_string(io::stdin().take(MAX_URL_BYTES))? } else { args.url.clone() };
+    let url = match args.url.as_deref() {
+        Some("-") => Some(io::read_to_string(io::stdin().take(MAX_URL_BYTES))?),
+        _ => args.url.clone(),
+    };
+    let WebhookArgs { prefix, name, query } = &args.webhook;
+    let is_meant = |one: &WebhookReport| one.prefix == prefix.as_str() && one.name == *name;
+    let listed = client.call(&LIST_WEBHOOKS, &[("prefix", prefix.as_str())]).strict().await;
+    let old = SettingReplacement::new(&args.merging, listed.map(|all| all.data.webhooks.into_iter().find(is_meant)))?;
     let headers = read_lines(args.headers_file.as_deref())?;
     let wanted = WebhookSettings {
-        url: url.trim_start_matches('\u{feff}').trim().to_owned(),
-        on: args.on.clone(),
-        tags: args.tags.clone(),
-        format: Some(args.format.clone()),
+        url: url.map(|url| url.trim_start_matches('\u{feff}').trim().to_owned()),
+        on: old.list(&args.on, |old| old.on.clone()),
+        tags: old.value(args.tags.clone(), |old| old.tags.clone()),
+        format: old.value(args.format.clone(), |old| Some(old.format.clone())),
         secrets: read_lines(args.secret_file.as_deref())?,
         headers: headers.map(|lines| lines.into_iter().filter(|line| !line.starts_with('#')).collect()),
-        ca: read_file(args.ca_file.as_deref())?,
-        registry: Some(args.registry.as_deref().unwrap_or(client.server()).to_owned()),
-        via: args.via.clone(),
+        ca: old.value(read_file(args.ca_file.as_deref())?, |old| old.ca.clone()),
+        registry: old
+            .value(args.registry.clone(), |old| old.registry.clone())
+            .or_else(|| Some(client.server().to_owned())),
+        via: old.list(&args.via, |old| old.via.clone()),
     };
     let report = client.call(&SET_WEBHOOK, &named(&args.webhook)).body(&wanted).await?;
+    old.with_secrets(&report.data.changed).print(query, report.data.webhooks.first())?;
+    warn_if_unused(&client, prefix.as_str()).await;
     let mut lines = render(&report.data);
     lines.extend(report.data.secret.map(|secret| format!("\nsecret for the receiver, shown only now:\n{secret}")));
     finish(&args.webhook.query, &report.json, &lines, true)

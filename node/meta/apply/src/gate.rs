@@ -13,7 +13,7 @@ use portolan_meta::limits::{GATES, QUARANTINED_DIGESTS, QUARANTINES_PER_DIGEST, 
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::view::{View, ViewError};
-use portolan_meta::{query, upstream};
+use portolan_meta::{query, scan, upstream};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_sabotage::Sabotage;
 
@@ -165,8 +165,12 @@ pub(super) fn objection(
         return Ok(None);
     }
     moved.retain(|tag| attached_tag(tag).is_none() || !evidence.attachments.contains(tag));
-    for row in gate::gates_of(view, repo)? {
-        if !row.rehearses && moved.iter().any(|tag| row.selects(tag)) && !passes(view, (repo, image), &row, evidence)? {
+    for mut row in gate::gates_of(view, repo)? {
+        let selected: Vec<&Tag> = moved.iter().copied().filter(|tag| row.selects(tag)).collect();
+        if row.severity.is_some() && scan::are_databases(view, repo, &selected)? {
+            row.severity = None;
+        }
+        if !row.rehearses && !selected.is_empty() && !passes(view, (repo, image), &row, evidence)? {
             return Ok(Some(Refusal::Gate(GateRefusal::Outdated)));
         }
     }
@@ -205,6 +209,9 @@ fn is_attached(view: &dyn View, (repo, image): (&RepoName, &Digest), signature: 
     if let Some(tag) = gate::signature_tag(image)
         && query::tag(view, repo, &tag)?.is_some_and(|row| row.digest == *signature)
     {
+        return Ok(true);
+    }
+    if gate::legacy_attestations(view, repo, image)? == Some(*signature) {
         return Ok(true);
     }
     let Some(repo) = query::repo(view, repo)? else { return Ok(false) };

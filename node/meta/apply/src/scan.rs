@@ -90,8 +90,8 @@ fn attach(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Applied {
     let (Some(name), Some(ScanRow { sbom: Some(sbom), report, .. })) = (name, scan::image(view, &place.digest)?) else {
         return OUTDATED;
     };
-    let SbomRow { blob, size, referrer, manifest, replaced, .. } = sbom;
-    let blobs = [(Digest::sha256_of(b"{}"), 2), (blob, size)];
+    let blobs = [sbom.config(), (sbom.blob, sbom.size)];
+    let SbomRow { blob, referrer, manifest, replaced, .. } = sbom;
     for (digest, _) in &blobs {
         tx.pin(digest, repo, 1)?;
     }
@@ -117,8 +117,8 @@ fn attach(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Applied {
     for digest in replaced {
         remove_replaced(tx, &ManifestPlace { repo, digest })?;
     }
-    if let Some(MatchRow { has_packages, counts, .. }) = report.filter(|report| report.sbom == blob) {
-        scanned::announce(tx, place, &ScanEvent::Matched { has_packages, counts })?;
+    if let Some(report) = report.filter(|report| report.sbom == blob) {
+        scanned::announce(tx, place, &report.event())?;
     }
     Ok(outcome)
 }
@@ -143,12 +143,15 @@ fn record_findings(tx: &mut ApplyTransaction<'_>, image: &Digest, report: &Match
     };
     let Some(row) = scan::image(tx.view(), image)?.filter(is_wanted) else { return OUTDATED };
     let is_same = tx.view().get(Family::Sys, &image_key(FINDINGS, image))?.as_ref() == Some(findings);
-    let revision = row.report.as_ref().filter(|_| is_same).map_or(tx.index, |old| old.revision);
+    let revision = row
+        .report
+        .as_ref()
+        .filter(|old| is_same && old.unchecked == report.unchecked)
+        .map_or(tx.index, |old| old.revision);
     let (target, stored) = (row.target, MatchRow { at_ms: tx.now_ms, revision, ..report.clone() });
     store(tx, &ScanRow { report: Some(stored), failure: None, changed: tx.index, ..row });
     tx.put_raw(Family::Sys, image_key(FINDINGS, image), findings.to_vec());
-    let event = ScanEvent::Matched { has_packages: report.has_packages, counts: report.counts };
-    scanned::announce_all(tx, &target, &event).map(|()| Outcome::Done)
+    scanned::announce_all(tx, &target, &report.event()).map(|()| Outcome::Done)
 }
 
 fn confirm(tx: &mut ApplyTransaction<'_>, images: &[Digest], database: ScanDatabase, as_of: u64) -> Applied {

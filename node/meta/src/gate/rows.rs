@@ -34,6 +34,15 @@ pub enum SignerTrust {
         /// Digest of the trusted root, which has a row of its own.
         root: Digest,
     },
+    /// For Notation. Requires level 4.
+    X509 {
+        /// Distinguished names, of which one must match, or `*`.
+        subjects: Vec<String>,
+        /// With these, only signatures of AWS Signer count.
+        aws_profiles: Vec<String>,
+        /// Digest of the trusted certificates, which have the row of a trusted root.
+        certificates: Digest,
+    },
 }
 
 impl SignerTrust {

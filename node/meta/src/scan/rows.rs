@@ -48,6 +48,9 @@ pub struct ScannerRow {
     /// Why it takes no images.
     pub error: Option<String>,
     pub is_sandboxed: bool,
+    /// Whether its last images have all failed. Requires level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_failing: bool,
 }
 
 /// An image of one platform. The edges of its configuration lead to its repositories.
@@ -84,6 +87,75 @@ pub struct SbomRow {
     /// According to the configuration of the image.
     pub platform: Option<String>,
     pub packages: u64,
+    /// Requires level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub analysis: Option<Box<LayerAnalysis>>,
+}
+
+impl SbomRow {
+    /// The digest and the size of the configuration of its referrer.
+    #[must_use]
+    pub fn config(&self) -> (Digest, u64) {
+        self.analysis.as_ref().and_then(|analysis| analysis.cache).unwrap_or_else(|| (Digest::sha256_of(b"{}"), 2))
+    }
+}
+
+/// What Trivy has found in the layers, and an SBOM cannot express.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayerAnalysis {
+    /// The digest and the size of the blob with Trivy's cache, if that has written one.
+    pub cache: Option<(Digest, u64)>,
+    pub has_os_packages: bool,
+    /// `None` without Java archives.
+    pub java: Option<JavaReading>,
+}
+
+/// The database that has identified the Java archives of an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JavaReading {
+    pub database: ScanDatabase,
+    /// Time from which a newer database reads the image again.
+    pub next_ms: u64,
+}
+
+/// An operating system whose packages were not matched against maintained advisories.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UncheckedSystem {
+    /// As Trivy names it; `none` without a release file.
+    pub family: String,
+    pub release: String,
+    pub cause: UncheckedCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UncheckedCause {
+    Unsupported,
+    NoPackageList,
+    NoAdvisories,
+    Ended,
+}
+
+impl UncheckedSystem {
+    /// Its id in exceptions.
+    #[must_use]
+    pub fn id(&self) -> String {
+        format!("os:{}", self.family)
+    }
+}
+
+impl fmt::Display for UncheckedSystem {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = format!("{} {}", self.family, self.release);
+        let name = name.trim_end();
+        match self.cause {
+            _ if self.family == "none" => formatter.write_str("no release file names a system that Trivy knows"),
+            UncheckedCause::Unsupported => write!(formatter, "Trivy does not check the packages of {name}"),
+            UncheckedCause::NoPackageList => write!(formatter, "it lacks the list of the packages of {name}"),
+            UncheckedCause::NoAdvisories => write!(formatter, "the database has no advisories for {name}"),
+            UncheckedCause::Ended => write!(formatter, "{name} has ended, and gets no new advisories"),
+        }
+    }
 }
 
 /// The result of matching an SBOM against a database.
@@ -96,6 +168,16 @@ pub struct MatchRow {
     pub at_ms: u64,
     /// Log index of the last change of the findings.
     pub revision: u64,
+    /// Requires level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchecked: Option<UncheckedSystem>,
+}
+
+impl MatchRow {
+    #[must_use]
+    pub fn event(&self) -> ScanEvent {
+        ScanEvent::Matched { has_packages: self.has_packages, counts: self.counts, unchecked: self.unchecked.clone() }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,7 +264,12 @@ pub struct ScanEvidence {
 /// The details of [`crate::events::EventType::ScanFinished`]: the report, or the error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScanEvent {
-    Matched { has_packages: bool, counts: FindingCounts },
+    Matched {
+        has_packages: bool,
+        counts: FindingCounts,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        unchecked: Option<UncheckedSystem>,
+    },
     Failed(String),
 }
 

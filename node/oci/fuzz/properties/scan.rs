@@ -1,7 +1,7 @@
 //! Properties of the output of Trivy, and of the rows of packages and findings.
 
 use super::refusal::check_message;
-use super::trivy::{MatchOutput, RowText, SbomOutput};
+use super::trivy::{AdvisorySources, MatchOutput, RowText, SbomOutput};
 
 pub(crate) fn check(input: &[u8]) {
     match SbomOutput::parse(input) {
@@ -18,9 +18,15 @@ pub(crate) fn check(input: &[u8]) {
     match MatchOutput::parse(input) {
         Ok(output) => {
             check_row(&output.findings);
+            if let Some(system) = output.unchecked(&AdvisorySources::default(), true) {
+                check_message(&system.to_string());
+            }
             assert_eq!(output.findings.findings().count() as u64, output.counts.iter().sum::<u64>());
         }
         Err(error) => check_message(&error.to_string()),
+    }
+    if let Err(error) = AdvisorySources::read(std::io::Cursor::new(input)) {
+        check_message(&error.to_string());
     }
     // A damaged row must not panic.
     if let Some(row) = RowText::inflate(input) {

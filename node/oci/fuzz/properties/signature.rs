@@ -30,7 +30,7 @@ pub(crate) fn check(input: &[u8]) {
     let envelope = json!({"payload": BASE64.encode(input), "payloadType": "application/vnd.in-toto+json", "signatures": [{"sig": "AAAA"}]});
     let kind = "application/vnd.dev.sigstore.bundle.v0.3+json";
     let wrapped = json!({"mediaType": kind, "verificationMaterial": {"publicKey": {}}, "dsseEnvelope": envelope});
-    let layers = [kind, "application/vnd.dev.cosign.simplesigning.v1+json"]
+    let layers = [kind, "application/vnd.dev.cosign.simplesigning.v1+json", "application/vnd.dsse.envelope.v1+json"]
         .map(|kind| json!({"mediaType": kind, "digest": image, "annotations": {"dev.cosignproject.cosign/signature": "AAAA"}}));
     let [payload, wrapped, listing] =
         [payload, wrapped, json!({"layers": layers})].map(|value| value.to_string().into_bytes());
@@ -39,11 +39,12 @@ pub(crate) fn check(input: &[u8]) {
         (SignatureFormat::Bundle, &listing, &wrapped),
         (SignatureFormat::Legacy, &listing, input),
         (SignatureFormat::Legacy, input, &payload),
+        (SignatureFormat::LegacyAttestation, &listing, input),
     ] {
         match signature_layers(format, manifest).and_then(|layers| Signature::parse(&layers[0], blob, &image)) {
             Ok(signature) => SIGNERS
                 .iter()
-                .for_each(|signer| check_message(&signer.verify(&signature).expect_err("a forgery").to_string())),
+                .for_each(|signer| check_message(&signer.verify(&signature, 0).expect_err("a forgery").to_string())),
             Err(error) => check_message(&error.to_string()),
         }
     }

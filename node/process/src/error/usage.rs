@@ -5,6 +5,8 @@ use std::path::PathBuf;
 /// Invalid arguments.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
+    #[error("--merge: {0}; give all options without it")]
+    Merge(&'static str),
     /// A region has an invalid name.
     #[error("--regions: invalid name {0:?}; use 1 to 58 lower-case letters, digits and inner hyphens")]
     RegionName(String),

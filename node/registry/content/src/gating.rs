@@ -51,6 +51,8 @@ pub struct GateVerdict {
     pub unchecked: Vec<String>,
     pub rehearsed: Vec<String>,
     pub overridden: Vec<String>,
+    /// Warnings of gates that pass.
+    pub remarks: Vec<String>,
 }
 
 impl GateVerdict {
@@ -64,7 +66,7 @@ impl GateVerdict {
     /// The failures that do not stop the write.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        [&self.overridden[..], &self.rehearsed].concat()
+        [&self.overridden[..], &self.rehearsed, &self.remarks].concat()
     }
 
     /// Counts the decision, once the write has succeeded or was refused.

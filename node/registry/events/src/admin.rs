@@ -13,6 +13,7 @@ use portolan_meta::level::EVENTS;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::view::View;
 use portolan_meta::webhook::{self, AttemptRow, PayloadFormat, WebhookChange, WebhookName, WebhookRow};
+use portolan_registry_base::credentials::secret_changes;
 use portolan_registry_base::error::{EventError, RegistryError};
 use portolan_registry_base::state::refused;
 use portolan_units::time::rfc3339;
@@ -29,7 +30,19 @@ type ChangedWebhook = Result<WebhooksReport, RegistryError>;
 
 impl EventService {
     /// Creates a webhook at the end of the feed, or replaces its settings.
-    pub async fn set(&self, name: WebhookName, wanted: WebhookSettings, by: String, is_admin: bool) -> ChangedWebhook {
+    pub async fn set(
+        &self,
+        name: WebhookName,
+        mut wanted: WebhookSettings,
+        by: String,
+        is_admin: bool,
+    ) -> ChangedWebhook {
+        if wanted.url.is_none() {
+            let stored = |view: &dyn View| {
+                WebhookTarget::read(&self.credentials, view, &webhook::webhook(view, &name).ok()??).ok()
+            };
+            wanted.url = self.state.reader.at_level(EVENTS, "webhooks").await?.read(stored).map(|target| target.url);
+        }
         let (mut row, url) =
             checked_row(WebhookRow { name, by, may_be_private: is_admin, ..WebhookRow::default() }, &wanted)?;
         let state = self.state.reader.at_level(EVENTS, "webhooks").await?;
@@ -45,15 +58,18 @@ impl EventService {
         }
         let secret = (wanted.secrets.is_none() && old.secrets.is_empty()).then(new_secret);
         let target = WebhookTarget {
-            headers: wanted.headers.or((old.url == url).then_some(old.headers)).unwrap_or_default(),
-            secrets: wanted.secrets.unwrap_or(old.secrets).into_iter().chain(secret.clone()).collect(),
+            headers: wanted.headers.or_else(|| (old.url == url).then(|| old.headers.clone())).unwrap_or_default(),
+            secrets: wanted.secrets.unwrap_or_else(|| old.secrets.clone()).into_iter().chain(secret.clone()).collect(),
             url,
         };
         target.request(("", 0), "", String::new())?;
+        let mut changed = secret_changes("url", &old.url, &target.url);
+        changed.extend(secret_changes("headers", old.headers.join("\n"), target.headers.join("\n")));
+        changed.extend(secret_changes("secret", old.secrets.join("\n"), target.secrets.join("\n")));
         let (name, json) = (row.name.clone(), serde_json::json!(target).to_string());
         let target = self.credentials.encrypt(&name.credential(), json.as_bytes()).await?;
         self.propose(&name, WebhookChange::Set { row: Box::new(row), target }).await?;
-        Ok(WebhooksReport { secret, ..self.webhooks(&|other| *other == name).await? })
+        Ok(WebhooksReport { secret, changed, ..self.webhooks(&|other| *other == name).await? })
     }
 
     pub async fn remove(&self, name: &WebhookName) -> ChangedWebhook {
@@ -159,7 +175,10 @@ fn checked_row(mut row: WebhookRow, wanted: &WebhookSettings) -> Result<(Webhook
     let parse = |text: &str| {
         Url::parse(text).ok().filter(|url| ["https", "http"].contains(&url.scheme()) && !url.authority().contains('@'))
     };
-    let url = parse(&wanted.url)
+    let url = wanted
+        .url
+        .as_deref()
+        .and_then(parse)
         .ok_or_else(|| invalid("url", "expected https://HOST/PATH; a login belongs in the headers"))?;
     reach(&row).check(&url).map_err(|error| EventError::invalid("url", error))?;
     HttpsClient::guarded(wanted.ca.as_deref(), reach(&row)).map_err(|error| EventError::invalid("ca", error))?;

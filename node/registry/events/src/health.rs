@@ -4,6 +4,7 @@ use crate::feed::FETCHED;
 use crate::payload::is_sent;
 use crate::report::{WebhookReport, WebhookState, WebhooksReport};
 use crate::service::{EventService, search, sender_of};
+use crate::target::WebhookTarget;
 use crate::telemetry;
 use portolan_meta::events::{self, EventId};
 use portolan_meta::placement::Topology;
@@ -58,7 +59,7 @@ impl EventService {
                 webhooks.push(self.examine(&row).await?.0);
             }
         }
-        Ok(WebhooksReport { webhooks, secret: None })
+        Ok(WebhooksReport { webhooks, ..WebhooksReport::default() })
     }
 
     async fn examine(&self, row: &WebhookRow) -> Result<(WebhookReport, DeliveryRow), RegistryError> {
@@ -81,6 +82,7 @@ impl EventService {
             },
         };
         let on = row.filter.types.iter().map(|kind| kind.name()).chain(row.filter.has_fetched.then_some(FETCHED));
+        let target = state.read(|view| WebhookTarget::read(&self.credentials, view, row));
         let report = WebhookReport {
             prefix: row.name.prefix.as_str().to_owned(),
             name: row.name.name.clone(),
@@ -88,6 +90,10 @@ impl EventService {
             on: on.map(str::to_owned).collect(),
             tags: row.filter.tags.as_ref().map(|tags| tags.as_str().to_owned()),
             format: row.format.name().to_owned(),
+            ca: row.ca.clone(),
+            registry: Some(row.registry.clone()),
+            via: row.via.clone(),
+            has_headers: target.is_ok_and(|target| !target.headers.is_empty()),
             by: row.by.clone(),
             state: OpenEnum::Known(condition),
             sender,

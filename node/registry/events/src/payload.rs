@@ -28,6 +28,10 @@ pub(crate) fn cloud_event(event: EventRow, cluster: &str, registry: &str) -> Clo
             (Some("scanned"), Some(names.into_iter().zip(counts).collect()), None)
         }
     };
+    let unchecked = match &event.scan {
+        Some(ScanEvent::Matched { unchecked, .. }) => unchecked.as_ref().map(ToString::to_string),
+        _ => None,
+    };
     CloudEvent {
         specversion: "1.0".to_owned(),
         id: public_id(&event),
@@ -55,6 +59,7 @@ pub(crate) fn cloud_event(event: EventRow, cluster: &str, registry: &str) -> Clo
             reason: event.quarantine.map(|change| change.reason),
             state: state.map(str::to_owned),
             findings,
+            unchecked,
             error,
         },
     }

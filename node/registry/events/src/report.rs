@@ -1,6 +1,7 @@
 //! Requests and reports about events and webhooks.
 
 use portolan_meta::scan::FindingSeverity;
+use portolan_registry_base::credentials::SecretChanges;
 use portolan_registry_base::open_enum::OpenEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -86,6 +87,9 @@ pub struct EventData {
     /// With `scanned`: the number of findings by their severity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub findings: Option<BTreeMap<String, u64>>,
+    /// Why the operating system was not matched against maintained advisories, if so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchecked: Option<String>,
     /// With `failed`: the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -100,7 +104,8 @@ impl EventData {
             return failure.or_else(|| self.state.as_ref().map(|_| "no packages found".to_owned()));
         };
         let count = |name| findings.get(name).filter(|count| **count > 0).map(|count| format!("{count} {name}"));
-        let counts: Vec<String> = FindingSeverity::ALL.into_iter().filter_map(|one| count(one.name())).collect();
+        let mut counts: Vec<String> = FindingSeverity::ALL.into_iter().filter_map(|one| count(one.name())).collect();
+        counts.extend(self.unchecked.as_ref().map(|_| "operating system unchecked".to_owned()));
         Some(if counts.is_empty() { "no known vulnerabilities".to_owned() } else { counts.join(", ") })
     }
 }
@@ -120,8 +125,8 @@ pub struct EventsPage {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookSettings {
-    /// The URL of the receiver. Only an admin may give a private address or plain HTTP.
-    pub url: String,
+    /// The URL of the receiver. Only an admin may give a private address or plain HTTP. If absent, the stored one stays.
+    pub url: Option<String>,
     /// Types of events; the default is `image.pushed`. `upstream` adds the images that caches and imports fetch.
     #[serde(default)]
     pub on: Vec<String>,
@@ -143,10 +148,13 @@ pub struct WebhookSettings {
 }
 
 /// Some webhooks.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WebhooksReport {
     /// In the order of their prefixes and names.
     pub webhooks: Vec<WebhookReport>,
+    /// The secrets that this request changes, by the names of their options.
+    #[serde(default, skip_serializing_if = "SecretChanges::is_empty")]
+    pub changed: SecretChanges,
     /// The secret that this request has generated. It is shown only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
@@ -176,6 +184,16 @@ pub struct WebhookReport {
     pub tags: Option<String>,
     /// The format of its requests.
     pub format: String,
+    /// Its CA certificates in PEM; `null` for those of the system.
+    pub ca: Option<String>,
+    /// The URL of this registry in payloads.
+    pub registry: Option<String>,
+    /// The regions whose nodes may send; empty for all.
+    #[serde(default)]
+    pub via: Vec<String>,
+    /// Whether it has further headers.
+    #[serde(default)]
+    pub has_headers: bool,
     /// Who has set it last.
     pub by: String,
     /// Whether it delivers.

@@ -7,16 +7,20 @@ use crate::report::{
 };
 use crate::survey::survey;
 use portolan_meta::command::Command;
+use portolan_meta::deletion::repos_below;
 use portolan_meta::gate::{
     self, GateChange, GateCommand, GateRequirement, GateRow, SignerName, SignerRow, SignerTrust,
 };
-use portolan_meta::level::SIGNING;
+use portolan_meta::level::{FURTHER_SIGNATURES, SIGNING};
 use portolan_meta::policy::RepoPrefix;
+use portolan_meta::scan;
 use portolan_meta::tag_pattern::TagPattern;
+use portolan_meta::upstream::upstreams;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::state::{Staleness, StateServices};
 use portolan_registry_scanning::{parse_severity_rule, severity_settings};
+use portolan_signing::{SignerError, TrustedCertificates, key_fingerprint, key_trust, keyless_trust};
 use portolan_units::time::rfc3339;
 use std::fmt::Display;
 
@@ -61,7 +65,8 @@ impl GateAdmin {
         let (signers, mut gates) = self.read(|view| Ok((gate::signers(view)?, gate::gates(view)?)))?;
         gates.retain(|gate| is_listed(&gate.prefix));
         let listed = signers.into_iter().filter(|row| is_listed(&row.name.prefix));
-        Ok((SignersReport { signers: listed.map(|row| describe_signer(row, &gates)).collect() }, stale))
+        let signers = self.read(|view| listed.map(|row| describe_signer(view, row, &gates)).collect())?;
+        Ok((SignersReport { signers }, stale))
     }
 
     /// Creates or replaces a signer.
@@ -81,15 +86,13 @@ impl GateAdmin {
                 name.name
             )));
         }
-        let (trust, root) = match (&wanted.key, &wanted.issuer, &wanted.identity, wanted.trusted_root.as_deref()) {
-            (Some(key), None, None, None) => (portolan_signing::key_trust(key.as_bytes()).map_err(invalid)?, None),
-            (None, Some(issuer), Some(identity), root) => {
-                let (trust, root) = portolan_signing::keyless_trust(issuer, identity, root).map_err(invalid)?;
-                (trust, Some(root))
+        let (trust, root) = trust_of(wanted).map_err(invalid)?;
+        match trust {
+            SignerTrust::X509 { .. } => {
+                self.state.reader.at_level(FURTHER_SIGNATURES, "signers with certificates").await?
             }
-            _ => return Err(invalid("give either a key, or an issuer and an identity")),
+            _ => self.state.reader.at_level(SIGNING, "signers").await?,
         };
-        self.state.reader.at_level(SIGNING, "signers").await?;
         commit(&self.state, GateChange::SetSigner { name: name.clone(), trust, root }, edit).await?;
         self.signer(name)
     }
@@ -104,7 +107,8 @@ impl GateAdmin {
     fn signer(&self, name: &SignerName) -> Result<SignerReport, RegistryError> {
         let (row, gates) = self.read(|view| Ok((gate::signer(view, name)?, gate::gates(view)?)))?;
         let unknown = || GateError::Unknown(format!("there is no signer {name}; see `portolan signer ls`"));
-        Ok(describe_signer(row.ok_or_else(unknown)?, &gates))
+        let row = row.ok_or_else(unknown)?;
+        Ok(self.read(|view| describe_signer(view, row, &gates))?)
     }
 
     /// Lists the gates whose prefixes are selected.
@@ -127,8 +131,10 @@ impl GateAdmin {
         wanted: &GateSettings,
         edit: GateEdit,
     ) -> Result<GateReport, RegistryError> {
-        commit(&self.state, GateChange::SetGate(self.bind(prefix, wanted).await?), edit).await?;
-        self.gate(prefix)
+        let row = self.bind(prefix, wanted).await?;
+        let warnings = self.read(|view| gate_warnings(view, &row))?;
+        commit(&self.state, GateChange::SetGate(row), edit).await?;
+        Ok(GateReport { warnings, ..self.gate(prefix)? })
     }
 
     /// Describes a gate without setting it, with one page of the tags that it would refuse.
@@ -141,7 +147,8 @@ impl GateAdmin {
         let row = self.bind(prefix, wanted).await?;
         let gates = vec![GateRow { rehearses: true, ..row.clone() }];
         let check = survey((&self.state, &self.evaluator), gates, prefix, after).await?;
-        Ok(GateReport { check: Some(check), ..self.read(|view| describe_gate(view, row))? })
+        let warnings = self.read(|view| gate_warnings(view, &row))?;
+        Ok(GateReport { check: Some(check), warnings, ..self.read(|view| describe_gate(view, row))? })
     }
 
     /// Removes a gate, and returns it as it was.
@@ -183,8 +190,9 @@ impl GateAdmin {
         }
         let mut signers = self.state.reader.at_level(SIGNING, "gates").await?.read(gate::signers)?;
         signers.retain(|row| row.name.prefix.contains(prefix));
+        let old = self.read(|view| gate::gate(view, prefix))?.unwrap_or_default();
         let requirements =
-            wanted.requirements.iter().map(|one| requirement(one, prefix, &signers)).collect::<Result<_, _>>()?;
+            wanted.requirements.iter().map(|one| requirement(one, prefix, &signers, &old)).collect::<Result<_, _>>()?;
         let at_ms = self.state.reader.now_ms();
         Ok(GateRow {
             prefix: prefix.clone(),
@@ -202,11 +210,12 @@ impl GateAdmin {
     }
 }
 
-/// `signers` are those at and above the prefix, the nearest last.
+/// `signers` are those at and above the prefix, the nearest last. The `old` gate may keep removed ones.
 fn requirement(
     RequirementSettings { predicate_type, signers: names }: &RequirementSettings,
     prefix: &RepoPrefix,
     signers: &[SignerRow],
+    old: &GateRow,
 ) -> Result<GateRequirement, RegistryError> {
     let is_uri = |text: &str| {
         text.len() <= MAX_TYPE_BYTES && text.contains(':') && text.bytes().all(|byte| byte.is_ascii_graphic())
@@ -220,7 +229,14 @@ fn requirement(
         return Err(invalid(format_args!("a requirement needs 1 to {MAX_REQUIREMENTS} signers")));
     }
     let nearest = |name: &String| {
-        signers.iter().rfind(|row| row.name.name == *name).map(|row| row.name.clone()).ok_or_else(|| {
+        let mut existing = signers.iter().map(|row| &row.name);
+        let found = match name.split_once(':') {
+            None => existing.rfind(|own| own.name == *name),
+            Some((at, name)) => existing
+                .chain(old.requirements.iter().flat_map(|one| &one.signers))
+                .find(|own| own.prefix.as_str() == at && own.name == name),
+        };
+        found.cloned().ok_or_else(|| {
             let known: Vec<&str> = signers.iter().map(|row| row.name.name.as_str()).take(20).collect();
             let advice = match known.join(", ") {
                 known if known.is_empty() => "add one with `portolan signer set`".to_owned(),
@@ -238,24 +254,80 @@ fn requirement(
     })
 }
 
-fn describe_signer(row: SignerRow, gates: &[GateRow]) -> SignerReport {
-    let (key, issuer, identity, trusted_root) = match row.trust {
-        SignerTrust::Key(key) => (Some(key), None, None, None),
-        SignerTrust::Keyless { issuer, identity, root } => (None, Some(issuer), Some(identity), Some(root)),
+/// Returns the trust, and the row with its root or its certificates.
+fn trust_of(wanted: &SignerSettings) -> Result<(SignerTrust, Option<String>), SignerError> {
+    let SignerSettings { key, issuer, identity, trusted_root, certificates, subjects, timestamp_ca, aws_profiles } =
+        wanted;
+    let is_keyless = issuer.is_some() || identity.is_some() || trusted_root.is_some();
+    let is_notation = certificates.is_some() || timestamp_ca.is_some() || subjects.len() + aws_profiles.len() > 0;
+    let (trust, row) = match (key, issuer.as_ref().zip(identity.as_ref()), certificates) {
+        (Some(key), ..) if !is_keyless && !is_notation => return Ok((key_trust(key.as_bytes())?, None)),
+        (None, Some((issuer, identity)), _) if !is_notation => {
+            keyless_trust(issuer, identity, trusted_root.as_deref())?
+        }
+        (None, _, Some(pem)) if !is_keyless => {
+            TrustedCertificates::new(pem, timestamp_ca.as_deref())?.trust(subjects, aws_profiles)?
+        }
+        _ => {
+            return Err(SignerError::Identities(
+                "give either a key, or an issuer and an identity, or certificates; omit --merge to change the kind",
+            ));
+        }
     };
-    SignerReport {
+    Ok((trust, Some(row)))
+}
+
+fn describe_signer(view: &dyn View, row: SignerRow, gates: &[GateRow]) -> Result<SignerReport, ViewError> {
+    let stored = gate::trusted_root(view, &row.name)?;
+    let common = SignerReport {
         gates: gates.iter().filter(|gate| gate.uses(&row.name)).map(|gate| gate.prefix.to_string()).collect(),
         prefix: row.name.prefix.to_string(),
         name: row.name.name,
-        fingerprint: key.as_deref().and_then(portolan_signing::key_fingerprint),
-        key,
-        issuer,
-        identity,
-        trusted_root,
         revision: row.revision,
         changed_by: row.by,
         changed_at: rfc3339(row.at_ms),
+        ..SignerReport::default()
+    };
+    Ok(match row.trust {
+        SignerTrust::Key(key) => SignerReport { fingerprint: key_fingerprint(&key), key: Some(key), ..common },
+        SignerTrust::Keyless { issuer, identity, root } => SignerReport {
+            issuer: Some(issuer),
+            identity: Some(identity),
+            trusted_root: Some(root),
+            trusted_root_json: stored,
+            ..common
+        },
+        SignerTrust::X509 { subjects, aws_profiles, .. } => {
+            let stored = stored.and_then(|row| TrustedCertificates::of_row(&row).ok());
+            let certificates_end = stored.as_ref().and_then(TrustedCertificates::end_ms).map(rfc3339);
+            let (certificates, timestamp_ca) =
+                stored.map(|own| (Some(own.certificates), own.timestamp_ca)).unwrap_or_default();
+            SignerReport { certificates, certificates_end, subjects, timestamp_ca, aws_profiles, ..common }
+        }
+    })
+}
+
+/// Returns why a gate may protect nothing, or refuse everything.
+fn gate_warnings(view: &dyn View, row: &GateRow) -> Result<Vec<String>, ViewError> {
+    let (prefix, mut warnings) = (&row.prefix, Vec::new());
+    if row.severity.is_some() && scan::settings(view)?.is_none() {
+        warnings.push("scanning is off, so no new image passes; run `portolan scan enable`".to_owned());
     }
+    for name in row.requirements.iter().filter(|one| one.predicate_type.is_some()).flat_map(|one| &one.signers) {
+        if gate::signer(view, name)?.is_some_and(|signer| matches!(signer.trust, SignerTrust::X509 { .. })) {
+            warnings.push(format!("the signer {} is for Notation, which has no attestations", name.name));
+        }
+    }
+    if repos_below(view, prefix, None, 1)?.is_empty() {
+        warnings.push(format!("no repository is below {:?} yet; a prefix has no host name", prefix.as_str()));
+    }
+    for cache in upstreams(view)?.into_iter().filter(|row| !row.migrates).map(|row| row.prefix) {
+        if cache.contains(prefix) || prefix.contains(&cache) {
+            warnings
+                .push(format!("pulls through the cache {:?} pass no gate; promote from it instead", cache.as_str()));
+        }
+    }
+    Ok(warnings)
 }
 
 fn describe_gate(view: &dyn View, row: GateRow) -> Result<GateReport, ViewError> {
@@ -279,5 +351,6 @@ fn describe_gate(view: &dyn View, row: GateRow) -> Result<GateReport, ViewError>
         changed_by: row.by,
         changed_at: rfc3339(row.at_ms),
         check: None,
+        warnings: Vec::new(),
     })
 }

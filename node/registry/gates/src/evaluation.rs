@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::gate::{self, GateEvidence, GateProof, GateRequirement, GateRow, SignatureEvidence, SignerRow};
 use portolan_meta::query;
-use portolan_meta::scan::ScanEvidence;
+use portolan_meta::scan::are_databases;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::manifest::{self, ManifestKind, ParsedManifest};
 use portolan_oci::{RepoName, Tag};
@@ -14,7 +14,7 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{StateReader, StateServices};
 use portolan_registry_base::tasks::outcome;
 use portolan_registry_content::gating::{GateVerdict, TagGates, TagWrite};
-use portolan_registry_scanning::{GatedImage, judge};
+use portolan_registry_scanning::{GatedImage, ScanPass, judge};
 use std::sync::Arc;
 
 pub struct GateEvaluator {
@@ -34,7 +34,7 @@ impl TagGates for GateEvaluator {
         Box::pin(async move {
             let verdict = self.check_locally(write).await?;
             // The client may just have pushed the signature through another node.
-            if verdict.refused.is_empty() && verdict.warnings().is_empty() {
+            if verdict.refused.is_empty() && verdict.rehearsed.is_empty() && verdict.overridden.is_empty() {
                 return Ok(verdict);
             }
             self.reader.linearizable().await?;
@@ -84,19 +84,22 @@ impl GateEvaluator {
             self.signatures.verdicts(&repos, &write.digest, &signers, DECISION_TIME).await?
         };
         for gate in gates {
-            let Some(tag) = tags.iter().find(|tag| gate.selects(tag)) else { continue };
+            let selected: Vec<&Tag> = tags.iter().copied().filter(|tag| gate.selects(tag)).collect();
+            let Some(tag) = selected.first() else { continue };
             let satisfy = |requirement| satisfy(requirement, write, &signers, &signatures);
             let (mut proofs, mut shortfalls) = (Vec::new(), Vec::new());
             for result in gate.requirements.iter().map(satisfy) {
                 result.map_or_else(|shortfall| shortfalls.push(shortfall), |proof| proofs.push(proof));
             }
-            let scans = self.findings(gate, write).await?;
+            let scans = self.findings(gate, write, &selected).await?;
             let proof = if shortfalls.is_empty() && scans.is_ok() {
                 Some(GateProof::Signatures(proofs))
             } else {
                 note_failure(&mut verdict, gate, (write, tag), (&shortfalls, scans.as_ref().err()))
             };
-            let scans = scans.unwrap_or_default();
+            let ScanPass { evidence: scans, warnings } = scans.unwrap_or_default();
+            let remark = |text| format!("gate {:?} warns about {}:{tag}: {text}", gate.prefix.as_str(), write.repo);
+            verdict.remarks.extend(warnings.into_iter().map(remark));
             verdict.evidence.gates.extend(proof.map(|proof| GateEvidence { revision: gate.revision, proof, scans }));
         }
         Ok(verdict)
@@ -107,8 +110,12 @@ impl GateEvaluator {
         &self,
         gate: &GateRow,
         write: &TagWrite<'_>,
-    ) -> Result<Result<ScanEvidence, String>, RegistryError> {
-        let Some(rule) = gate.severity.clone() else { return Ok(Ok(ScanEvidence::default())) };
+        tags: &[&Tag],
+    ) -> Result<Result<ScanPass, String>, RegistryError> {
+        let Some(rule) = gate.severity.clone() else { return Ok(Ok(ScanPass::default())) };
+        if self.reader.local().read(|view| are_databases(view, write.repo, tags))? {
+            return Ok(Ok(ScanPass::default()));
+        }
         let (repo, source) = (write.repo.clone(), write.source.unwrap_or(write.repo).clone());
         let image =
             GatedImage { repo, source, digest: write.digest, manifest: write.manifest.cloned(), verb: write.verb };

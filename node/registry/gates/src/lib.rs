@@ -20,6 +20,7 @@ mod verdicts;
 
 pub use admin::GateEdit;
 pub use evaluation::GateEvaluator;
+pub use portolan_signing::certificates_pem;
 pub use promotion::{PromotedPair, Promotion};
 pub use services::GateServices;
 pub use signatures::SignatureChecks;

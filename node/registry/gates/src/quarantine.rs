@@ -10,6 +10,7 @@ use portolan_meta::limits::QUARANTINED_PLATFORMS;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
+use portolan_meta::upstream::{is_stored, upstream_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName, manifest};
 use portolan_registry_base::error::{GateError, RegistryError};
@@ -19,6 +20,8 @@ use portolan_units::time::rfc3339;
 use std::collections::BTreeSet;
 
 const MAX_REASON_BYTES: usize = 512;
+/// Number of repositories that an error offers for a mistyped one.
+const NAMED_HOLDERS: usize = 5;
 /// Maximum number of listed images, of tags of each, and of digests per page.
 const MAX_LISTED: usize = 1_000;
 
@@ -41,17 +44,27 @@ impl Quarantines {
         Ok((self.state.reader.local().read(|view| page_of(view, is_listed, after.copied()))?, stale))
     }
 
-    /// Quarantines an image below a prefix, and waits for all nodes. A digest need not exist yet.
+    /// Quarantines an image below a prefix, and waits for all nodes. A digest need not exist yet. `readable` has the
+    /// prefixes whose images an error may name.
     pub async fn order(
         &self,
         (image, prefix): (&ImageRef, &RepoPrefix),
         reason: &str,
+        readable: Vec<RepoPrefix>,
         edit: GateEdit,
     ) -> Result<QuarantineChange, RegistryError> {
         if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES {
             return Err(invalid(format_args!("give a reason in one line of up to {MAX_REASON_BYTES} bytes")));
         }
         let digest = self.digest_of(image, prefix).await?;
+        let state = self.state.reader.local();
+        if !state.read(|view| is_stored(view, &image.repo, ChildKind::Manifest, &digest))? {
+            let (repo, prefix) = (image.repo.clone(), prefix.clone());
+            let search = move || state.read(|view| mistake(view, (&repo, &digest), &prefix, &readable));
+            if let Some(reason) = self.state.long_reads.run(search).await?? {
+                return Err(invalid(reason));
+            }
+        }
         let platforms = self.state.reader.local().read(|view| all_platforms(view, &image.repo, &digest))?;
         if platforms.len() > QUARANTINED_PLATFORMS {
             let what = "platforms in a quarantined index".to_owned();
@@ -122,6 +135,39 @@ impl Quarantines {
         images.truncate(MAX_LISTED);
         Ok(QuarantineChange { quarantine, images, truncated, unconfirmed })
     }
+}
+
+/// Returns the image that the client means, if a quarantine would cover nothing: it has given the image ID of
+/// `docker images`, or mistyped the repository.
+fn mistake(
+    view: &dyn View,
+    (named, digest): (&RepoName, &Digest),
+    prefix: &RepoPrefix,
+    readable: &[RepoPrefix],
+) -> Result<Option<String>, ViewError> {
+    let (is_known, mut found) = (query::repo(view, named)?.is_some() || upstream_of(view, named)?.is_some(), None);
+    let mut holders = BTreeSet::new();
+    for entry in [prefix].into_iter().chain(readable).flat_map(|below| all_repos_below(view, below, None)) {
+        let (name, repo) = entry?;
+        let has_image = query::manifest_row(view, repo.id, digest)?.is_some();
+        if has_image && prefix.covers(&name) {
+            return Ok(None);
+        }
+        if has_image && !is_known {
+            // The name may have had a host before it.
+            if named.as_str().ends_with(&format!("/{name}")) || holders.len() < NAMED_HOLDERS {
+                holders.insert(format!("{name}@{digest}"));
+            }
+        } else if let Some(image) = query::parents(view, ChildKind::Blob, digest, repo.id, 1)?.first() {
+            found.get_or_insert_with(|| {
+                format!("{digest} is an image ID or a layer, not a manifest; give {name}@{image}")
+            });
+        }
+    }
+    if !holders.is_empty() {
+        found = Some(format!("the repository {named} does not exist; give {}", Vec::from_iter(holders).join(" or ")));
+    }
+    Ok(found)
 }
 
 /// The platforms of an index, also those that a cache has not fetched yet.

@@ -1,6 +1,7 @@
 //! Requests and reports about signatures, signers, gates, promotions and quarantines.
 
 use portolan_meta::gate::{QuarantineRow, SignerTrust};
+use portolan_meta::policy::RepoPrefix;
 use portolan_oci::Digest;
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_scanning::report::SeveritySettings;
@@ -20,7 +21,7 @@ pub struct SignaturesReport {
     /// `verified`: a signer verifies a signature. `unverified`: no signer verifies any of the signatures. `unknown`: a
     /// signature was not read in time. `unsigned`: there is none. Attestations do not count.
     pub state: OpenEnum<SignatureState>,
-    /// The newest 64 signatures and attestations.
+    /// The newest 64 signatures and attestations, and the oldest 64. One entry with an error stands for all others.
     pub signatures: Vec<SignatureReport>,
 }
 
@@ -57,13 +58,13 @@ pub struct SignatureReport {
     pub signer: Option<String>,
     /// The prefix of that signer.
     pub signer_prefix: Option<String>,
-    /// The name in the certificate of a verified keyless signature.
+    /// The name in the certificate of a verified signature, or its profile of AWS Signer.
     pub identity: Option<String>,
     /// Why no signer verifies it.
     pub error: Option<String>,
 }
 
-/// A signer: either a key, or an issuer with an identity.
+/// A signer: a key, an issuer with an identity, or certificates.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SignerSettings {
@@ -75,6 +76,18 @@ pub struct SignerSettings {
     pub identity: Option<String>,
     /// The text of a Sigstore `trusted_root.json`, at most 64 KiB. The default is that of the public instance.
     pub trusted_root: Option<String>,
+    /// For Notation: up to 16 CA certificates or self-signed signing certificates, in PEM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificates: Option<String>,
+    /// Up to 8 names such as `C=DE, ST=Berlin, O=Example`, of which one must match, or `*`. A CA needs these or profiles.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub subjects: Vec<String>,
+    /// The roots of timestamp authorities in PEM, with which signatures outlive their certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timestamp_ca: Option<String>,
+    /// Up to 8 ARNs of signing profiles of AWS Signer, or of their versions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub aws_profiles: Vec<String>,
 }
 
 impl SignerSettings {
@@ -99,14 +112,14 @@ pub struct SignersReport {
 }
 
 /// A signer.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Signer")]
 pub struct SignerReport {
     /// The prefix that it covers.
     pub prefix: String,
     /// Its name.
     pub name: String,
-    /// Its public key in PEM; `null` if it is keyless.
+    /// Its public key in PEM; `null` if it has none.
     pub key: Option<String>,
     /// The digest of that key in DER.
     #[schemars(with = "Option<String>")]
@@ -118,6 +131,20 @@ pub struct SignerReport {
     /// The digest of the trusted root of a keyless signer.
     #[schemars(with = "Option<String>")]
     pub trusted_root: Option<Digest>,
+    /// The text of that root.
+    pub trusted_root_json: Option<String>,
+    /// The trusted certificates of a signer for Notation, in PEM.
+    pub certificates: Option<String>,
+    /// The earliest end of one of them (RFC 3339).
+    pub certificates_end: Option<String>,
+    /// Its trusted subjects.
+    #[serde(default)]
+    pub subjects: Vec<String>,
+    /// The roots of its timestamp authorities, in PEM.
+    pub timestamp_ca: Option<String>,
+    /// Its profiles of AWS Signer.
+    #[serde(default)]
+    pub aws_profiles: Vec<String>,
     /// The prefixes of the gates that use it.
     pub gates: Vec<String>,
     /// Changes with the signer. In quotes, it is the value for `If-Match`.
@@ -135,7 +162,11 @@ impl SignerReport {
         match (&self.fingerprint, self.identity.as_ref().zip(self.issuer.as_ref())) {
             (Some(fingerprint), _) => format!("key {:.19}", fingerprint.to_string()),
             (None, Some((identity, issuer))) => format!("{identity} at {issuer}"),
-            (None, None) => String::new(),
+            (None, None) => {
+                let names = [&self.subjects[..], &self.aws_profiles].concat().join(" or ");
+                let end = self.certificates_end.as_deref().unwrap_or_default();
+                format!("{}certificates until {end:.10}", if names.is_empty() { names } else { names + ", with " })
+            }
         }
     }
 }
@@ -166,7 +197,8 @@ pub struct RequirementSettings {
     /// The URI of the predicate type of an attestation. Without it, a signature is required.
     #[serde(default)]
     pub predicate_type: Option<String>,
-    /// The names of 1 to 8 signers, of which one suffices. Each means the nearest one at or above the gate's prefix.
+    /// The names of 1 to 8 signers, of which one suffices. Each means the nearest one at or above the gate's prefix;
+    /// `PREFIX:NAME` means that of this prefix.
     pub signers: Vec<String>,
 }
 
@@ -202,6 +234,9 @@ pub struct GateReport {
     /// Only in a dry run: the existing tags that would not pass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<GateCheckReport>,
+    /// Only in the response to a change: why it may protect less than it seems to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl GateReport {
@@ -221,6 +256,25 @@ pub struct RequirementReport {
     pub predicate_type: Option<String>,
     /// One of these signers suffices.
     pub signers: Vec<BoundSigner>,
+}
+
+impl RequirementReport {
+    /// The settings with which the gate of a prefix keeps exactly these signers, although others have their names.
+    #[must_use]
+    pub fn settings(&self, gate: &RepoPrefix, all: &[SignerReport]) -> RequirementSettings {
+        let name = |BoundSigner { prefix, name, removed }: &BoundSigner| {
+            let is_nearer = |other: &SignerReport| {
+                other.name == *name
+                    && other.prefix.len() > prefix.len()
+                    && RepoPrefix::parse(&other.prefix).is_ok_and(|above| above.contains(gate))
+            };
+            if *removed || all.iter().any(is_nearer) { format!("{prefix}:{name}") } else { name.clone() }
+        };
+        RequirementSettings {
+            predicate_type: self.predicate_type.clone(),
+            signers: self.signers.iter().map(name).collect(),
+        }
+    }
 }
 
 impl fmt::Display for RequirementReport {

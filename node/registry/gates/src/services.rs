@@ -4,11 +4,16 @@ use crate::admin::GateAdmin;
 use crate::evaluation::GateEvaluator;
 use crate::promotion::Promotions;
 use crate::quarantine::Quarantines;
-use crate::signatures::SignatureChecks;
+use crate::report::{SignatureState, SignaturesReport};
+use crate::signatures::{DECISION_TIME, SignatureChecks};
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::image::ImageRef;
+use portolan_registry_base::state::Staleness;
 use portolan_registry_content::push::Pushes;
 use portolan_registry_content::services::ContentServices;
 use portolan_registry_upstreams::Upstreams;
 use std::sync::Arc;
+use tokio::time::timeout;
 
 pub struct GateServices {
     pub signatures: Arc<SignatureChecks>,
@@ -32,5 +37,19 @@ impl GateServices {
             promotions: Promotions { state, admission, pushes, uploads, upstreams },
             signatures,
         }
+    }
+
+    /// Verifies the signatures of an image, also those that only its upstream has.
+    pub async fn verify(&self, image: &ImageRef) -> Result<(SignaturesReport, Option<Staleness>), RegistryError> {
+        let mut has_all = true;
+        if let Some(upstream) = self.promotions.upstreams.of(&image.repo)? {
+            let fetching = Box::pin(upstream.fetch_attached(&image.repo, &image.reference));
+            has_all = matches!(timeout(DECISION_TIME, fetching).await, Ok(Ok(())));
+        }
+        let (mut report, stale) = self.signatures.verify(image).await?;
+        if !has_all && report.state != SignatureState::Verified {
+            report.state = SignatureState::Unknown.into();
+        }
+        Ok((report, stale))
     }
 }

@@ -15,7 +15,7 @@ use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{LongReads, Staleness, StateReader, StateServices};
 use portolan_registry_base::tasks::RequestTasks;
 use portolan_registry_content::pull::{Pulls, missing_manifest};
-use portolan_signing::{Signature, SignatureError, SignatureLayer, SignerVerifier};
+use portolan_signing::{Signature, SignatureError, SignatureFormat, SignatureLayer, SignerVerifier};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -99,7 +99,7 @@ impl SignatureChecks {
             return Ok(Verdicts::default());
         }
         let key = VerdictCache::key(image, &holders, signers);
-        if let Some(known) = self.cache.lock().get(&key) {
+        if let Some(known) = self.cache.lock().get(&key, self.reader.now_ms()) {
             return Ok(known);
         }
         let unread = holders.iter().map(SignatureVerdict::unread).collect();
@@ -129,7 +129,7 @@ impl SignatureChecks {
         let size = move || state.read(|view| found::signatures(view, &listed)).map(|found| size_mib(&found));
         let memory = Arc::clone(&self.memory).acquire_many_owned(self.slots.run(size).await??).await;
         // Another tag of the same image may have been first.
-        if let Some(known) = self.cache.lock().get(&key) {
+        if let Some(known) = self.cache.lock().get(&key, self.reader.now_ms()) {
             return Ok(known);
         }
         // The task continues if the caller gives up, so that signatures in a far region are known the next time.
@@ -137,8 +137,9 @@ impl SignatureChecks {
             let (_memory, state) = (memory, own.reader.local());
             let found = own.slots.run(move || state.read(|view| found::signatures(view, &holders))).await??;
             let blobs = join_all(found.iter().map(|one| own.read_blob(one))).await;
-            let state = own.reader.local();
-            let verify = move || state.read(|view| verify(view, &image, found.into_iter().zip(blobs), &signers));
+            let (state, now_ms) = (own.reader.local(), own.reader.now_ms());
+            let verify =
+                move || state.read(|view| verify(view, &image, found.into_iter().zip(blobs), &signers, now_ms));
             let verdicts = own.slots.run(verify).await??;
             own.cache.lock().put(key, &verdicts);
             Ok(verdicts)
@@ -183,6 +184,7 @@ fn verify(
     image: &Digest,
     found: impl Iterator<Item = (FoundSignature, Option<Vec<u8>>)>,
     signers: &[SignerRow],
+    now_ms: u64,
 ) -> Result<Verdicts, ViewError> {
     let (mut verdicts, mut parsed) = (Vec::new(), Vec::new());
     for (FoundSignature { holder, layer }, blob) in found {
@@ -190,7 +192,7 @@ fn verify(
         match layer.and_then(|layer| blob.map(|blob| Signature::parse(&layer, &blob, image)).transpose()) {
             Ok(Some(signature)) => {
                 verdict.predicate_type.clone_from(&signature.predicate_type);
-                verdict.errors.extend(signers.is_empty().then(|| NO_SIGNER.to_owned()));
+                verdict.errors.extend(lack_of_signers(holder.format, signers).map(str::to_owned));
                 parsed.push((verdicts.len(), signature));
             }
             Ok(None) => verdict = SignatureVerdict::unread(&holder),
@@ -202,16 +204,19 @@ fn verify(
         let verifier = verifier(view, signer)?;
         for (position, signature) in &parsed {
             let verdict = &mut verdicts[*position];
-            match verifier.as_ref().map(|verifier| verifier.verify(signature)) {
+            let next_ms = verifier.as_ref().and_then(|verifier| verifier.next_change_ms(signature, now_ms));
+            verdict.until_ms = verdict.until_ms.min(next_ms.unwrap_or(u64::MAX));
+            match verifier.as_ref().map(|verifier| verifier.verify(signature, now_ms)) {
                 None => verdict.is_open = true,
                 Some(Ok(identity)) => {
                     verdict.identity = verdict.identity.take().or(identity);
                     verdict.signers.push((signer.name.clone(), signer.revision));
                 }
+                Some(Err(SignatureError::OtherTool(_))) => {}
                 Some(Err(error)) => {
                     verdict.is_open |= error == SignatureError::Early;
                     if verdict.errors.len() < LISTED_ERRORS {
-                        verdict.errors.push(format!("{}: {error}", signer.name.name));
+                        verdict.errors.push(format!("signer {}: {error}", signer.name.name));
                     }
                 }
             }
@@ -220,13 +225,22 @@ fn verify(
     Ok(verdicts.into())
 }
 
-const NO_SIGNER: &str = "no signer covers this repository; add one with `portolan signer set`";
+fn lack_of_signers(format: SignatureFormat, signers: &[SignerRow]) -> Option<&'static str> {
+    let is_notation = format == SignatureFormat::Notation;
+    match is_notation {
+        _ if signers.iter().any(|signer| matches!(signer.trust, SignerTrust::X509 { .. }) == is_notation) => None,
+        true => {
+            Some("no signer covers this repository for Notation; add one with `portolan signer set --certificates`")
+        }
+        false => Some("no signer covers this repository for cosign; add one with `portolan signer set`"),
+    }
+}
 
 /// Returns `None` if the signer has changed since its row was read.
 fn verifier(view: &dyn View, signer: &SignerRow) -> Result<Option<SignerVerifier>, ViewError> {
     let root = match &signer.trust {
         SignerTrust::Key(_) => None,
-        SignerTrust::Keyless { root, .. } => {
+        SignerTrust::Keyless { root, .. } | SignerTrust::X509 { certificates: root, .. } => {
             gate::trusted_root(view, &signer.name)?.filter(|text| Digest::sha256_of(text.as_bytes()) == *root)
         }
     };

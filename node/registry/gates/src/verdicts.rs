@@ -29,6 +29,8 @@ pub(crate) struct SignatureVerdict {
     pub(crate) errors: Vec<String>,
     /// Whether a later attempt may succeed.
     pub(crate) is_open: bool,
+    /// The time at which it has to be verified again.
+    pub(crate) until_ms: u64,
 }
 
 impl SignatureVerdict {
@@ -41,6 +43,7 @@ impl SignatureVerdict {
             identity: None,
             errors: Vec::new(),
             is_open: false,
+            until_ms: u64::MAX,
         }
     }
 
@@ -86,13 +89,13 @@ impl VerdictCache {
     pub(crate) fn key(image: &Digest, holders: &[SignatureHolder], signers: &[SignerRow]) -> Digest {
         let mut text = image.to_string();
         // Writing to a string cannot fail.
-        let _ = holders.iter().try_for_each(|holder| write!(text, " {} {}", holder.format.name(), holder.digest));
+        let _ = holders.iter().try_for_each(|holder| write!(text, " {:?} {}", holder.format, holder.digest));
         let _ = signers.iter().try_for_each(|signer| write!(text, " {}", signer.revision));
         Digest::sha256_of(text.as_bytes())
     }
 
-    pub(crate) fn get(&mut self, key: &Digest) -> Option<Verdicts> {
-        self.images.get(key).cloned()
+    pub(crate) fn get(&mut self, key: &Digest, now_ms: u64) -> Option<Verdicts> {
+        self.images.get(key).filter(|verdicts| verdicts.iter().all(|verdict| now_ms < verdict.until_ms)).cloned()
     }
 
     pub(crate) fn put(&mut self, key: Digest, verdicts: &Verdicts) {

@@ -4,11 +4,14 @@ use crate::image::{ImagePlatforms, PlatformContent, is_in_use};
 use crate::report::ScanState;
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
+use portolan_meta::level::{SCAN_COVERAGE, level};
 use portolan_meta::limits::PLACEMENT_REPOS;
 use portolan_meta::placement::{Topology, rendezvous_rank};
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, NodeRow, NodeState};
-use portolan_meta::scan::{self, FailureRow, REQUEST, SCOPE_MS, ScanRow, ScanSettingsRow, ScanTarget, ScannerRow};
+use portolan_meta::scan::{
+    self, FailureRow, REQUEST, SCOPE_MS, ScanDatabase, ScanRow, ScanSettingsRow, ScanTarget, ScannerRow,
+};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use std::collections::BTreeMap;
@@ -23,7 +26,11 @@ pub(crate) struct ScanContext {
     pub(crate) database: Option<Digest>,
     pub(crate) scanners: BTreeMap<NodeId, ScannerRow>,
     pub(crate) topology: Topology,
+    /// Whether the cluster has the level [`SCAN_COVERAGE`].
+    pub(crate) is_upgraded: bool,
 }
+
+pub(crate) const EARLIER_READING: &str = "it is from before the upgrade; `portolan scan run` renews it now";
 
 /// The repositories in which an image is active and not excluded.
 pub(crate) type ImagePlaces = Vec<(RepoName, ManifestPlace)>;
@@ -38,13 +45,15 @@ impl ScanContext {
             database: scan::current_database(view)?,
             scanners: scan::scanners(view)?,
             topology: Topology::read(view)?,
+            is_upgraded: level(view)? >= SCAN_COVERAGE,
         })
     }
 
     /// Whether each image has the same owner and steps. Stores do not matter, and a bucket changes with its deletions.
     pub(crate) fn has_same_work(&self, other: &Self) -> bool {
-        let Self { settings, tagged, database, scanners, topology } = self;
+        let Self { settings, tagged, database, scanners, topology, is_upgraded } = self;
         (settings, tagged, database, scanners) == (&other.settings, &other.tagged, &other.database, &other.scanners)
+            && *is_upgraded == other.is_upgraded
             && topology.policies() == other.topology.policies()
             && topology.nodes().eq(other.topology.nodes())
     }
@@ -105,6 +114,32 @@ impl ScanContext {
     pub(crate) fn is_current(&self, row: &ScanRow) -> bool {
         let both = row.report.as_ref().zip(row.sbom.as_ref());
         both.is_some_and(|(report, sbom)| report.sbom == sbom.blob && Some(report.database.digest) == self.database)
+    }
+
+    /// The oldest Java database of the nodes that take images.
+    pub(crate) fn java_database(&self) -> Option<ScanDatabase> {
+        self.settings.as_ref()?.java_database.as_ref()?;
+        self.candidates()
+            .filter_map(|node| self.scanners.get(&node.id)?.java_database)
+            .min_by_key(|used| used.updated_ms)
+    }
+
+    /// Whether a node is to read the Java archives of an image with its newer database.
+    pub(crate) fn has_java_due(&self, row: &ScanRow, node: NodeId, now_ms: u64) -> bool {
+        let reading = row.sbom.as_ref().and_then(|sbom| sbom.analysis.as_ref()?.java);
+        reading.zip(self.scanners.get(&node).and_then(|own| own.java_database)).is_some_and(|(reading, used)| {
+            reading.next_ms <= now_ms && used != reading.database && used.updated_ms >= reading.database.updated_ms
+        })
+    }
+
+    /// Whether such a reading follows immediately. No client should wait for a weekly one, which only a walk notices.
+    pub(crate) fn awaits_java(&self, row: &ScanRow) -> bool {
+        self.java_database().is_some() && self.candidates().all(|node| self.has_java_due(row, node.id, 0))
+    }
+
+    /// Whether an image was read below the level at which the cluster keeps the analysis of its layers.
+    pub(crate) fn lacks_analysis(&self, row: &ScanRow) -> bool {
+        self.is_upgraded && row.sbom.as_ref().is_some_and(|sbom| sbom.analysis.is_none())
     }
 
     pub(crate) fn state(&self, content: &PlatformContent) -> ScanState {

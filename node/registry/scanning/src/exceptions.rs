@@ -45,14 +45,15 @@ pub(crate) async fn commit(state: &StateServices, command: ScanCommand, edit: &S
     if edit.is_dry_run || propose(state, command).await? { Ok(()) } else { Err(ScanError::SettingsChanged.into()) }
 }
 
-/// Returns the exception that covers a vulnerability in a repository now, from the first of these prefixes with one.
+/// Returns the exception that covers a vulnerability in a repository now, under any of its ids, from the first of these
+/// prefixes with one.
 pub(crate) fn covering(
     view: &dyn View,
     (prefixes, repo): (&[RepoPrefix], &RepoName),
-    id: &str,
+    ids: &[&str],
     now_ms: u64,
 ) -> Result<Option<ExceptionRow>, ViewError> {
-    for prefix in prefixes {
+    for (prefix, id) in prefixes.iter().flat_map(|prefix| ids.iter().map(move |id| (prefix, id))) {
         let rows = scan::exceptions_of(view, prefix, id)?.into_iter();
         let found = rows.filter(|row| row.until_ms > now_ms && row.name.only.covers(repo));
         if let Some(row) = found.max_by_key(|row| row.until_ms) {

@@ -4,7 +4,7 @@ use portolan_meta::deletion::{ages, holds};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow};
-use portolan_meta::scan::{self, SCOPE_MS, ScanRow, ScanTarget};
+use portolan_meta::scan::{self, SCOPE_MS, ScanRow, ScanTarget, UncheckedSystem};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{key, query};
 use portolan_oci::manifest::{self, ManifestKind, ParsedManifest};
@@ -44,12 +44,16 @@ impl PlatformContent {
     pub(crate) fn row(&self) -> Option<&ScanRow> {
         if let Self::Known(row) = self { Some(row) } else { None }
     }
+
+    pub(crate) fn unchecked(&self) -> Option<&UncheckedSystem> {
+        self.row()?.report.as_ref()?.unchecked.as_ref()
+    }
 }
 
 pub(crate) type ImagePlatforms = Vec<(Digest, PlatformContent)>;
 
-/// Returns an image of one platform, or the entries of an index without its attestations; at least one of them. `root`
-/// is the manifest if the repository may not have it yet.
+/// Returns an image of one platform, or the entries of an index without its other artifacts; at least one of them.
+/// `root` is the manifest if the repository may not have it yet.
 pub(crate) fn platforms(
     view: &dyn View,
     image: &ManifestPlace,
@@ -69,7 +73,7 @@ pub(crate) fn platforms(
                     let entries = index.manifests.iter().chain(&index.either).map(|entry| entry.digest);
                     pending.extend(entries.rev().filter(|entry| seen.insert(*entry)));
                 }
-                Some(other) if digest != image.digest && is_attestation(other) => {}
+                Some(other) if digest != image.digest && (is_attestation(other) || is_artifact(other)) => {}
                 Some(other) => found.push((digest, content(view, &place, other)?)),
                 None => found.push((digest, PlatformContent::Unsupported(NO_IMAGE))),
             }
@@ -94,20 +98,36 @@ fn is_attestation(manifest: &ParsedManifest) -> bool {
     layers(manifest).next().is_some() && layers(manifest).all(|layer| layer.media_type == IN_TOTO)
 }
 
+/// Whether no part of a manifest could be that of an image, as in a SOCI index.
+fn is_artifact(manifest: &ParsedManifest) -> bool {
+    // Runtimes may take a configuration of an unspecific type for that of an image.
+    let is_other = |config: &Descriptor| {
+        let name = config.media_type.to_ascii_lowercase();
+        name.strip_prefix("application/vnd.")
+            .is_some_and(|own| !own.starts_with("oci.image.") && !own.starts_with("docker."))
+    };
+    manifest.kind == ManifestKind::Image
+        && manifest.blobs.first().is_some_and(is_other)
+        && !layers(manifest).any(is_layer)
+}
+
+/// Old images have no media types.
+fn is_config(blob: &Descriptor) -> bool {
+    ["", media_type::OCI_CONFIG, media_type::DOCKER_CONFIG].contains(&&*blob.media_type)
+}
+
+fn is_layer(Descriptor { media_type, .. }: &Descriptor) -> bool {
+    media_type.is_empty() || LAYER_TYPES.iter().any(|known| media_type.starts_with(known))
+}
+
 /// Classifies a manifest that is no index, without regard to earlier results.
 pub(crate) fn content(
     view: &dyn View,
     place: &ManifestPlace,
     manifest: &ParsedManifest,
 ) -> Result<PlatformContent, ViewError> {
-    // Old images have no media types.
-    let is_config =
-        |blob: &&Descriptor| ["", media_type::OCI_CONFIG, media_type::DOCKER_CONFIG].contains(&&*blob.media_type);
-    let is_layer = |Descriptor { media_type, .. }: &Descriptor| {
-        media_type.is_empty() || LAYER_TYPES.iter().any(|known| media_type.starts_with(known))
-    };
     let is_image = manifest.kind == ManifestKind::Image && layers(manifest).all(is_layer);
-    let Some(config) = manifest.blobs.first().filter(is_config).filter(|_| is_image) else {
+    let Some(config) = manifest.blobs.first().filter(|blob| is_image && is_config(blob)) else {
         return Ok(PlatformContent::Unsupported(NO_IMAGE));
     };
     let target = ScanTarget { image: place.digest, config: config.digest };

@@ -1,6 +1,6 @@
 //! Requests and reports about scans.
 
-use portolan_meta::scan::{FindingCounts, FindingSeverity, ScanDatabase};
+use portolan_meta::scan::{FindingCounts, FindingSeverity, ScanDatabase, UncheckedCause};
 use portolan_oci::Digest;
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_units::exact;
@@ -54,12 +54,17 @@ pub struct ScanningReport {
     pub revision: u64,
     /// The database in use; `null` if no node has one.
     pub database: Option<DatabaseReport>,
+    /// The same for the Java database.
+    pub java_database: Option<DatabaseReport>,
     /// The nodes whose configuration names Trivy.
     pub nodes: Vec<ScannerReport>,
     /// Number of images in scope that the client may read, by state. Empty in the response to a change.
     pub images: BTreeMap<String, u64>,
     /// Number of those with a report of an earlier database.
     pub outdated: u64,
+    /// Number of those with an unchecked operating system.
+    #[serde(default)]
+    pub unchecked: u64,
     /// Why new vulnerabilities may go unnoticed.
     pub problems: Vec<String>,
     /// Problems of single nodes.
@@ -106,7 +111,8 @@ pub struct ScanReport {
     /// Digest of the image.
     #[schemars(with = "String")]
     pub digest: Digest,
-    /// Of an index: the worst state of its platforms. Only with `scanned` do no findings mean that none is known.
+    /// Of an index: the worst state of its platforms. No findings mean that none is known only with `scanned`, and if
+    /// no platform is `unchecked`.
     pub state: OpenEnum<ScanState>,
     /// Why there is no report, or why it was not renewed.
     pub error: Option<String>,
@@ -118,6 +124,14 @@ pub struct ScanReport {
     pub platforms: Vec<PlatformScan>,
     /// The findings of all platforms, the worst first.
     pub findings: Vec<FindingReport>,
+}
+
+impl ScanReport {
+    /// Whether a platform has an unchecked operating system.
+    #[must_use]
+    pub fn is_unchecked(&self) -> bool {
+        self.platforms.iter().any(|platform| platform.unchecked.is_some())
+    }
 }
 
 /// The scan of one platform.
@@ -137,6 +151,22 @@ pub struct PlatformScan {
     /// Digest of the manifest that attaches the SBOM; `null` if there is none yet.
     #[schemars(with = "Option<String>")]
     pub sbom: Option<Digest>,
+    /// `null` unless the packages of its operating system were not matched against maintained advisories.
+    pub unchecked: Option<UncheckedReport>,
+}
+
+/// Why the vulnerabilities of an operating system are not known.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "UncheckedSystem")]
+pub struct UncheckedReport {
+    /// Its id in exceptions, such as `os:fedora`.
+    pub id: String,
+    /// A gate only warns about `ended`, and refuses the others.
+    pub cause: OpenEnum<UncheckedCause>,
+    /// The cause, for people.
+    pub reason: String,
+    /// The exception with the shortest prefix that covers it now; `null` if there is none.
+    pub exception: Option<FindingException>,
 }
 
 /// A vulnerability of a package.
@@ -145,6 +175,9 @@ pub struct PlatformScan {
 pub struct FindingReport {
     /// Such as `CVE-2021-44228`.
     pub id: String,
+    /// The ids of vendors for it, such as `GHSA-…` or `DSA-…`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
     /// Its severity.
     pub severity: OpenEnum<FindingSeverity>,
     /// Up to 200 bytes; empty if the database has none.
@@ -181,13 +214,16 @@ pub struct ScanSummary {
     pub severity: Option<OpenEnum<FindingSeverity>>,
     /// Number of findings with this severity, in all platforms.
     pub count: u64,
+    /// Whether a platform has an unchecked operating system.
+    #[serde(default)]
+    pub unchecked: bool,
 }
 
 impl ScanSummary {
-    pub(crate) fn new(state: ScanState, counts: FindingCounts) -> Self {
+    pub(crate) fn new(state: ScanState, counts: FindingCounts, unchecked: bool) -> Self {
         let worst = FindingSeverity::ALL.into_iter().zip(counts).find(|(_, count)| *count > 0);
         let (severity, count) = worst.unzip();
-        Self { state: state.into(), severity: severity.map(OpenEnum::from), count: count.unwrap_or(0) }
+        Self { state: state.into(), severity: severity.map(OpenEnum::from), count: count.unwrap_or(0), unchecked }
     }
 }
 
@@ -197,9 +233,13 @@ impl ScanSummary {
 pub struct ScanSearchReport {
     /// Ordered by repository and digest. A page may have none, although more pages follow.
     pub images: Vec<FoundImage>,
-    /// Number of images in scope without a report for the current database, among those that this page has examined.
+    /// Number of images in scope without a complete report for the current database, among those that this page has
+    /// examined.
     pub not_scanned: u64,
-    /// The same for images that are excluded, or were not used for 30 days.
+    /// Number of these that have a current report, but no packages or an unchecked operating system.
+    #[serde(default)]
+    pub unchecked: u64,
+    /// Like `not_scanned`, for images that are excluded, or were not used for 30 days.
     pub out_of_scope: u64,
     /// Value of the parameter `after` for the next page; `null` on the last page.
     pub next: Option<String>,

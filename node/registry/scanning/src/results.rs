@@ -1,15 +1,17 @@
 //! The report of one image.
 
-use crate::context::{ScanContext, is_in_scope, is_requested, present};
+use crate::context::{EARLIER_READING, ScanContext, is_in_scope, is_requested, present};
 use crate::exceptions::{covering, invalid};
 use crate::image::{ImagePlatforms, PlatformContent, PlatformFields, platforms};
-use crate::report::{FindingException, FindingReport, PlatformScan, ScanReport, ScanState, ScanSummary};
+use crate::report::{
+    FindingException, FindingReport, PlatformScan, ScanReport, ScanState, ScanSummary, UncheckedReport,
+};
 use portolan_meta::codec::{corrupt, read};
 use portolan_meta::family::Family;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::ManifestPlace;
-use portolan_meta::scan::{self, FINDINGS, FindingSeverity, ScanRow};
+use portolan_meta::scan::{self, ExceptionRow, FINDINGS, FindingSeverity, ScanRow, UncheckedSystem};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
@@ -87,6 +89,7 @@ impl SelectedImage {
                 os: sbom.and_then(|sbom| sbom.os.clone()),
                 packages: sbom.map_or(0, |sbom| sbom.packages),
                 sbom: sbom.map(|sbom| sbom.referrer),
+                unchecked: content.unchecked().map(|system| self.unchecked(view, system, now_ms)).transpose()?,
             });
         }
         findings.sort_by(|(one, a), (other, b)| (one, &a.id).cmp(&(other, &b.id)));
@@ -100,6 +103,12 @@ impl SelectedImage {
             platforms: scans,
             findings: findings.into_iter().map(|(_, finding)| finding).collect(),
         })
+    }
+
+    fn unchecked(&self, view: &dyn View, system: &UncheckedSystem, now_ms: u64) -> Result<UncheckedReport, ViewError> {
+        let id = system.id();
+        let exception = covering(view, (&RepoPrefix::covering(&self.repo), &self.repo), &[&id], now_ms)?.map(describe);
+        Ok(UncheckedReport { id, cause: system.cause.into(), reason: system.to_string(), exception })
     }
 
     fn add_findings(
@@ -117,25 +126,26 @@ impl SelectedImage {
                     "the image has more than {MAX_FINDINGS} findings; select a platform"
                 )));
             }
-            let exception = covering(view, (&prefixes, &self.repo), found.id, now_ms)?;
+            let exception = covering(view, (&prefixes, &self.repo), &Vec::from_iter(found.ids()), now_ms)?;
             let report = FindingReport {
                 id: found.id.to_owned(),
+                aliases: found.ids().skip(1).map(str::to_owned).collect(),
                 severity: found.severity.into(),
                 title: read(view, Family::Sys, &scan::title_key(found.id))?.unwrap_or_default(),
                 package: found.package.to_owned(),
                 version: found.version.to_owned(),
                 fixed_version: Some(found.fixed_version.to_owned()).filter(|version| !version.is_empty()),
                 platform: platform.cloned(),
-                exception: exception.map(|row| FindingException {
-                    until: rfc3339(row.until_ms),
-                    reason: row.reason,
-                    by: row.by,
-                }),
+                exception: exception.map(describe),
             };
             findings.push((found.severity, report));
         }
         Ok(())
     }
+}
+
+fn describe(row: ExceptionRow) -> FindingException {
+    FindingException { until: rfc3339(row.until_ms), reason: row.reason, by: row.by }
 }
 
 /// Returns whether the cluster is still working on a platform, and why it has no current report.
@@ -153,12 +163,15 @@ pub(crate) fn progress(
     if let Some(failure) = row.and_then(|row| context.failure(row)) {
         return Ok((false, Some(failure.error.clone())));
     }
-    let is_current = row.is_some_and(|row| context.is_current(row)) && !is_requested(view, &place.digest)?;
+    let is_current = row.is_some_and(|row| context.is_current(row) && !context.awaits_java(row))
+        && !is_requested(view, &place.digest)?;
+    let is_earlier = row.is_some_and(|row| context.lacks_analysis(row));
     if let Some(reason) = context.exemption(repo) {
-        return Ok((false, (!is_current).then_some(reason)));
+        return Ok((false, (!is_current || is_earlier).then_some(reason)));
     }
     if is_current && row.map(|row| is_attached(view, place, row)).transpose()? == Some(true) {
-        return Ok((false, None));
+        // No pipeline should wait for the second reading of a whole registry.
+        return Ok((false, is_earlier.then(|| EARLIER_READING.to_owned())));
     }
     let Some(target) = content.target() else {
         return Ok((false, Some("the cache has not fetched this platform; pull it first".to_owned())));
@@ -213,7 +226,8 @@ pub fn summaries(view: &dyn View, repo: &RepoName, images: &[Digest]) -> Result<
             counts = std::array::from_fn(|severity| counts[severity] + report.counts[severity]);
         }
         let is_idle = matches!(state, ScanState::Pending | ScanState::Unsupported) && context.exemption(repo).is_some();
-        Ok((!is_idle).then(|| ScanSummary::new(state, counts)))
+        let is_unchecked = platforms.iter().any(|(_, content)| content.unchecked().is_some());
+        Ok((!is_idle).then(|| ScanSummary::new(state, counts, is_unchecked)))
     };
     images.iter().map(summary).collect()
 }

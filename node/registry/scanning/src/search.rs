@@ -4,7 +4,7 @@
 use crate::context::{ScanContext, is_in_scope, present};
 use crate::exceptions::{check_id, invalid};
 use crate::image::{ImagePlatforms, NO_IMAGE, PlatformContent, hold_names, is_sbom, platforms};
-use crate::report::{FoundImage, FoundPackage, RegionPull, ScanSearchReport, ScanState};
+use crate::report::{FoundImage, FoundPackage, RegionPull, ScanSearchReport, ScanState, ScanningReport};
 use crate::results::row_text;
 use portolan_meta::deletion::{active_parents, all_repos_below, holds_in};
 use portolan_meta::glob::matches_glob;
@@ -16,6 +16,7 @@ use portolan_meta::scan::{self, DAY_MS, FINDINGS, PACKAGES};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::open_enum::OpenEnum;
 use portolan_scan::Package;
 use portolan_units::time::iso_day;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,9 +53,10 @@ impl ScanQuery {
     pub fn package(text: &str) -> Result<Self, RegistryError> {
         let text = text.to_ascii_lowercase();
         let (name, version) = text.rsplit_once('@').filter(|(name, _)| !name.is_empty()).unwrap_or((&text, "*"));
-        if name.is_empty() || version.is_empty() || text.len() > MAX_PATTERN_BYTES {
+        let is_other_syntax = text.starts_with("pkg:") || text.contains(['<', '>', '=']);
+        if is_other_syntax || name.is_empty() || version.is_empty() || text.len() > MAX_PATTERN_BYTES {
             return Err(invalid(format_args!(
-                "give a package as NAME or NAME@VERSION, in up to {MAX_PATTERN_BYTES} bytes"
+                "give a package as NAME or NAME@VERSION, in up to {MAX_PATTERN_BYTES} bytes; * stands for any text"
             )));
         }
         Ok(Self::Package { name: name.to_owned(), version: version.to_owned() })
@@ -64,19 +66,25 @@ impl ScanQuery {
     fn search(&self, view: &dyn View, image: &Digest, found: &mut BTreeSet<FoundPackage>) -> Result<(), ViewError> {
         let (kind, literal) = match self {
             Self::Vulnerability(id) => (FINDINGS, id.as_str()),
-            Self::Package { name, .. } => (PACKAGES, name.split('*').max_by_key(|part| part.len()).unwrap_or("")),
+            Self::Package { name, .. } => {
+                (PACKAGES, name.split(['*', '-', '_']).max_by_key(|part| part.len()).unwrap_or(""))
+            }
         };
         let row = row_text(view, kind, image)?.lines_with(literal);
         let package = |name: &str, version: &str| FoundPackage { name: name.to_owned(), version: version.to_owned() };
         match self {
+            Self::Vulnerability(id) if id.starts_with("os:") => {
+                let system = portolan_meta::scan::image(view, image)?.and_then(|row| row.report?.unchecked);
+                found.extend(system.filter(|one| one.id() == *id).map(|one| package(&one.family, &one.release)));
+            }
             Self::Vulnerability(id) => {
-                let affected = row.findings().filter(|finding| finding.id.eq_ignore_ascii_case(id));
+                let affected = row.findings().filter(|finding| finding.ids().any(|own| matches_id(own, id)));
                 found.extend(affected.map(|finding| package(finding.package, finding.version)).take(MAX_LISTED));
             }
             Self::Package { name, version } => {
                 let is_meant = |one: &Package<'_>| {
-                    (matches(one.name, name) || !one.source.is_empty() && matches(one.source, name))
-                        && matches(one.version, version)
+                    (matches_name(one.name, name) || !one.source.is_empty() && matches(one.source, name))
+                        && matches_version(one.version, version)
                 };
                 found
                     .extend(row.packages().filter(is_meant).map(|one| package(one.name, one.version)).take(MAX_LISTED));
@@ -90,6 +98,25 @@ impl ScanQuery {
 fn matches(text: &str, glob: &str) -> bool {
     let text = text.to_ascii_lowercase();
     matches_glob(&text, glob) || text.split_once(':').is_some_and(|(_, rest)| matches_glob(rest, glob))
+}
+
+/// Advisories for Python write each `_` as `-`.
+fn matches_name(name: &str, glob: &str) -> bool {
+    matches(&name.replace('_', "-"), &glob.replace('_', "-"))
+}
+
+/// Debian and Ubuntu number the revisions of an advisory, as in `DSA-5764-1`.
+fn matches_id(id: &str, wanted: &str) -> bool {
+    let has_revision = ["dsa-", "dla-", "usn-"].iter().any(|kind| wanted.starts_with(kind));
+    id.eq_ignore_ascii_case(wanted)
+        || has_revision && id.rsplit_once('-').is_some_and(|(id, _)| id.eq_ignore_ascii_case(wanted))
+}
+
+/// Advisories name the version of the authors: without the revision or the suffix of a distribution, and without Go's `v`.
+fn matches_version(version: &str, glob: &str) -> bool {
+    let (version, glob) = (version.trim_start_matches('v'), glob.trim_start_matches('v'));
+    let ends = [Some(version.len()), version.rfind('-'), version.find(['+', '~'])];
+    ends.into_iter().flatten().any(|end| matches(&version[..end], glob))
 }
 
 /// The repositories that a client has asked for, and may read.
@@ -176,13 +203,15 @@ impl SearchScope {
                 packages.append(&mut own);
             }
             let is_current = image.is_current(&context);
-            if is_current && packages.is_empty() {
+            let is_complete = is_current && !image.is_unchecked() && image.has_packages(&context);
+            if is_complete && packages.is_empty() {
                 return Ok(true);
             }
             let Some(tags) = image.own_tags(view, MAX_LISTED)? else { return Ok(true) };
-            if !is_current {
+            if !is_complete {
                 let is_in_scope = image.is_in_scope(view, &context, now_ms)?;
                 *(if is_in_scope { &mut report.not_scanned } else { &mut report.out_of_scope }) += 1;
+                report.unchecked += u64::from(is_in_scope && is_current);
             }
             if !packages.is_empty() {
                 report.images.push(image.describe(view, (tags, packages), &affected, now_ms)?);
@@ -192,18 +221,21 @@ impl SearchScope {
         Ok(ScanSearchReport { next: next.map(|(repo, digest)| format!("{repo}@{digest}")), ..report })
     }
 
-    /// Calls `count` for each image in scope of one page, with its state and whether its report is current.
+    /// Adds the images in scope of one page to a report.
     pub(crate) fn count(
         &self,
         view: &dyn View,
         after: Option<SearchCursor>,
         now_ms: u64,
-        mut count: impl FnMut(ScanState, bool),
+        report: &mut ScanningReport,
     ) -> Result<Option<SearchCursor>, ViewError> {
         let context = ScanContext::read(view)?;
         self.walk(view, after, |image| {
             if image.own_tags(view, 1)?.is_some() && image.is_in_scope(view, &context, now_ms)? {
-                count(context.worst_state(&image.platforms), image.is_current(&context));
+                let state = context.worst_state(&image.platforms);
+                *report.images.entry(OpenEnum::from(state).to_string()).or_default() += 1;
+                report.outdated += u64::from(state <= ScanState::Scanned && !image.is_current(&context));
+                report.unchecked += u64::from(image.is_unchecked());
             }
             Ok(true)
         })
@@ -212,7 +244,17 @@ impl SearchScope {
 
 impl WalkedImage<'_> {
     fn is_current(&self, context: &ScanContext) -> bool {
-        self.platforms.iter().all(|(_, content)| content.row().is_some_and(|row| context.is_current(row)))
+        self.platforms.iter().all(|(_, content)| {
+            content.row().is_some_and(|row| context.is_current(row) && !context.lacks_analysis(row))
+        })
+    }
+
+    fn is_unchecked(&self) -> bool {
+        self.platforms.iter().any(|(_, content)| content.unchecked().is_some())
+    }
+
+    fn has_packages(&self, context: &ScanContext) -> bool {
+        self.platforms.iter().all(|(_, content)| context.state(content) != ScanState::NoPackages)
     }
 
     /// Returns `None` for a platform without a tag, because its index stands for it.
@@ -254,5 +296,16 @@ impl WalkedImage<'_> {
             pulled: days.into_iter().map(pull).collect(),
             holds: holds.into_iter().collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_version_matches_as_an_advisory_names_it() {
+        for version in ["3.0.1", "v3.0.1", "1:3.0.1-1+deb12u2", "3.0.1+dfsg-2", "3.0.1-r0", "3.0.1-43.el9_0"] {
+            let found = [version, "3.0.1", "v3.0.1", "3.0", "3.0.10"].map(|glob| super::matches_version(version, glob));
+            assert_eq!(found, [true, true, true, false, false], "{version}");
+        }
     }
 }

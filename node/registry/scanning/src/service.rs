@@ -2,7 +2,7 @@
 
 use crate::context::ScanContext;
 use crate::exceptions::{ScanEdit, ScanExceptions, commit, invalid, propose};
-use crate::report::{ScanReport, ScanSearchReport, ScanState, ScanningReport, ScanningRequest};
+use crate::report::{ScanReport, ScanSearchReport, ScanningReport, ScanningRequest};
 use crate::results::{SelectedImage, is_attached, is_used};
 use crate::search::{ScanQuery, SearchScope};
 use crate::status::{database_in_use, status};
@@ -17,7 +17,6 @@ use portolan_meta::view::View;
 use portolan_oci::{Digest, Reference};
 use portolan_registry_base::error::{RegistryError, ScanError};
 use portolan_registry_base::image::ImageRef;
-use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_base::state::{Staleness, StateServices};
 use portolan_registry_base::tasks::unless_leaderless;
 use portolan_scan::DatabaseKind;
@@ -81,17 +80,14 @@ impl Scans {
     ///
     /// # Errors
     /// `View`, or `NotConfirmed`.
-    pub async fn status(&self, scope: SearchScope) -> Aged<ScanningReport> {
+    pub async fn status(&self, scope: Option<SearchScope>) -> Aged<ScanningReport> {
         let stale = self.state.reader.confirm().await?;
         let (mut report, mut after) = (self.settings()?, None);
         loop {
-            let scope = scope.clone();
+            let Some(scope) = scope.clone() else { return Ok((report, stale)) };
             (report, after) = self
                 .read(move |view, now_ms| {
-                    let next = scope.count(view, after, now_ms, |state, is_current| {
-                        *report.images.entry(OpenEnum::from(state).to_string()).or_default() += 1;
-                        report.outdated += u64::from(state <= ScanState::Scanned && !is_current);
-                    })?;
+                    let next = scope.count(view, after, now_ms, &mut report)?;
                     Ok((report, next))
                 })
                 .await?;

@@ -1,6 +1,6 @@
 //! Decides whether the findings of an image pass a gate.
 
-use crate::context::ScanContext;
+use crate::context::{EARLIER_READING, ScanContext};
 use crate::exceptions::covering;
 use crate::image::{PlatformContent, platforms};
 use crate::report::{DeniedSeverity, ScanState, SeveritySettings};
@@ -9,7 +9,10 @@ use portolan_meta::id::RepoId;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::ManifestPlace;
-use portolan_meta::scan::{DAY_MS, FINDINGS, FindingSeverity, MatchRow, ScanEvidence, SeverityRule};
+use portolan_meta::scan::{
+    DAY_MS, ExceptionRow, FINDINGS, FindingSeverity, MatchRow, ScanEvidence, SeverityRule, UncheckedCause,
+    UncheckedSystem,
+};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::manifest::ParsedManifest;
 use portolan_oci::{Digest, RepoName};
@@ -37,6 +40,21 @@ pub struct GatedImage {
     pub verb: &'static str,
 }
 
+/// Why an image passes, and what its client should know.
+#[derive(Debug, Default)]
+pub struct ScanPass {
+    pub evidence: ScanEvidence,
+    pub warnings: BTreeSet<String>,
+}
+
+impl ScanPass {
+    fn rely_on(&mut self, row: ExceptionRow) {
+        if self.evidence.exceptions.iter().all(|(_, revision)| *revision != row.revision) {
+            self.evidence.exceptions.push((row.name, row.revision));
+        }
+    }
+}
+
 /// Returns the evidence that an image passes the rule of the gate with this prefix, or why it does not.
 ///
 /// # Errors
@@ -46,13 +64,13 @@ pub fn judge(
     image: &GatedImage,
     (gate, rule): (&RepoPrefix, &SeverityRule),
     now_ms: u64,
-) -> Result<Result<ScanEvidence, String>, ViewError> {
+) -> Result<Result<ScanPass, String>, ViewError> {
     let context = ScanContext::read(view)?;
     // No repository has this id.
     let repo = query::repo(view, &image.source)?.map_or(RepoId(u64::MAX), |row| row.id);
     let mut prefixes = RepoPrefix::covering(&image.repo);
     prefixes.retain(|prefix| prefix.contains(gate));
-    let (mut evidence, mut denied, mut lack) = (ScanEvidence::default(), BTreeSet::new(), None);
+    let (mut pass, mut denied, mut lack) = (ScanPass::default(), BTreeSet::new(), None);
     for (digest, content) in platforms(view, &ManifestPlace { repo, digest: image.digest }, image.manifest.as_ref())? {
         let is_usable = |report: &&MatchRow| {
             Some(report.database.digest) == context.database || report.at_ms + OUTDATED_MS > now_ms
@@ -64,19 +82,37 @@ pub fn judge(
             continue;
         };
         lack = lack.or_else(|| old_database(report, rule, now_ms));
-        evidence.reports.push((digest, report.revision));
+        pass.evidence.reports.push((digest, report.revision));
+        if content.row().is_some_and(|row| context.lacks_analysis(row)) {
+            pass.warnings.insert(format!("the report may be incomplete, because {EARLIER_READING}"));
+        }
+        if let Some(system) = &report.unchecked {
+            match covering(view, (&prefixes, &image.repo), &[&system.id()], now_ms)? {
+                Some(row) => pass.rely_on(row),
+                None if system.cause == UncheckedCause::Ended => drop(pass.warnings.insert(system.to_string())),
+                None => lack = lack.or_else(|| Some(unchecked(system, gate))),
+            }
+        }
         if !rule.denied.iter().any(|(limit, _)| report.counts[..=*limit as usize].iter().any(|count| *count > 0)) {
             continue;
         }
         for finding in row_text(view, FINDINGS, &digest)?.findings().filter(|one| is_denied(one, rule, now_ms)) {
-            match covering(view, (&prefixes, &image.repo), finding.id, now_ms)? {
-                Some(row) if evidence.exceptions.iter().any(|(_, revision)| *revision == row.revision) => {}
-                Some(row) => evidence.exceptions.push((row.name, row.revision)),
+            match covering(view, (&prefixes, &image.repo), &Vec::from_iter(finding.ids()), now_ms)? {
+                Some(row) => pass.rely_on(row),
                 None => drop(denied.insert((finding.severity, describe(&finding)))),
             }
         }
     }
-    Ok(if denied.is_empty() { lack.map_or(Ok(evidence), Err) } else { Err(list(&denied)) })
+    Ok(if denied.is_empty() { lack.map_or(Ok(pass), Err) } else { Err(list(&denied)) })
+}
+
+fn unchecked(system: &UncheckedSystem, gate: &RepoPrefix) -> String {
+    format!(
+        "its operating system is unchecked, because {system}; use another base image, or run `portolan scan exception \
+         set {} {} --for 30d --reason TEXT`",
+        gate.as_argument(),
+        system.id()
+    )
 }
 
 fn is_denied(finding: &Finding<'_>, rule: &SeverityRule, now_ms: u64) -> bool {

@@ -12,10 +12,12 @@ use crate::table::Upstreams;
 use crate::transport::host_and_port;
 use crate::upstream::{Upstream, within};
 use futures::future::{BoxFuture, join_all, try_join_all};
+use portolan_meta::keyring::sealed;
 use portolan_meta::level::{UPSTREAM_RECORDS, UPSTREAMS};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::NodeRow;
 use portolan_meta::upstream::{self, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
+use portolan_registry_base::credentials::secret_changes;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_content::services::ContentServices;
@@ -80,6 +82,9 @@ impl Upstreams {
                 .filter(|login| !login.is_empty())
                 .map(String::into_bytes)
                 .or_else(|| Some(kept.as_ref()?.expose().to_vec()));
+            let old = state.read(|view| node.credentials.decrypt(view, &name)).ok().flatten();
+            let old = old.map(|old| old.expose().to_vec()).unwrap_or_default();
+            let changed = secret_changes("credentials", old, login.as_deref().unwrap_or_default());
             let trial = Upstream::new(row.clone(), node);
             let are_kept = !has_new_login && (kept.is_some() || row.credential_helper.is_some());
             row.realm =
@@ -90,7 +95,7 @@ impl Upstreams {
             };
             trial.change(UpstreamChange::Set { row: Box::new(row), credentials }).await?;
             node.state.fence.wait().await?;
-            self.report().await
+            Ok(UpstreamsReport { changed, ..self.report().await? })
         })
     }
 
@@ -265,10 +270,19 @@ impl Upstream {
         };
         Ok(UpstreamReport {
             prefix: row.prefix.as_str().to_owned(),
-            url: format!("{}/{}", row.origin, row.namespace).trim_end_matches('/').to_owned(),
+            url: url_of(row),
             realm: realm_origin(row),
+            has_credentials: self.read(|view| sealed(view, &upstream::credential_name(&row.prefix)))?.is_some(),
             credential_helper: row.credential_helper.clone(),
             migrate: row.migrates,
+            ca: row.ca.clone(),
+            allow_hosts: row.allow_hosts.clone(),
+            check_ms: Some(row.check_ms),
+            keep_ms: Some(row.keep_ms),
+            via: row.via.clone(),
+            only: row.only.clone(),
+            mirror_of: row.mirror_of.clone(),
+            mirror_host: row.mirror_host.clone(),
             ending: row.is_ending || pass.as_ref().is_some_and(|pass| pass.is_last),
             state: OpenEnum::Known(match health.trouble {
                 None => UpstreamState::Ok,
@@ -305,6 +319,12 @@ fn import_report(ImportRow { is_last, began_ms, ended_ms, progress, .. }: Import
         waiting: None,
         compared,
     }
+}
+
+/// The URL from which [`checked_row`] makes the same row again.
+fn url_of(row: &UpstreamRow) -> String {
+    let api = if row.namespace.split('/').next() == Some("v2") { "/v2" } else { "" };
+    format!("{}{api}/{}", row.origin, row.namespace).trim_end_matches('/').to_owned()
 }
 
 fn realm_origin(row: &UpstreamRow) -> Option<String> {

@@ -67,11 +67,11 @@ impl Upstream {
     }
 
     pub(crate) async fn list_here(self: Arc<Self>, question: ListQuestion) -> Result<ForeignList, RegistryError> {
-        let ListQuestion { repo, subject, artifact_type, after, limit } = question;
+        let ListQuestion { repo, subject, artifact_type, after, limit, is_fresh } = question;
         let name = format!("{repo} {subject:?}");
         let (own, key, listed) = (Arc::clone(&self), name.clone(), repo.clone());
         let work = async move {
-            if let Some((list, _)) = own.listed.iter().find_map(|lists| lists.get(&key)) {
+            if let Some((list, _)) = own.listed.iter().find_map(|lists| lists.get(&key)).filter(|_| !is_fresh) {
                 return Ok(list);
             }
             let list = Arc::new(own.foreign_list(&listed, subject).await?);
@@ -115,6 +115,7 @@ impl Upstream {
                     artifact_type: None,
                     after,
                     limit: n + 1,
+                    is_fresh: false,
                 })
                 .await;
             let (stored, foreign) = match (stored, foreign) {
@@ -151,6 +152,7 @@ impl Upstream {
                     artifact_type,
                     after,
                     limit: n + 1,
+                    is_fresh: false,
                 })
                 .await;
             let referrer = |entry: Box<Descriptor>| {

@@ -34,7 +34,7 @@ impl PeerQuestion for ResolveQuestion {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Resolution {
     pub(crate) exists: bool,
-    /// Whether the upstream has it, but the cluster must not fetch it.
+    /// Whether the manifest was purged or deleted here, and must not be fetched again.
     #[serde(default)]
     pub(crate) is_barred: bool,
     /// The state has the result from this log index on.
@@ -90,6 +90,9 @@ pub(crate) struct ListQuestion {
     pub(crate) artifact_type: Option<String>,
     pub(crate) after: String,
     pub(crate) limit: usize,
+    /// Whether a remembered list does not suffice, because the client may just have signed the image.
+    #[serde(default)]
+    pub(crate) is_fresh: bool,
 }
 
 /// Tags, or the digests of referrers with their descriptors.

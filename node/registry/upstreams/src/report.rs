@@ -1,5 +1,6 @@
 //! Requests and reports about upstreams.
 
+use portolan_registry_base::credentials::SecretChanges;
 use portolan_registry_base::open_enum::OpenEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,9 @@ pub struct ImportRequest {
 pub struct UpstreamsReport {
     /// In the order of their prefixes.
     pub upstreams: Vec<UpstreamReport>,
+    /// The secrets that this request changes, by the names of their options.
+    #[serde(default, skip_serializing_if = "SecretChanges::is_empty")]
+    pub changed: SecretChanges,
     /// After a forced removal, the first 1,000 images that lack blobs or platforms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
@@ -85,10 +89,32 @@ pub struct UpstreamReport {
     pub url: String,
     /// Origin of its token service, which also gets the credentials.
     pub realm: Option<String>,
+    /// Whether it has stored credentials.
+    #[serde(default)]
+    pub has_credentials: bool,
     /// The name of its credential helper.
     pub credential_helper: Option<String>,
     /// Whether it is a migration instead of a cache.
     pub migrate: bool,
+    /// Its CA certificates in PEM; `null` for those of the system.
+    pub ca: Option<String>,
+    /// The private or plain HTTP servers to which it may refer.
+    #[serde(default)]
+    pub allow_hosts: Vec<String>,
+    /// Interval at which a pulled tag is checked.
+    pub check_ms: Option<u64>,
+    /// Time after its last pull at which a cached image is evicted.
+    pub keep_ms: Option<u64>,
+    /// Regions whose nodes connect to it; empty for all.
+    #[serde(default)]
+    pub via: Vec<String>,
+    /// Globs for the names below the prefix that are fetched; empty for all.
+    #[serde(default)]
+    pub only: Vec<String>,
+    /// Its name in the parameter `ns` of containerd.
+    pub mirror_of: Option<String>,
+    /// The host name under which docker reads this prefix as a mirror.
+    pub mirror_host: Option<String>,
     /// Whether its removal has been requested.
     pub ending: bool,
     /// Whether it answers.

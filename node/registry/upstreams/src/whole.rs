@@ -17,33 +17,51 @@ impl Upstream {
     /// Stores an image with all its platforms, signatures and SBOMs. Fails if the upstream does not answer, because
     /// something could be missing then. Whether the image exists is left to the caller.
     pub async fn complete_image(self: Arc<Self>, repo: &RepoName, reference: &Reference) -> Result<(), RegistryError> {
-        let root = match reference {
-            Reference::Tag(tag) => self.tagged(repo, tag).await?,
-            Reference::Digest(digest) => self.has_or_gets(repo, *digest).await?.then_some(*digest),
-        };
-        let (mut open, mut seen) = (Vec::from_iter(root), BTreeSet::new());
+        let (mut open, mut seen) = (Vec::from_iter(self.stored_root(repo, reference).await?), BTreeSet::new());
         while !open.is_empty() {
             let before = seen.clone();
             self.complete(repo, std::mem::take(&mut open), &mut seen).await?.whole()?;
             for subject in seen.difference(&before) {
                 self.check_other_name(repo, *subject)?;
-                let (subject, after) = (*subject, String::new());
-                let question = ListQuestion {
-                    repo: repo.clone(),
-                    subject: Some(subject),
-                    artifact_type: None,
-                    after,
-                    limit: MAX_REFERRERS,
-                };
-                let referrers = if_present(self.foreign_page(question).await)?.unwrap_or_default();
-                open.extend(referrers.into_values().flatten().map(|referrer| referrer.digest));
-                for tag in ATTACHED.iter().filter_map(|kind| format!("{}.{kind}", referrers_tag(&subject)).parse().ok())
-                {
-                    open.extend(self.tagged(repo, &tag).await?);
-                }
+                open.extend(self.attached(repo, *subject).await?);
             }
         }
         Ok(())
+    }
+
+    /// Stores the manifest of an image and what is attached to it, without its platforms and layers.
+    pub async fn fetch_attached(self: Arc<Self>, repo: &RepoName, reference: &Reference) -> Result<(), RegistryError> {
+        let Some(root) = self.stored_root(repo, reference).await? else { return Ok(()) };
+        self.complete(repo, self.attached(repo, root).await?, &mut BTreeSet::new()).await?.whole()?;
+        Ok(())
+    }
+
+    async fn stored_root(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<Option<Digest>, RegistryError> {
+        match reference {
+            Reference::Tag(tag) => self.tagged(repo, tag).await,
+            Reference::Digest(digest) => Ok(self.has_or_gets(repo, *digest).await?.then_some(*digest)),
+        }
+    }
+
+    async fn attached(self: &Arc<Self>, repo: &RepoName, subject: Digest) -> Result<Vec<Digest>, RegistryError> {
+        let question = ListQuestion {
+            repo: repo.clone(),
+            subject: Some(subject),
+            artifact_type: None,
+            after: String::new(),
+            limit: MAX_REFERRERS,
+            is_fresh: true,
+        };
+        let referrers = if_present(self.foreign_page(question).await)?.unwrap_or_default();
+        let mut found: Vec<Digest> = referrers.into_values().flatten().map(|referrer| referrer.digest).collect();
+        for tag in ATTACHED.iter().filter_map(|kind| format!("{}.{kind}", referrers_tag(&subject)).parse().ok()) {
+            found.extend(self.tagged(repo, &tag).await?);
+        }
+        Ok(found)
     }
 
     async fn tagged(self: &Arc<Self>, repo: &RepoName, tag: &Tag) -> Result<Option<Digest>, RegistryError> {

@@ -28,7 +28,7 @@ fn packages_have_the_names_of_their_findings_and_stay_one_line() {
         {"type": "library", "group": "@demo", "name": "a\tb\nc\u{1b}", "purl": "pkg:npm/x"},
     ]);
     let output = SbomOutput::parse(json!({"bomFormat": "CycloneDX", "components": components}).to_string().as_bytes());
-    let SbomOutput { os, packages } = output.unwrap();
+    let SbomOutput { os, packages, .. } = output.unwrap();
     let expected =
         [("@demo/a b c ", "", ""), ("libtls3", "1:3", "tls"), ("org.example:log", "2", ""), ("zip", "1", "")];
     let expected = expected.map(|(name, version, source)| Package { name, version, source });
@@ -61,5 +61,18 @@ fn anything_else_is_no_empty_result() {
         ["", "{}", "[]", "null", r#"{"SchemaVersion":3,"bomFormat":"SPDX"}"#, r#"{"SchemaVersion":2,"Results":1}"#]
     {
         assert!(MatchOutput::parse(text.as_bytes()).is_err() && SbomOutput::parse(text.as_bytes()).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn an_empty_result_means_nothing_for_a_system_that_trivy_only_lists() {
+    for (family, release, is_unsupported) in
+        [("redhat", "10.1", true), ("coreos", "42", true), ("redhat", "9.6", false)]
+    {
+        let system = json!({"OS": {"Family": family, "Name": release}});
+        let report = json!({"SchemaVersion": 2, "Metadata": system, "Results": [{"Class": "os-pkgs"}]}).to_string();
+        let unchecked =
+            MatchOutput::parse(report.as_bytes()).unwrap().unchecked(&crate::AdvisorySources::default(), true);
+        assert_eq!(unchecked.unwrap().to_string().contains("does not check"), is_unsupported, "{family} {release}");
     }
 }

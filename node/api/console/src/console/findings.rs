@@ -1,4 +1,4 @@
-//! The scan of an image. Only a report without findings is green, and everything from Trivy is text.
+//! The scan of an image. Only a complete report without findings is green, and everything from Trivy is text.
 
 use crate::console::address::{self, SBOM, VULNERABILITIES, with_query};
 use crate::console::parts::{Tone, counted, cut_after, facts, mark, next_page, section, table, with_commands};
@@ -13,9 +13,9 @@ const ROWS: usize = 100;
 pub(crate) const NAME_CHARS: usize = 200;
 
 /// The worst severity with its count, or else the state.
-pub(crate) fn summary_mark(ScanSummary { state, severity, count }: &ScanSummary) -> Markup {
+pub(crate) fn summary_mark(ScanSummary { state, severity, count, unchecked }: &ScanSummary) -> Markup {
     let state = match state {
-        OpenEnum::Known(ScanState::Scanned) if severity.is_some() => None,
+        OpenEnum::Known(ScanState::Scanned) if severity.is_some() || *unchecked => None,
         OpenEnum::Known(ScanState::Scanned) => Some(mark(Tone::Good, "no known vulnerabilities")),
         OpenEnum::Known(ScanState::NoPackages) => Some(mark(Tone::Idle, "no packages found")),
         OpenEnum::Known(ScanState::Pending) => Some(mark(Tone::Busy, "scan pending")),
@@ -25,6 +25,7 @@ pub(crate) fn summary_mark(ScanSummary { state, severity, count }: &ScanSummary)
     html! {
         @if let Some(severity) = severity { (mark(tone(severity), &format!("{count} {severity}"))) " " }
         @if let Some(state) = state { (state) }
+        @if *unchecked { " " (mark(Tone::Warning, "operating system unchecked")) }
     }
 }
 
@@ -43,8 +44,9 @@ pub(crate) fn findings(report: &ScanReport, (repo, image): (&str, &str), after: 
         (count > 0).then(|| mark(tone(&severity.into()), &format!("{count} {}", severity.name())))
     };
     let counts: Vec<Markup> = FindingSeverity::ALL.into_iter().filter_map(count).collect();
-    let state = (counts.is_empty() || report.state != ScanState::Scanned)
-        .then(|| summary_mark(&ScanSummary { state: report.state.clone(), severity: None, count: 0 }));
+    let unchecked = report.is_unchecked();
+    let state = (unchecked || counts.is_empty() || report.state != ScanState::Scanned)
+        .then(|| summary_mark(&ScanSummary { state: report.state.clone(), severity: None, count: 0, unchecked }));
     let mut known =
         Vec::from_iter(report.database.as_ref().map(|used| ("Database built", time(&used.updated_at, now_ms))));
     let names: Vec<&str> = report.platforms.iter().map(|one| one.platform.as_deref().unwrap_or("Content")).collect();
@@ -66,7 +68,9 @@ pub(crate) fn findings(report: &ScanReport, (repo, image): (&str, &str), after: 
 fn platform(repo: &str, scan: &PlatformScan) -> Option<Markup> {
     scan.sbom.map(|_| {
         html! {
-            (scan.os.as_deref().unwrap_or("no known operating system")) ", " (counted(scan.packages, "package")) " · "
+            (scan.os.as_deref().unwrap_or("no known operating system")) ", " (counted(scan.packages, "package"))
+            @if let Some(unchecked) = &scan.unchecked { "; unchecked, because " (unchecked.reason) }
+            " · "
             a href=(with_query(SBOM, &[("image", &format!("{repo}@{}", scan.digest))])) { "Download the SBOM" }
         }
     })

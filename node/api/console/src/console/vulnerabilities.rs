@@ -100,16 +100,22 @@ async fn search(call: &PageCall, text: &str) -> Result<Markup, PageRefusal> {
         && !text.contains(['@', '*', '/', ' ']);
     let after = call.query.get("after").unwrap_or_default();
     let parameters = [(if is_id { "cve" } else { "package" }, text), ("n", RESULTS), ("after", after)];
-    let ScanSearchReport { images, not_scanned, out_of_scope, next } = call.api.call(&FIND_IMAGES, &parameters).await?;
+    let ScanSearchReport { images, not_scanned, unchecked, out_of_scope, next } =
+        call.api.call(&FIND_IMAGES, &parameters).await?;
     let rows: Vec<_> = images.iter().map(result).collect();
     let (what, part) = (
         if is_id { "vulnerability" } else { "package" },
         if next.is_some() || !after.is_empty() { " on this page" } else { "" },
     );
     Ok(html! {
-        @if not_scanned > 0 {
+        @if unchecked > 0 {
             (notice(Tone::Warning, &html! {
-                p { "Not scanned with the current database" (part) ": " (counted(not_scanned, "image")) ". The result may be incomplete." }
+                p { "Without packages, or with an unchecked operating system" (part) ": " (counted(unchecked, "image")) "." }
+            }))
+        }
+        @if not_scanned > unchecked {
+            (notice(Tone::Warning, &html! {
+                p { "Not scanned with the current database" (part) ": " (counted(not_scanned - unchecked, "image")) ". The result may be incomplete." }
             }))
         }
         @if rows.is_empty() {

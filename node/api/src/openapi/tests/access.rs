@@ -118,7 +118,7 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
         grants: vec![grant(full)],
         limited_secrets: vec![1],
     };
-    let report = ProviderReport { name: "corp".to_owned(), settings: provider(full) };
+    let report = ProviderReport { name: "corp".to_owned(), settings: provider(full), has_secret: full };
     let head = AuditHeadReport { node: "eu-1".to_owned(), sequence: 1, hash: "00".to_owned(), at: time() };
     let device = DeviceSignIn {
         provider: "corp".to_owned(),
@@ -137,7 +137,7 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
         ("Grants", value(GrantsReport { grants: vec![grant(full)], next: text(full) })),
         ("GrantsChange", value(GrantsChange { grants: vec![grant(full)], unconfirmed: unconfirmed() })),
         ("Explanation", value(explanation)),
-        ("Providers", value(ProvidersReport { providers: vec![report] })),
+        ("Providers", value(ProvidersReport { providers: vec![report], changed: [].into() })),
         ("AuditPage", value(AuditPage { node: "eu-1".to_owned(), lines: vec!["{}".to_owned()], next: 1, first: 1 })),
         (
             "AuditHeads",

@@ -45,6 +45,7 @@ fn tags(full: bool) -> TagsReport {
             state: ScanState::Scanned.into(),
             severity: Some(FindingSeverity::High.into()),
             count: 2,
+            unchecked: full,
         }),
         tag: text("v1"),
         digest: Digest::sha256_of(b"x"),

@@ -1,7 +1,9 @@
 //! Signatures, gates, promotion and quarantine.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod formats;
 mod migration;
+mod mistakes;
 mod promotion;
 mod pushes;
 mod quarantine;

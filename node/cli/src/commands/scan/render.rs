@@ -29,11 +29,13 @@ pub(super) fn status(report: &ScanningReport) -> String {
         lines.push("scanning  not enabled; run `portolan scan enable`".to_owned());
     }
     if let Some(settings) = &report.settings {
-        lines.push(format!("java      {}", settings.java_database.as_deref().unwrap_or("no database")));
+        let used = report.java_database.as_ref().map(|used| format!("  {}", database(used))).unwrap_or_default();
+        lines.push(format!("java      {}{used}", settings.java_database.as_deref().unwrap_or("no database")));
         lines.extend((!settings.exclude.is_empty()).then(|| format!("excluded  {}", settings.exclude.join(", "))));
     }
     let mut counts: Vec<String> = report.images.iter().map(|(state, count)| format!("{count} {state}")).collect();
-    counts.extend((report.outdated > 0).then(|| format!("of these {} with an earlier database", report.outdated)));
+    counts.extend((report.outdated > 0).then(|| format!("in total {} with an outdated report", report.outdated)));
+    counts.extend((report.unchecked > 0).then(|| format!("in total {} with an unchecked system", report.unchecked)));
     lines.push(format!("images    {}", listed(counts, usize::MAX, ", ")));
     let mut rows = table(&["NODE", "REGION", "DATABASE", "SANDBOX", "TAKES IMAGES"]);
     for node in &report.nodes {
@@ -60,6 +62,9 @@ pub(super) fn summary(name: &str, report: &ScanReport) -> String {
         format!("{name}: no packages found, so nothing is known about its vulnerabilities")
     } else if report.state != ScanState::Scanned {
         format!("{name}: {}: {error}", report.state)
+    } else if report.is_unchecked() {
+        let found = if counts.is_empty() { String::new() } else { format!("{counts}; ") };
+        format!("{name}: {found}its operating system is unchecked, so it may have unknown vulnerabilities")
     } else if counts.is_empty() {
         format!("{name}: no known vulnerabilities")
     } else {
@@ -79,6 +84,11 @@ pub(super) fn report(name: &str, report: &ScanReport) -> String {
             one.state.to_string()
         };
         lines.push(format!("platform  {name}: {content}"));
+        lines.extend(one.unchecked.as_ref().map(|system| {
+            let until =
+                system.exception.as_ref().map(|one| format!(", with an exception until {}", minute(&one.until)));
+            format!("unchecked {} ({}{})", system.reason, system.id, until.unwrap_or_default())
+        }));
     }
     if report.state == ScanState::Scanned || report.state == ScanState::NoPackages {
         let reason = report.error.as_deref().or(report.in_progress.then_some("a new one is in progress"));
@@ -130,8 +140,12 @@ pub(super) fn search(wanted: &str, report: &ScanSearchReport) -> String {
     }
     let mut lines = Vec::from_iter((!report.images.is_empty()).then(|| format!("{}\n", render_table(&rows))));
     lines.push(format!("found {wanted} in {}", counted(report.images.len() as u64, "image")));
-    if report.not_scanned > 0 {
-        let images = counted(report.not_scanned, "image");
+    if report.unchecked > 0 {
+        let images = counted(report.unchecked, "image");
+        lines.push(format!("without packages, or with an unchecked operating system: {images}"));
+    }
+    if report.not_scanned > report.unchecked {
+        let images = counted(report.not_scanned - report.unchecked, "image");
         lines.push(format!("not scanned with the current database: {images}; see `portolan scan status`"));
     }
     if report.out_of_scope > 0 {

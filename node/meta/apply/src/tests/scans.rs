@@ -47,7 +47,17 @@ impl World {
         let manifest = Bytes::from(format!("of {name}"));
         let (blob, referrer) = (digest(name), digest(&format!("of {name}")));
         let replaced = Vec::from_iter(seen.map(|old| digest(&format!("of {old}"))));
-        let sbom = SbomRow { blob, size: 1, referrer, manifest, replaced, os: None, platform: None, packages: 1 };
+        let sbom = SbomRow {
+            blob,
+            size: 1,
+            referrer,
+            manifest,
+            replaced,
+            os: None,
+            platform: None,
+            packages: 1,
+            analysis: None,
+        };
         let target = ScanTarget { image: digest("m"), config: digest("config") };
         self.scan(ScanCommand::RecordSbom {
             target,
@@ -60,8 +70,15 @@ impl World {
 
     fn record_findings(&mut self, (sbom, database): (&str, &str), findings: &'static str) -> Outcome {
         let database = ScanDatabase { digest: digest(database), updated_ms: 0 };
-        let report =
-            MatchRow { sbom: digest(sbom), database, has_packages: true, counts: [0; 5], at_ms: 0, revision: 0 };
+        let report = MatchRow {
+            sbom: digest(sbom),
+            database,
+            has_packages: true,
+            counts: [0; 5],
+            at_ms: 0,
+            revision: 0,
+            unchecked: None,
+        };
         self.scan(ScanCommand::RecordFindings { image: digest("m"), report, findings: findings.into() })
     }
 

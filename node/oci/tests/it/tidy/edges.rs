@@ -91,7 +91,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/cipher", "portolan-cipher", &["meta", "keyring"]),
     // Only tests import it.
     imports("node/signing/fixtures", "portolan-signing-fixtures", &["oci"]),
-    imports("node/signing", "portolan-signing", &["pem", "oci", "meta"]).and(&["signing-fixtures"]),
+    imports("node/signing", "portolan-signing", &["units", "pem", "oci", "meta"]).and(&["signing-fixtures"]),
     imports("node/scan", "portolan-scan", &["units", "meta"]),
     imports("node/store", "portolan-store", &["oci", "meta", "keyring", "cipher", "sabotage"]),
     imports("node/trace", "portolan-trace", &["pem", "https"]),

@@ -3,6 +3,7 @@
 mod requests;
 
 use portolan_meta::row::{AccessMode, PrincipalKind, Role};
+use portolan_registry_base::credentials::SecretChanges;
 use portolan_registry_base::open_enum::OpenEnum;
 pub use requests::{
     AccessSettings, AuditFilter, DeviceRequest, DeviceTokenRequest, ExternalGroup, GrantFilter, GrantRequest,
@@ -219,6 +220,9 @@ pub struct Explanation {
 pub struct ProvidersReport {
     /// The providers, by name.
     pub providers: Vec<ProviderReport>,
+    /// The secrets that this request changes, by the names of their options.
+    #[serde(default, skip_serializing_if = "SecretChanges::is_empty")]
+    pub changed: SecretChanges,
 }
 
 /// An identity provider.
@@ -229,6 +233,9 @@ pub struct ProviderReport {
     pub name: String,
     /// Its settings, without secrets.
     pub settings: ProviderSettings,
+    /// Whether it has a client secret or a bind password.
+    #[serde(default)]
+    pub has_secret: bool,
 }
 
 /// Lines of the audit log of one node.

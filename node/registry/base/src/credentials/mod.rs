@@ -3,9 +3,10 @@
 //!
 //! - `exchange`: members fetch the data keys from each other.
 //! - `store`: what use cases call. `admin`: what operators call; `report` and `progress`: its answers.
-//! - `upkeep`: creates and activates keys, and encrypts older values again.
+//! - `upkeep`: creates and activates keys, and encrypts older values again. `changes`: compares values.
 
 mod admin;
+mod changes;
 mod exchange;
 mod progress;
 mod report;
@@ -13,6 +14,7 @@ mod store;
 mod upkeep;
 
 pub use admin::RotationTarget;
+pub use changes::{SecretChange, SecretChanges, secret_changes};
 pub use report::{
     BucketConversionReport, DataKeysReport, EncryptedPlace, EncryptionReport, EncryptionRequest, NodeKeysReport,
 };

@@ -41,7 +41,15 @@ fn check(findings: &[Value], day: u64) -> Result<(), String> {
     let json = json!({"SchemaVersion": 2, "Results": [{"Vulnerabilities": findings}]}).to_string();
     let MatchOutput { findings, counts, .. } = MatchOutput::parse(json.as_bytes()).unwrap();
     let database = ScanDatabase { digest, updated_ms: 0 };
-    let report = Some(MatchRow { sbom: digest, database, has_packages: true, counts, at_ms: 28 * DAY_MS, revision: 1 });
+    let report = Some(MatchRow {
+        sbom: digest,
+        database,
+        has_packages: true,
+        counts,
+        at_ms: 28 * DAY_MS,
+        revision: 1,
+        unchecked: None,
+    });
     let target = ScanTarget { image: digest, config: digest };
     let row = ScanRow { target, sbom: None, report, failure: None, requested_ms: 0, changed: 1 };
     state.put(Family::Repos, key::repo(&repo), encode(&RepoRow { id, ever_held: true }));

@@ -1,19 +1,22 @@
 //! Keeps the databases of this node equal to their tags, and reports to the cluster whether this node can scan.
 
 use super::leftovers::{remove_jobs, remove_jobs_or_warn};
+use super::probe::{self, TrivyProbes};
 use super::setup::{ScanningNode, WorkError};
 use crate::exceptions::propose;
 use bytes::{Buf, Bytes};
 use futures::TryStreamExt;
 use parking_lot::Mutex;
-use portolan_meta::level::{SCANNING, level};
+use portolan_meta::level::{SCAN_COVERAGE, SCANNING, level};
 use portolan_meta::scan::{self, ScanCommand, ScanDatabase, ScanSettingsRow, ScannerRow, TagName};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{policies, query};
 use portolan_oci::{Digest, Reference, manifest};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::tasks::{outcome, unless_leaderless};
-use portolan_scan::{DatabaseKind, TrivyError, database_date, has_landlock, unpack_database};
+use portolan_scan::{
+    AdvisorySources, DatabaseKind, TrivyError, database_date, database_sources, has_landlock, unpack_database,
+};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -29,6 +32,10 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Pauses before another attempt: if the layer was out of reach, and if the disk has failed.
 const UNREACHABLE_PAUSE: Duration = Duration::from_secs(5);
 const DISK_PAUSE: Duration = Duration::from_secs(60);
+/// The same if Trivy has failed with it, which a lack of memory may have caused.
+const PROBE_PAUSE: Duration = Duration::from_secs(600);
+/// Number of images that fail in a row before that is a problem of the node.
+const FAILURES_IN_A_ROW: u32 = 3;
 
 /// Returns the digests of the manifest and of the layer of a database, or why the tag names none.
 pub(crate) fn database_layer(
@@ -50,6 +57,7 @@ pub(super) struct UnpackedDatabase {
     pub(super) kind: DatabaseKind,
     pub(super) path: PathBuf,
     pub(super) database: ScanDatabase,
+    pub(super) sources: AdvisorySources,
     is_replaced: AtomicBool,
 }
 
@@ -92,13 +100,20 @@ pub(super) struct DatabaseKeeper {
     /// `None` until the folders of the last start are cleaned up.
     slots: tokio::sync::Mutex<Option<[DatabaseSlot; 2]>>,
     ready: Mutex<Option<JobDatabases>>,
+    probes: tokio::sync::Mutex<TrivyProbes>,
 }
 
 const KINDS: [DatabaseKind; 2] = [DatabaseKind::Vulnerabilities, DatabaseKind::Java];
 
 impl DatabaseKeeper {
     pub(super) fn new(node: &Arc<ScanningNode>) -> Self {
-        Self { node: Arc::clone(node), is_sandboxed: has_landlock(), slots: None.into(), ready: Mutex::default() }
+        Self {
+            node: Arc::clone(node),
+            is_sandboxed: has_landlock(),
+            slots: None.into(),
+            ready: Mutex::default(),
+            probes: TrivyProbes::default().into(),
+        }
     }
 
     /// `None` while this node cannot scan.
@@ -121,7 +136,7 @@ impl DatabaseKeeper {
             return Ok(());
         }
         let settings = state.reader.local().read(scan::settings)?;
-        let hindrance = if self.node.needs_work_dir()? {
+        let mut hindrance = if self.node.needs_work_dir()? {
             // Jobs from before the encryption lose their files. Usually there are none.
             let jobs = self.node.jobs.clone();
             let failure = outcome(spawn_blocking(move || remove_jobs(&jobs))).await?;
@@ -132,11 +147,7 @@ impl DatabaseKeeper {
         };
         // A new node announces itself before it loads a database, so that the owners of images are known early.
         if let Some(settings) = settings.as_ref().filter(|_| hindrance.is_none() && known.is_some()) {
-            for ((slot, kind), name) in
-                slots.iter_mut().zip(KINDS).zip([Some(&settings.database), settings.java_database.as_ref()])
-            {
-                self.update(slot, kind, name, settings).await?;
-            }
+            hindrance = Box::pin(self.update_all(slots, settings)).await?;
         }
         let [main, java] = &*slots;
         let failures = [main, java].map(|slot| slot.failure.as_ref().filter(|_| settings.is_some()));
@@ -148,6 +159,8 @@ impl DatabaseKeeper {
             error: hindrance.or_else(|| database_error.clone().filter(|_| main.folder.is_none())),
             database_error,
             is_sandboxed: self.is_sandboxed,
+            keeps_failing: self.node.failures.load(Ordering::Relaxed) >= FAILURES_IN_A_ROW
+                && state.reader.local().read(level)? >= SCAN_COVERAGE,
         };
         // Without its Java database, a job would fail although the database is only on its way.
         let awaits_java = java.folder.is_none() && failures[1].is_some_and(|failure| !failure.is_rejected);
@@ -203,6 +216,23 @@ impl DatabaseKeeper {
         self.node.check_space(jobs, 0).err().map(|error| error.to_string())
     }
 
+    /// Returns why Trivy does not work with the database that the node has afterwards.
+    async fn update_all(
+        &self,
+        slots: &mut [DatabaseSlot; 2],
+        settings: &ScanSettingsRow,
+    ) -> Result<Option<String>, RegistryError> {
+        if self.probes.lock().await.notice_program(&self.node).await {
+            slots[0].failure = None;
+        }
+        let names = [Some(&settings.database), settings.java_database.as_ref()];
+        for ((slot, kind), name) in slots.iter_mut().zip(KINDS).zip(names) {
+            self.update(slot, kind, name, settings).await?;
+        }
+        let Some(main) = &slots[0].folder else { return Ok(None) };
+        Ok(self.probes.lock().await.hindrance(&self.node, main.database.digest, &main.path).await)
+    }
+
     async fn update(
         &self,
         slot: &mut DatabaseSlot,
@@ -235,9 +265,16 @@ impl DatabaseKeeper {
             Err(reason) => (reason, true, None),
             Ok((digest, layer)) => match self.unpack(kind, name, (digest, layer)).await {
                 Ok(folder) => {
-                    tracing::info!(%name, %digest, "unpacked a database for vulnerability scans");
-                    slot.replace(Some(folder));
-                    return Ok(());
+                    if kind == DatabaseKind::Vulnerabilities
+                        && let Err(error) = self.probes.lock().await.run(&self.node, digest, &folder.path).await
+                    {
+                        folder.is_replaced.store(true, Ordering::Relaxed);
+                        (format!("cannot use {name}: {}", probe::describe(&error)), true, Some(PROBE_PAUSE))
+                    } else {
+                        tracing::info!(%name, %digest, "unpacked a database for vulnerability scans");
+                        slot.replace(Some(folder));
+                        return Ok(());
+                    }
                 }
                 Err(WorkError::Cluster(error)) => {
                     (format!("cannot read {name}: {error}"), false, Some(UNREACHABLE_PAUSE))
@@ -269,6 +306,7 @@ impl DatabaseKeeper {
             let unpacked = unpack_database(kind, reader, &part, |bytes| node.check_space(&part, bytes));
             let moved = unpacked
                 .and_then(|()| database_date(kind, &part))
+                .and_then(|_| database_sources(kind, &part))
                 .and_then(|_| std::fs::rename(&part, &path).map_err(failed));
             // After the rename there is no such folder.
             let _ = std::fs::remove_dir_all(&part);
@@ -321,5 +359,6 @@ fn folder_of(node: &ScanningNode, kind: DatabaseKind, digest: &Digest) -> PathBu
 fn open(node: &ScanningNode, kind: DatabaseKind, digest: Digest) -> Result<Arc<UnpackedDatabase>, TrivyError> {
     let path = folder_of(node, kind, &digest);
     let database = ScanDatabase { digest, updated_ms: database_date(kind, &path)? };
-    Ok(Arc::new(UnpackedDatabase { kind, path, database, is_replaced: AtomicBool::new(false) }))
+    let sources = database_sources(kind, &path)?;
+    Ok(Arc::new(UnpackedDatabase { kind, path, database, sources, is_replaced: AtomicBool::new(false) }))
 }

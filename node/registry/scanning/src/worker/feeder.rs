@@ -111,7 +111,7 @@ impl FeederCursors {
         for event in events::after(view, self.event, PAGE)? {
             self.event = event.id.number;
             let digest = match event.kind {
-                EventType::ImagePushed | EventType::ManifestPushed => event.digest,
+                EventType::ImagePushed | EventType::ManifestPushed | EventType::ArtifactAttached => event.digest,
                 // It may be the SBOM.
                 EventType::ManifestDeleted => event.subject,
                 _ => None,

@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use portolan_meta::limits::SCAN_BATCH;
 use portolan_meta::scan::{FailureRow, ScanCommand, ScanDatabase, ScanRow, ScanTarget};
 use portolan_registry_base::error::RegistryError;
+use portolan_scan::TrivyError;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -52,7 +54,7 @@ impl JobRunner {
             return Ok(Duration::ZERO);
         };
         let result = tokio::select! {
-            result = Box::pin(self.advance(taken.target)) => result,
+            result = Box::pin(self.advance(taken.target, taken.priority)) => result,
             result = self.until_unwanted(taken.target) => result,
         };
         if let Some(pause) = result.as_ref().map_or(Some(RETRY_PAUSE), |pause| *pause) {
@@ -70,7 +72,7 @@ impl JobRunner {
     }
 
     /// Runs the steps of an image. Returns the pause after which it has further ones.
-    async fn advance(&self, target: ScanTarget) -> Result<Option<Duration>, RegistryError> {
+    async fn advance(&self, target: ScanTarget, priority: ScanPriority) -> Result<Option<Duration>, RegistryError> {
         let (node, state) = (self.node.id, &self.node.setup.state);
         // The previous owner may just have finished.
         state.reader.linearizable().await?;
@@ -87,7 +89,13 @@ impl JobRunner {
             if self.node.needs_work_dir()? {
                 return Ok(Some(CHECK_INTERVAL));
             }
-            let job = ScanJob { node: &self.node, databases: &databases, target, row: row.as_ref() };
+            let job = ScanJob {
+                node: &self.node,
+                databases: &databases,
+                target,
+                row: row.as_ref(),
+                is_upgraded: context.is_upgraded,
+            };
             let (result, database) = match &step {
                 ScanStep::Wait(pause) => return Ok(Some(*pause)),
                 ScanStep::Attach(place) => (
@@ -96,7 +104,11 @@ impl JobRunner {
                         .map_err(Into::into),
                     None,
                 ),
-                ScanStep::Sbom(repo) => (Box::pin(job.read_layers(repo)).await, None),
+                ScanStep::Refresh(_) if priority == ScanPriority::Walked => {
+                    self.queue.add(target, ScanPriority::Refreshed, Duration::ZERO);
+                    return Ok(None);
+                }
+                ScanStep::Sbom(repo) | ScanStep::Refresh(repo) => (Box::pin(job.read_layers(repo)).await, None),
                 ScanStep::Match(_) if self.awaits_confirmation(&target) => return Ok(None),
                 ScanStep::Match(repo) => match job.match_sbom(repo).await.transpose() {
                     Some(result) => (result, Some(databases.main.database.digest)),
@@ -114,6 +126,8 @@ impl JobRunner {
                     let earlier =
                         row.as_ref().and_then(|row| row.failure.as_ref()).filter(|old| old.conditions == conditions);
                     let attempts = earlier.map_or(1, |old| old.attempts + 1);
+                    let is_of_image = matches!(error, TrivyError::TooLarge { .. });
+                    self.node.failures.fetch_add(u32::from(attempts == 1 && !is_of_image), Ordering::Relaxed);
                     let failure = FailureRow { error: error.to_string(), attempts, at_ms: 0, conditions };
                     let as_of = row.map_or(0, |row| row.changed);
                     propose(state, ScanCommand::RecordFailure { target, failure, as_of }).await?;

@@ -6,13 +6,14 @@
 //! ```
 //!
 //! `setup`: what all parts share. `plan`: the next step for an image. `steps`: those that run Trivy. `leftovers`:
-//! the files of interrupted jobs.
+//! the files of interrupted jobs. `probe`: whether Trivy works.
 
 mod databases;
 mod feeder;
 mod job;
 mod leftovers;
 mod plan;
+mod probe;
 mod queue;
 mod setup;
 mod steps;

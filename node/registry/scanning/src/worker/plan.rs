@@ -8,19 +8,18 @@ use portolan_meta::query;
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::scan::{self, SbomRow, ScanRow, ScanTarget};
 use portolan_meta::view::{View, ViewError};
-use portolan_oci::{Digest, RepoName};
+use portolan_oci::RepoName;
 use std::time::Duration;
 
 /// Pauses before the second and the third attempt.
 const RETRIES_MS: [u64; 2] = [10_000, 60_000];
 
-/// The configuration of the manifest that attaches an SBOM.
-pub(super) const EMPTY_CONFIG: &[u8] = b"{}";
-
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ScanStep {
     /// Read the layers in this repository.
     Sbom(RepoName),
+    /// The same for an image with a current report.
+    Refresh(RepoName),
     Attach(ManifestPlace),
     /// Match the SBOM, which this repository has.
     Match(RepoName),
@@ -65,9 +64,15 @@ fn next_step(
     let own = context.scanners.get(&node).and_then(|own| own.database).map(|used| used.digest);
     // A node that is still unpacking the current database only makes first reports.
     let can_match = !context.is_current(row) && (row.report.is_none() || own == context.database);
-    let matching = places.first().filter(|_| can_match).map(|(repo, _)| ScanStep::Match(repo.clone()));
+    let matching = if can_match { match_step(view, places, row)? } else { None };
     let Some(failure) = context.failure(row) else {
-        return if is_new { layers_step(view, (context, node), places, now_ms) } else { Ok(matching) };
+        // The report becomes current first, because the layers take long, and may be out of reach.
+        let is_due = matching.is_none() && (context.lacks_analysis(row) || context.has_java_due(row, node, now_ms));
+        let step = if is_new || is_due { layers_step(view, (context, node), places, now_ms)? } else { matching };
+        return Ok(match step {
+            Some(ScanStep::Sbom(repo)) if !is_new && !context.awaits_java(row) => Some(ScanStep::Refresh(repo)),
+            step => step,
+        });
     };
     // If only the layers fail, the earlier SBOM keeps the report current.
     let is_of_layers = failure.conditions.1.is_none();
@@ -81,9 +86,18 @@ fn next_step(
     })
 }
 
+/// A match needs the configuration of the image, which a cache may not have fetched.
+fn match_step(view: &dyn View, places: &ImagePlaces, row: &ScanRow) -> Result<Option<ScanStep>, ViewError> {
+    for (repo, place) in places {
+        if query::visible_blob_in(view, place.repo, &row.target.config)?.is_some() {
+            return Ok(Some(ScanStep::Match(repo.clone())));
+        }
+    }
+    Ok(None)
+}
+
 fn is_stored(view: &dyn View, sbom: &SbomRow) -> Result<bool, ViewError> {
-    Ok(!query::locations(view, &sbom.blob)?.is_empty()
-        && query::blob(view, &Digest::sha256_of(EMPTY_CONFIG))?.is_some())
+    Ok(!query::locations(view, &sbom.blob)?.is_empty() && !query::locations(view, &sbom.config().0)?.is_empty())
 }
 
 /// Finds a repository that has all layers, and whose bytes this node may store.

@@ -19,6 +19,8 @@ pub(super) enum ScanPriority {
     /// A client may be waiting.
     Pushed,
     Walked,
+    /// Its report is current, and its layers are to be read again.
+    Refreshed,
 }
 
 #[derive(Default)]

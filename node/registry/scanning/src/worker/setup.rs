@@ -12,6 +12,7 @@ use portolan_registry_content::uploads::Uploads;
 use portolan_scan::{JobLimits, Trivy, TrivyError, free_bytes};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 
 /// Space that a scan leaves free on a disk.
 pub(super) const RESERVE_BYTES: u64 = 32 << 20;
@@ -62,6 +63,8 @@ pub(super) struct ScanningNode {
     pub(super) databases: PathBuf,
     /// Has a folder for each running job.
     pub(super) jobs: PathBuf,
+    /// Number of images that have failed since the last report.
+    pub(super) failures: AtomicU32,
 }
 
 impl ScanningNode {
@@ -79,6 +82,7 @@ impl ScanningNode {
             trivy: Trivy { program: absolute(program), limits },
             databases: absolute(setup.data_dir.join("scan/databases")),
             jobs: absolute(own.unwrap_or_else(|| setup.data_dir.join(JOBS))),
+            failures: AtomicU32::new(0),
             setup,
         }
     }

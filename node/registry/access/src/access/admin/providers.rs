@@ -7,9 +7,11 @@ use crate::access::people::{ProviderError, with_secret};
 use crate::access::report::{LdapSettings, OidcSettings, ProviderSettings, ProvidersReport, SearchSettings};
 use portolan_auth::Identity;
 use portolan_meta::command::AccessChange;
+use portolan_meta::keyring::sealed;
 use portolan_meta::outcome::AccessRefusal;
 use portolan_meta::row::{ExternalId, LdapRow, LdapSearch, OidcRow, ProviderRow, is_principal_name};
 use portolan_meta::{access, level};
+use portolan_registry_base::credentials::{SecretChanges, secret_changes};
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
 
 /// Names with another meaning: robots with a client certificate, and the address to which browsers return.
@@ -21,8 +23,13 @@ impl AccessAdmin {
     /// # Errors
     /// `View`.
     pub fn providers(&self) -> Result<ProvidersReport, RegistryError> {
-        let providers = self.reader.local().read(access::providers)?;
-        Ok(ProvidersReport { providers: providers.into_iter().map(provider_report).collect() })
+        let (state, mut providers) = (self.reader.local(), Vec::new());
+        for (name, mut row) in state.read(access::providers)? {
+            let has_secret =
+                row.secret_mut().is_some() || state.read(|view| sealed(view, &row.secret_name(&name)))?.is_some();
+            providers.push(provider_report(name, row, has_secret));
+        }
+        Ok(ProvidersReport { providers, changed: SecretChanges::new() })
     }
 
     /// Creates, replaces or removes an identity provider. Without `unchecked`, the node connects to new settings first,
@@ -63,6 +70,7 @@ impl AccessAdmin {
             }
             None => None,
         };
+        let changed = row.clone().map(|row| self.changed_secret(name, row)).unwrap_or_default();
         let mut secret = None;
         if let Some(row) = &mut row
             && self.reader.local().read(level::level)? >= level::KEYRING
@@ -81,7 +89,15 @@ impl AccessAdmin {
         if !unconfirmed.is_empty() {
             tracing::warn!(provider = name, ?unconfirmed, "nodes may still use the previous settings of a provider");
         }
-        self.providers()
+        Ok(ProvidersReport { changed, ..self.providers()? })
+    }
+
+    fn changed_secret(&self, name: &str, new: ProviderRow) -> SecretChanges {
+        let option = if matches!(new, ProviderRow::Oidc(_)) { "client_secret" } else { "bind_password" };
+        let old = self.reader.local().read(|view| with_secret(view, &self.credentials, name)).ok().flatten();
+        let [old, new] =
+            [old, Some(new)].map(|row| row.and_then(|mut row| row.secret_mut().take()).unwrap_or_default());
+        secret_changes(option, old, new)
     }
 }
 
@@ -177,7 +193,7 @@ mod tests {
             assert_eq!(secret(&row(with(&json!({})), Some(first.clone()))), Some("s3cret"), "{key}");
             assert_eq!(secret(&row(with(&moved), Some(first.clone()))), None, "{key}");
             assert_eq!(secret(&row(with(&json!({ secret_key: "new" })), Some(first.clone()))), Some("new"), "{key}");
-            let report = provider_report(("corp".to_owned(), first.clone()));
+            let report = provider_report("corp".to_owned(), first.clone(), true);
             assert!(!serde_json::to_string(&report).unwrap().contains("s3cret"));
             assert_eq!(provider_row(&report.settings, Some(first.clone())), first, "a report can be sent back");
         }

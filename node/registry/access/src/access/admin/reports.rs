@@ -91,7 +91,7 @@ pub(crate) fn provider_summary((name, row): &(String, ProviderRow)) -> Option<Pr
 }
 
 /// The settings of a provider, as a client would send them, without the secrets.
-pub(crate) fn provider_report((name, row): (String, ProviderRow)) -> ProviderReport {
+pub(crate) fn provider_report(name: String, row: ProviderRow, has_secret: bool) -> ProviderReport {
     let settings = match row {
         ProviderRow::Oidc(OidcRow {
             issuer,
@@ -130,7 +130,7 @@ pub(crate) fn provider_report((name, row): (String, ProviderRow)) -> ProviderRep
             })
         }
     };
-    ProviderReport { name, settings }
+    ProviderReport { name, settings, has_secret }
 }
 
 fn search_settings(LdapSearch { base, filter }: LdapSearch) -> SearchSettings {
