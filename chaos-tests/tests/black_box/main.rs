@@ -59,6 +59,7 @@ mod scenarios;
 mod scrub;
 mod serve;
 mod service;
+mod setting_changes;
 mod shipped;
 mod sick_nodes;
 mod sign_in;

@@ -48,7 +48,7 @@ fn one_node(variables: &[(&'static str, &str)]) -> Options {
 
 fn jobs(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(cluster.nodes()[node].data.join("scan/jobs"));
-    entries.into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+    entries.into_iter().flatten().flatten().map(|entry| entry.path()).filter(|path| !path.ends_with("probe")).collect()
 }
 
 /// Returns the node at which a script hangs, and the folder of that process in `/proc`.
@@ -83,6 +83,7 @@ async fn bad_output_fails_the_image_with_its_reason_and_a_retry_follows() -> Res
         cluster.registry(0).pull_and_compare("team/app", word, &image).await?;
     }
     assert_eq!(get(&cluster, "scan/find?package=*").await?["not_scanned"], FAULTS.len());
+    wait_status(&cluster, |status| status["problems"].to_string().contains("have all failed")).await?;
     let events = get(&cluster, "events?on=scan.finished").await?;
     assert!(events["events"][0]["data"]["state"] == "failed" && events["events"][FAULTS.len()].is_null(), "{events}");
 
@@ -300,5 +301,53 @@ async fn a_deleted_image_leaves_the_search_and_returns_without_another_scan() ->
     run(&cluster, "gc restore team/app:v1").await?;
     assert_eq!(report(&cluster, "team/app:v1").await?, before);
     assert_eq!((sboms(&cluster, "team/app", &image).await?.len(), runs(&cluster, "sbom").await?), (1, 1.0));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trivy_that_cannot_start_is_a_problem_and_fails_no_image() -> Result<()> {
+    let folder = TempDir::new()?;
+    let trivy = script(folder.path(), "trivy", WORKS)?;
+    let cluster = start(one_node(&[]), &trivy).await?;
+    wait_status(&cluster, |status| !status["database"].is_null()).await?;
+    let older = script(folder.path(), "older", "")?;
+    std::fs::write(&older, "#!/bin/sh\necho 'unknown flag: --disable-telemetry' >&2; exit 1")?;
+    std::fs::rename(older, trivy)?;
+    let status = wait_status(&cluster, |status| status["problems"].to_string().contains("no node can scan")).await?;
+    assert!(status["warnings"].to_string().contains("unknown flag"), "{status}");
+    push(&cluster, "team/app:v1", &empty("sh")?).await?;
+    script(folder.path(), "trivy", WORKS)?;
+    assert_eq!(findings(&report(&cluster, "team/app:v1").await?), "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_node_publishes_no_file_to_which_the_cache_links() -> Result<()> {
+    let folder = TempDir::new()?;
+    let hidden = script(folder.path(), "hidden", "")?;
+    let links = format!("ln -s {} cache/fanal/fanal.db\n{WORKS}", hidden.display());
+    let cluster = start(one_node(&[]), &script(folder.path(), "trivy", &links)?).await?;
+    push(&cluster, "team/app:v1", &empty("sh")?).await?;
+    assert!(report(&cluster, "team/app:v1").await?["error"].to_string().contains("cannot read the cache of Trivy"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trivy_that_rejects_its_cache_reads_the_layers_once_more() -> Result<()> {
+    let version = |number: u8| {
+        format!(
+            "if [ $5 = cyclonedx ]; then echo {number} >cache/fanal/fanal.db\n\
+             elif grep -q {number} cache/fanal/fanal.db; then set sbom\n\
+             else echo 'open image/blobs/sha256/0: no such file' >&2; exit 1; fi\n{WORKS}"
+        )
+    };
+    let folder = TempDir::new()?;
+    let cluster = start(one_node(&[]), &script(folder.path(), "trivy", &version(1))?).await?;
+    push(&cluster, "team/app:v1", &empty("sh")?).await?;
+    report(&cluster, "team/app:v1").await?;
+    script(folder.path(), "trivy", &version(2))?;
+    push(&cluster, DATABASE, &database(2)?).await?;
+    assert!(report(&cluster, "team/app:v1").await?["error"].is_null());
+    assert_eq!(runs(&cluster, "sbom").await?, 2.0);
     Ok(())
 }

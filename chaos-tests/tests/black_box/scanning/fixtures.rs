@@ -16,6 +16,7 @@ pub(crate) const DATABASE: &str = "tools/trivy-db:2";
 pub(crate) const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scanning");
 pub(crate) const TRIVY_IMAGE: &str = "localhost/trivy:test";
 pub(crate) const SBOM_TYPE: &str = "application/vnd.cyclonedx+json";
+const PASSES_PROBE: &str = r#"[ "$2" = probe.json ] && exec echo '{"SchemaVersion":2}'"#;
 
 pub(crate) fn vulnerable() -> Result<Image> {
     debian(false, "amd64", &[])
@@ -90,10 +91,10 @@ pub(crate) async fn check_installation(portolan: impl AsyncFn(&[&str]) -> Result
     Ok(())
 }
 
-/// A shell script in Trivy's place. It gets `image` or `sbom` as `$1`.
+/// A shell script in Trivy's place. It gets `image` or `sbom` as `$1`, and passes the test scan of a node.
 pub(crate) fn script(folder: &Path, name: &str, body: &str) -> Result<PathBuf> {
     let (path, new) = (folder.join(name), folder.join("new"));
-    std::fs::write(&new, format!("#!/bin/sh\n{body}\n"))?;
+    std::fs::write(&new, format!("#!/bin/sh\n{PASSES_PROBE}\n{body}\n"))?;
     std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o755))?;
     std::fs::rename(new, &path)?;
     Ok(path)

@@ -110,7 +110,7 @@ async fn no_packages_and_a_failure_never_look_like_no_vulnerabilities() -> Resul
     ] {
         let found = cluster.portolan(0, &["scan", "find", "--package", package]).await?;
         assert_eq!(names(&found), expected, "{package}");
-        assert_eq!([&found["not_scanned"], &found["out_of_scope"]], [0, 1]);
+        assert_eq!([&found["not_scanned"], &found["unchecked"], &found["out_of_scope"]], [1, 1, 1]);
     }
     run(&cluster, "scan disable").await?;
     assert_eq!(findings(&cluster.portolan(0, &["scan", "show", "team/app:v1", "--wait"]).await?), "2");
@@ -181,14 +181,15 @@ async fn nodes_keep_their_database_and_their_reports_if_the_next_one_is_broken()
     let second = report(&cluster, "team/app:v2").await?;
     assert_eq!((findings(&second), &second["database"]["digest"]), ("2".to_owned(), &first));
 
-    // The archive is valid, and Trivy crashes with the file in it.
+    // The archive is valid, and the file in it is not.
     let folder = tempfile::TempDir::new()?;
     let truncate =
         format!("tar -xzf {DATA}/db-2.tar.gz && truncate -s 8192 trivy.db && tar -czf db.tgz trivy.db metadata.json");
     tool::run_in(WITHIN, Some(folder.path()), "sh", &["-c", &truncate]).await?;
     push(&cluster, DATABASE, &artifact("db", std::fs::read(folder.path().join("db.tgz"))?)).await?;
+    wait_status(&cluster, |status| status["problems"].to_string().contains("no node can use the new database")).await?;
     let kept = report(&cluster, "team/app:v1").await?;
-    assert!(kept["state"] == "scanned" && kept["error"].to_string().contains("Trivy has failed"), "{kept}");
+    assert!(kept["state"] == "scanned" && kept["error"].is_null(), "{kept}");
     assert_eq!((findings(&kept), &kept["database"]["digest"]), ("1,2,3".to_owned(), &first));
     push(&cluster, DATABASE, &database(2)?).await?;
     assert_eq!(findings(&report(&cluster, "team/app:v1").await?), "1,2,3,5");

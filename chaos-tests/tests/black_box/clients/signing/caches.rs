@@ -25,6 +25,9 @@ async fn a_gate_applies_to_imports_and_promotions_but_not_to_pulls() -> Result<(
         run(&cluster, &format!("gate set {prefix} --signed-by release")).await?;
     }
 
+    for tag in ["bundle", "legacy"] {
+        run(&cluster, &format!("image verify hub/app:{tag}")).await?;
+    }
     cluster.registry(1).pull_and_compare("hub/app", "unsigned", &images[2]).await?;
     assert_fails(run(&cluster, "image promote hub/app:unsigned prod/app:v0").await, "has no signature");
     run(&cluster, "image promote hub/app:bundle prod/app:v1 hub/app:legacy prod/app:v2").await?;
@@ -39,6 +42,8 @@ async fn a_gate_applies_to_imports_and_promotions_but_not_to_pulls() -> Result<(
     assert!(report.contains("refuses mirror/app:unsigned"), "{report}");
     let tags = run(&cluster, "tag ls mirror").await?;
     assert_eq!(["bundle", "legacy", "unsigned"].map(|tag| tags.contains(&format!("app:{tag}"))), [true, true, false]);
+    cosign(&home, &[&["sign"], &SIGN[..]].concat(), &format!("{}/app:unsigned", origin.address)).await?;
+    run(&cluster, "image promote hub/app:unsigned prod/app:v0").await?;
 
     let migrate = |prefix| format!("upstream set {prefix} --url http://{} --migrate", origin.address);
     assert_fails(run(&cluster, &migrate("prod/old")).await, "with --rehearse");

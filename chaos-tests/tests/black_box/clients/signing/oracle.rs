@@ -147,7 +147,7 @@ async fn signatures_of_all_kinds_pass_a_gate_and_stay_valid_in_another_region() 
     let notation = "attach --plain-http --artifact-type application/vnd.cncf.notary.signature";
     home.run("oras", &words(&format!("{notation} {source} review.json:application/jose+json"))).await?;
     run(&cluster, "image promote staging/app:v1 prod/app:v1").await?;
-    assert!(run(&cluster, "image verify prod/app:v1").await?.contains("Notation signatures are not verified"));
+    assert!(run(&cluster, "image verify prod/app:v1").await?.contains("the signature is malformed"));
     let far = at(&cluster, 2, "prod/app:v1");
     cosign(&home, &[&["verify"], &VERIFY[..]].concat(), &far).await?;
     // A client can add to the joined list.
