@@ -94,6 +94,8 @@ pub const REJECTED_EVENTS: u32 = 4;
 pub const SCAN_COVERAGE: u32 = 4;
 /// Introduces signers with certificates, and legacy attestations as evidence.
 pub const FURTHER_SIGNATURES: u32 = 4;
+/// Introduces more prefixes with settings. No node at this level takes a dry run for a change.
+pub const SETTINGS_FILES: u32 = 4;
 
 impl StorageCommand {
     /// The committed level that the command requires.

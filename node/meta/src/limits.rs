@@ -103,7 +103,10 @@ pub const ABANDONED_PIN_MS: u64 = 24 * 60 * 60 * 1_000;
 pub const STAGED_SWEEP: usize = 4;
 
 /// Maximum number of prefixes with a policy.
-pub const POLICIES: usize = 1_024;
+pub const POLICIES: usize = 4_096;
+
+/// [`POLICIES`] and [`LIFECYCLES`] below level 4.
+pub const EARLY_PREFIXES: usize = 1_024;
 
 /// Maximum number of regions in a policy.
 pub const POLICY_REGIONS: usize = 64;
@@ -131,7 +134,7 @@ pub const LIFECYCLE_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1_000;
 pub const RETENTION_RULES: usize = 64;
 
 /// Maximum number of prefixes with lifecycle settings.
-pub const LIFECYCLES: usize = 1_024;
+pub const LIFECYCLES: usize = POLICIES;
 
 /// Maximum length of a [`crate::tag_pattern::TagPattern`], in bytes.
 pub const TAG_PATTERN_BYTES: usize = 1_024;

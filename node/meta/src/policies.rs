@@ -42,14 +42,15 @@ impl Policies {
     /// Returns the effective policy of a repository.
     #[must_use]
     pub fn of(&self, name: &RepoName) -> Policy {
-        self.inherit(|prefix| prefix.covers(name))
+        self.inherit(name.as_str())
     }
 
-    /// Merges the policies whose prefixes `applies` accepts. Prefixes of one name sort by length, so the longest one
-    /// wins.
-    fn inherit(&self, applies: impl Fn(&RepoPrefix) -> bool) -> Policy {
+    /// Merges the policies at and above a name. The longest prefix wins.
+    fn inherit(&self, name: &str) -> Policy {
+        let ends = [0].into_iter().chain(name.match_indices('/').map(|(end, _)| end)).chain([name.len()]);
+        let find = |end: usize| self.0.binary_search_by_key(&&name[..end], |(prefix, _)| prefix.as_str()).ok();
         let mut policy = Policy::default();
-        for (_, row) in self.0.iter().filter(|(prefix, _)| applies(prefix)) {
+        for (_, row) in ends.filter_map(find).map(|at| &self.0[at]) {
             policy.regions = row.regions.clone().unwrap_or(policy.regions);
             policy.copies = row.copies.unwrap_or(policy.copies);
             policy.ack = row.ack.or(policy.ack);
@@ -63,7 +64,7 @@ impl Policies {
     /// Returns the effective policy of repositories directly below a prefix.
     #[must_use]
     pub fn below(&self, prefix: &RepoPrefix) -> Policy {
-        self.inherit(|above| above.contains(prefix))
+        self.inherit(prefix.as_str())
     }
 
     /// Returns all policies after a change of one prefix.

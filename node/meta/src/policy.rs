@@ -40,6 +40,12 @@ impl RepoPrefix {
         std::iter::once(Self::default()).chain(ends.map(|end| Self(text[..end].to_owned()))).collect()
     }
 
+    /// Returns the next shorter prefix; `None` for the empty one.
+    #[must_use]
+    pub fn parent(&self) -> Option<Self> {
+        (!self.0.is_empty()).then(|| Self(self.0.rsplit_once('/').unwrap_or_default().0.to_owned()))
+    }
+
     /// Returns the prefix without a trailing `/`.
     #[must_use]
     pub fn as_str(&self) -> &str {

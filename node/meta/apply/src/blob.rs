@@ -6,7 +6,7 @@ use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::key;
 use portolan_meta::outcome::{Outcome, Refusal};
-use portolan_meta::policies::Policies;
+use portolan_meta::policies;
 use portolan_meta::query;
 use portolan_meta::row::{BlobRow, BlobState};
 use portolan_meta::view::ViewError;
@@ -70,12 +70,12 @@ pub(super) fn commit(
 
 /// Returns a refusal if the policy of the repository forbids copies in the region of the store.
 fn check_residency(tx: &ApplyTransaction<'_>, name: &RepoName, store: StoreId) -> Result<Option<Refusal>, ViewError> {
-    let policies = Policies::read(tx.view())?;
-    if policies.is_empty() {
+    let regions = policies::effective(tx.view(), name)?.regions;
+    if regions.named().is_none() {
         return Ok(None);
     }
     let owner = query::node(tx.view(), NodeId(store.0))?;
-    let (regions, region) = (policies.of(name).regions, owner.map(|node| node.region).unwrap_or_default());
+    let region = owner.map(|node| node.region).unwrap_or_default();
     let allowed = || regions.named().into_iter().flatten().cloned().collect();
     Ok((!regions.allow(&region)).then(|| Refusal::Barred { region, allowed: allowed() }))
 }

@@ -4,12 +4,13 @@ use super::tx::{ApplyTransaction, refused};
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::lease::ALL_REPOS;
+use portolan_meta::level::{SETTINGS_FILES, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::{PolicyRow, Regions, RepoPrefix, TagReads};
 use portolan_meta::row::BandwidthRow;
-use portolan_meta::view::ViewError;
+use portolan_meta::view::{View, ViewError};
 use portolan_sabotage::Sabotage;
 use std::collections::BTreeSet;
 
@@ -36,13 +37,19 @@ pub(super) fn set(
         tx.delete(Family::Repos, key);
     } else {
         let known = tx.view().get(Family::Repos, &key)?.is_some();
-        if !known && before.iter().count() >= limits::POLICIES {
-            return refused(Refusal::TooMany { what: "prefixes with settings".to_owned(), limit: limits::POLICIES });
+        let limit = prefix_limit(tx.view())?;
+        if !known && before.iter().count() >= limit {
+            return refused(Refusal::TooMany { what: "prefixes with settings".to_owned(), limit });
         }
         tx.put(Family::Repos, key, policy);
     }
     tx.topology_changed();
     Ok(Outcome::Done)
+}
+
+/// Maximum number of prefixes with a policy, and of those with lifecycle settings.
+pub(crate) fn prefix_limit(view: &dyn View) -> Result<usize, ViewError> {
+    Ok(if level(view)? >= SETTINGS_FILES { limits::POLICIES } else { limits::EARLY_PREFIXES })
 }
 
 /// Replaces the bandwidth limits. A limit of 0 is refused, because transfers would wait forever.

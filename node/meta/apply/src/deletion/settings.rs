@@ -1,5 +1,6 @@
 //! Lifecycle settings, holds, pauses of the garbage collection, and the reported uses of images.
 
+use crate::policy::prefix_limit;
 use crate::scanned;
 use crate::tx::{ApplyTransaction, refused, too_many};
 use portolan_meta::codec::read;
@@ -60,8 +61,9 @@ pub(super) fn set_lifecycle(
         tx.delete(Family::Repos, key);
         return Ok(Outcome::Done);
     }
-    if !is_known && Lifecycles::read(tx.view())?.iter().count() >= limits::LIFECYCLES {
-        return refused(too_many("prefixes with lifecycle settings", limits::LIFECYCLES));
+    let limit = prefix_limit(tx.view())?;
+    if !is_known && Lifecycles::read(tx.view())?.iter().count() >= limit {
+        return refused(too_many("prefixes with lifecycle settings", limit));
     }
     tx.put(Family::Repos, key, row);
     Ok(Outcome::Done)

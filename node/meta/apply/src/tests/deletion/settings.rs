@@ -65,7 +65,7 @@ fn lifecycle_settings_are_replaced_and_limited() {
         let settings = Lifecycles::read(&world.state).unwrap();
         assert_eq!(settings.iter().map(|(_, row)| row).collect::<Vec<_>>(), [&row]);
     }
-    for number in 1..limits::LIFECYCLES {
+    for number in 1..crate::policy::prefix_limit(&world.state).unwrap() {
         let command = set(&format!("team-{number}"), times(5));
         assert_eq!(world.run(1, Command::Deletion(Box::new(command))), Outcome::Done);
     }
