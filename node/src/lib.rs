@@ -64,8 +64,10 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
     match command {
         CliCommand::Serve(args) => commands::serve::run(args).boxed_local(),
         CliCommand::Dev(args) => commands::dev::run(args).boxed_local(),
-        CliCommand::Top(args) => clients::top::run(args).boxed_local(),
+        CliCommand::Top(args) => portolan_top::run(args).boxed_local(),
         CliCommand::Cluster(command) => manage_cluster(command),
+        CliCommand::Status(args) => clients::cluster::status(args).boxed_local(),
+        CliCommand::Settings(command) => clients::settings::run(command).boxed_local(),
         CliCommand::Repo(RepoCommand::Ls(args)) => clients::repo::ls(args).boxed_local(),
         CliCommand::Repo(RepoCommand::Show(args)) => clients::repo::show(args).boxed_local(),
         CliCommand::Repo(RepoCommand::Set(args)) => clients::repo::set(args).boxed_local(),
@@ -76,6 +78,7 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Image(ImageCommand::Hold(args)) => clients::holds::hold(args).boxed_local(),
         CliCommand::Image(ImageCommand::Holds(args)) => clients::holds::list(args).boxed_local(),
         CliCommand::Image(ImageCommand::Release(args)) => clients::holds::release(args).boxed_local(),
+        CliCommand::Image(ImageCommand::Rm(args)) => clients::delete::image(args).boxed_local(),
         CliCommand::Image(ImageCommand::Purge(args)) => clients::purge::run(args).boxed_local(),
         CliCommand::Image(ImageCommand::Verify(args)) => clients::gates::verify(args).boxed_local(),
         CliCommand::Image(ImageCommand::Promote(args)) => clients::promote::run(args).boxed_local(),
@@ -92,6 +95,7 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Tag(TagCommand::History(args)) => clients::tag::history(args).boxed_local(),
         CliCommand::Tag(TagCommand::Ls(args)) => clients::past_tags::list(args).boxed_local(),
         CliCommand::Tag(TagCommand::Rollback(args)) => clients::past_tags::rollback(args).boxed_local(),
+        CliCommand::Tag(TagCommand::Rm(args)) => clients::delete::tag(args).boxed_local(),
         CliCommand::Backup(args) => commands::backup::run(args).boxed_local(),
         CliCommand::Restore(args) => commands::restore::run(args).boxed_local(),
         CliCommand::Scrub(args) => clients::scrub::run(args).boxed_local(),
@@ -128,6 +132,7 @@ fn run_on_machine(command: &MachineCommand) -> CommandFuture<'_> {
 /// Runs a command about the nodes of a cluster.
 fn manage_cluster(command: &ClusterCommand) -> CommandFuture<'_> {
     match command {
+        ClusterCommand::Create(args) => async move { commands::create::run(&args.init) }.boxed_local(),
         ClusterCommand::Init(args) => async move { commands::init::run(args) }.boxed_local(),
         ClusterCommand::Join(args) => commands::join::run(args).boxed_local(),
         ClusterCommand::Secret(args) => async move { clients::cluster_secret::run(args) }.boxed_local(),

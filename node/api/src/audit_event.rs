@@ -45,6 +45,7 @@ pub(crate) struct AuditDetail(Arc<HandlerFacts>);
 struct HandlerFacts {
     subject: OnceLock<String>,
     outcome: OnceLock<String>,
+    is_dry_run: OnceLock<bool>,
     identity: OnceLock<Arc<Identity>>,
 }
 
@@ -57,6 +58,10 @@ impl AuditDetail {
     /// Adds what has come of the request, such as the decision of a gate. Omits empty fields.
     pub(crate) fn add(&self, fields: &[(&str, &str)]) {
         let _ = self.0.outcome.set(shown(fields.iter().copied().filter(|(_, value)| !value.is_empty())));
+    }
+
+    pub(crate) fn set_dry_run(&self, is_dry_run: bool) {
+        let _ = self.0.is_dry_run.set(is_dry_run);
     }
 
     /// Records who has signed in by the request, which has no credentials.
@@ -133,6 +138,11 @@ impl<R: Fn(AuditEvent)> PendingEvent<R> {
         }
         if let Some(outcome) = self.detail.0.outcome.get().filter(|outcome| !outcome.is_empty()) {
             event.reference = Some(format!("{} {outcome}", event.reference.unwrap_or_default()));
+        }
+        if self.detail.0.is_dry_run.get() == Some(&true)
+            && let Some(reference) = event.reference.as_mut().filter(|text| !text.contains("dry_run=true"))
+        {
+            reference.push_str(" dry_run=true");
         }
         if let Some(identity) = self.detail.0.identity.get() {
             event.identity = Arc::clone(identity);

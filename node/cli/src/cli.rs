@@ -1,6 +1,7 @@
 //! The command line.
 
 mod access;
+mod aliases;
 mod arguments;
 mod audit;
 mod bandwidth;
@@ -20,6 +21,7 @@ mod principals;
 mod recovery;
 mod repo;
 mod scan;
+mod settings;
 mod storage;
 mod trust;
 mod upstream;
@@ -28,7 +30,7 @@ pub use access::{
     AccessArgs, ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, RoleApplyArgs, RoleCommand, RoleExplainArgs,
     RoleGrantArgs, RoleListArgs, RoleRevokeArgs,
 };
-pub(crate) use access::{AccessModeArgs, AccessSubcommand, CutOffLimit, RotateKeysArgs};
+pub(crate) use access::{AccessModeArgs, AccessSubcommand, CutOffLimit, RotateKeysArgs, claim};
 use arguments::interval;
 pub(crate) use arguments::repo_prefix;
 pub use arguments::{CredentialArgs, MergeArgs, QueryArgs, ServerArgs};
@@ -42,20 +44,23 @@ pub(crate) use client_config::ContainerTool;
 pub use cluster::{
     ClusterCommand, DrainArgs, RemoveArgs, StatusArgs, TransferLeaderArgs, UpgradeCommand, VoteArgs, VotersArgs,
 };
-pub(crate) use deletion::LifecycleArgs;
 pub use deletion::{
     GcCommand, GcExplainArgs, GcPauseArgs, GcRestoreArgs, GcRunArgs, HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs,
     UsageArgs,
 };
+pub(crate) use deletion::{LifecycleArgs, quota, restore_window};
 pub use dev::DevArgs;
 pub use encryption::EncryptionCommand;
 pub use events::{BelowPrefixArgs, EventsArgs, RedeliverArgs, WebhookArgs, WebhookCommand, WebhookSetArgs};
 pub use gates::{
     GateAction, GateArgs, GateSetArgs, PromoteArgs, QuarantineArgs, SignerArgs, SignerCommand, SignerSetArgs,
 };
+pub(crate) use gates::{attested, denied, signed_by};
 pub(crate) use image::RefQueryArgs;
-pub use image::{ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs, VerifyArgs};
-pub use joining::{ClusterSecretArgs, InitArgs, JoinArgs, MasterKeyArgs, NewNodeArgs, ReplaceArgs, TokenArgs};
+pub use image::{DeleteArgs, ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs, VerifyArgs};
+pub use joining::{
+    ClusterSecretArgs, CreateArgs, InitArgs, JoinArgs, MasterKeyArgs, NewNodeArgs, ReplaceArgs, TokenArgs,
+};
 pub(crate) use joining::{CreateTokenArgs, RemoveTokenArgs, TokenCommand};
 pub use login::BrowserLoginArgs;
 use login::CONSOLE_HELP;
@@ -64,22 +69,23 @@ pub use machine::{
 };
 use portolan_config::data_dir::DEFAULT_CONFIG;
 use portolan_process::sabotage::version;
-pub(crate) use principals::principal;
 pub use principals::{
     GroupAddArgs, GroupCommand, GroupSetArgs, PrincipalArgs, RobotAddArgs, RobotCommand, RobotRotateArgs, RobotSetArgs,
     SecretAddArgs, SecretCommand, SecretListArgs, SecretRemoveArgs, UserAddArgs, UserCommand, UserImportArgs,
     UserSetArgs,
 };
+pub(crate) use principals::{identity, principal, principal_or_everybody};
 pub use recovery::{
     BackupArgs, BackupTargetArgs, DrCommand, DrillArgs, RecoverArgs, RestoreArgs, ScrubArgs, TagListArgs,
     TagRollbackArgs,
 };
-pub(crate) use repo::InheritableSetting;
+pub(crate) use repo::{InheritableSetting, blob_checks, partition, tag_reads};
 pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs, RepoStatsArgs};
 pub use scan::{
     ExceptionArgs, ExceptionCommand, SandboxArgs, ScanAction, ScanEnableArgs, ScanFindArgs, ScanShowArgs,
     ScannedImageArgs,
 };
+pub use settings::{SettingsApplyArgs, SettingsCommand, SettingsExportArgs, SettingsFileArgs};
 use std::path::PathBuf;
 use std::time::Duration;
 pub use storage::{BucketArgs, StorageAction, StorageSetArgs};
@@ -98,7 +104,7 @@ impl Cli {
     /// Parses the arguments of this process. Exits after wrong usage, and after the help, which groups the commands.
     #[must_use]
     pub fn from_process() -> Self {
-        let mut command = help::with_groups(Self::command());
+        let mut command = help::with_groups(aliases::with_aliases(Self::command()));
         Self::from_arg_matches(&command.get_matches_mut()).unwrap_or_else(|error| error.format(&mut command).exit())
     }
 }
@@ -113,15 +119,21 @@ pub enum CliCommand {
     /// Create or join a cluster, show its status, and manage its nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Show the status of the cluster, like `portolan cluster status`
+    #[command(hide = true)]
+    Status(StatusArgs),
+    /// Keep roles, rules, gates and other settings in a file
+    #[command(subcommand)]
+    Settings(SettingsCommand),
     /// Show a live view of nodes, regions, lag, request rates and links
     Top(TopArgs),
     /// Show pulls and sizes of repositories, and manage their placement, retention and quotas
     #[command(subcommand)]
     Repo(RepoCommand),
-    /// Show the replication of an image; verify, promote, hold, quarantine or purge it
+    /// Show the replication of an image; verify, promote, hold, quarantine, delete or purge it
     #[command(subcommand)]
     Image(ImageCommand),
-    /// List tags, show their history, and roll them back
+    /// List tags, show their history, delete them, and roll them back
     #[command(subcommand)]
     Tag(TagCommand),
     /// Store the blobs of a region in a bucket or on its disks
@@ -181,7 +193,7 @@ pub enum CliCommand {
     /// Manage identity providers: OpenID Connect issuers and LDAP directories
     #[command(subcommand)]
     Provider(ProviderCommand),
-    /// Sign in with a browser, also for docker
+    /// Sign in with a browser or a password, also for docker
     Login(BrowserLoginArgs),
     /// Print the address of the web console, and on the machine of the node a link that creates an admin
     #[command(after_help = CONSOLE_HELP)]
@@ -212,16 +224,16 @@ pub struct ServeArgs {
 #[derive(Debug, Args)]
 pub struct TopArgs {
     #[command(flatten)]
-    pub(crate) server: ServerArgs,
+    pub server: ServerArgs,
     /// Interval between samples, such as 500ms, 1s or 1m
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval)]
-    pub(crate) interval: Duration,
+    pub interval: Duration,
     /// Print one sample as text and exit; works without a terminal
     #[arg(long)]
-    pub(crate) once: bool,
+    pub once: bool,
     /// Print one line of JSON per sample
     #[arg(long)]
-    pub(crate) json: bool,
+    pub json: bool,
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use crate::request::{DownloadSlot, NodeRequest, NodeResponse, TIMEOUT};
 use crate::response_warnings::ResponseWarnings;
 use futures::future::BoxFuture;
 use http::Method;
+use portolan_config::data_dir::DEFAULT_CONFIG;
+use portolan_config::own_node::{DEFAULT_SERVER, own_config, own_data_dir};
 use portolan_https::{ResponseBody, SendError};
 pub use portolan_process::client_error::ClientError;
 use portolan_process::error::CommandError;
@@ -81,6 +83,12 @@ impl NodeClient {
         credentials: &CredentialArgs,
         token_file: Option<&Path>,
     ) -> Result<Self, CommandError> {
+        if server == DEFAULT_SERVER && own_data_dir().is_none() && own_config() != Path::new(DEFAULT_CONFIG) {
+            eprintln!(
+                "warning: PORTOLAN_CONFIG={} is no readable configuration; asking {server}",
+                own_config().display()
+            );
+        }
         let connection = NodeConnection::open(server, ca)?;
         let sign_in = SignIn::from_args(credentials, token_file, &connection)?;
         Ok(Self { connection, sign_in: Some(Arc::new(sign_in)) })
@@ -93,6 +101,11 @@ impl NodeClient {
     pub fn signed_in(server: &str, credential: ClientCredential) -> Result<Self, ClientError> {
         let connection = NodeConnection::open(server, None)?;
         Ok(Self { connection, sign_in: Some(Arc::new(SignIn::with(credential))) })
+    }
+
+    /// The same client with only this credential.
+    pub(crate) fn with_credential(self, credential: ClientCredential) -> Self {
+        Self { sign_in: Some(Arc::new(SignIn::with(credential))), ..self }
     }
 
     /// Creates a client of another node of the cluster. It trusts the same CA certificates and has the same

@@ -3,7 +3,7 @@
 //! 1. `--user` with its password
 //! 2. `--token-file`
 //! 3. `PORTOLAN_USER` and `PORTOLAN_PASSWORD`
-//! 4. the login that docker has stored
+//! 4. the login that docker or podman has stored
 //! 5. the admin token of a node on this machine
 //!
 //! Only the last two are guesses, so the command tries both of them. The others stand alone.
@@ -22,7 +22,7 @@ use portolan_config::text_file::read_text;
 use portolan_meta::id::NodeId;
 use portolan_process::admin;
 use portolan_process::client_error::ClientError;
-use portolan_process::docker_config::{DockerConfig, DockerConfigError, DockerLogin, registry_names};
+use portolan_process::docker_config::{DockerConfig, DockerLogin, registry_names};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{AccessMode, AccessReport, ClusterReport};
 use serde_json::Value;
@@ -36,6 +36,19 @@ use tokio::sync::OnceCell;
 const USER: &str = "PORTOLAN_USER";
 /// Variable with the password or secret, unless `--password-stdin` is given.
 const PASSWORD: &str = "PORTOLAN_PASSWORD";
+
+/// The name and the password for `portolan login`. On a terminal, it asks for the password.
+pub(crate) fn typed_login(args: &CredentialArgs) -> Result<(String, String), CommandError> {
+    let terminal = console::Term::stderr();
+    match GivenCredentials::read(args, None, |name| std::env::var(name).ok().filter(|value| !value.is_empty())) {
+        Ok(GivenCredentials::User { name, password }) => Ok((name, password.map_or_else(read_password, Ok)?)),
+        Err(UsageError::PasswordMissing { name }) if terminal.is_term() => {
+            terminal.write_str("Password: ")?;
+            Ok((name, terminal.read_secure_line()?))
+        }
+        other => Err(CommandError::Usage(other.err().unwrap_or(UsageError::PasswordOfNobody))),
+    }
+}
 
 /// Credentials for a request.
 #[derive(Clone)]
@@ -69,8 +82,8 @@ impl ClientCredential {
         Ok(Self { authorization: format!("Bearer {text}"), origin, name: name_in(text) })
     }
 
-    fn of_docker(login: DockerLogin, registry: &str) -> Result<Self, String> {
-        let origin = |name: &str| format!("{name}, which docker has stored for {registry}");
+    fn of_docker(login: DockerLogin, registry: &str, file: &Path) -> Result<Self, String> {
+        let origin = |name: &str| format!("{name}, the login for {registry} in {}", file.display());
         match login {
             DockerLogin::Password { name, password } => {
                 Ok(Self { origin: origin(&name), ..Self::password(&name, &password) })
@@ -155,8 +168,8 @@ struct CredentialPlaces {
     token_file: Option<PathBuf>,
     /// Names under which docker may have stored a login for the server of the command.
     registries: Vec<String>,
-    /// The login that docker has stored; `None` if there is none.
-    stored: OnceCell<Option<FoundCredential>>,
+    /// The logins that docker and podman have stored.
+    stored: OnceCell<Vec<FoundCredential>>,
     /// Whether the mode of the cluster is `rehearse`.
     is_rehearsing: OnceCell<bool>,
 }
@@ -166,26 +179,25 @@ impl CredentialPlaces {
         Self { given, token_file, registries, stored: OnceCell::new(), is_rehearsing: OnceCell::new() }
     }
 
-    async fn stored(&self) -> Option<FoundCredential> {
-        let login = self.stored.get_or_init(|| async {
-            match find_stored(&self.registries).await {
-                Ok(found) => found.map(|(login, registry)| ClientCredential::of_docker(login, registry)),
-                Err(error) => Some(Err(error.to_string())),
-            }
-        });
-        login.await.clone()
+    async fn stored(&self) -> Vec<FoundCredential> {
+        self.stored.get_or_init(|| find_stored(&self.registries)).await.clone()
     }
 }
 
-/// The login that docker has stored under one of these names, with that name.
-async fn find_stored(registries: &[String]) -> Result<Option<(DockerLogin, &str)>, DockerConfigError> {
-    let config = DockerConfig::read()?;
-    for registry in registries {
-        if let Some(login) = config.login(registry).await? {
-            return Ok(Some((login, registry.as_str())));
+/// The first login under one of these names in each file.
+async fn find_stored(registries: &[String]) -> Vec<FoundCredential> {
+    let mut found = Vec::new();
+    for config in DockerConfig::read_all() {
+        let Ok(config) = config.map_err(|error| found.push(Err(error.to_string()))) else { continue };
+        for registry in registries {
+            if let Some(login) = config.login(registry).await.transpose() {
+                let login = login.map_err(|error| error.to_string());
+                found.push(login.and_then(|login| ClientCredential::of_docker(login, registry, config.path())));
+                break;
+            }
         }
     }
-    Ok(None)
+    found
 }
 
 /// Signs a client in at one node.
@@ -341,7 +353,7 @@ impl SignIn {
         if let Some(file) = self.places.token_file.as_deref().filter(|_| self.is_named) {
             return Ok(vec![token_in(file)]);
         }
-        let mut found: Vec<FoundCredential> = self.places.stored().await.into_iter().collect();
+        let mut found: Vec<FoundCredential> = self.places.stored().await;
         let (host, port) = connection.host();
         if is_local(&host, port).await {
             found.extend(admin_tokens(connection).await?);

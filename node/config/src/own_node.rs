@@ -31,10 +31,14 @@ struct OwnNode {
 }
 
 impl OwnNode {
-    /// Reads the default configuration file. Returns `None` if this machine has none.
+    /// Reads the configuration file. Returns `None` if this machine has none.
     fn get() -> Option<&'static Self> {
         static NODE: OnceLock<Option<OwnNode>> = OnceLock::new();
-        let read = || Self::parse(&decode(std::fs::read(DEFAULT_CONFIG).ok()?).ok()?, &service_variables());
+        let read = || {
+            let path = own_config();
+            let variables = if path == Path::new(DEFAULT_CONFIG) { service_variables() } else { BTreeMap::new() };
+            Self::parse(&decode(std::fs::read(path).ok()?).ok()?, &variables)
+        };
         NODE.get_or_init(read).as_ref()
     }
 
@@ -83,6 +87,13 @@ impl OwnNode {
 fn value_of(text: &str) -> toml::Value {
     let parsed = toml::from_str::<toml::Table>(&format!("value = {text}")).ok();
     parsed.and_then(|mut table| table.remove("value")).unwrap_or_else(|| text.into())
+}
+
+/// The configuration file of the node of this machine.
+pub fn own_config() -> PathBuf {
+    std::env::var_os("PORTOLAN_CONFIG")
+        .filter(|path| !path.is_empty())
+        .map_or_else(|| DEFAULT_CONFIG.into(), PathBuf::from)
 }
 
 /// The server of commands that name none.

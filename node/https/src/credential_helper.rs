@@ -73,7 +73,15 @@ impl CredentialHelper {
     /// # Errors
     /// As [`Self::get`].
     pub async fn store_token(&self, registry: &str, token: &str) -> Result<(), HelperFailure> {
-        let login = json!({ "ServerURL": registry, "Username": TOKEN_NAME, "Secret": token });
+        self.store(registry, TOKEN_NAME, token).await
+    }
+
+    /// Stores a name with its password.
+    ///
+    /// # Errors
+    /// The helper fails.
+    pub async fn store(&self, registry: &str, name: &str, password: &str) -> Result<(), HelperFailure> {
+        let login = json!({ "ServerURL": registry, "Username": name, "Secret": password });
         self.run("store", &login.to_string()).await.map(drop)
     }
 

@@ -2,7 +2,8 @@
 
 use crate::error::{CommandError, chain};
 use portolan_config::config::{decode, is_name};
-use portolan_config::data_dir::{DEFAULT_CONFIG, DEFAULT_DATA_DIR};
+use portolan_config::data_dir::DEFAULT_DATA_DIR;
+use portolan_config::own_node::own_config;
 use portolan_meta::id::NodeId;
 use portolan_store::FolderIdentity;
 use rand::RngCore;
@@ -50,7 +51,7 @@ pub fn load_or_create_token(data_dir: &Path) -> Result<String, CommandError> {
 /// configuration, the default folder, and that of a node of `portolan dev`. `node` comes from the response of a server,
 /// so only a valid name becomes part of a path.
 pub fn candidate_folders(node: &str) -> Vec<PathBuf> {
-    let configured = std::fs::read(DEFAULT_CONFIG).ok().and_then(|bytes| {
+    let configured = std::fs::read(own_config()).ok().and_then(|bytes| {
         let config: toml::Table = toml::from_str(&decode(bytes).ok()?).ok()?;
         Some(PathBuf::from(config.get("node")?.get("data_dir")?.as_str()?))
     });

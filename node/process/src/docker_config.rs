@@ -6,7 +6,7 @@ use portolan_https::{CredentialHelper, HelperFailure};
 use serde_json::{Map, Value, json};
 use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -46,13 +46,28 @@ impl DockerConfig {
     /// # Errors
     /// Fails if the file cannot be read, or is not a JSON object.
     pub fn read() -> Result<Self, DockerConfigError> {
-        let folder = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let folder = folder("DOCKER_CONFIG").or_else(|| Some(folder("HOME")?.join(".docker")));
+        let folder = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")));
         Self::read_from(&folder.ok_or(DockerConfigError::NoFolder)?)
     }
 
     fn read_from(folder: &Path) -> Result<Self, DockerConfigError> {
-        let path = folder.join("config.json");
+        Self::read_file(folder.join("config.json"))
+    }
+
+    /// The configuration of docker, then the files of podman, skopeo and buildah, which have its format.
+    pub fn read_all() -> impl Iterator<Item = Result<Self, DockerConfigError>> {
+        let runtime = variable("XDG_RUNTIME_DIR").map(|folder| folder.join("containers/auth.json"));
+        let runtime = runtime.or_else(|| {
+            let user = std::fs::metadata("/proc/self").ok()?.uid();
+            Some(format!("/run/containers/{user}/auth.json").into())
+        });
+        let lasting = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+        let others =
+            [variable("REGISTRY_AUTH_FILE"), runtime, lasting.map(|folder| folder.join("containers/auth.json"))];
+        [Self::read()].into_iter().chain(others.into_iter().flatten().filter(|path| path.exists()).map(Self::read_file))
+    }
+
+    fn read_file(path: PathBuf) -> Result<Self, DockerConfigError> {
         let content = match std::fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text).map_err(io::Error::from),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Map::new()),
@@ -62,6 +77,11 @@ impl DockerConfig {
             Ok(content) => Ok(Self { path, content }),
             Err(source) => Err(DockerConfigError::File { path, source }),
         }
+    }
+
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The login for a registry, `host` or `host:port`.
@@ -79,7 +99,7 @@ impl DockerConfig {
     ///
     /// # Errors
     /// Fails if the credential helper does, or the file cannot be written.
-    pub async fn store(mut self, registry: &str, name: &str, token: &str) -> Result<(), DockerConfigError> {
+    pub async fn store(self, registry: &str, name: &str, token: &str) -> Result<(), DockerConfigError> {
         let login = if let Some(helper) = self.helper(registry) {
             helper.store_token(registry, token).await?;
             // `docker logout` looks for this entry.
@@ -87,6 +107,22 @@ impl DockerConfig {
         } else {
             json!({ "auth": BASE64.encode(format!("{name}:").as_bytes()), "identitytoken": token })
         };
+        self.insert(registry, login)
+    }
+
+    /// Stores a password as `docker login` does.
+    ///
+    /// # Errors
+    /// Fails if the helper fails, or the file cannot be written.
+    pub async fn store_password(self, registry: &str, name: &str, password: &str) -> Result<(), DockerConfigError> {
+        if let Some(helper) = self.helper(registry) {
+            helper.store(registry, name, password).await?;
+            return self.insert(registry, json!({}));
+        }
+        self.insert(registry, json!({ "auth": BASE64.encode(format!("{name}:{password}").as_bytes()) }))
+    }
+
+    fn insert(mut self, registry: &str, login: Value) -> Result<(), DockerConfigError> {
         match self.content.entry(LOGINS).or_insert_with(|| json!({})) {
             Value::Object(logins) => logins.insert(registry.to_owned(), login),
             other => Some(std::mem::replace(other, json!({ registry: login }))),
@@ -122,6 +158,10 @@ impl DockerConfig {
         let (name, password) = pair.split_once(':').filter(|(_, password)| !password.is_empty())?;
         Some(DockerLogin::Password { name: name.to_owned(), password: password.to_owned() })
     }
+}
+
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 /// The host of a key, which may be a URL.

@@ -132,7 +132,7 @@ pub enum CommandError {
     },
     /// The data folder belongs to no cluster, and the configuration lists no members.
     #[error(
-        "the data folder {} belongs to no cluster yet. To create a cluster, run `portolan cluster init`. To join one, \
+        "the data folder {} belongs to no cluster yet. To create a cluster, run `portolan cluster create`. To join one, \
          run the command that `portolan cluster token` prints on one of its nodes", data_dir.display()
     )]
     NoCluster {

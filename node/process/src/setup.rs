@@ -30,6 +30,8 @@ pub enum SetupTask {
         authority: AuthorityRow,
         /// Tokens for the nodes that are expected next.
         tokens: Vec<ExpectedToken>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        safeguards: Option<FoundingSafeguards>,
     },
     /// Join a cluster that has admitted the node.
     Join {
@@ -38,6 +40,16 @@ pub enum SetupTask {
         /// Members of the cluster. The node uses them until it has the state.
         members: Vec<KnownMember>,
     },
+}
+
+/// What `portolan cluster create` adds to a new cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FoundingSafeguards {
+    /// Of the first admin.
+    pub password_hash: String,
+    /// Whether pushes are to wait for two regions once there are three.
+    pub awaits_regions: bool,
 }
 
 /// A token that the first start creates.
@@ -142,9 +154,10 @@ mod tests {
         assert_eq!(serde_json::from_value::<ExpectedToken>(earlier).unwrap(), token);
         let authority = AuthorityRow { key: [9; 32], certificate: "PEM".to_owned(), chain: "PEM".to_owned() };
         let member = KnownMember { name: "eu-1".to_owned(), address: "10.0.0.1:7000".to_owned() };
-        for task in
-            [SetupTask::Found { authority, tokens: vec![token] }, SetupTask::Join { epoch: 3, members: vec![member] }]
-        {
+        for task in [
+            SetupTask::Found { authority, tokens: vec![token], safeguards: None },
+            SetupTask::Join { epoch: 3, members: vec![member] },
+        ] {
             let setup = NodeSetup { config: "/etc/portolan.toml".into(), task };
             setup.save(folder.path()).unwrap();
             assert_eq!(NodeSetup::load(folder.path()).unwrap(), Some(setup));

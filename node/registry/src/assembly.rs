@@ -12,11 +12,12 @@ use portolan_registry_base::settings::ReplicatedSettings;
 use portolan_registry_base::state::{IntentWaits, StateServices};
 use portolan_registry_base::tasks::RequestTasks;
 use portolan_registry_cluster::admin::ClusterAdmin;
+use portolan_registry_cluster::deferred_ack::DeferredAck;
 use portolan_registry_cluster::members::{DepartureTracker, Members};
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
 use portolan_registry_cluster::status::{
-    FailureProbe, LoadMeter, ReadinessCheck, StatusReports, StatusSources, TrafficCounters,
+    FailureProbe, LoadMeter, OWN_ACCESS, ReadinessCheck, StatusReports, StatusSources, TrafficCounters,
 };
 use portolan_registry_cluster::storage::StorageAdmin;
 use portolan_registry_cluster::tokens::JoinTokens;
@@ -186,6 +187,7 @@ pub(crate) struct ClusterLayer {
     pub(crate) members: Members,
     pub(crate) trust: Arc<TrustAdmin>,
     pub(crate) tokens: JoinTokens,
+    pub(crate) deferred_ack: Arc<DeferredAck>,
     pub(crate) storage: StorageAdmin,
     pub(crate) recovery: RecoveryServices,
     pub(crate) admin: ClusterAdmin,
@@ -197,6 +199,7 @@ impl ClusterLayer {
         content: &ContentLayer,
         access: &AccessLayer,
         capabilities: &CapabilityLayer,
+        node: AccessSetup,
     ) -> Self {
         let StateLayer { config, layers, state, credentials, stop, leaving, workers, .. } = base;
         let traffic = Arc::default();
@@ -204,6 +207,7 @@ impl ClusterLayer {
         let trust = TrustAdmin::new(&layers.consensus, state);
         let departures = DepartureTracker::new(Arc::clone(&layers.consensus));
         workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
+        let deferred_ack = DeferredAck::start(state, &node.data_dir, workers);
         let sources = StatusSources {
             load: LoadMeter::new(layers, &traffic, &content.shared.uploads),
             readiness: ReadinessCheck::new(layers, state, config.reads.clone(), leaving),
@@ -211,6 +215,8 @@ impl ClusterLayer {
             maintenance: Arc::clone(&maintenance),
             audit: Arc::clone(&access.audit),
             probes: vec![
+                FailureProbe::new(OWN_ACCESS, &access.control, AccessControl::own_mode),
+                FailureProbe::new("ack_deferred", &deferred_ack, DeferredAck::notice),
                 FailureProbe::new("users_missing", &access.people, People::missing_users),
                 FailureProbe::new("bucket_failing", &Arc::new(layers.clone()), LowerLayers::own_bucket_fault),
                 FailureProbe::new("credentials_unreadable", credentials, CredentialStore::failure),
@@ -226,7 +232,8 @@ impl ClusterLayer {
             reports: Arc::new(StatusReports::new(layers, state, sources, workers)),
             members: Members::new(layers, state, &departures, &trust, credentials),
             trust,
-            tokens: JoinTokens::new(layers, state),
+            tokens: JoinTokens::new(layers, state, node.join_options),
+            deferred_ack,
             storage: StorageAdmin::new(layers, state, credentials),
             recovery: RecoveryServices::new(layers, state, workers, stop),
             admin: ClusterAdmin::new(Arc::clone(&layers.consensus), state),

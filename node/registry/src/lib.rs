@@ -71,6 +71,7 @@ pub use portolan_registry_base::{config, error};
 pub use portolan_registry_cluster::admin::{
     ClusterAdmin, LeaderChange, LeaderChangeRequest, LeaderReport, UpgradeBlocker, UpgradeReport, UpgradeRequest,
 };
+pub use portolan_registry_cluster::deferred_ack::DeferredAck;
 pub use portolan_registry_cluster::members::{
     ChangeOptions, MemberAction, MemberChange, MemberReport, Members, MembersReport, VoterMode, VoterSettings,
     VotersReport,
@@ -110,8 +111,9 @@ pub use portolan_registry_deletion::gc::{
     RestoredImage, SharedBlob, TrashPull, TrashTarget, TrashedImage, UnfinishedPurge,
 };
 pub use portolan_registry_deletion::lifecycle::{
-    ImportedRules, LifecycleAdmin, LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, PullTimes,
-    RepoUsage, RetentionReport, TagRetention, UsageReport, UsageReports, import_rules, parse_rule, rule_text,
+    ImportedRules, LifecycleAdmin, LifecycleChange, LifecycleOrigin, LifecyclePrefixes, LifecycleReport,
+    LifecycleSettings, PullTimes, RepoUsage, RetentionReport, TagRetention, UsageReport, UsageReports, import_rules,
+    parse_rule, rule_text,
 };
 pub use portolan_registry_events::{
     CloudEvent, EventId, EventService, EventsPage, FeedRequest, FeedStart, WebhookAttempt, WebhookLog, WebhookName,

@@ -16,6 +16,7 @@ use portolan_registry_base::settings::ReplicatedSettings;
 use portolan_registry_base::state::{ChangeFence, RegionalChecks};
 use portolan_registry_base::telemetry;
 use portolan_registry_cluster::admin::ClusterAdmin;
+use portolan_registry_cluster::deferred_ack::DeferredAck;
 use portolan_registry_cluster::members::Members;
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
@@ -88,6 +89,8 @@ pub struct Registry {
     pub storage: StorageAdmin,
     /// Tokens for new members.
     pub tokens: JoinTokens,
+    /// The ack policy that a new cluster gets once its regions have joined.
+    pub deferred_ack: Arc<DeferredAck>,
     /// The CA that signs the certificates of the nodes.
     pub trust: Arc<TrustAdmin>,
     /// Who sends a request, and what they may do.
@@ -135,8 +138,8 @@ impl Registry {
         let base = StateLayer::start(config, layers);
         let content = ContentLayer::start(&base);
         let capabilities = CapabilityLayer::start(&base, &content, &setup);
-        let access = AccessLayer::start(&base, setup);
-        let cluster = ClusterLayer::start(&base, &content, &access, &capabilities);
+        let access = AccessLayer::start(&base, setup.clone());
+        let cluster = ClusterLayer::start(&base, &content, &access, &capabilities, setup);
         Arc::new(Self {
             repositories: capabilities.repositories,
             pulls: content.shared.pulls,
@@ -160,6 +163,7 @@ impl Registry {
             members: cluster.members,
             storage: cluster.storage,
             tokens: cluster.tokens,
+            deferred_ack: cluster.deferred_ack,
             trust: cluster.trust,
             access: access.control,
             principals: access.principals,

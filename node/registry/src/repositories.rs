@@ -3,6 +3,7 @@
 
 use portolan_oci::{ByteRanges, Digest, Reference, RepoName, Tag};
 use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::image::ImageRef;
 use portolan_registry_content::admission::WriteOrigin;
 use portolan_registry_content::list::{Listing, Lists, Referrer};
 use portolan_registry_content::pull::{BlobDownload, BlobStat, ManifestAnswer, Pulls};
@@ -104,5 +105,10 @@ impl Repositories {
             upstream.before_delete(repo, reference).await?;
         }
         self.deletions.delete_manifest(repo, reference, by).await
+    }
+
+    /// See [`Deletions::image_of`].
+    pub async fn image_of(&self, image: &ImageRef) -> Result<(Digest, Vec<Tag>), RegistryError> {
+        self.deletions.image_of(&image.repo, &image.reference).await
     }
 }

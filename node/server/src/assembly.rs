@@ -12,6 +12,7 @@
 
 use crate::boot::{StartProposal, VersionFence};
 use crate::condition::registry_url;
+use crate::enrollment::options::join_options;
 use crate::folder_history::{LocalFolderHistory, MemberAnswers};
 use crate::http_ports::{PublicPort, start_ops};
 use crate::listeners::{Listeners, NodeTls};
@@ -93,9 +94,7 @@ impl RunningNode {
         stop: &CancellationToken,
     ) -> Result<Self, CommandError> {
         let mut node_tls = NodeTls::load(&config)?;
-        data_dir::create(&config.node.data_dir)
-            .map_err(|source| CommandError::DataDir { path: config.node.data_dir.clone(), source })?;
-        let folder = DataDir::lock(&config.node.data_dir).map_err(CommandError::start("locking the data folder"))?;
+        let folder = lock_folder(&config.node.data_dir)?;
         let mut history = LocalFolderHistory::load(&config, config_path, &folder)?;
         master_key::check_folder(&config, &keys, &node_tls).await?;
         let known = bootstrap::known_identity(&config, &folder)?;
@@ -127,6 +126,7 @@ impl RunningNode {
         let (layers, registry) = start_layers(&config, admin, (&net, &storage), &local, setup.as_ref()).await?;
         let LowerLayers { consensus, replication, .. } = layers;
         let proposal = StartProposal::new(&consensus, answers.founding_level(), &net.peers, folder.path(), setup);
+        let proposal = proposal.secure(&consensus, &registry).await?;
         let fence = VersionFence::new(folder.path(), identity, Arc::clone(&net.peers));
         let mut background = start_background(&config, &local, &storage, metrics);
         watch_cluster(&mut background, &consensus, &net, &storage, (proposal, fence));
@@ -426,6 +426,11 @@ async fn start_layers(
     Ok((layers, registry))
 }
 
+fn lock_folder(path: &Path) -> Result<DataDir, CommandError> {
+    data_dir::create(path).map_err(|source| CommandError::DataDir { path: path.to_owned(), source })?;
+    DataDir::lock(path).map_err(CommandError::start("locking the data folder"))
+}
+
 /// What access control knows about this node.
 fn access_setup(config: &NodeConfig, admin: Option<AdminToken>) -> AccessSetup {
     AccessSetup {
@@ -434,6 +439,7 @@ fn access_setup(config: &NodeConfig, admin: Option<AdminToken>) -> AccessSetup {
         data_dir: config.node.data_dir.clone(),
         node: config.node.name.clone(),
         region: config.node.region.clone(),
+        join_options: join_options(config),
         is_own_address,
     }
 }

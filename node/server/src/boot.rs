@@ -1,6 +1,7 @@
 //! Commits this start to the replicated state, and passes the committed identities of the other nodes to the guard of
 //! the peer traffic.
 
+use crate::enrollment::safeguards::next_commands;
 use portolan_consensus::{AppliedChange, Consensus, ProposeError};
 use portolan_meta::command::{AuthorityCommand, Command, JoinCommand};
 use portolan_meta::id::NodeId;
@@ -12,7 +13,8 @@ use portolan_meta::row::{NodeRole, TokenRow};
 use portolan_meta::view::ViewError;
 use portolan_peer::{IdentityTable, Peers};
 use portolan_process::error::CommandError;
-use portolan_process::setup::{ExpectedToken, NodeSetup};
+use portolan_process::setup::{ExpectedToken, FoundingSafeguards, NodeSetup, SetupTask};
+use portolan_registry::Registry;
 use portolan_store::{FolderIdentity, StateDatabase};
 use portolan_trust::KeyFingerprint;
 use portolan_units::time;
@@ -40,6 +42,7 @@ pub(crate) struct StartProposal {
     /// may be asking already.
     tokens: Vec<Command>,
     boot: Command,
+    safeguards: Option<FoundingSafeguards>,
     peers: Arc<Peers>,
     /// The data folder, if it has a `setup.json` for this start.
     setup_folder: Option<PathBuf>,
@@ -60,8 +63,33 @@ impl StartProposal {
         let authority = authority.map(|authority| Command::Authority(Box::new(AuthorityCommand::Record(authority))));
         let now_ms = consensus.time().at_ms;
         let tokens = setup.iter().flat_map(NodeSetup::tokens).map(|token| create_token(token, now_ms)).collect();
-        let setup_folder = setup.map(|_| data_dir.to_owned());
-        Self { init, authority, tokens, boot, peers: Arc::clone(peers), setup_folder }
+        let setup_folder = setup.as_ref().map(|_| data_dir.to_owned());
+        let safeguards = match setup.map(|setup| setup.task) {
+            Some(SetupTask::Found { safeguards, .. }) => safeguards,
+            Some(SetupTask::Join { .. }) | None => None,
+        };
+        Self { init, authority, tokens, boot, safeguards, peers: Arc::clone(peers), setup_folder }
+    }
+
+    /// Closes a cluster of `portolan cluster create`. It has no other member yet, so this waits for nobody.
+    pub(crate) async fn secure(self, consensus: &Consensus, registry: &Registry) -> Result<Self, CommandError> {
+        const STEP: &str = "securing the new cluster";
+        let own =
+            consensus.local().read(|view| query::node(view, consensus.node())).map_err(CommandError::start(STEP))?;
+        let Some(wanted) = self.safeguards.as_ref().filter(|_| own.is_none()) else { return Ok(self) };
+        if wanted.awaits_regions {
+            registry.deferred_ack.begin().map_err(CommandError::start(STEP))?;
+        }
+        let mut commands = Vec::from_iter(self.init.clone());
+        while !commands.is_empty() {
+            for command in &commands {
+                if let Outcome::Refused(refusal) = propose_until_committed(consensus, command).await {
+                    return Err(CommandError::start(STEP)(refusal));
+                }
+            }
+            commands = consensus.local().read(|view| next_commands(view, wanted)).map_err(CommandError::start(STEP))?;
+        }
+        Ok(self)
     }
 }
 

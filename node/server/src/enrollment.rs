@@ -11,6 +11,8 @@
 pub mod create;
 pub mod folder;
 pub mod join;
+pub mod options;
+pub mod safeguards;
 
 use crate::http_ports::{ServingRegistry, start_ops};
 use crate::listeners;
@@ -278,7 +280,7 @@ impl WaitingNode<'_> {
         let (certificate, chain) = (authority.certificate().to_owned(), authority.chain().to_owned());
         let row = AuthorityRow { key: authority.fingerprint().0, certificate, chain };
         let tokens = secret.map(expected_token).into_iter().collect();
-        self.folder.begin(Path::new(""), SetupTask::Found { authority: row, tokens })?;
+        self.folder.begin(Path::new(""), SetupTask::Found { authority: row, tokens, safeguards: None })?;
         save_certificates(self.trust, &authority, &self.key, &id).map_err(SetupError::Trust)?;
         let names = self.server.as_ref().map(|server| server.names.as_slice()).unwrap_or_default();
         save_server_certificate(self.trust, &authority, names).map_err(SetupError::Trust)?;

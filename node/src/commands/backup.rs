@@ -35,7 +35,7 @@ use portolan_cli::commands::admin_api::print_result;
 use portolan_cli::commands::formatting::milliseconds;
 use portolan_cli::commands::terminal::print_line;
 use portolan_config::own_node::own_data_dir;
-use portolan_process::error::{CommandError, chain};
+use portolan_process::error::{CommandError, UsageError, chain};
 use portolan_process::shutdown::StopSignal;
 use portolan_registry::BackupNote;
 use portolan_units::rounded;
@@ -44,6 +44,7 @@ use retention::remove_old_backups;
 use session::BackupSession;
 use std::convert::Infallible;
 use std::future::pending;
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -63,6 +64,10 @@ const PAUSES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(600)
 pub(crate) async fn run(args: &BackupArgs) -> Result<(), CommandError> {
     if args.list {
         return Ok(listing::print_backups(&args.target, args.query.json).await?);
+    }
+    let name = &args.target.target;
+    if ["ls", "list", "status"].contains(&name.as_str()) && !args.retire && !Path::new(name).exists() {
+        return Err(CommandError::Usage(UsageError::CommandAsTarget(name.clone())));
     }
     let client = NodeClient::from_args(&args.query.server)?;
     if args.retire {

@@ -1,4 +1,4 @@
-//! `portolan cluster init`.
+//! `portolan cluster init`, and what each way to found a cluster does.
 
 use super::new_node::{Membership, NewNode, wait_for_service};
 use portolan_cli::cli::InitArgs;
@@ -6,8 +6,9 @@ use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_cli::commands::token::join_command;
 use portolan_meta::row::{AuthorityRow, NodeRole};
 use portolan_process::error::{CommandError, SetupError};
-use portolan_process::setup::{ExpectedToken, SetupTask};
+use portolan_process::setup::{ExpectedToken, FoundingSafeguards, SetupTask};
 use portolan_server::enrollment::create::{FIRST, save_certificates, save_server_certificate};
+use portolan_server::enrollment::options::join_options;
 use portolan_trust::{Authority, JoinToken, NodeKey, TokenId, TokenSecret};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -22,21 +23,38 @@ const TOKEN_TTL_MS: u64 = 86_400_000;
 /// # Errors
 /// Fails if the data folder or the configuration is in use, or a file cannot be written.
 pub(crate) fn run(args: &InitArgs) -> Result<(), CommandError> {
+    found(args, None)
+}
+
+/// What `portolan cluster create` adds to the cluster and to the output.
+pub(super) struct FoundingChoices {
+    pub(super) safeguards: FoundingSafeguards,
+    pub(super) text: String,
+    pub(super) fields: Vec<(&'static str, Value)>,
+}
+
+pub(super) fn found(args: &InitArgs, choices: Option<FoundingChoices>) -> Result<(), CommandError> {
     // Otherwise only the start of the node would fail.
     args.node.master_key.source().read()?;
     let node = NewNode::prepare(&args.node, true)?;
     let id = ulid::Ulid::new().to_string();
     let authority = create_authority(args, &id)?;
     node.check_ports(&node.peer_address(None)?)?;
-    let cluster = NewCluster::create(&node, id, (&args.region, &args.expect), &authority, || Ok(()))?;
+    let safeguards = choices.as_ref().map(|choices| choices.safeguards.clone());
+    let cluster = NewCluster::create(&node, id, (&args.region, &args.expect), &authority, safeguards, || Ok(()))?;
     let has_service = node.has_service();
     if args.node.json {
-        print_line(&cluster.start_for_script(node).to_string())?;
+        let mut summary = cluster.start_for_script(node);
+        for (name, value) in choices.into_iter().flat_map(|choices| choices.fields) {
+            summary[name] = value;
+        }
+        print_line(&summary.to_string())?;
         return wait_for_service(has_service, true);
     }
     let (id, name, region) = (&cluster.id, paint(&node.name, Colour::Strong), &args.region);
     let headline = format!("created cluster {id} with the node {name} in {region}");
-    print_line(&format!("{headline}\n{}", cluster.start(node)))?;
+    let chosen = choices.map(|choices| choices.text).unwrap_or_default();
+    print_line(&format!("{headline}\n{}{chosen}", cluster.start(node)))?;
     wait_for_service(has_service, false)
 }
 
@@ -46,6 +64,7 @@ pub(super) struct NewCluster<'a> {
     region: &'a str,
     peer_address: String,
     tokens: Vec<JoinToken>,
+    join_options: String,
 }
 
 impl<'a> NewCluster<'a> {
@@ -59,6 +78,7 @@ impl<'a> NewCluster<'a> {
         id: String,
         (region, expect): (&'a str, &[String]),
         authority: &Authority,
+        safeguards: Option<FoundingSafeguards>,
         place_data: impl FnOnce() -> Result<(), CommandError>,
     ) -> Result<Self, CommandError> {
         let peer_address = node.peer_address(None)?;
@@ -67,14 +87,14 @@ impl<'a> NewCluster<'a> {
         let expected = tokens.iter().map(expected_token).collect();
         let (ca, certificate, chain) = (authority.fingerprint().0, authority.certificate(), authority.chain());
         let row = AuthorityRow { key: ca, certificate: certificate.to_owned(), chain: chain.to_owned() };
-        node.begin(SetupTask::Found { authority: row, tokens: expected })?;
+        node.begin(SetupTask::Found { authority: row, tokens: expected, safeguards })?;
         place_data()?;
         save_certificates(&node.trust, authority, &key, &id).map_err(SetupError::Trust)?;
         save_server_certificate(&node.trust, authority, &node.server_names(&peer_address))
             .map_err(SetupError::Trust)?;
-        let cluster = Self { id, region, peer_address, tokens };
-        node.finish(&cluster.first_member())?;
-        Ok(cluster)
+        let cluster = Self { id, region, peer_address, tokens, join_options: String::new() };
+        let config = node.finish(&cluster.first_member())?;
+        Ok(Self { join_options: join_options(&config), ..cluster })
     }
 
     fn first_member(&self) -> Membership<'_> {
@@ -96,7 +116,7 @@ impl<'a> NewCluster<'a> {
             let region = token.region.as_deref().unwrap_or_default();
             text.push_str(&format!(
                 "\n\nthen, within 24 hours, run this on a machine in {region}:\n  {}",
-                join_command(token)
+                join_command(token, &self.join_options)
             ));
         }
         text
@@ -105,7 +125,7 @@ impl<'a> NewCluster<'a> {
     /// Like [`Self::start`], for scripts.
     pub(super) fn start_for_script(&self, node: NewNode<'_>) -> Value {
         let mut summary = node.start_for_script(&self.first_member());
-        summary["tokens"] = self.tokens.iter().map(describe_token).collect();
+        summary["tokens"] = self.tokens.iter().map(|token| describe_token(token, &self.join_options)).collect();
         summary
     }
 }
@@ -135,8 +155,8 @@ fn token_for(region: &str, authority: &Authority, peer_address: &str) -> JoinTok
 }
 
 /// A token for scripts, as `portolan cluster token --json` prints it.
-fn describe_token(token: &JoinToken) -> Value {
-    json!({ "region": token.region, "token": token.to_string(), "join": join_command(token) })
+fn describe_token(token: &JoinToken, options: &str) -> Value {
+    json!({ "region": token.region, "token": token.to_string(), "join": join_command(token, options) })
 }
 
 /// What the first start commits. The secret is only in the output of the command.

@@ -38,6 +38,7 @@ pub(crate) async fn run(args: &JoinArgs) -> Result<(), CommandError> {
     let node = NewNode::prepare(&args.node, false)?;
     let peer_address = node.peer_address(resolve(&token.seeds).await)?;
     node.check_ports(&peer_address)?;
+    node.check_client_certificate(&region, &peer_address)?;
     let key = join::load_or_create_key(&node.trust).map_err(SetupError::Trust)?;
     let server_names = node.server_names(&peer_address);
     let call = JoinCall {

@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod config;
+pub(crate) mod create;
 mod demo;
 pub(crate) mod dev;
 pub(crate) mod drill;

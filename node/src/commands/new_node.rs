@@ -17,6 +17,7 @@ use portolan_process::error::{CommandError, SetupError};
 use portolan_process::restored_data::{RESTORED, remove_remains, restoring};
 use portolan_process::setup::{NodeSetup, SetupTask};
 use portolan_server::enrollment::folder::{IDENTITY, NewNodeFolder};
+use portolan_server::enrollment::options::shell_word;
 use portolan_server::listeners::is_taken;
 use portolan_store::{DataDir, FolderIdentity};
 use portolan_trust::TrustFolder;
@@ -79,6 +80,13 @@ impl<'a> NewNode<'a> {
         }
         if config.exists() && setup.is_none_or(|setup| setup.config != config) {
             return Err(SetupError::ConfigExists(config).into());
+        }
+        if founds_cluster && identity.is_some() {
+            eprintln!(
+                "warning: a new cluster replaces the one in {}, which has never started; its options, its password \
+                 and its join commands no longer apply",
+                data_dir.display()
+            );
         }
         Ok(Self { args, folder: NewNodeFolder::new(folder), config, name, trust: TrustFolder::new(&data_dir) })
     }
@@ -188,17 +196,18 @@ impl<'a> NewNode<'a> {
     /// # Errors
     /// Fails if a file cannot be written, or the configuration is not valid, for example because of the certificate for
     /// clients.
-    pub(super) fn finish(&self, member: &Membership<'_>) -> Result<(), CommandError> {
+    pub(super) fn finish(&self, member: &Membership<'_>) -> Result<NodeConfig, CommandError> {
         let data_dir = self.folder.path();
         let text = self.config_text(member);
         if let Some(folder) = self.config.parent() {
             std::fs::create_dir_all(folder).map_err(SetupError::file(folder))?;
         }
         portolan_durable::replace(&self.config, text.as_bytes(), 0o644).map_err(SetupError::file(&self.config))?;
-        NodeConfig::parse(&text, [])
+        let config = NodeConfig::parse(&text, [])
             .map_err(|problems| CommandError::Config { path: self.config.clone(), problems })?;
         self.folder.finish(member.cluster_id, member.id)?;
-        Ok(give_to_folder_owner(data_dir).map_err(SetupError::file(data_dir))?)
+        give_to_folder_owner(data_dir).map_err(SetupError::file(data_dir))?;
+        Ok(config)
     }
 
     fn config_text(&self, member: &Membership<'_>) -> String {
@@ -215,6 +224,7 @@ impl<'a> NewNode<'a> {
             peer_listen: listen_address(member.peer_address),
             public: self.args.public,
             ops: self.args.ops,
+            enforces_roles: self.args.enforces_roles(),
             tls: renewed.or_else(|| self.args.tls_cert.as_deref().zip(self.args.tls_key.as_deref())),
         };
         text.render() + &encryption_table(&self.args.master_key.source())
@@ -248,23 +258,36 @@ impl<'a> NewNode<'a> {
         let public = self.args.public;
         let access = if public.ip().is_loopback() {
             "for this machine only; [public] and [auth] in the configuration open it to others"
+        } else if self.args.enforces_roles() {
+            "where each client needs a role"
         } else {
-            "where every client may push, pull and delete until you run `portolan access enforce`"
+            "where every client may push, pull and delete, unless the cluster is closed (`portolan access enforce`)"
         };
         let clients = if self.args.https {
             let ca = self.trust.paths().roots.display().to_string();
             format!(
-                "\n\nlet clients trust the registry:\n  portolan client-config all --name HOST:{} --ca {ca}",
+                "\n\nlet clients trust the registry:\n  portolan client-config all --name {}:{} --ca {ca}",
+                self.args.https_names.first().map_or("HOST", String::as_str),
                 public.port()
             )
+        } else if scheme == "http" && !public.ip().is_loopback() {
+            "\n\nwithout --https, passwords are readable on the network".to_owned()
         } else {
             String::new()
+        };
+        let commands = if self.config == Path::new(DEFAULT_CONFIG) {
+            String::new()
+        } else {
+            format!(
+                "\n\nlet the commands on this machine find the node:\n  export PORTOLAN_CONFIG={}",
+                shell_word(&config)
+            )
         };
         format!(
             "configuration: {config}\n\
              data folder:   {data_dir}\n\
              registry:      {scheme}://{public}, {access}\n\n\
-             {}{clients}",
+             {}{commands}{clients}",
             self.release().describe()
         )
     }

@@ -472,6 +472,7 @@ impl Cluster {
 
     fn access_setup(&self, node: u64) -> AccessSetup {
         AccessSetup {
+            join_options: String::new(),
             auth: self.setup.auth.clone(),
             admin: AdminToken::new(ADMIN_TOKEN),
             data_dir: self.folder(node).to_owned(),

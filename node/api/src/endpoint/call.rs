@@ -56,6 +56,11 @@ impl AdminCall {
         }
     }
 
+    /// Also tells the audit log.
+    pub(crate) fn is_dry_run(&self) -> Result<bool, ApiError> {
+        self.flag("dry_run").inspect(|is_dry_run| self.detail.set_dry_run(*is_dry_run))
+    }
+
     /// A query parameter that the request must have. `advice` says what to give.
     pub(crate) fn required(&self, key: &'static str, advice: &str) -> Result<&str, ApiError> {
         self.query.get(key).ok_or_else(|| ApiError::missing(key, advice))

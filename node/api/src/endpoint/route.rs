@@ -32,6 +32,7 @@ impl AdminRight {
     pub(crate) const ADMINS: Self = Self::Fixed(Need::Cluster(&[Role::Admin]));
     pub(crate) const READERS: Self = Self::OnSubject { role: Role::Reader, roles: &[] };
     pub(crate) const READERS_OR_OBSERVERS: Self = Self::OnSubject { role: Role::Reader, roles: OBSERVING };
+    pub(crate) const WRITERS: Self = Self::OnSubject { role: Role::Writer, roles: &[Role::Admin] };
     pub(crate) const MAINTAINERS: Self = Self::OnSubject { role: Role::Maintainer, roles: &[Role::Admin] };
     pub(crate) const MAINTAINERS_OR_OBSERVERS: Self = Self::OnSubject { role: Role::Maintainer, roles: OBSERVING };
     pub(crate) const MAINTAINERS_OR_OPERATORS: Self =

@@ -1,6 +1,6 @@
 //! `/api/v1/access`: how the cluster treats requests without the necessary role, and the keys of its tokens.
 
-use super::shared::{ACCESS_KEPT, BAD_ACCESS};
+use super::shared::{ACCESS_KEPT, BAD_ACCESS, CHECK_ONLY};
 use crate::endpoint::ParameterKind::Flag;
 use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use http::Method;
@@ -18,6 +18,7 @@ pub const READ_ACCESS: AdminEndpoint<AccessReport> =
 pub const SET_ACCESS: AdminEndpoint<AccessChanged, AccessSettings> =
     AdminRoute::new(&Method::PUT, "access", "setAccess", AdminRight::ADMINS)
         .summary("Replace the settings of access control for the whole cluster.")
+        .takes(&[CHECK_ONLY])
         .accepts("AccessWanted")
         .returns(&[(
             200,
@@ -28,7 +29,7 @@ pub const SET_ACCESS: AdminEndpoint<AccessChanged, AccessSettings> =
         .handled_by(|call, (), wanted| {
             Box::pin(async move {
                 call.detail.set(&[("mode", wanted.mode.name())]);
-                Ok(call.registry.principals.set_access(&call.identity, &wanted).await?)
+                Ok(call.registry.principals.set_access(&call.identity, &wanted, call.is_dry_run()?).await?)
             })
         });
 

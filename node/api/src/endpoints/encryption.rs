@@ -53,7 +53,7 @@ pub const SET_ENCRYPTION: AdminEndpoint<RevisedReply<EncryptionReport>, Encrypti
         .refuses(&[BAD_ACCESS, ENCRYPTION_KEPT, SETTINGS_CHANGED])
         .handled_by(|call, (), wanted| {
             Box::pin(async move {
-                let (expected, dry_run) = (revision_condition(&call.parts.headers), call.flag("dry_run")?);
+                let (expected, dry_run) = (revision_condition(&call.parts.headers), call.is_dry_run()?);
                 let scopes: Vec<_> = wanted.scopes.iter().map(|place| OpenEnum::from(*place).to_string()).collect();
                 call.detail.set(&[("scopes", &scopes.join(",")), ("dry_run", &dry_run.to_string())]);
                 let report = call.registry.credentials.set_encryption(&wanted, expected, dry_run).await?;
@@ -79,7 +79,7 @@ pub const ROTATE_DATA_KEY: AdminEndpoint<EncryptionReport> =
                         return Err(ApiError::Query { key: "rewrite", reason });
                     }
                 };
-                let report = call.registry.credentials.rotate(target, call.flag("dry_run")?).await?;
+                let report = call.registry.credentials.rotate(target, call.is_dry_run()?).await?;
                 call.detail.add(&[("master_key", report.master_key.as_deref().unwrap_or_default())]);
                 Ok(report)
             })

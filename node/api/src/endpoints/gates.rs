@@ -80,7 +80,7 @@ pub const LIST_SIGNERS: AdminEndpoint<AgedReply<SignersReport>> =
 pub const SET_SIGNER: AdminEndpoint<RevisedReply<SignerReport>, SignerSettings, SignerName> =
     AdminRoute::new(&Method::PUT, "signers", "setSigner", AdminRight::MAINTAINERS)
         .summary("Create or replace a signer.")
-        .takes(&[PREFIX, SIGNER, IF_MATCH])
+        .takes(&[PREFIX, SIGNER, DRY_RUN, IF_MATCH])
         .accepts("SignerWanted")
         .up_to(SIGNER_BODY_BYTES)
         .returns(&[(200, "The signer.")])
@@ -178,7 +178,7 @@ async fn set_gate(
 
 pub(super) fn edit(call: &AdminCall) -> Result<GateEdit, ApiError> {
     let expected = headers::revision_condition(&call.parts.headers);
-    Ok(GateEdit { by: call.by(), expected, is_dry_run: call.flag("dry_run")? })
+    Ok(GateEdit { by: call.by(), expected, is_dry_run: call.is_dry_run()? })
 }
 
 pub(super) fn is_observer(call: &AdminCall) -> Result<bool, ApiError> {

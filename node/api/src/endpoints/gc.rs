@@ -115,7 +115,7 @@ async fn restore_images(
     target: TrashTarget,
     mut wanted: RestoreRequest,
 ) -> Result<RestoreReport, ApiError> {
-    wanted.dry_run |= call.flag("dry_run")?;
+    wanted.dry_run |= call.is_dry_run()?;
     let (key, value) = parameter(&target);
     let within_ms = wanted.within_ms.map(|within_ms| within_ms.to_string());
     let flags = [("by_rule", wanted.by_rule), ("dry_run", wanted.dry_run)];
@@ -126,7 +126,7 @@ async fn restore_images(
 }
 
 async fn purge_images(call: AdminCall, target: TrashTarget, mut wanted: PurgeRequest) -> Result<PurgeReport, ApiError> {
-    wanted.dry_run |= call.flag("dry_run")?;
+    wanted.dry_run |= call.is_dry_run()?;
     let (key, value) = parameter(&target);
     call.detail.set(&[(key, &value), ("reason", &wanted.reason)]);
     if wanted.dry_run {

@@ -1,17 +1,33 @@
 //! `/api/v1/lifecycle`: retention rules, immutable tags, quota and restore window of repositories, by prefix.
 
-use super::shared::{BAD_DELETION, BAD_REQUEST, DELETION_KEPT, DRY_RUN, IF_MATCH, PREFIX, SETTINGS_CHANGED};
+use super::shared::{
+    BAD_DELETION, BAD_REQUEST, DELETION_KEPT, DRY_RUN, IF_MATCH, PREFIX, PREFIX_BELOW, SETTINGS_CHANGED, UPGRADE_FIRST,
+};
 use crate::endpoint::ParameterKind::Flag;
-use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, TaggedReply};
+use crate::endpoint::{
+    AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, OptionalPrefix, TaggedReply,
+};
 use crate::errors::ApiError;
 use crate::headers;
 use http::Method;
 use portolan_auth::Need;
 use portolan_registry::{
-    DeletionError, LifecycleChange, LifecycleReport, LifecycleSettings, RegistryError, RepoPrefix, Role,
+    DeletionError, LifecycleChange, LifecyclePrefixes, LifecycleReport, LifecycleSettings, RegistryError, RepoPrefix,
+    Role,
 };
 
-pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_LIFECYCLE, &SET_LIFECYCLE, &CLEAR_LIFECYCLE];
+pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] =
+    &[&READ_LIFECYCLE, &SET_LIFECYCLE, &CLEAR_LIFECYCLE, &LIST_LIFECYCLES];
+
+pub const LIST_LIFECYCLES: AdminEndpoint<LifecyclePrefixes, (), OptionalPrefix> =
+    AdminRoute::new(&Method::GET, "lifecycle/prefixes", "listLifecycles", AdminRight::READERS_OR_OBSERVERS)
+        .summary("List the prefixes with retention rules, immutable tags, a quota or a restore window.")
+        .takes(&[PREFIX_BELOW])
+        .returns(&[(200, "The settings of this prefix and below it, confirmed by the leader.")])
+        .refuses(&[BAD_REQUEST, UPGRADE_FIRST])
+        .handled_by(|call, OptionalPrefix(below), ()| {
+            Box::pin(async move { Ok(call.registry.lifecycle.prefixes(&below).await?) })
+        });
 
 pub const READ_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleReport>, (), RepoPrefix> =
     AdminRoute::new(&Method::GET, "lifecycle", "readLifecycle", AdminRight::READERS_OR_OBSERVERS)
@@ -61,7 +77,7 @@ async fn change(
     prefix: RepoPrefix,
     settings: LifecycleSettings,
 ) -> Result<TaggedReply<LifecycleChange>, ApiError> {
-    let options = (call.flag("dry_run")?, call.flag("all")?);
+    let options = (call.is_dry_run()?, call.flag("all")?);
     let fields = audited_fields(&prefix, &settings, options.0);
     call.detail.set(&fields.iter().map(|(name, value)| (*name, value.as_str())).collect::<Vec<_>>());
     let (lifecycle, only_if) = (&call.registry.lifecycle, headers::settings_condition(&call.parts.headers));

@@ -6,6 +6,7 @@ pub mod backup;
 pub mod bandwidth;
 pub mod catalog;
 pub mod cluster;
+pub mod deletes;
 pub mod description;
 pub mod device;
 pub mod drill;
@@ -70,7 +71,7 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
     (
         "deletion",
         "Retention, the trash, the garbage collection, holds, quotas, and the size of repositories.",
-        &[gc::ENDPOINTS, usage::ENDPOINTS, lifecycle::ENDPOINTS, holds::ENDPOINTS],
+        &[gc::ENDPOINTS, usage::ENDPOINTS, lifecycle::ENDPOINTS, holds::ENDPOINTS, deletes::ENDPOINTS],
     ),
     (
         "access",

@@ -143,7 +143,7 @@ pub const SET_VOTERS: AdminEndpoint<TaggedReply<VotersReport>, VoterSettings> =
         .refuses(&[BAD_SETTINGS, VOTERS_KEPT, SETTINGS_CHANGED])
         .handled_by(|call, (), wanted| {
             Box::pin(async move {
-                let (dry_run, only_if) = (call.flag("dry_run")?, headers::settings_condition(&call.parts.headers));
+                let (dry_run, only_if) = (call.is_dry_run()?, headers::settings_condition(&call.parts.headers));
                 Ok(tagged(call.registry.members.set_voters(&wanted, only_if.as_deref(), &call.by(), dry_run).await?))
             })
         });
@@ -183,7 +183,7 @@ const VOTERS_KEPT: ApiRefusal = ApiRefusal(
 
 /// Responds once the change is committed. The cluster then follows it. Each operation takes only some parameters.
 async fn change(call: AdminCall, action: MemberAction) -> Result<MemberChange, ApiError> {
-    let (dry_run, is_lost, compromised) = (call.flag("dry_run")?, call.flag("lost")?, call.flag("compromised")?);
+    let (dry_run, is_lost, compromised) = (call.is_dry_run()?, call.flag("lost")?, call.flag("compromised")?);
     let others = call.query.get("with").unwrap_or_default();
     let together_with = others.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
     let options = ChangeOptions { dry_run, together_with, compromised };

@@ -79,7 +79,7 @@ impl EndpointSubject for PastSubject {
 
 /// Without a tag in the request, all tags of the repository return.
 async fn roll_back(call: AdminCall, image: ImageRef) -> Result<PastTagsReport, ApiError> {
-    let (at_ms, is_dry_run, tag) = (moment(&call)?, call.flag("dry_run")?, named_tag(&call, &image)?);
+    let (at_ms, is_dry_run, tag) = (moment(&call)?, call.is_dry_run()?, named_tag(&call, &image)?);
     let text = call.query.get("image").unwrap_or_default();
     let is_given = tag.as_str() != LATEST || text.ends_with(&format!(":{LATEST}"));
     let given = ["image", "at", "dry_run", "override"].into_iter().filter_map(|key| Some((key, call.query.get(key)?)));

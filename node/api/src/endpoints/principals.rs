@@ -288,7 +288,7 @@ async fn change(call: AdminCall, kind: PrincipalKind, wanted: PrincipalSettings)
 }
 
 async fn remove(call: AdminCall, kind: PrincipalKind) -> Result<PrincipalChange, ApiError> {
-    Ok(call.registry.principals.remove(&call.identity, kind, &call.name, call.flag("dry_run")?).await?)
+    Ok(call.registry.principals.remove(&call.identity, kind, &call.name, call.is_dry_run()?).await?)
 }
 
 /// The changes, for the audit log. A new password is only mentioned.

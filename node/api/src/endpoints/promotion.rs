@@ -70,7 +70,7 @@ async fn promote(call: AdminCall, wanted: PromotionRequest) -> Result<PromotionR
         }
     }
     let overriding = overriding(&call, wanted.override_reason.as_deref(), pairs.iter().map(|pair| &pair.repo))?;
-    let release = Promotion { pairs, by: call.by(), overriding, is_dry_run: call.flag("dry_run")? };
+    let release = Promotion { pairs, by: call.by(), overriding, is_dry_run: call.is_dry_run()? };
     let outcome = Box::pin(call.registry.gates.promotions.promote(&release)).await;
     match &outcome {
         Ok(report) => call.detail.add(&[("warning", &report.warnings.join(". "))]),

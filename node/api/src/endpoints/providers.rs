@@ -1,6 +1,6 @@
 //! `/api/v1/providers`: the identity providers of the cluster.
 
-use super::shared::{ACCESS_KEPT, ACCOUNT_PATTERN, BAD_ACCESS, NO_SUCH_PRINCIPAL};
+use super::shared::{ACCESS_KEPT, ACCOUNT_PATTERN, BAD_ACCESS, CHECK_ONLY, NO_SUCH_PRINCIPAL};
 use crate::endpoint::ParameterKind::{Flag, Matching};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use crate::errors::ApiError;
@@ -26,7 +26,7 @@ pub const READ_PROVIDER: AdminEndpoint<ProvidersReport> =
 pub const SET_PROVIDER: AdminEndpoint<ProvidersReport, ProviderSettings> =
     AdminRoute::new(&Method::PUT, "providers/{name}", "setProvider", AdminRight::ADMINS)
         .summary("Create an identity provider, or replace its settings. The node connects to it first.")
-        .takes(&[PROVIDER, UNCHECKED])
+        .takes(&[PROVIDER, UNCHECKED, CHECK_ONLY])
         .accepts("ProviderWanted")
         .returns(&[(200, "The settings are committed.")])
         .refuses(&[BAD_ACCESS, ACCESS_KEPT])
@@ -43,7 +43,7 @@ pub const REMOVE_PROVIDER: AdminEndpoint<ProvidersReport> =
                 Ok(call
                     .registry
                     .principals
-                    .set_provider(&call.identity, &call.name, None, call.flag("unchecked")?)
+                    .set_provider(&call.identity, &call.name, None, call.flag("unchecked")?, false)
                     .await?)
             })
         });
@@ -73,7 +73,11 @@ async fn set_provider(call: AdminCall, wanted: ProviderSettings) -> Result<Provi
     call.detail.set(&[audited_address(&wanted), ("unchecked", if unchecked { "true" } else { "false" })]);
     // Limits the connections to providers.
     let _slot = call.transfers.reports.take().await?;
-    Ok(call.registry.principals.set_provider(&call.identity, &call.name, Some(&wanted), unchecked).await?)
+    Ok(call
+        .registry
+        .principals
+        .set_provider(&call.identity, &call.name, Some(&wanted), unchecked, call.is_dry_run()?)
+        .await?)
 }
 
 /// Who identifies people and programs from now on, for the audit log. A URL with a password is invalid, but the log

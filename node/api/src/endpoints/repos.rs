@@ -36,7 +36,7 @@ pub const SET_REPOS: AdminEndpoint<SettingsChange, RepoSettings, RepoPrefix> =
         )])
         .refuses(&[BAD_SETTINGS, NOT_HERE])
         .handled_by(|call, prefix, wanted| {
-            Box::pin(async move { Ok(call.registry.settings.set_repos(&prefix, wanted, call.flag("dry_run")?).await?) })
+            Box::pin(async move { Ok(call.registry.settings.set_repos(&prefix, wanted, call.is_dry_run()?).await?) })
         });
 
 pub const CLEAR_REPOS: AdminEndpoint<SettingsChange, (), RepoPrefix> =
@@ -46,7 +46,7 @@ pub const CLEAR_REPOS: AdminEndpoint<SettingsChange, (), RepoPrefix> =
         .returns(&[(200, "The settings are removed on every node that the warnings do not name.")])
         .refuses(&[BAD_REQUEST, NO_SETTINGS, NOT_HERE])
         .handled_by(|call, prefix, ()| {
-            Box::pin(async move { Ok(call.registry.settings.clear_repos(&prefix, call.flag("dry_run")?).await?) })
+            Box::pin(async move { Ok(call.registry.settings.clear_repos(&prefix, call.is_dry_run()?).await?) })
         });
 
 const PAGE_SIZE: ApiParameter = ApiParameter::new(

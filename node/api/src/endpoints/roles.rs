@@ -80,7 +80,7 @@ const ACTION: ApiParameter =
 const REPO: ApiParameter = ApiParameter::new("repo", TextUpTo(255), "The repository, which need not exist.").required();
 
 async fn grant_role(call: AdminCall, wanted: GrantRequest) -> Result<GrantsChange, ApiError> {
-    let is_dry_run = call.flag("dry_run")?;
+    let is_dry_run = call.is_dry_run()?;
     let GrantRequest { prefix, principal, role, .. } = &wanted;
     let fields = [("prefix", prefix.as_str()), ("principal", principal.as_str()), ("role", role.name())];
     let dry_run = is_dry_run.then_some(("dry_run", "true"));
@@ -93,7 +93,7 @@ async fn revoke_role(call: AdminCall) -> Result<GrantsChange, ApiError> {
     let principal = call.required("principal", "give the name of a user, robot or group")?;
     let prefix = RepoPrefix::parse(prefix)?;
     let role = call.query.get("role").map(role).transpose()?;
-    Ok(call.registry.principals.revoke(&call.identity, &prefix, principal, role, call.flag("dry_run")?).await?)
+    Ok(call.registry.principals.revoke(&call.identity, &prefix, principal, role, call.is_dry_run()?).await?)
 }
 
 async fn explain_role(call: AdminCall) -> Result<Explanation, ApiError> {

@@ -235,7 +235,7 @@ fn given<'q>(query: &'q Query, key: &str) -> Option<&'q str> {
 
 fn edit(call: &AdminCall) -> Result<ScanEdit, ApiError> {
     let expected = headers::revision_condition(&call.parts.headers);
-    Ok(ScanEdit { by: call.by(), expected, is_dry_run: call.flag("dry_run")? })
+    Ok(ScanEdit { by: call.by(), expected, is_dry_run: call.is_dry_run()? })
 }
 
 fn audit(call: &AdminCall, exception: &ExceptionReport) {

@@ -10,6 +10,11 @@ pub(super) const ACCOUNT_PATTERN: &str = "^[A-Za-z0-9][A-Za-z0-9._@+-]{0,127}$";
 
 pub(super) const DRY_RUN: ApiParameter =
     ApiParameter::new("dry_run", Flag, "true: only check the change. The response is the same, and nothing changes.");
+pub(super) const CHECK_ONLY: ApiParameter = ApiParameter::new(
+    "dry_run",
+    Flag,
+    "true: only check the change, without a connection to another server. The response has the present settings.",
+);
 pub(super) const IF_MATCH: ApiParameter = ApiParameter::new(
     "If-Match",
     Text,

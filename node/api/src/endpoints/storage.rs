@@ -48,7 +48,7 @@ pub const SET_STORAGE: AdminEndpoint<RevisedReply<StorageChange>, StorageRequest
         .refuses(&[BAD_ACCESS, STORAGE_KEPT, SETTINGS_CHANGED])
         .handled_by(|call, (), wanted| {
             Box::pin(async move {
-                let (expected, dry_run) = (revision_condition(&call.parts.headers), call.flag("dry_run")?);
+                let (expected, dry_run) = (revision_condition(&call.parts.headers), call.is_dry_run()?);
                 let change = call.registry.storage.set(&call.name, wanted.clone(), expected, dry_run).await?;
                 let credentials = wanted.credentials.map(|_| "new").or(wanted.machine_credentials.then_some("machine"));
                 // Only now, because a URL that was refused may contain a password.

@@ -1,6 +1,6 @@
 //! `/api/v1/upstreams`: caches of other registries, imports and migrations.
 
-use super::shared::{BAD_ACCESS, DRY_RUN, PREFIX};
+use super::shared::{BAD_ACCESS, CHECK_ONLY, DRY_RUN, PREFIX};
 use crate::endpoint::ParameterKind::Flag;
 use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, EndpointSubject};
 use http::Method;
@@ -28,7 +28,7 @@ pub const LIST_UPSTREAMS: AdminEndpoint<UpstreamsReport> =
 pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
     AdminRoute::new(&Method::PUT, "upstreams", "setUpstream", AdminRight::ADMINS)
         .summary("Sign in at a registry, and make it the upstream of a prefix.")
-        .takes(&[PREFIX])
+        .takes(&[PREFIX, CHECK_ONLY])
         .accepts("UpstreamWanted")
         .returns(ALL)
         .refuses(&[BAD_ACCESS, CONFLICT])
@@ -37,7 +37,7 @@ pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
                 let prefix = RepoPrefix::of_query(&call.query)?;
                 let (url, migrate) = (wanted.url.clone(), wanted.migrate.to_string());
                 let helper = wanted.credential_helper.clone();
-                let report = call.registry.upstreams.set(prefix.clone(), wanted).await?;
+                let report = call.registry.upstreams.set(prefix.clone(), wanted, call.is_dry_run()?).await?;
                 // A URL that was refused may contain a password.
                 call.detail.set(&[("prefix", prefix.as_str()), ("url", &url), ("migrate", &migrate)]);
                 if let Some(helper) = &helper {
@@ -58,7 +58,7 @@ pub const REMOVE_UPSTREAM: AdminEndpoint<UpstreamsReport> =
                 Ok(call
                     .registry
                     .upstreams
-                    .remove(RepoPrefix::of_query(&call.query)?, call.flag("force")?, call.flag("dry_run")?)
+                    .remove(RepoPrefix::of_query(&call.query)?, call.flag("force")?, call.is_dry_run()?)
                     .await?)
             })
         });

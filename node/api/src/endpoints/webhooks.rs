@@ -1,7 +1,7 @@
 //! `/api/v1/webhooks`: deliveries of events to other services.
 
 use super::events::{CURSOR_GONE, SINCE, start};
-use super::shared::{BAD_ACCESS, PREFIX, PREFIX_BELOW};
+use super::shared::{BAD_ACCESS, CHECK_ONLY, PREFIX, PREFIX_BELOW};
 use crate::endpoint::ParameterKind::{Flag, Text, TextUpTo};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, EndpointSubject,
@@ -44,7 +44,7 @@ pub const LIST_WEBHOOKS: AdminEndpoint<WebhooksReport> =
 pub const SET_WEBHOOK: AdminEndpoint<WebhooksReport, WebhookSettings, WebhookName> =
     AdminRoute::new(&Method::PUT, "webhooks", "setWebhook", AdminRight::MAINTAINERS)
         .summary("Create a webhook at the end of the feed, or replace its settings and keep its cursor.")
-        .takes(&[PREFIX, NAME])
+        .takes(&[PREFIX, NAME, CHECK_ONLY])
         .accepts("WebhookWanted")
         .returns(CHANGED)
         .refuses(&[BAD_ACCESS, CONFLICT])
@@ -136,7 +136,7 @@ async fn list(call: AdminCall) -> Result<WebhooksReport, ApiError> {
 async fn set(call: AdminCall, name: WebhookName, mut wanted: WebhookSettings) -> Result<WebhooksReport, ApiError> {
     wanted.registry.get_or_insert_with(|| call.host());
     let is_admin = call.registry.access.may_need(&call.identity, &Need::Cluster(&[Role::Admin]))?;
-    let report = call.registry.events.set(name, wanted, call.by(), is_admin).await?;
+    let report = call.registry.events.set(name, wanted, call.by(), is_admin, call.is_dry_run()?).await?;
     if let Some(set) = report.webhooks.first() {
         call.detail.set(&[
             ("prefix", &set.prefix),

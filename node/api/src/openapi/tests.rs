@@ -44,6 +44,7 @@ fn the_file_contains_the_current_description() {
 fn report(full: bool) -> ClusterReport {
     let load = LoadReport { disk_free_bytes: full.then_some(1), ..LoadReport::default() };
     let node = NodeReport {
+        enforces_roles: full.then_some(true),
         id: 1,
         name: "a".to_owned(),
         region: "eu".to_owned(),
@@ -434,7 +435,12 @@ fn every_response_field_is_described() {
             ("Tokens", serde_json::to_value(TokensReport { tokens: vec![token(full)] }).unwrap()),
             (
                 "NewToken",
-                serde_json::to_value(CreatedToken { join_token: "ptl1.8ckg".to_owned(), token: token(full) }).unwrap(),
+                serde_json::to_value(CreatedToken {
+                    join_token: "ptl1.8ckg".to_owned(),
+                    join_options: String::new(),
+                    token: token(full),
+                })
+                .unwrap(),
             ),
             ("Trust", serde_json::to_value(trust(full)).unwrap()),
         ];

@@ -120,7 +120,11 @@ async fn check(mode: &str) {
     let mut clients = vec![("anonymous", server.client(1))];
     clients.extend(USERS.map(|(role, name)| (role, server.as_user(1, name))));
     clients.push(("token", admin.clone()));
-    let (requests, mut answers) = (requests(), Vec::new());
+    let (mut requests, mut answers) = (requests(), Vec::new());
+    // The other requests need the images that these delete.
+    requests.sort_by_key(|(method, target)| {
+        *method == "DELETE" && ["images", "tags"].iter().any(|path| target.starts_with(path))
+    });
     for (method, target) in &requests {
         for (role, client) in &clients {
             answers.push((*role, answer(client, (method, target), &answers.len().to_string()).await));

@@ -1,6 +1,6 @@
 //! Arguments of the commands about access: its mode, roles and identity providers.
 
-use super::arguments::{MergeArgs, QueryArgs, duration, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, duration, explicit_prefix, repo_prefix};
 use super::audit::AccessReportArgs;
 use super::principals::{principal, principal_or_everybody};
 use clap::{ArgGroup, Args, Subcommand};
@@ -86,8 +86,8 @@ Roles on \"\" only: admin may do everything, operator manages the nodes, auditor
 #[derive(Debug, Args)]
 #[command(after_help = ROLES_HELP)]
 pub struct RoleGrantArgs {
-    /// Prefix in whole name components; "" covers all repositories and the cluster
-    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    /// Prefix in whole name components; / covers all repositories and the cluster
+    #[arg(value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// User, robot or group; anyone for everybody, signed-in for everybody with credentials
     #[arg(value_name = "PRINCIPAL", value_parser = principal_or_everybody)]
@@ -105,7 +105,7 @@ pub struct RoleGrantArgs {
 /// Arguments of `portolan role revoke`.
 #[derive(Debug, Args)]
 pub struct RoleRevokeArgs {
-    /// Prefix on which the role was granted; "" for all repositories and the cluster
+    /// Prefix on which the role was granted; / for all repositories and the cluster
     #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// User, robot or group; or anyone, or signed-in
@@ -156,8 +156,8 @@ pub struct RoleApplyArgs {
     /// Check the file, and show what would change
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Also revoke the roles on this prefix and below it that are not in the file; "" for all [default: none]
-    #[arg(long, value_name = "PREFIX", value_parser = repo_prefix)]
+    /// Also revoke the roles on this prefix and below it that are not in the file; / for all [default: none]
+    #[arg(long, value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) prune: Option<RepoPrefix>,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
@@ -268,7 +268,7 @@ fn action(text: &str) -> Result<RepoAction, String> {
         .ok_or_else(|| format!("expected one of {}", RepoAction::ALL.map(RepoAction::name).join(", ")))
 }
 
-fn claim(text: &str) -> Result<(String, String), &'static str> {
+pub(crate) fn claim(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').filter(|(name, value)| !name.is_empty() && !value.is_empty());
     pair.map(|(name, value)| (name.to_owned(), value.to_owned()))
         .ok_or("give a claim and its value, as in hd=example.org")

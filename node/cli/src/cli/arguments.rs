@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(crate) const ADMIN_TOKEN_HELP: &str = "\
 Changes need the role for them, or the admin token of the node at --server: the file admin.token in its data folder.
 On the machine of the node, portolan looks for the token in PORTOLAN_NODE_DATA_DIR, in the node.data_dir of
-/etc/portolan/portolan.toml, in /var/lib/portolan and in ./portolan-dev/NAME.";
+PORTOLAN_CONFIG or /etc/portolan/portolan.toml, in /var/lib/portolan and in ./portolan-dev/NAME.";
 
 /// Server and output format of a command.
 #[derive(Clone, Debug, Args)]
@@ -38,7 +38,7 @@ pub struct MergeArgs {
 pub struct ServerArgs {
     /// Registry address of any node: HOST:PORT or http(s)://HOST:PORT
     #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER", default_value = default_server())]
-    pub(crate) server: String,
+    pub server: String,
     /// CA certificates for https:// (PEM) [default: the CA of the node on this machine, else the system store]
     #[arg(long, value_name = "FILE", env = "PORTOLAN_CA")]
     pub ca: Option<PathBuf>,
@@ -63,9 +63,17 @@ pub struct CredentialArgs {
 /// Parses a prefix of repositories.
 pub(crate) fn repo_prefix(text: &str) -> Result<RepoPrefix, String> {
     if text.contains('*') {
-        return Err("write team for all repositories below team, and \"\" for all repositories".to_owned());
+        return Err("write team for all repositories below team, and / for all repositories".to_owned());
     }
-    RepoPrefix::parse(text).map_err(|error| error.to_string())
+    RepoPrefix::parse(if text == "/" { "" } else { text }).map_err(|error| error.to_string())
+}
+
+/// For options with which an unset variable would do harm.
+pub(crate) fn explicit_prefix(text: &str) -> Result<RepoPrefix, String> {
+    if text.is_empty() {
+        eprintln!("warning: the empty prefix covers all repositories; write / if you mean that");
+    }
+    repo_prefix(text)
 }
 
 /// Parses the name of a node, which becomes a part of a URL.

@@ -2,7 +2,7 @@
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, interval, node, region};
 use super::encryption::EncryptionCommand;
-use super::joining::{ClusterSecretArgs, InitArgs, JoinArgs, ReplaceArgs, TokenArgs};
+use super::joining::{ClusterSecretArgs, CreateArgs, InitArgs, JoinArgs, ReplaceArgs, TokenArgs};
 use super::recovery::RecoverArgs;
 use super::trust::TrustCommand;
 use clap::{Args, Subcommand};
@@ -37,7 +37,10 @@ With --watch, the exit code is 0 after q or Ctrl-C, and 1 if the node does not a
 /// Commands about a cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Create a cluster with this machine as its first node
+    /// Create a cluster with this machine as its first node: with HTTPS, roles and an admin
+    Create(CreateArgs),
+    /// Create an open cluster with plain HTTP; prefer `portolan cluster create`
+    #[command(hide = true)]
     Init(InitArgs),
     /// Join a cluster with a token
     Join(JoinArgs),

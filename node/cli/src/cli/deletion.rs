@@ -97,7 +97,7 @@ pub(crate) struct LifecycleArgs {
     /// How long deleted images can be restored, such as 14d
     #[arg(long, value_name = "TIME", value_parser = restore_window)]
     pub(crate) restore: Option<Duration>,
-    /// Show what the new rules would delete, and change nothing
+    /// Show the changes and what new rules would delete, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Show all tags that the new rules are about [default: 20 of each kind]
@@ -176,7 +176,7 @@ pub struct PurgeArgs {
     /// REPOSITORY[:TAG[@TIME]|@DIGEST], with a TIME such as 2026-12-18T09:30Z
     #[arg(value_name = "REF", required_unless_present = "trash", conflicts_with = "trash")]
     pub(crate) image: Option<String>,
-    /// Empty the trash of the repositories below this prefix; "" for all repositories
+    /// Empty the trash of the repositories below this prefix; / for all repositories
     #[arg(long, value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) trash: Option<RepoPrefix>,
     /// Reason, for the audit log
@@ -207,14 +207,14 @@ fn rule(text: &str) -> Result<String, String> {
 }
 
 /// Parses a quota. A number without a unit would be a few bytes, and 0 would block all uploads.
-fn quota(text: &str) -> Result<u64, String> {
+pub(crate) fn quota(text: &str) -> Result<u64, String> {
     if text.trim().bytes().all(|byte| byte.is_ascii_digit()) {
         return Err("expected a size with its unit, such as 500GB; `--inherit quota` removes the quota".to_owned());
     }
     parse::size(text).map_err(|error| error.to_string())
 }
 
-fn restore_window(text: &str) -> Result<Duration, String> {
+pub(crate) fn restore_window(text: &str) -> Result<Duration, String> {
     duration_up_to(LIFECYCLE_MS, text)
 }
 

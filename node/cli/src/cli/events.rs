@@ -72,7 +72,7 @@ pub enum WebhookCommand {
 /// Selects a webhook.
 #[derive(Debug, Args)]
 pub struct WebhookArgs {
-    /// Prefix of repository names, or '' for all
+    /// Prefix of repository names, or / for all
     #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Name of the webhook

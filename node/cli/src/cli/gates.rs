@@ -24,7 +24,7 @@ pub enum SignerCommand {
 /// A signer.
 #[derive(Debug, Args)]
 pub struct SignerArgs {
-    /// Prefix of repository names; '' for all
+    /// Prefix of repository names; / for all
     #[arg(value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Name of the signer, such as release
@@ -86,7 +86,7 @@ pub enum GateAction {
 /// The prefix of a gate.
 #[derive(Debug, Args)]
 pub struct GateArgs {
-    /// Prefix of repository names; '' for all
+    /// Prefix of repository names; / for all
     #[arg(value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     #[command(flatten)]
@@ -161,7 +161,7 @@ pub struct QuarantineArgs {
     /// End the quarantine
     #[arg(long)]
     pub(crate) lift: bool,
-    /// Cover the digest in all repositories below this prefix; '' for all [default: the repository of REF]
+    /// Cover the digest in all repositories below this prefix; / for all [default: the repository of REF]
     #[arg(long, value_parser = repo_prefix)]
     pub(crate) prefix: Option<RepoPrefix>,
     /// Do not ask for confirmation
@@ -171,7 +171,7 @@ pub struct QuarantineArgs {
     pub(crate) query: QueryArgs,
 }
 
-fn signed_by(text: &str) -> Result<RequirementSettings, String> {
+pub(crate) fn signed_by(text: &str) -> Result<RequirementSettings, String> {
     let signers: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
     if signers.iter().any(String::is_empty) {
         return Err("expected names of signers, separated by commas".to_owned());
@@ -179,14 +179,14 @@ fn signed_by(text: &str) -> Result<RequirementSettings, String> {
     Ok(RequirementSettings { predicate_type: None, signers })
 }
 
-fn attested(text: &str) -> Result<RequirementSettings, String> {
+pub(crate) fn attested(text: &str) -> Result<RequirementSettings, String> {
     // A URI may contain an equals sign, and a name cannot.
     let (kind, names) =
         text.rsplit_once('=').ok_or("expected TYPE=SIGNER, such as https://slsa.dev/provenance/v1=ci")?;
     Ok(RequirementSettings { predicate_type: Some(kind.to_owned()), ..signed_by(names)? })
 }
 
-fn denied(text: &str) -> Result<DeniedSeverity, String> {
+pub(crate) fn denied(text: &str) -> Result<DeniedSeverity, String> {
     let (name, grace) = text.split_once('=').unwrap_or((text, "0s"));
     let severity = FindingSeverity::parse(name.trim()).ok_or("expected critical, high, medium, low or unknown")?;
     let grace_ms = parse::milliseconds(grace.trim()).map_err(|error| error.to_string())?;

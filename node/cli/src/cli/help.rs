@@ -10,14 +10,14 @@ const MAIN_GROUPS: &[HelpGroup] = &[
     ("Manage images", &["repo", "image", "tag", "gc", "upstream"]),
     ("Check and release images", &["signer", "scan", "gate", "events", "webhook"]),
     ("Control access", &["access", "user", "robot", "group", "role", "secret", "provider", "audit"]),
-    ("Operate a cluster", &["serve", "cluster", "top", "storage", "bandwidth"]),
+    ("Operate a cluster", &["serve", "cluster", "settings", "top", "storage", "bandwidth"]),
     ("Prepare for failures", &["backup", "restore", "rpo", "scrub", "dr"]),
     ("Set up this machine", &["config", "health", "completion", "manual"]),
 ];
 
 const CLUSTER_GROUPS: &[HelpGroup] = &[
     ("Operate the cluster", &["status", "upgrade", "trust", "encryption", "recover"]),
-    ("Add and remove nodes", &["init", "join", "token", "secret", "replace", "drain", "remove"]),
+    ("Add and remove nodes", &["create", "join", "token", "secret", "replace", "drain", "remove"]),
     ("Manage votes", &["voters", "promote", "demote", "transfer-leader"]),
 ];
 

@@ -1,6 +1,6 @@
 //! Arguments of the commands about images and tags.
 
-use super::arguments::{CredentialArgs, duration, region};
+use super::arguments::{CredentialArgs, QueryArgs, duration, region};
 use super::deletion::{HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs};
 use super::events::BelowPrefixArgs;
 use super::gates::{PromoteArgs, QuarantineArgs};
@@ -30,6 +30,8 @@ pub enum ImageCommand {
     Holds(HoldListArgs),
     /// End a hold on an image
     Release(ReleaseArgs),
+    /// Move an image with all its tags to the trash
+    Rm(DeleteArgs),
     /// Remove an image permanently, on all nodes and without the trash
     Purge(PurgeArgs),
 }
@@ -103,6 +105,21 @@ pub enum TagCommand {
     Ls(TagListArgs),
     /// Roll back tags to the images of an earlier time
     Rollback(TagRollbackArgs),
+    /// Move a tag to the trash; its image stays
+    Rm(DeleteArgs),
+}
+
+/// Arguments of `portolan image rm` and `portolan tag rm`.
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    /// REPOSITORY:TAG, or for an image also REPOSITORY@DIGEST
+    #[arg(value_name = "REF")]
+    pub(crate) image: String,
+    /// Do not ask, even if the repository has no restore window
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
 }
 
 /// Arguments of `portolan tag history`.

@@ -1,7 +1,8 @@
 //! Arguments of the commands that create a cluster and add nodes to it.
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, node};
-use clap::{Args, Subcommand};
+use clap::builder::{ArgPredicate, Resettable};
+use clap::{Arg, Args, Subcommand};
 use portolan_config::config::{VALID_NAME, is_host_and_port, is_name};
 use portolan_config::data_dir::{DEFAULT_CONFIG, DEFAULT_DATA_DIR};
 use portolan_config::master_key::{CREDENTIALS_DIRECTORY, MasterKeySource};
@@ -30,9 +31,38 @@ pub struct InitArgs {
     pub node: NewNodeArgs,
 }
 
-/// Arguments of `portolan cluster join`.
+/// Arguments of `portolan cluster create`: those of `init`, with other defaults.
 #[derive(Debug, Args)]
-#[command(after_help = FILES_HELP)]
+#[command(
+    mut_arg("public", |arg| arg.default_value("0.0.0.0:5000").help("Address for clients")),
+    mut_arg("auth", |arg| arg.default_value("enforce")),
+    mut_arg("https", https_by_default),
+    mut_arg("https_names", |arg| arg.requires(Resettable::Reset)),
+)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    pub init: InitArgs,
+    /// Serve clients with plain HTTP, behind a proxy that ends TLS
+    #[arg(long, conflicts_with_all = ["https", "https_names", "tls_cert"])]
+    plain_http: bool,
+}
+
+fn https_by_default(https: Arg) -> Arg {
+    https
+        .help("Serve clients with HTTPS; the cluster issues and renews the certificate [default]")
+        .default_value("true")
+        .default_value_if("tls_cert", ArgPredicate::IsPresent, "false")
+        .default_value_if("plain_http", "true", "false")
+}
+
+/// Arguments of `portolan cluster join`. Options that follow those of a printed command replace them.
+#[derive(Debug, Args)]
+#[command(
+    after_help = FILES_HELP,
+    args_override_self = true,
+    mut_arg("https", |arg| arg.conflicts_with(Resettable::Reset).overrides_with_all(["tls_cert", "tls_key"])),
+    mut_arg("https_names", |arg| arg.overrides_with("tls_cert")),
+)]
 pub struct JoinArgs {
     /// Join token, as `portolan cluster token` prints it
     #[arg(value_name = "TOKEN", required = true)]
@@ -86,7 +116,7 @@ pub struct NewNodeArgs {
     /// Address at which the other nodes reach this one [default: the IP address of this machine, and port 7000]
     #[arg(long, visible_alias = "peer", value_name = "HOST:PORT", value_parser = peer_address)]
     pub peer_address: Option<String>,
-    /// Address for clients, such as 0.0.0.0:5000 to let every machine push, pull and delete
+    /// Address for clients, such as 0.0.0.0:5000 for those on other machines
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5000", value_parser = listen_address)]
     pub public: SocketAddr,
     /// Address for metrics and health checks
@@ -107,12 +137,15 @@ pub struct NewNodeArgs {
     /// Further names and IP addresses at which clients reach this node, such as that of a load balancer
     #[arg(long, value_name = "A,B", value_delimiter = ',', requires = "https", value_parser = client_host)]
     pub https_names: Vec<String>,
-    /// Serve clients with HTTPS and this certificate chain (PEM) [default: plain HTTP]
+    /// Serve clients with HTTPS and this certificate chain (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
     /// Private key for --tls-cert (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
+    /// With enforce, this node demands roles in any mode of the cluster; with open, that mode decides
+    #[arg(long, value_name = "MODE", default_value = "open", value_parser = ["open", "enforce"])]
+    auth: String,
     #[command(flatten)]
     pub master_key: MasterKeyArgs,
     /// Do not start the systemd unit of the node; print the command that runs the node in the foreground
@@ -124,6 +157,10 @@ pub struct NewNodeArgs {
 }
 
 impl NewNodeArgs {
+    pub fn enforces_roles(&self) -> bool {
+        self.auth == "enforce"
+    }
+
     /// Data folder of the node.
     pub fn data_dir(&self) -> &Path {
         self.dir.as_deref().unwrap_or(&self.data)

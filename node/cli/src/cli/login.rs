@@ -13,7 +13,7 @@ ten minutes, and in any browser that reaches the node. Without the token, the co
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The command shows an address, which you can open on any device. It stores the login where docker does, so docker is
-signed in, too. `docker logout` removes it. For a password or a secret, use `docker login`.")]
+signed in, too. `docker logout` removes it. For a password or a secret, give --user.")]
 pub struct BrowserLoginArgs {
     /// Identity provider [default: the only one of the cluster]
     #[arg(long, value_name = "NAME", value_parser = principal)]

@@ -310,7 +310,7 @@ pub(crate) fn principal_or_everybody(text: &str) -> Result<String, String> {
 }
 
 /// Parses an identity of a robot: `PROVIDER:CLAIM=VALUE,CLAIM=VALUE`.
-fn identity(text: &str) -> Result<WorkloadIdentity, String> {
+pub(crate) fn identity(text: &str) -> Result<WorkloadIdentity, String> {
     let error = || "expected a provider and claims, such as github:repository_id=1234,ref=refs/heads/main".to_owned();
     let (provider, claims) = text.split_once(':').ok_or_else(error)?;
     let claim = |claim: &str| {

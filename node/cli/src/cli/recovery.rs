@@ -192,8 +192,8 @@ pub struct ScrubArgs {
 /// Arguments of `portolan tag ls`.
 #[derive(Debug, Args)]
 pub struct TagListArgs {
-    /// Repository or prefix of repositories; "" for all
-    #[arg(value_name = "PREFIX")]
+    /// Repository or prefix of repositories [default: all]
+    #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Show the tags as of this time, such as 2026-12-18T09:30Z [default: now]
     #[arg(long, value_name = "TIME", value_parser = moment)]

@@ -2,6 +2,7 @@
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, region, repo_prefix};
 use super::deletion::{LifecycleArgs, UsageArgs};
+use super::events::BelowPrefixArgs;
 use clap::{Args, Subcommand, ValueEnum};
 use portolan_api::endpoints::stats::{GROUPINGS, first_day};
 use portolan_meta::policy::{BlobChecks, PartitionContract, Regions, RepoPrefix};
@@ -12,7 +13,7 @@ use portolan_units::parse;
 #[derive(Debug, Subcommand)]
 pub enum RepoCommand {
     /// List prefixes with their settings, and repositories with their effective settings
-    Ls(QueryArgs),
+    Ls(BelowPrefixArgs),
     /// Show the effective settings of a repository, and the prefix of each
     Show(RepoShowArgs),
     /// Change settings of a prefix; other settings keep their values
@@ -61,7 +62,7 @@ pub struct RepoShowArgs {
 #[derive(Debug, Args)]
 #[command(after_help = ADMIN_TOKEN_HELP)]
 pub struct RepoSetArgs {
-    /// Prefix in whole name components: team/prod covers team/prod and team/prod/app; "" covers all repositories
+    /// Prefix in whole name components: team/prod covers team/prod and team/prod/app; / covers all repositories
     #[arg(value_name = "PREFIX", value_parser = prefix)]
     pub(crate) prefix: String,
     /// Regions that store copies: all, or a list; other regions stream blobs and cache them
@@ -131,18 +132,19 @@ fn regions(text: &str) -> Result<Regions, String> {
     }
 }
 
-/// Parses a prefix, which the node validates further. Only `""` stands for all repositories, so that a stray slash does
-/// not.
+/// Parses a prefix, which the node validates further.
 fn prefix(text: &str) -> Result<String, String> {
-    if text.is_empty() || !text.trim_matches('/').is_empty() {
-        Ok(text.to_owned())
-    } else {
-        Err("a prefix needs a name component; use \"\" for all repositories".to_owned())
+    match text {
+        "" | "/" => Ok(String::new()),
+        _ if text.trim_matches('/').is_empty() => {
+            Err("a prefix needs a name component; use / for all repositories".to_owned())
+        }
+        _ => Ok(text.to_owned()),
     }
 }
 
 /// Parses the consistency of tag reads.
-fn tag_reads(text: &str) -> Result<TagReadsSetting, String> {
+pub(crate) fn tag_reads(text: &str) -> Result<TagReadsSetting, String> {
     let error = || "expected linearizable, local, or bounded with a duration, such as bounded:2s".to_owned();
     match text.split_once(':') {
         None if text == "linearizable" => Ok(TagReadsSetting::Linearizable),
@@ -152,7 +154,7 @@ fn tag_reads(text: &str) -> Result<TagReadsSetting, String> {
     }
 }
 
-fn partition(text: &str) -> Result<PartitionContract, String> {
+pub(crate) fn partition(text: &str) -> Result<PartitionContract, String> {
     match text {
         "serve-stale" => Ok(PartitionContract::ServeStale),
         "fail" => Ok(PartitionContract::Fail),
@@ -160,7 +162,7 @@ fn partition(text: &str) -> Result<PartitionContract, String> {
     }
 }
 
-fn blob_checks(text: &str) -> Result<BlobChecks, String> {
+pub(crate) fn blob_checks(text: &str) -> Result<BlobChecks, String> {
     match text {
         "linearizable" => Ok(BlobChecks::Linearizable),
         "regional" => Ok(BlobChecks::Regional),

@@ -103,7 +103,7 @@ pub enum ExceptionCommand {
 /// An exception.
 #[derive(Debug, Args)]
 pub struct ExceptionArgs {
-    /// Prefix of the gate, or one above it; '' for all
+    /// Prefix of the gate, or one above it; / for all
     #[arg(value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Vulnerability, such as CVE-2021-44228, or an unchecked operating system, such as os:fedora

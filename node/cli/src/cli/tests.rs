@@ -258,7 +258,7 @@ fn invalid_usage_has_exit_code_2() {
         &["portolan", "repo", "set", "a", "--regions", ""],
         &["portolan", "repo", "set", "a", "--regions", "eu,"],
         &["portolan", "repo", "set", "a", "--never-outside", ""],
-        &["portolan", "repo", "set", "/", "--copies", "1"],
+        &["portolan", "repo", "set", "//", "--copies", "1"],
         &["portolan", "repo", "set", "//", "--copies", "1"],
         &["portolan", "bandwidth", "set", "1MB", "--from", ""],
     ] {
@@ -323,7 +323,7 @@ fn invalid_usage_of_the_commands_about_access_has_exit_code_2() {
         &["portolan", "secret", "rm"],
         &["portolan", "secret", "rm", "ci"],
         &["portolan", "role", "grant", "Team", "ci", "writer"],
-        &["portolan", "role", "grant", "/", "ci", "writer"],
+        &["portolan", "role", "grant", "//", "ci", "writer"],
         &["portolan", "role", "grant", "team/*", "ci", "writer"],
         &["portolan", "role", "explain", "ci", "eat", "team/app"],
         &["portolan", "access", "closed"],

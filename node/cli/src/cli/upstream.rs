@@ -28,7 +28,7 @@ Examples:
   portolan upstream set hub --url https://docker.io --mirror-of docker.io
   portolan upstream set old --url https://old.example.org --credentials-file login --migrate")]
 pub struct UpstreamSetArgs {
-    /// Prefix of repository names, or '' for all
+    /// Prefix of repository names, or / for all
     #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Address of the registry; a namespace replaces the prefix in the names there
@@ -76,7 +76,7 @@ pub struct UpstreamSetArgs {
 /// Arguments of `portolan upstream import`.
 #[derive(Debug, Args)]
 pub struct UpstreamImportArgs {
-    /// Prefix of repository names, or '' for all
+    /// Prefix of repository names, or / for all
     #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// File with lines REPO, REPO:GLOB or REPO@DIGEST, with or without a host [default: the catalog]
@@ -98,7 +98,7 @@ pub struct UpstreamImportArgs {
 /// Arguments of `portolan upstream rm`.
 #[derive(Debug, Args)]
 pub struct UpstreamRemoveArgs {
-    /// Prefix of repository names, or '' for all
+    /// Prefix of repository names, or / for all
     #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Remove it immediately, and leave its images as they are, also incomplete ones

@@ -11,7 +11,7 @@ use crate::client::{ClientError, NodeClient};
 use portolan_api::endpoints::access::{READ_ACCESS, ROTATE_KEYS, SET_ACCESS};
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_process::error::CommandError;
-use portolan_registry::{AccessChanged, AccessMode, AccessReport, AccessSettings, Role};
+use portolan_registry::{AccessChanged, AccessMode, AccessReport, AccessSettings, NodeReport, Role};
 use portolan_units::exact;
 
 /// Shows or changes the mode, shows whom `enforce` would refuse, or replaces the keys of the tokens.
@@ -35,7 +35,7 @@ async fn show(args: &QueryArgs) -> Result<(), CommandError> {
     if args.json {
         return Ok(print_line(report.json.trim_end())?);
     }
-    print_line(&describe(&report.data))?;
+    print_line(&(describe(&report.data) + &exceptions(&client, &report.data).await))?;
     Ok(print_line(&admins(&client).await?)?)
 }
 
@@ -67,7 +67,36 @@ async fn set(mode: AccessMode, args: &AccessModeArgs) -> Result<(), CommandError
         None => client.call(&READ_ACCESS, &[]).strict().await?.data.cut_off_limit_ms,
     };
     let wanted = AccessSettings { mode, cut_off_limit_ms };
-    print_result(&args.query, &client.call(&SET_ACCESS, &[]).body(&wanted).await?, render_change)
+    let change = client.call(&SET_ACCESS, &[]).body(&wanted).await?;
+    let exceptions = exceptions(&client, &change.data.access).await;
+    print_result(&args.query, &change, |change| render_change(change) + &exceptions)
+}
+
+/// Names the nodes whose configuration demands roles, although the cluster does not.
+async fn exceptions(client: &NodeClient, report: &AccessReport) -> String {
+    if report.mode == AccessMode::Enforce {
+        return String::new();
+    }
+    let names: Vec<String> = match client.cluster().await {
+        Ok(cluster) => {
+            let name = |node: NodeReport| match node.enforces_roles {
+                Some(enforces) => enforces.then_some(node.name),
+                None => Some(format!("perhaps {}", node.name)),
+            };
+            // Directly after a change, only this node has told.
+            let has_any = cluster.data.nodes.iter().any(|node| node.enforces_roles == Some(true));
+            cluster.data.nodes.into_iter().filter(|_| has_any).filter_map(name).collect()
+        }
+        Err(ClientError::Unauthorized { .. } | ClientError::Refused { status: 401 | 403, .. }) => {
+            vec![report.node.clone()]
+        }
+        Err(error) => return format!("\nexcept:  unknown: {error}"),
+    };
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!("\nexcept:  auth.mode enforces roles at {}", names.join(", "))
+    }
 }
 
 async fn rotate_keys(args: &RotateKeysArgs) -> Result<(), CommandError> {

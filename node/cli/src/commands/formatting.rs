@@ -11,7 +11,7 @@ pub(crate) use portolan_units::time::{day, day_and_minute};
 pub(super) const SHORT_DIGEST: usize = 12;
 
 /// A count, or a rate of events: `0`, `0.4`, `12`, `1.2k`.
-pub(crate) fn count(number: f64) -> String {
+pub fn count(number: f64) -> String {
     let (scaled, unit) = rounded::scaled(number, &["", "k", "M", "G"]);
     let is_whole = (scaled * 10.0).round() % 10.0 == 0.0;
     let decimals = usize::from(scaled < 9.95 && !is_whole);
@@ -19,7 +19,7 @@ pub(crate) fn count(number: f64) -> String {
 }
 
 /// A round trip: `0.25`, `80.2`, `1204`.
-pub(crate) fn round_trip(milliseconds: f64) -> String {
+pub fn round_trip(milliseconds: f64) -> String {
     let decimals = match milliseconds {
         few if few < 9.995 => 2,
         some if some < 999.95 => 1,
@@ -64,7 +64,7 @@ pub(crate) fn short_digest(text: &str) -> &str {
 }
 
 /// Wraps a text at a width, and cuts longer words.
-pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
+pub fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
         let last = lines.len() - 1;
@@ -82,7 +82,7 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Cuts a text to a width, and marks the cut with an ellipsis.
-pub(crate) fn cut(text: &str, width: usize) -> String {
+pub fn cut(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
     }

@@ -93,7 +93,7 @@ async fn set_signer(args: &SignerSetArgs) -> Result<(), CommandError> {
 }
 
 /// The file may be in DER, which is no text.
-fn read_certificates(path: &Path) -> Result<String, CommandError> {
+pub(super) fn read_certificates(path: &Path) -> Result<String, CommandError> {
     let read = || {
         let mut bytes = Vec::new();
         if File::open(path)?.take(MAX_CERTIFICATE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_CERTIFICATE_BYTES {

@@ -3,8 +3,8 @@
 mod keys;
 mod palette;
 
-pub(crate) use keys::{Input, KeyReader};
-pub(crate) use palette::Palette;
+pub use keys::{Input, KeyReader};
+pub use palette::Palette;
 
 use ratatui::DefaultTerminal;
 use std::io;
@@ -12,11 +12,11 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Interval between redraws when nothing happens. It keeps the displayed age correct.
-pub(crate) const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
+pub const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The alternate screen of the terminal. Dropping it restores the main screen.
-pub(crate) struct Screen {
-    pub(crate) terminal: DefaultTerminal,
+pub struct Screen {
+    pub terminal: DefaultTerminal,
 }
 
 impl Screen {
@@ -24,7 +24,7 @@ impl Screen {
     ///
     /// # Errors
     /// Fails if the terminal cannot be used.
-    pub(crate) fn open() -> io::Result<Self> {
+    pub fn open() -> io::Result<Self> {
         let terminal = ratatui::try_init().inspect_err(|_| {
             // The initialization may have succeeded in part.
             let _ = ratatui::try_restore();

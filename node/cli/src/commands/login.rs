@@ -1,10 +1,12 @@
-//! `portolan login`: signs a person in with a browser on any device, and docker with them.
+//! `portolan login`: signs a person in with a password, or with a browser on any device, and docker with them.
 
 use super::terminal::{Colour, paint, print_line};
 use crate::cli::BrowserLoginArgs;
 use crate::client::{ClientError, NodeClient, ReportResponse};
+use crate::credentials::{ClientCredential, typed_login};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::device::{BEGIN_LOGIN, FINISH_LOGIN};
+use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_process::docker_config::{DockerConfig, registry_names};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{AccessReport, DeviceRequest, DeviceSignIn, DeviceTokenRequest, ProviderKind};
@@ -23,6 +25,15 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
     let client = NodeClient::without_credentials(&args.query.server)?;
     // Nobody should sign in for a login that cannot be stored.
     let config = DockerConfig::read()?;
+    let ((host, port), given) = (client.host(), &args.query.server.credentials);
+    let registry = registry_names(&host, port).swap_remove(0);
+    if args.provider.is_none() && (given.user.is_some() || given.password_stdin) {
+        let (name, password) = typed_login(given)?;
+        // This needs an account in each mode of access, but no role.
+        client.with_credential(ClientCredential::password(&name, &password)).call(&LIST_ROLES, &[("n", "1")]).await?;
+        config.store_password(&registry, &name, &password).await?;
+        return print_login(args, &registry, &name, &serde_json::json!({ "name": name }).to_string());
+    }
     let provider = match &args.provider {
         Some(provider) => provider.clone(),
         None => only_provider(client.call(&READ_ACCESS, &[]).await?.data)?,
@@ -33,13 +44,15 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
     // Standard output has only the result, which a program may read.
     eprintln!("{}", instructions(&sign_in));
     let (name, token, json) = wait(&client, &sign_in).await?;
-    let (host, port) = client.host();
-    let registry = registry_names(&host, port).swap_remove(0);
     config.store(&registry, &name, &token).await?;
+    print_login(args, &registry, &name, &json)
+}
+
+fn print_login(args: &BrowserLoginArgs, registry: &str, name: &str, json: &str) -> Result<(), CommandError> {
     if args.query.json {
         return Ok(print_line(json.trim_end())?);
     }
-    let name = paint(&name, Colour::Strong);
+    let name = paint(name, Colour::Strong);
     Ok(print_line(&format!("signed in as {name}; docker is signed in to {registry}, too"))?)
 }
 

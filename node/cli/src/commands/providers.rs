@@ -126,7 +126,7 @@ fn ldap_settings(args: &ProviderSetArgs, kept: Option<&LdapSettings>) -> Result<
 }
 
 /// The attribute that a filter such as `(sAMAccountName={name})` compares with the name of a person.
-fn compared_attribute(filter: &str) -> Option<&str> {
+pub(super) fn compared_attribute(filter: &str) -> Option<&str> {
     let (before, _) = filter.split_once("={name}")?;
     before.rsplit(['(', ' ']).next().filter(|attribute| !attribute.is_empty())
 }

@@ -3,16 +3,19 @@
 mod lifecycle;
 mod settings;
 
-use super::admin_api::print_result;
+use super::admin_api::{finish, print_result};
 use super::formatting::prefix_label;
 use super::terminal::{Colour, align_right, paint, print_line, print_report, render_table, table};
-use crate::cli::{QueryArgs, RepoSetArgs, RepoShowArgs};
-use crate::client::NodeClient;
+use super::unused_prefix::warn_if_unused;
+use crate::cli::{BelowPrefixArgs, RepoSetArgs, RepoShowArgs};
+use crate::client::{NodeClient, ReportResponse};
 use comfy_table::Table;
+use portolan_api::endpoints::lifecycle::LIST_LIFECYCLES;
 use portolan_api::endpoints::repos::{CLEAR_REPOS, READ_REPOS, SET_REPOS};
 use portolan_process::error::CommandError;
-use portolan_registry::{LifecycleReport, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
-use settings::{FIELDS, apply_arguments, default_text, render_setting};
+use portolan_registry::{LifecyclePrefixes, LifecycleReport, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
+pub(super) use settings::render_setting;
+use settings::{FIELDS, apply_arguments, default_text, is_addressed};
 
 /// Number of repositories per request.
 const PAGE_SIZE: &str = "1000";
@@ -21,7 +24,7 @@ const PAGE_SIZE: &str = "1000";
 ///
 /// # Errors
 /// Fails if the node does not answer.
-pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
+pub async fn ls(BelowPrefixArgs { prefix: below, query: args }: &BelowPrefixArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
     let mut all = client.call(&READ_REPOS, &[("n", PAGE_SIZE)]).await?;
     while let Some(last) = all.data.next.take() {
@@ -30,11 +33,19 @@ pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
         all.data.next = page.data.next;
         all.warnings = all.warnings.merge(page.warnings);
     }
+    all.data.prefixes.retain(|one| below.contains(&one.prefix) || one.prefix.contains(below));
+    all.data.repositories.retain(|repo| below.covers(&repo.name));
+    let lifecycles = if all.is_confirmed() { list_lifecycles(&client, below).await } else { None };
     let mut json = serde_json::to_value(&all.data).map_err(std::io::Error::other)?;
+    json["lifecycles"] = serde_json::json!(lifecycles.as_ref().map(|listed| &listed.prefixes));
     // The whole report is as stale as its oldest page.
     json["stale_ms"] = serde_json::json!(all.warnings.stale_ms());
     all.json = json.to_string();
-    Ok(print_report(&all, args.json, render_all)?)
+    Ok(print_report(&all, args.json, |report| render_all(report) + &lifecycle::render_prefixes(lifecycles.as_ref()))?)
+}
+
+async fn list_lifecycles(client: &NodeClient, below: &RepoPrefix) -> Option<LifecyclePrefixes> {
+    Some(client.call(&LIST_LIFECYCLES, &[("prefix", below.as_str())]).await.ok()?.data)
 }
 
 /// Prints the settings that apply to one repository.
@@ -58,23 +69,65 @@ pub async fn show(args: &RepoShowArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Fails if there is nothing to change, or the node refuses the change or does not answer.
 pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
-    if lifecycle::is_addressed(args) {
-        return lifecycle::set(args).await;
-    }
-    let query = &args.query;
+    let (query, is_dry_run) = (&args.query, args.lifecycle.dry_run);
     let client = NodeClient::from_args(&query.server)?;
-    let prefix = [("prefix", args.prefix.as_str())];
-    let report = client.call(&READ_REPOS, &prefix).strict().await?.data;
+    if !lifecycle::is_addressed(args) {
+        match set_placement(&client, args, is_dry_run).await? {
+            Some(change) => print_result(query, &change, |change| render_placement(change, is_dry_run))?,
+            None => print_line(&unchanged(&args.prefix, query.json))?,
+        }
+    } else if is_addressed(args) {
+        set_both(&client, args).await?;
+    } else {
+        print_result(query, &lifecycle::set(&client, args).await?, lifecycle::render)?;
+    }
+    warn_if_unused(&client, &args.prefix).await;
+    Ok(())
+}
+
+/// Each half is a request of its own, so the second one is checked before the first one is made.
+async fn set_both(client: &NodeClient, args: &RepoSetArgs) -> Result<(), CommandError> {
+    let (mut placed, is_dry_run) = (set_placement(client, args, true).await?, args.lifecycle.dry_run);
+    let changed = lifecycle::set(client, args).await?.data;
+    let mut lines = vec![lifecycle::render(&changed)];
+    if !is_dry_run {
+        placed = set_placement(client, args, false)
+            .await
+            .inspect_err(|_| eprintln!("only this has changed: {}", lines[0]))?;
+    }
+    lines.extend(placed.as_ref().map(|change| render_placement(&change.data, is_dry_run)));
+    let mut json: serde_json::Value =
+        client.parse(&placed.map_or_else(|| unchanged(&args.prefix, true), |change| change.json))?;
+    json["lifecycle"] = serde_json::json!(changed);
+    finish(&args.query, &json.to_string(), &lines, true)
+}
+
+/// `None` if the prefix has no such settings, and gets none.
+async fn set_placement(
+    client: &NodeClient,
+    args: &RepoSetArgs,
+    is_dry_run: bool,
+) -> Result<Option<ReportResponse<SettingsChange>>, CommandError> {
+    let mut parameters = vec![("prefix", args.prefix.as_str())];
+    let report = client.call(&READ_REPOS, &parameters).strict().await?.data;
     let before = report.prefixes.into_iter().next().map(|prefix| prefix.settings).unwrap_or_default();
     let after = apply_arguments(&before, args).map_err(CommandError::Usage)?;
-    let change = if after != RepoSettings::default() {
-        client.call(&SET_REPOS, &prefix).body(&after)
+    if is_dry_run {
+        // This fails until the upgrade is finished. A node of version 0.3 would make the change.
+        client.call(&LIST_LIFECYCLES, &parameters).await?;
+        parameters.push(("dry_run", "true"));
+    }
+    Ok(if after != RepoSettings::default() {
+        Some(client.call(&SET_REPOS, &parameters).body(&after).await?)
     } else if before != RepoSettings::default() {
-        client.call(&CLEAR_REPOS, &prefix)
+        Some(client.call(&CLEAR_REPOS, &parameters).await?)
     } else {
-        return Ok(print_line(&unchanged(&args.prefix, query.json))?);
-    };
-    print_result(query, &change.await?, render_change)
+        None
+    })
+}
+
+fn render_placement(change: &SettingsChange, is_dry_run: bool) -> String {
+    render_change(change) + if is_dry_run { "\n\nNothing was changed." } else { "" }
 }
 
 /// The output if a prefix has no settings and the command adds none. It needs no request to the node.

@@ -20,7 +20,7 @@ pub(crate) fn needs_attention(report: &ClusterReport) -> bool {
 }
 
 /// Whether the operations have the fact of a notice already, and the operator need not decide.
-pub(crate) fn is_shown_as_operation(issue: &IssueReport, operations: &[OperationReport]) -> bool {
+pub fn is_shown_as_operation(issue: &IssueReport, operations: &[OperationReport]) -> bool {
     let is_same_node = |operation: &OperationReport| operation.node.is_some() && operation.node == issue.node;
     OPERATION_NOTICES.contains(&issue.name.as_str()) && issue.command.is_none() && operations.iter().any(is_same_node)
 }
@@ -31,7 +31,7 @@ pub(crate) fn words(name: &str) -> String {
 }
 
 /// The kind of an operation, with its node: `drain of us-1`.
-pub(crate) fn operation_label(operation: &OperationReport) -> String {
+pub fn operation_label(operation: &OperationReport) -> String {
     let kind = words(&operation.kind.to_string());
     match &operation.node {
         Some(node) => format!("{kind} of {node}"),
@@ -40,7 +40,7 @@ pub(crate) fn operation_label(operation: &OperationReport) -> String {
 }
 
 /// The progress of an operation: `7 copies left; ends at 14:32 UTC, in 4 min 05 s`.
-pub(crate) fn operation_progress(operation: &OperationReport) -> String {
+pub fn operation_progress(operation: &OperationReport) -> String {
     let end = operation_end(operation).map_or_else(String::new, |end| format!("; ends at {end}"));
     format!("{}{end}", operation.text)
 }

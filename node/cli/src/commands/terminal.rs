@@ -4,6 +4,7 @@ use super::formatting;
 use crate::client::ReportResponse;
 use crate::response_warnings::ResponseWarnings;
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table, presets};
+use portolan_process::error::{CommandError, UsageError};
 use portolan_units::text::is_control;
 use std::fmt::{self, Display};
 use std::io::{self, IsTerminal, Write};
@@ -13,7 +14,7 @@ use std::iter::{repeat, repeat_n};
 const PAINT_CODES: [&str; 5] = ["[0m", "[1m", "[2m", "[31m", "[32m"];
 
 /// Whether to use colours: standard output is a terminal, and `NO_COLOR` is not set.
-pub(crate) fn colours() -> bool {
+pub fn colours() -> bool {
     io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none()
 }
 
@@ -192,6 +193,14 @@ pub fn ask(question: &str) -> io::Result<String> {
 /// Those of [`ask`].
 pub fn confirm(question: &str) -> io::Result<bool> {
     Ok(matches!(ask(&format!("{question} [y/N]"))?.to_ascii_lowercase().as_str(), "y" | "yes"))
+}
+
+/// For a command without its `--yes`.
+pub(super) fn require_confirmation(question: &str) -> Result<(), CommandError> {
+    if !io::stdin().is_terminal() {
+        return Err(CommandError::Usage(UsageError::NeedsYes));
+    }
+    if confirm(question)? { Ok(()) } else { Err(CommandError::NotApproved) }
 }
 
 /// Colours a text, if [`colours`] allows it.

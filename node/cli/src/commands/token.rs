@@ -81,13 +81,13 @@ async fn remove(args: &RemoveTokenArgs) -> Result<(), CommandError> {
 }
 
 /// The command for the new machine. The token contains the region, unless it is for any.
-pub fn join_command(join_token: impl Display) -> String {
-    format!("portolan cluster join {join_token}")
+pub fn join_command(join_token: impl Display, options: &str) -> String {
+    format!("portolan cluster join {join_token} {options}").trim_end().to_owned()
 }
 
 /// The command for a machine that joins with this token.
-fn command_for(CreatedToken { join_token, token }: &CreatedToken) -> String {
-    let command = join_command(join_token);
+fn command_for(CreatedToken { join_token, join_options, token }: &CreatedToken) -> String {
+    let command = join_command(join_token, join_options);
     // The name is fixed, so the host name would probably be refused.
     match token.names.as_ref().filter(|names| !names.contains('*')) {
         Some(name) => format!("{command} --name {name}"),
@@ -169,7 +169,7 @@ mod tests {
             (token(Some("us"), Some("us-2"), 1), "a new machine in us:", " --name us-2"),
             (token(None, None, 1), "a new machine:", " --region REGION"),
         ] {
-            let text = render(&CreatedToken { join_token: "ptl1.8ckg".to_owned(), token });
+            let text = render(&CreatedToken { join_token: "ptl1.8ckg".to_owned(), join_options: String::new(), token });
             let expected =
                 format!("before 2026-12-24 15:04 UTC, run this on {place}\n  portolan cluster join ptl1.8ckg{options}");
             assert_eq!(text, expected);
@@ -178,7 +178,11 @@ mod tests {
 
     #[test]
     fn scripts_get_the_token_and_the_join_command() {
-        let created = CreatedToken { join_token: "ptl1.8ckg".to_owned(), token: token(Some("us"), Some("us-2"), 1) };
+        let created = CreatedToken {
+            join_token: "ptl1.8ckg".to_owned(),
+            join_options: String::new(),
+            token: token(Some("us"), Some("us-2"), 1),
+        };
         let line: Value = render_json(&created).parse().unwrap();
         for (key, expected) in
             [("token", "ptl1.8ckg"), ("join", "portolan cluster join ptl1.8ckg --name us-2"), ("id", "8ckg2t4n")]

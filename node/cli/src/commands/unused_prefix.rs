@@ -15,6 +15,8 @@ pub(super) async fn warn_if_unused(client: &NodeClient, prefix: &str) {
         && let Ok(own) = client.call(&READ_REPOS, &[("name", name)]).await
         && own.data.repositories.iter().all(|repo| !repo.known)
     {
-        eprintln!("warning: no repository that you may read is below {name:?} yet; a prefix has no host name");
+        eprintln!(
+            "warning: no repository that you may read is below {name:?} yet; a prefix has no host name, and / means all"
+        );
     }
 }

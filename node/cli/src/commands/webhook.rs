@@ -84,9 +84,11 @@ async fn change(
 }
 
 fn read_lines(path: Option<&Path>) -> Result<Option<Vec<String>>, CommandError> {
-    Ok(read_file(path)?.map(|text| {
-        text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
-    }))
+    Ok(read_file(path)?.as_deref().map(filled_lines))
+}
+
+pub(super) fn filled_lines(text: &str) -> Vec<String> {
+    text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
 }
 
 async fn set(args: &WebhookSetArgs) -> Result<(), CommandError> {

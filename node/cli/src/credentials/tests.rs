@@ -81,7 +81,7 @@ fn a_damaged_token_file_is_not_sent() {
 /// Signs in at the named node or at another one, with a token file.
 fn with_token_file(file: &Path, is_named: bool) -> SignIn {
     let places = CredentialPlaces::new(None, Some(file.to_owned()), Vec::new());
-    let stored = OnceCell::new_with(Some(None));
+    let stored = OnceCell::new_with(Some(Vec::new()));
     SignIn::at(CredentialPlaces { stored, ..places }.into(), is_named)
 }
 

@@ -18,7 +18,7 @@ mod variables;
 
 pub use check::{VALID_NAME, is_host_and_port, is_name, is_unspecified};
 pub use enrollment::{EnrollmentSettings, node_name};
-pub use nearest::misspelt;
+pub use nearest::{misspelt, nearest};
 pub use problem::{ConfigProblem, ConfigProblems, SettingSource};
 pub(crate) use tables::OPS_ADDRESS;
 pub use tables::{MemberTable, PEER_PORT};

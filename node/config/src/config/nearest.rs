@@ -2,7 +2,7 @@
 
 /// The known word that is nearest to `word`, if at most a third of the letters differ. A swap of two neighbours counts
 /// as one difference.
-pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     known
         .into_iter()
         .map(|candidate| (strsim::damerau_levenshtein(word, candidate), candidate))

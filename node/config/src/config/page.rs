@@ -12,7 +12,7 @@ const WRITE: &str = "PORTOLAN_WRITE_DOCS";
 
 const INTRODUCTION: &str = r#"# Configuration
 
-A node reads one TOML file: `portolan serve --config FILE`. `portolan cluster init` and `portolan cluster join` write it.
+A node reads one TOML file: `portolan serve --config FILE`. `portolan cluster create` and `portolan cluster join` write it.
 [Member list](member-list.md#write-the-configuration) has an example.
 
 - The node checks the whole file before it opens a port, and reports everything that is wrong with it.

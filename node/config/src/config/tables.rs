@@ -36,7 +36,7 @@ pub(crate) struct ClusterTable {
     pub(crate) name: Option<String>,
     /// All nodes, each with `name`, `region` and `peer`. The position in the list is the id of a node: append new
     /// nodes, never move or remove one. All nodes have the same list. Leave it out on nodes that `portolan cluster
-    /// init` or `portolan cluster join` has set up: their cluster manages its members itself.
+    /// create` or `portolan cluster join` has set up: their cluster manages its members itself.
     pub(crate) members: Vec<MemberTable>,
     /// The node creates a cluster at its first start if its data folder is empty. Of several `peer.seeds`, only the one
     /// whose address is the first in alphabetical order does, and only while all others wait too.

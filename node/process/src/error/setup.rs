@@ -10,7 +10,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     /// The data folder belongs to a node that has started.
-    #[error("the data folder {} belongs to a node already; give another one with --data", .0.display())]
+    #[error("the data folder {} belongs to a node already; give another one with --data or --dir", .0.display())]
     FolderInUse(PathBuf),
     /// The other one of the two commands has set up the data folder.
     #[error(

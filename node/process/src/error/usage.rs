@@ -66,12 +66,12 @@ pub enum UsageError {
     /// No setting is given.
     #[error("give at least one setting, such as --regions all; `portolan repo show` shows the current settings")]
     NothingToSet,
-    /// The two groups of settings are changed by separate requests, of which only one could fail.
-    #[error(
-        "settings for copies and tag reads cannot be changed together with retention, immutable tags, quota and \
-         restore window, to which alone --dry-run, --all and --yes apply; run the command twice"
-    )]
-    MixedSettings,
+    /// The target of a new backup looks like a subcommand.
+    #[error("to list backups, run `portolan backup TARGET --list`; to back up into a new folder {0}, write ./{0}")]
+    CommandAsTarget(String),
+    /// A file with settings is invalid, or has settings that the cluster refuses.
+    #[error("{}:\n  {}\nNothing was changed.", file.display(), problems.join("\n  "))]
+    SettingsFile { file: PathBuf, problems: Vec<String> },
     /// The retention rules of another registry cannot be translated.
     #[error("--retention-from {}: {reason}", file.display())]
     RetentionFile { file: PathBuf, reason: String },
@@ -200,7 +200,8 @@ pub enum UsageError {
 
 fn describe_providers(known: &[String]) -> String {
     if known.is_empty() {
-        return "the cluster has no identity provider with a browser; sign in with `docker login`".to_owned();
+        return "the cluster has no identity provider with a browser; give --user, or sign in with `docker login`"
+            .to_owned();
     }
     format!("choose an identity provider with --provider: {}", known.join(", "))
 }

@@ -6,9 +6,11 @@
 //! - [`storage`]: the disks or the bucket of each region.
 //! - [`status`]: the status of the cluster, warnings, readiness, and the data that the loss of a region would destroy.
 //! - [`admin`]: leadership transfer, and the end of an upgrade.
+//! - [`deferred_ack`]: the ack policy of a cluster whose regions are still joining.
 //! - [`recovery`]: backups, tags of the past, the scrub, drills, and recoveries from a lost majority.
 
 pub mod admin;
+pub mod deferred_ack;
 pub mod members;
 pub mod node_maintenance;
 pub mod recovery;

@@ -35,12 +35,18 @@ pub struct JoinTokens {
     consensus: Arc<Consensus>,
     reader: Arc<StateReader>,
     writer: StateWriter,
+    join_options: String,
 }
 
 impl JoinTokens {
-    pub fn new(layers: &LowerLayers, state: &StateServices) -> Self {
+    pub fn new(layers: &LowerLayers, state: &StateServices, join_options: String) -> Self {
         let StateServices { reader, writer, .. } = state;
-        Self { consensus: Arc::clone(&layers.consensus), reader: Arc::clone(reader), writer: writer.clone() }
+        Self {
+            consensus: Arc::clone(&layers.consensus),
+            reader: Arc::clone(reader),
+            writer: writer.clone(),
+            join_options,
+        }
     }
 
     /// The tokens that have not ended, as this node knows them.
@@ -96,7 +102,7 @@ impl JoinTokens {
         }
         let seeds = seeds(&members, &self.consensus.status());
         let join_token = JoinToken { authority, id, secret, seeds, region }.to_string();
-        Ok(CreatedToken { join_token, token: self.show(&id.to_string())? })
+        Ok(CreatedToken { join_token, join_options: self.join_options.clone(), token: self.show(&id.to_string())? })
     }
 
     /// Removes a token, and returns it. The nodes that it has admitted stay.

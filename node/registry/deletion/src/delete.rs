@@ -67,6 +67,26 @@ impl Deletions {
         }
     }
 
+    /// The digest that a reference names now, with its first 100 tags. An outdated one would delete another image.
+    ///
+    /// # Errors
+    /// An unknown tag, or a missing quorum.
+    pub async fn image_of(&self, repo: &RepoName, reference: &Reference) -> Result<(Digest, Vec<Tag>), RegistryError> {
+        let state = self.reader.linearizable().await?;
+        let digest = match reference {
+            Reference::Digest(digest) => *digest,
+            Reference::Tag(tag) => {
+                state
+                    .read(|view| query::tag(view, repo, tag))?
+                    .ok_or_else(|| RegistryError::tag_unknown(repo, tag))?
+                    .digest
+            }
+        };
+        let tags = state
+            .read(|view| query::repo(view, repo)?.map(|row| query::tags_of(view, row.id, &digest, 100)).transpose())?;
+        Ok((digest, tags.into_iter().flatten().map(|(tag, _)| tag).collect()))
+    }
+
     async fn delete_tag(&self, repo: &RepoName, tag: &Tag, by: &str) -> Result<DeleteResult, RegistryError> {
         let command = Command::DeleteTag { repo: repo.clone(), tag: tag.clone(), by: by.to_owned() };
         match self.writer.propose(command).await? {

@@ -36,6 +36,7 @@ impl EventService {
         mut wanted: WebhookSettings,
         by: String,
         is_admin: bool,
+        is_dry_run: bool,
     ) -> ChangedWebhook {
         if wanted.url.is_none() {
             let stored = |view: &dyn View| {
@@ -67,6 +68,9 @@ impl EventService {
         changed.extend(secret_changes("headers", old.headers.join("\n"), target.headers.join("\n")));
         changed.extend(secret_changes("secret", old.secrets.join("\n"), target.secrets.join("\n")));
         let (name, json) = (row.name.clone(), serde_json::json!(target).to_string());
+        if is_dry_run {
+            return Ok(WebhooksReport { changed, ..self.webhooks(&|other| *other == name).await? });
+        }
         let target = self.credentials.encrypt(&name.credential(), json.as_bytes()).await?;
         self.propose(&name, WebhookChange::Set { row: Box::new(row), target }).await?;
         Ok(WebhooksReport { secret, changed, ..self.webhooks(&|other| *other == name).await? })

@@ -153,7 +153,7 @@ pub struct WebhooksReport {
     /// In the order of their prefixes and names.
     pub webhooks: Vec<WebhookReport>,
     /// The secrets that this request changes, by the names of their options.
-    #[serde(default, skip_serializing_if = "SecretChanges::is_empty")]
+    #[serde(default)]
     pub changed: SecretChanges,
     /// The secret that this request has generated. It is shown only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -93,6 +93,11 @@ impl GateAdmin {
             }
             _ => self.state.reader.at_level(SIGNING, "signers").await?,
         };
+        if edit.is_dry_run {
+            let row =
+                SignerRow { name: name.clone(), trust, revision: 0, by: edit.by, at_ms: self.state.reader.now_ms() };
+            return Ok(signer_report(row, root, &self.read(gate::gates)?));
+        }
         commit(&self.state, GateChange::SetSigner { name: name.clone(), trust, root }, edit).await?;
         self.signer(name)
     }
@@ -279,6 +284,11 @@ fn trust_of(wanted: &SignerSettings) -> Result<(SignerTrust, Option<String>), Si
 
 fn describe_signer(view: &dyn View, row: SignerRow, gates: &[GateRow]) -> Result<SignerReport, ViewError> {
     let stored = gate::trusted_root(view, &row.name)?;
+    Ok(signer_report(row, stored, gates))
+}
+
+/// `stored` is the row with its root or its certificates.
+fn signer_report(row: SignerRow, stored: Option<String>, gates: &[GateRow]) -> SignerReport {
     let common = SignerReport {
         gates: gates.iter().filter(|gate| gate.uses(&row.name)).map(|gate| gate.prefix.to_string()).collect(),
         prefix: row.name.prefix.to_string(),
@@ -288,7 +298,7 @@ fn describe_signer(view: &dyn View, row: SignerRow, gates: &[GateRow]) -> Result
         changed_at: rfc3339(row.at_ms),
         ..SignerReport::default()
     };
-    Ok(match row.trust {
+    match row.trust {
         SignerTrust::Key(key) => SignerReport { fingerprint: key_fingerprint(&key), key: Some(key), ..common },
         SignerTrust::Keyless { issuer, identity, root } => SignerReport {
             issuer: Some(issuer),
@@ -304,7 +314,7 @@ fn describe_signer(view: &dyn View, row: SignerRow, gates: &[GateRow]) -> Result
                 stored.map(|own| (Some(own.certificates), own.timestamp_ca)).unwrap_or_default();
             SignerReport { certificates, certificates_end, subjects, timestamp_ca, aws_profiles, ..common }
         }
-    })
+    }
 }
 
 /// Returns why a gate may protect nothing, or refuse everything.

@@ -5,7 +5,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_oci::Digest;
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_scanning::report::SeveritySettings;
-use portolan_signing::{SignerError, key_trust};
+use portolan_signing::{SignerError, key_trust, keyless_trust};
 use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,6 +91,11 @@ pub struct SignerSettings {
 }
 
 impl SignerSettings {
+    /// A trusted root as a signer would store it; `None` stands for the default.
+    pub fn stored_root(root: Option<&str>) -> Result<String, SignerError> {
+        keyless_trust("https://any", "any", root).map(|(_, stored)| stored)
+    }
+
     /// Reduces the key to its public PEM, and fails for a private one. A client calls it before it sends anything.
     pub fn keep_public(&mut self) -> Result<(), SignerError> {
         if self.trusted_root.as_ref().is_some_and(|root| root.contains("PRIVATE KEY")) {

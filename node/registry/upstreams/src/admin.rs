@@ -55,7 +55,7 @@ impl Upstreams {
     }
 
     /// Signs in at a registry, and makes it the upstream of a prefix.
-    pub fn set(&self, prefix: RepoPrefix, mut wanted: UpstreamSettings) -> UpstreamsAnswer<'_> {
+    pub fn set(&self, prefix: RepoPrefix, mut wanted: UpstreamSettings, is_dry_run: bool) -> UpstreamsAnswer<'_> {
         Box::pin(async move {
             let (node, name) = (&self.node, upstream::credential_name(&prefix));
             let given = wanted.credentials.take();
@@ -86,6 +86,10 @@ impl Upstreams {
             let old = old.map(|old| old.expose().to_vec()).unwrap_or_default();
             let changed = secret_changes("credentials", old, login.as_deref().unwrap_or_default());
             let trial = Upstream::new(row.clone(), node);
+            if is_dry_run {
+                trial.rehearse(UpstreamChange::Set { row: Box::new(row), credentials: None }).await?;
+                return Ok(UpstreamsReport { changed, ..self.report().await? });
+            }
             let are_kept = !has_new_login && (kept.is_some() || row.credential_helper.is_some());
             row.realm =
                 trial.try_settings(SignInQuestion { row: row.clone(), credentials: login.clone(), are_kept }).await?;
@@ -145,6 +149,19 @@ impl Upstreams {
             }
             Ok(UpstreamsReport { incomplete, left_behind, ..self.report().await? })
         })
+    }
+}
+
+impl UpstreamSettings {
+    /// Checks an import from an upstream that need not exist yet.
+    pub fn check_import(self, prefix: &RepoPrefix, wanted: &ImportRequest) -> Result<(), UpstreamError> {
+        check_import(&checked_row(prefix.clone(), self)?, wanted)
+    }
+
+    /// Spells the URL and the allowed hosts as reports do.
+    pub fn respelled(self) -> Result<Self, UpstreamError> {
+        let row = checked_row(RepoPrefix::default(), self.clone())?;
+        Ok(Self { url: url_of(&row), allow_hosts: row.allow_hosts, ..self })
     }
 }
 
@@ -263,6 +280,8 @@ impl Upstream {
             health.trouble = self.trouble_of_fetchers().await?;
         }
         let pass = self.read(|view| upstream::import(view, &row.prefix))?;
+        // Commands poll the report of a migration, whose list may be long.
+        let from = if row.migrates { Vec::new() } else { self.read(|view| upstream::import_list(view, &row.prefix))? };
         let (now_ms, has_counts) = (self.node.state.reader.now_ms(), self.is_upgraded()?);
         let import = |pass: ImportRow| ImportReport {
             waiting: health.import_wait.filter(|_| pass.ended_ms.is_none()),
@@ -292,6 +311,10 @@ impl Upstream {
             error: health.trouble.map(|error| error.to_string()),
             pulls_left: health.pulls_left,
             last_miss_at: health.last_miss_ms.map(rfc3339),
+            import_settings: pass
+                .as_ref()
+                .map(|pass| ImportRequest { from, every_ms: pass.every_ms })
+                .filter(|_| !row.migrates),
             import: pass.map(import),
             last_failure: health.last_failure,
             comparison: health.comparison.map(|pass| import_report(pass, now_ms)),

@@ -43,7 +43,7 @@ pub struct UpstreamSettings {
 }
 
 /// What to import.
-#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ImportRequest {
     /// Lines `REPO`, `REPO:GLOB` or `REPO@DIGEST`, named as at the upstream or here; empty for its catalog.
@@ -58,7 +58,7 @@ pub struct UpstreamsReport {
     /// In the order of their prefixes.
     pub upstreams: Vec<UpstreamReport>,
     /// The secrets that this request changes, by the names of their options.
-    #[serde(default, skip_serializing_if = "SecretChanges::is_empty")]
+    #[serde(default)]
     pub changed: SecretChanges,
     /// After a forced removal, the first 1,000 images that lack blobs or platforms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -125,6 +125,8 @@ pub struct UpstreamReport {
     pub pulls_left: Option<u64>,
     /// When its present resolver last fetched a manifest, in RFC 3339.
     pub last_miss_at: Option<String>,
+    /// What a cache imports.
+    pub import_settings: Option<ImportRequest>,
     /// The current or last pass of its import.
     pub import: Option<ImportReport>,
     /// The last image that could not be fetched within an hour, with the reason.

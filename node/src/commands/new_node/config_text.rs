@@ -25,6 +25,7 @@ pub(super) struct ConfigText<'a> {
     pub(super) ops: SocketAddr,
     /// Certificate and key for clients; `None` for plain HTTP.
     pub(super) tls: Option<(&'a Path, &'a Path)>,
+    pub(super) enforces_roles: bool,
 }
 
 impl ConfigText<'_> {
@@ -49,6 +50,15 @@ impl ConfigText<'_> {
         } else {
             ("", "")
         };
+        let auth = if self.enforces_roles {
+            "[auth]\nmode = \"enforce\"              # each request needs a role; with \"open\", `portolan access` decides\n".to_owned()
+        } else {
+            format!(
+                "{comment}[auth]\n\
+                 {comment}mode = \"open\"                 # the mode of the cluster decides; see `portolan access`\n\
+                 # mode = \"enforce\"            # instead: this node demands a role for each request\n"
+            )
+        };
         let [data_dir, ca, cert, key] = [self.data_dir, &trust.roots, &trust.certificate, &trust.key].map(toml_path);
         let peer_address = toml::Value::String((*peer_address).to_owned());
         format!(
@@ -65,9 +75,7 @@ impl ConfigText<'_> {
              key = {key}\n\
              \n[ops]                           # the port for metrics and health checks, without access control\n\
              listen = \"{ops}\"\n\
-             \n{comment}[auth]\n\
-             {comment}mode = \"open\"                 # every client may push, pull and delete; see `portolan access`\n\
-             # mode = \"enforce\"            # instead: this node demands a role for each request\n"
+             \n{auth}"
         )
     }
 }

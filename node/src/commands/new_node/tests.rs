@@ -23,7 +23,7 @@ fn args(folder: &Path, options: &[&str]) -> NewNodeArgs {
 
 fn found() -> SetupTask {
     let authority = AuthorityRow { key: [2; 32], certificate: String::new(), chain: String::new() };
-    SetupTask::Found { authority, tokens: Vec::new() }
+    SetupTask::Found { authority, tokens: Vec::new(), safeguards: None }
 }
 
 /// Does what both commands do after the preparation, up to a step.

@@ -45,7 +45,7 @@ pub(super) async fn restore_cluster<'a>(
     };
     let authority = Authority::create(&id, SystemTime::now()).map_err(SetupError::Trust)?;
     let regions = (args.region.as_str(), args.expect.as_slice());
-    let cluster = NewCluster::create(node, id, regions, &authority, || node.adopt_restored());
+    let cluster = NewCluster::create(node, id, regions, &authority, None, || node.adopt_restored());
     node.end_restoration(cluster.is_ok())?;
     Ok(RestoredCluster { cluster: cluster?, data, plan })
 }

@@ -15,7 +15,7 @@ use super::repo_parts::no_repositories;
 use super::repository::copies;
 use super::state::ConsoleSection;
 use super::times::time;
-use attention::{attention, fill_text};
+use attention::{attention, fill_text, open_access};
 use maud::{Markup, html};
 use portolan_registry::stats::{SizeTrend, SizesReport, StatsReport};
 use portolan_registry::{HighlightsReport, RecentPush};
@@ -43,6 +43,7 @@ pub(crate) async fn page(call: &PageCall) -> ConsolePage {
     let content = html! {
         (live("status", &known(&reports.cluster).map(regions::status).unwrap_or_default()))
         (live("totals", &html! { @if !is_empty { (totals(&reports)) } }))
+        (open_access(&reports))
         (live("attention", &attention(&reports, call.registry.access.is_cut_off())))
         div.panels { (live("pulls", &first)) (live("places", &places)) }
         (live("pushes", &html! { @if !is_empty { (pushes) } }))

@@ -42,6 +42,7 @@ fn principal(full: bool) -> PrincipalReport {
     };
     let claims = [("repository_id".to_owned(), "7".to_owned())].into();
     PrincipalReport {
+        group: full.then(|| "developers".to_owned()),
         name: "ci".to_owned(),
         kind: PrincipalKind::Robot.into(),
         enabled: true,

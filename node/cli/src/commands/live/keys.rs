@@ -17,7 +17,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A command of the user, or a change of the terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Input {
+pub enum Input {
     /// Ends the live view.
     Quit,
     /// Pauses or resumes the updates.
@@ -33,9 +33,9 @@ pub(crate) enum Input {
 }
 
 /// Reads the terminal until it is dropped.
-pub(crate) struct KeyReader {
+pub struct KeyReader {
     /// The inputs. An error is the last one: the terminal is gone.
-    pub(crate) inputs: mpsc::Receiver<io::Result<Input>>,
+    pub inputs: mpsc::Receiver<io::Result<Input>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -45,7 +45,7 @@ impl KeyReader {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
-    pub(crate) fn start() -> io::Result<Self> {
+    pub fn start() -> io::Result<Self> {
         let (sender, inputs) = mpsc::channel(64);
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);

@@ -106,6 +106,7 @@ mod tests {
 
     fn principal(kind: PrincipalKind, name: &str, secrets: Vec<SecretReport>) -> PrincipalReport {
         PrincipalReport {
+            group: None,
             name: name.to_owned(),
             kind: kind.into(),
             enabled: true,

@@ -1,16 +1,16 @@
 //! Retention rules, immutable tags, quota and restore window of a prefix: `portolan repo set` and `portolan repo show`.
 
 use crate::cli::{InheritableSetting, LifecycleArgs, RepoSetArgs};
-use crate::client::{ClientError, NodeClient};
-use crate::commands::admin_api::print_result;
+use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::commands::formatting::{bytes, milliseconds, now_ms, prefix_label};
 use crate::commands::retention::{expiring, render_verdicts};
-use crate::commands::terminal::{Colour, confirm, paint};
+use crate::commands::terminal::{Colour, confirm, paint, render_table, table};
 use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
 use portolan_config::config::decode;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{
-    ImportedRules, LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, RetentionReport, import_rules,
+    ImportedRules, LifecycleChange, LifecycleOrigin, LifecyclePrefixes, LifecycleReport, LifecycleSettings,
+    RetentionReport, import_rules,
 };
 use portolan_units::exact;
 use std::io::{self, IsTerminal};
@@ -28,21 +28,22 @@ const FIELDS: [InheritableSetting; 4] = [
     InheritableSetting::Restore,
 ];
 
-/// Whether a command is about these settings, and not about those for copies.
+/// Whether a command names one of these settings.
 pub(super) fn is_addressed(args: &RepoSetArgs) -> bool {
-    let LifecycleArgs { dry_run, all, yes, .. } = args.lifecycle;
-    dry_run || all || yes || FIELDS.iter().any(|field| is_set(args, *field) || args.inherit.contains(field))
+    FIELDS.iter().any(|field| is_set(args, *field) || args.inherit.contains(field))
 }
 
 /// Changes the given settings of a prefix, and keeps the others. On a terminal, the user confirms new rules.
 ///
 /// # Errors
 /// Fails if the arguments are invalid, the node refuses the change or does not answer, or the user does not confirm it.
-pub(super) async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
+pub(super) async fn set(
+    client: &NodeClient,
+    args: &RepoSetArgs,
+) -> Result<ReportResponse<LifecycleChange>, CommandError> {
     check(args).map_err(CommandError::Usage)?;
     // An unusable file is reported before any request.
     let policy = args.lifecycle.retention_from.as_deref().map(PolicyFile::read).transpose()?;
-    let client = NodeClient::from_args(&args.query.server)?;
     let prefix = ("prefix", args.prefix.as_str());
     let current = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
     let (LifecycleReport { settings: before, effective, .. }, mut etag) = (current.data, current.etag);
@@ -52,8 +53,7 @@ pub(super) async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
     let preview = client.call(&SET_LIFECYCLE, &[prefix, ("dry_run", "true"), ("all", &args.lifecycle.all.to_string())]);
     let preview = preview.body(&after).within(CHANGE_TIMEOUT);
     if args.lifecycle.dry_run {
-        let render = |change: &LifecycleChange| format!("{} Nothing was changed.", render_preview(change, now_ms()));
-        return print_result(&args.query, &preview.await?, render);
+        return Ok(preview.await?);
     }
     // Without any rule, nothing can expire.
     let has_new_rules = after.retention != before.retention && after.retention != Some(Vec::new());
@@ -66,8 +66,28 @@ pub(super) async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
         let newest = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
         (after, etag) = (apply_arguments(newest.data.settings, args, imported), newest.etag);
     }
-    let change = client.call(&SET_LIFECYCLE, &[prefix]).body(&after).within(CHANGE_TIMEOUT).if_match(etag).await?;
-    print_result(&args.query, &change, render_change)
+    Ok(client.call(&SET_LIFECYCLE, &[prefix]).body(&after).within(CHANGE_TIMEOUT).if_match(etag).await?)
+}
+
+pub(super) fn render(change: &LifecycleChange) -> String {
+    if change.dry_run {
+        format!("{} Nothing was changed.", render_preview(change, now_ms()))
+    } else {
+        render_change(change)
+    }
+}
+
+/// The last table of `portolan repo ls`.
+pub(super) fn render_prefixes(listed: Option<&LifecyclePrefixes>) -> String {
+    let Some(LifecyclePrefixes { prefixes }) = listed else {
+        return "\n\nretention rules and quotas are not listed; that needs a leader and a finished upgrade".to_owned();
+    };
+    let mut rows = table(&["PREFIX", "RETENTION", "IMMUTABLE", "QUOTA", "RESTORE"]);
+    for (prefix, settings) in prefixes {
+        let cells = FIELDS.map(|field| render_setting(settings, field).unwrap_or_else(|| "-".to_owned()));
+        rows.add_row([prefix_label(prefix).to_owned()].into_iter().chain(cells));
+    }
+    if prefixes.is_empty() { String::new() } else { format!("\n\n{}", render_table(&rows)) }
 }
 
 /// The effective settings of a repository. `None` if the version of the node does not have them, or if no leader
@@ -128,25 +148,10 @@ fn is_set(args: &RepoSetArgs, field: InheritableSetting) -> bool {
 /// Checks the arguments before any request.
 ///
 /// # Errors
-/// Fails if the command names no setting, contradicts itself, or also changes settings for copies.
+/// Fails if the command contradicts itself.
 fn check(args: &RepoSetArgs) -> Result<(), UsageError> {
-    let sets_copies = args.regions.is_some()
-        || !args.never_outside.is_empty()
-        || args.copies.is_some()
-        || args.ack_regions.is_some()
-        || args.ack_copies.is_some()
-        || args.tag_reads.is_some()
-        || args.blob_checks.is_some()
-        || args.without_leader.is_some();
-    if sets_copies || args.inherit.iter().any(|field| !FIELDS.contains(field)) {
-        return Err(UsageError::MixedSettings);
-    }
     let is_both = |field: &&InheritableSetting| is_set(args, **field) && args.inherit.contains(field);
-    if let Some(field) = FIELDS.iter().find(is_both) {
-        return Err(UsageError::SetAndInherited(field.name()));
-    }
-    let has_setting = !args.inherit.is_empty() || FIELDS.iter().any(|field| is_set(args, *field));
-    if has_setting { Ok(()) } else { Err(UsageError::NothingToSet) }
+    FIELDS.iter().find(is_both).map_or(Ok(()), |field| Err(UsageError::SetAndInherited(field.name())))
 }
 
 /// The settings of a prefix after a command. Settings that it does not name stay the same.

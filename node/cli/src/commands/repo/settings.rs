@@ -34,7 +34,7 @@ impl InheritableSetting {
 }
 
 /// Renders a setting; `None` if it is inherited, or not one of [`FIELDS`].
-pub(super) fn render_setting(settings: &RepoSettings, field: InheritableSetting) -> Option<String> {
+pub(in crate::commands) fn render_setting(settings: &RepoSettings, field: InheritableSetting) -> Option<String> {
     let list = |regions: &std::collections::BTreeSet<String>| regions.iter().cloned().collect::<Vec<_>>().join(",");
     match field {
         InheritableSetting::Regions => settings.regions.as_ref().map(|regions| match regions {
@@ -81,6 +81,19 @@ pub(super) const fn default_text(field: InheritableSetting) -> &'static str {
     }
 }
 
+/// Whether a command names one of these settings.
+pub(super) fn is_addressed(args: &RepoSetArgs) -> bool {
+    args.regions.is_some()
+        || !args.never_outside.is_empty()
+        || args.copies.is_some()
+        || args.ack_regions.is_some()
+        || args.ack_copies.is_some()
+        || args.tag_reads.is_some()
+        || args.blob_checks.is_some()
+        || args.without_leader.is_some()
+        || args.inherit.iter().any(|field| FIELDS.contains(field))
+}
+
 /// The settings of a prefix after a command. Settings that it does not name stay the same.
 ///
 /// # Errors
@@ -95,7 +108,7 @@ pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Resu
             InheritableSetting::TagReads => after.tag_reads = None,
             InheritableSetting::WithoutLeader => after.partition = None,
             InheritableSetting::BlobChecks => after.blob_checks = None,
-            // A command that names one of these changes no others; see `lifecycle`.
+            // See `lifecycle`.
             InheritableSetting::Retention
             | InheritableSetting::Immutable
             | InheritableSetting::Quota

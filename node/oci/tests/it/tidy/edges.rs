@@ -118,6 +118,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-deletion",
     ]),
     imports("node/registry/cluster", "portolan-registry-cluster", BELOW_REGISTRY).and(&[
+        "durable",
         "meta-archive",
         "bucket",
         "registry-base",
@@ -172,7 +173,8 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/process", "portolan-process", ALL).and(&["config"]),
     imports("node/server", "portolan-server", ALL).and(&["api-console", "config", "process"]),
     imports("node/cli", "portolan-cli", ALL).and(&["config", "process"]),
-    imports("node", "portolan", ALL).and(&["meta-apply", "scan", "config", "process", "server", "cli"]),
+    imports("node/cli/top", "portolan-top", ALL).and(&["process", "cli"]),
+    imports("node", "portolan", ALL).and(&["meta-apply", "scan", "config", "process", "server", "cli", "top"]),
     // The tests and benchmarks of whole processes do not import the crates of the node.
     imports("chaos-tests/kit", "portolan-test-kit", &["units", "oci"]),
     imports("chaos-tests", "portolan-chaos-tests", &["units", "oci", "test-kit", "signing-fixtures"]),

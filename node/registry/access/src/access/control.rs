@@ -107,6 +107,12 @@ impl AccessControl {
         })
     }
 
+    /// The name of [`Self::mode`] for other nodes; `None` if all of them enforce roles.
+    #[must_use]
+    pub fn own_mode(&self) -> Option<String> {
+        (self.rows.mode().ok()? != AccessMode::Enforce).then(|| self.mode().name().to_owned())
+    }
+
     /// Whether the node has no leader.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {

@@ -85,6 +85,8 @@ pub struct PrincipalReport {
     pub home: Option<String>,
     /// Name of the identity provider of the user or group.
     pub provider: Option<String>,
+    /// The name that a group has at its provider.
+    pub group: Option<String>,
     /// DNS name or URI in the client certificate of the robot.
     pub certificate: Option<String>,
     /// Whether the user has a password in this cluster.
@@ -221,7 +223,7 @@ pub struct ProvidersReport {
     /// The providers, by name.
     pub providers: Vec<ProviderReport>,
     /// The secrets that this request changes, by the names of their options.
-    #[serde(default, skip_serializing_if = "SecretChanges::is_empty")]
+    #[serde(default)]
     pub changed: SecretChanges,
 }
 

@@ -17,6 +17,8 @@ pub struct AccessSetup {
     pub node: String,
     /// Region of the node.
     pub region: String,
+    /// The options of `portolan cluster join` for a node that admits clients like this one.
+    pub join_options: String,
     /// Whether an address belongs to the machine of the node. Only its clients may use the admin token once the cluster
     /// has users.
     pub is_own_address: fn(IpAddr) -> bool,

@@ -1,13 +1,13 @@
 //! Derives warnings from the facts that this node knows about the cluster. Pure.
 
 use super::own_faults::{COPIES_MISSING, DISK_FAILING, DISK_FULL, NOT_READY, REQUESTS_FAILING, STALE};
-use super::probe::PROBED;
+use super::probe::{OWN_ACCESS, PROBED};
 use super::warnings::{JoinMethod, NamedNode, NodeCertificate, NodeDeparture, NodeFault, SilentNode, Warning};
 use crate::members::Departure;
 use crate::node_maintenance::OngoingMaintenance;
 use portolan_consensus::{ConsensusStatus, NodeProgress, OutdatedEntry};
 use portolan_meta::id::NodeId;
-use portolan_meta::row::{MemberIntent, NodeRole, NodeRow, NodeState, RecoveryRow};
+use portolan_meta::row::{AccessMode, MemberIntent, NodeRole, NodeRow, NodeState, RecoveryRow};
 use portolan_peer::{CertificateDates, LaterEpoch, NodeLoad};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -73,6 +73,7 @@ pub(crate) fn assess(facts: &ClusterFacts<'_>) -> Vec<Warning> {
         warnings.extend(workers.map(|reason| Warning::WorkerFailing { node: facts.named(*id), reason }));
         warnings.extend(facts.of_certificates(*id, progress));
     }
+    warnings.extend(facts.of_access());
     for warning in PROBED {
         let name = warning(String::new()).kind().0;
         warnings.extend(
@@ -93,6 +94,16 @@ pub(crate) fn sort(warnings: &mut [Warning]) {
 }
 
 impl ClusterFacts<'_> {
+    fn of_access(&self) -> Option<Warning> {
+        // Others may not have reported the mode `enforce` of the cluster yet.
+        self.own_failures.get(OWN_ACCESS)?;
+        let open = self.status.nodes.iter().filter(|(id, progress)| {
+            self.failure(**id, progress, OWN_ACCESS).is_some_and(|mode| mode != AccessMode::Enforce.name())
+        });
+        let names: Vec<String> = open.map(|(id, _)| self.named(*id).name).collect();
+        (!names.is_empty()).then_some(Warning::OpenAccess(names))
+    }
+
     fn named(&self, id: NodeId) -> NamedNode {
         let progress = self.status.nodes.get(&id);
         let row = self.rows.iter().find(|row| row.id == id);
@@ -272,7 +283,9 @@ impl ClusterFacts<'_> {
             let node = self.named(status.node);
             return is_founded.then_some(Warning::NotAdmitted { node, joins }).into_iter().collect();
         }
-        let unlisted = status.unlisted.iter().map(|node| {
+        // The pings from before the node knew a member are remembered for some seconds.
+        let is_known = |id: NodeId| status.nodes.contains_key(&id) && is_member(&id);
+        let unlisted = status.unlisted.iter().filter(|node| !is_known(node.id)).map(|node| {
             let name = if node.name.is_empty() { format!("node {}", node.id) } else { node.name.clone() };
             Warning::Unlisted { node: NamedNode { name, address: node.address.clone() }, joins }
         });

@@ -42,7 +42,7 @@ use portolan_meta::level::{NEWEST, TRUST, level};
 use portolan_meta::membership::{replacements, tokens};
 use portolan_meta::placement::Topology;
 use portolan_meta::recovery::{backups, drill, recovery};
-use portolan_meta::row::{BackupRow, DrillRow, NodeRole, NodeRow, RecoveryRow, ReplacementRow, TokenRow};
+use portolan_meta::row::{AccessMode, BackupRow, DrillRow, NodeRole, NodeRow, RecoveryRow, ReplacementRow, TokenRow};
 use portolan_meta::trust::trust;
 use portolan_meta::view::ViewError;
 use portolan_peer::{PeerHealth, Peers};
@@ -54,7 +54,7 @@ use portolan_replication::Replication;
 use portolan_sabotage::Sabotage;
 use portolan_workers::WorkerSet;
 pub use prefixes::name_prefixes;
-pub use probe::FailureProbe;
+pub use probe::{FailureProbe, OWN_ACCESS};
 pub use readiness::{Readiness, ReadinessCheck};
 pub use report::{
     CertificateReport, ClusterHealth, ClusterReport, HealthReport, HealthState, IssueReport, LagReport, LinkReport,
@@ -175,10 +175,11 @@ impl StatusReports {
         let links = links(&rows, &status);
         let region_links = region_links(&rows, &links);
         let orders = self.orders(&rows);
-        let own = self.load.measure();
+        let (own, own_failures) = (self.load.measure(), self.failures());
         let node = |row: NodeRow| NodeReport {
             health: self.health(row.id),
             checks: self.checks(row.id, &status),
+            enforces_roles: enforces_roles(row.id, &status, &own_failures),
             ..node_report(row, &status, &own, &departures, &members.vote_reasons)
         };
         let nodes = rows.into_iter().map(node).collect();
@@ -202,7 +203,12 @@ impl StatusReports {
             links,
             region_links,
             orders,
-            warnings: warnings.iter().map(ToString::to_string).collect(),
+            // For scripts of released versions, a healthy open cluster has an empty list.
+            warnings: warnings
+                .iter()
+                .filter(|one| !matches!(one, Warning::OpenAccess(_)))
+                .map(ToString::to_string)
+                .collect(),
             tolerance,
             operations,
         })
@@ -406,4 +412,12 @@ impl StatusReports {
 /// Whether only nodes on the same machine can use this peer address.
 fn is_loopback(address: &str) -> bool {
     address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+}
+
+fn enforces_roles(node: NodeId, status: &ConsensusStatus, own: &BTreeMap<String, String>) -> Option<bool> {
+    if !own.contains_key(OWN_ACCESS) {
+        return Some(true);
+    }
+    let reported = if node == status.node { own } else { &status.nodes.get(&node)?.condition.as_ref()?.failures };
+    Some(reported.get(OWN_ACCESS)? == AccessMode::Enforce.name())
 }

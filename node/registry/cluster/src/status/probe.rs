@@ -12,7 +12,11 @@ pub(super) const PROBED: &[fn(String) -> Warning] = &[
     Warning::IntentsExpiring,
     Warning::UpstreamFailing,
     Warning::WebhookFailing,
+    Warning::AckDeferred,
 ];
+
+/// Under this name a node reports its own mode of access, unless the whole cluster enforces roles.
+pub const OWN_ACCESS: &str = "own_access";
 
 /// Asks a use case whether it fails. It runs several times a second, so it only reads memory.
 pub struct FailureProbe {

@@ -263,6 +263,8 @@ pub struct NodeReport {
     pub registry: Option<String>,
     /// What the node can do for clients; `null` if it does not answer.
     pub checks: Option<NodeChecks>,
+    /// Whether each client needs a role there; `null` if the node has not told.
+    pub enforces_roles: Option<bool>,
 }
 
 /// The facts behind the health checks of a node. Those of other nodes are a few seconds late.

@@ -207,6 +207,7 @@ pub(crate) fn node_report(
         load: load.map(load_report),
         health: HealthReport::default(),
         checks: None,
+        enforces_roles: None,
         vote_reason: vote_reasons.get(&row.id).cloned().unwrap_or_default(),
         registry: progress.condition.map(|condition| condition.registry).filter(|registry| !registry.is_empty()),
     }

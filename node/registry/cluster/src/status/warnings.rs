@@ -354,6 +354,10 @@ pub enum Warning {
     BackupOverdue { target: String, last_ms: u64, every_ms: u64 },
     /// The cluster has images, but knows no backup.
     NoBackup,
+    /// These nodes admit clients without a role.
+    OpenAccess(Vec<String>),
+    /// A new cluster waits for its regions before its pushes do.
+    AckDeferred(String),
     /// A node answers, but serves no pulls.
     NodeNotReady(NodeFault),
     /// A node answers, but the leader does not confirm its state.
@@ -435,6 +439,8 @@ kinds! {
     OutsideRegions "outside_regions" Warning,
     BackupOverdue "backup_overdue" Warning,
     NoBackup "no_backup" Notice,
+    OpenAccess "open_access" Notice,
+    AckDeferred "ack_deferred" Notice,
     NodeNotReady "node_not_ready" Critical,
     NodeStale "node_stale" Critical,
     DiskFailing "disk_failing" Critical,
@@ -502,6 +508,8 @@ impl Warning {
             | Self::OutsideRegions { .. }
             | Self::BackupOverdue { .. }
             | Self::NoBackup
+            | Self::OpenAccess(_)
+            | Self::AckDeferred(_)
             | Self::PushesBlocked { .. }
             | Self::UnboundCertificates => None,
         }

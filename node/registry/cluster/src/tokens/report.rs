@@ -61,6 +61,9 @@ pub struct TokenReport {
 pub struct CreatedToken {
     /// The text for `portolan cluster join`. It contains the secret, which no later response has.
     pub join_token: String,
+    /// The options with which the new node serves clients like this one, as words of a shell.
+    #[serde(default)]
+    pub join_options: String,
     /// The token.
     pub token: TokenReport,
 }

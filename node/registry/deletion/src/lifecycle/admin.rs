@@ -3,10 +3,12 @@
 mod freed;
 mod verdicts;
 
-use super::report::{LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, RetentionReport};
+use super::report::{
+    LifecycleChange, LifecycleOrigin, LifecyclePrefixes, LifecycleReport, LifecycleSettings, RetentionReport,
+};
 use super::rules::{invalid, may_overlap, parse_immutable, parse_rule, rule_text};
 use portolan_meta::command::{Command, DeletionCommand};
-use portolan_meta::level::{DELETION, level};
+use portolan_meta::level::{DELETION, SETTINGS_FILES, level};
 use portolan_meta::lifecycle::{Lifecycle, Lifecycles};
 use portolan_meta::limits::{LIFECYCLE_MS, RETENTION_RULES};
 use portolan_meta::outcome::Outcome;
@@ -62,6 +64,19 @@ impl LifecycleAdmin {
             settings: shown_settings(&own_row(&lifecycles, prefix)),
             effective: shown_settings(&effective),
             from: origin(&lifecycles, prefix),
+        })
+    }
+
+    /// The own settings of a prefix, and of all below it.
+    ///
+    /// # Errors
+    /// `LevelTooLow`, `View`, or a missing quorum.
+    pub async fn prefixes(&self, below: &RepoPrefix) -> Result<LifecyclePrefixes, RegistryError> {
+        let state = self.reader.at_level(SETTINGS_FILES, "lists of settings and their dry runs").await?;
+        let all = self.long_reads.run(move || state.read(Lifecycles::read)).await??;
+        let listed = all.iter().filter(|(prefix, _)| below.contains(prefix));
+        Ok(LifecyclePrefixes {
+            prefixes: listed.map(|(prefix, row)| (prefix.to_string(), shown_settings(row))).collect(),
         })
     }
 

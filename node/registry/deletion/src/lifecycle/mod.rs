@@ -20,8 +20,8 @@ pub use counter::{ManifestRequest, UseCounter};
 pub use import::{ImportedRules, import_rules};
 pub use pulls::PullTimes;
 pub use report::{
-    LifecycleChange, LifecycleOrigin, LifecycleReport, LifecycleSettings, RepoUsage, RetentionReport, TagRetention,
-    UsageReport,
+    LifecycleChange, LifecycleOrigin, LifecyclePrefixes, LifecycleReport, LifecycleSettings, RepoUsage,
+    RetentionReport, TagRetention, UsageReport,
 };
 pub use rules::{parse_rule, rule_text};
 pub use usage::UsageReports;

@@ -6,6 +6,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_oci::Digest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Lifecycle settings of a prefix, or effective ones. Settings of a prefix that are absent or `null` are inherited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -25,6 +26,13 @@ pub struct LifecycleSettings {
     /// How long deleted images and tags can be restored, in milliseconds.
     #[schemars(range(max = LIFECYCLE_MS))]
     pub restore_ms: Option<u64>,
+}
+
+/// The prefixes with lifecycle settings of their own.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct LifecyclePrefixes {
+    /// The settings by their prefixes.
+    pub prefixes: BTreeMap<String, LifecycleSettings>,
 }
 
 impl LifecycleSettings {

@@ -3,7 +3,7 @@
 use super::reports::{OverviewReports, known};
 use crate::console::activity::offered;
 use crate::console::address::{ACTIVITY, REGIONS, image, repo, settings};
-use crate::console::parts::{Tone, counted, cut, mark, panel, prefix_name, size, with_commands};
+use crate::console::parts::{Tone, counted, cut, mark, notice, panel, prefix_name, size, with_commands};
 use maud::{Markup, html};
 use portolan_registry::stats::{SizeTrend, SizesReport};
 use portolan_registry::warnings::Severity;
@@ -20,6 +20,17 @@ const FORECAST_DAYS: u64 = 365;
 
 /// Severity, kind and description.
 type AttentionItem = (Tone, &'static str, Markup);
+
+/// A banner while any node admits clients without a role.
+pub(super) fn open_access(reports: &OverviewReports) -> Markup {
+    let open =
+        known(&reports.cluster).and_then(|report| report.issues.iter().find(|issue| issue.name == "open_access"));
+    html! {
+        @if let Some(issue) = open {
+            (notice(Tone::Warning, &html! { p { strong { "The registry is open: " } (with_commands(&issue.text)) } }))
+        }
+    }
+}
 
 /// Empty if nothing needs attention.
 pub(super) fn attention(reports: &OverviewReports, is_cut_off: bool) -> Markup {

@@ -151,8 +151,8 @@ impl AccessChanges {
         }
     }
 
-    /// Proposes a change, or only checks it. Returns the nodes that may still decide by the previous state.
-    pub(super) async fn remove(
+    /// Commits a change, or only checks it. Returns the nodes that have not confirmed it.
+    pub(super) async fn commit(
         &self,
         by: &Identity,
         right: &ChangeRight,

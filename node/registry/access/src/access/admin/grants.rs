@@ -116,7 +116,7 @@ impl AccessAdmin {
         let needs_admin = revoked.row.roles.iter().any(|grant| grant.role.is_of_cluster());
         let right = if needs_admin { ChangeRight::admin() } else { manage };
         let change = AccessChange::Revoke { principal: holder, prefix: prefix.clone(), role };
-        Ok(GrantsChange { grants, unconfirmed: self.changes.remove(by, &right, change, is_dry_run).await? })
+        Ok(GrantsChange { grants, unconfirmed: self.changes.commit(by, &right, change, is_dry_run).await? })
     }
 
     /// Tells whether somebody may do something, and why. Clients may ask about themselves, and maintainers of the

@@ -189,7 +189,7 @@ impl AccessAdmin {
         let (id, row) = self.changes.find_for(by, Some(kind), name).await?;
         let report = self.reader.local().read(|view| principal_report(view, (id, &row), None))?;
         let right = ChangeRight::existing(&row);
-        let unconfirmed = self.changes.remove(by, &right, AccessChange::Remove { principal: id }, is_dry_run).await?;
+        let unconfirmed = self.changes.commit(by, &right, AccessChange::Remove { principal: id }, is_dry_run).await?;
         Ok(PrincipalChange { name: row.name, secret: None, unconfirmed, pending: false, principal: report })
     }
 

@@ -45,6 +45,7 @@ impl AccessAdmin {
         name: &str,
         wanted: Option<&ProviderSettings>,
         unchecked: bool,
+        is_dry_run: bool,
     ) -> Result<ProvidersReport, RegistryError> {
         let right = ChangeRight::admin();
         // Before the node connects to an address that somebody else has chosen.
@@ -66,7 +67,11 @@ impl AccessAdmin {
                 }
                 // With an invalid directory, the nodes could not tell whether an unknown user exists.
                 self.people.check_settings(name, &row).map_err(|error| invalid("provider", error.to_string()))?;
-                Some(if unchecked { row } else { self.people.try_provider(name, row).await.map_err(unusable)? })
+                Some(if unchecked || is_dry_run {
+                    row
+                } else {
+                    self.people.try_provider(name, row).await.map_err(unusable)?
+                })
             }
             None => None,
         };
@@ -75,17 +80,17 @@ impl AccessAdmin {
         if let Some(row) = &mut row
             && self.reader.local().read(level::level)? >= level::KEYRING
             && let Some(plain) = row.secret_mut().take()
+            && !is_dry_run
         {
             secret = Some(self.credentials.encrypt(&row.secret_name(name), plain.as_bytes()).await?);
         }
         let change = AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: unchecked, secret };
-        self.changes.propose(by, &right, change).await.map_err(|error| match error {
+        let unconfirmed = self.changes.commit(by, &right, change, is_dry_run).await.map_err(|error| match error {
             RegistryError::Access(AccessChangeError::Refused(AccessRefusal::UnknownProvider(name))) => {
                 AccessChangeError::Unknown { kind: "identity provider", name }.into()
             }
             other => other,
         })?;
-        let unconfirmed = self.changes.unconfirmed().await?;
         if !unconfirmed.is_empty() {
             tracing::warn!(provider = name, ?unconfirmed, "nodes may still use the previous settings of a provider");
         }
@@ -121,7 +126,8 @@ fn provider_row(settings: &ProviderSettings, known: Option<ProviderRow>) -> Prov
                 }
                 _ => None,
             };
-            let (client_secret, are_keys_pinned) = (client_secret.or(kept), keys.is_some());
+            let (client_secret, are_keys_pinned) =
+                (client_secret.or(kept).filter(|text| !text.is_empty()), keys.is_some());
             let row = OidcRow {
                 issuer,
                 client_id,

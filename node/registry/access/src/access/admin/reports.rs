@@ -7,7 +7,8 @@ use crate::access::report::{
 use portolan_meta::access::{self, GrantEntry};
 use portolan_meta::id::PrincipalId;
 use portolan_meta::row::{
-    ExternalId, LdapRow, LdapSearch, OidcRow, PrincipalRow, ProviderRow, RoleGrant, SecretRow, WorkloadRow,
+    ExternalId, LdapRow, LdapSearch, OidcRow, PrincipalKind, PrincipalRow, ProviderRow, RoleGrant, SecretRow,
+    WorkloadRow,
 };
 use portolan_meta::view::{View, ViewError};
 use portolan_units::time::rfc3339;
@@ -39,6 +40,7 @@ pub(crate) fn principal_report(
         enabled: row.is_enabled,
         home: row.home.as_ref().map(ToString::to_string),
         provider,
+        group: row.external.as_ref().filter(|_| row.kind == PrincipalKind::Group).map(|id| id.subject.clone()),
         certificate,
         has_password: row.password.is_some(),
         secrets: secrets.collect(),

@@ -63,9 +63,14 @@ impl AccessAdmin {
     ///
     /// # Errors
     /// `Denied`; `Access` if nobody could change anything afterwards; `NoQuorum`, `NotConfirmed`.
-    pub async fn set_access(&self, by: &Identity, wanted: &AccessSettings) -> Result<AccessChanged, RegistryError> {
+    pub async fn set_access(
+        &self,
+        by: &Identity,
+        wanted: &AccessSettings,
+        is_dry_run: bool,
+    ) -> Result<AccessChanged, RegistryError> {
         let AccessSettings { mode, cut_off_limit_ms } = *wanted;
-        self.set(by, AccessChange::SetSettings { mode, cut_off_limit_ms }).await
+        self.set(by, AccessChange::SetSettings { mode, cut_off_limit_ms }, is_dry_run).await
     }
 
     /// Replaces the keys with which the nodes sign tokens. With `now`, all tokens end.
@@ -73,11 +78,11 @@ impl AccessAdmin {
     /// # Errors
     /// `Denied`, `Access`, `NoQuorum`, `NotConfirmed`.
     pub async fn rotate_keys(&self, by: &Identity, now: bool) -> Result<AccessChanged, RegistryError> {
-        self.set(by, AccessChange::RotateTokenKeys { now }).await
+        self.set(by, AccessChange::RotateTokenKeys { now }, false).await
     }
 
-    async fn set(&self, by: &Identity, change: AccessChange) -> Result<AccessChanged, RegistryError> {
-        self.changes.propose(by, &ChangeRight::admin(), change).await?;
-        Ok(AccessChanged { unconfirmed: self.changes.unconfirmed().await?, access: self.access()? })
+    async fn set(&self, by: &Identity, change: AccessChange, is_dry_run: bool) -> Result<AccessChanged, RegistryError> {
+        let unconfirmed = self.changes.commit(by, &ChangeRight::admin(), change, is_dry_run).await?;
+        Ok(AccessChanged { unconfirmed, access: self.access()? })
     }
 }

@@ -59,6 +59,7 @@ impl Warning {
             Self::NodeStale(fault) => return connection_test(&fault.node),
             Self::PushesBlocked { prefix, shortfall, .. } => return Some(weaker_ack(prefix, shortfall)),
             Self::SecretsEnd(secrets) => return secrets.first().map(new_secret),
+            Self::OpenAccess(_) => "portolan access enforce",
             Self::UnboundCertificates => "portolan cluster trust adopt",
             Self::OneMoreFailure { missing, joins, .. } => {
                 let lost = missing.iter().find(|silent| silent.is_out);
@@ -89,6 +90,7 @@ impl Warning {
             | Self::NoSpareVoter { joins: JoinMethod::MemberList, .. }
             | Self::CriticalRegion { is_avoidable: false, joins: JoinMethod::MemberList, .. }
             | Self::OneFullNode { joins: JoinMethod::MemberList, .. }
+            | Self::AckDeferred(_)
             | Self::OneFullNodeLeft(_) => return None,
         };
         Some(command.to_owned())

@@ -73,9 +73,8 @@ fn text(warning: &Warning) -> String {
         Warning::WorkerFailing { node, reason } => worker_failing(node, reason, &command),
         Warning::UsersMissing(users) => users_missing(users, &command),
         Warning::BucketDown { reason, .. } => format!("{reason}. New blobs stay on the disks; see `{command}`"),
-        Warning::BucketUnreached { reason, .. } | Warning::BucketFailing(reason) => {
-            format!("{reason}; see `{command}`")
-        }
+        Warning::BucketUnreached { reason, .. } | Warning::BucketFailing(reason) => with_command(reason, &command),
+        Warning::OpenAccess(nodes) => open_access(nodes, &command),
         Warning::WebhookFailing(text) => format!("webhook {text}; see `{command}`"),
         Warning::UpstreamFailing(text) => format!("upstream of {text}; see `{command}`"),
         Warning::IntentsExpiring(text) => format!("moves of local tags wait 4.4 s for {text}; check with `{command}`"),
@@ -84,11 +83,22 @@ fn text(warning: &Warning) -> String {
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
         Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
         Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),
-        Warning::BlobsLost(text) | Warning::BlobsUnreachable(text) => text.clone(),
+        Warning::BlobsLost(text) | Warning::BlobsUnreachable(text) | Warning::AckDeferred(text) => text.clone(),
         Warning::OneFullNode { regions, .. } => one_full_node(regions, &command),
         Warning::UnboundCertificates => unbound_certificates(&command),
         Warning::OneFullNodeLeft(regions) => one_full_node_left(regions),
     }
+}
+
+fn with_command(reason: &str, command: &str) -> String {
+    format!("{reason}; see `{command}`")
+}
+
+fn open_access(nodes: &[String], command: &str) -> String {
+    const NAMED: usize = 12;
+    let names = nodes[..nodes.len().min(NAMED)].join(", ");
+    let more = if nodes.len() > NAMED { format!(" and {} more", nodes.len() - NAMED) } else { String::new() };
+    format!("clients without a role may push, pull and delete at {names}{more}; create an admin, then run `{command}`")
 }
 
 fn few_voters(voters: usize, nodes: usize, command: &str) -> String {

@@ -1,7 +1,7 @@
 //! The data that the view draws.
 
-use crate::commands::top::model::Model;
-use crate::commands::top::order::SortKey;
+use crate::model::Model;
+use crate::order::SortKey;
 use std::time::Duration;
 
 /// A model, with the state of the screen.

@@ -1,10 +1,10 @@
 //! The last lines: warnings and keys.
 
 use super::view_model::ViewModel;
-use crate::commands::formatting::{cut, wrap};
-use crate::commands::live::Palette;
-use crate::commands::status::{is_shown_as_operation, operation_label, operation_progress};
-use crate::commands::top::model::Model;
+use crate::model::Model;
+use portolan_cli::commands::formatting::{cut, wrap};
+use portolan_cli::commands::live::Palette;
+use portolan_cli::commands::status::{is_shown_as_operation, operation_label, operation_progress};
 use ratatui::text::{Line, Span};
 
 /// Largest number of lines for warnings on a screen.

@@ -1,8 +1,8 @@
 //! Requests samples at an interval.
 
 use super::model::{Model, SampleHistory};
-use crate::client::{ClientError, NodeClient};
-use crate::commands::formatting::now_ms;
+use portolan_cli::client::{ClientError, NodeClient};
+use portolan_cli::commands::formatting::now_ms;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;

@@ -1,9 +1,9 @@
 //! Matrices of regions: missing blobs and round trips.
 
 use super::view_model::ViewModel;
-use crate::commands::formatting::{age, bytes, cut, round_trip};
-use crate::commands::live::Palette;
-use crate::commands::top::model::{Model, RegionLink};
+use crate::model::{Model, RegionLink};
+use portolan_cli::commands::formatting::{age, bytes, cut, round_trip};
+use portolan_cli::commands::live::Palette;
 use portolan_registry::LagReport;
 use ratatui::style::Style;
 use ratatui::text::{Line, Span};

@@ -1,9 +1,9 @@
 //! The first lines: the cluster, its leader, the queried node and the time.
 
 use super::view_model::ViewModel;
-use crate::commands::formatting::{age, clock, cut, wrap};
-use crate::commands::live::Palette;
-use crate::commands::top::model::Model;
+use crate::model::Model;
+use portolan_cli::commands::formatting::{age, clock, cut, wrap};
+use portolan_cli::commands::live::Palette;
 use portolan_meta::row::NodeState;
 use portolan_units::exact;
 use ratatui::text::{Line, Span};

@@ -11,9 +11,9 @@ mod rates;
 mod screen;
 mod view;
 
-use crate::cli::TopArgs;
-use crate::client::NodeClient;
 use poll::ClusterSampler;
+use portolan_cli::cli::TopArgs;
+use portolan_cli::client::NodeClient;
 use portolan_process::error::{CommandError, UsageError};
 use std::io::{self, IsTerminal};
 

@@ -1,8 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
 use super::{StaleReason, ViewModel, draw, full_height};
-use crate::commands::top::model::{Model, SampleHistory};
-use crate::commands::top::order::SortKey;
+use crate::model::{Model, SampleHistory};
+use crate::order::SortKey;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;

@@ -1,11 +1,11 @@
 //! The table of nodes by region, with curves of the traffic of each region.
 
 use super::view_model::ViewModel;
-use crate::commands::formatting::{age, bytes, count, cut};
-use crate::commands::live::Palette;
-use crate::commands::top::model::{Model, NodeModel, Region};
-use crate::commands::top::order::{SortKey, ordered};
-use crate::commands::top::rates::Rates;
+use crate::model::{Model, NodeModel, Region};
+use crate::order::{SortKey, ordered};
+use crate::rates::Rates;
+use portolan_cli::commands::formatting::{age, bytes, count, cut};
+use portolan_cli::commands::live::Palette;
 use portolan_meta::row::NodeState;
 use portolan_registry::OpenEnum;
 use ratatui::style::Style;

@@ -1,7 +1,7 @@
 //! Turns samples into the model that is drawn. Pure.
 
 use super::rates::{RateCalculator, Rates};
-use crate::commands::status::leader;
+use portolan_cli::commands::status::leader;
 use portolan_meta::row::{NodeRole, NodeState};
 use portolan_registry::{
     CertificateReport, ClusterHealth, ClusterReport, IssueReport, LagReport, LinkReport, LoadReport, NodeReport,

@@ -1,6 +1,6 @@
 //! Help for keys and columns, drawn over the view.
 
-use crate::commands::live::Palette;
+use portolan_cli::commands::live::Palette;
 use ratatui::buffer::Buffer;
 use ratatui::layout::{Constraint, Rect};
 use ratatui::widgets::{Block, Clear, Paragraph, Widget};

@@ -11,7 +11,7 @@ mod view_model;
 
 pub(crate) use view_model::{StaleReason, ViewModel};
 
-use crate::commands::live::Palette;
+use portolan_cli::commands::live::Palette;
 use ratatui::buffer::Buffer;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};

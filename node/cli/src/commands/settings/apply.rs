@@ -1,0 +1,210 @@
+//! `portolan settings apply`: checks everything, shows the changes, and makes them.
+
+use super::changes::PlannedChanges;
+use super::checks::PlanChecks;
+use super::entry::{SettingKind, SettingName};
+use super::file::{FileProblems, SettingsDocument};
+use super::live::LiveSettings;
+use super::plan::{SettingsPlan, upwards};
+use super::sender::{SettingSender, WriteEffects};
+use super::steps::{SettingWrite, writes};
+use super::values::SecretReading;
+use crate::cli::SettingsApplyArgs;
+use crate::client::{ClientError, NodeClient};
+use crate::commands::formatting::counted;
+use crate::commands::terminal::{print_line, require_confirmation};
+use crate::commands::unused_prefix::warn_if_unused;
+use futures::future::join_all;
+use indicatif::ProgressBar;
+use portolan_process::error::CommandError;
+use portolan_registry::{RepoPrefix, RetentionReport, SecretChange};
+use std::collections::BTreeSet;
+use std::io;
+
+/// Each write waits for the nodes of all regions.
+const CONCURRENT: usize = 8;
+/// Number of expiring tags that are named for each prefix.
+const NAMED_TAGS: usize = 50;
+/// Number of new prefixes that are checked for repositories.
+const CHECKED_PREFIXES: usize = 20;
+
+pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
+    let (path, is_json) = (&args.source.file, args.source.query.json);
+    let mut file = SettingsDocument::read(path, SecretReading::Read)?;
+    let client = NodeClient::from_args(&args.source.query.server)?;
+    let live = LiveSettings::read(&client).await.or_else(|error| file.problems.check(path).and(Err(error)))?;
+    let plan = SettingsPlan::new(&file, &live, args.prune);
+    let regions = client.cluster().await?.data.nodes.into_iter().map(|node| node.region).collect();
+    PlanChecks { plan: &plan, live: &live, regions, caller: client.user_name().await? }.run(&mut file.problems);
+    file.problems.check(path)?;
+
+    let mut run =
+        SettingsRun { client, changes: PlannedChanges::of(&plan), plan, expiring: Vec::new(), warned: BTreeSet::new() };
+    let writes = run.rehearse(&mut file.problems).await?;
+    file.problems.check(path)?;
+    run.announce(is_json)?;
+    run.check_new_prefixes().await;
+    let summary = if writes.is_empty() {
+        Ok("nothing to change")
+    } else if args.dry_run {
+        Ok("the cluster would accept this; nothing was changed")
+    } else {
+        run.confirm(args.yes)?;
+        run.write(&writes).await.map(|()| "the changes are made")
+    };
+    print_line(&match &summary {
+        _ if is_json => run.changes.json(),
+        Ok(summary) => (*summary).to_owned(),
+        Err(_) => {
+            let (open, progress) = (run.changes.lines(false), run.changes.progress());
+            format!("\nnot done:\n{open}{progress}; correct the cause, and run the command again")
+        }
+    })?;
+    summary.map(drop)
+}
+
+struct SettingsRun {
+    client: NodeClient,
+    plan: SettingsPlan,
+    changes: PlannedChanges,
+    /// Lines about what new retention rules delete now.
+    expiring: Vec<String>,
+    warned: BTreeSet<String>,
+}
+
+impl SettingsRun {
+    async fn send(&self, writes: &[SettingWrite], is_dry_run: bool) -> Vec<Result<WriteEffects, ClientError>> {
+        let Self { client, plan, .. } = self;
+        join_all(writes.iter().map(|write| SettingSender { client, plan, write, is_dry_run }.send())).await
+    }
+
+    /// Sends the dry runs. Returns the writes that change anything.
+    async fn rehearse(&mut self, problems: &mut FileProblems) -> Result<Vec<SettingWrite>, CommandError> {
+        let (mut writes, mut rotated) = (writes(&self.plan), BTreeSet::new());
+        let progress = ProgressBar::new(writes.len() as u64);
+        for some in writes.chunks(CONCURRENT) {
+            for (SettingWrite { name, after, .. }, answer) in some.iter().zip(self.send(some, true).await) {
+                let Some(entry) = after else { continue };
+                let effects = match answer {
+                    Err(ClientError::Refused { status: 400 | 403 | 404 | 409 | 413, message, .. }) => {
+                        problems.add_at(name, entry, "", message);
+                        continue;
+                    }
+                    answer => answer?,
+                };
+                for (key, change) in effects.secrets.iter().filter(|(key, _)| entry.has(key)) {
+                    if *change == SecretChange::Removed {
+                        problems.add_at(
+                            name,
+                            entry,
+                            key,
+                            "the address or the account changes, so give the value again with env or file",
+                        );
+                    } else if self.plan.current.get(name).is_some_and(|old| old.has(key)) {
+                        self.changes.add_secret(name, key, "(secret)", "(new secret)");
+                        rotated.insert(name.clone());
+                    }
+                }
+                self.expiring.extend(effects.retention.iter().flat_map(|report| expiring(&self.plan, name, report)));
+                progress.suspend(|| self.warn(name, &effects));
+            }
+            progress.inc(some.len() as u64);
+        }
+        writes.retain(|write| write.changes_values() || rotated.contains(&write.name));
+        Ok(writes)
+    }
+
+    fn warn(&mut self, name: &SettingName, effects: &WriteEffects) {
+        let late = effects
+            .unconfirmed
+            .iter()
+            .map(|node| format!("{node} has not confirmed all changes, and may still decide without them"));
+        for warning in effects.warnings.iter().map(|text| format!("{name}: {text}")).chain(late) {
+            if self.warned.insert(warning.clone()) {
+                eprintln!("warning: {warning}");
+            }
+        }
+    }
+
+    fn announce(&self, is_json: bool) -> io::Result<()> {
+        let text = self.changes.lines(false) + &self.expiring.join("\n");
+        if is_json {
+            self.expiring.iter().for_each(|line| eprintln!("{line}"));
+        } else if !text.is_empty() {
+            print_line(text.trim_end())?;
+        }
+        self.changes.warnings().for_each(|warning| eprintln!("warning: {warning}"));
+        Ok(())
+    }
+
+    async fn check_new_prefixes(&self) {
+        let SettingsPlan { current, wanted, .. } = &self.plan;
+        let known: BTreeSet<&RepoPrefix> = current.keys().map(|name| &name.prefix).collect();
+        // The node warns about a gate itself, and a cache begins empty.
+        let is_exempt = |prefix: &RepoPrefix| {
+            [SettingKind::Gate, SettingKind::Upstream].iter().any(|kind| wanted.contains_key(&kind.at(prefix, "")))
+        };
+        let named: BTreeSet<&RepoPrefix> = wanted.keys().map(|name| &name.prefix).collect();
+        for prefix in named.difference(&known).filter(|prefix| !is_exempt(prefix)).take(CHECKED_PREFIXES) {
+            warn_if_unused(&self.client, prefix.as_str()).await;
+        }
+    }
+
+    fn confirm(&self, is_confirmed: bool) -> Result<(), CommandError> {
+        let [enforces, will_enforce] = [&self.plan.current, &self.plan.target].map(|entries| {
+            entries.get(&SettingKind::Access.named("")).and_then(|access| access.text("mode")).as_deref()
+                == Some("enforce")
+        });
+        let removes = self.plan.removed().any(|(name, _)| name.kind != SettingKind::Import);
+        let is_risky = removes || !self.expiring.is_empty() || enforces && !will_enforce;
+        if is_confirmed || !is_risky {
+            return Ok(());
+        }
+        eprintln!("this removes entries, deletes images or opens the cluster; nothing has changed yet");
+        require_confirmation("Make these changes?")
+    }
+
+    async fn write(&mut self, writes: &[SettingWrite]) -> Result<(), CommandError> {
+        let twice: BTreeSet<&SettingName> =
+            writes.iter().filter(|write| write.is_second).map(|write| &write.name).collect();
+        let progress = ProgressBar::new(writes.len() as u64);
+        for some in writes.chunk_by(SettingWrite::is_beside).flat_map(|all| all.chunks(CONCURRENT)) {
+            let mut has_failed = false;
+            for (SettingWrite { name, is_second, .. }, answer) in some.iter().zip(self.send(some, false).await) {
+                has_failed |= answer.is_err();
+                if answer.is_ok() && (*is_second || !twice.contains(name)) {
+                    self.changes.mark_done(name);
+                }
+                progress.suspend(|| match answer {
+                    Ok(effects) => self.warn(name, &effects),
+                    Err(error) => eprintln!("portolan: {name}: {error}"),
+                });
+            }
+            if has_failed {
+                return Err(CommandError::NeedsAttention);
+            }
+            progress.inc(some.len() as u64);
+        }
+        Ok(())
+    }
+}
+
+/// The dry run does not know which longer prefixes get rules of their own, so their tags are left out here.
+fn expiring(plan: &SettingsPlan, name: &SettingName, report: &RetentionReport) -> Vec<String> {
+    let has_rules = |prefix: RepoPrefix| {
+        plan.target.get(&SettingKind::Prefix.at(&prefix, "")).is_some_and(|entry| entry.has("retention"))
+    };
+    let is_spared = |repo: RepoPrefix| upwards(&repo).take_while(|prefix| *prefix != name.prefix).any(has_rules);
+    let due = report.tags.iter().filter(|tag| tag.due);
+    let (spared, named): (Vec<_>, Vec<_>) =
+        due.partition(|tag| RepoPrefix::parse(&tag.repository).is_ok_and(is_spared));
+    let mut lines: Vec<String> =
+        named.iter().take(NAMED_TAGS).map(|tag| format!("! {}:{} expires now", tag.repository, tag.tag)).collect();
+    let unnamed = report.expiring_tags.saturating_sub((spared.len() + lines.len()) as u64);
+    for (count, noun) in [(unnamed, "further tag"), (report.untagged_images, "untagged image")] {
+        lines.extend((count > 0).then(|| format!("! the rules of {name} delete up to {} now", counted(count, noun))));
+    }
+    let emptied = report.emptied_repositories.iter().filter(|repo| !RepoPrefix::parse(repo).is_ok_and(is_spared));
+    lines.extend(emptied.map(|repo| format!("! {repo} loses all of its images")));
+    lines
+}

@@ -1,0 +1,258 @@
+//! Reads the settings of the cluster as entries.
+
+use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName, stored};
+use super::spellings::{identity_text, milliseconds, requirement_text};
+use crate::cli::InheritableSetting;
+use crate::client::{ClientError, NodeClient};
+use crate::commands::paged_report::read_all;
+use crate::commands::repo::render_setting;
+use portolan_api::endpoints::access::READ_ACCESS;
+use portolan_api::endpoints::gates::{LIST_GATES, LIST_SIGNERS};
+use portolan_api::endpoints::lifecycle::LIST_LIFECYCLES;
+use portolan_api::endpoints::principals::{LIST_GROUPS, LIST_ROBOTS, LIST_USERS};
+use portolan_api::endpoints::providers::LIST_PROVIDERS;
+use portolan_api::endpoints::repos::READ_REPOS;
+use portolan_api::endpoints::roles::LIST_ROLES;
+use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
+use portolan_api::endpoints::webhooks::LIST_WEBHOOKS;
+use portolan_meta::policy::Regions;
+use portolan_process::error::CommandError;
+use portolan_registry::gates::{GateReport, RequirementReport, RequirementSettings, SignerReport};
+use portolan_registry::{
+    LifecycleSettings, OpenEnum, ProviderReport, ProviderSettings, RepoPrefix, RepoSettings, UpstreamReport,
+    WebhookReport,
+};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+
+#[derive(Default)]
+pub(super) struct LiveSettings {
+    /// Gates name each signer with its prefix.
+    pub(super) entries: SettingEntries,
+    /// With the names of their groups.
+    pub(super) users: BTreeMap<String, Vec<String>>,
+    /// They are no entries, because a file would begin a finished one again.
+    pub(super) migrations: Vec<RepoPrefix>,
+    /// The public part of the URL of each webhook.
+    pub(super) origins: BTreeMap<SettingName, String>,
+}
+
+impl LiveSettings {
+    pub(super) async fn read(client: &NodeClient) -> Result<Self, CommandError> {
+        let mut live = Self::default();
+        // This needs a leader and a finished upgrade. So the other lists are current, and each node knows dry runs.
+        let lifecycles = client.call(&LIST_LIFECYCLES, &[]).strict().await;
+        if matches!(lifecycles, Err(ClientError::Refused { status: 404, .. })) {
+            return Err(io::Error::other(format!(
+                "{} is no node of Portolan 0.4 or newer; upgrade the cluster",
+                client.server()
+            ))
+            .into());
+        }
+        for (prefix, settings) in lifecycles?.data.prefixes {
+            live.add(name_of(SettingKind::Prefix, &prefix, "")?, &lifecycle(&settings));
+        }
+        live.read_access(client).await?;
+        for one in client.call(&READ_REPOS, &[("n", "0")]).strict().await?.data.prefixes {
+            live.add(SettingKind::Prefix.at(&one.prefix, ""), &placement(&one.settings));
+        }
+        for one in client.call(&LIST_SIGNERS, &[]).strict().await?.data.signers {
+            live.add(name_of(SettingKind::Signer, &one.prefix, &one.name)?, &signer(&one));
+        }
+        for one in client.call(&LIST_GATES, &[]).strict().await?.data.gates {
+            live.add(name_of(SettingKind::Gate, &one.prefix, "")?, &gate(&one));
+        }
+        for one in client.call(&LIST_WEBHOOKS, &[]).strict().await?.data.webhooks {
+            let name = name_of(SettingKind::Webhook, &one.prefix, &one.name)?;
+            live.add(name.clone(), &webhook(&one));
+            live.origins.insert(name, one.origin);
+        }
+        for one in client.call(&LIST_UPSTREAMS, &[]).strict().await?.data.upstreams {
+            let name = name_of(SettingKind::Upstream, &one.prefix, "")?;
+            if one.migrate {
+                live.migrations.push(name.prefix);
+            } else if !one.ending {
+                if let Some(import) = one.import_settings.as_ref().filter(|import| !import.from.is_empty()) {
+                    let values = json!({ "from": import.from, "every": import.every_ms.map(milliseconds) });
+                    live.add(SettingKind::Import.at(&name.prefix, ""), &values);
+                }
+                live.add(name, &upstream(&one));
+            }
+        }
+        Ok(live)
+    }
+
+    async fn read_access(&mut self, client: &NodeClient) -> Result<(), CommandError> {
+        // Unlike the other lists, this one refuses a client who would see only a part.
+        for one in client.call(&LIST_PROVIDERS, &[]).strict().await?.data.providers {
+            self.add(SettingKind::Provider.named(&one.name), &provider(&one));
+        }
+        let access = client.call(&READ_ACCESS, &[]).strict().await?.data;
+        self.add(
+            SettingKind::Access.named(""),
+            &json!({ "mode": access.mode, "cut_off_limit": access.cut_off_limit_ms.map(milliseconds) }),
+        );
+        let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for user in read_all(client, &LIST_USERS, &[]).await?.data.principals {
+            user.groups.iter().for_each(|group| members.entry(group.clone()).or_default().push(user.name.clone()));
+            self.users.insert(user.name, user.groups);
+        }
+        for one in read_all(client, &LIST_GROUPS, &[]).await?.data.principals {
+            let members = members.remove(&one.name).filter(|_| one.provider.is_none());
+            let values =
+                json!({ "members": members, "provider": one.provider, "group": one.group, "disabled": !one.enabled });
+            self.add(SettingKind::Group.named(&one.name), &values);
+        }
+        for one in read_all(client, &LIST_ROBOTS, &[]).await?.data.principals {
+            let values = json!({
+                "home": one.home,
+                "certificate": one.certificate,
+                "identity": Vec::from_iter(one.identities.iter().map(identity_text)),
+                "disabled": !one.enabled,
+            });
+            self.add(SettingKind::Robot.named(&one.name), &values);
+        }
+        for one in read_all(client, &LIST_ROLES, &[]).await?.data.grants {
+            let OpenEnum::Known(role) = one.role else {
+                return Err(
+                    io::Error::other(format!("unknown role {}; use the version of the cluster", one.role)).into()
+                );
+            };
+            self.add(
+                name_of(SettingKind::Role(role), &one.prefix, &one.principal)?,
+                &json!({ "ends_at": one.ends_at }),
+            );
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, name: SettingName, values: &Value) {
+        let keys = name.kind.keys();
+        let entry: &mut SettingEntry = self.entries.entry(name).or_default();
+        for key in keys {
+            // The API accepts a few values that no option does. They stay as they are.
+            let spell = |value: &Value| {
+                value.as_str().and_then(|text| key.spell(text).ok()).map_or_else(|| value.clone(), Value::from)
+            };
+            let value = &values[key.name];
+            key.set(entry, value.as_array().map_or_else(|| spell(value), |items| items.iter().map(spell).collect()));
+        }
+    }
+}
+
+fn name_of(kind: SettingKind, prefix: &str, name: &str) -> io::Result<SettingName> {
+    Ok(kind.at(&RepoPrefix::parse(prefix).map_err(io::Error::other)?, name))
+}
+
+fn lifecycle(LifecycleSettings { retention, immutable, quota_bytes, restore_ms }: &LifecycleSettings) -> Value {
+    let quota = quota_bytes.map(|bytes| format!("{bytes}B"));
+    json!({ "retention": retention, "immutable": immutable, "quota": quota, "restore": restore_ms.map(milliseconds) })
+}
+
+fn placement(settings: &RepoSettings) -> Value {
+    let mut values = json!({
+        "copies": settings.copies,
+        "ack_regions": settings.ack.map(|ack| ack.regions),
+        "ack_copies": settings.ack.map(|ack| ack.copies),
+        "tag_reads": render_setting(settings, InheritableSetting::TagReads),
+        "without_leader": render_setting(settings, InheritableSetting::WithoutLeader),
+        "blob_checks": render_setting(settings, InheritableSetting::BlobChecks),
+    });
+    match &settings.regions {
+        Some(Regions::All) => values["regions"] = json!("all"),
+        Some(Regions::Only(regions)) => values["regions"] = json!(regions),
+        Some(Regions::NeverOutside(regions)) => values["never_outside"] = json!(regions),
+        None => {}
+    }
+    values
+}
+
+fn provider(report: &ProviderReport) -> Value {
+    match &report.settings {
+        ProviderSettings::Oidc(own) => json!({
+            "oidc": own.issuer,
+            "client_id": own.client_id,
+            "client_secret": report.has_secret.then(stored),
+            "audience": own.audience,
+            "groups_claim": own.groups_claim,
+            "require": Vec::from_iter(own.required_claims.iter().map(|(name, value)| format!("{name}={value}"))),
+            "keys": own.keys,
+            "ca": own.ca,
+        }),
+        ProviderSettings::Ldap(own) => json!({
+            "ldap": own.url,
+            "users": own.users.base,
+            "users_filter": own.users.filter,
+            "name_attribute": own.name_attribute,
+            "groups": own.groups.as_ref().map(|groups| &groups.base),
+            "groups_filter": own.groups.as_ref().map(|groups| &groups.filter),
+            "bind_dn": own.bind_dn,
+            "bind_password": report.has_secret.then(stored),
+            "ca": own.ca,
+        }),
+    }
+}
+
+fn signer(report: &SignerReport) -> Value {
+    json!({
+        "key": report.key,
+        "issuer": report.issuer,
+        "identity": report.identity,
+        "trusted_root": report.trusted_root_json,
+        "certificates": report.certificates,
+        "subject": report.subjects,
+        "timestamp_ca": report.timestamp_ca,
+        "aws_profile": report.aws_profiles,
+    })
+}
+
+fn gate(report: &GateReport) -> Value {
+    let text = |one: &RequirementReport| {
+        let signers = one.signers.iter().map(|signer| format!("{}:{}", signer.prefix, signer.name)).collect();
+        requirement_text(RequirementSettings { predicate_type: one.predicate_type.clone(), signers })
+    };
+    let (attested, signed_by): (Vec<_>, Vec<_>) =
+        report.requirements.iter().map(text).partition(|text| text.contains('='));
+    let rule = report.severity.as_ref();
+    let denied = rule.into_iter().flat_map(|rule| &rule.deny).map(|one| format!("{}={}ms", one.severity, one.grace_ms));
+    json!({
+        "tags": report.tags,
+        "signed_by": signed_by,
+        "attested": attested,
+        "deny_severity": Vec::from_iter(denied),
+        "include_unfixed": rule.map(|rule| rule.include_unfixed),
+        "max_database_age": rule.and_then(|rule| rule.max_database_age_ms).map(milliseconds),
+        "rehearse": report.rehearse,
+    })
+}
+
+fn webhook(report: &WebhookReport) -> Value {
+    json!({
+        "url": stored(),
+        "secret": stored(),
+        "headers": report.has_headers.then(stored),
+        "on": report.on,
+        "tags": report.tags,
+        "format": report.format,
+        "ca": report.ca,
+        "registry": report.registry,
+        "via": report.via,
+    })
+}
+
+fn upstream(report: &UpstreamReport) -> Value {
+    json!({
+        "url": report.url,
+        "credentials": report.has_credentials.then(stored),
+        "credential_helper": report.credential_helper,
+        "ca": report.ca,
+        "allow_host": report.allow_hosts,
+        "check": report.check_ms.map(milliseconds),
+        "keep": report.keep_ms.map(milliseconds),
+        "via": report.via,
+        "only": report.only,
+        "mirror_of": report.mirror_of,
+        "mirror_host": report.mirror_host,
+    })
+}

@@ -1,0 +1,120 @@
+//! Puts the entries of the file beside those of the cluster.
+
+use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName, stored};
+use super::file::SettingsDocument;
+use super::live::LiveSettings;
+use super::spellings::requirement_text;
+use crate::cli::{attested, signed_by};
+use crate::commands::formatting::{is_over, now_ms};
+use portolan_registry::RepoPrefix;
+use portolan_registry::gates::RequirementSettings;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::iter::successors;
+
+pub(super) struct SettingsPlan {
+    /// The managed entries of the cluster.
+    pub(super) current: SettingEntries,
+    /// Those of the file.
+    pub(super) wanted: SettingEntries,
+    /// All entries that the cluster has afterwards.
+    pub(super) target: SettingEntries,
+}
+
+/// A prefix, and then each shorter one.
+pub(super) fn upwards(prefix: &RepoPrefix) -> impl Iterator<Item = RepoPrefix> + use<> {
+    successors(Some(prefix.clone()), RepoPrefix::parent)
+}
+
+pub(super) fn requirements(gate: &SettingEntry) -> Vec<RequirementSettings> {
+    [gate.each("signed_by", signed_by), gate.each("attested", attested)].concat()
+}
+
+impl SettingsPlan {
+    pub(super) fn new(file: &SettingsDocument, live: &LiveSettings, prunes: bool) -> Self {
+        let (mut wanted, mut target, now_ms) = (file.entries.clone(), live.entries.clone(), now_ms());
+        let has_ended = |entry: &SettingEntry| entry.text("ends_at").is_some_and(|end| is_over(&end, now_ms));
+        for entries in [&mut wanted, &mut target] {
+            entries.retain(|_, entry| !has_ended(entry));
+        }
+        let mut current = target.clone();
+        current.retain(|name, entry| is_managed(&file.unmanaged, name, entry));
+        for (name, entry) in file.entries.iter().filter(|(name, entry)| !is_managed(&file.unmanaged, name, entry)) {
+            eprintln!("warning: line {}: {name} is ignored, because it is unmanaged", entry.line);
+            wanted.remove(name);
+        }
+        for (name, entry) in file.entries.iter().filter(|(_, entry)| has_ended(entry)) {
+            eprintln!("warning: line {}: {name}: the role of {} has ended", entry.line, name.name);
+            if current.contains_key(name) {
+                target.remove(name);
+            }
+        }
+        for (name, old) in &current {
+            // An import is a key of its upstream.
+            let is_omitted =
+                name.kind == SettingKind::Import && wanted.contains_key(&SettingKind::Upstream.at(&name.prefix, ""));
+            match wanted.get_mut(name) {
+                Some(new) => keep_values(new, old, &current),
+                None if is_omitted || prunes && name.kind != SettingKind::Access => drop(target.remove(name)),
+                None => {}
+            }
+        }
+        target.extend(wanted.clone());
+        for (name, gate) in current.iter_mut().chain(&mut wanted).filter(|(name, _)| name.kind == SettingKind::Gate) {
+            shorten_signers(&target, &name.prefix, gate);
+        }
+        Self { current, wanted, target }
+    }
+
+    pub(super) fn removed(&self) -> impl DoubleEndedIterator<Item = (&SettingName, &SettingEntry)> {
+        self.current.iter().filter(|(name, _)| !self.target.contains_key(name))
+    }
+}
+
+fn is_managed(unmanaged: &BTreeSet<RepoPrefix>, name: &SettingName, entry: &SettingEntry) -> bool {
+    let place = match name.kind {
+        SettingKind::Provider | SettingKind::Group | SettingKind::Access => None,
+        SettingKind::Robot => entry.parsed("home", RepoPrefix::parse),
+        _ => Some(name.prefix.clone()),
+    };
+    !place.iter().flat_map(upwards).any(|prefix| unmanaged.contains(&prefix))
+}
+
+/// Takes the values that the file leaves to the cluster.
+fn keep_values(new: &mut SettingEntry, old: &SettingEntry, current: &SettingEntries) {
+    let provider = old.text("provider").and_then(|name| current.get(&SettingKind::Provider.named(&name)));
+    // A directory respells the name of a group.
+    let groups = [&*new, old].map(|entry| Some(entry.text("group")?.to_lowercase().replace(", ", ",")));
+    for key in old.values.keys() {
+        let is_kept = match *key {
+            "registry" => !new.has(key),
+            "group" => provider.is_some_and(|provider| provider.has("ldap")) && groups[0] == groups[1],
+            _ => new.values.get(key) == Some(&stored()),
+        };
+        if is_kept {
+            new.copy(key, old);
+        }
+    }
+}
+
+/// The signer that `NAME` or `PREFIX:NAME` means for the gate of a prefix.
+pub(super) fn signer_of(entries: &SettingEntries, gate: &RepoPrefix, text: &str) -> Option<SettingName> {
+    let (at, name) = text.split_once(':').map_or((None, text), |(at, name)| (Some(at), name));
+    let places = upwards(gate).filter(|prefix| at.is_none_or(|at| at == prefix.as_str()));
+    places.map(|prefix| SettingKind::Signer.at(&prefix, name)).find(|signer| entries.contains_key(signer))
+}
+
+/// Drops the prefix of each signer that its name alone will mean.
+fn shorten_signers(target: &SettingEntries, prefix: &RepoPrefix, gate: &mut SettingEntry) {
+    let shorten = |text: String| match signer_of(target, prefix, &text) {
+        Some(signer) if signer_of(target, prefix, &signer.name).as_ref() == Some(&signer) => signer.name,
+        _ => text,
+    };
+    let texts = requirements(gate).into_iter().map(|one| {
+        requirement_text(RequirementSettings { signers: one.signers.into_iter().map(shorten).collect(), ..one })
+    });
+    let (attested, signed_by): (BTreeSet<_>, BTreeSet<_>) = texts.partition(|text| text.contains('='));
+    for (key, texts) in [("attested", attested), ("signed_by", signed_by)] {
+        gate.values.entry(key).and_modify(|value| *value = json!(texts));
+    }
+}

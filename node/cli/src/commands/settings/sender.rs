@@ -1,0 +1,206 @@
+//! Sends one write to its endpoint, or its dry run.
+
+use super::entry::{SettingEntry, SettingKind, SettingName};
+use super::plan::{SettingsPlan, requirements, signer_of};
+use super::requests;
+use super::steps::SettingWrite;
+use crate::cli::identity;
+use crate::client::{ClientError, NodeClient};
+use crate::endpoint_request::EndpointRequest;
+use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
+use portolan_api::endpoints::access::SET_ACCESS;
+use portolan_api::endpoints::gates::{REMOVE_GATE, REMOVE_SIGNER, SET_GATE, SET_SIGNER};
+use portolan_api::endpoints::lifecycle::SET_LIFECYCLE;
+use portolan_api::endpoints::principals::{PrincipalEndpoints, REMOVE_GROUP, REMOVE_ROBOT, REVOKE_SECRETS};
+use portolan_api::endpoints::providers::{REMOVE_PROVIDER, SET_PROVIDER};
+use portolan_api::endpoints::repos::SET_REPOS;
+use portolan_api::endpoints::roles::{GRANT_ROLE, REVOKE_ROLE};
+use portolan_api::endpoints::upstreams::{CANCEL_IMPORT, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT};
+use portolan_api::endpoints::webhooks::{REMOVE_WEBHOOK, SET_WEBHOOK};
+use portolan_registry::{
+    ExternalGroup, GrantRequest, PrincipalKind, PrincipalRequest, PrincipalSettings, RetentionReport, Role,
+    SecretChanges, SecretSettings,
+};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The node evaluates new rules for all images below their prefix.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// Their names fit into the body of one request.
+const MEMBERS_PER_REQUEST: usize = 100;
+
+/// What the node says about a write.
+#[derive(Default)]
+pub(super) struct WriteEffects {
+    pub(super) secrets: SecretChanges,
+    pub(super) retention: Option<RetentionReport>,
+    pub(super) warnings: Vec<String>,
+    pub(super) unconfirmed: Vec<String>,
+}
+
+pub(super) struct SettingSender<'a> {
+    pub(super) client: &'a NodeClient,
+    pub(super) plan: &'a SettingsPlan,
+    pub(super) write: &'a SettingWrite,
+    pub(super) is_dry_run: bool,
+}
+
+impl SettingSender<'_> {
+    pub(super) async fn send(self) -> Result<WriteEffects, ClientError> {
+        match &self.write.after {
+            _ if self.is_dry_run && !self.has_dry_run() => Ok(WriteEffects::default()),
+            Some(entry) => self.set(entry).await,
+            None => Ok(WriteEffects { unconfirmed: self.remove().await?, ..WriteEffects::default() }),
+        }
+    }
+
+    /// `checks` stands in for the dry runs of writes that depend on earlier ones.
+    fn has_dry_run(&self) -> bool {
+        let (SettingWrite { name, after: Some(entry), is_second: false, .. }, plan) = (self.write, self.plan) else {
+            return false;
+        };
+        let is_new = |other: &SettingName| plan.wanted.contains_key(other) && !plan.current.contains_key(other);
+        match name.kind {
+            SettingKind::Robot | SettingKind::Group | SettingKind::Import => false,
+            SettingKind::Role(_) => {
+                ![SettingKind::Robot, SettingKind::Group].iter().any(|kind| is_new(&kind.named(&name.name)))
+            }
+            SettingKind::Gate => {
+                let signers = requirements(entry).into_iter().flat_map(|one| one.signers);
+                !signers.filter_map(|text| signer_of(&plan.target, &name.prefix, &text)).any(|signer| is_new(&signer))
+            }
+            SettingKind::Access => {
+                !plan.wanted.keys().any(|other| other.kind == SettingKind::Role(Role::Admin) && is_new(other))
+            }
+            _ => true,
+        }
+    }
+
+    /// Creates a request with the parameters of the entry that the endpoint takes.
+    fn call<R: EndpointReply<Report: DeserializeOwned>, B, S>(
+        &self,
+        endpoint: &AdminEndpoint<R, B, S>,
+    ) -> EndpointRequest<'_, R::Report, B> {
+        let SettingName { kind, prefix, name } = &self.write.name;
+        let mut parameters = vec![("prefix", prefix.as_str()), ("name", name), ("principal", name)];
+        if let SettingKind::Role(role) = kind {
+            parameters.push(("role", role.name()));
+        }
+        parameters
+            .extend(self.write.after.as_ref().is_some_and(|entry| entry.is_unchecked).then_some(("unchecked", "true")));
+        parameters.extend(self.is_dry_run.then_some(("all", "true")));
+        parameters.retain(|(key, _)| endpoint.route.declares(key));
+        parameters.extend(self.is_dry_run.then_some(("dry_run", "true")));
+        self.client.call(endpoint, &parameters).within(TIMEOUT)
+    }
+
+    async fn set(&self, entry: &SettingEntry) -> Result<WriteEffects, ClientError> {
+        let (SettingName { kind, prefix, name }, mut effects) = (self.write.name.clone(), WriteEffects::default());
+        match kind {
+            SettingKind::Provider => {
+                effects.secrets = self.call(&SET_PROVIDER).body(&requests::provider(entry)).await?.data.changed;
+            }
+            SettingKind::Robot => effects.unconfirmed = self.set_account(PrincipalKind::Robot, entry).await?,
+            SettingKind::Group => effects.unconfirmed = self.set_account(PrincipalKind::Group, entry).await?,
+            SettingKind::Role(role) => {
+                let grant =
+                    GrantRequest { prefix, principal: name, role, ttl_ms: None, ends_at: entry.text("ends_at") };
+                effects.unconfirmed = self.call(&GRANT_ROLE).body(&grant).await?.data.unconfirmed;
+            }
+            SettingKind::Signer => drop(self.call(&SET_SIGNER).body(&requests::signer(entry)).await?),
+            SettingKind::Upstream => {
+                effects.secrets = self.call(&SET_UPSTREAM).body(&requests::upstream(entry)).await?.data.changed;
+            }
+            SettingKind::Prefix => return self.set_prefix(entry).await,
+            SettingKind::Gate => {
+                let gate = requests::gate(entry, &prefix, &self.plan.target);
+                effects.warnings = self.call(&SET_GATE).body(&gate).await?.data.warnings;
+            }
+            SettingKind::Webhook => {
+                let webhook = requests::webhook(entry, self.client.server());
+                effects.secrets = self.call(&SET_WEBHOOK).body(&webhook).await?.data.changed;
+            }
+            SettingKind::Import => drop(self.call(&START_IMPORT).body(&requests::import(entry)).await?),
+            SettingKind::Access => {
+                effects.unconfirmed = self.call(&SET_ACCESS).body(&requests::access(entry)).await?.data.unconfirmed;
+            }
+        }
+        Ok(effects)
+    }
+
+    async fn set_prefix(&self, new: &SettingEntry) -> Result<WriteEffects, ClientError> {
+        let (old, mut effects) = (self.write.before.clone().unwrap_or_default(), WriteEffects::default());
+        let (placement, lifecycle) = (requests::placement(new), requests::lifecycle(new));
+        if placement != requests::placement(&old) {
+            effects.warnings = self.call(&SET_REPOS).body(&placement).await?.data.warnings;
+        }
+        if lifecycle != requests::lifecycle(&old) {
+            let change = self.call(&SET_LIFECYCLE).body(&lifecycle).await?.data;
+            effects.warnings.extend(change.warnings);
+            effects.retention = change.plan;
+        }
+        Ok(effects)
+    }
+
+    /// Returns the nodes that have not confirmed it.
+    async fn set_account(&self, kind: PrincipalKind, new: &SettingEntry) -> Result<Vec<String>, ClientError> {
+        if self.write.before.is_none() {
+            self.create_account(kind, new).await?;
+        }
+        let (old, nothing) = (self.write.before.clone().unwrap_or_default(), PrincipalSettings::default);
+        let differs = |key: &str| old.values.get(key) != new.values.get(key);
+        let mut changes = vec![PrincipalSettings {
+            enabled: differs("disabled").then(|| !new.has("disabled")),
+            identities: differs("identity").then(|| new.each("identity", identity)),
+            ..nothing()
+        }];
+        let [before, after] = [&old, new].map(|entry| BTreeSet::from_iter(entry.list("members")));
+        for names in Vec::from_iter(before.symmetric_difference(&after).cloned()).chunks(MEMBERS_PER_REQUEST) {
+            let (add_members, remove_members) = names.iter().cloned().partition(|name| after.contains(name));
+            changes.push(PrincipalSettings { add_members, remove_members, ..nothing() });
+        }
+        let mut unconfirmed = Vec::new();
+        for change in changes.iter().filter(|change| **change != nothing()) {
+            unconfirmed = self.call(&PrincipalEndpoints::of(kind).change).body(change).await?.data.unconfirmed;
+        }
+        Ok(unconfirmed)
+    }
+
+    async fn create_account(&self, kind: PrincipalKind, entry: &SettingEntry) -> Result<(), ClientError> {
+        let wanted = PrincipalRequest {
+            name: self.write.name.name.clone(),
+            home: entry.text("home"),
+            certificate: entry.text("certificate"),
+            group: entry
+                .text("provider")
+                .zip(entry.text("group"))
+                .map(|(provider, group)| ExternalGroup { provider, group }),
+            // A node creates each robot with a secret. This one ends even if the command is killed.
+            secret: (kind == PrincipalKind::Robot)
+                .then(|| SecretSettings { ttl_ms: Some(60_000), ..SecretSettings::default() }),
+            ..PrincipalRequest::default()
+        };
+        self.call(&PrincipalEndpoints::of(kind).create).body(&wanted).await?;
+        if wanted.secret.is_some() {
+            self.call(&REVOKE_SECRETS).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self) -> Result<Vec<String>, ClientError> {
+        match self.write.name.kind {
+            SettingKind::Robot => return Ok(self.call(&REMOVE_ROBOT).await?.data.unconfirmed),
+            SettingKind::Group => return Ok(self.call(&REMOVE_GROUP).await?.data.unconfirmed),
+            SettingKind::Role(_) => return Ok(self.call(&REVOKE_ROLE).await?.data.unconfirmed),
+            SettingKind::Provider => drop(self.call(&REMOVE_PROVIDER).await?),
+            SettingKind::Signer => drop(self.call(&REMOVE_SIGNER).await?),
+            SettingKind::Upstream => drop(self.call(&REMOVE_UPSTREAM).await?),
+            SettingKind::Gate => drop(self.call(&REMOVE_GATE).await?),
+            SettingKind::Webhook => drop(self.call(&REMOVE_WEBHOOK).await?),
+            SettingKind::Import => drop(self.call(&CANCEL_IMPORT).await?),
+            SettingKind::Prefix | SettingKind::Access => {}
+        }
+        Ok(Vec::new())
+    }
+}

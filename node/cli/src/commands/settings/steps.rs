@@ -1,0 +1,121 @@
+//! Orders the writes, so that the command may end after any of them.
+//!
+//! Prefixes take two passes. The first goes from the longest prefix to the shortest, and gives each its new values,
+//! also those that it is going to inherit. The second goes back, and removes these. So each repository changes from its
+//! old values to its new ones at once: it never has the old rules of a parent, or new rules with the old restore
+//! window. And the dry run of a first write needs no other write.
+
+use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
+use super::plan::{SettingsPlan, upwards};
+use super::spellings::milliseconds;
+use portolan_meta::limits::RESTORE_MS;
+use portolan_meta::policy::Policy;
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// Groups of inherited settings that only make sense together, each setting with its keys.
+const INHERITED: [&[&[&str]]; 6] = [
+    &[&["regions", "never_outside"], &["copies"], &["ack_regions", "ack_copies"]],
+    &[&["retention"], &["restore"]],
+    &[&["immutable"]],
+    &[&["tag_reads"]],
+    &[&["without_leader"]],
+    &[&["blob_checks"]],
+];
+
+pub(super) struct SettingWrite {
+    pub(super) name: SettingName,
+    pub(super) before: Option<SettingEntry>,
+    /// `None` for a removal. A prefix has an empty entry instead.
+    pub(super) after: Option<SettingEntry>,
+    /// Whether it completes an earlier write of the entry.
+    pub(super) is_second: bool,
+}
+
+impl SettingWrite {
+    /// Otherwise only a secret may differ.
+    pub(super) fn changes_values(&self) -> bool {
+        self.before.as_ref().map(|entry| &entry.values) != self.after.as_ref().map(|entry| &entry.values)
+    }
+
+    /// Whether both may be sent at the same time.
+    pub(super) fn is_beside(&self, other: &Self) -> bool {
+        let rank = |one: &Self| (one.name.kind, depth(&one.name), one.after.is_some(), one.is_second);
+        rank(self) == rank(other)
+    }
+}
+
+fn depth(name: &SettingName) -> usize {
+    upwards(&name.prefix).count()
+}
+
+pub(super) fn writes(plan: &SettingsPlan) -> Vec<SettingWrite> {
+    let (empty, mut first, mut second) = (SettingEntry::default(), Vec::new(), Vec::new());
+    let cleared = plan.removed().filter(|(name, _)| name.kind == SettingKind::Prefix).map(|(name, _)| (name, &empty));
+    for (name, new) in plan.wanted.iter().chain(cleared) {
+        let old = plan.current.get(name);
+        let mut between = new.clone();
+        if name.kind == SettingKind::Prefix {
+            pin_inherited(plan, name, old.unwrap_or(&empty), &mut between);
+        } else if let Some(old) = old.filter(|old| old.has("members")) {
+            // The caller may be an admin through this group until it has its new role.
+            between
+                .values
+                .insert("members", json!(BTreeSet::from_iter([old.list("members"), new.list("members")].concat())));
+        }
+        let between = Some(between);
+        first.push(SettingWrite { name: name.clone(), before: old.cloned(), after: between.clone(), is_second: false });
+        second.push(SettingWrite { name: name.clone(), before: between, after: Some(new.clone()), is_second: true });
+    }
+    first.retain(|write| write.changes_values() || write.after.as_ref().is_some_and(|entry| !entry.secrets.is_empty()));
+    second.retain(SettingWrite::changes_values);
+    first.sort_by_cached_key(|write| (write.name.kind, Reverse(depth(&write.name))));
+    second.sort_by_cached_key(|write| (write.name.kind, depth(&write.name)));
+    let removed = plan.removed().rev().filter(|(name, _)| name.kind != SettingKind::Prefix);
+    let removals = removed.map(|(name, old)| SettingWrite {
+        name: name.clone(),
+        before: Some(old.clone()),
+        after: None,
+        is_second: false,
+    });
+    first.into_iter().chain(second).chain(removals).collect()
+}
+
+fn pin_inherited(plan: &SettingsPlan, name: &SettingName, old: &SettingEntry, new: &mut SettingEntry) {
+    for group in INHERITED {
+        if group.iter().copied().flatten().all(|key| old.values.get(key) == new.values.get(key)) {
+            continue;
+        }
+        for keys in group {
+            let [now, later] = [&plan.current, &plan.target].map(|entries| inherited(entries, name, keys));
+            if !keys.iter().any(|key| new.has(key)) && now.values != later.values {
+                // Some defaults have no spelling. Then the old value stays until the second pass.
+                let source = if later.values.is_empty() { old } else { &later };
+                keys.iter().for_each(|key| new.copy(key, source));
+            }
+        }
+    }
+}
+
+/// The setting that a prefix gets from above.
+fn inherited(entries: &SettingEntries, name: &SettingName, keys: &[&'static str]) -> SettingEntry {
+    let mut above =
+        upwards(&name.prefix).skip(1).filter_map(|prefix| entries.get(&SettingKind::Prefix.at(&prefix, "")));
+    let mut setting = SettingEntry::default();
+    match above.find(|entry| keys.iter().any(|key| entry.has(key))) {
+        Some(nearest) => keys.iter().for_each(|key| setting.copy(key, nearest)),
+        None => setting.values.extend(default_of(keys[0]).map(|value| (keys[0], value))),
+    }
+    setting
+}
+
+fn default_of(key: &str) -> Option<Value> {
+    match key {
+        "regions" => Some(json!("all")),
+        "copies" => Some(json!(Policy::default().copies)),
+        "retention" => Some(json!([])),
+        "restore" => Some(json!(milliseconds(RESTORE_MS))),
+        _ => None,
+    }
+}

@@ -1,0 +1,243 @@
+//! The reader, the checks and the order of writes, without a cluster.
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+use super::changes::PlannedChanges;
+use super::checks::PlanChecks;
+use super::entry::{SettingEntries, SettingKind};
+use super::export::render;
+use super::file::SettingsDocument;
+use super::live::LiveSettings;
+use super::plan::{SettingsPlan, upwards};
+use super::steps::writes;
+use super::values::{SecretReading, ValueReader};
+use portolan_registry::RepoPrefix;
+use serde_json::{Value, json};
+use std::path::Path;
+
+const SAMPLE: &str = r#"access.mode = "enforce"
+providers.id.oidc = "https://id.example.org"
+robots.ci.identity = ["id:ref=main,repo=1"]
+groups.ops.members = ["alice"]
+[prefixes.""]
+roles.admin = ["ci", "ops"]
+[prefixes."a.b/c"]
+quota = "2TB"
+retention = ["expire pr-* older 14d"]
+roles.writer = [{ name = "ci", ends_at = "2999-06-30T18:00:00Z" }]
+gate.deny_severity = ["critical", "high=30d"]
+upstream = { url = "https://docker.io", credentials = { stored = true }, import.from = ["alpine"] }
+"#;
+
+fn parse(text: &str) -> SettingsDocument {
+    SettingsDocument::parse(text, ValueReader { folder: Path::new("/nonexistent"), secrets: SecretReading::Read })
+}
+
+fn file(text: &str) -> SettingsDocument {
+    parse(&format!("version = 1\n{text}"))
+}
+
+fn cluster(text: &str) -> LiveSettings {
+    let file = file(text);
+    file.problems.check(Path::new("cluster")).unwrap();
+    LiveSettings { entries: file.entries, users: [("alice".to_owned(), Vec::new())].into(), ..LiveSettings::default() }
+}
+
+fn problems(before: &str, after: &str) -> String {
+    let (live, mut file) = (cluster(before), file(after));
+    let (plan, caller) = (SettingsPlan::new(&file, &live, true), Some("alice".to_owned()));
+    PlanChecks { plan: &plan, live: &live, regions: ["eu-west".to_owned()].into(), caller }.run(&mut file.problems);
+    file.problems.check(Path::new("file")).err().map(|error| error.message()).unwrap_or_default()
+}
+
+fn changes(before: &str, after: &str) -> String {
+    assert_eq!(problems(after, after), "");
+    PlannedChanges::of(&SettingsPlan::new(&file(after), &cluster(before), false)).lines(false)
+}
+
+#[test]
+fn other_spellings_and_defaults_are_no_change() {
+    for (usual, other) in [
+        ("\n", "\r\n"),
+        ("2TB", "2000 GB"),
+        ("14d", "336h"),
+        ("ref=main,repo=1", "repo=1,ref=main"),
+        (r#""2999-06-30T18:00:00Z""#, "2999-06-30T20:00:00+02:00"),
+        (r#"["critical", "high=30d"]"#, r#"["high=720h", "critical=0s"]"#),
+        (r#"docker.io""#, r#"registry-1.docker.io/v2/", check = "300s""#),
+        (r#"prefixes."""#, r#"prefixes."/""#),
+        (r#""ops"]"#, r#""ops", { name = "alice", ends_at = "2020-01-01T00:00:00Z" }]"#),
+    ] {
+        assert!(SAMPLE.contains(usual));
+        assert_eq!(changes(SAMPLE, &SAMPLE.replace(usual, other)), "", "{other}");
+    }
+    assert_eq!(changes(SAMPLE, &SAMPLE.replace("2TB", "2TiB")), "~ prefixes.\"a.b/c\".quota: 2TB -> 2TiB\n");
+}
+
+#[test]
+fn all_mistakes_are_reported_with_their_lines_and_without_secrets() {
+    let lines = [
+        ("prefixes.a.qouta = '1GB'", "did you mean \"quota\""),
+        ("prefixes.a.restore = '3 apples'", "restore"),
+        ("prefixes.a.copies = '2'", "number"),
+        ("prefixes.a.regions = ['eu-wets']", "did you mean \"eu-west\""),
+        ("prefixes.a.ack_regions = 2", "also give ack_copies"),
+        ("prefixes.a.roles.reader = ['alise']", "did you mean \"alice\""),
+        ("prefixes.a.roles.auditor = ['alice']", "only on"),
+        ("prefixes.a.gate.signed_by = ['nobody']", "unknown signer"),
+        ("prefixes.a.upstream.url = 'https://me:s3cret@example.org'", "without a login"),
+        ("prefixes.a.upstream.credentials = 'me:s3cret'", "must not be in the file"),
+        ("prefixes.a.webhooks.w.url = { stored = true }", "no stored value"),
+        ("prefixes.a.webhooks.w.secret = { env = 'NO_SUCH_VARIABLE' }", "missing or empty"),
+        ("prefixes.a.webhooks.w.headers = s3cret", "invalid TOML"),
+        ("robots.ci.home = 'b'", "cannot change"),
+        ("access.mode = 'enforce'", "no admin"),
+    ];
+    let text = problems("robots.ci.home = 'a'", &lines.map(|(line, _)| line).join("\n"));
+    for (number, (_, expected)) in (2..).zip(lines) {
+        assert!(
+            text.lines().any(|line| line.contains(&format!("line {number}: ")) && line.contains(expected)),
+            "{expected}: {text}"
+        );
+    }
+    assert!(!text.contains("s3cret"), "{text}");
+    assert!(parse("").problems.check(Path::new("empty")).is_err());
+}
+
+#[test]
+fn a_file_neither_locks_its_caller_out_nor_passes_a_limit() {
+    assert!(problems(SAMPLE, &SAMPLE.replace(r#"["alice"]"#, "[]")).contains("alice would lose"));
+    assert!(problems(SAMPLE, &SAMPLE.replace(r#"["ci", "#, "[")).contains("no admin"));
+    let many = |count: usize| (0..count).map(|number| format!("prefixes.p{number}.copies = 1\n")).collect::<String>();
+    assert_eq!(problems("", &many(4_096)), "");
+    assert!(problems("", &many(4_097)).contains("limit of 4096"));
+}
+
+#[test]
+fn unmanaged_entries_are_no_drift_and_a_nearer_signer_is_a_change() {
+    let before = "robots.own.home = 'sandbox/a'\nprefixes.'sandbox/a'.copies = 1\nprefixes.sandboxes.copies = 1";
+    assert_eq!(changes(before, "unmanaged = ['sandbox']"), "- prefixes.sandboxes.copies: 1 (stays without --prune)\n");
+    let signer =
+        |prefix: &str| format!("prefixes.'{prefix}'.signers.ci = {{ issuer = 'https://id', identity = 'ci' }}\n");
+    let [bound, named] = [":ci", "ci"].map(|name| format!("{}prefixes.a.gate.signed_by = ['{name}']\n", signer("")));
+    assert_eq!(changes(&bound, &named), "");
+    assert!(changes(&bound, &(named + &signer("a"))).contains("signed_by: :ci -> ci"));
+}
+
+#[test]
+fn pruning_spares_what_an_unmanaged_prefix_needs() {
+    let before = "robots.ci = {}\nprefixes.''.signers.key = { issuer = 'https://id', identity = 'ci' }\n\
+                  prefixes.own = { roles.writer = ['ci'], gate.signed_by = [':key'] }";
+    let text = problems(before, "unmanaged = ['own']");
+    assert!(text.contains("remove robots.ci") && text.contains("signers.key, which"), "{text}");
+    assert_eq!(problems(before, ""), "");
+}
+
+#[test]
+fn a_role_follows_the_restrictions_and_ends_with_a_past_date() {
+    let kinds =
+        Vec::from_iter(writes(&SettingsPlan::new(&file(SAMPLE), &cluster(""), false)).iter().map(|one| one.name.kind));
+    assert!(
+        kinds.iter().take_while(|kind| !matches!(kind, SettingKind::Role(_))).any(|kind| *kind == SettingKind::Gate)
+    );
+    let plan = SettingsPlan::new(&file(&SAMPLE.replace("2999", "2001")), &cluster(SAMPLE), false);
+    assert_eq!(Vec::from_iter(plan.removed().map(|(name, _)| name.name.as_str())), ["ci"]);
+}
+
+#[test]
+fn only_the_weaker_direction_of_a_change_has_a_warning() {
+    let warnings = |before: &str, after: &str| {
+        PlannedChanges::of(&SettingsPlan::new(&file(after), &cluster(before), false)).warnings().count()
+    };
+    for (strict, weak) in [
+        (SAMPLE.to_owned(), format!("{SAMPLE}gate.rehearse = true")),
+        (SAMPLE.to_owned(), format!("{SAMPLE}gate.tags = 'v*'")),
+        (SAMPLE.to_owned(), SAMPLE.replace(r#", "high=30d""#, "")),
+        (SAMPLE.to_owned(), SAMPLE.replace("quota", "#")),
+        (format!("robots.ci.disabled = true\n{SAMPLE}"), SAMPLE.to_owned()),
+    ] {
+        assert_eq!([warnings(&strict, &weak), warnings(&weak, &strict)], [1, 0], "{weak}");
+    }
+}
+
+/// For each pair of settings of three nested prefixes.
+#[test]
+fn after_each_write_a_repository_has_its_old_or_its_new_rules_with_their_window() {
+    const PREFIXES: [&str; 3] = ["", "a", "a/b"];
+    let settings = |choice: usize, days: usize| {
+        let keys = PREFIXES.iter().zip(days..).flat_map(|(prefix, days)| {
+            [
+                format!("prefixes.'{prefix}'.retention = ['untagged {days}d']\n"),
+                format!("prefixes.'{prefix}'.restore = '{days}d'\n"),
+            ]
+        });
+        keys.enumerate().filter(|(bit, _)| choice >> bit & 1 == 1).map(|(_, line)| line).collect::<String>()
+    };
+    let effective = |entries: &SettingEntries, prefix: &str| {
+        [("retention", json!([])), ("restore", json!("7d"))].map(|(key, default)| {
+            let own = |prefix: RepoPrefix| entries.get(&SettingKind::Prefix.at(&prefix, ""))?.values.get(key).cloned();
+            upwards(&RepoPrefix::parse(prefix).unwrap()).find_map(own).unwrap_or(default)
+        })
+    };
+    let files: Vec<_> = (0..128).map(|choice| file(&settings(choice, 10 + choice / 64))).collect();
+    for live in (0..64).map(|choice| cluster(&settings(choice, 10))) {
+        for file in &files {
+            let mut entries = live.entries.clone();
+            for write in writes(&SettingsPlan::new(file, &live, true)) {
+                entries.insert(write.name, write.after.unwrap());
+                for prefix in PREFIXES {
+                    let [now, old, new] =
+                        [&entries, &live.entries, &file.entries].map(|entries| effective(entries, prefix));
+                    assert!(now == old || now == new, "{prefix}: {now:?} between {old:?} and {new:?}");
+                }
+            }
+            entries.retain(|_, entry| !entry.values.is_empty());
+            assert_eq!(render(&entries, &file.unmanaged), render(&file.entries, &file.unmanaged));
+        }
+    }
+}
+
+#[test]
+fn each_damaged_file_is_refused_or_exported_and_read_alike() {
+    for at in 0..SAMPLE.len() {
+        for inserted in ["", "\"", "\\\\", "\n", "ü", "[", "{", "'", "0"] {
+            let read = file(&[&SAMPLE[..at], inserted, &SAMPLE[at + 1..]].concat());
+            if read.problems.check(Path::new("")).is_ok() {
+                let text = render(&read.entries, &read.unmanaged);
+                assert_eq!(render(&parse(&text).entries, &read.unmanaged), text);
+            }
+        }
+    }
+}
+
+#[test]
+fn each_field_of_a_request_has_a_key() {
+    let api: Value = serde_json::from_str(include_str!("../../../../api/openapi.json")).unwrap();
+    for (schema, kind) in [
+        ("AccessWanted", SettingKind::Access),
+        ("OidcSettings", SettingKind::Provider),
+        ("LdapSettings", SettingKind::Provider),
+        ("SignerWanted", SettingKind::Signer),
+        ("UpstreamWanted", SettingKind::Upstream),
+        ("UpstreamImportWanted", SettingKind::Import),
+        ("Settings", SettingKind::Prefix),
+        ("LifecycleFrom", SettingKind::Prefix),
+        ("GateWanted", SettingKind::Gate),
+        ("SeveritySettings", SettingKind::Gate),
+        ("WebhookWanted", SettingKind::Webhook),
+    ] {
+        for field in api["components"]["schemas"][schema]["properties"].as_object().unwrap().keys() {
+            let name = match field.as_str() {
+                "migrate" => continue,
+                "issuer" | "url" if kind == SettingKind::Provider => continue,
+                "required_claims" => "require",
+                "partition" => "without_leader",
+                "ack" => "ack_regions",
+                "requirements" => "signed_by",
+                "severity" | "deny" => "deny_severity",
+                other => other.trim_end_matches("_ms").trim_end_matches("_bytes"),
+            };
+            let has_key = kind.keys().iter().any(|key| key.name.trim_end_matches('s') == name.trim_end_matches('s'));
+            assert!(has_key, "{schema}.{field} needs a key in the settings file");
+        }
+    }
+}

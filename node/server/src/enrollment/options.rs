@@ -1,0 +1,45 @@
+//! The options of a join command with which the new node serves clients like the one that prints it.
+
+use portolan_auth::AuthMode;
+use portolan_config::config::NodeConfig;
+use portolan_config::own_address::server_names;
+use portolan_trust::TrustFolder;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Returns words for a shell.
+#[must_use]
+pub fn join_options(config: &NodeConfig) -> String {
+    let (trust, mut listen, mut words) = (TrustFolder::new(&config.node.data_dir), config.public.listen, Vec::new());
+    match &config.public.tls {
+        Some((certificate, _)) if *certificate == trust.paths().server_certificate => {
+            let own = server_names(&[], &config.peer.advertise, listen.ip());
+            let mut names = trust.load_server_names().unwrap_or_default();
+            names.retain(|name| !own.contains(name));
+            words.push("--https".to_owned());
+            words.extend((!names.is_empty()).then(|| format!("--https-names {}", shell_word(&names.join(",")))));
+        }
+        Some((certificate, key)) => {
+            let [certificate, key] = [certificate, key].map(|path| shell_word(&path.to_string_lossy()));
+            words.push(format!("--tls-cert {certificate} --tls-key {key}"));
+        }
+        None => {}
+    }
+    words.extend((config.auth.mode == Some(AuthMode::Enforce)).then(|| "--auth enforce".to_owned()));
+    match listen.ip() {
+        // The defaults also give a node with plain HTTP for its own machine.
+        address if address.is_loopback() && words.is_empty() => return String::new(),
+        address if address.is_loopback() => {}
+        // No other machine has this address.
+        IpAddr::V4(_) => listen.set_ip(Ipv4Addr::UNSPECIFIED.into()),
+        IpAddr::V6(_) => listen.set_ip(Ipv6Addr::UNSPECIFIED.into()),
+    }
+    words.push(format!("--public {}", shell_word(&listen.to_string())));
+    words.join(" ")
+}
+
+/// Quotes a text if a shell would change it.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "-_.,:/".contains(letter));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
