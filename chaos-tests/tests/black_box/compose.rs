@@ -82,13 +82,15 @@ async fn two_commands_create_three_regions_with_https_and_an_admin() -> Result<(
     let admin: Value = serde_json::from_str(&engine.compose(&admin).await?)?;
     let login = format!("admin:{}", admin["secret"].as_str().ok_or("the admin has no secret")?);
 
+    engine.compose(&["exec", "-T", "eu-west", "portolan", "access", "enforce"]).await?;
+
     let home = engine.daemon.home();
     std::fs::create_dir(home.path().join("ca"))?;
     engine.compose(&["cp", "eu-west:/var/lib/portolan/trust/ca.pem", "ca/ca.crt"]).await?;
     layout::write_image(&home.path().join("pushed"), &Image::seeded(1, &[200_000]), "v1")?;
     let push = ["--dest-cert-dir", "ca", "--dest-creds", &login];
     engine.copy(&push, "oci:pushed:v1", "docker://localhost:5001/team/app:v1").await?;
-    eprintln!("compose: first push after {:.1} s, 3 commands", started.elapsed().as_secs_f32());
+    eprintln!("compose: first push after {:.1} s, 4 commands", started.elapsed().as_secs_f32());
     let pull = ["--src-cert-dir", "ca", "--src-creds", &login];
     engine.copy(&pull, "docker://localhost:5003/team/app:v1", "dir:pulled").await?;
 
