@@ -62,6 +62,7 @@ set_up() {
     need curl curl
     need strace strace
     need haproxy haproxy
+    need /usr/bin/jsonschema python3-jsonschema
     need /usr/lib/python3/dist-packages/cryptography/__init__.py python3-cryptography
     python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
     if wants soak; then need iptables iptables; fi

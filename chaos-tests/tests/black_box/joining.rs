@@ -1,6 +1,7 @@
 //! A cluster that `portolan cluster init` creates and that grows with join tokens, from the perspective of its
 //! operator.
 
+mod closed;
 mod interrupted;
 mod moved;
 mod own_ca;
