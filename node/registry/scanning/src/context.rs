@@ -30,8 +30,6 @@ pub(crate) struct ScanContext {
     pub(crate) is_upgraded: bool,
 }
 
-pub(crate) const EARLIER_READING: &str = "it is from before the upgrade; `portolan scan run` renews it now";
-
 /// The repositories in which an image is active and not excluded.
 pub(crate) type ImagePlaces = Vec<(RepoName, ManifestPlace)>;
 

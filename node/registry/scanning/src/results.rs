@@ -1,6 +1,6 @@
 //! The report of one image.
 
-use crate::context::{EARLIER_READING, ScanContext, is_in_scope, is_requested, present};
+use crate::context::{ScanContext, is_in_scope, is_requested, present};
 use crate::exceptions::{covering, invalid};
 use crate::image::{ImagePlatforms, PlatformContent, PlatformFields, platforms};
 use crate::report::{
@@ -165,13 +165,12 @@ pub(crate) fn progress(
     }
     let is_current = row.is_some_and(|row| context.is_current(row) && !context.awaits_java(row))
         && !is_requested(view, &place.digest)?;
-    let is_earlier = row.is_some_and(|row| context.lacks_analysis(row));
     if let Some(reason) = context.exemption(repo) {
-        return Ok((false, (!is_current || is_earlier).then_some(reason)));
+        return Ok((false, (!is_current).then_some(reason)));
     }
     if is_current && row.map(|row| is_attached(view, place, row)).transpose()? == Some(true) {
-        // No pipeline should wait for the second reading of a whole registry.
-        return Ok((false, is_earlier.then(|| EARLIER_READING.to_owned())));
+        // No pipeline should wait for the second reading of a whole registry, or get an `error` until then.
+        return Ok((false, None));
     }
     let Some(target) = content.target() else {
         return Ok((false, Some("the cache has not fetched this platform; pull it first".to_owned())));

@@ -1,6 +1,6 @@
 //! Decides whether the findings of an image pass a gate.
 
-use crate::context::{EARLIER_READING, ScanContext};
+use crate::context::ScanContext;
 use crate::exceptions::covering;
 use crate::image::{PlatformContent, platforms};
 use crate::report::{DeniedSeverity, ScanState, SeveritySettings};
@@ -84,7 +84,9 @@ pub fn judge(
         lack = lack.or_else(|| old_database(report, rule, now_ms));
         pass.evidence.reports.push((digest, report.revision));
         if content.row().is_some_and(|row| context.lacks_analysis(row)) {
-            pass.warnings.insert(format!("the report may be incomplete, because {EARLIER_READING}"));
+            pass.warnings.insert(
+                "the report is from before the upgrade, and may be incomplete; run `portolan scan run`".to_owned(),
+            );
         }
         if let Some(system) = &report.unchecked {
             match covering(view, (&prefixes, &image.repo), &[&system.id()], now_ms)? {
