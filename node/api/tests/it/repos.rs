@@ -269,7 +269,8 @@ async fn without_a_leader_settings_are_read_only_and_marked_as_stale() {
 
 #[tokio::test]
 async fn prefixes_beyond_the_limit_are_refused() {
-    let server = Server::start().await;
+    // The tests of the apply reach the higher limit of later levels.
+    let server = Server::with(Setup { level: 3, ..Setup::default() }).await;
     let client = server.client(1);
     let filled = (0..1024).map(|index| {
         let client = client.clone();

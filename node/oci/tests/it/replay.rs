@@ -50,7 +50,7 @@ fn every_fuzz_target_has_a_replay_test() {
     let replayed: BTreeSet<String> = TARGETS
         .iter()
         .map(|(target, _)| *target)
-        .chain(["bucket", "cipher", "config", "credentials", "join_token", "pem", "scan", "signature"])
+        .chain(["bucket", "cipher", "config", "credentials", "join_token", "notation", "pem", "scan", "signature"])
         .map(str::to_owned)
         .collect();
     assert_eq!(targets, replayed);
