@@ -32,7 +32,15 @@ impl CapabilitiesFixture {
         options.arguments = archive::launcher_at(now)?;
         options.environment.extend(archive::clock_at(now)?);
         options.environment.push((KEY_FILE, root.path().join(MASTER_KEY).display().to_string()));
-        Ok((serde_json::from_slice(&std::fs::read(recorded.join("capabilities.json"))?)?, root, options))
+        let mut fixture: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(recorded.join("capabilities.json"))?)?;
+        // A corrected result: it also counts images that are not read again yet, so it changes during an upgrade.
+        for answer in fixture["settings"].as_array_mut().into_iter().flatten() {
+            if let Some(fields) = answer.get_mut("json").and_then(serde_json::Value::as_object_mut) {
+                fields.remove("not_scanned");
+            }
+        }
+        Ok((serde_json::from_value(fixture)?, root, options))
     }
 }
 
