@@ -106,7 +106,7 @@ async fn a_second_set_names_what_it_drops_and_a_merge_keeps_it() -> Result<()> {
     assert!(
         run("gate set tools/sub --signed-by release --deny-severity low").await?.stderr.contains("scanning is off")
     );
-    // Neither a nearer signer of that name nor a removal changes whom a gate trusts.
+    // Neither a nearer signer of that name nor a removal changes the signers of a gate.
     for change in ["set tools/sub release --key FILES/key", "rm tools release", "set tools release --key FILES/key"] {
         run(&format!("signer {change}")).await?;
         assert_eq!(changes(&run("gate set tools/sub --merge").await?), [""; 0], "{change}");

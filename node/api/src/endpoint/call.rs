@@ -56,7 +56,7 @@ impl AdminCall {
         }
     }
 
-    /// Also tells the audit log.
+    /// Also records it for the audit log.
     pub(crate) fn is_dry_run(&self) -> Result<bool, ApiError> {
         self.flag("dry_run").inspect(|is_dry_run| self.detail.set_dry_run(*is_dry_run))
     }

@@ -83,7 +83,7 @@ async fn exceptions(client: &NodeClient, report: &AccessReport) -> String {
                 Some(enforces) => enforces.then_some(node.name),
                 None => Some(format!("perhaps {}", node.name)),
             };
-            // Directly after a change, only this node has told.
+            // Directly after a change, only this node has reported its mode.
             let has_any = cluster.data.nodes.iter().any(|node| node.enforces_roles == Some(true));
             cluster.data.nodes.into_iter().filter(|_| has_any).filter_map(name).collect()
         }

@@ -4,7 +4,7 @@ use crate::client::NodeClient;
 use portolan_api::endpoints::catalog::READ_FOLDERS;
 use portolan_api::endpoints::repos::READ_REPOS;
 
-/// Says nothing if the node does not tell.
+/// Prints nothing if a request fails.
 pub(super) async fn warn_if_unused(client: &NodeClient, prefix: &str) {
     let name = prefix.trim_end_matches('/');
     if name.is_empty() {
