@@ -284,6 +284,12 @@ pub fn policies() -> Vec<u8> {
     vec![REPO_POLICY]
 }
 
+/// Whether a key of `repos` is that of a policy.
+#[must_use]
+pub fn is_policy(key: &[u8]) -> bool {
+    key.first() == Some(&REPO_POLICY)
+}
+
 /// Key of a manifest.
 #[must_use]
 pub fn manifest(repo: RepoId, digest: &Digest) -> Vec<u8> {

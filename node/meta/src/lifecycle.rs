@@ -41,9 +41,37 @@ impl Lifecycles {
     /// # Errors
     /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
     pub fn read(view: &dyn View) -> Result<Self, ViewError> {
+        Self::scan(view, &key::deletion::lifecycles())
+    }
+
+    /// Reads the settings of a prefix, and of those above and below it.
+    ///
+    /// # Errors
+    /// See [`ViewError`].
+    pub fn around(view: &dyn View, prefix: &RepoPrefix) -> Result<Self, ViewError> {
+        let Self(mut rows) = Self::of_prefixes(view, prefix.with_ancestors())?;
+        let Self(longer) = Self::scan(view, &key::deletion::lifecycle(prefix))?;
+        rows.extend(longer.into_iter().filter(|(other, _)| other != prefix && prefix.contains(other)));
+        Ok(Self(rows))
+    }
+
+    /// Reads the settings of some prefixes, which must be in lexical order.
+    fn of_prefixes(view: &dyn View, prefixes: Vec<RepoPrefix>) -> Result<Self, ViewError> {
+        let keys: Vec<Vec<u8>> = prefixes.iter().map(key::deletion::lifecycle).collect();
+        let mut found = Vec::new();
+        for ((prefix, key), value) in prefixes.into_iter().zip(&keys).zip(view.multi_get(Family::Repos, &keys)?) {
+            if let Some(value) = value {
+                found.push((prefix, decode(Family::Repos, key, &value)?));
+            }
+        }
+        Ok(Self(found))
+    }
+
+    /// Reads the settings whose keys begin with `start`.
+    fn scan(view: &dyn View, start: &[u8]) -> Result<Self, ViewError> {
         let prefix = key::deletion::lifecycles();
         let mut found = Vec::new();
-        for (key, value) in view.scan(Family::Repos, &prefix, None, limits::LIFECYCLES)? {
+        for (key, value) in view.scan(Family::Repos, start, None, limits::LIFECYCLES)? {
             let text = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|text| RepoPrefix::parse(text).ok());
             let name = text.ok_or_else(|| corrupt(Family::Repos, &key, "the key does not end in a prefix"))?;
             found.push((name, decode(Family::Repos, &key, &value)?));
@@ -129,15 +157,8 @@ impl Lifecycles {
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn effective(view: &dyn View, name: &RepoName) -> Result<Lifecycle, ViewError> {
-    let prefixes = RepoPrefix::covering(name);
-    let keys: Vec<Vec<u8>> = prefixes.iter().map(key::deletion::lifecycle).collect();
-    let mut found = Vec::new();
-    for ((prefix, key), value) in prefixes.into_iter().zip(&keys).zip(view.multi_get(Family::Repos, &keys)?) {
-        if let Some(value) = value {
-            found.push((prefix, decode(Family::Repos, key, &value)?));
-        }
-    }
-    Ok(upstream_of(view, name)?.iter().fold(Lifecycles(found), Lifecycles::with_upstream).of(name))
+    let covering = Lifecycles::of_prefixes(view, RepoPrefix::covering(name))?;
+    Ok(upstream_of(view, name)?.iter().fold(covering, Lifecycles::with_upstream).of(name))
 }
 
 #[cfg(test)]
@@ -197,6 +218,9 @@ mod tests {
             let name = name.parse().unwrap();
             assert_eq!(effective(&state, &name).unwrap(), Lifecycles::read(&state).unwrap().of(&name), "{name}");
         }
+        let around = Lifecycles::around(&state, &prefix("a/b")).unwrap();
+        assert_eq!(around.iter().map(|(prefix, _)| prefix.as_str()).collect::<Vec<_>>(), ["", "a", "a/b", "a/b/c/d"]);
+        assert_eq!(Lifecycles::around(&state, &prefix("")).unwrap(), Lifecycles::read(&state).unwrap());
         assert_eq!(effective(&MemoryState::new(), &"a".parse().unwrap()).unwrap(), Lifecycle::default());
     }
 }

@@ -4,7 +4,7 @@
 use crate::command::{Command, Proposal};
 use crate::family::Family;
 use crate::key;
-use crate::view::{Row, RowWrite, View, ViewError, Writes};
+use crate::view::{PolicyCache, Row, RowWrite, View, ViewError, Writes};
 use bytes::Bytes;
 use portolan_oci::{Digest, RepoName};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -123,6 +123,12 @@ impl View for Overlay<'_> {
             return Ok(cached.clone());
         }
         self.base.get(family, key)
+    }
+
+    fn policy_cache(&self) -> PolicyCache {
+        let next = self.changes.get(&Family::Repos).and_then(|rows| rows.range(key::policies()..).next());
+        let is_changed = next.is_some_and(|(changed, _)| key::is_policy(changed));
+        if is_changed { PolicyCache::default() } else { self.base.policy_cache() }
     }
 
     fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {

@@ -7,10 +7,11 @@ use crate::limits;
 use crate::policy::{Policy, PolicyRow, RepoPrefix};
 use crate::view::{View, ViewError};
 use portolan_oci::RepoName;
+use std::sync::Arc;
 
 /// Policies by prefix, in lexical order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Policies(Vec<(RepoPrefix, PolicyRow)>);
+pub struct Policies(Arc<[(RepoPrefix, PolicyRow)]>);
 
 impl Policies {
     /// Reads all policies.
@@ -18,6 +19,10 @@ impl Policies {
     /// # Errors
     /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
     pub fn read(view: &dyn View) -> Result<Self, ViewError> {
+        let cache = view.policy_cache();
+        if let Some(rows) = cache.get() {
+            return Ok(Self(Arc::clone(rows)));
+        }
         let prefix = key::policies();
         let mut found = Vec::new();
         for (key, value) in view.scan(Family::Repos, &prefix, None, limits::POLICIES)? {
@@ -25,7 +30,7 @@ impl Policies {
             let name = text.ok_or_else(|| corrupt(Family::Repos, &key, "the key does not end in a prefix"))?;
             found.push((name, decode(Family::Repos, &key, &value)?));
         }
-        Ok(Self(found))
+        Ok(Self(Arc::clone(cache.get_or_init(|| found.into()))))
     }
 
     /// Returns the prefixes with their policies, in lexical order.
@@ -70,11 +75,11 @@ impl Policies {
     /// Returns all policies after a change of one prefix.
     #[must_use]
     pub fn with(&self, prefix: &RepoPrefix, row: &PolicyRow) -> Self {
-        let mut rows = self.0.clone();
+        let mut rows = self.0.to_vec();
         rows.retain(|(known, _)| known != prefix);
         rows.push((prefix.clone(), row.clone()));
         rows.sort_by(|(one, _), (other, _)| one.cmp(other));
-        Self(rows)
+        Self(rows.into())
     }
 }
 
@@ -91,7 +96,12 @@ pub fn effective(view: &dyn View, name: &RepoName) -> Result<Policy, ViewError> 
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn for_all(view: &dyn View) -> Result<Policy, ViewError> {
-    Ok(of_prefixes(view, vec![RepoPrefix::default()])?.below(&RepoPrefix::default()))
+    below(view, &RepoPrefix::default())
+}
+
+/// Returns the effective policy of repositories directly below a prefix.
+pub(crate) fn below(view: &dyn View, prefix: &RepoPrefix) -> Result<Policy, ViewError> {
+    Ok(of_prefixes(view, prefix.with_ancestors())?.below(prefix))
 }
 
 /// Reads the policies of some prefixes, which must be in lexical order.
@@ -103,7 +113,7 @@ fn of_prefixes(view: &dyn View, prefixes: Vec<RepoPrefix>) -> Result<Policies, V
             found.push((prefix, decode(Family::Repos, key, &value)?));
         }
     }
-    Ok(Policies(found))
+    Ok(Policies(found.into()))
 }
 
 #[cfg(test)]
@@ -124,7 +134,7 @@ mod tests {
             ("team/prod", PolicyRow { tag_reads: Some(TagReads::Bounded { ms: 5 }), ..PolicyRow::default() }),
         ];
         let rows = rows.map(|(prefix, row)| (RepoPrefix::parse(prefix).unwrap(), row));
-        let policies = Policies(rows.to_vec());
+        let policies = Policies(rows.into());
         let of = |name: &str| policies.of(&name.parse().unwrap());
         let root = Policy { copies: 3, partition: Some(PartitionContract::Fail), ..Policy::default() };
         assert_eq!(of("other"), root);

@@ -46,6 +46,13 @@ impl RepoPrefix {
         (!self.0.is_empty()).then(|| Self(self.0.rsplit_once('/').unwrap_or_default().0.to_owned()))
     }
 
+    /// Returns the prefixes that contain this one, from the empty one to itself.
+    pub(crate) fn with_ancestors(&self) -> Vec<Self> {
+        let mut all: Vec<Self> = std::iter::successors(Some(self.clone()), Self::parent).collect();
+        all.reverse();
+        all
+    }
+
     /// Returns the prefix without a trailing `/`.
     #[must_use]
     pub fn as_str(&self) -> &str {

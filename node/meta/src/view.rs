@@ -1,7 +1,9 @@
 //! The interface between the state machine and the store that holds the state.
 
 use crate::family::Family;
+use crate::policy::{PolicyRow, RepoPrefix};
 use bytes::Bytes;
+use std::sync::{Arc, OnceLock};
 
 /// An error below the state machine. The node has to stop, because it cannot apply the next entries.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +31,9 @@ pub enum ViewError {
 /// A key and its value.
 pub type Row = (Bytes, Bytes);
 
+/// The decoded policies, once a reader has needed them. Each push reads the topology, which has up to thousands.
+pub type PolicyCache = Arc<OnceLock<Arc<[(RepoPrefix, PolicyRow)]>>>;
+
 /// A consistent view of the state.
 pub trait View {
     /// Returns the value of a key.
@@ -43,6 +48,11 @@ pub trait View {
     /// Returns at most `limit` rows whose keys start with `prefix`, in key order. The first one has the lowest key
     /// greater than `after`, a whole key. `None` starts at the beginning of the prefix.
     fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError>;
+
+    /// Returns a cache that only views with equal policies share.
+    fn policy_cache(&self) -> PolicyCache {
+        PolicyCache::default()
+    }
 }
 
 /// A change of one row.

@@ -32,7 +32,8 @@ use bytes::Bytes;
 use hash::MarkerFilter;
 use parking_lot::{Mutex, RwLock};
 use portolan_meta::family::Family;
-use portolan_meta::view::{Row, RowWrite, View, ViewError, Writes};
+use portolan_meta::key::is_policy;
+use portolan_meta::view::{PolicyCache, Row, RowWrite, View, ViewError, Writes};
 use rocksdb::{DB, IteratorMode, WriteBatch, properties};
 use stamps::{RowStamps, StampingView};
 use std::collections::BTreeMap;
@@ -74,12 +75,24 @@ struct LiveDatabase {
     /// Tables of the newest checkpoint, own or received, by name. RocksDB never changes a table and never uses its name
     /// again, so later checkpoints need not hash them.
     hashed: Mutex<BTreeMap<String, CheckpointFile>>,
+    /// `None` while a write changes policies.
+    policies: RwLock<Option<PolicyCache>>,
 }
 
 impl LiveDatabase {
     fn new(db: DB, path: PathBuf) -> Arc<Self> {
         let folder = DatabaseFolder { path, retired: AtomicBool::new(false) };
-        Arc::new(Self { db, folder, hashed: Mutex::default() })
+        Arc::new(Self { db, folder, hashed: Mutex::default(), policies: RwLock::new(Some(PolicyCache::default())) })
+    }
+
+    fn write(&self, batch: WriteBatch, changes_policies: bool) -> Result<(), rocksdb::Error> {
+        if !changes_policies {
+            return self.db.write(batch);
+        }
+        *self.policies.write() = None;
+        self.db.write(batch)?;
+        *self.policies.write() = Some(PolicyCache::default());
+        Ok(())
     }
 }
 
@@ -152,13 +165,16 @@ impl StateDatabase {
         let root = data_dir.join("state");
         let name = std::fs::read_to_string(root.join(POINTER)).ok()?;
         let db = engine::open_read_only(&root.join(name.trim()), &layout(config)).ok()?;
-        Some(read(&DatabaseReader { db: &db, snapshot: None }))
+        Some(read(&DatabaseReader { db: &db, snapshot: None, policies: None }))
     }
 
     /// Calls `read` with a consistent snapshot of the state, however long it takes. Blocks on disk reads.
     pub fn read<R>(&self, read: impl FnOnce(&dyn View) -> R) -> R {
         let live = self.live();
-        let reader = DatabaseReader { db: &live.db, snapshot: Some(live.db.snapshot()) };
+        // Under the lock, no write of a policy begins between the snapshot and the choice of the cache.
+        let policies = live.policies.read();
+        let reader = DatabaseReader { db: &live.db, snapshot: Some(live.db.snapshot()), policies: policies.clone() };
+        drop(policies);
         read(&reader)
     }
 
@@ -197,9 +213,11 @@ impl StateDatabase {
     pub fn write(&self, writes: &Writes, markers: &[(&str, Vec<u8>)]) -> Result<(), StoreError> {
         let live = self.live();
         let (mut batch, stamped) = (WriteBatch::default(), self.stamps.begin());
+        let mut changes_policies = false;
         for write in &writes.rows {
             let (RowWrite::Put(family, key, _) | RowWrite::Delete(family, key)) = write;
             stamped.mark(*family, key);
+            changes_policies |= *family == Family::Repos && is_policy(key);
             match write {
                 RowWrite::Put(family, key, value) => batch.put_cf(column_family(&live.db, *family), key, value),
                 RowWrite::Delete(family, key) => batch.delete_cf(column_family(&live.db, *family), key),
@@ -211,7 +229,7 @@ impl StateDatabase {
             stamped.mark(Family::Sys, &key);
             batch.put_cf(sys, key, value);
         }
-        self.write_timer.time(|| live.db.write(batch)).map_err(engine::failed(NAME, "writing"))?;
+        self.write_timer.time(|| live.write(batch, changes_policies)).map_err(engine::failed(NAME, "writing"))?;
         stamped.publish();
         Ok(())
     }
@@ -385,7 +403,7 @@ impl StateDatabase {
         let live = self.live();
         let mut batch = WriteBatch::default();
         batch.delete_range_cf(column_family(&live.db, family), Vec::new(), END_OF_FAMILY.to_vec());
-        live.db.write(batch).map_err(engine::failed(NAME, "clearing a column family"))
+        live.write(batch, family == Family::Repos).map_err(engine::failed(NAME, "clearing a column family"))
     }
 
     /// Opens a received database. If the folder has none, it is damaged and must not become a new state.
@@ -405,7 +423,7 @@ pub struct LatestView {
 
 impl LatestView {
     fn reader(&self) -> DatabaseReader<'_> {
-        DatabaseReader { db: &self.live.db, snapshot: None }
+        DatabaseReader { db: &self.live.db, snapshot: None, policies: None }
     }
 }
 
@@ -416,6 +434,10 @@ impl View for LatestView {
 
     fn multi_get(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, ViewError> {
         self.reader().multi_get(family, keys)
+    }
+
+    fn policy_cache(&self) -> PolicyCache {
+        self.live.policies.read().clone().unwrap_or_default()
     }
 
     fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {

@@ -14,7 +14,7 @@ use crate::id::PrincipalId;
 use crate::key;
 use crate::keyring::keyring;
 use crate::lifecycle::Lifecycles;
-use crate::policies::Policies;
+use crate::policies;
 use crate::policy::{Regions, RepoPrefix};
 use crate::query;
 use crate::row::{Decision, GrantRow, HoldRow, MemberIntent, SecretRow};
@@ -238,7 +238,7 @@ pub(super) fn access_settings(view: &dyn View) -> Decisions {
 }
 
 pub(super) fn residency(view: &dyn View, prefix: &RepoPrefix) -> Decisions {
-    let regions = match Policies::read(view)?.below(prefix).regions {
+    let regions = match policies::below(view, prefix)?.regions {
         Regions::NeverOutside(regions) => Some(regions),
         Regions::All | Regions::Only(_) => None,
     };
@@ -246,7 +246,7 @@ pub(super) fn residency(view: &dyn View, prefix: &RepoPrefix) -> Decisions {
 }
 
 pub(super) fn lifecycle(view: &dyn View, prefix: &RepoPrefix) -> Decisions {
-    let effective = Lifecycles::read(view)?.below(prefix);
+    let effective = Lifecycles::around(view, prefix)?.below(prefix);
     Ok(vec![
         Decision::Immutable { prefix: prefix.clone(), tags: effective.immutable },
         Decision::Retention { prefix: prefix.clone(), rules: effective.retention },

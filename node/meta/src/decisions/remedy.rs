@@ -13,7 +13,7 @@ use crate::key;
 use crate::keyring::{EncryptionRow, keyring};
 use crate::lifecycle::Lifecycles;
 use crate::membership::member;
-use crate::policies::Policies;
+use crate::policies;
 use crate::policy::{PolicyRow, Regions, RepoPrefix};
 use crate::query;
 use crate::row::{
@@ -222,7 +222,7 @@ fn of_role(
 }
 
 fn of_residency(view: &dyn View, prefix: &RepoPrefix, regions: &BTreeSet<String>) -> Lack {
-    if matches!(Policies::read(view)?.below(prefix).regions, Regions::NeverOutside(own) if own.is_subset(regions)) {
+    if matches!(policies::below(view, prefix)?.regions, Regions::NeverOutside(own) if own.is_subset(regions)) {
         return Ok(None);
     }
     let own: PolicyRow = read(view, Family::Repos, &key::policy(prefix))?.unwrap_or_default();
@@ -233,7 +233,7 @@ fn of_residency(view: &dyn View, prefix: &RepoPrefix, regions: &BTreeSet<String>
 }
 
 fn of_lifecycle(view: &dyn View, prefix: &RepoPrefix, decision: &Decision) -> Lack {
-    let effective = Lifecycles::read(view)?.below(prefix);
+    let effective = Lifecycles::around(view, prefix)?.below(prefix);
     let own: LifecycleRow = read(view, Family::Repos, &key::deletion::lifecycle(prefix))?.unwrap_or_default();
     let (text, row) = match decision {
         Decision::Immutable { tags: Some(tags), .. } if may_select_more(tags, effective.immutable.as_ref()) => {

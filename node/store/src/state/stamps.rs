@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 use portolan_meta::family::Family;
-use portolan_meta::view::{Row, View, ViewError};
+use portolan_meta::view::{PolicyCache, Row, View, ViewError};
 use portolan_sabotage::Sabotage;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
@@ -151,6 +151,11 @@ impl View for StampingView<'_> {
     fn multi_get(&self, family: Family, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, ViewError> {
         keys.iter().for_each(|key| self.note(self.stamps.group(family, key)));
         self.rows.multi_get(family, keys)
+    }
+
+    fn policy_cache(&self) -> PolicyCache {
+        self.note(ALL_ROWS);
+        self.rows.policy_cache()
     }
 
     fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 mod hash;
+mod policies;
 mod stamps;
 
 fn open(dir: &Path) -> Arc<StateDatabase> {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use portolan_meta::family::Family;
-use portolan_meta::view::{Row, View, ViewError};
+use portolan_meta::view::{PolicyCache, Row, View, ViewError};
 use rocksdb::{ColumnFamily, DB, Error, ReadOptions, Snapshot};
 
 pub(super) fn column_family(db: &DB, family: Family) -> &ColumnFamily {
@@ -13,6 +13,7 @@ pub(super) fn column_family(db: &DB, family: Family) -> &ColumnFamily {
 pub(super) struct DatabaseReader<'a> {
     pub(super) db: &'a DB,
     pub(super) snapshot: Option<Snapshot<'a>>,
+    pub(super) policies: Option<PolicyCache>,
 }
 
 impl DatabaseReader<'_> {
@@ -38,6 +39,10 @@ impl View for DatabaseReader<'_> {
             .into_iter()
             .map(|value| Ok(value.map_err(failed(family))?.map(|value| Bytes::copy_from_slice(&value))))
             .collect()
+    }
+
+    fn policy_cache(&self) -> PolicyCache {
+        self.policies.clone().unwrap_or_default()
     }
 
     fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {

@@ -8,7 +8,6 @@ use portolan_meta::deletion::{gc, holds, stored_manifest};
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::level::level;
-use portolan_meta::lifecycle::Lifecycles;
 use portolan_meta::limits;
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
@@ -62,7 +61,7 @@ pub(super) fn set_lifecycle(
         return Ok(Outcome::Done);
     }
     let limit = prefix_limit(tx.view())?;
-    if !is_known && Lifecycles::read(tx.view())?.iter().count() >= limit {
+    if !is_known && tx.view().scan(Family::Repos, &key::deletion::lifecycles(), None, limit)?.len() >= limit {
         return refused(too_many("prefixes with lifecycle settings", limit));
     }
     tx.put(Family::Repos, key, row);

@@ -54,7 +54,7 @@ impl LifecycleAdmin {
     /// # Errors
     /// `NotConfirmed`.
     pub async fn settings(&self, prefix: &RepoPrefix) -> Result<LifecycleReport, RegistryError> {
-        let lifecycles = self.reader.linearizable().await?.read(|view| Lifecycles::read(view))?;
+        let lifecycles = self.reader.linearizable().await?.read(|view| Lifecycles::around(view, prefix))?;
         let Lifecycle { retention, immutable, restore_ms, quota } = lifecycles.below(prefix);
         let quota_bytes = quota.map(|(_, bytes)| bytes);
         let effective =
@@ -176,7 +176,7 @@ fn preview(
         let advice = "this rule requires a finished upgrade; see `portolan cluster upgrade status`";
         return Err(invalid("retention", &rule_text(&RetentionRule::WholeImages), advice).into());
     }
-    let lifecycles = Lifecycles::read(view)?;
+    let lifecycles = Lifecycles::around(view, prefix)?;
     let before = own_row(&lifecycles, prefix);
     let after = lifecycles.with(prefix, row);
     let plan = if before.retention == row.retention { None } else { Some(plan(view, prefix, &after, has_all)?) };
