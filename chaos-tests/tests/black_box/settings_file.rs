@@ -118,3 +118,18 @@ async fn two_thousand_prefixes_are_applied_and_a_file_past_the_limit_is_refused(
     assert!(managed.count("settings diff file").await?.requests.load(SeqCst) <= 20);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistyped_prefix_or_configuration_gets_a_warning() -> Result<()> {
+    let managed = ManagedCluster::start().await?;
+    push(&managed.cluster, "prod/app:v1", &Image::seeded(1, &[100])).await?;
+    managed.save("file", "version = 1\nprefixes.prod.immutable = 'v*'\nprefixes.prdo.immutable = 'v*'")?;
+    let warnings = managed.output("settings apply file --dry-run").await?.stderr;
+    assert!(warnings.contains("below \"prdo\"") && !warnings.contains("below \"prod\""), "{warnings}");
+    // The missing password ends the command before it connects.
+    let mut command = program(&["settings", "export", "--user", "alice"]);
+    command.env("PORTOLAN_CONFIG", "/nonexistent/node.toml");
+    let warnings = operator_cli::run(command).await?.stderr;
+    assert!(warnings.contains("PORTOLAN_CONFIG=/nonexistent/node.toml"), "{warnings}");
+    Ok(())
+}

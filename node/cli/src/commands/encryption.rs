@@ -4,18 +4,18 @@ mod progress;
 
 use super::admin_api::print_result;
 use super::formatting::{bytes, minute};
-use super::terminal::{confirm, print_line, print_report, render_marked_table, table};
+use super::terminal::{print_line, print_report, render_marked_table, require_confirmation, table};
 use crate::cli::{EncryptionCommand, QueryArgs};
 use crate::client::{NodeClient, ReportResponse};
 use portolan_api::endpoints::encryption::{ROTATE_DATA_KEY, SET_ENCRYPTION};
 use portolan_api::endpoints::scan::READ_SCANNING;
 use portolan_durable::sync_folder;
 use portolan_keyring::MasterKey;
-use portolan_process::error::{CommandError, UsageError};
+use portolan_process::error::CommandError;
 use portolan_registry::{EncryptedPlace, EncryptionReport, EncryptionRequest, NodeKeysReport, RotationTarget};
 use progress::{failures, read, remaining, wait_for};
 use std::fs::OpenOptions;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -94,11 +94,7 @@ async fn approve_first_use(client: &NodeClient, wanted: &EncryptionRequest, yes:
     let preview = client.call(&SET_ENCRYPTION, &[("dry_run", "true")]).body(wanted).await?.data;
     let Some(key) = preview.master_key else { return Ok(()) };
     eprintln!("After this change, no node starts without the master key {key}, even after `set none`.\n{KEY_LOSS}");
-    if !yes && !io::stdin().is_terminal() {
-        return Err(CommandError::Usage(UsageError::NeedsYes));
-    }
-    let is_approved = yes || confirm("Does a copy of the key exist outside the cluster?")?;
-    if is_approved { Ok(()) } else { Err(CommandError::NotApproved) }
+    if yes { Ok(()) } else { require_confirmation("Does a copy of the key exist outside the cluster?") }
 }
 
 /// Prints the report of a change, or the one at the end of the awaited work.

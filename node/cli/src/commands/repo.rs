@@ -8,7 +8,7 @@ use super::formatting::prefix_label;
 use super::terminal::{Colour, align_right, paint, print_line, print_report, render_table, table};
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{BelowPrefixArgs, RepoSetArgs, RepoShowArgs};
-use crate::client::{NodeClient, ReportResponse};
+use crate::client::{ClientError, NodeClient, ReportResponse};
 use comfy_table::Table;
 use portolan_api::endpoints::lifecycle::LIST_LIFECYCLES;
 use portolan_api::endpoints::repos::{CLEAR_REPOS, READ_REPOS, SET_REPOS};
@@ -35,7 +35,7 @@ pub async fn ls(BelowPrefixArgs { prefix: below, query: args }: &BelowPrefixArgs
     }
     all.data.prefixes.retain(|one| below.contains(&one.prefix) || one.prefix.contains(below));
     all.data.repositories.retain(|repo| below.covers(&repo.name));
-    let lifecycles = if all.is_confirmed() { list_lifecycles(&client, below).await } else { None };
+    let lifecycles = if all.is_confirmed() { list_lifecycles(&client, below).await? } else { None };
     let mut json = serde_json::to_value(&all.data).map_err(std::io::Error::other)?;
     json["lifecycles"] = serde_json::json!(lifecycles.as_ref().map(|listed| &listed.prefixes));
     // The whole report is as stale as its oldest page.
@@ -44,8 +44,13 @@ pub async fn ls(BelowPrefixArgs { prefix: below, query: args }: &BelowPrefixArgs
     Ok(print_report(&all, args.json, |report| render_all(report) + &lifecycle::render_prefixes(lifecycles.as_ref()))?)
 }
 
-async fn list_lifecycles(client: &NodeClient, below: &RepoPrefix) -> Option<LifecyclePrefixes> {
-    Some(client.call(&LIST_LIFECYCLES, &[("prefix", below.as_str())]).await.ok()?.data)
+/// `None` without a role, a leader or a finished upgrade, which the output then says.
+async fn list_lifecycles(client: &NodeClient, below: &RepoPrefix) -> Result<Option<LifecyclePrefixes>, ClientError> {
+    match client.call(&LIST_LIFECYCLES, &[("prefix", below.as_str())]).await {
+        Ok(listed) => Ok(Some(listed.data)),
+        Err(ClientError::Refused { status: 403 | 404 | 409 | 503, .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Prints the settings that apply to one repository.

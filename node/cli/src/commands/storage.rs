@@ -2,14 +2,13 @@
 
 use super::admin_api::{finish, read_file};
 use super::formatting::{age, bytes, counted, grouped};
-use super::terminal::{align_right, confirm, print_report, render_marked_table, table};
+use super::terminal::{align_right, print_report, render_marked_table, require_confirmation, table};
 use crate::cli::{StorageAction, StorageSetArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use portolan_api::endpoints::storage::{READ_STORAGE, SET_STORAGE};
-use portolan_process::error::{CommandError, UsageError};
+use portolan_process::error::CommandError;
 use portolan_registry::{RegionStorage, StorageChange, StorageKind, StorageReport, StorageRequest};
 use portolan_units::time::{minute, now_ms, parse_moment};
-use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 /// The node may have to read the rows of all blobs.
@@ -66,12 +65,7 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
     if args.abandon && !args.yes && !args.dry_run {
         let preview = send(&wanted, true).await?.data;
         losses(&preview).iter().for_each(|line| eprintln!("{line}"));
-        if !io::stdin().is_terminal() {
-            return Err(CommandError::Usage(UsageError::NeedsYes));
-        }
-        if !confirm(&format!("Abandon the bucket of {region}?"))? {
-            return Err(CommandError::NotApproved);
-        }
+        require_confirmation(&format!("Abandon the bucket of {region}?"))?;
         wanted.abandoned = Some(preview.abandoned);
     }
     let before = if args.wait && !args.dry_run { Some(read(&client).await?.data) } else { None };

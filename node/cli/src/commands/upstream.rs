@@ -3,19 +3,19 @@
 use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
 use super::replacement::SettingReplacement;
-use super::terminal::{confirm, render_table, table};
+use super::terminal::{render_table, require_confirmation, table};
 use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 use crate::client::{NodeClient, ReportResponse};
 use portolan_api::endpoints::gates::LIST_GATES;
 use portolan_api::endpoints::upstreams::{
     CANCEL_IMPORT, COMPARE_UPSTREAM, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT,
 };
-use portolan_process::error::{CommandError, UsageError};
+use portolan_process::error::CommandError;
 use portolan_registry::{
     ImportReport, ImportRequest, OpenEnum, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
 };
 use portolan_units::text::printable;
-use std::io::{self, IsTerminal};
+use std::io;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -153,11 +153,8 @@ async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
                 }
             );
         }
-        if !args.yes && !io::stdin().is_terminal() {
-            return Err(CommandError::Usage(UsageError::NeedsYes));
-        }
-        if !args.yes && !confirm(&format!("Remove the upstream {}?", known.url))? {
-            return Err(CommandError::NotApproved);
+        if !args.yes {
+            require_confirmation(&format!("Remove the upstream {}?", known.url))?;
         }
     }
     let started = client

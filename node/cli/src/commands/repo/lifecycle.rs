@@ -80,7 +80,7 @@ pub(super) fn render(change: &LifecycleChange) -> String {
 /// The last table of `portolan repo ls`.
 pub(super) fn render_prefixes(listed: Option<&LifecyclePrefixes>) -> String {
     let Some(LifecyclePrefixes { prefixes }) = listed else {
-        return "\n\nretention rules and quotas are not listed; that needs a leader and a finished upgrade".to_owned();
+        return "\n\nretention rules and quotas are not listed; that needs a role on the prefix, a leader and a finished upgrade".to_owned();
     };
     let mut rows = table(&["PREFIX", "RETENTION", "IMMUTABLE", "QUOTA", "RESTORE"]);
     for (prefix, settings) in prefixes {

@@ -27,7 +27,11 @@ pub(super) fn line(text: &str) -> SpelledText {
 
 /// An item of a list that its option separates with commas.
 pub(super) fn item(text: &str) -> SpelledText {
-    if text.contains(',') { Err(r#"give each item by itself, as in ["a", "b"]"#.to_owned()) } else { line(text.trim()) }
+    if text.contains(',') {
+        Err(r#"list the items separately, as in ["a", "b"]"#.to_owned())
+    } else {
+        line(text.trim())
+    }
 }
 
 pub(super) fn prefix(text: &str) -> SpelledText {

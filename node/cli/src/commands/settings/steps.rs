@@ -2,7 +2,7 @@
 //!
 //! Prefixes take two passes. The first goes from the longest prefix to the shortest, and gives each its new values,
 //! also those that it is going to inherit. The second goes back, and removes these. So each repository changes from its
-//! old values to its new ones at once: it never has the old rules of a parent, or new rules with the old restore
+//! old values to its new ones atomically: it never has the old rules of a parent, or new rules with the old restore
 //! window. And the dry run of a first write needs no other write.
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};

@@ -1,4 +1,4 @@
-//! What a request does to the secrets of a setting. No response has their values, so only the node can tell.
+//! The effect of a request on the secrets of a setting. The node reports it, because no response has their values.
 
 use crate::open_enum::OpenEnum;
 use portolan_oci::Digest;

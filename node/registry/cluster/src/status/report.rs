@@ -263,7 +263,7 @@ pub struct NodeReport {
     pub registry: Option<String>,
     /// What the node can do for clients; `null` if it does not answer.
     pub checks: Option<NodeChecks>,
-    /// Whether each client needs a role there; `null` if the node has not told.
+    /// Whether each client needs a role there; `null` if the node has not reported it.
     pub enforces_roles: Option<bool>,
 }
 
