@@ -684,6 +684,16 @@ groups:
             Stored images are still served. `portolan upstream ls` shows the error.
           runbook: docs/upstreams.md#when-the-upstream-fails
 
+      - alert: PortolanSiteFailing
+        expr: max(portolan_warnings{warning="site_failing"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A site cannot follow this cluster.
+          description: >-
+            It serves its earlier images. `portolan site ls` shows the error.
+          runbook: docs/sites.md#when-something-fails
+
       - alert: PortolanWebhookFailing
         expr: max(portolan_warnings{warning="webhook_failing"}) > 0
         for: 15m

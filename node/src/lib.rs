@@ -88,6 +88,7 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Scan(command) => clients::scan::run(command).boxed_local(),
         CliCommand::Gate(command) => clients::gates::gate(command).boxed_local(),
         CliCommand::Storage(command) => clients::storage::run(command).boxed_local(),
+        CliCommand::Site(command) => clients::site::run(command).boxed_local(),
         CliCommand::Upstream(command) => clients::upstream::run(command).boxed_local(),
         CliCommand::Events(args) => clients::events::run(args).boxed_local(),
         CliCommand::Webhook(command) => clients::webhook::run(command).boxed_local(),

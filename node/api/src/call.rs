@@ -3,6 +3,7 @@
 use crate::audit_event::AuditDetail;
 use crate::concurrency::ConcurrencyLimits;
 use crate::external_url::external_url;
+use crate::headers;
 use crate::query::Query;
 use axum::body::Body;
 use http::header::USER_AGENT;
@@ -10,6 +11,7 @@ use http::request::Parts;
 use http::{HeaderName, Method};
 use portolan_auth::Identity;
 use portolan_registry::Registry;
+use portolan_registry::inventory::SITE_AGENT;
 use portolan_registry::stats::UseCounter;
 use std::sync::Arc;
 
@@ -36,8 +38,11 @@ impl AuthorizedRequest {
 
     /// The counter of the usage statistics. `None` for the requests of the console, of backups and of drills.
     pub(crate) fn counter(&self) -> Option<&Arc<UseCounter>> {
-        let is_own = self.parts.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"portolan/"));
-        (!is_own).then_some(&self.registry.pull_times.counter)
+        (!headers::is_from_portolan(&self.parts.headers)).then_some(&self.registry.pull_times.counter)
+    }
+
+    pub(crate) fn is_from_site(&self) -> bool {
+        self.header(&USER_AGENT).is_some_and(|agent| agent.ends_with(SITE_AGENT))
     }
 
     /// `None` if the header is missing or not text.

@@ -52,7 +52,7 @@ impl ConcurrencyLimit {
         self.take_within(WAIT).await
     }
 
-    async fn take_within(&self, max_wait: Duration) -> Result<ConcurrencySlot, ApiError> {
+    pub(crate) async fn take_within(&self, max_wait: Duration) -> Result<ConcurrencySlot, ApiError> {
         if let Ok(slot) = Arc::clone(&self.free).try_acquire_owned() {
             return Ok(slot);
         }

@@ -247,11 +247,13 @@ fn credential(error: &CredentialError) -> ErrorResponse {
     }
 }
 
-const fn event(error: &EventError) -> ErrorResponse {
+fn event(error: &EventError) -> ErrorResponse {
     match error {
         EventError::Invalid { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
         EventError::CursorGone { .. } => ErrorResponse::new(StatusCode::GONE, ErrorCode::CursorGone),
         EventError::Unknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::WebhookUnfit),
+        EventError::UnknownSite(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::NameUnknown),
+        EventError::HubIncomplete(_) => ErrorResponse::unavailable(ErrorCode::Unavailable, RETRY_SOON),
         EventError::Conflict(_) => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::WebhookUnfit),
     }
 }

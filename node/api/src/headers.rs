@@ -203,6 +203,18 @@ pub fn unstored(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
+/// Whether the client accepts compressed responses.
+#[must_use]
+pub fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let accepted = headers.get_all(http::header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    accepted.flat_map(|value| value.split(',')).any(|coding| coding.trim() == "gzip")
+}
+
+/// Whether a request comes from a node or a command of Portolan.
+pub(crate) fn is_from_portolan(headers: &HeaderMap) -> bool {
+    headers.get(http::header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"portolan/"))
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {

@@ -27,7 +27,7 @@ pub(crate) async fn read(
         Err(RegistryError::Deletion(DeletionError::InTrash { digest, .. })) => Some(digest),
         Err(_) => None,
     };
-    if let Some(digest) = used {
+    if let Some(digest) = used.filter(|_| !call.is_from_site()) {
         call.registry.pull_times.record(repo, digest, is_part_of_push(call, repo));
     }
     let manifest = found?;

@@ -1,8 +1,8 @@
 //! Metrics and log line of a request, from its head to the last byte of its response.
 
 use crate::client_info::ClientInfo;
-use crate::concurrency::ConcurrencySlot;
 use crate::deferred::defer;
+use crate::request_limits::RequestSlots;
 use crate::request_log::LoggedRequest;
 use crate::request_metrics::{RequestLabels, RequestMetrics};
 use crate::route::{handler_label, reference};
@@ -223,11 +223,11 @@ impl Drop for RequestMeter {
 pub(crate) struct MeteredBody<B> {
     body: B,
     meter: RequestMeter,
-    _slot: Option<ConcurrencySlot>,
+    _slot: Option<RequestSlots>,
 }
 
 impl<B: Body<Data = Bytes>> MeteredBody<B> {
-    pub(crate) fn new(body: B, mut meter: RequestMeter, slot: Option<ConcurrencySlot>) -> Self {
+    pub(crate) fn new(body: B, mut meter: RequestMeter, slot: Option<RequestSlots>) -> Self {
         // hyper does not read the body of a response to HEAD.
         meter.complete = body.is_end_stream() || meter.method == Method::HEAD;
         Self { body, meter, _slot: slot }

@@ -1,12 +1,13 @@
 //! The middleware of the public API. It assigns a request id and a slot to each request, and logs and measures it.
 
 use crate::client_info::ClientInfo;
-use crate::concurrency::{ConcurrencyLimit, QueuedRequestLimit};
+use crate::concurrency::QueuedRequestLimit;
 use crate::errors::respond;
 use crate::external_url::ConfiguredUrl;
 use crate::headers::{self, REQUEST_ID};
 use crate::meter::{MeterInput, MeteredBody, RequestMeter};
 use crate::proxy_network::ProxyNetwork;
+use crate::request_limits::{RequestKind, RequestLimits};
 use crate::request_metrics::RequestMetrics;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -14,6 +15,7 @@ use axum::middleware::Next;
 use http::Response;
 use http_body::Body as _;
 use portolan_registry::TrafficCounters;
+use portolan_registry::config::LimitSettings;
 use std::sync::Arc;
 use ulid::{ULID_LEN, Ulid};
 
@@ -34,7 +36,7 @@ pub(crate) struct RequestContext {
 
 /// State of the middleware: the request limit, the metrics and the trusted proxies.
 pub(crate) struct MiddlewareState {
-    requests: ConcurrencyLimit,
+    requests: RequestLimits,
     metrics: Arc<RequestMetrics>,
     trusted_proxies: Vec<ProxyNetwork>,
     external_url: Option<ConfiguredUrl>,
@@ -42,18 +44,13 @@ pub(crate) struct MiddlewareState {
 
 impl MiddlewareState {
     pub(crate) fn new(
-        limit: usize,
+        limits: &LimitSettings,
         waiting: &QueuedRequestLimit,
         traffic: Arc<TrafficCounters>,
         trusted_proxies: Vec<ProxyNetwork>,
     ) -> Self {
         let metrics = Arc::new(RequestMetrics::new(traffic));
-        Self {
-            requests: ConcurrencyLimit::new("requests", limit, waiting),
-            metrics,
-            trusted_proxies,
-            external_url: None,
-        }
+        Self { requests: RequestLimits::new(limits, waiting), metrics, trusted_proxies, external_url: None }
     }
 
     pub(crate) fn with_external_url(self, url: Option<&str>) -> Self {
@@ -81,7 +78,12 @@ where
     }
     let mut meter = RequestMeter::begin(&request, Arc::clone(&id.0), Arc::clone(&client), Arc::clone(&state.metrics));
     let mut slot = None;
-    let mut response = match state.requests.take().await {
+    let kind = RequestKind::of(&request);
+    if kind == RequestKind::Inventory {
+        // Its handler identifies the client again after the wait.
+        request.extensions_mut().insert(Arc::clone(&client));
+    }
+    let mut response = match state.requests.take(kind).await {
         Ok(permit) => {
             slot = Some(permit);
             let input = meter.input();
@@ -145,7 +147,8 @@ mod tests {
     fn each_request_counts_and_keeps_its_slot_until_its_end() {
         let recorder = PrometheusBuilder::new().build_recorder();
         with_local_recorder(&recorder, || {
-            let state = MiddlewareState::new(1, &QueuedRequestLimit::new(0), Arc::default(), Vec::new());
+            let limits = super::LimitSettings { requests: 1, ..super::LimitSettings::default() };
+            let state = MiddlewareState::new(&limits, &QueuedRequestLimit::new(0), Arc::default(), Vec::new());
             let answer = |_: Request<Body>, _: RequestContext| ready(Response::new(Body::from("x")));
             let respond = || limit_and_measure(&state, request(), answer).now_or_never().unwrap();
             // The client disconnects before the response.

@@ -50,7 +50,7 @@ impl PublicService {
         let waiting = QueuedRequestLimit::new(limits.queued_requests);
         let traffic = Arc::clone(api.registry.traffic());
         let middleware = Arc::new(
-            MiddlewareState::new(limits.requests, &waiting, traffic, api.trusted_proxies.clone())
+            MiddlewareState::new(limits, &waiting, traffic, api.trusted_proxies.clone())
                 .with_external_url(api.external_url.as_deref()),
         );
         let health = health_router(Arc::clone(&api.registry));

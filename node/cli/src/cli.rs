@@ -22,6 +22,7 @@ mod recovery;
 mod repo;
 mod scan;
 mod settings;
+mod site;
 mod storage;
 mod trust;
 mod upstream;
@@ -86,10 +87,12 @@ pub use scan::{
     ScannedImageArgs,
 };
 pub use settings::{SettingsApplyArgs, SettingsCommand, SettingsExportArgs, SettingsFileArgs};
+pub use site::{SiteCommand, SiteListArgs};
 use std::path::PathBuf;
 use std::time::Duration;
 pub use storage::{BucketArgs, StorageAction, StorageSetArgs};
 pub use trust::{TrustChangeArgs, TrustCommand};
+pub(crate) use upstream::fetch_rate;
 pub use upstream::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 
 /// A geo-replicated container registry.
@@ -139,9 +142,12 @@ pub enum CliCommand {
     /// Store the blobs of a region in a bucket or on its disks
     #[command(subcommand)]
     Storage(StorageAction),
-    /// Cache other registries, or migrate from one
+    /// Cache other registries, follow a hub, or migrate
     #[command(subcommand)]
     Upstream(UpstreamCommand),
+    /// Show the clusters that follow this one, and which have an image
+    #[command(subcommand)]
+    Site(SiteCommand),
     /// Show pushes, replications and deletions in their order
     Events(EventsArgs),
     /// Send events to pipelines and chats

@@ -17,8 +17,11 @@ use crate::keyring::{KEYRING, KeyringCommand, KeyringRow};
 use crate::policy::RepoPrefix;
 use crate::query::repo_name;
 use crate::row::{PrincipalKind, PrincipalRow, RemovedNodeRow, TrustPhase, TrustRow};
+use crate::site::{FollowChange, revisions_key};
+use crate::upstream::UpstreamChange;
 use crate::view::{RowWrite, View, ViewError, Writes};
 use serde::de::DeserializeOwned;
+use std::fmt::Display;
 
 /// A change that a node or a retention rule has made.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +88,7 @@ pub fn automatic_changes(
             let row = written::<KeyringRow>(writes, KEYRING)?.filter(|row| row.keys.len() > 1);
             row.map(|_| AutomaticChange::of_cluster("data_key.rotate", format!("key={}", id.0)))
         }
+        Command::Upstream { change, .. } => return Ok(followed_changes(change, writes)),
         Command::RaiseLevel { .. } => {
             let level: Option<u32> = written(writes, key::LEVEL)?;
             level.map(|level| AutomaticChange::of_cluster("level.raise", format!("level={level}")))
@@ -92,6 +96,27 @@ pub fn automatic_changes(
         _ => None,
     };
     Ok(change.into_iter().collect())
+}
+
+/// What a site has taken over from its hub. Each such change writes a revision.
+fn followed_changes(change: &UpstreamChange, writes: &Writes) -> Vec<AutomaticChange> {
+    let UpstreamChange::Following { change, .. } = change else { return Vec::new() };
+    let of = |action, repo: RepoPrefix, subject: &dyn Display| AutomaticChange {
+        repo: Some(repo),
+        ..AutomaticChange::of_cluster(action, format!("{subject} by=hub"))
+    };
+    match change {
+        _ if value(writes, &revisions_key(&RepoPrefix::default())).is_none() => Vec::new(),
+        FollowChange::Quarantine(row) => vec![of("image.quarantine", row.prefix.clone(), &row.image)],
+        FollowChange::Lift { prefix, image } => vec![of("quarantine.lift", prefix.clone(), image)],
+        FollowChange::Bar { repo, digests } => digests.iter().map(|one| of("image.purge", repo.into(), one)).collect(),
+        FollowChange::Move(moves) => {
+            moves.iter().map(|one| of("tag.move", (&one.repo).into(), &format!("{}@{}", one.tag, one.digest))).collect()
+        }
+        FollowChange::DeleteTag { repo, tag } => vec![of("tag.delete", repo.into(), tag)],
+        FollowChange::DeleteManifest { repo, digest } => vec![of("manifest.delete", repo.into(), digest)],
+        FollowChange::Record(_) | FollowChange::Readmit { .. } | FollowChange::ConfirmPulls(_) => Vec::new(),
+    }
 }
 
 /// What a retention rule has moved to the trash, or what has left the trash because its time was over.

@@ -10,6 +10,7 @@ use crate::row::{
     VoterSettingsRow, WriteIntent,
 };
 use crate::scan::ScanCommand;
+use crate::site::HubCommand;
 use crate::stats::StatsCommand;
 use crate::storage::StorageCommand;
 use crate::upstream::UpstreamChange;
@@ -247,6 +248,8 @@ pub enum Command {
     Stats(StatsCommand),
     /// Replaces the list of the full nodes that cannot store blobs. The leader proposes it. Requires level 4.
     SetUnwritable { nodes: Vec<NodeId> },
+    /// Changes the list of the sites of this cluster. Requires level 4.
+    Site(HubCommand),
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -306,6 +309,7 @@ impl Command {
             Self::Storage(_) => "Storage",
             Self::Stats(_) => "Stats",
             Self::SetUnwritable { .. } => "SetUnwritable",
+            Self::Site(_) => "Site",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

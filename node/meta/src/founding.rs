@@ -114,6 +114,9 @@ pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> 
         }
     }
     request_rotation(&mut changes, KeyringRow { compromised: [].into(), ..keyring(view)? });
+    if level(view)? >= crate::level::SITES {
+        changes.put(Family::Sys, crate::site::LINEAGE.to_vec(), encode(&crate::site::lineage(view)?));
+    }
     let row = ClusterRow { cluster_id: cluster_id.to_owned(), epoch: 0 };
     changes.put(Family::Sys, key::CLUSTER.to_vec(), encode(&row));
     announce(&mut changes)?;

@@ -39,6 +39,7 @@
 //! | 4 | migrations: a repeated push makes a tag local; the lines of all imports; the counts of the last pass |
 //! | 4 | caches: credential helpers; [`crate::command::DeletionCommand::EmptyTrash`]; the cause of their deletions |
 //! | 4 | webhooks keep rejected events: [`crate::webhook::RejectedEvents`] |
+//! | 4 | hubs and their sites: [`mod@crate::site`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -96,6 +97,8 @@ pub const SCAN_COVERAGE: u32 = 4;
 pub const FURTHER_SIGNATURES: u32 = 4;
 /// Introduces more prefixes with settings. No node at this level takes a dry run for a change.
 pub const SETTINGS_FILES: u32 = 4;
+/// Introduces sites, and the revisions that they follow.
+pub const SITES: u32 = 4;
 
 impl StorageCommand {
     /// The committed level that the command requires.

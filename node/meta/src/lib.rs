@@ -61,6 +61,8 @@ pub mod recovery;
 pub mod row;
 pub mod scan;
 pub mod short_name;
+pub mod site;
+pub mod site_images;
 pub mod source_network;
 pub mod stats;
 pub mod storage;

@@ -6,7 +6,7 @@ use crate::family::Family;
 use crate::key;
 use crate::limits;
 use crate::policy::RepoPrefix;
-use crate::row::{LifecycleRow, RetentionAge, RetentionRule};
+use crate::row::{LifecycleRow, RetentionAge, RetentionKeep, RetentionRule};
 use crate::tag_pattern::TagPattern;
 use crate::upstream::{UpstreamRow, upstream_of, upstreams};
 use crate::view::{View, ViewError};
@@ -146,6 +146,9 @@ impl Lifecycles {
                 ms,
             }));
             rules.push(RetentionRule::Untagged { ms });
+            let selected =
+                upstream.follow.as_ref().and_then(|follow| follow.tags.clone().or(TagPattern::parse("*").ok()));
+            rules.extend(selected.map(|tags| RetentionRule::Keep { tags, what: RetentionKeep::Always }));
             own.restore_ms = Some(0);
         }
         self.with(&upstream.prefix, &own)

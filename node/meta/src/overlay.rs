@@ -231,6 +231,7 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::Upstream { .. }
         | Command::Feed(_)
         | Command::Stats(_)
+        | Command::Site(_)
         | Command::SetUnwritable { .. }
         | Command::Webhook { .. }
         | Command::Gate(_)

@@ -47,7 +47,8 @@ impl RepoPrefix {
     }
 
     /// Returns the prefixes that contain this one, from the empty one to itself.
-    pub(crate) fn with_ancestors(&self) -> Vec<Self> {
+    #[must_use]
+    pub fn with_ancestors(&self) -> Vec<Self> {
         let mut all: Vec<Self> = std::iter::successors(Some(self.clone()), Self::parent).collect();
         all.reverse();
         all
@@ -69,6 +70,12 @@ impl RepoPrefix {
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         self.is_prefix_of(&other.0)
+    }
+
+    /// Whether a repository can be below both prefixes.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.contains(other) || other.contains(self)
     }
 
     /// The prefix as an argument in a shell.

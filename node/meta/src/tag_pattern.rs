@@ -8,7 +8,7 @@ use std::fmt;
 
 /// Selects tags by a list of globs, separated by commas: `v*,latest`. A `*` stands for any text. A glob after `!`
 /// excludes tags, wherever it is in the list: `v*,!v*-rc*`. A list of exclusions alone selects all other tags.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TagPattern(String);
 

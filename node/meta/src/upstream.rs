@@ -18,7 +18,8 @@
 mod rows;
 
 pub use rows::{
-    FinishedMigration, ImportProgress, ImportRow, PassOmissions, PendingManifest, UpstreamChange, UpstreamRow,
+    FinishedMigration, FollowSettings, ImportProgress, ImportRow, PassOmissions, PendingManifest, UpstreamChange,
+    UpstreamRow,
 };
 
 use crate::codec::{decode, read};
@@ -31,6 +32,7 @@ use crate::level::{UPSTREAM_RECORDS, level};
 use crate::policy::RepoPrefix;
 use crate::query;
 use crate::row::{Child, ChildKind};
+use crate::site;
 use crate::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 
@@ -99,6 +101,16 @@ pub(crate) fn below<'n>(above: &str, name: &'n str) -> Option<&'n str> {
     if above.is_empty() || rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
 }
 
+/// Whether a repository is below a prefix, and the globs of `--only` select the rest of its name.
+#[must_use]
+pub fn selects(prefix: &RepoPrefix, only: &[String], repo: &RepoName) -> bool {
+    below(prefix.as_str(), repo.as_str()).is_some_and(|rest| matches_only(only, rest))
+}
+
+fn matches_only(only: &[String], rest: &str) -> bool {
+    only.is_empty() || only.iter().any(|glob| matches_glob(rest, glob))
+}
+
 impl UpstreamRow {
     /// The host and port, as in the names of its images.
     #[must_use]
@@ -111,7 +123,7 @@ impl UpstreamRow {
     pub fn remote_name(&self, repo: &RepoName) -> Option<String> {
         let rest = below(self.prefix.as_str(), repo.as_str())?;
         let rest = joined(if self.is_short(rest) { "library" } else { "" }, rest);
-        let is_wanted = self.only.is_empty() || self.only.iter().any(|glob| matches_glob(&rest, glob));
+        let is_wanted = matches_only(&self.only, &rest);
         Some(joined(&self.namespace, &rest)).filter(|name| is_wanted && !name.is_empty())
     }
 
@@ -210,6 +222,9 @@ pub fn is_gone(view: &dyn View, repo: RepoId, tag: &Tag, revision: u64) -> Resul
 /// # Errors
 /// See [`ViewError`].
 pub fn is_deleted(view: &dyn View, row: &UpstreamRow, repo: &RepoName, digest: &Digest) -> Result<bool, ViewError> {
+    if row.follow.is_some() && site::purged(view, repo, digest)?.is_some_and(|purged| purged.is_from_hub) {
+        return Ok(true);
+    }
     let Some(repo) = query::repo(view, repo)? else { return Ok(false) };
     Ok(read(view, Family::Sys, &deleted_key(repo.id, digest))? == Some(row.id)
         && query::manifest_row(view, repo.id, digest)?.is_none())

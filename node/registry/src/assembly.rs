@@ -35,6 +35,7 @@ use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageRepo
 use portolan_registry_events::EventService;
 use portolan_registry_gates::{GateEvaluator, GateServices, SignatureChecks};
 use portolan_registry_scanning::{Scans, WorkerSetup};
+use portolan_registry_sites::Hub;
 use portolan_registry_upstreams::Upstreams;
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -72,7 +73,6 @@ pub(crate) struct ContentLayer {
     pub(crate) pushes: Arc<Pushes>,
     pub(crate) lists: Lists,
     pub(crate) deletions: Deletions,
-    pub(crate) gc: Arc<GarbageCollection>,
     pub(crate) holds: ImageHolds,
     pub(crate) lifecycle: LifecycleAdmin,
     pub(crate) images: Images,
@@ -95,7 +95,6 @@ impl ContentLayer {
             pushes: Arc::new(Pushes::new(config, layers, state, admission.clone())),
             lists: Lists::new(state, config.limits.clone()),
             deletions: Deletions::new(state, config),
-            gc: GarbageCollection::new(layers, state, config, leaving),
             holds: ImageHolds::new(&layers.consensus, state),
             lifecycle: LifecycleAdmin::new(state),
             images: Images::new(layers, state, leaving),
@@ -110,6 +109,7 @@ impl ContentLayer {
                 pulls,
                 uploads,
                 usage,
+                gc: GarbageCollection::new(layers, state, config, leaving),
                 pull_times: PullTimes::new(&layers.consensus, state),
             },
         }
@@ -140,6 +140,7 @@ pub(crate) struct CapabilityLayer {
     pub(crate) repositories: Repositories,
     pub(crate) upstreams: Arc<Upstreams>,
     pub(crate) events: Arc<EventService>,
+    pub(crate) hub: Arc<Hub>,
     pub(crate) scans: Arc<Scans>,
     pub(crate) gates: GateServices,
     pub(crate) catalog: ImageCatalog,
@@ -170,6 +171,7 @@ impl CapabilityLayer {
                 upstreams: Arc::clone(&upstreams),
             },
             events: EventService::start(&layers.consensus, state, credentials, tasks, leaving, workers),
+            hub: Hub::start(shared.clone(), leaving, workers),
             scans: Scans::start(scanner, workers),
             gates: GateServices::new(shared.clone(), Arc::clone(signatures), pushes, &upstreams),
             catalog: ImageCatalog::new(state, &shared.pulls, signatures),
@@ -223,6 +225,7 @@ impl ClusterLayer {
                 FailureProbe::new("encryption_failing", credentials, CredentialStore::conversion_failure),
                 FailureProbe::new("intents_expiring", &state.intents, IntentWaits::failure),
                 FailureProbe::new("upstream_failing", &capabilities.upstreams, Upstreams::failure),
+                FailureProbe::new("site_failing", &capabilities.hub, Hub::failure),
                 FailureProbe::new("webhook_failing", &capabilities.events, EventService::failure),
             ],
         };

@@ -60,6 +60,7 @@ pub use portolan_registry_base::error::{
     TokenRequestError, TrustChangeError, UpstreamError,
 };
 pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, ImageReport, Images};
+pub use portolan_registry_base::inventory;
 pub use portolan_registry_base::layers::LowerLayers;
 pub use portolan_registry_base::open_enum::OpenEnum;
 pub use portolan_registry_base::settings::{
@@ -119,6 +120,7 @@ pub use portolan_registry_events::{
     CloudEvent, EventId, EventService, EventsPage, FeedRequest, FeedStart, WebhookAttempt, WebhookLog, WebhookName,
     WebhookReport, WebhookSettings, WebhookState, WebhooksReport, parse_filter,
 };
+pub use portolan_registry_sites::{CompressedInventory, SiteReport, SiteState, SitesReport, SitesSubject};
 pub use portolan_registry_upstreams::{
     ImportFailure, ImportReport, ImportRequest, Upstream, UpstreamReport, UpstreamSettings, UpstreamState, Upstreams,
     UpstreamsReport,

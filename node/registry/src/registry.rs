@@ -34,6 +34,7 @@ use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageRepo
 use portolan_registry_events::EventService;
 use portolan_registry_gates::GateServices;
 use portolan_registry_scanning::Scans;
+use portolan_registry_sites::Hub;
 use portolan_registry_upstreams::Upstreams;
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
@@ -61,6 +62,8 @@ pub struct Registry {
     pub upstreams: Arc<Upstreams>,
     /// The feed of events, and webhooks.
     pub events: Arc<EventService>,
+    /// The sites that follow this cluster.
+    pub hub: Arc<Hub>,
     /// Deletions of tags, manifests and blobs.
     pub deletions: Deletions,
     /// The garbage collection, the trash and purges.
@@ -149,8 +152,9 @@ impl Registry {
             scans: capabilities.scans,
             upstreams: capabilities.upstreams,
             events: capabilities.events,
+            hub: capabilities.hub,
             deletions: content.deletions,
-            gc: content.gc,
+            gc: content.shared.gc,
             holds: content.holds,
             lifecycle: content.lifecycle,
             usage: content.shared.usage,

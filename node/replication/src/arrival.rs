@@ -2,22 +2,98 @@
 //!
 //! Readers name it by a random key instead of its digest. So they get only the bytes that have arrived, never a stored
 //! blob that a foreign manifest merely names. These bytes are unverified: each reader hashes them itself.
+//!
+//! The file is named by its source and its digest, so a later download from the same source continues it.
 
 use crate::body::{BlobSource, OpenedBlob};
 use crate::error::BlobReadError;
-use crate::parts::{blocking, part_id};
+use crate::parts::blocking;
 use bytes::Bytes;
 use futures::stream::try_unfold;
 use parking_lot::Mutex;
-use portolan_oci::Digest;
-use portolan_store::{Blobs, CHUNK_BYTES, Part, PartKind, PartReader, SealedFile, StoreError};
+use portolan_oci::{Digest, RepoName};
+use portolan_store::{Blobs, CHUNK_BYTES, Part, PartKind, PartReader, Parts, SealedFile, StoreError};
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Time for which a transfer of the same blob waits, so that the blob crosses the WAN only once.
 const TRANSFER_WAIT: Duration = Duration::from_secs(30);
+/// A crash loses the bytes of this time.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after its last byte for which a broken download can be continued.
+const PART_KEPT: Duration = Duration::from_secs(7 * 24 * 3_600);
+const PART_PREFIX: &str = "arrival-";
+
+/// The file of a download, with the bytes of earlier attempts.
+pub struct ArrivalPart {
+    parts: Parts,
+    digest: Digest,
+    part: Part,
+}
+
+impl ArrivalPart {
+    /// Opens or creates it. Bytes are continued only for the same `source` and repository, whose rights have fetched them.
+    ///
+    /// # Errors
+    /// The disk fails or is full.
+    pub async fn open(blobs: &Blobs, source: &str, repo: &RepoName, digest: Digest) -> Result<Self, StoreError> {
+        let (parts, note) = (blobs.parts(PartKind::Fetch), format!("{repo}@{digest}"));
+        let id = format!("{PART_PREFIX}{}", Digest::sha256_of(format!("{source} {note}").as_bytes()).hex());
+        // A download with earlier settings may still run.
+        parts.wait_free(&id).await;
+        blocking(move || {
+            let part = match parts.open(&id) {
+                Err(StoreError::NotFound { .. } | StoreError::Corrupt { .. } | StoreError::KeyMissing { .. }) => {
+                    parts.remove(&id)?;
+                    parts.create(&id, digest.algorithm(), note.as_bytes())
+                }
+                opened => opened,
+            };
+            Ok(Self { parts, digest, part: part? })
+        })
+        .await
+    }
+
+    /// The number of bytes that it has.
+    #[must_use]
+    pub fn offset(&self) -> u64 {
+        self.part.len()
+    }
+
+    pub async fn discard(self) {
+        let id = self.part.id().to_owned();
+        drop(self.part);
+        remove_part(self.parts, id).await;
+    }
+
+    /// Removes the idle files that are too old or no longer needed. Blocks.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn sweep(blobs: &Blobs, is_needed: impl Fn(&RepoName, &Digest) -> bool) -> Result<(), StoreError> {
+        let parts = blobs.parts(PartKind::Fetch);
+        for part in parts.list()?.iter().filter(|part| part.id.starts_with(PART_PREFIX)) {
+            let note = String::from_utf8_lossy(&part.note);
+            let blob = note.split_once('@').and_then(|(repo, digest)| repo.parse().ok().zip(digest.parse().ok()));
+            let is_old = part.modified.elapsed().is_ok_and(|age| age > PART_KEPT);
+            if is_old || !blob.is_some_and(|(repo, digest)| is_needed(&repo, &digest)) {
+                match parts.remove(&part.id) {
+                    Ok(_) | Err(StoreError::Busy { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn remove_part(parts: Parts, id: String) {
+    if let Err(error) = blocking(move || parts.remove(&id)).await {
+        tracing::warn!(%error, "cannot remove the file of a failed download");
+    }
+}
 
 #[derive(Clone)]
 struct ArrivalFile {
@@ -33,24 +109,21 @@ struct ArrivalFile {
 pub struct ArrivingBlobs(Mutex<HashMap<Digest, ArrivalFile>>);
 
 impl ArrivingBlobs {
-    /// Creates the file of a blob. `is_relayed`: its bytes come from another node, which is about to commit it.
-    ///
-    /// # Errors
-    /// The disk fails or is full.
-    pub async fn begin(
-        self: &Arc<Self>,
-        blobs: &Arc<Blobs>,
-        (digest, size): (Digest, u64),
-        is_relayed: bool,
-    ) -> Result<ArrivingBlob, StoreError> {
-        let (key, parts) = (Digest::sha256_of(&rand::random::<[u8; 32]>()), blobs.parts(PartKind::Fetch));
-        // After a crash, the part looks like that of an unknown blob, and is removed.
-        let part = blocking(move || parts.create(&part_id(&key), digest.algorithm(), &[])).await?;
-        let written = watch::Sender::new(0);
+    /// Lets nodes read a file. `is_relayed`: its bytes come from another node, which is about to commit it.
+    pub fn begin(self: &Arc<Self>, opened: ArrivalPart, size: u64, is_relayed: bool) -> ArrivingBlob {
+        let ArrivalPart { parts, digest, part } = opened;
+        let (key, written) = (Digest::sha256_of(&rand::random::<[u8; 32]>()), watch::Sender::new(part.len()));
         self.0
             .lock()
             .insert(key, ArrivalFile { digest, size, reader: part.reader(), written: written.subscribe(), is_relayed });
-        Ok(ArrivingBlob { all: Arc::clone(self), blobs: Arc::clone(blobs), key, part: Some(part), written })
+        let (id, synced) = (part.id().to_owned(), Instant::now());
+        ArrivingBlob { all: Arc::clone(self), parts, id, key, part: Some(part), written, synced }
+    }
+
+    /// The bytes that a running download of a blob has.
+    #[must_use]
+    pub fn received(&self, digest: &Digest) -> u64 {
+        self.0.lock().values().find(|file| file.digest == *digest).map_or(0, |file| *file.written.borrow())
     }
 
     /// Reads from an offset to the end.
@@ -88,11 +161,13 @@ impl ArrivingBlobs {
 /// The writer of an arriving blob. Keep it until the blob is committed.
 pub struct ArrivingBlob {
     all: Arc<ArrivingBlobs>,
-    blobs: Arc<Blobs>,
+    parts: Parts,
+    id: String,
     /// The name under which this node serves the bytes, also in a peer's read of a blob.
     pub key: Digest,
     part: Option<Part>,
     written: watch::Sender<u64>,
+    synced: Instant,
 }
 
 impl ArrivingBlob {
@@ -108,6 +183,16 @@ impl ArrivingBlob {
         let mut part = self.take()?;
         let part = blocking(move || part.append(&bytes).map(|()| part)).await?;
         self.written.send_replace(self.part.insert(part).len());
+        if self.synced.elapsed() >= SYNC_INTERVAL { self.sync().await } else { Ok(()) }
+    }
+
+    /// Keeps the bytes for the next attempt, also through a crash.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub async fn sync(&mut self) -> Result<(), StoreError> {
+        self.part = Some(self.take()?.sync_async().await?);
+        self.synced = Instant::now();
         Ok(())
     }
 
@@ -122,10 +207,7 @@ impl ArrivingBlob {
     /// Removes the file after a failure.
     pub async fn discard(mut self) {
         self.part = None;
-        let (parts, id) = (self.blobs.parts(PartKind::Fetch), part_id(&self.key));
-        if let Err(error) = blocking(move || parts.remove(&id)).await {
-            tracing::warn!(%error, "cannot remove the file of a failed download");
-        }
+        remove_part(self.parts.clone(), self.id.clone()).await;
     }
 }
 

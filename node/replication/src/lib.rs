@@ -108,7 +108,7 @@ mod unrecorded;
 mod unrecorded_files;
 mod worker;
 
-pub use arrival::{ArrivingBlob, ArrivingBlobs};
+pub use arrival::{ArrivalPart, ArrivingBlob, ArrivingBlobs};
 pub use body::{BlobSource, DirectContent, OpenedBlob};
 pub use buckets::clients::BucketClients;
 pub use config::ReplicationConfig;

@@ -249,6 +249,14 @@ pub enum Sabotage {
     ///
     /// Exposed by a region that is down.
     ReplicatedWithoutCheck,
+    /// A site moves a tag before it has the blobs of the image.
+    ///
+    /// Exposed by a link to the hub that fails.
+    MoveBeforeComplete,
+    /// The deletion of a tag does not change the revision of its repository.
+    ///
+    /// Exposed by a site, which keeps the tag.
+    SkipRevision,
     /// The apply records an object whose id is below the floor of its bucket. P1, P8.
     ///
     /// Exposed by a proposal that arrives after another node has deleted its object. The model of a bucket in the tests

@@ -31,6 +31,7 @@ pub mod rpo;
 pub mod scan;
 pub mod scrub;
 mod shared;
+pub mod sites;
 pub mod stats;
 pub mod storage;
 pub mod tokens;
@@ -64,6 +65,7 @@ pub(crate) const GROUPS: &[EndpointGroup] = &[
         &[gates::ENDPOINTS, promotion::ENDPOINTS, quarantine::ENDPOINTS],
     ),
     ("upstreams", "Caches of other registries, imports and migrations.", &[upstreams::ENDPOINTS]),
+    ("sites", "Clusters that follow this one.", &[sites::ENDPOINTS]),
     ("events", "The feed of events.", &[events::ENDPOINTS]),
     ("webhooks", "Deliveries of events to other services.", &[webhooks::ENDPOINTS]),
     ("bandwidth", "Bandwidth limits between regions.", &[bandwidth::ENDPOINTS]),

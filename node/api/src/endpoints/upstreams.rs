@@ -36,13 +36,12 @@ pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
             Box::pin(async move {
                 let prefix = RepoPrefix::of_query(&call.query)?;
                 let (url, migrate) = (wanted.url.clone(), wanted.migrate.to_string());
-                let helper = wanted.credential_helper.clone();
+                let helper = wanted.credential_helper.clone().unwrap_or_default();
+                let follow = if wanted.follow == Some(true) { "true" } else { "" };
                 let report = call.registry.upstreams.set(prefix.clone(), wanted, call.is_dry_run()?).await?;
                 // A URL that was refused may contain a password.
                 call.detail.set(&[("prefix", prefix.as_str()), ("url", &url), ("migrate", &migrate)]);
-                if let Some(helper) = &helper {
-                    call.detail.add(&[("credential_helper", helper)]);
-                }
+                call.detail.add(&[("credential_helper", &helper), ("follow", follow)]);
                 Ok(report)
             })
         });

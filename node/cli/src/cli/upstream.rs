@@ -2,14 +2,16 @@
 
 use super::arguments::{MergeArgs, QueryArgs, duration, region, repo_prefix};
 use clap::{Args, Subcommand};
+use portolan_meta::tag_pattern::TagPattern;
 use portolan_registry::RepoPrefix;
+use portolan_units::parse;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The subcommands of `portolan upstream`.
 #[derive(Debug, Subcommand)]
 pub enum UpstreamCommand {
-    /// Make a prefix a cache of another registry, or begin a migration from it
+    /// Make a prefix a cache of another registry, a site of a hub, or a migration
     Set(Box<UpstreamSetArgs>),
     /// List the upstreams; exit with 1 unless all are ok
     Ls(QueryArgs),
@@ -26,6 +28,7 @@ The credentials or their helper stay while the host does.
 
 Examples:
   portolan upstream set hub --url https://docker.io --mirror-of docker.io
+  portolan upstream set prod --url https://hub.example.org/prod --credentials-file login --follow
   portolan upstream set old --url https://old.example.org --credentials-file login --migrate")]
 pub struct UpstreamSetArgs {
     /// Prefix of repository names, or / for all
@@ -55,6 +58,15 @@ pub struct UpstreamSetArgs {
     /// Accept pushes and keep all images
     #[arg(long)]
     pub(crate) migrate: bool,
+    /// Become a site of another Portolan cluster: fetch its images ahead, and follow its deletions
+    #[arg(long, conflicts_with = "migrate")]
+    pub(crate) follow: bool,
+    /// Tags that a site fetches ahead, such as 'v*,!v*-rc*' [default: all]
+    #[arg(long, value_name = "GLOBS", value_parser = TagPattern::parse)]
+    pub(crate) tags: Option<TagPattern>,
+    /// Limit of these fetches per second and node, such as 2MB or 10Mbit [default: none]
+    #[arg(long, value_name = "RATE", value_parser = fetch_rate)]
+    pub(crate) rate: Option<u64>,
     /// Regions whose nodes connect to the registry [default: all]
     #[arg(long, value_name = "REGIONS", value_delimiter = ',', value_parser = region)]
     pub(crate) via: Vec<String>,
@@ -112,4 +124,9 @@ pub struct UpstreamRemoveArgs {
     pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
+}
+
+/// Parses a rate as bytes per second.
+pub(crate) fn fetch_rate(text: &str) -> Result<u64, String> {
+    parse::rate(text).map(|bits| bits / 8).map_err(|error| error.to_string())
 }

@@ -42,6 +42,7 @@ pub mod scan;
 pub mod scrub;
 pub mod secrets;
 pub mod settings;
+pub mod site;
 pub mod stats;
 pub mod status;
 pub mod storage;

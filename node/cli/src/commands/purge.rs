@@ -72,6 +72,7 @@ fn render(report: &PurgeReport) -> String {
     if !report.pending_metadata.is_empty() {
         text.push_str(&format!("\npending  manifests in the metadata of {}", report.pending_metadata.join(", ")));
     }
+    text.extend(super::site::followers(report.sites).map(|line| format!("\nsites    {line}")));
     if report.dry_run {
         text.push_str("\ndry run  nothing has changed");
     }
@@ -98,6 +99,7 @@ mod tests {
             until: None,
         };
         let report = PurgeReport {
+            sites: 0,
             dry_run: false,
             images: 1,
             freed_blobs: 2,

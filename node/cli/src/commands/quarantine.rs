@@ -42,6 +42,9 @@ pub async fn run(args: &QuarantineArgs) -> Result<(), CommandError> {
     }
     let report = send(&mut query, args, false).await?;
     print_report(&report, args.query.json, |change| render(change, args.lift, !asks))?;
+    if let Some(line) = super::site::followers(report.data.sites).filter(|_| !args.query.json) {
+        print_line(&line)?;
+    }
     if !args.lift && report.data.images.is_empty() {
         eprintln!("warning: this quarantine covers no stored image; it applies once the digest is pushed or fetched");
     }

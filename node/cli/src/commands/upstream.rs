@@ -10,6 +10,7 @@ use portolan_api::endpoints::gates::LIST_GATES;
 use portolan_api::endpoints::upstreams::{
     CANCEL_IMPORT, COMPARE_UPSTREAM, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT,
 };
+use portolan_meta::tag_pattern::TagPattern;
 use portolan_process::error::CommandError;
 use portolan_registry::{
     ImportReport, ImportRequest, OpenEnum, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
@@ -71,20 +72,26 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         only: old.list(&args.only, |old| old.only.clone()),
         mirror_of: old.value(args.mirror_of.clone(), |old| old.mirror_of.clone()),
         mirror_host: old.value(args.mirror_host.clone(), |old| old.mirror_host.clone()),
+        follow: (args.follow || old.kept().is_some_and(|old| old.follow)).then_some(true),
+        tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone()),
+        bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
     };
+    args.tags.iter().flat_map(TagPattern::mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
     let report = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT).await?;
     old.with_secrets(&report.data.changed).print(&args.query, find(&report.data, prefix))?;
+    let site = find(&report.data, prefix).filter(|upstream| upstream.follow);
+    if site.is_some_and(|site| !site.has_credentials && site.credential_helper.is_none()) {
+        eprintln!("warning: without the login of a robot, `portolan site ls` at the hub does not show this site");
+    }
     if !wanted.migrate
+        && site.is_none_or(|site| site.tags.is_some())
         && client.call(&LIST_GATES, &[("prefix", prefix)]).await.is_ok_and(|all| !all.data.gates.is_empty())
     {
         eprintln!("warning: the prefix has a gate, but pulls through a cache pass none; promote from it instead");
     }
-    let mut lines = vec![format!(
-        "{}: {} {}",
-        prefix_label(prefix),
-        if wanted.migrate { "migration from" } else { "cache of" },
-        wanted.url
-    )];
+    let kind = site.map_or(if wanted.migrate { "migration from" } else { "cache of" }, |_| "site of");
+    let mut lines = vec![format!("{}: {kind} {}", prefix_label(prefix), wanted.url)];
+    lines.extend(site.map(|_| "it fetches the images now; `portolan upstream ls` shows the progress".to_owned()));
     lines.extend(
         find(&report.data, prefix).and_then(|upstream| Some(format!("token service: {}", upstream.realm.as_ref()?))),
     );
@@ -230,6 +237,18 @@ fn describe(pass: &ImportReport) -> Vec<String> {
         .collect()
 }
 
+fn following(site: &UpstreamReport) -> String {
+    let mut parts = vec![match &site.current_as_of {
+        _ if site.current => "current".to_owned(),
+        Some(at) => format!("last current {}", distance(at, now_ms())),
+        None => "not current yet".to_owned(),
+    }];
+    parts.extend(site.pending_bytes.filter(|left| *left > 0).map(|left| format!("{} to fetch", bytes(left as f64))));
+    parts.extend(site.tags.iter().map(|tags| format!("tags {tags}")));
+    parts.extend(site.bytes_per_second.map(|rate| format!("at most {}/s", bytes(rate as f64))));
+    parts.join("; ")
+}
+
 fn render(report: &UpstreamsReport) -> Vec<String> {
     if report.upstreams.is_empty() {
         return vec!["no upstreams; `portolan upstream set` adds one".to_owned()];
@@ -240,8 +259,9 @@ fn render(report: &UpstreamsReport) -> Vec<String> {
         let pulls = upstream.pulls_left.map(|pulls| pulls.to_string());
         let miss = upstream.last_miss_at.as_ref().map(|at| distance(at, now_ms()));
         let [state, pulls, miss] = [state.as_str(), pulls.as_deref(), miss.as_deref()].map(|cell| cell.unwrap_or("-"));
-        rows.add_row([prefix, &upstream.url, if upstream.migrate { "migration" } else { "cache" }, state, pulls, miss]);
+        rows.add_row([prefix, &upstream.url, upstream.kind(), state, pulls, miss]);
         lines.extend(upstream.error.iter().map(|error| format!("\n{prefix}: {error}")));
+        lines.extend(upstream.follow.then(|| format!("\n{prefix}: {}", following(upstream))));
         lines.extend((!upstream.only.is_empty()).then(|| format!("\n{prefix}: only {}", upstream.only.join(","))));
         lines.extend(upstream.credential_helper.iter().map(|name| format!("\n{prefix}: credential helper {name}")));
         lines.extend(upstream.last_failure.iter().map(|text| format!("\n{prefix}: last failure: {}", printable(text))));

@@ -1,5 +1,6 @@
 //! Records and repeats [`portolan_meta::decisions`].
 
+use super::hub;
 use super::tx::ApplyTransaction;
 use portolan_meta::codec::{decode, read};
 use portolan_meta::command::Command;
@@ -28,8 +29,12 @@ pub(super) fn record(tx: &mut ApplyTransaction<'_>, before: &dyn View, command: 
     // Keys are hashes, so each new subject checks other rows, and outdated ones never become the majority.
     let (from, count) = (first.key(key::DECISIONS), MAX_REMOVED.min(4 * decisions.len()));
     for (key, value) in before.scan(Family::Sys, key::DECISIONS, Some(&from), count)? {
-        if is_over(&decode(Family::Sys, &key, &value)?, tx.now_ms) {
+        let row: DecisionRow = decode(Family::Sys, &key, &value)?;
+        if is_over(&row, tx.now_ms) {
             tx.delete(Family::Sys, key.to_vec());
+            if let Decision::Purge { repo, digest } = &row.decision {
+                hub::forget_purge(tx, repo, digest)?;
+            }
         }
     }
     for decision in decisions {
@@ -41,6 +46,7 @@ pub(super) fn record(tx: &mut ApplyTransaction<'_>, before: &dyn View, command: 
 fn put(tx: &mut ApplyTransaction<'_>, row: &DecisionRow) -> Result<(), ViewError> {
     if let Decision::Purge { repo, digest } = &row.decision {
         tx.bar_from_upstream(repo, digest, true)?;
+        hub::note_purge(tx, repo, *digest, false)?;
     }
     tx.put(Family::Sys, row.decision.key(key::DECISIONS), row);
     let key = row.decision.key(key::UNDONE);

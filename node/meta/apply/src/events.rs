@@ -22,7 +22,7 @@ pub(super) fn append(tx: &mut ApplyTransaction<'_>, event: &mut EventRow) -> Res
     for (key, value) in events::appended(tx.view(), event)? {
         tx.put_raw(Family::Sys, key, value);
     }
-    Ok(())
+    super::hub::note_event(tx, event)
 }
 
 /// Completes and appends the event of a change in a repository. Its manifest has to be active.

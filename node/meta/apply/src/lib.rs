@@ -29,7 +29,9 @@ mod dedupe;
 mod delete;
 mod deletion;
 mod events;
+mod follow;
 mod gate;
+mod hub;
 mod join;
 mod keyring;
 mod lease;
@@ -60,7 +62,7 @@ mod webhook;
 
 use dedupe::DedupeResult;
 use portolan_meta::command::{Command, Proposal};
-use portolan_meta::level::{EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, STATS, UPSTREAMS};
+use portolan_meta::level::{EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, SITES, STATS, UPSTREAMS};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError, Writes};
@@ -94,6 +96,7 @@ pub fn apply(view: &dyn View, index: u64, proposal: &Proposal) -> Result<(Writes
         tx = begin()?;
     } else if lacking.is_empty() {
         decisions::record(&mut tx, view, command)?;
+        follow::note_command(&mut tx, command)?;
     } else {
         tx = begin()?;
         outcome = lease::open(&mut tx, lacking)?;
@@ -152,6 +155,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Storage(command) => level::from(tx, command.level(), |tx| storage::change(tx, command)),
         Command::SetUnwritable { nodes } => node::set_unwritable(tx, nodes),
         Command::Stats(command) => level::from(tx, STATS, |tx| stats::change(tx, command)),
+        Command::Site(command) => level::from(tx, SITES, |tx| hub::change(tx, command)),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }

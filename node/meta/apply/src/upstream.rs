@@ -3,7 +3,7 @@
 use super::gate;
 use super::keyring::set_sealed;
 use super::tx::{ApplyTransaction, refused};
-use super::{children, manifest, tag};
+use super::{children, follow, manifest, tag};
 use portolan_meta::codec::read;
 use portolan_meta::command::PutManifest;
 use portolan_meta::deletion::repos_below;
@@ -12,11 +12,13 @@ use portolan_meta::family::Family;
 use portolan_meta::gate::{TagEvidence, gates, quarantine_within};
 use portolan_meta::immutable::immutable;
 use portolan_meta::key;
+use portolan_meta::keyring::Sealed;
 use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{Child, ChildKind};
+use portolan_meta::site;
 use portolan_meta::upstream::{
     self, FinishedMigration, ImportProgress, ImportRow, MAX_UPSTREAMS, PassOmissions, PendingManifest, UPSTREAM_AUTHOR,
     UpstreamChange, UpstreamRow,
@@ -40,23 +42,7 @@ pub(super) fn change(
 ) -> Result<Outcome, ViewError> {
     let known: Option<UpstreamRow> = read(tx.view(), Family::Sys, &upstream::settings_key(prefix))?;
     match (change, known) {
-        (UpstreamChange::Set { row, credentials }, known) => {
-            if let Some(reason) = objection(tx.view(), row)? {
-                return conflict(reason);
-            }
-            // A pass proves nothing about other names or another registry.
-            if known.as_ref().is_some_and(|old| {
-                (&old.origin, &old.namespace, &old.only, old.migrates)
-                    != (&row.origin, &row.namespace, &row.only, row.migrates)
-            }) {
-                cancel_import(tx, prefix)?;
-            }
-            set_sealed(tx, &upstream::credential_name(prefix), credentials.as_ref());
-            store(
-                tx,
-                &UpstreamRow { id: known.map_or(tx.index, |known| known.id), revision: tx.index, ..(**row).clone() },
-            );
-        }
+        (UpstreamChange::Set { row, credentials }, known) => return set(tx, row, credentials.as_ref(), known),
         (_, None) => return conflict("the upstream has been removed"),
         (UpstreamChange::SetTrouble { revision, error }, Some(row)) => {
             if row.revision == *revision {
@@ -68,6 +54,7 @@ pub(super) fn change(
         }
         (UpstreamChange::End, Some(row)) => {
             cancel_import(tx, prefix)?;
+            forget_progress(tx, &row);
             store(tx, &UpstreamRow { is_ending: true, ..row });
         }
         (UpstreamChange::Remove { force }, Some(row)) => return remove(tx, &row, *force),
@@ -81,6 +68,8 @@ pub(super) fn change(
                 }
             }
         }
+        (UpstreamChange::BeginFollowing { revision }, Some(row)) => return follow::begin(tx, &row, *revision),
+        (UpstreamChange::Following { run, change }, Some(row)) => return follow::change(tx, &row, *run, change),
         (UpstreamChange::CancelImport, _) => cancel_import(tx, prefix)?,
         (UpstreamChange::SetImportList { part, lines }, Some(row)) => {
             widen_scope(tx, &row, lines)?;
@@ -99,6 +88,37 @@ pub(super) fn change(
         }
     }
     Ok(Outcome::Done)
+}
+
+fn set(
+    tx: &mut ApplyTransaction<'_>,
+    row: &UpstreamRow,
+    credentials: Option<&Sealed>,
+    known: Option<UpstreamRow>,
+) -> Result<Outcome, ViewError> {
+    if let Some(reason) = objection(tx.view(), row)? {
+        return conflict(reason);
+    }
+    // A pass proves nothing about other names or another registry. At a site, it would move single tags of a release.
+    let has_other_source = known.as_ref().is_some_and(|old| {
+        (&old.origin, &old.namespace, &old.only, old.migrates) != (&row.origin, &row.namespace, &row.only, row.migrates)
+    });
+    if has_other_source || row.follow.is_some() {
+        cancel_import(tx, &row.prefix)?;
+    }
+    if let Some(old) = &known {
+        forget_progress(tx, old);
+    }
+    set_sealed(tx, &upstream::credential_name(&row.prefix), credentials);
+    store(tx, &UpstreamRow { id: known.map_or(tx.index, |known| known.id), revision: tx.index, ..row.clone() });
+    Ok(Outcome::Done)
+}
+
+/// Ends the follower of a site. The next one accepts any hub, and compares everything.
+fn forget_progress(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow) {
+    if row.follow.is_some() {
+        tx.delete(Family::Sys, site::progress_key(&row.prefix));
+    }
 }
 
 /// Eviction must never reach a pushed image, now or after the end of a migration.
@@ -164,9 +184,11 @@ fn remove(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, force: bool) -> Resu
     }
     if tx.delete_below(&upstream::pending_keys(prefix), MAX_LISTED)? == MAX_LISTED
         || tx.delete_below(&upstream::scope_key(prefix, ""), MAX_LISTED)? == MAX_LISTED
+        || tx.delete_below(&site::pulled_keys(prefix), MAX_LISTED)? == MAX_LISTED
     {
         return Ok(Outcome::MoreToDo);
     }
+    forget_progress(tx, row);
     if level(tx.view())? >= UPSTREAM_RECORDS {
         record_end(tx, prefix, passed.filter(|_| !force))?;
     }

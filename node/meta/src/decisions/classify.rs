@@ -85,6 +85,7 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::Upstream { .. }
         | Command::Feed(_)
         | Command::Stats(_)
+        | Command::Site(_)
         | Command::SetUnwritable { .. }
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }

@@ -14,6 +14,7 @@ use crate::codec::{decode, read};
 use crate::family::Family;
 use crate::key;
 use crate::limits::DECISION_KEPT_MS;
+use crate::policy::RepoPrefix;
 use crate::query::{self, list};
 use crate::row::{Decision, DecisionRow};
 use crate::view::{View, ViewError};
@@ -22,6 +23,7 @@ pub use inferred::inferred;
 use portolan_oci::{Digest, RepoName};
 pub use remedy::Remedy;
 use remedy::{remedy, stored_place};
+use std::collections::BTreeMap;
 
 /// Number of rows per read.
 const PAGE: usize = 1_024;
@@ -96,6 +98,27 @@ pub fn undone(view: &dyn View, limit: usize) -> Result<Vec<DecisionRow>, ViewErr
 pub fn purged_at(view: &dyn View, repo: &RepoName, digest: Digest) -> Result<Option<u64>, ViewError> {
     let key = Decision::Purge { repo: repo.clone(), digest }.key(key::DECISIONS);
     Ok(read(view, Family::Sys, &key)?.map(|row: DecisionRow| row.at_ms))
+}
+
+/// Returns all recorded purges below a prefix, by repository. Reads every decision.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn purges(view: &dyn View, prefix: &RepoPrefix) -> Result<BTreeMap<RepoName, Vec<Digest>>, ViewError> {
+    let (mut found, mut after) = (BTreeMap::<_, Vec<_>>::new(), None);
+    loop {
+        let page = view.scan(Family::Sys, key::DECISIONS, after.as_deref(), PAGE)?;
+        let Some((last, _)) = page.last() else { return Ok(found) };
+        after = Some(last.clone());
+        for (key, value) in &page {
+            if let DecisionRow { decision: Decision::Purge { repo, digest }, .. } = decode(Family::Sys, key, value)?
+                && prefix.covers(&repo)
+                && stored_place(view, &repo, &digest)?.is_none()
+            {
+                found.entry(repo).or_default().push(digest);
+            }
+        }
+    }
 }
 
 /// Whether a state has this decision, or a later one about its subject.

@@ -45,7 +45,7 @@ pub fn holds_in(
 /// # Errors
 /// See [`holds`].
 pub fn held(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result<Option<(String, HoldRow)>, ViewError> {
-    if !has_holds(view, place.repo)? {
+    if !has_holds(view, place.repo)? || is_purged_by_hub(view, place)? {
         return Ok(None);
     }
     let now = clock_ms(view)?;
@@ -71,6 +71,11 @@ pub fn held(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result
         }
     }
     Ok(None)
+}
+
+fn is_purged_by_hub(view: &dyn View, place: &ManifestPlace) -> Result<bool, ViewError> {
+    let Some(repo) = crate::query::repo_name(view, place.repo)? else { return Ok(false) };
+    Ok(crate::site::purged(view, &repo, &place.digest)?.is_some_and(|row| row.is_from_hub))
 }
 
 /// Whether any image of the repository has a hold. In most repositories none has, so one read is sufficient.

@@ -4,6 +4,8 @@ use crate::gate::TagEvidence;
 use crate::keyring::Sealed;
 use crate::policy::RepoPrefix;
 use crate::row::Child;
+use crate::site::FollowChange;
+use crate::tag_pattern::TagPattern;
 use portolan_oci::{Digest, RepoName, Tag};
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +42,18 @@ pub struct UpstreamRow {
     /// Name of the program that supplies its login. Requires level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credential_helper: Option<String>,
+    /// Present if the cache is a site of its upstream. Requires level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow: Option<FollowSettings>,
+}
+
+/// What a site fetches ahead of any pull.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowSettings {
+    /// `None` for all.
+    pub tags: Option<TagPattern>,
+    /// Limit of each node.
+    pub bytes_per_second: Option<u64>,
 }
 
 /// An import, with its current or last pass.
@@ -173,5 +187,13 @@ pub enum UpstreamChange {
         revision: u64,
         step: ImportProgress,
         is_done: bool,
+    },
+    /// Replaces the follower of a site that has these settings. The outcome has its `run`.
+    BeginFollowing {
+        revision: u64,
+    },
+    Following {
+        run: u64,
+        change: FollowChange,
     },
 }

@@ -8,6 +8,7 @@ use portolan_registry_base::credentials::CredentialStore;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::StateServices;
 use portolan_registry_base::tasks::RequestTasks;
+use portolan_registry_deletion::gc::GarbageCollection;
 use portolan_registry_deletion::lifecycle::{PullTimes, UsageReports};
 use std::sync::Arc;
 
@@ -23,5 +24,6 @@ pub struct ContentServices {
     pub pulls: Arc<Pulls>,
     pub uploads: Arc<Uploads>,
     pub usage: Arc<UsageReports>,
+    pub gc: Arc<GarbageCollection>,
     pub pull_times: Arc<PullTimes>,
 }

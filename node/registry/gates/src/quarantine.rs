@@ -10,6 +10,7 @@ use portolan_meta::limits::QUARANTINED_PLATFORMS;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
+use portolan_meta::site::sites;
 use portolan_meta::upstream::{is_stored, upstream_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName, manifest};
@@ -130,10 +131,11 @@ impl Quarantines {
             unconfirmed = self.state.fence.wait_for_all().await?;
         }
         let (state, quarantine) = (self.state.reader.local(), QuarantineReport::from(&row));
-        let mut images = self.state.long_reads.run(move || state.read(|view| affected(view, &row))).await??;
+        let read = move |view: &dyn View| Ok::<_, ViewError>((affected(view, &row)?, sites(view, &row.prefix)?.len()));
+        let (mut images, sites) = self.state.long_reads.run(move || state.read(read)).await??;
         let truncated = images.len() > MAX_LISTED;
         images.truncate(MAX_LISTED);
-        Ok(QuarantineChange { quarantine, images, truncated, unconfirmed })
+        Ok(QuarantineChange { quarantine, images, truncated, unconfirmed, sites })
     }
 }
 

@@ -438,6 +438,9 @@ pub struct QuarantineChange {
     pub truncated: bool,
     /// The nodes that have not confirmed the change. They act on it when they reach the leader again.
     pub unconfirmed: Vec<String>,
+    /// Number of sites that follow this prefix. They take the change over at their next contact.
+    #[serde(default)]
+    pub sites: usize,
 }
 
 /// An image that a quarantine affects.

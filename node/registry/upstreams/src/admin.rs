@@ -1,6 +1,7 @@
 //! Sets, lists and removes upstreams, and starts imports.
 
 use crate::client::UpstreamClient;
+use crate::follow;
 use crate::import::CATALOG;
 use crate::import_list::ImportLine;
 use crate::questions::{CompareQuestion, HealthQuestion, ResolverHealth, SignInQuestion};
@@ -13,10 +14,12 @@ use crate::transport::host_and_port;
 use crate::upstream::{Upstream, within};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use portolan_meta::keyring::sealed;
-use portolan_meta::level::{UPSTREAM_RECORDS, UPSTREAMS};
+use portolan_meta::level::{SITES, UPSTREAM_RECORDS, UPSTREAMS};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::NodeRow;
-use portolan_meta::upstream::{self, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
+use portolan_meta::site;
+use portolan_meta::tag_pattern::TagPattern;
+use portolan_meta::upstream::{self, FollowSettings, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
 use portolan_registry_base::credentials::secret_changes;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
@@ -33,6 +36,7 @@ const HEALTH_WITHIN: Duration = Duration::from_secs(3);
 const FORCED_COMPARISON: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_SETTINGS_BYTES: usize = 64 << 10;
+const MIN_RATE: u64 = 1_000;
 const MAX_LINES: usize = 10_000;
 const MAX_LINE_BYTES: usize = 1_000;
 const LINES_PER_PART: usize = 200;
@@ -66,6 +70,9 @@ impl Upstreams {
             if let Some(helper) = &row.credential_helper {
                 check_helper(helper, given.is_some())?;
                 node.state.reader.at_level(UPSTREAM_RECORDS, "credential helpers").await?;
+            }
+            if row.follow.is_some() {
+                node.state.reader.at_level(SITES, "sites").await?;
             }
             let has_new_login = given.is_some() || row.credential_helper.is_some();
             let state = node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
@@ -179,6 +186,9 @@ impl SignInQuestion {
             .into());
         }
         client.sign_in().await?;
+        if row.follow.is_some() {
+            follow::check_hub(&client, &row).await?;
+        }
         Ok(row.realm)
     }
 }
@@ -263,11 +273,8 @@ impl Upstream {
         }))
     }
 
-    async fn report(self: Arc<Self>) -> Result<UpstreamReport, RegistryError> {
-        let (row, asked) = (
-            &self.row,
-            within(HEALTH_WITHIN, self.ask(&self.resolvers()?, HealthQuestion {}, Self::health_here)).await,
-        );
+    async fn health(self: &Arc<Self>) -> Result<ResolverHealth, RegistryError> {
+        let asked = within(HEALTH_WITHIN, self.ask(&self.resolvers()?, HealthQuestion {}, Self::health_here)).await;
         if asked.is_err() {
             // The resolver may have seen the removal earlier than this node.
             let _ = within(HEALTH_WITHIN, self.node.state.reader.linearizable()).await;
@@ -276,9 +283,17 @@ impl Upstream {
             |error| ResolverHealth { trouble: Some(error.into()), ..ResolverHealth::default() },
             |(_, health)| health,
         );
-        if health.trouble.is_none() && row.credential_helper.is_some() {
+        if health.trouble.is_none() && self.row.credential_helper.is_some() {
             health.trouble = self.trouble_of_fetchers().await?;
         }
+        health.trouble = health.trouble.or(health.following.failure.take().map(UpstreamError::Denied));
+        Ok(health)
+    }
+
+    async fn report(self: Arc<Self>) -> Result<UpstreamReport, RegistryError> {
+        let (row, health) = (&self.row, self.health().await?);
+        let current_ms =
+            health.following.current_ms.or(self.read(|view| site::progress(view, &row.prefix))?.current_ms);
         let pass = self.read(|view| upstream::import(view, &row.prefix))?;
         // Commands poll the report of a migration, whose list may be long.
         let from = if row.migrates { Vec::new() } else { self.read(|view| upstream::import_list(view, &row.prefix))? };
@@ -302,6 +317,12 @@ impl Upstream {
             only: row.only.clone(),
             mirror_of: row.mirror_of.clone(),
             mirror_host: row.mirror_host.clone(),
+            follow: row.follow.is_some(),
+            tags: row.follow.as_ref().and_then(|follow| follow.tags.clone()).map(String::from),
+            bytes_per_second: row.follow.as_ref().and_then(|follow| follow.bytes_per_second),
+            current: health.following.is_current,
+            current_as_of: current_ms.map(rfc3339),
+            pending_bytes: health.following.pending_bytes,
             ending: row.is_ending || pass.as_ref().is_some_and(|pass| pass.is_last),
             state: OpenEnum::Known(match health.trouble {
                 None => UpstreamState::Ok,
@@ -361,6 +382,9 @@ fn check_import(row: &UpstreamRow, ImportRequest { from, every_ms }: &ImportRequ
             format_args!("the limit is {MAX_LINES} lines of {MAX_LINE_BYTES} bytes"),
         ));
     }
+    if row.follow.is_some() {
+        return Err(UpstreamError::invalid("import", "a site fetches its images itself; widen --only or --tags"));
+    }
     if from.is_empty() && !row.migrates {
         return Err(UpstreamError::invalid("from", "a cache imports only listed images; give --from FILE"));
     }
@@ -380,6 +404,23 @@ fn check_helper(name: &str, has_credentials: bool) -> Result<(), UpstreamError> 
         return Err(UpstreamError::invalid("credential_helper", "give either a helper or credentials"));
     }
     Ok(())
+}
+
+fn checked_following(wanted: &UpstreamSettings) -> Result<Option<FollowSettings>, UpstreamError> {
+    let tags = wanted.tags.as_deref().map(TagPattern::parse).transpose();
+    let tags = tags.map_err(|error| UpstreamError::invalid("tags", error))?;
+    let (settings, follows) =
+        (FollowSettings { tags, bytes_per_second: wanted.bytes_per_second }, wanted.follow == Some(true));
+    if !follows && settings != FollowSettings::default() {
+        return Err(UpstreamError::invalid("follow", "--tags and --rate need --follow"));
+    }
+    if follows && wanted.migrate {
+        return Err(UpstreamError::invalid("follow", "a site accepts no pushes; give either --follow or --migrate"));
+    }
+    if settings.bytes_per_second.is_some_and(|rate| rate < MIN_RATE) {
+        return Err(UpstreamError::invalid("rate", "the minimum is 1 kB per second; omit it for no limit"));
+    }
+    Ok(follows.then_some(settings))
 }
 
 fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamRow, UpstreamError> {
@@ -410,6 +451,7 @@ fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamR
     };
     let row = UpstreamRow {
         prefix,
+        follow: checked_following(&wanted)?,
         origin: url.origin().ascii_serialization(),
         namespace: namespace.as_str().to_owned(),
         allow_hosts: wanted.allow_hosts.iter().map(host).collect::<Result<_, _>>()?,

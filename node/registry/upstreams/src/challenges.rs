@@ -100,6 +100,11 @@ impl UpstreamAuthorizer {
         Ok(realm)
     }
 
+    /// The admin API of a hub takes the secret of a robot itself, which saves the requests for tokens.
+    pub(crate) fn for_hub(login: Option<&DockerLogin>) -> Option<String> {
+        UpstreamGrant::basic(login).header().map(str::to_owned)
+    }
+
     /// Makes the next request without a scope show the login to the token service.
     pub(crate) fn forget_sign_in(&self) {
         if let Some(wanted) = self.own_token("") {

@@ -41,7 +41,7 @@ struct UpstreamProbe {
 }
 
 pub(crate) struct UpstreamClient {
-    authorizer: UpstreamAuthorizer,
+    pub(crate) authorizer: UpstreamAuthorizer,
     pub(crate) logins: LoginSource,
     /// The last probe after a failed request. Locked while one runs.
     last_probe: tokio::sync::Mutex<Option<UpstreamProbe>>,

@@ -11,20 +11,50 @@ use portolan_meta::row::{ChildKind, NodeRow};
 use portolan_meta::upstream::upstream_of;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_content::admission::{WriteKind, WriteOrigin};
-use portolan_replication::ArrivingBlob;
+use portolan_replication::{ArrivalPart, ArrivingBlob};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Longest delay of an answer about a download. The caller asks again.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Time for which a blob that has failed is not requested again.
 pub(crate) const BLOB_BACKOFF: Duration = Duration::from_secs(3);
 const MAX_QUEUED: usize = 1_024;
+/// Time without a question after which a download ahead of any pull ends.
+const ABANDONED_AFTER: Duration = Duration::from_secs(2);
+const DEMAND_CHECK: Duration = Duration::from_millis(200);
 
 type StateSender = watch::Sender<Result<DownloadState, UpstreamError>>;
+
+/// The side of a [`RunningDownload`] that its task has.
+struct DownloadTask {
+    blob: ForeignBlob,
+    is_fetcher: Arc<AtomicBool>,
+    is_ahead: Arc<AtomicBool>,
+    state: StateSender,
+}
+
+impl DownloadTask {
+    fn is_ahead(&self) -> bool {
+        self.is_ahead.load(Ordering::Relaxed)
+    }
+
+    /// Returns once no tag needs the blob. Each waiting question has a receiver, and so has the list of downloads.
+    async fn abandoned(&self) {
+        let mut wanted = Instant::now();
+        loop {
+            sleep(DEMAND_CHECK).await;
+            if !self.is_ahead() || self.state.receiver_count() > 1 {
+                wanted = Instant::now();
+            } else if wanted.elapsed() >= ABANDONED_AFTER {
+                return;
+            }
+        }
+    }
+}
 
 impl Upstream {
     pub(crate) fn fetchers(&self, blob: &ForeignBlob) -> Result<Vec<NodeRow>, RegistryError> {
@@ -42,7 +72,8 @@ impl Upstream {
         let is_near = |node: &NodeRow| node.id == consensus.node() || neighbours.contains(&node.id);
         let mut relays = self.ranked(&blob.digest.to_string(), Some(&blob.repo))?;
         relays.retain(|node| may_relay && is_near(node) && !fetchers.first().is_some_and(is_near));
-        let question = BlobQuestion { blob: blob.clone(), is_fetcher: relays.is_empty(), waits: false };
+        let question =
+            BlobQuestion { blob: blob.clone(), is_fetcher: relays.is_empty(), waits: false, is_ahead: false };
         self.ask(if relays.is_empty() { &fetchers } else { &relays }, question, Self::download_here).await
     }
 
@@ -52,8 +83,12 @@ impl Upstream {
             return Ok(0);
         }
         let _slot = self.background_slots.acquire().await;
+        self.await_blob(blob, false).await
+    }
+
+    pub(crate) async fn await_blob(self: &Arc<Self>, blob: ForeignBlob, is_ahead: bool) -> Result<u64, RegistryError> {
         loop {
-            let question = BlobQuestion { blob: blob.clone(), is_fetcher: true, waits: true };
+            let question = BlobQuestion { blob: blob.clone(), is_fetcher: true, waits: true, is_ahead };
             if let (_, DownloadState::Stored(index)) =
                 self.ask(&self.fetchers(&blob)?, question, Self::download_here).await?
             {
@@ -64,10 +99,10 @@ impl Upstream {
 
     pub(crate) fn download_here(
         self: Arc<Self>,
-        BlobQuestion { blob, is_fetcher, waits }: BlobQuestion,
+        BlobQuestion { blob, is_fetcher, waits, is_ahead }: BlobQuestion,
     ) -> BoxFuture<'static, Result<DownloadState, RegistryError>> {
         Box::pin(async move {
-            let mut download = self.join_download(&blob, is_fetcher)?;
+            let mut download = self.join_download(&blob, is_fetcher, is_ahead)?;
             let is_news = |state: &Result<DownloadState, _>| match state {
                 Ok(DownloadState::Queued) => false,
                 Ok(DownloadState::Arriving(_)) => !waits,
@@ -79,6 +114,10 @@ impl Upstream {
             else {
                 return Ok(DownloadState::Queued);
             };
+            // The download was abandoned just before this question, so the next one starts it again.
+            if state.is_err() && self.row.follow.is_some() && !self.node.tasks.stop().is_cancelled() {
+                return Ok(DownloadState::Queued);
+            }
             match state.map_err(|_| RegistryError::Stopping)? {
                 state if download.repo == blob.repo => Ok(state?),
                 // The download is for another repository, so the upstream has to confirm that this one has the blob.
@@ -93,10 +132,16 @@ impl Upstream {
         })
     }
 
-    fn join_download(self: &Arc<Self>, blob: &ForeignBlob, is_fetcher: bool) -> Result<RunningDownload, RegistryError> {
+    fn join_download(
+        self: &Arc<Self>,
+        blob: &ForeignBlob,
+        is_fetcher: bool,
+        is_ahead: bool,
+    ) -> Result<RunningDownload, RegistryError> {
         let (mut running, name) = (self.downloads.lock(), format!("blob {}@{}", blob.repo, blob.digest));
         if let Some(download) = running.get(&blob.digest).filter(|download| download.state.has_changed().is_ok()) {
             download.is_fetcher.fetch_or(is_fetcher, Ordering::Relaxed);
+            download.is_ahead.fetch_and(is_ahead, Ordering::Relaxed);
             return Ok(download.clone());
         }
         if let Some((error, _)) = self.failed.get(&name) {
@@ -105,14 +150,26 @@ impl Upstream {
         if running.len() >= MAX_QUEUED {
             return Err(RegistryError::Busy("downloads"));
         }
-        let (state, is_fetcher) =
-            (watch::Sender::new(Ok(DownloadState::Queued)), Arc::new(AtomicBool::new(is_fetcher)));
-        let download =
-            RunningDownload { repo: blob.repo.clone(), is_fetcher: Arc::clone(&is_fetcher), state: state.subscribe() };
+        let task = DownloadTask {
+            blob: blob.clone(),
+            is_fetcher: Arc::new(is_fetcher.into()),
+            is_ahead: Arc::new(is_ahead.into()),
+            state: watch::Sender::new(Ok(DownloadState::Queued)),
+        };
+        let download = RunningDownload {
+            repo: blob.repo.clone(),
+            is_fetcher: Arc::clone(&task.is_fetcher),
+            is_ahead: Arc::clone(&task.is_ahead),
+            state: task.state.subscribe(),
+        };
         running.insert(blob.digest, download.clone());
-        let (own, blob) = (Arc::clone(self), blob.clone());
+        let own = Arc::clone(self);
         self.node.tasks.spawn(async move {
-            let result = Box::pin(own.download(&blob, is_fetcher, &state)).await.map_err(UpstreamError::from);
+            let DownloadTask { blob, state, .. } = &task;
+            let result = tokio::select! {
+                result = Box::pin(own.download(&task)) => result.map_err(UpstreamError::from),
+                () = task.abandoned() => return drop(own.downloads.lock().remove(&blob.digest)),
+            };
             if let Err(error) = &result {
                 // A client may ask for any digest.
                 if blob.size > 0 || !error.is_absent() {
@@ -126,13 +183,8 @@ impl Upstream {
         Ok(download)
     }
 
-    async fn download(
-        self: &Arc<Self>,
-        blob: &ForeignBlob,
-        is_fetcher: Arc<AtomicBool>,
-        state: &StateSender,
-    ) -> Result<(), RegistryError> {
-        let (node, limit) = (&self.node, self.node.config.limits.blob_bytes);
+    async fn download(self: &Arc<Self>, task: &DownloadTask) -> Result<(), RegistryError> {
+        let (node, DownloadTask { blob, is_fetcher, .. }) = (&self.node, task);
         let is_stored = || self.has(&blob.repo, ChildKind::Blob, &blob.digest);
         if is_stored()? {
             return Ok(());
@@ -147,35 +199,72 @@ impl Upstream {
                 return Ok(());
             }
         }
-        let feed = BlobFeed::open(self, blob, Some(is_fetcher)).await?;
-        if is_stored()? {
-            return Ok(());
+        let part = ArrivalPart::open(&node.layers.blobs, &self.row.origin, &blob.repo, blob.digest).await?;
+        let is_resumed = part.offset() > 0;
+        match self.continue_download(task, part).await {
+            // The upstream may refuse ranges, or an earlier attempt has got wrong bytes. Both have removed the file.
+            Err(RegistryError::DigestMismatch { .. } | RegistryError::Upstream(UpstreamError::Denied(_)))
+                if is_resumed =>
+            {
+                let part = ArrivalPart::open(&node.layers.blobs, &self.row.origin, &blob.repo, blob.digest).await?;
+                self.continue_download(task, part).await
+            }
+            result => result,
         }
-        if feed.size() > limit {
-            return Err(RegistryError::BlobTooLarge { limit });
+    }
+
+    async fn continue_download(self: &Arc<Self>, task: &DownloadTask, part: ArrivalPart) -> Result<(), RegistryError> {
+        let (blob, limit) = (&task.blob, self.node.config.limits.blob_bytes);
+        let feed = match BlobFeed::open(self, blob, Some(Arc::clone(&task.is_fetcher)), part.offset()).await {
+            Err(error) if part.offset() > 0 && is_resumable(&error) => return Err(error),
+            Ok(feed) if feed.size() > limit => Err(RegistryError::BlobTooLarge { limit }),
+            opened => opened,
+        };
+        if feed.is_err() || self.has(&blob.repo, ChildKind::Blob, &blob.digest)? {
+            part.discard().await;
+            return feed.map(drop);
         }
-        let mut file = node
-            .layers
-            .replication
-            .arriving()
-            .begin(&node.layers.blobs, (blob.digest, feed.size()), !feed.reads_upstream())
-            .await?;
-        state.send_modify(|state| *state = Ok(DownloadState::Arriving(file.key)));
-        let result = self.receive(blob, feed, &mut file).await;
-        if result.is_err() {
-            file.discard().await;
+        let feed = feed?;
+        let mut file = self.node.layers.replication.arriving().begin(part, feed.size(), !feed.reads_upstream());
+        task.state.send_modify(|state| *state = Ok(DownloadState::Arriving(file.key)));
+        let result = self.receive(task, feed, &mut file).await;
+        match &result {
+            Ok(()) => {}
+            // A site would fetch the same bytes every minute.
+            Err(RegistryError::StorageFull) if task.is_ahead() => {}
+            Err(error) if is_resumable(error) && file.sync().await.is_ok() => {}
+            Err(_) => file.discard().await,
         }
         result
     }
 
+    /// Waits until the rate of a site permits these bytes, or a client needs the blob.
+    async fn pace(&self, task: &DownloadTask, bytes: usize) {
+        let rate = self.row.follow.as_ref().and_then(|follow| follow.bytes_per_second);
+        let Some(rate) = rate.filter(|_| task.is_ahead()) else { return };
+        let until = {
+            let (mut until, now) = (self.paced_until.lock(), Instant::now());
+            // The time of reads and writes counts as part of the pause.
+            let begin = now.checked_sub(DEMAND_CHECK).unwrap_or(now).max(*until);
+            *until = begin + Duration::from_secs_f64(bytes as f64 / rate as f64);
+            *until
+        };
+        while task.is_ahead() && Instant::now() < until {
+            sleep_until(until.min(Instant::now() + DEMAND_CHECK)).await;
+        }
+    }
+
     async fn receive(
         &self,
-        blob: &ForeignBlob,
+        task: &DownloadTask,
         mut feed: BlobFeed,
         file: &mut ArrivingBlob,
     ) -> Result<(), RegistryError> {
+        let blob = &task.blob;
         while let Some(bytes) = feed.next().await? {
+            let length = bytes.len();
             file.write(bytes).await?;
+            self.pace(task, length).await;
         }
         let sealed = file.seal(blob.digest).await.map_err(|error| match error {
             portolan_store::StoreError::DigestMismatch { .. } => {
@@ -213,4 +302,9 @@ impl Upstream {
         }
         Ok(())
     }
+}
+
+/// Whether the source has failed, and the received bytes may be right.
+const fn is_resumable(error: &RegistryError) -> bool {
+    matches!(error, RegistryError::Upstream(error) if !error.is_permanent())
 }

@@ -42,6 +42,9 @@ impl Upstream {
                 let mut last = None;
                 while let Some((digest, row)) = manifests_in(view, repo.id, last.as_ref(), 1)?.pop() {
                     last = Some(digest);
+                    if !self.row.is_ending && self.follows_image(view, &name, digest)? {
+                        continue;
+                    }
                     let used_ms = last_use(view, &ManifestPlace { repo: repo.id, digest }, &row)?;
                     oldest.extend(used_ms.map(|used_ms| (used_ms, name.clone(), repo.id, digest)));
                     if oldest.len() > MAX_IMAGES {

@@ -49,14 +49,18 @@ impl BlobFeed {
         upstream: &Arc<Upstream>,
         blob: &ForeignBlob,
         is_fetcher: Option<Arc<AtomicBool>>,
+        offset: u64,
     ) -> Result<Self, RegistryError> {
         let mut feed = Self {
             upstream: Arc::clone(upstream),
             blob: blob.clone(),
             is_fetcher,
-            offset: 0,
+            offset,
             pieces: stream::empty().boxed(),
         };
+        if offset > 0 && offset == blob.size {
+            return Ok(feed);
+        }
         // Some builders have stated wrong sizes. Clients accept these, because the digest decides.
         let began = Instant::now();
         loop {

@@ -7,7 +7,8 @@
 //!
 //! Reading order: `transport`, `logins` and `challenges`; `client` with `backoff`; `upstream` with `flights` and
 //! `questions`; `resolver`; `downloads` with `feed`; `lists`; `barred`; `requests`, which the API calls; `import_list`,
-//! `import_plan`, `import_repo` and `import`; `upkeep` with `eviction`; `table`; `admin` with `report`.
+//! `import_plan`, `import_repo` and `import`; `follow`, which makes a cache a site; `upkeep` with `eviction`; `table`;
+//! `admin` with `report`.
 
 mod admin;
 mod backoff;
@@ -18,6 +19,7 @@ mod downloads;
 mod eviction;
 mod feed;
 mod flights;
+mod follow;
 mod import;
 mod import_list;
 mod import_plan;

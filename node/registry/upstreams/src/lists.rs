@@ -107,6 +107,10 @@ impl Upstream {
         stored: Result<Listing<Tag>, RegistryError>,
     ) -> BoxFuture<'a, Result<Listing<Tag>, RegistryError>> {
         Box::pin(async move {
+            if self.row.follow.is_some() {
+                let stored = stored?;
+                return Ok(Listing { stale: stored.stale.or(self.hub_staleness()?), ..stored });
+            }
             let after = last.map(Tag::to_string).unwrap_or_default();
             let foreign = self
                 .foreign_page(ListQuestion {
@@ -142,6 +146,11 @@ impl Upstream {
         stored: Listing<Referrer>,
     ) -> BoxFuture<'a, Listing<Referrer>> {
         Box::pin(async move {
+            if let (Ok(true), Ok(stale)) =
+                (self.read(|view| self.follows_image(view, repo, subject)), self.hub_staleness())
+            {
+                return Listing { stale: stored.stale.or(stale), ..stored };
+            }
             let n = n.unwrap_or(usize::MAX).min(self.node.config.limits.referrers_entries.max(1));
             let (after, artifact_type) =
                 (last.map(|digest| digest.to_string()).unwrap_or_default(), artifact_type.map(str::to_owned));

@@ -66,6 +66,9 @@ pub(crate) struct BlobQuestion {
     pub(crate) is_fetcher: bool,
     /// Whether to delay the answer for a while, if the blob is not stored yet.
     pub(crate) waits: bool,
+    /// Whether a site fetches it before any pull: within its rate, and only while it keeps asking.
+    #[serde(default)]
+    pub(crate) is_ahead: bool,
 }
 
 impl PeerQuestion for BlobQuestion {
@@ -119,6 +122,21 @@ pub(crate) struct ResolverHealth {
     pub(crate) last_failure: Option<String>,
     pub(crate) import_wait: Option<ImportWait>,
     pub(crate) comparison: Option<ImportRow>,
+    #[serde(default)]
+    pub(crate) following: FollowStatus,
+}
+
+/// The state of the follower of a site.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct FollowStatus {
+    /// Why it gets no inventory. Nothing is evicted meanwhile.
+    pub(crate) outage: Option<String>,
+    /// Why it cannot carry out the last one.
+    pub(crate) failure: Option<String>,
+    pub(crate) is_current: bool,
+    pub(crate) current_ms: Option<u64>,
+    /// `None` before the first inventory.
+    pub(crate) pending_bytes: Option<u64>,
 }
 
 /// Asks the resolver to begin a comparison of all tags, unless one runs.

@@ -40,6 +40,16 @@ pub struct UpstreamSettings {
     pub mirror_of: Option<String>,
     /// A second host name of the cluster, under which docker reads this prefix as a mirror.
     pub mirror_host: Option<String>,
+    /// Makes the cache a site of another Portolan cluster: it fetches new images without a pull, and takes over
+    /// deletions, quarantines and purges.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow: Option<bool>,
+    /// Globs for the tags that a site fetches ahead, separated by commas. The default is all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tags: Option<String>,
+    /// Limit of these fetches for each node; at least 1,000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
 }
 
 /// What to import.
@@ -115,6 +125,20 @@ pub struct UpstreamReport {
     pub mirror_of: Option<String>,
     /// The host name under which docker reads this prefix as a mirror.
     pub mirror_host: Option<String>,
+    /// Whether the cache is a site of its upstream.
+    #[serde(default)]
+    pub follow: bool,
+    /// Globs for the tags that a site fetches ahead; `null` for all.
+    pub tags: Option<String>,
+    /// Limit of these fetches for each node.
+    pub bytes_per_second: Option<u64>,
+    /// Whether a site has all changes of its hub.
+    #[serde(default)]
+    pub current: bool,
+    /// When it last had them, in RFC 3339.
+    pub current_as_of: Option<String>,
+    /// Size of the blobs that it still has to fetch. An image whose manifest has not arrived counts in full.
+    pub pending_bytes: Option<u64>,
     /// Whether its removal has been requested.
     pub ending: bool,
     /// Whether it answers.
@@ -133,6 +157,18 @@ pub struct UpstreamReport {
     pub last_failure: Option<String>,
     /// The current or last dry run of its removal, while its resolver and its settings stay the same.
     pub comparison: Option<ImportReport>,
+}
+
+impl UpstreamReport {
+    /// `cache`, `migration` or `site`.
+    #[must_use]
+    pub const fn kind(&self) -> &'static str {
+        match self {
+            Self { migrate: true, .. } => "migration",
+            Self { follow: true, .. } => "site",
+            _ => "cache",
+        }
+    }
 }
 
 /// One pass of an import.

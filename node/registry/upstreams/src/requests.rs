@@ -6,10 +6,10 @@ use crate::upstream::{MISS_WAIT, Upstream, if_present, within};
 use futures::future::BoxFuture;
 use portolan_meta::row::ChildKind;
 use portolan_meta::upstream::awaiting_manifest;
-use portolan_meta::{lifecycle, query};
+use portolan_meta::{gate, lifecycle, query};
 use portolan_oci::{ByteRanges, Digest, Reference, RepoName, Tag, manifest};
 use portolan_registry_base::config::ms;
-use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::error::{GateError, RegistryError, UpstreamError};
 use portolan_registry_base::state::Staleness;
 use portolan_registry_content::pull::{BlobDownload, BlobStat, ManifestAnswer};
 use portolan_registry_content::push::{ManifestPush, PushCondition};
@@ -29,6 +29,19 @@ impl Upstream {
         reference: &'a Reference,
     ) -> BoxFuture<'a, Result<ManifestAnswer, RegistryError>> {
         Box::pin(async move {
+            if let Reference::Tag(tag) = reference
+                && self.follows_tag(repo, tag)?
+                && self.followed(repo, tag)?.digest.is_some()
+            {
+                let found = self.node.pulls.manifest(repo, reference).await?;
+                return Ok(ManifestAnswer { stale: found.stale.or(self.hub_staleness()?), ..found });
+            }
+            // Also offline, and for an image that has never arrived.
+            if let (Reference::Digest(digest), Some(_)) = (reference, &self.row.follow)
+                && let Some(row) = self.read(|view| gate::quarantine(view, repo, digest))?
+            {
+                return Err(GateError::from(row.refusal(repo, *digest)).into());
+            }
             let confirmed = self.refresh(repo, reference, CHECK_WAIT).await;
             let stored = self.node.pulls.manifest(repo, reference).await;
             if let Ok(found) = &stored {
@@ -160,7 +173,7 @@ impl Upstream {
             {
                 return open_stored().await;
             }
-            let feed = if_present(within(MISS_WAIT, BlobFeed::open(&self, &blob, None)).await)?;
+            let feed = if_present(within(MISS_WAIT, BlobFeed::open(&self, &blob, None, 0)).await)?;
             let feed = feed.ok_or_else(|| RegistryError::blob_unknown(repo, *digest))?;
             let size = feed.size();
             let parts = match ranges {

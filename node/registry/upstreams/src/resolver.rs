@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join_all};
 use http::Method;
+use portolan_meta::deletion::attached_tag;
 use portolan_meta::gate::{TagEvidence, quarantine_within};
 use portolan_meta::query;
 use portolan_meta::row::ChildKind;
@@ -20,11 +21,15 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// Longest time for which a missing tag or manifest is remembered.
 const ABSENCE_VALID: Duration = Duration::from_secs(30);
 /// Maximum number of manifests in one image, with its platforms and referrers.
-const MAX_MANIFESTS: usize = 4_096;
+pub(crate) const MAX_MANIFESTS: usize = 4_096;
+/// Time for which a pull at a site waits for a selected tag, and for which that is then fetched first.
+const ARRIVAL_WAIT: Duration = Duration::from_secs(15);
+const DEMAND_VALID: Duration = Duration::from_secs(600);
 /// Name of the last failure of a single image, and the time for which reports show it.
 pub(crate) const LAST_FAILURE: &str = "last failure";
 const FAILURE_SHOWN: Duration = Duration::from_secs(3_600);
@@ -107,6 +112,7 @@ impl Upstream {
                 return Ok(known);
             }
             let found = match &question {
+                ResolveQuestion::Tag(repo, tag) if own.follows_tag(repo, tag)? => own.await_tag(repo, tag).await,
                 ResolveQuestion::Tag(repo, tag) => own.check_tag(repo, tag).await,
                 ResolveQuestion::Manifest(repo, digest) => own.check_manifest(repo, *digest).await,
             };
@@ -140,6 +146,32 @@ impl Upstream {
             return Err(UpstreamError::Barred.into());
         }
         Ok(if_present(self.store_manifest(repo, digest).await)?.is_some())
+    }
+
+    /// A pull must not write a selected tag: the image would be incomplete, and its release too.
+    async fn await_tag(&self, repo: &RepoName, tag: &Tag) -> Result<bool, RegistryError> {
+        let (known, deadline) = (self.followed(repo, tag)?, Instant::now() + ARRIVAL_WAIT);
+        if known.digest.is_some() || attached_tag(tag).is_some() {
+            return Ok(known.digest.is_some());
+        }
+        let outage = self.following.lock().outage.clone();
+        let asked = match outage {
+            Some(cause) => Err(UpstreamError::Down(cause).into()),
+            None => if_present(self.digest_of(repo, tag).await),
+        };
+        // Offline, a tag that the hub has deleted stays deleted.
+        if asked.or_else(|error| if known.revision > 0 { Ok(None) } else { Err(error) })?.is_none() {
+            return Ok(false);
+        }
+        self.demanded.put(format!("{repo}:{tag}"), (), DEMAND_VALID);
+        let mut applied = self.node.layers.consensus.applied();
+        while self.followed(repo, tag)?.digest.is_none() {
+            if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
+                let reason = "its release has not arrived at this site yet; retry later, or see `portolan upstream ls`";
+                return Err(UpstreamError::failed(reason).into());
+            }
+        }
+        Ok(true)
     }
 
     async fn check_tag(self: &Arc<Self>, repo: &RepoName, tag: &Tag) -> Result<bool, RegistryError> {
@@ -178,7 +210,7 @@ impl Upstream {
         to: Option<Digest>,
         evidence: Option<TagEvidence>,
     ) -> Result<(), RegistryError> {
-        if to == known.digest.filter(|_| !known.is_gone) {
+        if to == known.digest.filter(|_| !known.is_gone) || self.follows_tag(repo, tag)? {
             return Ok(());
         }
         self.change(UpstreamChange::Follow {
@@ -254,7 +286,7 @@ impl Upstream {
         Ok((bytes, parsed))
     }
 
-    async fn store_manifest(self: &Arc<Self>, repo: &RepoName, digest: Digest) -> Result<(), RegistryError> {
+    pub(crate) async fn store_manifest(self: &Arc<Self>, repo: &RepoName, digest: Digest) -> Result<(), RegistryError> {
         let (own, name, repo) = (Arc::clone(self), format!("{repo}@{digest}"), repo.clone());
         let work = async move {
             if own.has(&repo, ChildKind::Manifest, &digest)? {

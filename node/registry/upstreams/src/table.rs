@@ -6,16 +6,19 @@ use crate::upstream::Upstream;
 use parking_lot::{Mutex, RwLock};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::{short_name, upstream};
-use portolan_oci::{Reference, RepoName};
+use portolan_oci::{Digest, Reference, RepoName};
 use portolan_peer::{PeerQuestion, QuestionHandlers};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::tasks::blocking;
 use portolan_registry_content::services::ContentServices;
+use portolan_replication::ArrivalPart;
 use portolan_store::Stamp;
 use portolan_workers::WorkerSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 const WARN_AFTER_MS: u64 = 15 * 60 * 1_000;
 
 /// The caches and migrations of the cluster.
@@ -31,7 +34,20 @@ impl Upstreams {
         telemetry::describe();
         let upstreams = Arc::new(Self { node: Arc::new(node), known: RwLock::default(), failure: Mutex::default() });
         workers.controller_of("upstreams", &upstreams, |own| std::future::ready(own.upkeep()));
+        workers.controller_of("broken_downloads", &upstreams, Self::sweep_downloads);
         upstreams
+    }
+
+    /// The beginning of a blob is removed with the last manifest that needs it, also after a purge.
+    async fn sweep_downloads(self: Arc<Self>) -> Result<Duration, RegistryError> {
+        let (blobs, state) = (Arc::clone(&self.node.layers.blobs), self.node.state.reader.local());
+        if state.read(upstream::revision)?.is_some() {
+            let is_needed = move |repo: &RepoName, blob: &Digest| {
+                !matches!(state.read(|view| upstream::awaiting_manifest(view, repo, blob)), Ok(None))
+            };
+            blocking(move || ArrivalPart::sweep(&blobs, is_needed)).await?;
+        }
+        Ok(SWEEP_INTERVAL)
     }
 
     pub(crate) fn with_all<T>(&self, pick: impl FnOnce(&[Arc<Upstream>]) -> T) -> Result<T, RegistryError> {
@@ -140,6 +156,7 @@ impl Upstreams {
                 own.start_chores()
                     .map(|error| error.to_string())
                     .or(trouble)
+                    .or_else(|| own.following.lock().failure.clone())
                     .or((failed > 0).then(|| format!("failures in its import: {failed}")))
             } else {
                 own.resolvers()?

@@ -2,12 +2,13 @@
 
 use crate::telemetry;
 use bytes::{Bytes, BytesMut};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RANGE, USER_AGENT, VIA};
+use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, RANGE, USER_AGENT, VIA};
 use http::{Method, Request, Response};
 use portolan_https::{HttpsClient, IdentityError, NetworkReach, RefusedAddress, ResponseBody, TrustStore};
 use portolan_meta::upstream::UpstreamRow;
 use portolan_oci::media_type::{DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 use portolan_registry_base::error::UpstreamError::{self, Down};
+use portolan_registry_base::inventory::SITE_AGENT;
 use std::time::Duration;
 use tokio::time::timeout;
 use url::Url;
@@ -48,6 +49,7 @@ pub(crate) struct UpstreamTransport {
     to_allowed: HttpsClient,
     to_public: HttpsClient,
     via: String,
+    agent: String,
 }
 
 impl UpstreamTransport {
@@ -65,6 +67,7 @@ impl UpstreamTransport {
             to_allowed: client(&all, NetworkReach::Private)?,
             to_public: client(&all, NetworkReach::Public)?,
             via: format!("1.1 portolan-{cluster_id}"),
+            agent: format!("portolan/{}{}", env!("CARGO_PKG_VERSION"), row.follow.as_ref().map_or("", |_| SITE_AGENT)),
         })
     }
 
@@ -99,6 +102,28 @@ impl UpstreamTransport {
         Err(UpstreamError::failed(format_args!("more than {MAX_REDIRECTS} redirects")))
     }
 
+    /// Sends JSON to the origin, which may delay its response by `wait`, and compress it. Follows no redirect.
+    pub(crate) async fn post(
+        &self,
+        path: &str,
+        json: Vec<u8>,
+        authorization: Option<&str>,
+        wait: Duration,
+    ) -> Result<UpstreamResponse, UpstreamError> {
+        let mut request = Request::post(self.origin.join(path).map_err(UpstreamError::failed)?.as_str())
+            .header(VIA, &self.via)
+            .header(USER_AGENT, &self.agent)
+            .header(CONTENT_TYPE, "application/json")
+            .header(ACCEPT_ENCODING, "gzip");
+        if let Some(authorization) = authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let request = request.body(json.into()).map_err(UpstreamError::failed)?;
+        telemetry::requests().increment(1);
+        let response = self.to_origin.open(request, wait + RESPONSE_TIMEOUT).await;
+        response.map_err(|error| Down(format!("{}: {}", host_and_port(&self.origin), error.root_cause())))
+    }
+
     fn build(
         &self,
         wanted: &UpstreamRequest,
@@ -110,7 +135,7 @@ impl UpstreamTransport {
             .method(&wanted.method)
             .uri(url.as_str())
             .header(VIA, &self.via)
-            .header(USER_AGENT, concat!("portolan/", env!("CARGO_PKG_VERSION")))
+            .header(USER_AGENT, &self.agent)
             .header(ACCEPT, [OCI_INDEX, OCI_MANIFEST, DOCKER_LIST, DOCKER_MANIFEST, "*/*"].join(", "));
         if let Some(authorization) = authorization.filter(|_| is_first) {
             request = request.header(AUTHORIZATION, authorization);
@@ -153,7 +178,7 @@ pub(crate) async fn checked(response: UpstreamResponse) -> Result<UpstreamRespon
     })
 }
 
-async fn error_message(response: UpstreamResponse) -> Option<String> {
+pub(crate) async fn error_message(response: UpstreamResponse) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(&read_body(response, MAX_ERROR_BYTES).await.ok()?).ok()?;
     let message = body["errors"][0]["message"].as_str().or(body["error"].as_str())?;
     (!message.is_empty()).then(|| message.replace(char::is_control, " "))

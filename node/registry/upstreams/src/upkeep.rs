@@ -1,5 +1,6 @@
 //! The background work of a resolver. Each chore reads its work from the state, and runs at most once at a time.
 
+use crate::follow;
 use crate::import::ImportPass;
 use crate::questions::{CompareQuestion, HealthQuestion, ResolverHealth};
 use crate::resolver::LAST_FAILURE;
@@ -7,7 +8,10 @@ use crate::upstream::Upstream;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use portolan_meta::outcome::Outcome;
+use portolan_meta::row::ManifestPlace;
 use portolan_meta::upstream::{self, ImportRow, PendingManifest, UpstreamChange};
+use portolan_meta::view::{View, ViewError};
+use portolan_meta::{deletion, query};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::refused;
 use portolan_registry_base::tasks::unless_leaderless;
@@ -40,6 +44,7 @@ impl Upstream {
         } else {
             self.chore("health", own().record_health().boxed());
             self.chore("pending", own().complete_all_pending().boxed());
+            self.chore("follow", follow::run(own()).boxed());
             self.chore("import", own().continue_import().boxed());
             self.chore("quota", own().make_room().then(|result| sleep(CHORE_PAUSE).map(|()| result)).boxed());
         }
@@ -75,14 +80,17 @@ impl Upstream {
 
     pub(crate) async fn health_here(self: Arc<Self>, _: HealthQuestion) -> Result<ResolverHealth, RegistryError> {
         let client = self.client()?;
-        let needs_probe = client.backoff.lock().needs_probe(Instant::now());
+        let following = self.following.lock().clone();
+        // A site learns from its own requests when its hub returns.
+        let needs_probe = following.outage.is_none() && client.backoff.lock().needs_probe(Instant::now());
         if needs_probe {
             // The backoff paces the probes, and records the result.
             let _ = client.sign_in().await;
         }
         let backoff = client.backoff.lock();
         Ok(ResolverHealth {
-            trouble: backoff.trouble(Instant::now()),
+            trouble: following.outage.clone().map(UpstreamError::Down).or_else(|| backoff.trouble(Instant::now())),
+            following,
             pulls_left: backoff.pulls.map(|(left, _)| left),
             last_miss_ms: *self.last_miss_ms.lock(),
             last_failure: self.failed.get(LAST_FAILURE).map(|(error, _)| error.to_string()),
@@ -113,6 +121,10 @@ impl Upstream {
             .health_here(HealthQuestion {})
             .await
             .map_or_else(|error| Some(error.into()), |health| health.trouble);
+        // Only an inventory shows that the right cluster answers.
+        if trouble.is_none() && self.row.follow.is_some() && self.following.lock().pending_bytes.is_none() {
+            return Ok(());
+        }
         if self.read(|view| self.current_row(view))?.is_some_and(|row| row.trouble.is_some() != trouble.is_some()) {
             self.change(UpstreamChange::SetTrouble {
                 revision: self.row.revision,
@@ -157,6 +169,9 @@ impl Upstream {
     pub(crate) async fn complete_pending(self: &Arc<Self>, row: &PendingManifest) -> Result<(), RegistryError> {
         let missing = self.read(|view| upstream::missing_children(view, &self.row.prefix, &row.repo, &row.digest))?;
         if !missing.is_empty() {
+            if self.row.follow.is_some() && !self.read(|view| was_pulled(view, row))? {
+                return Err(UpstreamError::failed("the follower fetches it, if a tag needs it").into());
+            }
             self.complete(&row.repo, vec![row.digest], &mut BTreeSet::new()).await?.whole()?;
         }
         Ok(())
@@ -199,4 +214,10 @@ impl Upstream {
             _ => Ok(()),
         }
     }
+}
+
+fn was_pulled(view: &dyn View, PendingManifest { repo, digest, .. }: &PendingManifest) -> Result<bool, ViewError> {
+    let Some(repo) = query::repo(view, repo)? else { return Ok(false) };
+    let Some(row) = query::manifest_row(view, repo.id, digest)? else { return Ok(false) };
+    Ok(deletion::ages(view, &ManifestPlace { repo: repo.id, digest: *digest }, &row)?.pulled_ms > 0)
 }

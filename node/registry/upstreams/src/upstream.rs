@@ -2,7 +2,7 @@
 
 use crate::client::UpstreamClient;
 use crate::flights::{Flights, Remembered};
-use crate::questions::{AboutUpstream, DownloadState, ForeignList, Resolution};
+use crate::questions::{AboutUpstream, DownloadState, FollowStatus, ForeignList, Resolution};
 use crate::report::ImportWait;
 use parking_lot::Mutex;
 use portolan_meta::command::Command;
@@ -10,17 +10,21 @@ use portolan_meta::id::NodeId;
 use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::placement::{Topology, rendezvous_rank};
 use portolan_meta::row::{Child, ChildKind, NodeRole, NodeRow, NodeState};
+use portolan_meta::site;
+use portolan_meta::site_images::{is_selected_image, is_selected_tag};
 use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
-use portolan_oci::{Digest, RepoName};
+use portolan_oci::{Digest, RepoName, Tag};
 use portolan_peer::PeerQuestion;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::state::Staleness;
 use portolan_registry_content::services::ContentServices;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 /// Time for which a client waits for something that is not stored.
 pub(crate) const MISS_WAIT: Duration = Duration::from_secs(20);
@@ -31,6 +35,8 @@ pub(crate) struct RunningDownload {
     pub(crate) repo: RepoName,
     /// Whether its next connection goes to the upstream. A relay becomes the fetcher if that one fails.
     pub(crate) is_fetcher: Arc<AtomicBool>,
+    /// Whether no client has asked for it.
+    pub(crate) is_ahead: Arc<AtomicBool>,
     pub(crate) state: watch::Receiver<Result<DownloadState, UpstreamError>>,
 }
 
@@ -57,6 +63,11 @@ pub struct Upstream {
     /// The dry run of the last pass of a migration.
     pub(crate) comparison: Mutex<Option<ImportRow>>,
     pub(crate) import_wait: Mutex<Option<ImportWait>>,
+    pub(crate) following: Mutex<FollowStatus>,
+    /// Selected tags that clients wait for, as `REPO:TAG`. A site fetches these first.
+    pub(crate) demanded: Remembered<()>,
+    /// Until when the rate of a site is used up.
+    pub(crate) paced_until: Mutex<Instant>,
 }
 
 impl Upstream {
@@ -78,6 +89,9 @@ impl Upstream {
             barred_children: Remembered::new(256),
             comparison: Mutex::default(),
             import_wait: Mutex::default(),
+            following: Mutex::default(),
+            demanded: Remembered::new(1_024),
+            paced_until: Mutex::new(Instant::now()),
         })
     }
 
@@ -87,6 +101,33 @@ impl Upstream {
 
     pub(crate) fn has(&self, repo: &RepoName, kind: ChildKind, digest: &Digest) -> Result<bool, RegistryError> {
         self.read(|view| upstream::is_stored(view, repo, kind, digest))
+    }
+
+    /// Whether a repository is fetched from this upstream, and not from one with a longer prefix.
+    pub(crate) fn owns(&self, view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
+        Ok(self.row.remote_name(repo).is_some()
+            && upstream::upstream_of(view, repo)?.is_some_and(|row| row.id == self.row.id))
+    }
+
+    /// Whether only the follower of a site writes this tag.
+    pub(crate) fn follows_tag(&self, repo: &RepoName, tag: &Tag) -> Result<bool, RegistryError> {
+        let Some(follow) = &self.row.follow else { return Ok(false) };
+        self.read(|view| is_selected_tag(view, repo, follow.tags.as_ref(), tag))
+    }
+
+    /// Whether a site keeps this manifest, with all that is attached to it.
+    pub(crate) fn follows_image(&self, view: &dyn View, repo: &RepoName, digest: Digest) -> Result<bool, ViewError> {
+        self.row.follow.as_ref().map_or(Ok(false), |follow| is_selected_image(view, repo, follow.tags.as_ref(), digest))
+    }
+
+    /// Marks the answers of a site while its hub fails.
+    pub(crate) fn hub_staleness(&self) -> Result<Option<Staleness>, RegistryError> {
+        let Some((since_ms, _)) = self.read(|view| self.current_row(view))?.and_then(|row| row.trouble) else {
+            return Ok(None);
+        };
+        let current_ms = self.read(|view| site::progress(view, &self.row.prefix))?.current_ms.unwrap_or(since_ms);
+        let age = Duration::from_millis(self.node.state.reader.now_ms().saturating_sub(current_ms));
+        Ok(Some(Staleness { age, cause: "this site cannot follow its hub" }))
     }
 
     /// Whether no node runs version 0.3 any more, which needs the manifest of a blob under the requested name.

@@ -48,6 +48,9 @@ impl Upstream {
     }
 
     async fn attached(self: &Arc<Self>, repo: &RepoName, subject: Digest) -> Result<Vec<Digest>, RegistryError> {
+        if self.read(|view| self.follows_image(view, repo, subject))? {
+            return Ok(Vec::new());
+        }
         let question = ListQuestion {
             repo: repo.clone(),
             subject: Some(subject),

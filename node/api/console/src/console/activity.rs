@@ -102,9 +102,10 @@ fn upstreams(upstreams: &[UpstreamReport], now_ms: u64) -> Markup {
         let import = upstream.import.as_ref();
         vec![
             html! { (prefix_name(&upstream.prefix)) },
-            html! { @if upstream.migrate { "migration from " } @else { "cache of " } (upstream.url) },
+            html! { @if upstream.migrate { "migration from " } @else { (upstream.kind()) " of " } (upstream.url) },
             html! {
                 @if let Some(error) = &upstream.error { (mark(Tone::Warning, error)) } @else { "ok" }
+                @if let Some(at) = &upstream.current_as_of { br; small { "Last current " (time(at, now_ms)) } }
                 @if let Some(failure) = &upstream.last_failure { br; small { "Last failure: " (failure) } }
             },
             html! { (import.map_or_else(|| "–".to_owned(), ToString::to_string)) },

@@ -26,6 +26,8 @@ pub(crate) const TRASH: &str = "/ui/trash/";
 pub(crate) const SETTINGS: &str = "/ui/settings/";
 /// The search for a vulnerability or a package: `?q=CVE-2021-44228`.
 pub(crate) const VULNERABILITIES: &str = "/ui/vulnerabilities";
+/// The sites of this cluster: `?q=PREFIX` or `?q=REPO:TAG`.
+pub(crate) const SITES: &str = "/ui/sites";
 /// The SBOM of an image as a file: `?image=team/app:v1`.
 pub(crate) const SBOM: &str = "/ui/sbom";
 /// Regions and nodes.

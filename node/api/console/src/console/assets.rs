@@ -46,7 +46,7 @@ impl ConsoleAsset {
     }
 
     fn respond(&self, request: &Request) -> Response<Body> {
-        let is_compressed = gzip::is_accepted(request.headers());
+        let is_compressed = portolan_api::headers::accepts_gzip(request.headers());
         let body = if is_compressed { self.compressed.clone() } else { Bytes::from_static(self.content) };
         let mut response = Response::new(Body::from(body));
         let headers = response.headers_mut();

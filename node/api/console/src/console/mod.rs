@@ -16,7 +16,7 @@
 //! - images: `home`, `repository`, `deletion` and `trash`, with `repo_parts`, which they share; `image` and `settings`;
 //! - scans: `findings` of an image, and the search in `vulnerabilities`;
 //! - people: `sign_in`, `account`, `principals`, `roles` and `welcome`;
-//! - the cluster: `regions`, `activity` with `copy_queues`, and `audit`;
+//! - the cluster: `regions`, `sites`, `activity` with `copy_queues`, and `audit`;
 //! - `overview`: the first page, with parts of the others.
 
 mod account;
@@ -48,6 +48,7 @@ mod session;
 mod settings;
 mod sign_in;
 mod signatures;
+mod sites;
 mod state;
 mod times;
 mod trash;
@@ -76,6 +77,7 @@ const SECTIONS: &[ConsoleSection] = &[
     home::SECTION,
     vulnerabilities::SECTION,
     regions::SECTION,
+    sites::SECTION,
     activity::SECTION,
     principals::SECTION,
     audit::SECTION,
@@ -94,7 +96,7 @@ pub(crate) fn routes(public: &PublicApi, api: Router) -> Router {
     let images = images.merge(image::routes()).merge(settings::routes()).merge(vulnerabilities::routes());
     let people = sign_in::routes().merge(account::routes()).merge(principals::routes()).merge(roles::routes());
     let people = people.merge(welcome::routes());
-    let cluster = regions::routes().merge(activity::routes()).merge(audit::routes());
+    let cluster = regions::routes().merge(sites::routes()).merge(activity::routes()).merge(audit::routes());
     images
         .merge(people)
         .merge(cluster)

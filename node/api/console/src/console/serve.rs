@@ -170,7 +170,7 @@ fn page_response(call: &PageCall, page: &ConsolePage) -> Response<Body> {
         headers::empty(StatusCode::NOT_MODIFIED)
     } else {
         // The length of a compressed page could reveal parts of a secret in it.
-        let is_compressed = !page.is_secret && gzip::is_accepted(&call.headers);
+        let is_compressed = !page.is_secret && portolan_api::headers::accepts_gzip(&call.headers);
         let body = if is_compressed { gzip::compress(text.as_bytes()) } else { text.into_bytes() };
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = page.status;

@@ -103,8 +103,17 @@ impl ReplacedSetting for ScanningReport {
 impl ReplacedSetting for UpstreamReport {
     fn compare(both @ [old, new]: [&Self; 2], changes: &mut OptionChanges) {
         changes.note("--url", both.map(|own| [&own.url]), old.url.starts_with(&format!("{}/", new.url)));
-        let kinds = both.map(|own| if own.migrate { "migration" } else { "cache" });
-        changes.mode("kind", kinds, (!new.migrate).then_some("without --migrate, the prefix refuses pushes"));
+        let loss = match old {
+            Self { follow: true, .. } => {
+                Some("without --follow, it evicts images and misses the quarantines of the hub")
+            }
+            _ => old.migrate.then_some("without --migrate, the prefix refuses pushes"),
+        };
+        changes.mode("kind", both.map(Self::kind), loss);
+        changes.limit("--tags", both.map(|own| &own.tags));
+        let rates =
+            both.map(|own| own.bytes_per_second.map(|rate| portolan_units::exact::rate(rate.saturating_mul(8))));
+        changes.note("--rate", rates, old.bytes_per_second.is_some() && new.bytes_per_second.is_none());
         changes.plain("--credential-helper", both.map(|own| &own.credential_helper));
         changes.file("--ca-file", both.map(|own| &own.ca));
         changes.exceptions("--allow-host", both.map(|own| &own.allow_hosts));

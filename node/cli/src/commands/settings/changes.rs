@@ -107,6 +107,7 @@ impl PlannedChange {
             "members" => None,
             "rehearse" => self.to.is_some().then_some("the gate is no longer enforced, and refuses nothing"),
             "tags" => self.to.is_some().then_some("other tags are left out from now on"),
+            "follow" => self.to.is_none().then_some("the cache evicts images, and misses the quarantines of the hub"),
             "disabled" => self.to.is_none().then_some("the account is enabled again"),
             _ if self.to.is_none() => Some("it returns to its default, or is inherited"),
             _ if self.from.is_none() => None,

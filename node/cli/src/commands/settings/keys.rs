@@ -107,6 +107,9 @@ const UPSTREAM: &[SettingKey] = &[
     key("only", Set(item), "Globs for the names that are fetched"),
     key("mirror_of", Text(line), "Name of the registry in the mirror requests of containerd"),
     key("mirror_host", Text(line), "Second name of the cluster, for registry-mirrors of docker"),
+    key("follow", Flag, "Be a site of this hub"),
+    key("tags", Text(spellings::globs), "Tags that a site fetches ahead").needs(&["follow"]),
+    key("rate", Text(spellings::fetch_rate), "Limit of these fetches per second and node").needs(&["follow"]),
 ];
 
 const IMPORT: &[SettingKey] = &[

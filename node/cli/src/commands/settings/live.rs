@@ -254,5 +254,8 @@ fn upstream(report: &UpstreamReport) -> Value {
         "only": report.only,
         "mirror_of": report.mirror_of,
         "mirror_host": report.mirror_host,
+        "follow": report.follow,
+        "tags": report.tags,
+        "rate": report.bytes_per_second.map(|rate| format!("{rate}B")),
     })
 }

@@ -85,6 +85,9 @@ pub(super) fn upstream(entry: &SettingEntry) -> UpstreamSettings {
         only: entry.list("only"),
         mirror_of: entry.text("mirror_of"),
         mirror_host: entry.text("mirror_host"),
+        follow: entry.has("follow").then_some(true),
+        tags: entry.text("tags"),
+        bytes_per_second: entry.parsed("rate", crate::cli::fetch_rate),
     }
 }
 

@@ -60,12 +60,19 @@ pub(super) fn moment(text: &str) -> SpelledText {
 }
 
 pub(super) fn quota(text: &str) -> SpelledText {
-    let bytes = cli::quota(text)?;
+    cli::quota(text).map(size)
+}
+
+pub(super) fn fetch_rate(text: &str) -> SpelledText {
+    cli::fetch_rate(text).map(size)
+}
+
+fn size(bytes: u64) -> String {
     let units = (1..).zip(["kB", "MB", "GB", "TB"]).map(|(power, unit)| (1_000_u64.pow(power), unit));
     let decimal = units
         .filter(|(factor, _)| bytes.is_multiple_of(*factor))
         .map(|(factor, unit)| format!("{}{unit}", bytes / factor));
-    Ok(decimal.chain([exact::without_spaces(&exact::size(bytes))]).min_by_key(String::len).unwrap_or_default())
+    decimal.chain([exact::without_spaces(&exact::size(bytes))]).min_by_key(String::len).unwrap_or_default()
 }
 
 pub(super) fn rule(text: &str) -> SpelledText {

@@ -71,6 +71,7 @@ fn wrong_kind(kind: PrincipalKind, what: &str) -> AccessRefusal {
 pub(super) fn remove(tx: &mut ApplyTransaction<'_>, id: PrincipalId) -> Result<Outcome, ViewError> {
     let Some(row) = principal(tx.view(), id)? else { return refused_access(AccessRefusal::UnknownPrincipal) };
     grants::remove_all(tx, id)?;
+    crate::hub::remove_sites(tx, id)?;
     tx.delete(Family::Sys, key::principal(id));
     tx.delete(Family::Sys, key::activity(id));
     tx.delete(Family::Sys, key::name(&row.name));

@@ -133,6 +133,8 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-content",
     ]),
     imports("node/registry/events", "portolan-registry-events", BELOW_REGISTRY).and(&["https", "registry-base"]),
+    imports("node/registry/sites", "portolan-registry-sites", BELOW_REGISTRY)
+        .and(&["registry-base", "registry-content"]),
     imports("node/registry/scanning", "portolan-registry-scanning", BELOW_REGISTRY).and(&[
         "scan",
         "registry-base",
@@ -153,6 +155,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-cluster",
         "registry-upstreams",
         "registry-events",
+        "registry-sites",
         "registry-scanning",
         "registry-gates",
     ]),

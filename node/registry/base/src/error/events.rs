@@ -12,6 +12,11 @@ pub enum EventError {
     CursorGone { cursor: EventId, oldest: EventId },
     #[error("there is no webhook {0}; see `portolan webhook ls`")]
     Unknown(WebhookName),
+    #[error("there is no site {0:?}; see `portolan site ls`")]
+    UnknownSite(String),
+    /// A hub whose images are incomplete lists none, because its sites would delete the missing ones.
+    #[error("this hub {0}; retry later")]
+    HubIncomplete(&'static str),
     #[error("{0}")]
     Conflict(String),
 }

@@ -12,6 +12,7 @@ pub(super) const PROBED: &[fn(String) -> Warning] = &[
     Warning::IntentsExpiring,
     Warning::UpstreamFailing,
     Warning::WebhookFailing,
+    Warning::SiteFailing,
     Warning::AckDeferred,
 ];
 

@@ -214,6 +214,8 @@ pub enum Warning {
     WebhookFailing(String),
     /// An upstream has failed for 15 minutes, or its import has failures.
     UpstreamFailing(String),
+    /// A site has reported errors for 15 minutes, or shares its robot.
+    SiteFailing(String),
     /// These nodes are up, but do not confirm write intents in time.
     IntentsExpiring(String),
     /// No node that answers has the keys of these credentials.
@@ -410,6 +412,7 @@ kinds! {
     UsersMissing "users_missing" Warning,
     WebhookFailing "webhook_failing" Warning,
     UpstreamFailing "upstream_failing" Warning,
+    SiteFailing "site_failing" Warning,
     IntentsExpiring "intents_expiring" Warning,
     CredentialsUnreadable "credentials_unreadable" Warning,
     EncryptionFailing "encryption_failing" Warning,
@@ -492,6 +495,7 @@ impl Warning {
             | Self::UsersMissing(_)
             | Self::WebhookFailing(_)
             | Self::UpstreamFailing(_)
+            | Self::SiteFailing(_)
             | Self::IntentsExpiring(_)
             | Self::CredentialsUnreadable(_)
             | Self::EncryptionFailing(_)

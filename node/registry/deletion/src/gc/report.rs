@@ -307,6 +307,9 @@ pub struct PurgeRequest {
 pub struct PurgeReport {
     /// Number of removed images.
     pub images: u64,
+    /// Number of sites that follow this prefix. They take the change over at their next contact.
+    #[serde(default)]
+    pub sites: usize,
     /// Number of removed blobs.
     pub freed_blobs: u64,
     /// Total size of their copies on all nodes in bytes.

@@ -77,6 +77,7 @@ fn text(warning: &Warning) -> String {
         Warning::OpenAccess(nodes) => open_access(nodes, &command),
         Warning::WebhookFailing(text) => format!("webhook {text}; see `{command}`"),
         Warning::UpstreamFailing(text) => format!("upstream of {text}; see `{command}`"),
+        Warning::SiteFailing(text) => format!("site {text}; see `{command}`"),
         Warning::IntentsExpiring(text) => format!("moves of local tags wait 4.4 s for {text}; check with `{command}`"),
         Warning::CredentialsUnreadable(text) => format!("no key for {text}; `{command}` shows the remedy"),
         Warning::EncryptionFailing(text) => format!("encryption at rest fails: {text}; `{command}` names the nodes"),

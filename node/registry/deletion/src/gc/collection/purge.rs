@@ -19,6 +19,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, NodeRow};
 use portolan_meta::short_name::other_name;
+use portolan_meta::site::sites;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
@@ -75,10 +76,13 @@ impl Purges {
         target: &'a TrashTarget,
         by: &'a str,
     ) -> BoxFuture<'a, Result<PurgeReport, RegistryError>> {
-        match target {
-            TrashTarget::Image(image) => Box::pin(self.purge_all_names(image, by)),
-            TrashTarget::Below(prefix) => Box::pin(self.purge_trash(prefix)),
-        }
+        Box::pin(async move {
+            let (report, prefix) = match target {
+                TrashTarget::Image(image) => (self.purge_all_names(image, by).await?, (&image.repo).into()),
+                TrashTarget::Below(prefix) => (self.purge_trash(prefix).await?, prefix.clone()),
+            };
+            Ok(PurgeReport { sites: self.steps.read(move |view| sites(view, &prefix)).await?.len(), ..report })
+        })
     }
 
     /// A cache may store an image under two names. The requested one comes last, so that a repetition still finds it.

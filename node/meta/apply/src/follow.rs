@@ -1,0 +1,153 @@
+//! The changes with which a site follows its hub.
+
+use super::tx::{ApplyTransaction, refused, too_many};
+use super::{delete, gate, hub, tag};
+use portolan_meta::command::{Command, DeletionCommand};
+use portolan_meta::events::EventCause;
+use portolan_meta::family::Family;
+use portolan_meta::gate::{GateChange, GateCommand, QuarantineRow, quarantines_of};
+use portolan_meta::immutable::immutable;
+use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::query;
+use portolan_meta::row::ManifestPlace;
+use portolan_meta::site::{self, FollowChange, FollowProgress, FollowedMove, ITEMS_PER_CHANGE, PulledImage};
+use portolan_meta::upstream::{self, UPSTREAM_AUTHOR, UpstreamRow};
+use portolan_meta::view::ViewError;
+use portolan_oci::{Digest, RepoName};
+
+fn replaced() -> Result<Outcome, ViewError> {
+    refused(Refusal::Upstream("the site has begun to follow its hub anew".to_owned()))
+}
+
+pub(super) fn begin(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, revision: u64) -> Result<Outcome, ViewError> {
+    if row.revision != revision || row.follow.is_none() || row.is_ending {
+        return replaced();
+    }
+    let progress = FollowProgress { run: tx.index, ..site::progress(tx.view(), &row.prefix)? };
+    tx.put(Family::Sys, site::progress_key(&row.prefix), &progress);
+    Ok(Outcome::Revised(tx.index))
+}
+
+pub(super) fn change(
+    tx: &mut ApplyTransaction<'_>,
+    row: &UpstreamRow,
+    run: u64,
+    change: &FollowChange,
+) -> Result<Outcome, ViewError> {
+    if site::progress(tx.view(), &row.prefix)?.run != run {
+        return replaced();
+    }
+    tx.cause = EventCause::Upstream;
+    match change {
+        FollowChange::Record(progress) => tx.put(Family::Sys, site::progress_key(&row.prefix), progress),
+        FollowChange::Quarantine(row) => {
+            return change_quarantine(tx, &row.prefix, &row.image, GateChange::Quarantine(row.clone()));
+        }
+        FollowChange::Lift { prefix, image } => {
+            return change_quarantine(tx, prefix, image, GateChange::Lift { prefix: prefix.clone(), image: *image });
+        }
+        FollowChange::Bar { repo, digests } => {
+            // An inventory of this cluster lists purges with their repositories.
+            tx.repo_or_new(repo)?;
+            digests.iter().take(ITEMS_PER_CHANGE).try_for_each(|digest| hub::note_purge(tx, repo, *digest, true))?;
+        }
+        FollowChange::Readmit { repo, digests } => readmit(tx, repo, digests)?,
+        FollowChange::Move(moves) => return move_tags(tx, moves),
+        FollowChange::DeleteTag { repo, tag } => return delete::tag(tx, repo, tag, UPSTREAM_AUTHOR),
+        FollowChange::DeleteManifest { repo, digest } => return delete::manifest(tx, repo, digest, 0, UPSTREAM_AUTHOR),
+        FollowChange::ConfirmPulls(images) => {
+            for image in images.iter().take(ITEMS_PER_CHANGE) {
+                tx.delete(Family::Sys, site::pulled_key(&row.prefix, image));
+            }
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+fn change_quarantine(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    image: &Digest,
+    change: GateChange,
+) -> Result<Outcome, ViewError> {
+    let is_own = |row: &QuarantineRow| row.prefix == *prefix && row.image == *image && row.by != UPSTREAM_AUTHOR;
+    if quarantines_of(tx.view(), image)?.iter().any(is_own) {
+        return Ok(Outcome::Done);
+    }
+    gate::change(tx, &GateCommand { change, expected: None, by: UPSTREAM_AUTHOR.to_owned() })
+}
+
+fn readmit(tx: &mut ApplyTransaction<'_>, name: &RepoName, digests: &[Digest]) -> Result<(), ViewError> {
+    let repo = tx.repo_or_new(name)?;
+    for digest in digests.iter().take(ITEMS_PER_CHANGE) {
+        hub::forget_purge(tx, name, digest)?;
+        tx.delete(Family::Sys, upstream::deleted_key(repo.id, digest));
+    }
+    hub::revise_images(tx, name).map(drop)
+}
+
+/// A refusal discards the moves before it.
+fn move_tags(tx: &mut ApplyTransaction<'_>, moves: &[FollowedMove]) -> Result<Outcome, ViewError> {
+    if moves.len() > ITEMS_PER_CHANGE {
+        return refused(too_many("tags in a release", ITEMS_PER_CHANGE));
+    }
+    for FollowedMove { repo: name, tag, digest, evidence } in moves {
+        let Some(repo) = query::repo(tx.view(), name)? else { return refused(Refusal::UnknownRepo) };
+        if query::manifest_row(tx.view(), repo.id, digest)?.is_none() {
+            return refused(Refusal::UnknownManifest);
+        }
+        let tags = std::slice::from_ref(tag);
+        let fixed = immutable(tx.view(), (name, repo.id), tags, digest)?;
+        if let Some(refusal) = fixed.or(gate::objection(tx.view(), (name, digest), tags, evidence)?) {
+            return refused(refusal);
+        }
+        tag::point(tx, repo.id, tag, Some(digest), UPSTREAM_AUTHOR)?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Records what a successful command means for the hubs of this cluster.
+pub(super) fn note_command(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<(), ViewError> {
+    match command {
+        Command::DeleteTag { repo, by, .. } | Command::DeleteManifest { repo, by, .. } if by != UPSTREAM_AUTHOR => {
+            compare_again(tx, &repo.into())
+        }
+        Command::Gate(command) => match &command.change {
+            GateChange::Quarantine(QuarantineRow { prefix, .. }) | GateChange::Lift { prefix, .. } => {
+                compare_again(tx, prefix)
+            }
+            _ => Ok(()),
+        },
+        Command::Deletion(command) => match &**command {
+            DeletionCommand::Restore { repo, .. } => compare_again(tx, &repo.into()),
+            DeletionCommand::RecordPulls { pulled, .. } if upstream::revision(tx.view())?.is_some() => {
+                pulled.iter().try_for_each(|place| note_pull(tx, place))
+            }
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    }
+}
+
+/// After a change by a client of the site, its cursor no longer says what it has.
+fn compare_again(tx: &mut ApplyTransaction<'_>, changed: &RepoPrefix) -> Result<(), ViewError> {
+    for row in upstream::upstreams(tx.view())? {
+        if row.follow.is_some() && row.prefix.overlaps(changed) {
+            let progress = FollowProgress { run: 0, done: None, ..site::progress(tx.view(), &row.prefix)? };
+            tx.put(Family::Sys, site::progress_key(&row.prefix), &progress);
+        }
+    }
+    Ok(())
+}
+
+/// Nodes report each image about once a day. The row lasts through restarts while the site is offline.
+fn note_pull(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
+    if let Some(repo) = query::repo_name(tx.view(), place.repo)?
+        && let Some(row) = upstream::upstream_of(tx.view(), &repo)?.filter(|row| row.follow.is_some())
+    {
+        let image = PulledImage { repo, digest: place.digest };
+        tx.put(Family::Sys, site::pulled_key(&row.prefix, &image), &image);
+    }
+    Ok(())
+}

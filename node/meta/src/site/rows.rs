@@ -1,0 +1,196 @@
+//! Rows and commands of hubs and sites. All require level 4.
+
+use crate::events::EventId;
+use crate::gate::{QuarantineRow, TagEvidence};
+use crate::id::PrincipalId;
+use crate::policy::RepoPrefix;
+use crate::tag_pattern::TagPattern;
+use portolan_oci::{Digest, RepoName, Tag};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Orders the changes of a hub. The upper bits are the cluster time, so it can be compared with the move of a tag.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Revision(u64);
+
+impl Revision {
+    const COUNTER_BITS: u32 = 16;
+
+    #[must_use]
+    pub fn next(self, now_ms: u64) -> Self {
+        Self((self.0 + 1).max(now_ms << Self::COUNTER_BITS))
+    }
+
+    #[must_use]
+    pub const fn at_ms(self) -> u64 {
+        self.0 >> Self::COUNTER_BITS
+    }
+}
+
+/// A state of a hub. It never expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct SiteCursor {
+    /// Changes with each recovery and restore, which may undo changes.
+    pub history: u32,
+    pub revision: Revision,
+}
+
+impl SiteCursor {
+    /// Returns the revision, if this is the state `now` or an earlier one.
+    #[must_use]
+    pub fn within(self, now: Self) -> Option<Revision> {
+        (self.history == now.history && self.revision <= now.revision).then_some(self.revision)
+    }
+}
+
+impl TryFrom<String> for SiteCursor {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let EventId { history, number } = EventId::parse(&text).ok_or("expected the cursor of an inventory")?;
+        Ok(Self { history, revision: Revision(number) })
+    }
+}
+
+impl From<SiteCursor> for String {
+    fn from(SiteCursor { history, revision }: SiteCursor) -> Self {
+        EventId { history, number: revision.0 }.to_string()
+    }
+}
+
+/// The last changes at and below a prefix. So a waiting site costs a few reads, however many repositories it has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrefixRevisions {
+    /// Of tags, attached manifests and purges.
+    pub images: Revision,
+    pub quarantines_within: Revision,
+    /// Of the quarantines with exactly this prefix.
+    pub own_quarantines: Revision,
+}
+
+/// A manifest that was purged, and not pushed again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PurgedRow {
+    pub digest: Digest,
+    pub revision: Revision,
+    /// Whether the hub of this cluster has ordered it. Then no hold applies, and the hub can take it back.
+    pub is_from_hub: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SiteName {
+    pub principal: PrincipalId,
+    pub prefix: RepoPrefix,
+}
+
+/// A report of a site. Empty fields are omitted, so that a thousand fit into a log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteStatement {
+    pub name: SiteName,
+    /// The id of its own cluster.
+    pub cluster: String,
+    pub version: String,
+    /// It has carried out this state, except for `lacking`.
+    pub done: Option<SiteCursor>,
+    /// When it last had nothing to do.
+    pub current_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub only: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tags: Option<TagPattern>,
+    /// As `REPO:TAG`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacking: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_busy: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// A site as its hub knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteRow {
+    pub last: SiteStatement,
+    pub seen_ms: u64,
+    /// Since when its reports have an error.
+    pub failing_ms: Option<u64>,
+    /// The last two times at which another cluster has reported under this name, the earlier one first.
+    pub replaced_ms: [u64; 2],
+}
+
+/// A change of the list of sites.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HubCommand {
+    Record(Vec<SiteStatement>),
+    /// Removes the sites of a principal, until they report again.
+    Remove(PrincipalId),
+}
+
+/// The origin of the images of a hub.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HubIdentity {
+    pub cluster: String,
+    /// The ids of its own caches in the prefix. The removal of one deletes images that nobody has meant to delete.
+    pub caches: BTreeSet<u64>,
+}
+
+/// How far a site has followed its hub since the last `upstream set`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowProgress {
+    /// Log index at which the present follower has begun. Changes of other ones are refused.
+    pub run: u64,
+    pub hub: Option<HubIdentity>,
+    /// The last state that is carried out in full.
+    pub done: Option<SiteCursor>,
+    /// When the hub last had nothing to add.
+    pub current_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PulledImage {
+    pub repo: RepoName,
+    pub digest: Digest,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowedMove {
+    pub repo: RepoName,
+    pub tag: Tag,
+    pub digest: Digest,
+    pub evidence: TagEvidence,
+}
+
+/// A step with which a site follows its hub.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FollowChange {
+    Record(FollowProgress),
+    /// Has no effect if an operator of the site has ordered the same one.
+    Quarantine(QuarantineRow),
+    Lift {
+        prefix: RepoPrefix,
+        image: Digest,
+    },
+    /// Records purges of the hub, so that these manifests are not fetched.
+    Bar {
+        repo: RepoName,
+        digests: Vec<Digest>,
+    },
+    /// Ends that.
+    Readmit {
+        repo: RepoName,
+        digests: Vec<Digest>,
+    },
+    /// Moves all tags or none.
+    Move(Vec<FollowedMove>),
+    DeleteTag {
+        repo: RepoName,
+        tag: Tag,
+    },
+    DeleteManifest {
+        repo: RepoName,
+        digest: Digest,
+    },
+    /// Removes pulls that the hub has received.
+    ConfirmPulls(Vec<PulledImage>),
+}

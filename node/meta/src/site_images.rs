@@ -1,0 +1,121 @@
+//! The manifests and tags that a site gets together with an image.
+
+use crate::deletion::{active_parents, attached_tag, attached_tag_stem};
+use crate::family::Family;
+use crate::id::RepoId;
+use crate::key;
+use crate::manifest_tree::for_each_group;
+use crate::query::{self, list};
+use crate::row::{ChildKind, TagEntry, TagRow};
+use crate::tag_pattern::TagPattern;
+use crate::view::{View, ViewError};
+use portolan_oci::{Digest, RepoName, Tag};
+use serde::de::IgnoredAny;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of manifests that a walk visits. A site refuses a larger image.
+const MAX_MANIFESTS: usize = 8_192;
+const TAGS_PER_READ: usize = 1_024;
+
+/// The signatures, SBOMs and other referrers of an image, of its platforms, and of these referrers.
+#[derive(Debug, Default)]
+pub struct ImageAttachments {
+    pub manifests: BTreeSet<Digest>,
+    /// The tags `sha256-…` by which some of them refer.
+    pub tags: BTreeMap<Tag, TagRow>,
+    /// Size of the blobs, with those of the image.
+    pub bytes: u64,
+    /// The last push of a manifest or such a tag.
+    pub changed_ms: u64,
+}
+
+pub fn attachments(view: &dyn View, repo: RepoId, image: Digest) -> Result<ImageAttachments, ViewError> {
+    let (mut found, mut seen, mut open) = (ImageAttachments::default(), BTreeSet::from([image]), vec![image]);
+    let mut blobs = BTreeMap::new();
+    while let Some(digest) = open.pop().filter(|_| seen.len() <= MAX_MANIFESTS) {
+        let Some(row) = query::manifest_row(view, repo, &digest)? else { continue };
+        found.changed_ms = found.changed_ms.max(row.at_ms);
+        let referrer = |rest: &[u8], _: IgnoredAny| Some(key::split_digest(rest)?.0);
+        let mut next = list(view, Family::Referrers, &key::referrers(repo, &digest), None, MAX_MANIFESTS, referrer)?;
+        for (tag, row) in attached_tags(view, repo, &digest)? {
+            next.push(row.digest);
+            found.changed_ms = found.changed_ms.max(row.at_ms);
+            found.tags.insert(tag, row);
+        }
+        found.manifests.extend(&next);
+        for_each_group(view, repo, &digest, row, |children| {
+            for child in children {
+                match child.kind {
+                    ChildKind::Manifest => next.push(child.digest),
+                    ChildKind::Blob => _ = blobs.insert(child.digest, child.size),
+                }
+            }
+            true
+        })?;
+        open.extend(next.into_iter().filter(|digest| seen.insert(*digest)));
+    }
+    Ok(ImageAttachments { bytes: blobs.into_values().fold(0, u64::saturating_add), ..found })
+}
+
+fn attached_tags(view: &dyn View, repo: RepoId, image: &Digest) -> Result<Vec<TagEntry>, ViewError> {
+    let Some(stem) = attached_tag_stem(image) else { return Ok(Vec::new()) };
+    let entry = |rest: &[u8], row| Some((format!("{stem}{}", std::str::from_utf8(rest).ok()?).parse().ok()?, row));
+    let mut tags: Vec<TagEntry> = list(view, Family::Tags, &key::tag(repo, &stem), None, TAGS_PER_READ, entry)?;
+    tags.retain(|(tag, _)| attached_tag(tag).is_some());
+    Ok(tags)
+}
+
+/// Returns the tags of images that a pattern selects. It ends early once it has more than `limit`.
+pub fn tags_in(
+    view: &dyn View,
+    repo: RepoId,
+    pattern: Option<&TagPattern>,
+    limit: usize,
+) -> Result<Vec<TagEntry>, ViewError> {
+    let (mut found, mut after) = (Vec::new(), None);
+    while found.len() <= limit {
+        let entry = |rest: &[u8], row| Some((std::str::from_utf8(rest).ok()?.parse().ok()?, row));
+        let page: Vec<TagEntry> = list(view, Family::Tags, &key::tags(repo), after.as_deref(), TAGS_PER_READ, entry)?;
+        let Some((last, _)) = page.last() else { break };
+        after = Some(key::tag(repo, last));
+        found.extend(page.into_iter().filter(|(tag, _)| attached_tag(tag).is_none() && matches(pattern, tag)));
+    }
+    Ok(found)
+}
+
+fn matches(pattern: Option<&TagPattern>, tag: &Tag) -> bool {
+    pattern.is_none_or(|pattern| pattern.matches(tag))
+}
+
+/// Whether a pattern selects a tag, or the stored image to which that is attached.
+pub fn is_selected_tag(
+    view: &dyn View,
+    repo: &RepoName,
+    pattern: Option<&TagPattern>,
+    tag: &Tag,
+) -> Result<bool, ViewError> {
+    attached_tag(tag).map_or(Ok(matches(pattern, tag)), |image| is_selected_image(view, repo, pattern, image))
+}
+
+/// Whether a stored manifest has a selected tag, or belongs to an image with one.
+pub fn is_selected_image(
+    view: &dyn View,
+    repo: &RepoName,
+    pattern: Option<&TagPattern>,
+    manifest: Digest,
+) -> Result<bool, ViewError> {
+    let Some(repo) = query::repo(view, repo)? else { return Ok(false) };
+    let (mut seen, mut open) = (BTreeSet::from([manifest]), vec![manifest]);
+    while let Some(digest) = open.pop().filter(|_| seen.len() <= MAX_MANIFESTS) {
+        let Some(row) = query::manifest_row(view, repo.id, &digest)? else { continue };
+        let mut owners = active_parents(view, ChildKind::Manifest, &digest, repo.id, MAX_MANIFESTS)?;
+        for (tag, _) in query::tags_of(view, repo.id, &digest, TAGS_PER_READ)? {
+            match attached_tag(&tag) {
+                None if matches(pattern, &tag) => return Ok(true),
+                image => owners.extend(image),
+            }
+        }
+        open.extend(owners.into_iter().chain(row.subject).filter(|owner| seen.insert(*owner)));
+    }
+    Ok(false)
+}

@@ -1,0 +1,150 @@
+//! Requests that wait for a change. One task wakes them at most once a second, and equal ones share their response.
+
+use crate::inventory::InventorySelection;
+use crate::telemetry;
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use lru::LruCache;
+use parking_lot::Mutex;
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::site::{self, Revision};
+use portolan_meta::view::{View, ViewError};
+use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::inventory::Inventory;
+use portolan_registry_content::services::ContentServices;
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+const WAKE_INTERVAL: Duration = Duration::from_secs(1);
+/// Bounds how often a busy log is examined.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const SHARED_RESPONSES: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
+/// Bounds the memory, and leaves the other slots of long reads to people.
+const CONCURRENT_READS: usize = 2;
+
+/// An [`Inventory`] as JSON in gzip.
+#[derive(Clone)]
+pub struct CompressedInventory(pub Bytes);
+
+impl CompressedInventory {
+    fn of(inventory: &Inventory) -> Self {
+        let json = serde_json::to_vec(inventory).expect("an inventory has only texts and numbers");
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        Self(encoder.write_all(&json).and_then(|()| encoder.finish()).expect("memory accepts all writes").into())
+    }
+
+    /// The JSON, for a client that does not accept gzip.
+    #[must_use]
+    pub fn decompressed(&self) -> Bytes {
+        let mut json = Vec::new();
+        GzDecoder::new(&self.0[..]).read_to_end(&mut json).expect("this process has compressed it");
+        json.into()
+    }
+}
+
+#[derive(Clone)]
+struct SharedInventory {
+    /// The last revision of the cluster in its snapshot.
+    as_of: Revision,
+    caches: BTreeSet<u64>,
+    has_changes: bool,
+    body: CompressedInventory,
+}
+
+/// Locked during a read.
+type InventorySlot = tokio::sync::Mutex<Option<SharedInventory>>;
+
+pub(crate) struct InventoryWaits {
+    node: Arc<ContentServices>,
+    leaving: CancellationToken,
+    published: watch::Sender<Revision>,
+    shared: Mutex<LruCache<InventorySelection, Arc<InventorySlot>>>,
+    reads: Semaphore,
+}
+
+impl InventoryWaits {
+    pub(crate) fn new(node: &Arc<ContentServices>, leaving: &CancellationToken) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            leaving: leaving.clone(),
+            published: watch::Sender::default(),
+            shared: Mutex::new(LruCache::new(SHARED_RESPONSES)),
+            reads: Semaphore::new(CONCURRENT_READS),
+        })
+    }
+
+    /// A step of the task that wakes the requests.
+    pub(crate) async fn publish(self: Arc<Self>) -> Result<Duration, RegistryError> {
+        let mut applied = self.node.layers.consensus.applied();
+        applied.mark_unchanged();
+        let last = self.node.state.reader.local().read(last_revision)?;
+        if self.published.send_if_modified(|known| std::mem::replace(known, last) != last) {
+            return Ok(WAKE_INTERVAL);
+        }
+        Ok(if applied.changed().await.is_ok() { CHECK_INTERVAL } else { WAKE_INTERVAL })
+    }
+
+    /// Returns as soon as the selection has changed. The caller has made a barrier.
+    pub(crate) async fn next(
+        &self,
+        selection: &InventorySelection,
+        wait: Duration,
+    ) -> Result<CompressedInventory, RegistryError> {
+        let (reader, deadline) = (&self.node.state.reader, Instant::now() + wait);
+        let mut published = self.published.subscribe();
+        let cursor = || reader.local().read(|view| site::cursor(view, &selection.prefix));
+        let now = cursor()?;
+        if let Some(mut seen) = selection.after.and_then(|after| after.within(now)).filter(|_| !wait.is_zero()) {
+            loop {
+                let last = *published.borrow_and_update();
+                if last > seen && cursor()?.revision > seen {
+                    let inventory = self.shared(selection, last).await?;
+                    if inventory.has_changes {
+                        return Ok(inventory.body);
+                    }
+                    seen = inventory.as_of;
+                }
+                let woken = self.leaving.run_until_cancelled(timeout_at(deadline, published.changed())).await;
+                if !matches!(woken, Some(Ok(_))) {
+                    break;
+                }
+            }
+            // A node that was cut off meanwhile must not say that nothing has changed.
+            reader.linearizable().await?;
+        }
+        Ok(self.shared(selection, cursor()?.revision).await?.body)
+    }
+
+    /// Returns an inventory that has at least this revision.
+    async fn shared(&self, selection: &InventorySelection, needed: Revision) -> Result<SharedInventory, RegistryError> {
+        let state = self.node.state.reader.local();
+        let caches = state.read(|view| selection.caches(view))?;
+        let slot = Arc::clone(self.shared.lock().get_or_insert_ref(selection, Arc::default));
+        let mut slot = slot.lock_owned().await;
+        if let Some(known) = slot.as_ref().filter(|known| known.as_of >= needed && known.caches == caches) {
+            return Ok(known.clone());
+        }
+        let (_permit, selection) = (self.reads.acquire().await, selection.clone());
+        // The read holds the lock, so its result is kept even if this client leaves.
+        let read = move |view: &dyn View| {
+            let inventory = selection.read(view)?;
+            let has_changes = inventory.quarantines.is_some() || !inventory.repositories.is_empty();
+            telemetry::inventories().increment(has_changes.into());
+            let (as_of, body) = (last_revision(view)?, CompressedInventory::of(&inventory));
+            Ok(slot.insert(SharedInventory { as_of, caches: inventory.caches, has_changes, body }).clone())
+        };
+        self.node.state.long_reads.run(move || state.read(read)).await?
+    }
+}
+
+fn last_revision(view: &dyn View) -> Result<Revision, ViewError> {
+    Ok(site::cursor(view, &RepoPrefix::default())?.revision)
+}
