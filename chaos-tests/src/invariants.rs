@@ -30,6 +30,7 @@
 //! | [`usage_is_accurate`] | P9: the reported size of the repositories is that of their images |
 //! | [`no_plain_text`] | encryption: no file on an encrypted disk has pushed bytes |
 //! | [`releases_are_gated`] | P13: exactly the signed images without a critical finding are released |
+//! | [`sites_converge`] | P14: a site has whole releases, and in the end those of its hub |
 //! | [`status_is_truthful`] | P9: the status names each node and prefix whose clients have failed for a minute |
 //! | [`no_election`] | P6: load and lost packets alone cause no election |
 //!
@@ -65,6 +66,7 @@ pub mod restored_is_complete;
 pub mod retry_after;
 pub mod revoked_is_refused;
 pub mod right_bytes;
+pub mod sites_converge;
 pub mod stale_is_marked;
 pub mod status_is_truthful;
 pub mod tags_linearizable;
@@ -117,6 +119,7 @@ pub const ALL: &[&dyn Invariant] = &[
     &events_delivered::EventsDelivered,
     &no_plain_text::NoPlainText,
     &releases_are_gated::ReleasesAreGated,
+    &sites_converge::SitesConverge,
     &status_is_truthful::StatusIsTruthful,
     &no_election::NoElection,
 ];

@@ -8,6 +8,7 @@ mod deliveries;
 mod director;
 mod expected;
 mod final_state;
+mod fleet;
 mod folder;
 mod garbage;
 mod histories;
@@ -95,12 +96,12 @@ pub async fn run_on(
     options: &RunOptions,
 ) -> crate::Result<CompletedRun> {
     let length = options.length.unwrap_or(scenario.length);
-    let began_unix = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let version = testbed::version(cluster).await?;
+    let run = describe_start(cluster, scenario, options).await?;
     set_up_repositories(cluster, scenario).await?;
     let webhook = if scenario.webhook { Some(deliveries::RunWebhook::set(cluster).await?) } else { None };
     let bucket = if scenario.bucket { Some(RunBucket::set(cluster).await?) } else { None };
     let mut pipeline = if scenario.pipeline { Some(RunPipeline::start(cluster, scenario).await?) } else { None };
+    let mut fleet = if scenario.site { Some(fleet::RunFleet::start(cluster, options.seed).await?) } else { None };
     let clock = Clock::default();
     let (file, robot) = (Some(options.folder.join(folder::HISTORY)), add_robot(cluster).await?);
     let plan = Plan { seed: options.seed, clock, file, robot, ..scenario.plan.clone() };
@@ -136,6 +137,9 @@ pub async fn run_on(
     if let Some(pipeline) = &mut pipeline {
         evidence.final_state.releases = pipeline.finish().await?;
     }
+    if let Some(fleet) = &mut fleet {
+        evidence.final_state.followed = fleet.finish().await?;
+    }
     if !options.expected.are_in(&evidence) {
         final_state::collect(&mut evidence, &world, &run_content, scenario, &options.expected).await?;
     }
@@ -145,18 +149,19 @@ pub async fn run_on(
     let observations = watcher.stop().await?;
     (evidence.samples, evidence.voters) = (observations.samples, observations.voters);
     evidence.statuses = observations.statuses;
-    let run = Run {
+    write_report(Run { length: load_end, leaders: observations.leaders, ..run }, evidence, options).await
+}
+
+async fn describe_start(cluster: &Cluster, scenario: &Scenario, options: &RunOptions) -> crate::Result<Run> {
+    Ok(Run {
         scenario: scenario.name.to_owned(),
         seed: options.seed,
         topology: scenario.topology(),
-        began_unix,
-        length: load_end,
-        version,
+        began_unix: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
+        version: testbed::version(cluster).await?,
         command: options.command.clone(),
-        leaders: observations.leaders,
         ..Run::default()
-    };
-    write_report(run, evidence, options).await
+    })
 }
 
 async fn write_report(run: Run, evidence: Evidence, options: &RunOptions) -> crate::Result<CompletedRun> {

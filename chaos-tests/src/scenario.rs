@@ -93,6 +93,8 @@ pub struct Scenario {
     pub encrypted: Option<&'static str>,
     /// Whether a pipeline pulls through a cache, and releases images through a gate. It needs loopback and `trivy`.
     pub pipeline: bool,
+    /// Whether a site follows the cluster over a link that fails. It needs loopback.
+    pub site: bool,
     /// Environment variables of every node.
     pub settings: Vec<(&'static str, String)>,
     /// Settings of repository prefixes for the admin API, in addition to those of the plan.
@@ -129,6 +131,7 @@ impl Scenario {
             encryption: false,
             encrypted: None,
             pipeline: false,
+            site: false,
             settings: vec![
                 ("PORTOLAN_CLUSTER_SNAPSHOT_LOG_BYTES", (512 << 10).to_string()),
                 ("PORTOLAN_UPLOADS_SESSION_TTL_MS", SESSION_TTL_MS.to_string()),

@@ -131,6 +131,7 @@ fn processes() -> crate::Result<Scenario> {
     let mut scenario =
         Scenario::loopback("processes", "killed, paused and restarted nodes, little memory, wrong clocks");
     scenario.webhook = true;
+    scenario.site = true;
     scenario.clocks = true;
     scenario.commit_early();
     scenario.faults = pool(

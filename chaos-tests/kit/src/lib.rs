@@ -14,6 +14,7 @@
 //!   [`state_hash`] compares their metadata; [`samples`] searches files for pushed bytes;
 //! - [`forget`] is a disk that loses unsynced data, and [`tmpfs`] mounts small disks;
 //! - [`sickness`] stalls the syncs of a single node, or cuts it off;
+//! - [`site`] is a cluster that follows another one over a link that can fail;
 //! - [`allocations`] counts the allocations of nodes;
 //! - [`wan`] emulates a WAN between network namespaces, and [`geo`] runs a cluster on it;
 //! - [`balancer`] runs haproxy in front of a cluster, [`otlp`] collects the traces of the nodes, and [`faulty_server`]
@@ -51,6 +52,7 @@ pub mod samples;
 mod seed;
 mod shim;
 pub mod sickness;
+pub mod site;
 pub mod state_hash;
 pub mod study;
 pub mod tmpfs;

@@ -107,15 +107,22 @@ pub struct FeedEntry {
     pub image: String,
 }
 
-/// The results of the release pipeline.
+/// The results of the release pipeline, or of the releases to a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Releases {
-    /// Number of images on which the gate has decided.
+    /// Number of images on which the gate has decided, or of releases.
     pub decided: usize,
     /// Wrong answers, and steps that did not succeed in time.
     pub failures: Vec<String>,
     /// Digests of the blobs that the pipeline has caused: images, signatures, SBOMs and the database.
     pub blobs: BTreeSet<String>,
+}
+
+impl Releases {
+    pub(super) fn violations(&self, invariant: &'static str, evidence: &Evidence) -> Vec<Violation> {
+        let at = evidence.last_end();
+        self.failures.iter().map(|failure| Violation { at, ..Violation::new(invariant, failure.clone(), []) }).collect()
+    }
 }
 
 /// The state after all faults have ended.
@@ -156,6 +163,9 @@ pub struct FinalState {
     /// Empty if the scenario has no pipeline.
     #[serde(default)]
     pub releases: Releases,
+    /// Empty if the scenario has no site.
+    #[serde(default)]
+    pub followed: Releases,
     /// Number of files that were searched for pushed bytes. 0 if the scenario has no encryption.
     #[serde(default)]
     pub searched_files: usize,

@@ -19,8 +19,6 @@ impl Invariant for ReleasesAreGated {
     }
 
     fn check(&self, evidence: &Evidence) -> Vec<Violation> {
-        let at = evidence.last_end();
-        let failures = evidence.final_state.releases.failures.iter();
-        failures.map(|failure| Violation { at, ..Violation::new(self.name(), failure.clone(), []) }).collect()
+        evidence.final_state.releases.violations(self.name(), evidence)
     }
 }

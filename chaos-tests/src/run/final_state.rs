@@ -65,7 +65,7 @@ pub(super) async fn collect(
         let settled = settled.await.into_iter();
         let unsettled = settled.filter_map(|(node, settled)| Some((node, settled.err()?.to_string())));
         evidence.final_state.leftovers.extend(unsettled);
-        let released = &evidence.final_state.releases.blobs;
+        let released = &evidence.final_state.releases.blobs | &evidence.final_state.followed.blobs;
         let is_known = |digest: &str| run_content.get(digest).is_some() || released.contains(digest);
         evidence.final_state.leftovers.extend(leftovers::find(cluster, &remaining, &is_known, timeout()).await?);
     }

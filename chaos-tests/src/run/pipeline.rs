@@ -51,6 +51,7 @@ impl RunPipeline {
         nodes[0].push("tools/trivy-db", "2", &database).await?;
         // The layers of the clients are not archives.
         let mut enable = vec!["scan", "enable", "--database", "tools/trivy-db:2", "--exclude", CACHED];
+        enable.extend(["--exclude", "builds", "--exclude", "fleet"]);
         enable.extend(repos.iter().flat_map(|repo| ["--exclude", repo.as_str()]));
         cluster.command(0, &enable).await?;
 
@@ -165,7 +166,7 @@ impl Pipeline {
     }
 }
 
-async fn retry<T, E: std::fmt::Display, F: Future<Output = std::result::Result<T, E>>>(
+pub(super) async fn retry<T, E: std::fmt::Display, F: Future<Output = std::result::Result<T, E>>>(
     step: &str,
     attempt: impl Fn() -> F,
 ) -> Result<T> {

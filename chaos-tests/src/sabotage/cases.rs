@@ -27,6 +27,7 @@ pub fn cases() -> Result<Vec<SabotageCase>> {
         early_commits()?,
         leases()?,
         events()?,
+        sites()?,
         durability()?,
         bytes()?,
         cleanup()?,
@@ -459,5 +460,17 @@ fn events() -> Result<Vec<SabotageCase>> {
     Ok(vec![
         case("cursor-before-delivery", "sabotage-cursor", "a webhook skips failed events", &[])?,
         case("replicated-without-check", "sabotage-replicated", "images are announced too early", &kills)?,
+    ])
+}
+
+fn sites() -> Result<Vec<SabotageCase>> {
+    let case = |name, scenario, about| -> Result<SabotageCase> {
+        let mut scenario = Scenario { site: true, ..short(scenario, about, Mix::writes(), &[])? };
+        scenario.plan.pause = CALM;
+        Ok(SabotageCase { name, scenario, detected_by: &["sites_converge"] })
+    };
+    Ok(vec![
+        case("move-before-complete", "sabotage-incomplete", "a site moves tags without their blobs")?,
+        case("skip-revision", "sabotage-revision", "a hub does not list deleted tags")?,
     ])
 }

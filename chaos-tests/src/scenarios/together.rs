@@ -41,6 +41,7 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
         encryption: true,
         encrypted: Some("all"),
         pipeline: true,
+        site: true,
         plan: Plan {
             mix: Mix::deletes(),
             repos: 10,

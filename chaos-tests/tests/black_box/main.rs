@@ -66,6 +66,7 @@ mod shipped;
 mod sick_nodes;
 mod sign_in;
 mod signed;
+mod sites;
 mod snapshot;
 mod start;
 mod streaming;

@@ -114,6 +114,8 @@ mod detects {
         barrier_without_votes "barrier-without-votes",
         cursor_before_delivery "cursor-before-delivery",
         replicated_without_check "replicated-without-check",
+        move_before_complete "move-before-complete",
+        skip_revision "skip-revision",
         skip_fsync "skip-fsync",
         ack_before_copies "ack-before-copies",
         forget_edges "forget-edges",

@@ -8,6 +8,7 @@ use super::link::Link;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -53,6 +54,8 @@ impl From<Link> for Faults {
 pub struct Proxy {
     address: SocketAddr,
     faults: watch::Sender<Faults>,
+    target: watch::Sender<SocketAddr>,
+    forwarded: Arc<AtomicU64>,
     accepting: JoinHandle<()>,
 }
 
@@ -73,8 +76,9 @@ impl Proxy {
         let listener = TcpListener::bind(listen).await?;
         let address = listener.local_addr()?;
         let (faults, changes) = watch::channel(faults);
-        let accepting = tokio::spawn(accept(listener, target, changes));
-        Ok(Self { address, faults, accepting })
+        let (target, forwarded) = (watch::Sender::new(target), Arc::default());
+        let accepting = tokio::spawn(accept(listener, target.subscribe(), changes, Arc::clone(&forwarded)));
+        Ok(Self { address, faults, target, forwarded, accepting })
     }
 
     /// Address of the proxy.
@@ -86,6 +90,17 @@ impl Proxy {
     /// Changes the faults from the next block on.
     pub fn set(&self, faults: Faults) {
         self.faults.send_replace(faults);
+    }
+
+    /// Leads new connections to another server.
+    pub fn redirect(&self, target: SocketAddr) {
+        self.target.send_replace(target);
+    }
+
+    /// The number of bytes that it has forwarded, in both directions.
+    #[must_use]
+    pub fn forwarded(&self) -> u64 {
+        self.forwarded.load(Ordering::Relaxed)
     }
 
     /// The current faults.
@@ -102,7 +117,12 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(listener: TcpListener, target: SocketAddr, faults: watch::Receiver<Faults>) {
+async fn accept(
+    listener: TcpListener,
+    target: watch::Receiver<SocketAddr>,
+    faults: watch::Receiver<Faults>,
+    count: Arc<AtomicU64>,
+) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -110,7 +130,7 @@ async fn accept(listener: TcpListener, target: SocketAddr, faults: watch::Receiv
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
                 let Ok((client, _)) = accepted else { continue };
                 if !faults.borrow().cut {
-                    connections.spawn(connection(client, target, faults.clone()));
+                    connections.spawn(connection(client, *target.borrow(), faults.clone(), Arc::clone(&count)));
                 }
             }
         }
@@ -118,7 +138,7 @@ async fn accept(listener: TcpListener, target: SocketAddr, faults: watch::Receiv
 }
 
 /// Forwards a connection until both directions have ended, one has failed, or the link is cut.
-async fn connection(client: TcpStream, target: SocketAddr, mut faults: watch::Receiver<Faults>) {
+async fn connection(client: TcpStream, target: SocketAddr, mut faults: watch::Receiver<Faults>, count: Arc<AtomicU64>) {
     let opening = faults.borrow().delay * 2;
     tokio::time::sleep(opening).await;
     let Ok(server) = TcpStream::connect(target).await else { return };
@@ -129,7 +149,7 @@ async fn connection(client: TcpStream, target: SocketAddr, mut faults: watch::Re
     let (server_read, server_write) = server.into_split();
     let (there, back) = (faults.clone(), faults.clone());
     tokio::select! {
-        _ended = async { tokio::try_join!(forward(client_read, server_write, there), forward(server_read, client_write, back)) } => {}
+        _ended = async { tokio::try_join!(forward(client_read, server_write, there, &count), forward(server_read, client_write, back, &count)) } => {}
         _cut = faults.wait_for(|faults| faults.cut) => {}
     }
 }
@@ -141,10 +161,16 @@ struct Block {
 }
 
 /// Forwards one direction: a reader assigns the time of arrival to each block, and a writer waits for it.
-async fn forward(read: OwnedReadHalf, write: OwnedWriteHalf, faults: watch::Receiver<Faults>) -> io::Result<()> {
+async fn forward(
+    read: OwnedReadHalf,
+    write: OwnedWriteHalf,
+    faults: watch::Receiver<Faults>,
+    count: &AtomicU64,
+) -> io::Result<()> {
     // The semaphore limits the number of bytes. The limit of the channel is only reached with blocks of one byte.
     let (sender, receiver) = mpsc::channel(64 * 1024);
-    tokio::try_join!(read_blocks(read, sender, faults.clone()), write_blocks(write, receiver, faults)).map(|_| ())
+    tokio::try_join!(read_blocks(read, sender, faults.clone()), write_blocks(write, receiver, faults, count))
+        .map(|_| ())
 }
 
 async fn read_blocks(
@@ -179,6 +205,7 @@ async fn write_blocks(
     mut write: OwnedWriteHalf,
     mut receiver: mpsc::Receiver<Block>,
     mut faults: watch::Receiver<Faults>,
+    count: &AtomicU64,
 ) -> io::Result<()> {
     while let Some(block) = receiver.recv().await {
         tokio::time::sleep_until(block.due).await;
@@ -186,6 +213,7 @@ async fn write_blocks(
             return Ok(());
         }
         write.write_all(&block.bytes).await?;
+        count.fetch_add(block.bytes.len() as u64, Ordering::Relaxed);
     }
     write.shutdown().await
 }

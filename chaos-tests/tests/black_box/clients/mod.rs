@@ -21,6 +21,7 @@ mod regctl;
 mod scanning;
 mod shared;
 mod signing;
+mod sites;
 pub(crate) mod skopeo;
 mod stats;
 mod tap;

@@ -29,6 +29,7 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
         "docs/reads.md",
         "docs/routing.md",
         "docs/upstreams.md",
+        "docs/sites.md",
         "docs/object-storage.md",
         "docs/events.md",
         "docs/metrics.md",
@@ -130,7 +131,7 @@ pub(super) const PROGRAMS: [(&str, &str); 3] = [
 const SIGN_IN: &str = "it needs an identity provider; the tests `sign_in` start the providers";
 
 /// First words of commands that these tests do not run, with the reason and the place where they run.
-pub(super) const ELSEWHERE: [(&str, &str); 38] = [
+pub(super) const ELSEWHERE: [(&str, &str); 39] = [
     ("cargo test", "deploy/test.sh unit runs the same tests"),
     ("cargo clippy", "deploy/test.sh lint runs it"),
     ("cargo nextest", "it runs these tests"),
@@ -161,6 +162,7 @@ pub(super) const ELSEWHERE: [(&str, &str); 38] = [
         "the cluster of the pages has no CA of its own; the test `clients::mirrors` runs it",
     ),
     ("portolan webhook", "it needs a receiver; the tests `clients::webhooks` start some"),
+    ("portolan site ls --image", "it needs a site; the tests `sites` start one"),
     ("portolan upstream", "it needs another registry; the tests `clients::upstreams` start one"),
     ("portolan storage set", "it needs a bucket; the tests `buckets` start MinIO"),
     ("portolan cluster encryption set", "the nodes need a master key; the tests `encryption` give them one"),

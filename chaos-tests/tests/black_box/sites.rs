@@ -1,0 +1,98 @@
+//! Sites and their hub, each a real cluster.
+
+mod downloads;
+mod failures;
+mod following;
+mod reports;
+
+use portolan_test_kit::Result;
+use portolan_test_kit::client::Registry;
+use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::image::Image;
+use portolan_test_kit::site::{CAUGHT_UP_WITHIN, Site, eventually, served_tags};
+use serde_json::Value;
+
+const APP: &str = "fleet/app";
+const WEB: &str = "fleet/web";
+
+/// A hub that enforces roles, and its site `ship`.
+struct Fleet {
+    hub: Cluster,
+    admin: Registry,
+    site: Site,
+}
+
+impl Fleet {
+    async fn start(arguments: &[&str]) -> Result<Self> {
+        Self::of(Cluster::start(Options { access: true, ..Site::one_node() }).await?, Site::one_node(), arguments).await
+    }
+
+    async fn of(hub: Cluster, site: Options, arguments: &[&str]) -> Result<Self> {
+        let site = Site::start(&hub, "ship", site, arguments).await?;
+        Ok(Self { admin: hub.admin_registry(0, CAUGHT_UP_WITHIN), hub, site })
+    }
+
+    async fn at_hub(&self, line: &str) -> Result<String> {
+        run(&self.hub, line).await
+    }
+
+    async fn at_site(&self, line: &str) -> Result<String> {
+        run(&self.site.cluster, line).await
+    }
+
+    async fn push(&self, repo: &str, tag: &str, bytes: usize) -> Result<Image> {
+        let image = Image::seeded(rand::random(), &[bytes]);
+        self.admin.push(repo, tag, &image).await?;
+        Ok(image)
+    }
+
+    /// Pushes a small image to [`APP`], and waits until the site has it.
+    async fn deliver(&self, tag: &str) -> Result<Image> {
+        let image = self.push(APP, tag, 1_000).await?;
+        self.wait_listed(&format!("?image={APP}:{tag}"), |site| site["has_image"] == true).await?;
+        Ok(image)
+    }
+
+    async fn wait_listed(&self, query: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<()> {
+        eventually("a state in the list of sites", async || {
+            let list: Value = self.admin.get(&format!("/api/v1/sites{query}")).await?.json().await?;
+            if is_wanted(&list["sites"][0]) { Ok(()) } else { Err(list.to_string().into()) }
+        })
+        .await
+    }
+
+    async fn wait_current(&self) -> Result<()> {
+        self.wait_listed("", |site| site["state"] == "current").await
+    }
+
+    async fn tags(&self, repo: &str) -> Result<Vec<String>> {
+        Ok(served_tags(&self.site.client, repo).await?.into_keys().collect())
+    }
+
+    /// The bytes of blobs that the site has received since its start.
+    async fn fetched(&self) -> Result<f64> {
+        Ok(self.site.cluster.metrics(0).await?.sum("portolan_upstream_bytes_total"))
+    }
+
+    async fn wait_fetched(&self, bytes: f64) -> Result<()> {
+        eventually("a download", async || Ok((self.fetched().await? >= bytes).then_some(()).ok_or("too few bytes")?))
+            .await
+    }
+}
+
+async fn run(cluster: &Cluster, line: &str) -> Result<String> {
+    cluster.command(0, &Vec::from_iter(line.split(' '))).await
+}
+
+fn has_error(report: &Value, words: &str) -> bool {
+    report["error"].as_str().is_some_and(|error| error.contains(words))
+}
+
+/// Waits for the status of a digest of [`APP`].
+async fn wait_status(site: &Site, image: &Image, wanted: u16) -> Result<()> {
+    eventually("the status of a manifest", async || {
+        let status = site.client.get(&format!("/v2/{APP}/manifests/{}", image.manifest.digest)).await?.status();
+        if status == wanted { Ok(()) } else { Err(format!("{status} instead of {wanted}").into()) }
+    })
+    .await
+}

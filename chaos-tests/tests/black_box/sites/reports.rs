@@ -1,0 +1,79 @@
+//! What a hub knows about its sites, and what it shows them.
+
+use super::{APP, Fleet, has_error};
+use portolan_test_kit::Result;
+use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::site::{FLEET, Site, eventually};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pull_at_an_offline_site_counts_at_the_hub_but_a_fetch_does_not() -> Result<()> {
+    let mut fleet = Fleet::start(&[]).await?;
+    // Nodes report their pulls more often with a short rule.
+    fleet.hub.set_lifecycle(0, "other", &json!({"retention": ["expire * unused 8s"]})).await?;
+    let (pulled, _) = (fleet.deliver("pulled").await?, fleet.deliver("fetched").await?);
+    fleet.site.set_offline(true);
+    fleet.site.client.pull_and_compare(APP, "pulled", &pulled).await?;
+    let is_pulled = async |cluster: &Cluster, tag: &str| -> Result<bool> {
+        let path = format!("quarantine?image={APP}:{tag}&dry_run=true");
+        let (_, preview) = cluster.request(0, Method::PUT, &path, Some(&json!({"reason": "a look"}))).await?;
+        Ok(serde_json::from_str::<Value>(&preview)?["images"][0]["pulled_at"].is_string())
+    };
+    let wait_pulled = async |cluster: &Cluster| {
+        eventually("the pull", async || Ok(is_pulled(cluster, "pulled").await?.then_some(()).ok_or("none")?)).await
+    };
+    wait_pulled(&fleet.site.cluster).await?;
+    fleet.site.crash().await?;
+    fleet.site.set_offline(false);
+    wait_pulled(&fleet.hub).await?;
+    assert!(!is_pulled(&fleet.hub, "fetched").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_inventory_needs_the_whole_prefix_and_two_sites_cannot_pass_for_one() -> Result<()> {
+    let fleet = Fleet::start(&["--only", "app"]).await?;
+    fleet.deliver("v1").await?;
+    let robot = fleet.hub.registry(0).with_login("twin", &fleet.hub.add_robot(0, "twin", APP, "reader").await?);
+    let ask = async |body: Value| robot.admin(Method::POST, "inventory", Some(&body)).await;
+    for prefix in ["", FLEET, "fleet/web"] {
+        assert_eq!(ask(json!({ "prefix": prefix })).await?.status(), 403, "{prefix}");
+    }
+    let first: Value = ask(json!({"prefix": APP, "of_a_later_version": 1})).await?.json().await?;
+    assert_eq!([&first["complete"], &first["repositories"][0]["tags"][0]["tag"]], [&json!(true), &json!("v1")]);
+    fleet.push("fleet/web", "v1", 100).await?;
+    fleet.at_hub("site ls").await?;
+    let next: Value = ask(json!({"prefix": APP, "after": first["cursor"], "wait": 1})).await?.json().await?;
+    assert_eq!([&next["cursor"], &next["repositories"]], [&first["cursor"], &json!([])]);
+    assert_eq!(ask(json!({"prefix": APP, "report": {"pulled": vec!["x"; 1_025]}})).await?.status(), 400);
+
+    fleet.site.set_offline(true);
+    fleet.at_hub("site rm ship").await?;
+    eventually("two clusters", async || {
+        for cluster in ["one", "other"] {
+            ask(json!({"prefix": APP, "report": {"cluster": cluster, "done": first["cursor"]}})).await?;
+        }
+        let list: Value = robot.get("/api/v1/sites?image=fleet/app:v1").await?.json().await?;
+        let is_shown = has_error(&list["sites"][0], "several clusters") && list["sites"][0]["has_image"] == false;
+        if is_shown { Ok(()) } else { Err(list.to_string().into()) }
+    })
+    .await?;
+    eventually("a warning", async || {
+        let status = fleet.admin.get("/api/v1/cluster").await?.text().await?;
+        if status.contains("site_failing") { Ok(()) } else { Err(status.into()) }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_console_lists_the_sites_and_a_node_without_a_leader_lists_nothing() -> Result<()> {
+    let mut fleet = Fleet::of(Cluster::start(Options::patient()).await?, Site::one_node(), &[]).await?;
+    fleet.deliver("v1").await?;
+    let page = fleet.admin.get("/ui/sites?q=fleet/app:v1").await?.text().await?;
+    assert!(page.contains("ship") && page.contains("sites with the image: 1 of 1"), "{page}");
+    fleet.hub.kill(1).await?;
+    fleet.hub.kill(2).await?;
+    assert_eq!(fleet.admin.admin(Method::POST, "inventory", Some(&json!({"prefix": FLEET}))).await?.status(), 503);
+    Ok(())
+}
