@@ -1,10 +1,10 @@
 //! Benchmarks of complete processes, measured from the outside. They do not import code of the node.
 //!
-//! There are seven programs: `portolan-bench` measures a cluster (start, memory, transfer, failover, bucket),
+//! There are eight programs: `portolan-bench` measures a cluster (start, memory, transfer, failover, bucket),
 //! `portolan-compare` compares Portolan with other registries and nginx under the same load, `portolan-geo` measures
 //! replication and pulls across regions, `portolan-members` measures joins and removals of nodes, `portolan-access`
-//! measures access control, `portolan-deletion` measures the deletion of images, and `portolan-recovery` measures
-//! backups and restorations. Reading order:
+//! measures access control, `portolan-deletion` measures the deletion of images, `portolan-recovery` measures
+//! backups and restorations, and `portolan-sites` measures a hub. Reading order:
 //!
 //! - [`report`]: collects and prints results;
 //! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
@@ -15,7 +15,8 @@
 //! - [`members`]: the scenarios of `portolan-members`;
 //! - [`access`]: the scenarios of `portolan-access`;
 //! - [`deletion`]: the scenarios of `portolan-deletion`;
-//! - [`recovery`]: the scenarios of `portolan-recovery`. The last six programs write the same page.
+//! - [`recovery`]: the scenarios of `portolan-recovery`. The last six programs write the same page;
+//! - [`sites`]: the phases of `portolan-sites`.
 //!
 //! `portolan-test-kit` starts the clusters, emulates the WAN and draws the charts.
 
@@ -32,5 +33,6 @@ pub mod peer;
 pub mod recovery;
 pub mod report;
 pub mod scenario;
+pub mod sites;
 pub mod token;
 pub mod transfer;
