@@ -89,6 +89,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/meta/archive", "portolan-meta-archive", &["meta"]),
     imports("node/keyring", "portolan-keyring", &["durable", "meta"]),
     imports("node/cipher", "portolan-cipher", &["meta", "keyring"]),
+    imports("node/delta", "portolan-delta", &[]),
     // Only tests import it.
     imports("node/signing/fixtures", "portolan-signing-fixtures", &["oci"]),
     imports("node/signing", "portolan-signing", &["units", "pem", "oci", "meta"]).and(&["signing-fixtures"]),

@@ -10,7 +10,7 @@ struct Engine {
     folders: &'static [&'static str],
 }
 
-const ENGINES: [Engine; 10] = [
+const ENGINES: [Engine; 11] = [
     Engine { name: "rocksdb", folders: &["node/store"] },
     Engine { name: "openraft", folders: &["node/consensus"] },
     Engine { name: "axum", folders: &["node/api", "node/api/console"] },
@@ -20,6 +20,7 @@ const ENGINES: [Engine; 10] = [
     Engine { name: "tracing-opentelemetry", folders: &["node/trace"] },
     Engine { name: "ldap3", folders: &["node/directory"] },
     Engine { name: "argon2", folders: &["node/auth"] },
+    Engine { name: "zstd", folders: &["node/delta"] },
     // Outside `https`, only tests use it.
     Engine {
         name: "reqwest",
