@@ -13,7 +13,7 @@ impl<'a> BitReader<'a> {
         Self { bytes, position: 0 }
     }
 
-    /// Returns at least 57 bits. A match with all its extra bits has at most 48.
+    /// Returns at least 57 bits.
     #[inline]
     pub(crate) fn peek(&self) -> u64 {
         word_at(self.bytes, self.position / 8) >> (self.position % 8)

@@ -3,6 +3,9 @@
 use crate::bits::BitReader;
 
 pub(crate) const END_OF_BLOCK: usize = 256;
+/// The values of the lengths 3 and 258, which follow those of the literals.
+pub(crate) const SHORTEST_MATCH: u16 = 257;
+pub(crate) const LONGEST_MATCH: u16 = 512;
 const MAX_CODE_BITS: usize = 15;
 const TABLE_BITS: usize = 11;
 
@@ -14,12 +17,12 @@ pub(crate) struct SymbolRange {
 }
 
 impl SymbolRange {
-    pub(crate) fn single(symbol: usize) -> Option<Self> {
+    fn single(symbol: usize) -> Option<Self> {
         Some(Self { first: symbol as u16, extra_bits: 0 })
     }
 
     /// Literals and the end of a block stand for themselves, and the lengths 3 to 258 are the values 257 to 512.
-    pub(crate) fn literal_or_length(symbol: usize) -> Option<Self> {
+    fn literal_or_length(symbol: usize) -> Option<Self> {
         match symbol {
             0..265 => Self::single(symbol),
             265..285 => {
@@ -32,7 +35,7 @@ impl SymbolRange {
         }
     }
 
-    pub(crate) fn distance(symbol: usize) -> Option<Self> {
+    fn distance(symbol: usize) -> Option<Self> {
         match symbol {
             0..4 => Self::single(symbol + 1),
             4..30 => {
@@ -55,7 +58,7 @@ pub(crate) struct HuffmanCode {
 }
 
 /// Assigns the canonical codes, in the order of the symbols. Encoders write incomplete codes, so those are valid.
-pub(crate) fn assign_codes(lengths: &[u8], range: fn(usize) -> Option<SymbolRange>) -> Option<Vec<HuffmanCode>> {
+fn assign_codes(lengths: &[u8], range: fn(usize) -> Option<SymbolRange>) -> Option<Vec<HuffmanCode>> {
     let mut counts = [0_u32; MAX_CODE_BITS + 1];
     for length in lengths {
         counts[usize::from(*length)] += 1;
@@ -76,22 +79,14 @@ pub(crate) fn assign_codes(lengths: &[u8], range: fn(usize) -> Option<SymbolRang
     Some(codes)
 }
 
-/// A decoded symbol. Within a table, an entry without bits has the start of a secondary table in `first`.
+/// An entry without bits has the start of a secondary table in `first`.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct HuffmanEntry {
-    pub(crate) first: u16,
+#[repr(align(4))]
+struct HuffmanEntry {
+    first: u16,
     code_bits: u8,
     /// With the extra bits.
-    pub(crate) total_bits: u8,
-}
-
-impl HuffmanEntry {
-    /// `bits` begin with the code.
-    #[inline]
-    pub(crate) fn value(self, bits: u64) -> usize {
-        let extra = (bits & !(u64::MAX << (self.total_bits % 64))) >> (self.code_bits % 64);
-        usize::from(self.first) + usize::from(extra as u16)
-    }
+    total_bits: u8,
 }
 
 /// Decodes short codes with one lookup, and long ones with two.
@@ -111,7 +106,7 @@ impl HuffmanTable {
             let entry = HuffmanEntry { first: range.first, code_bits: length, total_bits: length + range.extra_bits };
             let (bits, length) = (usize::from(bits), usize::from(length));
             if length <= TABLE_BITS {
-                primary[bits..].iter_mut().step_by(1 << length).for_each(|slot| *slot = entry);
+                fill_slots(&mut *primary, bits, length, entry);
                 continue;
             }
             let link = &mut primary[bits % (1 << TABLE_BITS)];
@@ -119,20 +114,56 @@ impl HuffmanTable {
                 link.first = secondary.len() as u16;
                 secondary.extend(EMPTY);
             }
-            let slots = &mut secondary[usize::from(link.first)..][bits >> TABLE_BITS..EMPTY.len()];
-            slots.iter_mut().step_by(1 << (length - TABLE_BITS)).for_each(|slot| *slot = entry);
+            let slots = &mut secondary[usize::from(link.first)..][..EMPTY.len()];
+            fill_slots(slots, bits >> TABLE_BITS, length - TABLE_BITS, entry);
         }
         Self { primary, secondary }
     }
 
-    #[inline]
-    pub(crate) fn decode(&self, bits: u64) -> Option<HuffmanEntry> {
-        let entry = self.primary[bits as usize % (1 << TABLE_BITS)];
+    #[inline(always)]
+    fn decode(&self, bits: u64) -> Option<&HuffmanEntry> {
+        let entry = &self.primary[bits as usize % (1 << TABLE_BITS)];
         if entry.total_bits > 0 {
             return Some(entry);
         }
         let index = usize::from(entry.first) + ((bits as usize % (1 << MAX_CODE_BITS)) >> TABLE_BITS);
-        self.secondary.get(index).copied().filter(|entry| entry.total_bits > 0)
+        self.secondary.get(index).filter(|entry| entry.total_bits > 0)
+    }
+}
+
+/// Sets each slot whose index ends with these `length` bits.
+fn fill_slots(slots: &mut [HuffmanEntry], mut bits: usize, length: usize, entry: HuffmanEntry) {
+    while let Some(slot) = slots.get_mut(bits) {
+        *slot = entry;
+        bits += 1 << length;
+    }
+}
+
+pub(crate) struct DecodedSymbol {
+    /// The value without the extra bits.
+    pub(crate) first: u16,
+    pub(crate) value: u16,
+}
+
+pub(crate) struct SymbolReader<'a> {
+    pub(crate) reader: BitReader<'a>,
+    /// The next 29 bits or more. With them, the lookup of a symbol does not wait for a load from the input.
+    ahead: u64,
+}
+
+impl<'a> SymbolReader<'a> {
+    pub(crate) fn new(reader: BitReader<'a>) -> Self {
+        Self { reader, ahead: reader.peek() }
+    }
+
+    /// Nothing here can overflow, and checks would cost time for each symbol.
+    #[inline(always)]
+    pub(crate) fn read(&mut self, table: &HuffmanTable) -> Option<DecodedSymbol> {
+        let HuffmanEntry { first, code_bits, total_bits } = *table.decode(self.ahead)?;
+        let extra = (self.ahead & !u64::MAX.wrapping_shl(total_bits.into())).wrapping_shr(code_bits.into());
+        self.ahead = self.reader.peek().wrapping_shr(total_bits.into());
+        self.reader.position = self.reader.position.wrapping_add(total_bits.into());
+        Some(DecodedSymbol { first, value: first.wrapping_add(extra as u16) })
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) struct WindowIndex {
 
 impl WindowIndex {
     /// Adds the tokens that have entered the window.
+    #[inline(never)]
     pub(crate) fn update(&mut self, window: &[u8], start: usize) {
         if self.slots.is_empty() {
             self.slots = vec![0; (2 * window.len() / STRIDE).next_power_of_two().min(MAX_SLOTS)];

@@ -8,6 +8,8 @@ use crate::index::{KEY_BYTES, WindowIndex};
 const COMPARED_BYTES: usize = 256;
 /// A new copy costs an instruction, so its offset must match this many bytes more.
 const MIN_GAIN_BYTES: usize = 8;
+/// An extension that has fallen this far below its best score rarely recovers.
+const MAX_LOSS: i32 = 64;
 
 /// The tokens `start..end` resemble those of the window at `start + offset`.
 #[derive(Clone, Copy, Default)]
@@ -18,6 +20,7 @@ pub(crate) struct WindowCopy {
 }
 
 /// Returns copies in order. They are not empty and do not overlap.
+#[inline(never)]
 pub(crate) fn find_copies(tokens: &[u8], window: &[u8], index: &WindowIndex) -> Vec<WindowCopy> {
     let mut matcher = CopyMatcher { tokens, window, current: WindowCopy::default(), copies: Vec::new() };
     let mut at = 0;
@@ -30,7 +33,7 @@ pub(crate) fn find_copies(tokens: &[u8], window: &[u8], index: &WindowIndex) -> 
         } else if let Some(found) = index.find(key).and_then(|found| matcher.better_offset(at, found)) {
             matcher.begin_copy(at, found);
         } else {
-            at += 1;
+            at += step(at - matcher.current.end);
             continue;
         }
         at += common_prefix(&tokens[at..], matcher.source(at, matcher.current.offset));
@@ -38,6 +41,12 @@ pub(crate) fn find_copies(tokens: &[u8], window: &[u8], index: &WindowIndex) -> 
     }
     matcher.end_copy(matcher.extended_end(tokens.len()));
     matcher.copies
+}
+
+/// Skips positions within new content, because each lookup is a cache miss. An odd step still meets the index, which
+/// has every eighth position, and the extension of a copy recovers the skipped bytes.
+fn step(unmatched_bytes: usize) -> usize {
+    (unmatched_bytes / 128).min(15) | 1
 }
 
 struct CopyMatcher<'a> {
@@ -104,6 +113,8 @@ fn best_length(scores: impl Iterator<Item = i32>) -> usize {
         sum += score;
         if sum > best {
             (best, length) = (sum, index + 1);
+        } else if sum < best - MAX_LOSS {
+            break;
         }
     }
     length

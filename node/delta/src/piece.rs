@@ -74,7 +74,7 @@ impl<'a> RunWriter<'a> {
         self.length
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push_literal(&mut self, literal: u8) {
         self.buffer[self.length] = literal;
         self.length += 1;
@@ -86,7 +86,7 @@ impl<'a> RunWriter<'a> {
     }
 
     /// `length` is that of the match minus 3.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push_match(&mut self, length: u8, distance: u16) {
         let run = self.length - self.run_start - 1;
         if run < 0x80 {

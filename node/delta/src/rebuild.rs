@@ -1,7 +1,7 @@
 //! Rebuilds the bytes of a piece from its tokens and framing. Both are untrusted: `None` means that they are invalid.
 
 use crate::bits::{BitReader, BitWriter};
-use crate::huffman::{BlockCodes, END_OF_BLOCK, HuffmanCode};
+use crate::huffman::{BlockCodes, END_OF_BLOCK, HuffmanCode, LONGEST_MATCH, SHORTEST_MATCH};
 use crate::piece::FramingKind;
 use crate::varint;
 
@@ -81,7 +81,7 @@ impl EncodedSymbol {
 
 struct SymbolEncoder {
     /// Literals, the end of the block, and lengths. One without a code yields no bits, which the checksum reveals.
-    values: [EncodedSymbol; 513],
+    values: [EncodedSymbol; LONGEST_MATCH as usize + 1],
     distances: [Option<HuffmanCode>; 32],
 }
 
@@ -111,7 +111,7 @@ impl SymbolEncoder {
             }
             count -= literals.len() + 1;
             let (length, distance) = runs.take_match()?;
-            self.values[257 + usize::from(length)].write(writer)?;
+            self.values[usize::from(SHORTEST_MATCH) + usize::from(length)].write(writer)?;
             EncodedSymbol::new(self.distances[distance_symbol(distance)]?, distance).write(writer)?;
         }
     }

@@ -4,7 +4,7 @@
 
 use crate::bits::BitReader;
 use crate::error::DeltaError;
-use crate::huffman::{BlockCodes, END_OF_BLOCK, HuffmanTable};
+use crate::huffman::{BlockCodes, END_OF_BLOCK, HuffmanTable, LONGEST_MATCH, SHORTEST_MATCH, SymbolReader};
 use crate::piece::{BlobPiece, FramingKind, MAX_GZIP_HEADER_BYTES, MAX_PIECE_BYTES, PIECE_BYTES, RunWriter};
 use std::io::Read;
 
@@ -201,36 +201,36 @@ impl PieceParser<'_, '_> {
         Some(GzipElement::Symbols)
     }
 
+    #[inline(never)]
     fn parse_symbols(&mut self) -> Option<GzipElement> {
         let tables = self.state.tables.as_ref()?;
         let end = 8 * self.limit.min(self.reader.bytes.len());
+        // Local copies stay in registers.
+        let mut symbols = SymbolReader::new(self.reader);
+        let mut tokens = std::mem::take(&mut self.tokens);
         let mut count = 0;
-        loop {
-            let bits = self.reader.peek();
-            let entry = tables.literals_and_lengths.decode(bits)?;
-            self.reader.position += usize::from(entry.total_bits);
-            if let Ok(literal) = u8::try_from(entry.first) {
-                self.tokens.push_literal(literal);
-            } else if usize::from(entry.first) == END_OF_BLOCK {
-                FramingKind::LastSymbols.write(self.framing, count);
-                return Some(self.after_block());
+        let kind = loop {
+            let Some(symbol) = symbols.read(&tables.literals_and_lengths) else { break None };
+            if let Ok(literal) = u8::try_from(symbol.first) {
+                tokens.push_literal(literal);
+            } else if usize::from(symbol.first) == END_OF_BLOCK {
+                break Some(FramingKind::LastSymbols);
+            } else if symbol.value == LONGEST_MATCH && symbol.first != LONGEST_MATCH {
+                // This length has two encodings, and a token stands for the one without extra bits.
+                break None;
             } else {
-                let length = entry.value(bits);
-                // The length 258 has two encodings, and a token stands for the one without extra bits.
-                if length == 512 && entry.first != 512 {
-                    return None;
-                }
-                let bits = bits >> (entry.total_bits % 64);
-                let distance = tables.distances.decode(bits)?;
-                self.reader.position += usize::from(distance.total_bits);
-                self.tokens.push_match((length - 257) as u8, distance.value(bits) as u16);
+                let Some(distance) = symbols.read(&tables.distances) else { break None };
+                tokens.push_match(symbol.value.wrapping_sub(SHORTEST_MATCH) as u8, distance.value);
             }
             count += 1;
-            if self.reader.position >= end || self.tokens.len() >= self.limit {
-                FramingKind::Symbols.write(self.framing, count);
-                return Some(GzipElement::Symbols);
+            if symbols.reader.position >= end || tokens.len() >= self.limit {
+                break Some(FramingKind::Symbols);
             }
-        }
+        };
+        self.reader = symbols.reader;
+        self.tokens = tokens;
+        kind?.write(self.framing, count);
+        Some(if matches!(kind?, FramingKind::LastSymbols) { self.after_block() } else { GzipElement::Symbols })
     }
 
     fn after_block(&self) -> GzipElement {
