@@ -46,7 +46,6 @@ fn partial_word_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 /// Writes into a buffer, and returns `None` when less than eight bytes of it are free.
-#[derive(Default)]
 pub(crate) struct BitWriter<'a> {
     buffer: &'a mut [u8],
     /// In bits.
@@ -74,6 +73,11 @@ impl<'a> BitWriter<'a> {
     /// Writes the first `count` bits of `bytes`.
     pub(crate) fn copy(&mut self, bytes: &[u8], count: usize) -> Option<()> {
         let mut reader = BitReader::new(bytes);
+        if self.position.is_multiple_of(8) {
+            self.buffer.get_mut(self.position / 8..)?.get_mut(..count / 8)?.copy_from_slice(bytes.get(..count / 8)?);
+            reader.position = count - count % 8;
+            self.position += reader.position;
+        }
         while reader.position < count {
             let step = (count - reader.position).min(56);
             self.write(reader.read(step) as u64, step)?;

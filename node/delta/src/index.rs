@@ -21,7 +21,6 @@ pub(crate) struct WindowIndex {
 
 impl WindowIndex {
     /// Adds the tokens that have entered the window.
-    #[inline(never)]
     pub(crate) fn update(&mut self, window: &[u8], start: usize) {
         if self.slots.is_empty() {
             self.slots = vec![0; (2 * window.len() / STRIDE).next_power_of_two().min(MAX_SLOTS)];
@@ -41,6 +40,17 @@ impl WindowIndex {
         let (slot, check) = self.hash(key);
         let entry = self.slots[slot] ^ check;
         (entry <= POSITION_MASK).then(|| (entry as usize * STRIDE).wrapping_sub(self.window_start) % WINDOW_BYTES)
+    }
+
+    /// Loads the slots for the next keys into the cache, and returns how many bytes they cover. In such a short loop,
+    /// the processor waits for all cache misses at the same time.
+    pub(crate) fn prefetch(&self, tokens: &[u8], step: usize) -> usize {
+        let mut slots = [0; 64];
+        for (slot, key) in slots.iter_mut().zip(tokens.windows(KEY_BYTES).step_by(step)) {
+            *slot = self.hash(key).0;
+        }
+        std::hint::black_box(slots.iter().fold(0, |sum, slot| sum ^ self.slots[*slot]));
+        (slots.len() - 1) * step
     }
 
     #[inline]

@@ -24,6 +24,7 @@ pub(crate) struct WindowCopy {
 pub(crate) fn find_copies(tokens: &[u8], window: &[u8], index: &WindowIndex) -> Vec<WindowCopy> {
     let mut matcher = CopyMatcher { tokens, window, current: WindowCopy::default(), copies: Vec::new() };
     let mut at = 0;
+    let mut prefetched = 0;
     while let Some(key) = tokens.get(at..at + KEY_BYTES) {
         let offset = matcher.current.offset;
         if matcher.source(at, offset).starts_with(key) {
@@ -33,7 +34,12 @@ pub(crate) fn find_copies(tokens: &[u8], window: &[u8], index: &WindowIndex) -> 
         } else if let Some(found) = index.find(key).and_then(|found| matcher.better_offset(at, found)) {
             matcher.begin_copy(at, found);
         } else {
-            at += step(at - matcher.current.end);
+            let unmatched_bytes = at - matcher.current.end;
+            let step = step(unmatched_bytes);
+            if at >= prefetched && unmatched_bytes >= KEY_BYTES {
+                prefetched = at + index.prefetch(&tokens[at..], step);
+            }
+            at += step;
             continue;
         }
         at += common_prefix(&tokens[at..], matcher.source(at, matcher.current.offset));

@@ -35,7 +35,6 @@ pub(crate) fn rebuild(mut tokens: &[u8], mut framing: &[u8], length: usize) -> O
     is_complete.then_some(bytes)
 }
 
-#[derive(Clone, Copy)]
 struct RunReader<'a> {
     tokens: &'a [u8],
     /// The rest of the current run.
@@ -111,8 +110,10 @@ impl SymbolEncoder {
             }
             count -= literals.len() + 1;
             let (length, distance) = runs.take_match()?;
-            self.values[usize::from(SHORTEST_MATCH) + usize::from(length)].write(writer)?;
-            EncodedSymbol::new(self.distances[distance_symbol(distance)]?, distance).write(writer)?;
+            let length = self.values[usize::from(SHORTEST_MATCH) + usize::from(length)];
+            let distance = EncodedSymbol::new(self.distances[distance_symbol(distance)]?, distance);
+            let bits = u64::from(length.bits) | u64::from(distance.bits) << length.count;
+            writer.write(bits, usize::from(length.count) + usize::from(distance.count))?;
         }
     }
 }
