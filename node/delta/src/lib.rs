@@ -34,6 +34,8 @@ mod piece;
 mod probe;
 mod rebuild;
 mod segment;
+#[cfg(test)]
+mod tests;
 mod tokenizer;
 mod varint;
 mod window;
