@@ -12,6 +12,7 @@ use std::io::{self, Cursor, Read, Write};
 
 const MIB: usize = 1 << 20;
 const GZIP_HEADER: &[u8] = &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
+const RECORDED_BASE: &[u8] = include_bytes!("../tests/format-1/base.gz");
 
 struct FailingSource;
 
@@ -294,14 +295,22 @@ fn the_probe_chooses_the_first_of_the_most_similar_candidates() {
 
 /// Never record these files again: released nodes send such deltas. Each segment follows its length.
 #[test]
-fn recorded_deltas_of_format_1_keep_decoding() {
-    let check = |blob: &[u8], base: &[u8], mut delta: &[u8]| {
-        let segments = std::iter::from_fn(|| varint::read(&mut delta).and_then(|length| delta.split_off(..length)));
-        decode(blob, base, &segments.map(<[u8]>::to_vec).collect::<Vec<_>>()).unwrap();
-    };
-    let base = include_bytes!("../tests/format-1/base.gz");
-    let blob = include_bytes!("../tests/format-1/blob.gz");
-    check(blob, base, include_bytes!("../tests/format-1/short.delta"));
-    // This one copies across the ends of the pieces of its base.
-    check(&base.repeat(400), &base.repeat(400), include_bytes!("../tests/format-1/long.delta"));
+fn a_recorded_delta_of_format_1_keeps_decoding() {
+    let mut delta = include_bytes!("../tests/format-1/blob.delta").as_slice();
+    let segments = std::iter::from_fn(|| varint::read(&mut delta).and_then(|length| delta.split_off(..length)));
+    let segments: Vec<_> = segments.map(<[u8]>::to_vec).collect();
+    decode(include_bytes!("../tests/format-1/blob.gz"), RECORDED_BASE, &segments).unwrap();
+}
+
+/// The pieces of this base end at each of the three limits.
+#[test]
+fn the_tokens_of_a_long_base_stay_those_of_format_1() {
+    let empty_blocks = member_of_bits(&("010 0000000".repeat(MIB / 2) + "110 0000000"));
+    let base = [RECORDED_BASE.repeat(400), empty_blocks, vec![1; 2 * MIB]].concat();
+    let mut tokenizer = BlobTokenizer::new(base.as_slice());
+    let mut checksum = 0;
+    while let Some(tokens) = tokenizer.next_tokens().unwrap() {
+        checksum = crc32c::crc32c_append(checksum, tokens);
+    }
+    assert_eq!(checksum, 1335674476);
 }
