@@ -391,6 +391,17 @@ groups:
             commits its finished copies (portolan_replication_unconfirmed).
           runbook: docs/troubleshooting.md#missing-copies
 
+      - alert: PortolanWrongDelta
+        expr: sum by (instance) (increase(portolan_replication_deltas_total{outcome="wrong"}[15m])) > 0
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} rebuilt wrong bytes from a delta."
+          description: >-
+            The node discarded them, and fetched the layer itself. An earlier layer is probably damaged on either side:
+            run `portolan scrub --now`.
+          runbook: docs/deltas.md#see-the-effect
+
       - alert: PortolanWrongBytes
         expr: sum by (instance, peer) (increase(portolan_replication_wrong_bytes_total[15m])) > 0
         for: 0m

@@ -6,7 +6,7 @@ use crate::status::{from_status, to_status};
 use bytes::Bytes;
 use futures::stream::{BoxStream, once, unfold};
 use futures::{Stream, StreamExt};
-use portolan_proto::v1::{BlobChunk, BlobFrame, BlobHeader, blob_frame::Frame};
+use portolan_proto::v1::{BlobChunk, BlobFrame, BlobHeader, Waiting, blob_frame::Frame};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Status;
@@ -22,12 +22,14 @@ struct BlobFrameWriter {
     chunk: usize,
     /// Number of chunks so far.
     sent: u64,
+    sends_waits: bool,
 }
 
 impl BlobFrameWriter {
-    async fn next(&mut self) -> Option<Result<BlobChunk, PeerError>> {
+    async fn next(&mut self) -> Option<Result<Frame, PeerError>> {
         while self.rest.is_empty() {
             match self.source.next().await? {
+                Ok(bytes) if bytes.is_empty() && self.sends_waits => return Some(Ok(Frame::Waiting(Waiting {}))),
                 Ok(bytes) => self.rest = bytes,
                 Err(error) => return Some(Err(error)),
             }
@@ -41,7 +43,7 @@ impl BlobFrameWriter {
         let chunk = BlobChunk { offset: self.offset, crc32c: crc32c::crc32c(&bytes), bytes };
         self.offset += chunk.bytes.len() as u64;
         self.sent += 1;
-        Some(Ok(chunk))
+        Some(Ok(Frame::Chunk(chunk)))
     }
 }
 
@@ -52,12 +54,23 @@ pub(crate) fn frames(
     offset: u64,
     chunk: usize,
 ) -> impl Stream<Item = Result<BlobFrame, Status>> + Send + 'static {
+    frames_with_waits(blob, offset, chunk, false)
+}
+
+/// Like [`frames`]. With `sends_waits`, the empty items of the source reach the receiver.
+pub(crate) fn frames_with_waits(
+    blob: RemoteBlob,
+    offset: u64,
+    chunk: usize,
+    sends_waits: bool,
+) -> impl Stream<Item = Result<BlobFrame, Status>> + Send + 'static {
     let header = BlobFrame { frame: Some(Frame::Header(BlobHeader { size: blob.size })) };
-    let writer = BlobFrameWriter { source: blob.stream, rest: Bytes::new(), offset, chunk: chunk.max(1), sent: 0 };
+    let writer =
+        BlobFrameWriter { source: blob.stream, rest: Bytes::new(), offset, chunk: chunk.max(1), sent: 0, sends_waits };
     let chunks = unfold(Some(writer), |state| async move {
         let mut writer = state?;
         Some(match writer.next().await? {
-            Ok(chunk) => (Ok(BlobFrame { frame: Some(Frame::Chunk(chunk)) }), Some(writer)),
+            Ok(frame) => (Ok(BlobFrame { frame: Some(frame) }), Some(writer)),
             Err(error) => (Err(to_status(&error)), None),
         })
     });
@@ -129,6 +142,7 @@ impl<S: Stream<Item = Result<BlobFrame, Status>> + Unpin> BlobFrameReader<S> {
         };
         match frame {
             Some(Ok(BlobFrame { frame: Some(Frame::Chunk(chunk)) })) => Some(self.verify(chunk)),
+            Some(Ok(BlobFrame { frame: Some(Frame::Waiting(_)) })) => Some(Ok(Bytes::new())),
             Some(Ok(_)) => Some(Err(PeerError::Malformed("a frame of the blob is not a chunk".to_owned()))),
             Some(Err(status)) => Some(Err(from_status(&status))),
             None if self.next == self.end => None,

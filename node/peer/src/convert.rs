@@ -44,6 +44,7 @@ pub(crate) fn read_to_wire(read: &ReadBlobCall) -> v1::ReadBlobRequest {
         limit: read.limit,
         relay: read.relay == RelayMode::Whole,
         relay_range: read.relay == RelayMode::Range,
+        accepts_waiting: read.relay != RelayMode::Never,
     }
 }
 
@@ -214,6 +215,7 @@ fn load_to_wire(load: NodeLoad) -> v1::NodeLoad {
         fetches: load.fetches,
         uploads: load.uploads,
         disk_free_bytes: load.disk_free_bytes,
+        delta_saved_bytes: load.delta_saved_bytes,
     }
 }
 
@@ -229,6 +231,7 @@ fn load_from_wire(load: v1::NodeLoad) -> NodeLoad {
         fetches: load.fetches,
         uploads: load.uploads,
         disk_free_bytes: load.disk_free_bytes,
+        delta_saved_bytes: load.delta_saved_bytes,
     }
 }
 
@@ -399,6 +402,7 @@ mod tests {
     #[test]
     fn optional_fields_of_a_ping_reply_round_trip() {
         let load = NodeLoad {
+            delta_saved_bytes: 11,
             up_ms: 1,
             requests: 2,
             faults: 3,

@@ -1,6 +1,7 @@
 //! Handlers of the calls. Other crates implement these traits, so that this crate depends on none of them.
 
 use crate::certificate::Newcomer;
+use crate::delta::{DeltaFrames, ReadDeltaCall};
 use crate::error::PeerError;
 use crate::identity::PeerIdentity;
 use crate::message::{
@@ -69,8 +70,17 @@ pub trait ClusterHandler: Send + Sync + 'static {
 /// Serves blobs.
 pub trait BlobHandler: Send + Sync + 'static {
     /// Opens a blob at the requested offset. Items may have any size, and are read only as fast as the caller takes
-    /// them. An offset beyond the end is [`PeerError::Malformed`].
+    /// them. An offset beyond the end is [`PeerError::Malformed`]. An empty item of a relay tells the caller to keep
+    /// waiting.
     fn read_blob(&self, from: PeerIdentity, read: ReadBlobCall) -> HandlerFuture<'_, RemoteBlob>;
+
+    /// Returns the frames of a delta. They end with [`PeerError::NotFound`] if no candidate is a base.
+    ///
+    /// # Errors
+    /// [`PeerError::Malformed`] if this node sends no deltas, which is also the response of an older version.
+    fn read_delta(&self, _call: ReadDeltaCall) -> Result<DeltaFrames, PeerError> {
+        Err(PeerError::Malformed("this node sends no deltas".to_owned()))
+    }
 
     /// Records that a peer received damaged bytes of this blob from this node. Answers before the file is hashed again.
     fn accuse(&self, from: PeerIdentity, digest: Digest) -> HandlerFuture<'_, ()>;

@@ -16,6 +16,7 @@ mod blob_batch;
 pub mod certificate;
 pub mod config;
 mod convert;
+mod delta;
 pub mod detector;
 pub mod error;
 pub mod guard;
@@ -47,6 +48,7 @@ pub mod upload;
 
 pub use certificate::{CommittedKeys, ConnectedPeer, Newcomer};
 pub use config::PeerConfig;
+pub use delta::{DeltaFrame, DeltaFrames, ReadDeltaCall};
 pub use detector::{FailureDetector, ObservedRead, ReadFailure};
 pub use error::PeerError;
 pub use guard::{IdentityTable, IdentityVerifier, check_history};

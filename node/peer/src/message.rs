@@ -259,6 +259,8 @@ pub struct NodeLoad {
     pub uploads: u64,
     /// Free disk space in bytes; `None` if unknown.
     pub disk_free_bytes: Option<u64>,
+    /// Bytes that it did not have to receive because of deltas.
+    pub delta_saved_bytes: u64,
 }
 
 /// Request of a node that may not have an identity yet.

@@ -1,5 +1,6 @@
 //! Client for calls to other nodes.
 
+mod delta;
 mod question;
 mod seeds;
 mod state;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use strum::VariantArray;
 
 /// Values of the label `call`.
-const CALLS: [&str; 24] = [
+const CALLS: [&str; 25] = [
     "accuse",
     "append",
     "blob_sums",
@@ -28,6 +28,7 @@ const CALLS: [&str; 24] = [
     "propose",
     "read_blob",
     "read_checkpoint",
+    "read_delta",
     "read_index",
     "read_many",
     "share_authority",

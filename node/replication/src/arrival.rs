@@ -62,6 +62,12 @@ impl ArrivalPart {
         self.part.len()
     }
 
+    /// Reads its bytes, also those that arrive later.
+    #[must_use]
+    pub fn reader(&self) -> PartReader {
+        self.part.reader()
+    }
+
     pub async fn discard(self) {
         let id = self.part.id().to_owned();
         drop(self.part);

@@ -48,6 +48,21 @@ struct LimiterInputs {
     sharers: u64,
 }
 
+/// The traffic from another region to this node.
+pub(crate) struct IncomingLink {
+    pub(crate) region: String,
+    /// This node's share of the limit of one class, in bytes per second.
+    pub(crate) limit: Option<u64>,
+    /// Of all classes, since the start of this node.
+    pub(crate) received_bytes: u64,
+}
+
+impl LimiterInputs {
+    fn share(&self, from: &str, to: &str, class: TrafficClass) -> Option<u64> {
+        self.limits.limit(from, to, class).map(|limit| (limit / self.sharers.max(1)).max(1))
+    }
+}
+
 impl BandwidthLimiter {
     pub(crate) fn new(config: &ReplicationConfig, region: String, consensus: Arc<Consensus>) -> Arc<Self> {
         let buckets = TokenBuckets { yields: config.yield_bytes_per_second.max(1), pairs: HashMap::new() };
@@ -66,6 +81,15 @@ impl BandwidthLimiter {
         }
     }
 
+    /// Returns the link from the region of a node. Reads the state.
+    pub(crate) fn link(&self, from: NodeId, class: TrafficClass) -> Option<IncomingLink> {
+        let mut known = self.read().ok()?;
+        let (region, inner) = (known.regions.remove(&from)?, self.inner.lock());
+        let buckets = inner.buckets.pairs.get(&region).into_iter().flat_map(HashMap::values);
+        let received_bytes = buckets.map(|bucket| bucket.taken as u64).sum();
+        Some(IncomingLink { limit: known.share(&region, &self.region, class), region, received_bytes })
+    }
+
     fn request(&self, from: NodeId, class: TrafficClass, request: BucketRequest) -> BucketWait {
         let now = Instant::now();
         let mut inner = self.inner.lock();
@@ -78,7 +102,7 @@ impl BandwidthLimiter {
         }
         let LimiterState { known, buckets, .. } = &mut *inner;
         let Some(region) = known.regions.get(&from) else { return BucketWait::default() };
-        let limit = known.limits.limit(region, &self.region, class).map(|limit| (limit / known.sharers.max(1)).max(1));
+        let limit = known.share(region, &self.region, class);
         // Within a region, classes do not compete for a slow link.
         let yields = *region != self.region;
         buckets.request(region, class, request, ClassLimit { limit, yields }, now)

@@ -3,6 +3,18 @@
 use serde::Deserialize;
 use std::time::Duration;
 
+/// When a node receives a layer as its difference from an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DeltaMode {
+    /// On slow or limited links, and from a hub.
+    Auto,
+    /// Also on fast links, unless a push waits for the copy.
+    Always,
+    /// It neither receives nor sends deltas.
+    Never,
+}
+
 /// How much replication may do at the same time, and how long it waits for what.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -97,6 +109,15 @@ pub struct ReplicationConfig {
     pub scrub_interval_ms: u64,
     /// Interval at which a bucket is listed to find missing objects and orphans. A longer write may have to start over.
     pub bucket_list_ms: u64,
+    /// When this node receives layers as deltas: `auto` (on slow or limited links, and from a hub), `always` (to save
+    /// fees) or `never`. With `never`, it also sends none.
+    pub deltas: DeltaMode,
+    /// Rate below which a link between regions counts as slow.
+    pub delta_below_bytes_per_second: u64,
+    /// Deltas that this node encodes, and that it rebuilds, at the same time. Each needs up to 96 MiB.
+    pub delta_jobs: usize,
+    /// Memory in which a hub keeps the deltas for its sites. A delta that does not fit is not offered.
+    pub delta_cache_bytes: u64,
 }
 
 impl Default for ReplicationConfig {
@@ -144,6 +165,10 @@ impl Default for ReplicationConfig {
             scrub_bytes_per_second: 20 << 20,
             scrub_interval_ms: 30 * 24 * 60 * 60 * 1_000,
             bucket_list_ms: 24 * 60 * 60 * 1_000,
+            deltas: DeltaMode::Auto,
+            delta_below_bytes_per_second: 12 << 20,
+            delta_jobs: 4,
+            delta_cache_bytes: 256 << 20,
         }
     }
 }

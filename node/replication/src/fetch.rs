@@ -5,6 +5,7 @@ use crate::cache::BlobCache;
 use crate::chunk_sums::ChunkSumsLookup;
 use crate::config::ReplicationConfig;
 use crate::confirm::{FinishedFile, LocationCommitter};
+use crate::deltas::Deltas;
 use crate::error::BlobOpenError;
 use crate::fill::{FillResult, PartFiller};
 use crate::holders::Holders;
@@ -83,19 +84,19 @@ pub(crate) struct Fetches {
     tasks: TaskTracker,
     stop: CancellationToken,
     pub(crate) arriving: Arc<ArrivingBlobs>,
+    pub(crate) deltas: Arc<Deltas>,
 }
 
 impl Fetches {
     pub(crate) fn new(
         config: &ReplicationConfig,
-        holders: Arc<Holders>,
-        sources: Arc<SourceClient>,
+        deltas: Arc<Deltas>,
         tables: Arc<ChunkSumsLookup>,
         parts: FetchParts,
-        (confirm, cache): (Arc<LocationCommitter>, Arc<BlobCache>),
+        confirm: Arc<LocationCommitter>,
         (tasks, stop): (TaskTracker, CancellationToken),
     ) -> Arc<Self> {
-        let filler = PartFiller::new(config, Arc::clone(&sources), tables, tasks.clone());
+        let filler = PartFiller::new(config, Arc::clone(&deltas.region.sources), tables, tasks.clone());
         Arc::new(Self {
             running: Mutex::default(),
             arriving: Arc::default(),
@@ -104,12 +105,13 @@ impl Fetches {
             max_restarts: config.max_restarts,
             place_wait: config.place_wait(),
             range_keep: Duration::from_millis(config.range_keep_ms),
-            holders,
-            sources,
+            holders: Arc::clone(&deltas.region.holders),
+            sources: Arc::clone(&deltas.region.sources),
             filler,
             parts,
             confirm,
-            cache,
+            cache: Arc::clone(&deltas.region.cache),
+            deltas,
             tasks,
             stop,
         })
@@ -204,6 +206,10 @@ impl Fetches {
     /// Whether a digest has a transfer.
     pub(crate) fn is_running(&self, digest: &Digest) -> bool {
         self.running.lock().contains_key(digest)
+    }
+
+    pub(crate) fn receives_delta(&self, digest: &Digest) -> bool {
+        self.running.lock().get(digest).is_some_and(|fetch| fetch.is_delta.load(Ordering::Relaxed))
     }
 
     /// Returns the present chunks of a running transfer.
@@ -324,11 +330,18 @@ impl Fetches {
             };
             let table = self.filler.table(fetch, &part, trusted).await;
             fetch.begin_attempt(restarts + 1, &part);
+            if restarts == 0 && part.bytes() == 0 && fetch.is_whole() {
+                Box::pin(self.deltas.receive(fetch, &part, &table)).await;
+            }
             let resumed = part.bytes();
+            let measurement = self.deltas.begin_measurement(fetch, resumed);
             let contributors = match self.filler.fill(fetch, &part, table.clone()).await {
                 FillResult::Whole { contributors } => contributors,
                 ended => return self.ended(fetch, part, ended).await,
             };
+            if let Some(measurement) = &measurement {
+                self.deltas.end_measurement(fetch, measurement, &contributors);
+            }
             match self.seal(fetch, part).await {
                 Ok(end) => return end,
                 Err(DigestMismatch) => {

@@ -14,6 +14,7 @@
 //! - `chunk_sums`, `segments`: the checksums of its chunks, and its remaining bytes.
 //! - `parts`, `transfer`, `fill`, `fetch`, `follow`: one transfer of one blob into a growing file, and the readers
 //!   that follow it.
+//! - [`deltas`]: the beginning of a transfer as the difference from an earlier blob.
 //! - `demand`, `steer`: readers of ranges, which a transfer fetches before the rest.
 //! - `passthrough`, `direct`: bytes that are not stored, because the node has no space or must not keep them.
 //!   `read_ahead` limits their memory.
@@ -56,6 +57,7 @@ pub mod config;
 mod confirm;
 mod conversion;
 mod damaged_files;
+pub mod deltas;
 mod demand;
 mod direct;
 mod duplicate;
@@ -111,7 +113,7 @@ mod worker;
 pub use arrival::{ArrivalPart, ArrivingBlob, ArrivingBlobs};
 pub use body::{BlobSource, DirectContent, OpenedBlob};
 pub use buckets::clients::BucketClients;
-pub use config::ReplicationConfig;
+pub use config::{DeltaMode, ReplicationConfig};
 pub use conversion::ConversionBacklog;
 pub use error::{BlobOpenError, BlobReadError, DurabilityError};
 pub use holders::BlobRecord;

@@ -1,6 +1,7 @@
 //! Opens a blob wherever its bytes are: the entry point for pulls.
 
 use crate::body::{BlobSource, OpenedBlob};
+use crate::deltas::SizedBlob;
 use crate::error::{BlobOpenError, BlobReadError};
 use crate::fetch::{FetchReason, Fetches};
 use crate::follow::FollowingReader;
@@ -168,7 +169,10 @@ impl Opener {
         known.can_store &= !self.fetches.cache().is_on() || self.fetches.cache().accepts(known.size);
         // A transfer would wait for the disk, or fail.
         known.can_store &= self.local.blobs.write_fault().is_none();
+        // containerd requests a whole layer as a range from 0, and a transfer of ranges uses no delta.
+        let is_whole = known.can_store && range == (0..known.size);
         if wants_range
+            && !(is_whole && self.fetches.deltas.is_likely(SizedBlob { digest: *digest, size: known.size }).await)
             && self.ranges.can_verify(digest, &range)
             && let Some(body) = self.range(digest, &known, range.clone()).await?
         {

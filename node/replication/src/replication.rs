@@ -12,6 +12,7 @@ use crate::chunk_sums::ChunkSumsLookup;
 use crate::config::ReplicationConfig;
 use crate::confirm::LocationCommitter;
 use crate::conversion::{ConversionBacklog, DiskConversion, follow_settings};
+use crate::deltas::{Deltas, NearbyBlobs};
 use crate::duplicate::DuplicateCheck;
 use crate::durability;
 use crate::erase::BlobEraser;
@@ -71,15 +72,16 @@ fn readers(
     let tables = Arc::new(ChunkSumsLookup::new(buckets(), Arc::clone(&holders), callers, config.open_timeout()));
     let sources = Arc::new(SourceClient::new(config, Arc::clone(&holders), (Arc::clone(peers), buckets()), bandwidth));
     let local = LocalFiles::new(config, me.node.into(), Arc::clone(blobs), Arc::clone(consensus), owner.clone());
-    let fetches = Fetches::new(
-        config,
-        Arc::clone(&holders),
-        Arc::clone(&sources),
-        Arc::clone(&tables),
-        FetchParts::new(blobs),
-        (Arc::clone(confirm), BlobCache::new(&me.region, blobs, consensus)),
-        owner.clone(),
-    );
+    let region = NearbyBlobs {
+        name: me.region.clone(),
+        consensus: Arc::clone(consensus),
+        holders: Arc::clone(&holders),
+        sources: Arc::clone(&sources),
+        local: Arc::clone(&local),
+        cache: BlobCache::new(&me.region, blobs, consensus),
+    };
+    let (deltas, parts) = (Deltas::new(config, region, owner.clone()), FetchParts::new(blobs));
+    let fetches = Fetches::new(config, deltas, Arc::clone(&tables), parts, Arc::clone(confirm), owner.clone());
     let budget = ReadAheadBudget::new(config.max_cold_bytes);
     let ranges =
         RangeReads::new(budget.clone(), Arc::clone(&sources), Arc::clone(&tables), Arc::clone(&fetches), owner.clone());
@@ -484,6 +486,12 @@ impl Replication {
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {
         self.fetches.cache().stored_bytes()
+    }
+
+    /// The deltas that this node sends and receives.
+    #[must_use]
+    pub fn deltas(&self) -> &Arc<Deltas> {
+        &self.fetches.deltas
     }
 
     /// The blobs that arrive from outside the cluster.

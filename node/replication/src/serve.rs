@@ -3,6 +3,7 @@
 use crate::body::{BlobSource, OpenedBlob};
 use crate::buckets::clients::BucketClients;
 use crate::chunk_sums::ChunkSumsLookup;
+use crate::deltas::with_heartbeat;
 use crate::erase::BlobEraser;
 use crate::error::{BlobOpenError, BlobReadError};
 use crate::fetch::Fetches;
@@ -18,8 +19,8 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use portolan_oci::Digest;
 use portolan_peer::{
-    BlobHandler, HandlerFuture, MAX_BATCH_BLOB_BYTES, PeerError, PeerIdentity, ReadBlobCall, RelayMode, RemoteBlob,
-    TransferState,
+    BlobHandler, DeltaFrames, HandlerFuture, MAX_BATCH_BLOB_BYTES, PeerError, PeerIdentity, ReadBlobCall,
+    ReadDeltaCall, RelayMode, RemoteBlob, TransferState,
 };
 use std::collections::HashSet;
 use std::ops::Range;
@@ -107,7 +108,13 @@ impl BlobReadHandler {
             }
             item.map_err(|error| stream_error(&error))
         });
-        Ok(RemoteBlob { size: body.size, stream: stream.boxed() })
+        if read.relay == RelayMode::Never {
+            return Ok(RemoteBlob { size: body.size, stream: stream.boxed() });
+        }
+        // Otherwise the neighbour would give up during a delta, and cross the WAN itself.
+        let fetches = Arc::clone(&self.fetches);
+        let stream = with_heartbeat(stream, move || fetches.receives_delta(&read.digest).then(|| Ok(Bytes::new())));
+        Ok(RemoteBlob { size: body.size, stream })
     }
 
     /// Opens the blob if the state records a copy on this node, or if this node may fetch it for the peer.
@@ -156,6 +163,14 @@ impl BlobReadHandler {
 impl BlobHandler for BlobReadHandler {
     fn read_blob(&self, from: PeerIdentity, read: ReadBlobCall) -> HandlerFuture<'_, RemoteBlob> {
         self.read(from, read).boxed()
+    }
+
+    fn read_delta(&self, call: ReadDeltaCall) -> Result<DeltaFrames, PeerError> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| PeerError::Busy)?;
+        let frames = self.fetches.deltas.send(&call)?.inspect(move |_| {
+            let _permit = &permit;
+        });
+        Ok(frames.boxed())
     }
 
     fn accuse(&self, from: PeerIdentity, digest: Digest) -> HandlerFuture<'_, ()> {

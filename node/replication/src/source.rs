@@ -32,6 +32,8 @@ const UNREADY_RELAY_RETRIES: u32 = 2;
 /// Maximum pause before such a retry. The pause is random, and at least half of this, so that two nodes that ask each
 /// other do not collide forever.
 const BUSY_PAUSE: Duration = Duration::from_millis(300);
+/// Seconds without bytes for which a relay may report that it receives a delta: for a job, and for its first segment.
+const MAX_RELAY_WAITS: u32 = 120;
 
 /// Whether other nodes read through a transfer, or the transfer itself uses a relay. Never both at a time, so that no
 /// two nodes wait for each other.
@@ -109,7 +111,7 @@ pub(crate) struct SourceClient {
     /// Limits the bandwidth from other regions.
     pub(crate) bandwidth: Arc<BandwidthLimiter>,
     holders: Arc<Holders>,
-    peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
     buckets: Arc<BucketClients>,
     open_timeout: Duration,
     stall_timeout: Duration,
@@ -276,6 +278,8 @@ pub(crate) struct FailoverReader {
     relaying: bool,
     /// Whether relays are excluded.
     direct: bool,
+    /// Whether other regions are excluded.
+    regional: bool,
     /// Whether a relay is asked for a range or for the whole blob.
     relay_mode: RelayMode,
     contributors: Vec<NodeId>,
@@ -299,6 +303,7 @@ impl FailoverReader {
             current: None,
             relaying: false,
             direct: false,
+            regional: false,
             relay_mode: RelayMode::Whole,
             contributors: Vec::new(),
         }
@@ -308,6 +313,12 @@ impl FailoverReader {
     pub(crate) fn direct(mut self) -> Self {
         self.direct = true;
         self
+    }
+
+    /// Excludes relays and other regions.
+    pub(crate) fn within_region(mut self) -> Self {
+        self.regional = true;
+        self.direct()
     }
 
     /// Asks a relay for a range, not for the blob from its beginning.
@@ -355,8 +366,14 @@ impl FailoverReader {
         let candidate = *candidate;
         let relay = if candidate.relay { self.relay_mode } else { RelayMode::Never };
         let limit = self.sources.stall_timeout * relay.timeout_factor();
-        let response = self.sources.await_source((candidate, *trusted), limit, stream.next());
-        let result = match response.await {
+        let mut waits = 0;
+        let response = loop {
+            match self.sources.await_source((candidate, *trusted), limit, stream.next()).await {
+                Ok(Some(Ok(bytes))) if bytes.is_empty() && candidate.relay && waits < MAX_RELAY_WAITS => waits += 1,
+                response => break response,
+            }
+        };
+        let result = match response {
             Ok(Some(Ok(bytes))) if bytes.len() as u64 > end - offset => {
                 Err(PeerError::Malformed("more bytes than requested".to_owned()))
             }
@@ -515,6 +532,8 @@ impl FailoverReader {
         known
             .candidates
             .sort_by_cached_key(|found| found.object.is_some_and(|object| self.sources.buckets.is_suspect(object)));
+        let is_near = |found: &SourceCandidate| found.object.is_some() || self.sources.holders.is_neighbour(found.node);
+        known.candidates.retain(|found| !self.regional || is_near(found));
         let banned = &self.banned;
         let direct = self.direct;
         let untried = |tried: &[SourceCandidate]| {

@@ -11,6 +11,10 @@ use portolan_meta::row::TrafficClass;
 /// Labels for the source of an opened blob, and for failures to open one.
 const OPENED: [&str; 8] = ["memory", "local", "following", "peer", "through", "bucket", "not_found", "failed"];
 
+/// Labels of `DeltaOutcome`, in the order of its variants.
+pub(crate) const DELTA_OUTCOMES: [&str; 7] =
+    ["used", "partial", "no_base", "fast_link", "busy", "unsupported", "wrong"];
+
 /// Describes the metrics, and creates those that would otherwise be missing until their first event: a rate needs an
 /// initial value. Repeated calls are harmless.
 pub(crate) fn describe(peers: impl Iterator<Item = NodeId>) {
@@ -18,6 +22,7 @@ pub(crate) fn describe(peers: impl Iterator<Item = NodeId>) {
     describe_backlog();
     describe_health();
     describe_scrub();
+    describe_deltas();
     damaged().increment(0);
     dropped().increment(0);
     swept_files().increment(0);
@@ -104,6 +109,37 @@ fn describe_transfers() {
         Unit::Seconds,
         "Time to commit the locations of a batch of finished copies."
     );
+}
+
+fn describe_deltas() {
+    describe_counter!(
+        "portolan_replication_deltas_total",
+        "Number of layers from other regions or a hub, by use of a delta."
+    );
+    describe_counter!(
+        "portolan_replication_delta_saved_bytes_total",
+        Unit::Bytes,
+        "Bytes that this node did not have to receive because of deltas."
+    );
+    describe_counter!(
+        "portolan_replication_deltas_encoded_total",
+        "Number of deltas that this node has begun to encode."
+    );
+    for counter in DELTA_OUTCOMES.map(deltas).into_iter().chain([delta_saved_bytes(), encoded_deltas()]) {
+        counter.increment(0);
+    }
+}
+
+pub(crate) fn deltas(outcome: &'static str) -> Counter {
+    counter!("portolan_replication_deltas_total", "outcome" => outcome)
+}
+
+pub(crate) fn delta_saved_bytes() -> Counter {
+    counter!("portolan_replication_delta_saved_bytes_total")
+}
+
+pub(crate) fn encoded_deltas() -> Counter {
+    counter!("portolan_replication_deltas_encoded_total")
 }
 
 fn describe_health() {

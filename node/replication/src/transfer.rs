@@ -91,6 +91,8 @@ pub(crate) struct Fetch {
     pub(crate) wanted: AtomicBool,
     /// Whether a push may be waiting for the copy.
     pub(crate) urgent: AtomicBool,
+    /// Whether it receives a delta, or waits for one.
+    pub(crate) is_delta: AtomicBool,
     /// Whether ranges were read, because further ones are likely then.
     ranged: AtomicBool,
     pub(crate) relay: Arc<RelayGate>,
@@ -153,6 +155,7 @@ impl Fetch {
             demands: Arc::default(),
             wanted: AtomicBool::new(policy.is_some()),
             urgent: AtomicBool::new(policy == Some(TrafficClass::Ack)),
+            is_delta: AtomicBool::new(false),
             ranged: AtomicBool::new(false),
             relay: Arc::default(),
             halt,

@@ -18,6 +18,7 @@ pub(crate) fn allowed(table: &str, key: &str) -> Option<&'static str> {
         ("audit", "pulls_percent") => "a whole number from 0 to 100",
         ("audit", "syslog") => "a host and a port such as \"siem.example.org:6514\"",
         ("audit", "otlp") => "a URL such as \"https://collector.example.org:4318/v1/logs\"",
+        ("replication", "deltas") => "\"auto\", \"always\" or \"never\"",
         ("storage", "verify_reads") => "\"always\", \"interval\" or \"never\"",
         ("node", _) | ("cluster", "name") => "a string",
         ("public", "tls_cert" | "tls_key" | "client_ca") | ("peer" | "audit", "ca" | "cert" | "key") => {

@@ -1,16 +1,17 @@
 //! gRPC service for blobs.
 
 use super::common::{HandlersCell, caller, ready};
-use crate::blob::frames;
+use crate::blob::frames_with_waits;
 use crate::blob_batch;
 use crate::convert::{digest_from_wire, read_from_wire};
+use crate::delta::{DeltaFrame, ReadDeltaCall};
 use crate::status::to_status;
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use portolan_proto::v1::blobs_server::Blobs;
 use portolan_proto::v1::{
-    AccuseReply, AccuseRequest, BlobFrame, EraseReply, EraseRequest, ManyFrame, ReadBlobRequest, ReadManyRequest,
-    SumsReply, SumsRequest, TransfersReply, TransfersRequest,
+    self, AccuseReply, AccuseRequest, BlobFrame, EraseReply, EraseRequest, ManyFrame, ReadBlobRequest,
+    ReadDeltaRequest, ReadManyRequest, SumsReply, SumsRequest, TransfersReply, TransfersRequest,
 };
 use tonic::{Request, Response, Status};
 
@@ -23,6 +24,7 @@ pub(crate) struct BlobsService {
 impl Blobs for BlobsService {
     type ReadStream = BoxStream<'static, Result<BlobFrame, Status>>;
     type ReadManyStream = BoxStream<'static, Result<ManyFrame, Status>>;
+    type ReadDeltaStream = BoxStream<'static, Result<v1::DeltaFrame, Status>>;
 
     async fn read(&self, request: Request<ReadBlobRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let from = caller(request.extensions())?;
@@ -30,7 +32,15 @@ impl Blobs for BlobsService {
         let read = read_from_wire(request.get_ref()).map_err(|error| to_status(&error))?;
         let offset = read.offset;
         let blob = handler.read_blob(from, read).await.map_err(|error| to_status(&error))?;
-        Ok(Response::new(frames(blob, offset, self.chunk).boxed()))
+        Ok(Response::new(frames_with_waits(blob, offset, self.chunk, request.get_ref().accepts_waiting).boxed()))
+    }
+
+    async fn read_delta(&self, request: Request<ReadDeltaRequest>) -> Result<Response<Self::ReadDeltaStream>, Status> {
+        caller(request.extensions())?;
+        let handler = &ready(&self.handlers)?.blobs;
+        let frames = ReadDeltaCall::from_wire(request.get_ref()).and_then(|call| handler.read_delta(call));
+        let frames = frames.map_err(|error| to_status(&error))?;
+        Ok(Response::new(frames.map_ok(DeltaFrame::into_wire).map_err(|error| to_status(&error)).boxed()))
     }
 
     async fn accuse(&self, request: Request<AccuseRequest>) -> Result<Response<AccuseReply>, Status> {

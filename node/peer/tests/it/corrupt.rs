@@ -10,8 +10,9 @@ use portolan_peer::{CallSide, MemoryNetwork, PeerConfig, PeerError, ReadBlobCall
 use portolan_proto::v1::blob_frame::Frame;
 use portolan_proto::v1::blobs_server::{Blobs, BlobsServer};
 use portolan_proto::v1::{
-    AccuseReply, AccuseRequest, BlobChunk, BlobFrame, BlobHeader, EraseReply, EraseRequest, ManyFrame, ReadBlobRequest,
-    ReadManyRequest, SmallBlob, SumsReply, SumsRequest, Transfer, TransfersReply, TransfersRequest,
+    AccuseReply, AccuseRequest, BlobChunk, BlobFrame, BlobHeader, DeltaFrame, EraseReply, EraseRequest, ManyFrame,
+    ReadBlobRequest, ReadDeltaRequest, ReadManyRequest, SmallBlob, SumsReply, SumsRequest, Transfer, TransfersReply,
+    TransfersRequest,
 };
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -57,6 +58,11 @@ impl CorruptPeer {
 impl Blobs for CorruptPeer {
     type ReadStream = BoxStream<'static, Result<BlobFrame, Status>>;
     type ReadManyStream = BoxStream<'static, Result<ManyFrame, Status>>;
+    type ReadDeltaStream = BoxStream<'static, Result<DeltaFrame, Status>>;
+
+    async fn read_delta(&self, _: Request<ReadDeltaRequest>) -> Result<Response<Self::ReadDeltaStream>, Status> {
+        Err(Status::unimplemented("no deltas"))
+    }
 
     async fn read(&self, _: Request<ReadBlobRequest>) -> Result<Response<Self::ReadStream>, Status> {
         Ok(self.signed(iter(frames()).map(Ok).boxed()))

@@ -8,6 +8,7 @@ mod behind;
 mod caching;
 mod cluster;
 mod crossing;
+mod deltas;
 mod draining;
 mod losing;
 mod lying;

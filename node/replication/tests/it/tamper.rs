@@ -5,7 +5,8 @@ use futures::stream::{BoxStream, StreamExt, unfold};
 use parking_lot::Mutex;
 use portolan_oci::Digest;
 use portolan_peer::{
-    BlobHandler, HandlerFuture, PeerError, PeerIdentity, ReadBlobCall, RelayMode, RemoteBlob, TransferState,
+    BlobHandler, DeltaFrames, HandlerFuture, PeerError, PeerIdentity, ReadBlobCall, ReadDeltaCall, RelayMode,
+    RemoteBlob, TransferState,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,6 +47,9 @@ impl Behaviour {
     }
 }
 
+/// Changes the response to a call for a delta.
+type DeltaFilter = Box<dyn Fn(DeltaFrames) -> DeltaFrames + Send>;
+
 /// The state of the handler, and its records.
 pub(crate) struct Tamper {
     inner: Mutex<Option<Arc<dyn BlobHandler>>>,
@@ -55,6 +59,8 @@ pub(crate) struct Tamper {
     bytes: Mutex<u64>,
     tables: Mutex<usize>,
     accusations: Mutex<Vec<Digest>>,
+    deltas: Mutex<usize>,
+    delta_filter: Mutex<DeltaFilter>,
 }
 
 impl Tamper {
@@ -67,6 +73,8 @@ impl Tamper {
             bytes: Mutex::default(),
             tables: Mutex::default(),
             accusations: Mutex::default(),
+            deltas: Mutex::default(),
+            delta_filter: Mutex::new(Box::new(|frames| frames)),
         })
     }
 
@@ -100,6 +108,15 @@ impl Tamper {
 
     pub(crate) fn accusations(&self) -> Vec<Digest> {
         self.accusations.lock().clone()
+    }
+
+    /// Returns the number of calls for deltas so far.
+    pub(crate) fn deltas(&self) -> usize {
+        *self.deltas.lock()
+    }
+
+    pub(crate) fn filter_deltas(&self, filter: impl Fn(DeltaFrames) -> DeltaFrames + Send + 'static) {
+        *self.delta_filter.lock() = Box::new(filter);
     }
 
     fn inner(&self) -> Arc<dyn BlobHandler> {
@@ -232,6 +249,11 @@ impl BlobHandler for Gate {
             };
             Ok(RemoteBlob { size, stream: tamper.stream(remote, read.offset) })
         })
+    }
+
+    fn read_delta(&self, call: ReadDeltaCall) -> Result<DeltaFrames, PeerError> {
+        *self.0.deltas.lock() += 1;
+        self.0.inner().read_delta(call).map(&*self.0.delta_filter.lock())
     }
 
     fn accuse(&self, from: PeerIdentity, digest: Digest) -> HandlerFuture<'_, ()> {

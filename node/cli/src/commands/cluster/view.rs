@@ -1,5 +1,6 @@
 //! Renders the status of the cluster: first whether it works, then its problems, changes and nodes.
 
+use crate::commands::formatting::bytes;
 use crate::commands::status::{is_shown_as_operation, leader, operation_end, words};
 use crate::commands::terminal::{Colour, StyledLine, align_right, table, table_lines};
 use comfy_table::Cell;
@@ -57,6 +58,11 @@ fn facts(report: &ClusterReport) -> Vec<StyledLine> {
     let at_risk: Vec<String> = at_risk.map(|region| format!("{} in {}", region.lost_blobs, region.region)).collect();
     if !at_risk.is_empty() {
         let text = format!("blobs that only one region has: {}; `portolan rpo` lists their images", at_risk.join(", "));
+        lines.push(StyledLine::new(text, None).into_sentence());
+    }
+    let saved: u64 = report.nodes.iter().filter_map(|node| node.load).map(|load| load.delta_saved_bytes).sum();
+    if saved > 0 {
+        let text = format!("deltas have saved {} since the nodes started", bytes(saved as f64));
         lines.push(StyledLine::new(text, None).into_sentence());
     }
     lines

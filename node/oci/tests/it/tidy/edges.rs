@@ -107,7 +107,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports(
         "node/replication",
         "portolan-replication",
-        &["units", "workers", "oci", "meta", "keyring", "bucket", "store", "peer", "consensus", "sabotage"],
+        &["units", "workers", "oci", "meta", "keyring", "bucket", "delta", "store", "peer", "consensus", "sabotage"],
     ),
     imports("node/registry/base", "portolan-registry-base", BELOW_REGISTRY),
     imports("node/registry/access", "portolan-registry-access", BELOW_REGISTRY).and(&["durable", "registry-base"]),

@@ -43,6 +43,7 @@ impl LoadMeter {
             fetches: self.replication.fetching() as u64,
             uploads: self.uploads.open_sessions() as u64,
             disk_free_bytes: self.blobs.free_bytes().ok(),
+            delta_saved_bytes: self.replication.deltas().saved_bytes(),
         }
     }
 }

@@ -350,6 +350,9 @@ pub struct LoadReport {
     pub uploads: u64,
     /// Free disk space in bytes; `null` if unknown.
     pub disk_free_bytes: Option<u64>,
+    /// Bytes that it did not have to receive because of deltas.
+    #[serde(default)]
+    pub delta_saved_bytes: u64,
 }
 
 /// Blobs that the region `from` holds and that the region `to` should have and lacks.

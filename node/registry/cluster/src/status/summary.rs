@@ -133,6 +133,7 @@ fn load_report(load: &NodeLoad) -> LoadReport {
         fetches: load.fetches,
         uploads: load.uploads,
         disk_free_bytes: load.disk_free_bytes,
+        delta_saved_bytes: load.delta_saved_bytes,
     }
 }
 
