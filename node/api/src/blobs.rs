@@ -1,5 +1,6 @@
 //! `/v2/NAME/blobs/DIGEST`.
 
+use crate::blob_delta;
 use crate::body::BlobBody;
 use crate::call::AuthorizedRequest;
 use crate::errors::ApiError;
@@ -8,10 +9,9 @@ use crate::manifests::deleted_response;
 use crate::multipart::{Multipart, content_range};
 use crate::serve::sendfile::{FileBody, FileLane};
 use axum::body::Body;
-use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, LOCATION, RANGE};
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, LOCATION};
 use http::{HeaderValue, Response, StatusCode};
-use portolan_oci::range::if_range_matches;
-use portolan_oci::{ByteRanges, Digest, RepoName};
+use portolan_oci::{Digest, RepoName};
 use portolan_registry::BlobDownload;
 use portolan_replication::{BlobSource, DirectContent, OpenedBlob};
 
@@ -28,6 +28,10 @@ pub(crate) async fn read(
     } else if call.is_head() {
         let stat = call.registry.repositories.blob_check(repo, digest).await?;
         blob_response(call, Body::empty(), stat.size)
+    } else if call.parts.headers.contains_key(&blob_delta::BASES)
+        && let Some(delta) = Box::pin(blob_delta::read(call, repo, digest)).await?
+    {
+        return Ok(delta);
     } else {
         open(call, repo, digest, has_rate_limit).await?
     };
@@ -45,7 +49,7 @@ async fn open(
     digest: &Digest,
     has_rate_limit: bool,
 ) -> Result<Response<Body>, ApiError> {
-    let ranges = requested_ranges(call, digest)?;
+    let ranges = call.requested_ranges(digest)?;
     let lane = call.parts.extensions.get::<FileLane>().cloned();
     let slot = call.transfers.downloads.take().await?;
     // A bucket would compare `If-Range` with an `ETag` of its own.
@@ -100,15 +104,6 @@ fn source_of(source: BlobSource) -> HeaderValue {
         BlobSource::Local | BlobSource::Following | BlobSource::Bucket => HeaderValue::from_static(source.label()),
         BlobSource::Peer(node) | BlobSource::Through(node) => headers::text(format!("{} {node}", source.label())),
     }
-}
-
-/// The requested ranges, unless `If-Range` names other content (RFC 9110, section 13.1.5).
-fn requested_ranges(call: &AuthorizedRequest, digest: &Digest) -> Result<Option<ByteRanges>, ApiError> {
-    let Some(range) = call.header(&RANGE) else { return Ok(None) };
-    if call.parts.headers.get(IF_RANGE).is_some_and(|tag| !if_range_matches(tag.as_bytes(), digest)) {
-        return Ok(None);
-    }
-    Ok(ByteRanges::parse(range, call.registry.config().limits.ranges)?)
 }
 
 fn blob_response(call: &mut AuthorizedRequest, body: Body, length: u64) -> Response<Body> {

@@ -2,14 +2,17 @@
 
 use crate::audit_event::AuditDetail;
 use crate::concurrency::ConcurrencyLimits;
+use crate::errors::ApiError;
 use crate::external_url::external_url;
 use crate::headers;
 use crate::query::Query;
 use axum::body::Body;
-use http::header::USER_AGENT;
+use http::header::{IF_RANGE, RANGE, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderName, Method};
 use portolan_auth::Identity;
+use portolan_oci::range::if_range_matches;
+use portolan_oci::{ByteRanges, Digest};
 use portolan_registry::Registry;
 use portolan_registry::inventory::SITE_AGENT;
 use portolan_registry::stats::UseCounter;
@@ -48,6 +51,15 @@ impl AuthorizedRequest {
     /// `None` if the header is missing or not text.
     pub(crate) fn header(&self, name: &HeaderName) -> Option<&str> {
         self.parts.headers.get(name).and_then(|value| value.to_str().ok())
+    }
+
+    /// The requested ranges, unless `If-Range` names other content (RFC 9110, section 13.1.5).
+    pub(crate) fn requested_ranges(&self, digest: &Digest) -> Result<Option<ByteRanges>, ApiError> {
+        let Some(range) = self.header(&RANGE) else { return Ok(None) };
+        if self.parts.headers.get(IF_RANGE).is_some_and(|tag| !if_range_matches(tag.as_bytes(), digest)) {
+            return Ok(None);
+        }
+        Ok(ByteRanges::parse(range, self.registry.config().limits.ranges)?)
     }
 
     /// The URL at which the client reaches this registry, such as `https://registry.example.org`, if the host is valid.

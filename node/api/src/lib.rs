@@ -35,6 +35,7 @@ mod admin;
 mod audit_event;
 pub mod authorize;
 mod base;
+mod blob_delta;
 mod blobs;
 mod body;
 mod call;

@@ -10,6 +10,7 @@ use portolan_registry_content::pull::{BlobDownload, BlobStat, ManifestAnswer, Pu
 use portolan_registry_content::push::{ManifestPush, PushResult, Pushes};
 use portolan_registry_deletion::delete::{DeleteResult, Deletions};
 use portolan_registry_upstreams::Upstreams;
+use portolan_replication::deltas::DeltaOffer;
 use std::sync::Arc;
 
 /// Manifests, blobs, tags and referrers of all repositories. Each method has the errors of the use case that it names,
@@ -59,6 +60,16 @@ impl Repositories {
             Some(upstream) => upstream.blob_open(repo, digest, ranges, may_redirect).await,
             None => self.pulls.blob_download(repo, digest, ranges, may_redirect).await,
         }
+    }
+
+    /// See [`Pulls::blob_delta`]. It uses only stored blobs, also in a cache.
+    pub async fn blob_delta(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        bases: &[Digest],
+    ) -> Result<DeltaOffer, RegistryError> {
+        self.pulls.blob_delta(repo, digest, bases).await
     }
 
     /// See [`Lists::tags`].

@@ -1,7 +1,7 @@
 //! `portolan site`: the clusters that follow this one.
 
 use super::admin_api::{finish, print_result};
-use super::formatting::{distance, now_ms, prefix_label};
+use super::formatting::{bytes, distance, now_ms, prefix_label};
 use super::image_query::ImageQuery;
 use super::terminal::{render_table, table};
 use crate::cli::{SiteCommand, SiteListArgs};
@@ -74,7 +74,7 @@ fn render(report: &SitesReport) -> Vec<String> {
     if report.sites.is_empty() {
         return vec!["no site follows these repositories; run `portolan upstream set --follow` at a site".to_owned()];
     }
-    let mut columns = vec!["SITE", "PREFIX", "STATE", "CURRENT AS OF", "SEEN", "VERSION"];
+    let mut columns = vec!["SITE", "PREFIX", "STATE", "CURRENT AS OF", "SEEN", "VERSION", "SAVED"];
     columns.extend(report.digest.map(|_| "HAS IMAGE"));
     let (mut rows, mut errors, mut sites) = (table(&columns), Vec::new(), Vec::from_iter(&report.sites));
     sites.sort_by_key(|site| report.lags(site));
@@ -83,7 +83,8 @@ fn render(report: &SitesReport) -> Vec<String> {
         let (state, seen) = (site.state.to_string(), distance(&site.seen_at, now_ms()));
         let has_image =
             report.digest.map(|_| site.has_image.map_or("not selected", |has| if has { "yes" } else { "no" }));
-        let cells = [&site.name, prefix_label(site.prefix.as_str()), &state, &current, &seen, &site.version];
+        let saved = bytes(site.delta_saved_bytes as f64);
+        let cells = [&site.name, prefix_label(site.prefix.as_str()), &state, &current, &seen, &site.version, &saved];
         rows.add_row(cells.into_iter().chain(has_image));
         errors.extend(site.error.iter().map(|error| format!("{}: {error}", site.name)));
     }

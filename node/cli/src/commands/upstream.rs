@@ -246,6 +246,9 @@ fn following(site: &UpstreamReport) -> String {
     parts.extend(site.pending_bytes.filter(|left| *left > 0).map(|left| format!("{} to fetch", bytes(left as f64))));
     parts.extend(site.tags.iter().map(|tags| format!("tags {tags}")));
     parts.extend(site.bytes_per_second.map(|rate| format!("at most {}/s", bytes(rate as f64))));
+    if site.delta_saved_bytes > 0 {
+        parts.push(format!("deltas have saved {}", bytes(site.delta_saved_bytes as f64)));
+    }
     parts.join("; ")
 }
 

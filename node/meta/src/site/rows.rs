@@ -106,6 +106,8 @@ pub struct SiteStatement {
     pub is_busy: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_bytes: Option<u64>,
 }
 
 /// A site as its hub knows it.
@@ -145,6 +147,9 @@ pub struct FollowProgress {
     pub done: Option<SiteCursor>,
     /// When the hub last had nothing to add.
     pub current_ms: Option<u64>,
+    /// Bytes that it did not have to fetch because of deltas.
+    #[serde(default)]
+    pub saved_bytes: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const INVENTORY_PATH: &str = "/api/v1/inventory";
 /// The end of the `User-Agent` of a site. Its requests are no pulls, because it reports those of its clients.
 pub const SITE_AGENT: &str = " (site)";
+/// Headers of the `GET` of a blob: the bases that a site proposes, separated by commas, and the one that the hub has chosen.
+pub const DELTA_BASES: &str = "portolan-delta-bases";
+pub const DELTA_BASE: &str = "portolan-delta-base";
+pub const DELTA_MEDIA_TYPE: &str = "application/vnd.portolan.delta.v1";
 /// Shorter than the minute after which common proxies close a silent connection.
 pub const MAX_WAIT_S: u64 = 50;
 /// Limits of a report.
@@ -64,6 +68,8 @@ pub struct SiteProgressReport {
     pub error: Option<String>,
     /// Up to 1,024 images as `REPO@DIGEST` that its clients have pulled.
     pub pulled: Vec<String>,
+    /// Bytes that it did not have to fetch because of deltas.
+    pub delta_saved_bytes: u64,
     #[serde(flatten)]
     #[schemars(skip)]
     pub unknown: BTreeMap<String, Value>,

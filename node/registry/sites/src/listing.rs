@@ -73,6 +73,9 @@ pub struct SiteReport {
     pub failing_since: Option<String>,
     /// Whether it serves the requested image; `null` without one, or if the site does not select it.
     pub has_image: Option<bool>,
+    /// Bytes that it did not have to fetch because of deltas, since its last `upstream set`.
+    #[serde(default)]
+    pub delta_saved_bytes: u64,
 }
 
 impl SiteState {
@@ -146,6 +149,7 @@ impl SitesReport {
                 failing_since: failing_ms.map(rfc3339),
                 prefix: last.name.prefix,
                 version: last.version,
+                delta_saved_bytes: last.saved_bytes.unwrap_or(0),
                 error: shared.or(last.error),
             });
         }

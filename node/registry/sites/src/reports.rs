@@ -72,6 +72,7 @@ impl ReportCollector {
             tags: selection.tags.clone(),
             lacking: report.lacking,
             is_busy: report.busy,
+            saved_bytes: Some(report.delta_saved_bytes).filter(|saved| *saved > 0),
             error: report.error.map(|error| format!("{error:.ERROR_CHARS$}")),
         })
     }

@@ -292,8 +292,7 @@ impl Upstream {
 
     async fn report(self: Arc<Self>) -> Result<UpstreamReport, RegistryError> {
         let (row, health) = (&self.row, self.health().await?);
-        let current_ms =
-            health.following.current_ms.or(self.read(|view| site::progress(view, &row.prefix))?.current_ms);
+        let progress = self.read(|view| site::progress(view, &row.prefix))?;
         let pass = self.read(|view| upstream::import(view, &row.prefix))?;
         // Commands poll the report of a migration, whose list may be long.
         let from = if row.migrates { Vec::new() } else { self.read(|view| upstream::import_list(view, &row.prefix))? };
@@ -321,7 +320,8 @@ impl Upstream {
             tags: row.follow.as_ref().and_then(|follow| follow.tags.clone()).map(String::from),
             bytes_per_second: row.follow.as_ref().and_then(|follow| follow.bytes_per_second),
             current: health.following.is_current,
-            current_as_of: current_ms.map(rfc3339),
+            current_as_of: health.following.current_ms.or(progress.current_ms).map(rfc3339),
+            delta_saved_bytes: progress.saved_bytes,
             pending_bytes: health.following.pending_bytes,
             ending: row.is_ending || pass.as_ref().is_some_and(|pass| pass.is_last),
             state: OpenEnum::Known(match health.trouble {

@@ -71,7 +71,7 @@ impl UpstreamClient {
         url.map(UpstreamRequest::get).map_err(UpstreamError::failed)
     }
 
-    fn in_repo(&self, repo: &str, path: &str) -> Result<UpstreamRequest, UpstreamError> {
+    pub(crate) fn in_repo(&self, repo: &str, path: &str) -> Result<UpstreamRequest, UpstreamError> {
         Ok(UpstreamRequest { scope: format!("repository:{repo}:pull"), ..self.at(&format!("{repo}/{path}"))? })
     }
 
@@ -121,7 +121,7 @@ impl UpstreamClient {
         }
     }
 
-    async fn request(&self, request: &UpstreamRequest) -> Result<UpstreamResponse, UpstreamError> {
+    pub(crate) async fn request(&self, request: &UpstreamRequest) -> Result<UpstreamResponse, UpstreamError> {
         let deadline = Instant::now() + RATE_LIMIT_WAIT;
         loop {
             match Box::pin(self.attempt(request)).await {
@@ -181,6 +181,7 @@ impl UpstreamClient {
             self.authorizer.transport.is_own(&url) || has_foreign_token || header(&response, API_VERSION).is_some();
         let is_for_referrers = request.url.path().rsplit('/').nth(1) == Some("referrers");
         match response.status().as_u16() {
+            202 if request.delta.is_some() => Ok(response),
             400 | 405 | 406 | 501 if is_for_referrers => Err(UpstreamError::NotFound),
             // A repository without tags may answer 404, so the page of a proxy must not pass for that.
             404 if request.url.path().ends_with("/tags/list") => Err(match is_web_page(response).await {

@@ -1,8 +1,11 @@
 //! Downloads of blobs. One fetcher reads a blob from the upstream, and one relay of each other region with readers
 //! reads it from the fetcher. Each of them verifies and commits its copy like an upload.
 
+use crate::delta_download::DeltaDownload;
+use crate::download_task::{DEMAND_CHECK, DownloadTask, is_resumable};
 use crate::feed::BlobFeed;
 use crate::questions::{BlobQuestion, DownloadState, ForeignBlob};
+use crate::transport::UpstreamResponse;
 use crate::upstream::{RunningDownload, Upstream};
 use futures::future::BoxFuture;
 use http::Method;
@@ -13,48 +16,16 @@ use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_content::admission::{WriteKind, WriteOrigin};
 use portolan_replication::{ArrivalPart, ArrivingBlob};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Longest delay of an answer about a download. The caller asks again.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Time for which a blob that has failed is not requested again.
 pub(crate) const BLOB_BACKOFF: Duration = Duration::from_secs(3);
 const MAX_QUEUED: usize = 1_024;
-/// Time without a question after which a download ahead of any pull ends.
-const ABANDONED_AFTER: Duration = Duration::from_secs(2);
-const DEMAND_CHECK: Duration = Duration::from_millis(200);
-
-type StateSender = watch::Sender<Result<DownloadState, UpstreamError>>;
-
-/// The side of a [`RunningDownload`] that its task has.
-struct DownloadTask {
-    blob: ForeignBlob,
-    is_fetcher: Arc<AtomicBool>,
-    is_ahead: Arc<AtomicBool>,
-    state: StateSender,
-}
-
-impl DownloadTask {
-    fn is_ahead(&self) -> bool {
-        self.is_ahead.load(Ordering::Relaxed)
-    }
-
-    /// Returns once no tag needs the blob. Each waiting question has a receiver, and so has the list of downloads.
-    async fn abandoned(&self) {
-        let mut wanted = Instant::now();
-        loop {
-            sleep(DEMAND_CHECK).await;
-            if !self.is_ahead() || self.state.receiver_count() > 1 {
-                wanted = Instant::now();
-            } else if wanted.elapsed() >= ABANDONED_AFTER {
-                return;
-            }
-        }
-    }
-}
 
 impl Upstream {
     pub(crate) fn fetchers(&self, blob: &ForeignBlob) -> Result<Vec<NodeRow>, RegistryError> {
@@ -190,7 +161,7 @@ impl Upstream {
             return Ok(());
         }
         // Relays need no slot, because the slots of the fetchers bound their number.
-        let mut _slot = None;
+        let (mut _slot, mut response) = (None, None);
         if is_fetcher.load(Ordering::Relaxed) {
             _slot = self.download_slots.acquire().await.ok();
             node.state.reader.linearizable().await?;
@@ -198,24 +169,39 @@ impl Upstream {
             if is_stored()? || self.mount(blob).await? {
                 return Ok(());
             }
+            response = Box::pin(DeltaDownload { upstream: self, task }.run()).await?;
         }
-        let part = ArrivalPart::open(&node.layers.blobs, &self.row.origin, &blob.repo, blob.digest).await?;
-        let is_resumed = part.offset() > 0;
-        match self.continue_download(task, part).await {
+        let part = self.open_part(blob).await?;
+        let response = response.filter(|_| part.offset() == 0);
+        // A proxy may have changed the headers of a delta, so that it has passed for the blob.
+        let may_start_over = part.offset() > 0 || response.is_some();
+        match self.continue_download(task, part, response).await {
             // The upstream may refuse ranges, or an earlier attempt has got wrong bytes. Both have removed the file.
             Err(RegistryError::DigestMismatch { .. } | RegistryError::Upstream(UpstreamError::Denied(_)))
-                if is_resumed =>
+                if may_start_over =>
             {
-                let part = ArrivalPart::open(&node.layers.blobs, &self.row.origin, &blob.repo, blob.digest).await?;
-                self.continue_download(task, part).await
+                self.continue_download(task, self.open_part(blob).await?, None).await
             }
             result => result,
         }
     }
 
-    async fn continue_download(self: &Arc<Self>, task: &DownloadTask, part: ArrivalPart) -> Result<(), RegistryError> {
+    pub(crate) async fn open_part(&self, blob: &ForeignBlob) -> Result<ArrivalPart, RegistryError> {
+        Ok(ArrivalPart::open(&self.node.layers.blobs, &self.row.origin, &blob.repo, blob.digest).await?)
+    }
+
+    async fn continue_download(
+        self: &Arc<Self>,
+        task: &DownloadTask,
+        part: ArrivalPart,
+        response: Option<UpstreamResponse>,
+    ) -> Result<(), RegistryError> {
         let (blob, limit) = (&task.blob, self.node.config.limits.blob_bytes);
-        let feed = match BlobFeed::open(self, blob, Some(Arc::clone(&task.is_fetcher)), part.offset()).await {
+        let opened = match response {
+            Some(response) => BlobFeed::from_response(self, blob, response).await,
+            None => BlobFeed::open(self, blob, Some(Arc::clone(&task.is_fetcher)), part.offset()).await,
+        };
+        let feed = match opened {
             Err(error) if part.offset() > 0 && is_resumable(&error) => return Err(error),
             Ok(feed) if feed.size() > limit => Err(RegistryError::BlobTooLarge { limit }),
             opened => opened,
@@ -239,7 +225,7 @@ impl Upstream {
     }
 
     /// Waits until the rate of a site permits these bytes, or a client needs the blob.
-    async fn pace(&self, task: &DownloadTask, bytes: usize) {
+    pub(crate) async fn pace(&self, task: &DownloadTask, bytes: usize) {
         let rate = self.row.follow.as_ref().and_then(|follow| follow.bytes_per_second);
         let Some(rate) = rate.filter(|_| task.is_ahead()) else { return };
         let until = {
@@ -302,9 +288,4 @@ impl Upstream {
         }
         Ok(())
     }
-}
-
-/// Whether the source has failed, and the received bytes may be right.
-const fn is_resumable(error: &RegistryError) -> bool {
-    matches!(error, RegistryError::Upstream(error) if !error.is_permanent())
 }

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections without progress after which a download fails. A reader of another node tries ten times as often,
 /// because a new fetcher first has to reach its offset.
 const MAX_ATTEMPTS: u32 = 3;
@@ -71,6 +71,17 @@ impl BlobFeed {
                 None => sleep(RETRY_PAUSE).await,
             }
         }
+    }
+
+    /// For a fetcher that already has the response with the whole blob.
+    pub(crate) async fn from_response(
+        upstream: &Arc<Upstream>,
+        blob: &ForeignBlob,
+        response: UpstreamResponse,
+    ) -> Result<Self, RegistryError> {
+        let BlobConnection { size, pieces } = read_response(upstream, blob, 0, response).await?;
+        let blob = ForeignBlob { size: size.unwrap_or(blob.size), ..blob.clone() };
+        Ok(Self { upstream: Arc::clone(upstream), blob, is_fetcher: Some(Arc::new(true.into())), offset: 0, pieces })
     }
 
     pub(crate) const fn size(&self) -> u64 {
@@ -161,6 +172,16 @@ fn wrong_size(blob: &ForeignBlob) -> UpstreamError {
 async fn from_upstream(upstream: &Upstream, blob: &ForeignBlob, offset: u64) -> Result<BlobConnection, RegistryError> {
     let (name, path) = (upstream.remote_name(&blob.repo)?, format!("blobs/{}", blob.digest));
     let response = upstream.client()?.get(&Method::GET, &name, &path, Some(offset)).await?;
+    read_response(upstream, blob, offset, response).await
+}
+
+async fn read_response(
+    upstream: &Upstream,
+    blob: &ForeignBlob,
+    offset: u64,
+    response: UpstreamResponse,
+) -> Result<BlobConnection, RegistryError> {
+    let (name, path) = (upstream.remote_name(&blob.repo)?, format!("blobs/{}", blob.digest));
     // A server may ignore the range.
     let mut skipped = if response.status() == 206 { 0 } else { offset };
     let length = |response: &UpstreamResponse| header(response, "content-length")?.parse::<u64>().ok();

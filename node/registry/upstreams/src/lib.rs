@@ -6,15 +6,17 @@
 //! ```
 //!
 //! Reading order: `transport`, `logins` and `challenges`; `client` with `backoff`; `upstream` with `flights` and
-//! `questions`; `resolver`; `downloads` with `feed`; `lists`; `barred`; `requests`, which the API calls; `import_list`,
-//! `import_plan`, `import_repo` and `import`; `follow`, which makes a cache a site; `upkeep` with `eviction`; `table`;
-//! `admin` with `report`.
+//! `questions`; `resolver`; `downloads` with `download_task` and `feed`; `lists`; `barred`; `requests`, which the API
+//! calls; `import_list`, `import_plan`, `import_repo` and `import`; `follow`, which makes a cache a site, and
+//! `delta_download`; `upkeep` with `eviction`; `table`; `admin` with `report`.
 
 mod admin;
 mod backoff;
 mod barred;
 mod challenges;
 mod client;
+mod delta_download;
+mod download_task;
 mod downloads;
 mod eviction;
 mod feed;

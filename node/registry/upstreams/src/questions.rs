@@ -59,6 +59,15 @@ impl PeerQuestion for BarredBlobQuestion {
     type Answer = bool;
 }
 
+/// Tells the resolver of a site how many bytes a delta has saved.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct SavedBytesQuestion(pub(crate) u64);
+
+impl PeerQuestion for SavedBytesQuestion {
+    const TOPIC: &'static str = "upstream_saved_bytes";
+    type Answer = ();
+}
+
 /// Asks a node to receive a blob, from the upstream or as the relay of its region.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct BlobQuestion {

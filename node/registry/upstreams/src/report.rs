@@ -139,6 +139,9 @@ pub struct UpstreamReport {
     pub current_as_of: Option<String>,
     /// Size of the blobs that it still has to fetch. An image whose manifest has not arrived counts in full.
     pub pending_bytes: Option<u64>,
+    /// Bytes that it did not have to fetch because of deltas, since its last `upstream set`.
+    #[serde(default)]
+    pub delta_saved_bytes: u64,
     /// Whether its removal has been requested.
     pub ending: bool,
     /// Whether it answers.

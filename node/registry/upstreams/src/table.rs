@@ -123,6 +123,7 @@ impl Upstreams {
         self.route(handlers, Upstream::health_here);
         self.route(handlers, Upstream::compare_here);
         self.route(handlers, Upstream::is_barred_here);
+        self.route(handlers, Upstream::count_saved_here);
         handlers.add(self, async |own, _, AboutUpstream(_, question)| {
             Ok(SignInQuestion::answer(question, &own.node).await.map_err(UpstreamError::from))
         });

@@ -2,13 +2,14 @@
 
 use crate::telemetry;
 use bytes::{Bytes, BytesMut};
-use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, RANGE, USER_AGENT, VIA};
+use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, IF_RANGE, RANGE, USER_AGENT, VIA};
 use http::{Method, Request, Response};
 use portolan_https::{HttpsClient, IdentityError, NetworkReach, RefusedAddress, ResponseBody, TrustStore};
 use portolan_meta::upstream::UpstreamRow;
+use portolan_oci::Digest;
 use portolan_oci::media_type::{DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 use portolan_registry_base::error::UpstreamError::{self, Down};
-use portolan_registry_base::inventory::SITE_AGENT;
+use portolan_registry_base::inventory::{DELTA_BASES, SITE_AGENT};
 use std::time::Duration;
 use tokio::time::timeout;
 use url::Url;
@@ -28,11 +29,20 @@ pub(crate) struct UpstreamRequest {
     /// Given for blobs.
     pub(crate) offset: Option<u64>,
     pub(crate) form: Option<String>,
+    pub(crate) delta: Option<DeltaProposal>,
+}
+
+/// Lets a hub answer the request for a blob with a delta.
+#[derive(Clone)]
+pub(crate) struct DeltaProposal {
+    pub(crate) bases: Vec<Digest>,
+    /// The digest of the delta to which the offset of the request refers.
+    pub(crate) resumed: Option<Digest>,
 }
 
 impl UpstreamRequest {
     pub(crate) const fn get(url: Url) -> Self {
-        Self { method: Method::GET, url, scope: String::new(), offset: None, form: None }
+        Self { method: Method::GET, url, scope: String::new(), offset: None, form: None, delta: None }
     }
 }
 
@@ -142,6 +152,12 @@ impl UpstreamTransport {
         }
         if let Some(offset @ 1..) = wanted.offset {
             request = request.header(RANGE, format!("bytes={offset}-"));
+        }
+        if let Some(DeltaProposal { bases, resumed }) = wanted.delta.as_ref().filter(|_| is_first) {
+            request = request.header(DELTA_BASES, bases.iter().map(Digest::to_string).collect::<Vec<_>>().join(","));
+            if let Some(resumed) = resumed {
+                request = request.header(IF_RANGE, format!("\"{resumed}\""));
+            }
         }
         let form = wanted.form.clone().filter(|_| is_first);
         if form.is_some() {

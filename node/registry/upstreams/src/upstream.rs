@@ -68,6 +68,8 @@ pub struct Upstream {
     pub(crate) demanded: Remembered<()>,
     /// Until when the rate of a site is used up.
     pub(crate) paced_until: Mutex<Instant>,
+    /// Bytes that deltas have saved, and that the follower has not recorded yet.
+    pub(crate) saved_bytes: Mutex<u64>,
 }
 
 impl Upstream {
@@ -91,6 +93,7 @@ impl Upstream {
             import_wait: Mutex::default(),
             following: Mutex::default(),
             demanded: Remembered::new(1_024),
+            saved_bytes: Mutex::default(),
             paced_until: Mutex::new(Instant::now()),
         })
     }

@@ -20,6 +20,7 @@ use portolan_oci::{ByteRanges, Digest, Reference, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::{RegionalChecks, Staleness, StateReader, StateServices};
+use portolan_replication::deltas::{DeltaOffer, MAX_CANDIDATES, SizedBlob};
 use portolan_replication::{
     BlobOpenError, BlobReadError, BlobRecord, BlobSource, DirectContent, OpenedBlob, Replication,
 };
@@ -186,6 +187,27 @@ impl Pulls {
             return Ok(BlobDownload::Redirect(url));
         }
         self.open_found(repo, digest, record, ranges).await.map(BlobDownload::Opened)
+    }
+
+    /// Returns a blob as its difference from one of the bases that the same repository shows.
+    ///
+    /// # Errors
+    /// `NotConfirmed`, or an error of a lower layer.
+    pub async fn blob_delta(
+        &self,
+        repo: &RepoName,
+        digest: &Digest,
+        bases: &[Digest],
+    ) -> Result<DeltaOffer, RegistryError> {
+        let lookup = |view: &StateView| Ok(self.cache.blob(view, repo, digest)?);
+        let Some(blob) = self.find_by_digest(lookup, || self.reader.linearizable()).await? else {
+            return Ok(DeltaOffer::Refused);
+        };
+        let mut shown = Vec::new();
+        for base in bases.iter().take(MAX_CANDIDATES).filter(|base| *base != digest) {
+            shown.extend(self.cache.blob(&self.reader.local(), repo, base)?.map(|_| *base));
+        }
+        Ok(self.replication.deltas().offer(SizedBlob { digest: *digest, size: blob.record.size }, &shown).await)
     }
 
     async fn find_blob(&self, repo: &RepoName, digest: &Digest) -> Result<BlobRecord, RegistryError> {

@@ -250,6 +250,7 @@ impl Follower {
                 next.done = Some(heard.cursor);
             }
         }
+        next.saved_bytes += std::mem::take(&mut *self.writer.upstream.saved_bytes.lock());
         let is_old = next.current_ms.map(|recorded_ms| recorded_ms + RECORD_INTERVAL_MS) < status.current_ms;
         if next != self.progress || is_old || status.outage.is_some() {
             next.current_ms = status.current_ms;
@@ -267,6 +268,7 @@ impl Follower {
             done: described.map(|heard| heard.cursor).or(self.progress.done),
             lacking: described.map_or(Vec::new(), |_| lacking),
             busy: !work.is_idle(),
+            delta_saved_bytes: self.progress.saved_bytes,
             error: self.status.failure.as_ref().map(|error| format!("{:.ERROR_CHARS$}", printable(error))),
             ..self.report.borrow().clone()
         }
