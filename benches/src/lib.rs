@@ -1,10 +1,10 @@
 //! Benchmarks of complete processes, measured from the outside. They do not import code of the node.
 //!
-//! There are eight programs: `portolan-bench` measures a cluster (start, memory, transfer, failover, bucket),
+//! There are nine programs: `portolan-bench` measures a cluster (start, memory, transfer, failover, bucket),
 //! `portolan-compare` compares Portolan with other registries and nginx under the same load, `portolan-geo` measures
 //! replication and pulls across regions, `portolan-members` measures joins and removals of nodes, `portolan-access`
 //! measures access control, `portolan-deletion` measures the deletion of images, `portolan-recovery` measures
-//! backups and restorations, and `portolan-sites` measures a hub. Reading order:
+//! backups and restorations, `portolan-sites` measures a hub, and `portolan-deltas` slow links. Reading order:
 //!
 //! - [`report`]: collects and prints results;
 //! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
@@ -16,7 +16,7 @@
 //! - [`access`]: the scenarios of `portolan-access`;
 //! - [`deletion`]: the scenarios of `portolan-deletion`;
 //! - [`recovery`]: the scenarios of `portolan-recovery`. The last six programs write the same page;
-//! - [`sites`]: the phases of `portolan-sites`.
+//! - [`sites`]: the phases of `portolan-sites`; [`deltas`]: the deliveries of `portolan-deltas`.
 //!
 //! `portolan-test-kit` starts the clusters, emulates the WAN and draws the charts.
 
@@ -25,6 +25,7 @@ pub mod bucket;
 pub mod certificate;
 pub mod compare;
 pub mod deletion;
+pub mod deltas;
 pub mod failover;
 pub mod geo;
 pub mod members;

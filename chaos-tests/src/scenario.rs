@@ -159,6 +159,12 @@ impl Scenario {
         self.settings.push((name, value));
     }
 
+    /// Lets clients push similar layers, which reach other regions as deltas.
+    pub fn use_deltas(&mut self) {
+        self.plan.mix.similar_layers = 10;
+        self.set("PORTOLAN_REPLICATION_DELTAS", "always".to_owned());
+    }
+
     /// Lets followers commit entries before the leader does, as between distant regions.
     pub fn commit_early(&mut self) {
         self.set("PORTOLAN_CLUSTER_EARLY_COMMIT_RTT_MS", "0".to_owned());

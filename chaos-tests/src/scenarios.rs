@@ -132,6 +132,7 @@ fn processes() -> crate::Result<Scenario> {
         Scenario::loopback("processes", "killed, paused and restarted nodes, little memory, wrong clocks");
     scenario.webhook = true;
     scenario.site = true;
+    scenario.use_deltas();
     scenario.clocks = true;
     scenario.commit_early();
     scenario.faults = pool(

@@ -7,6 +7,9 @@ use std::ops::Range;
 /// Size of a generated block: small, so that a small blob is cheap, and a multiple of eight.
 const BLOCK: usize = 32 << 10;
 
+/// Blobs whose seeds have this upper half share seven of eight blocks, so that one is a base for the delta of another.
+pub const SIMILAR_SEEDS: u64 = 0xde17_a5ed << 32;
+
 /// A blob. Its seed and its size determine its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Blob {
@@ -90,9 +93,10 @@ fn chunks(seed: u64, range: Range<u64>) -> impl Iterator<Item = Bytes> + Send + 
     })
 }
 
-/// A block of content: cheap to generate, and different from all others.
+/// A block of content: cheap to generate, and different from all others except those of [`SIMILAR_SEEDS`].
 fn block(seed: u64, number: u64) -> Box<[u8]> {
     let mut bytes = vec![0; BLOCK];
+    let seed = if seed >> 32 == SIMILAR_SEEDS >> 32 && !number.is_multiple_of(8) { SIMILAR_SEEDS } else { seed };
     let mut state = mix_bits(seed ^ mix_bits(number)) | 1;
     for word in bytes.chunks_exact_mut(8) {
         state = next_word(state);

@@ -70,13 +70,25 @@ impl Image {
             "rootfs": {"type": "layers", "diff_ids": diff_ids},
             "history": diff_ids.iter().map(|_| json!({"created_by": "portolan tests"})).collect::<Vec<_>>(),
         })));
+        Self::assemble(config, layers, LAYER)
+    }
+
+    fn assemble(config: Blob, layers: Vec<Blob>, media_type: &str) -> Self {
         let manifest = Blob::new(to_bytes(&json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST,
             "config": descriptor(CONFIG, &config),
-            "layers": layers.iter().map(|layer| descriptor(LAYER, layer)).collect::<Vec<_>>(),
+            "layers": layers.iter().map(|layer| descriptor(media_type, layer)).collect::<Vec<_>>(),
         })));
         Self { config, layers, manifest }
+    }
+
+    /// An image whose one layer is exactly this blob, which is a form of the tar file `archive`.
+    #[must_use]
+    pub fn of_blob(media_type: &str, layer: Blob, archive: &[u8]) -> Self {
+        let rootfs = json!({"type": "layers", "diff_ids": [Digest::sha256_of(archive).to_string()]});
+        let config = Blob::new(to_bytes(&json!({"architecture": "amd64", "os": "linux", "rootfs": rootfs})));
+        Self::assemble(config, vec![layer], media_type)
     }
 
     /// The configuration and the layers.
@@ -113,6 +125,27 @@ fn gzip(archive: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(archive).expect("writing to a Vec does not fail");
     encoder.finish().expect("writing to a Vec does not fail")
+}
+
+/// A tar file with 4 MB of text, which gzip halves. Each version has other times, and changes `changed` of its 100 files.
+///
+/// # Panics
+/// Never, because writing to a `Vec` does not fail.
+#[must_use]
+pub fn source_tree(version: u64, changed: u64) -> Vec<u8> {
+    let mut builder = tar::Builder::new(Vec::new());
+    for file in 0..100 {
+        let mut rng = StdRng::seed_from_u64(if file < 100 - changed { file } else { version * 100 + file });
+        let lines: Vec<String> = (0..2_000).map(|_| format!("id {:016x}\n", rng.random::<u64>())).collect();
+        let (text, mut header) = (lines.concat(), tar::Header::new_gnu());
+        header.set_size(text.len() as u64);
+        header.set_mode(0o644);
+        header.set_mtime(1_700_000_000 + version);
+        builder
+            .append_data(&mut header, format!("app/{file}"), text.as_bytes())
+            .expect("writing to a Vec does not fail");
+    }
+    builder.into_inner().expect("writing to a Vec does not fail")
 }
 
 fn random_layer(rng: &mut StdRng, size: usize) -> Vec<u8> {

@@ -62,6 +62,7 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
         bounds: bounds(writes_resume),
         ..Scenario::loopback("together", "all capabilities enabled, with faults of nodes, disks, the bucket and keys")
     };
+    scenario.use_deltas();
     scenario.settings.extend(fast_changes());
     scenario.set("PORTOLAN_STORAGE_VERIFY_READS", "always".to_owned());
     // Orphans go with the second listing.

@@ -6,7 +6,7 @@ use super::recorder::{RecordSender, StartedCall};
 use super::transport::{HttpResponse, Request, Transport};
 use crate::history::{Call, Micros, Response};
 use crate::run_content::RunContent;
-use portolan_test_kit::content::{Blob, mix_bits};
+use portolan_test_kit::content::{Blob, SIMILAR_SEEDS, mix_bits};
 use portolan_test_kit::study::{Popularity, Sizes};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -141,6 +141,11 @@ impl<D: Transport> Client<D> {
 
     /// A layer that was never pushed before.
     pub(super) fn fresh_layer(&mut self) -> Blob {
+        let similar = self.shared.plan.mix.similar_layers;
+        if similar > 0 && self.chance(similar) {
+            let seed = SIMILAR_SEEDS | u64::from(self.rng.random::<u32>());
+            return self.shared.run_content.blob(seed, self.rng.random_range(1 << 20..2 << 20));
+        }
         let mut size = self.shared.sizes.layer(&mut self.rng);
         let share = self.shared.plan.mix.large_layers;
         if share > 0 && self.chance(share) {

@@ -55,6 +55,8 @@ pub struct Mix {
     pub indexes: u32,
     /// New layers that are long enough for mirrors.
     pub large_layers: u32,
+    /// New layers that resemble each other, and are long enough for deltas.
+    pub similar_layers: u32,
     /// Tag moves that two clients make at the same time.
     pub races: u32,
     /// Tag moves to an unchanged image, in repositories with retention rules.
@@ -117,6 +119,7 @@ impl Mix {
             turns: Kind::ALL.into_iter().zip(weights).collect(),
             indexes: 15,
             large_layers: 0,
+            similar_layers: 0,
             races: 30,
             repeats: 30,
             blobs: 3,

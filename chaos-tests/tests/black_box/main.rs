@@ -17,6 +17,7 @@ mod conformance;
 mod console;
 mod crowd;
 mod dashboards;
+mod deltas;
 mod dev;
 mod disk;
 mod drains;

@@ -1,5 +1,6 @@
 //! Sites and their hub, each a real cluster.
 
+mod deltas;
 mod downloads;
 mod failures;
 mod following;

@@ -30,6 +30,7 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
         "docs/routing.md",
         "docs/upstreams.md",
         "docs/sites.md",
+        "docs/deltas.md",
         "docs/object-storage.md",
         "docs/events.md",
         "docs/metrics.md",
