@@ -549,7 +549,7 @@ fn is_public(error: &ApiError) -> bool {
         error,
         ApiError::NoMajority { .. }
             | ApiError::NotAudited
-            | ApiError::Registry(RegistryError::Unplaceable(_))
+            | ApiError::Registry(RegistryError::Unplaceable(_) | RegistryError::Event(EventError::HubIncomplete(_)))
             | ApiError::Registry(RegistryError::Upstream(_) | RegistryError::Gate(_) | RegistryError::NotPromoted(_))
             | ApiError::Denied { .. }
             | ApiError::Registry(RegistryError::Denied(_) | RegistryError::Credential(CredentialError::NoKey))

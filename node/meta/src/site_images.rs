@@ -29,6 +29,12 @@ pub struct ImageAttachments {
     pub changed_ms: u64,
 }
 
+/// The image to which a tag attaches its manifest. A tag that names its own manifest is an ordinary one.
+#[must_use]
+pub fn subject_of(tag: &Tag, manifest: &Digest) -> Option<Digest> {
+    attached_tag(tag).filter(|subject| subject != manifest)
+}
+
 pub fn attachments(view: &dyn View, repo: RepoId, image: Digest) -> Result<ImageAttachments, ViewError> {
     let (mut found, mut seen, mut open) = (ImageAttachments::default(), BTreeSet::from([image]), vec![image]);
     let mut blobs = BTreeMap::new();
@@ -61,7 +67,7 @@ fn attached_tags(view: &dyn View, repo: RepoId, image: &Digest) -> Result<Vec<Ta
     let Some(stem) = attached_tag_stem(image) else { return Ok(Vec::new()) };
     let entry = |rest: &[u8], row| Some((format!("{stem}{}", std::str::from_utf8(rest).ok()?).parse().ok()?, row));
     let mut tags: Vec<TagEntry> = list(view, Family::Tags, &key::tag(repo, &stem), None, TAGS_PER_READ, entry)?;
-    tags.retain(|(tag, _)| attached_tag(tag).is_some());
+    tags.retain(|(tag, row)| subject_of(tag, &row.digest).is_some());
     Ok(tags)
 }
 
@@ -78,7 +84,9 @@ pub fn tags_in(
         let page: Vec<TagEntry> = list(view, Family::Tags, &key::tags(repo), after.as_deref(), TAGS_PER_READ, entry)?;
         let Some((last, _)) = page.last() else { break };
         after = Some(key::tag(repo, last));
-        found.extend(page.into_iter().filter(|(tag, _)| attached_tag(tag).is_none() && matches(pattern, tag)));
+        found.extend(
+            page.into_iter().filter(|(tag, row)| subject_of(tag, &row.digest).is_none() && matches(pattern, tag)),
+        );
     }
     Ok(found)
 }
@@ -110,7 +118,7 @@ pub fn is_selected_image(
         let Some(row) = query::manifest_row(view, repo.id, &digest)? else { continue };
         let mut owners = active_parents(view, ChildKind::Manifest, &digest, repo.id, MAX_MANIFESTS)?;
         for (tag, _) in query::tags_of(view, repo.id, &digest, TAGS_PER_READ)? {
-            match attached_tag(&tag) {
+            match subject_of(&tag, &digest) {
                 None if matches(pattern, &tag) => return Ok(true),
                 image => owners.extend(image),
             }

@@ -98,6 +98,8 @@ async fn a_quarantine_withholds_its_release_and_only_those_of_the_hub_are_lifted
     fleet.wait_current().await?;
     wait_status(&fleet.site, &bad, 403).await?;
     assert!(fleet.tags(WEB).await?.is_empty() && fleet.at_hub("site ls --image fleet/web:v2").await.is_err());
+    assert!(fleet.at_hub("site ls").await?.contains("a quarantined image: 2"));
+    assert!(fleet.at_site("upstream ls").await?.contains("fleet/web:v2"));
     assert!(!fleet.at_site("image quarantined").await?.contains("builds"));
 
     fleet.site.crash().await?;
@@ -139,12 +141,16 @@ async fn a_laptop_carries_images_quarantines_and_purges_across_an_air_gap() -> R
 
     plant.set_offline(true);
     laptop.set_offline(false);
+    // The laptop is not current after these, and serves the plant nevertheless.
+    fleet.deliver("local").await?;
+    fleet.at_site("image quarantine fleet/app:local --reason local --yes").await?;
+    fleet.at_site("upstream set fleet --merge --rate 1GB").await?;
     fleet.at_hub("image quarantine fleet/app:bad --reason bad --yes").await?;
     fleet.at_hub("image purge fleet/app:leaked --reason leak --yes").await?;
     let new = fleet.deliver("new").await?;
     laptop.set_offline(true);
     plant.set_offline(false);
-    plant.wait_equal(&fleet.admin, APP).await?;
+    plant.wait_equal(&laptop.client, APP).await?;
     wait_status(&plant, &bad, 403).await?;
     wait_status(&plant, &leaked, 404).await?;
 
@@ -165,4 +171,29 @@ async fn a_site_of_three_nodes_follows_while_any_of_them_is_down() -> Result<()>
         fleet.site.cluster.wait_writable(node).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn excluded_repositories_leave_the_site_unless_nothing_is_selected() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let image = fleet.deliver("v1").await?;
+    fleet.push(WEB, "v1", 100).await?;
+    fleet.at_site("upstream set fleet --merge --only fleet/web").await?;
+    fleet.site.wait_report(|report| has_error(report, "--only")).await?;
+    fleet.site.client.pull_and_compare(APP, "v1", &image).await?;
+    fleet.at_site("upstream set fleet --merge --only web").await?;
+    wait_status(&fleet.site, &image, 404).await?;
+    fleet.wait_current().await?;
+    assert!(fleet.at_hub("site ls fleet").await.is_ok() && fleet.at_hub("site ls flete").await.is_err());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_image_that_is_tagged_with_its_own_digest_is_fetched_ahead() -> Result<()> {
+    let (fleet, image) = (Fleet::start(&[]).await?, Image::seeded(1, &[100]));
+    let tag = format!("sha256-{}", image.manifest.digest.hex());
+    fleet.admin.push(APP, &tag, &image).await?;
+    fleet.wait_listed(&format!("?image={APP}:{tag}"), |site| site["has_image"] == true).await?;
+    fleet.site.set_offline(true);
+    Ok(fleet.site.client.pull_and_compare(APP, &tag, &image).await?)
 }

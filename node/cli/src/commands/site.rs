@@ -47,11 +47,14 @@ async fn list(
     mut read: impl AsyncFnMut() -> Result<ReportResponse<SitesReport>, ClientError>,
 ) -> Result<(), CommandError> {
     let (began, mut shown) = (Instant::now(), String::new());
+    // A mistyped prefix has no sites, and must not pass for a finished rollout.
+    let needs_site = args.prefix.is_some() || args.wait.is_some();
+    let passes = |report: &SitesReport| report.is_complete() && !(needs_site && report.sites.is_empty());
     loop {
         let may_wait = args.wait.is_some_and(|wait| began.elapsed() < wait);
         let progress = match read().await {
-            Ok(listed) if may_wait && !listed.data.is_complete() => listed.data.summary(),
-            Ok(listed) => return finish(&args.query, &listed.json, &render(&listed.data), listed.data.is_complete()),
+            Ok(listed) if may_wait && !passes(&listed.data) => listed.data.summary(),
+            Ok(listed) => return finish(&args.query, &listed.json, &render(&listed.data), passes(&listed.data)),
             Err(error) if may_wait && error.is_temporary() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
@@ -86,7 +89,7 @@ fn render(report: &SitesReport) -> Vec<String> {
         let saved = bytes(site.delta_saved_bytes as f64);
         let cells = [&site.name, prefix_label(site.prefix.as_str()), &state, &current, &seen, &site.version, &saved];
         rows.add_row(cells.into_iter().chain(has_image));
-        errors.extend(site.error.iter().map(|error| format!("{}: {error}", site.name)));
+        errors.extend(site.remark().map(|remark| format!("{}: {remark}", site.name)));
     }
     [render_table(&rows), String::new()].into_iter().chain(errors).chain([report.summary()]).collect()
 }

@@ -83,6 +83,9 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     if site.is_some_and(|site| !site.has_credentials && site.credential_helper.is_none()) {
         eprintln!("warning: without the login of a robot, `portolan site ls` at the hub does not show this site");
     }
+    if site.is_some() && !args.only.is_empty() {
+        eprintln!("note: --only takes names below the prefix; stored images with other names go to the trash");
+    }
     if !wanted.migrate
         && site.is_none_or(|site| site.tags.is_some())
         && client.call(&LIST_GATES, &[("prefix", prefix)]).await.is_ok_and(|all| !all.data.gates.is_empty())
@@ -159,6 +162,9 @@ async fn remove(args: &UpstreamRemoveArgs) -> Result<(), CommandError> {
                     "The cached images go to the trash, except for held ones. A later cache fetches purged images again."
                 }
             );
+        }
+        if known.follow {
+            eprintln!("The hub lists this site with its last images until you run `portolan site rm ROBOT` there.");
         }
         if !args.yes {
             require_confirmation(&format!("Remove the upstream {}?", known.url))?;
@@ -240,12 +246,18 @@ fn describe(pass: &ImportReport) -> Vec<String> {
 fn following(site: &UpstreamReport) -> String {
     let mut parts = vec![match &site.current_as_of {
         _ if site.current => "current".to_owned(),
-        Some(at) => format!("last current {}", distance(at, now_ms())),
+        Some(at) => format!("last current {} ago", distance(at, now_ms())),
         None => "not current yet".to_owned(),
     }];
     parts.extend(site.pending_bytes.filter(|left| *left > 0).map(|left| format!("{} to fetch", bytes(left as f64))));
     parts.extend(site.tags.iter().map(|tags| format!("tags {tags}")));
     parts.extend(site.bytes_per_second.map(|rate| format!("at most {}/s", bytes(rate as f64))));
+    if !site.withheld.is_empty() {
+        parts.push(format!(
+            "waiting for the end of a quarantine of the hub in their release: {}",
+            site.withheld.join(" ")
+        ));
+    }
     if site.delta_saved_bytes > 0 {
         parts.push(format!("deltas have saved {}", bytes(site.delta_saved_bytes as f64)));
     }

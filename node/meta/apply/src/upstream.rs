@@ -18,7 +18,7 @@ use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{Child, ChildKind};
-use portolan_meta::site;
+use portolan_meta::site::{self, FollowProgress};
 use portolan_meta::upstream::{
     self, FinishedMigration, ImportProgress, ImportRow, MAX_UPSTREAMS, PassOmissions, PendingManifest, UPSTREAM_AUTHOR,
     UpstreamChange, UpstreamRow,
@@ -106,8 +106,15 @@ fn set(
     if has_other_source || row.follow.is_some() {
         cancel_import(tx, &row.prefix)?;
     }
-    if let Some(old) = &known {
-        forget_progress(tx, old);
+    let has_same_hub = |old: &UpstreamRow| (&old.origin, &old.namespace) == (&row.origin, &row.namespace);
+    match &known {
+        // It compares everything again, but keeps serving its own sites.
+        Some(old) if row.follow.is_some() && has_same_hub(old) => {
+            let progress = FollowProgress { run: 0, hub: None, done: None, ..site::progress(tx.view(), &row.prefix)? };
+            tx.put(Family::Sys, site::progress_key(&row.prefix), &progress);
+        }
+        Some(old) => forget_progress(tx, old),
+        None => {}
     }
     set_sealed(tx, &upstream::credential_name(&row.prefix), credentials);
     store(tx, &UpstreamRow { id: known.map_or(tx.index, |known| known.id), revision: tx.index, ..row.clone() });

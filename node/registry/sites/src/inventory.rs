@@ -54,7 +54,10 @@ impl InventorySelection {
                 return Err(EventError::HubIncomplete("is removing its own upstream").into());
             }
             if row.follow.is_some() && site::progress(view, &row.prefix)?.current_ms.is_none() {
-                return Err(EventError::HubIncomplete("is a site that has not fetched all its images yet").into());
+                return Err(EventError::HubIncomplete(
+                    "is a site that has not fetched all its images yet (see its `upstream ls`)",
+                )
+                .into());
             }
             ids.insert(row.id);
         }

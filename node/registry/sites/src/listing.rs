@@ -1,11 +1,11 @@
 //! The list of sites: their states, and whether they have an image.
 
 use portolan_meta::access::principal_name;
-use portolan_meta::deletion::{all_repos_below, attached_tag};
+use portolan_meta::deletion::all_repos_below;
 use portolan_meta::gate::quarantine_within;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::site::{self, Revision, SILENT_MS, SiteRow, SiteStatement};
-use portolan_meta::site_images::attachments;
+use portolan_meta::site_images::{attachments, subject_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, upstream};
 use portolan_oci::{Digest, Reference, RepoName, Tag};
@@ -73,9 +73,21 @@ pub struct SiteReport {
     pub failing_since: Option<String>,
     /// Whether it serves the requested image; `null` without one, or if the site does not select it.
     pub has_image: Option<bool>,
-    /// Bytes that it did not have to fetch because of deltas, since its last `upstream set`.
+    /// Number of tags that it has not moved, because an image of their release is quarantined; 0 while it fetches.
+    #[serde(default)]
+    pub withheld: usize,
+    /// Bytes that it did not have to fetch because of deltas.
     #[serde(default)]
     pub delta_saved_bytes: u64,
+}
+
+impl SiteReport {
+    /// Its error, or why it lacks tags although it is current.
+    #[must_use]
+    pub fn remark(&self) -> Option<String> {
+        let withheld = || format!("tags that wait because their release has a quarantined image: {}", self.withheld);
+        self.error.clone().or_else(|| (self.withheld > 0).then(withheld))
+    }
 }
 
 impl SiteState {
@@ -149,6 +161,7 @@ impl SitesReport {
                 failing_since: failing_ms.map(rfc3339),
                 prefix: last.name.prefix,
                 version: last.version,
+                withheld: if last.is_busy { 0 } else { last.lacking.len() },
                 delta_saved_bytes: last.saved_bytes.unwrap_or(0),
                 error: shared.or(last.error),
             });
@@ -206,7 +219,7 @@ impl RolledOutImage {
             }
         };
         let mut tags = BTreeMap::new();
-        for tag in named.iter().filter(|tag| attached_tag(tag).is_none()) {
+        for tag in named.iter().filter(|tag| subject_of(tag, &digest).is_none()) {
             tags.insert(tag.clone(), site::move_revision(view, repo, tag)?);
         }
         if tags.is_empty() {

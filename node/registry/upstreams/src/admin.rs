@@ -322,6 +322,7 @@ impl Upstream {
             current: health.following.is_current,
             current_as_of: health.following.current_ms.or(progress.current_ms).map(rfc3339),
             delta_saved_bytes: progress.saved_bytes,
+            withheld: health.following.withheld,
             pending_bytes: health.following.pending_bytes,
             ending: row.is_ending || pass.as_ref().is_some_and(|pass| pass.is_last),
             state: OpenEnum::Known(match health.trouble {

@@ -143,6 +143,7 @@ pub(crate) struct FollowStatus {
     /// Why it cannot carry out the last one.
     pub(crate) failure: Option<String>,
     pub(crate) is_current: bool,
+    pub(crate) withheld: Vec<String>,
     pub(crate) current_ms: Option<u64>,
     /// `None` before the first inventory.
     pub(crate) pending_bytes: Option<u64>,

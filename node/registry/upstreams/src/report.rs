@@ -139,7 +139,10 @@ pub struct UpstreamReport {
     pub current_as_of: Option<String>,
     /// Size of the blobs that it still has to fetch. An image whose manifest has not arrived counts in full.
     pub pending_bytes: Option<u64>,
-    /// Bytes that it did not have to fetch because of deltas, since its last `upstream set`.
+    /// Up to 128 tags that it has not moved, because the hub has quarantined an image of their release.
+    #[serde(default)]
+    pub withheld: Vec<String>,
+    /// Bytes that it did not have to fetch because of deltas.
     #[serde(default)]
     pub delta_saved_bytes: u64,
     /// Whether its removal has been requested.

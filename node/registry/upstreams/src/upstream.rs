@@ -108,8 +108,12 @@ impl Upstream {
 
     /// Whether a repository is fetched from this upstream, and not from one with a longer prefix.
     pub(crate) fn owns(&self, view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
-        Ok(self.row.remote_name(repo).is_some()
-            && upstream::upstream_of(view, repo)?.is_some_and(|row| row.id == self.row.id))
+        Ok(self.row.remote_name(repo).is_some() && self.covers(view, repo)?)
+    }
+
+    /// Like [`Self::owns`], also for a repository that `--only` excludes.
+    pub(crate) fn covers(&self, view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
+        Ok(upstream::upstream_of(view, repo)?.is_some_and(|row| row.id == self.row.id))
     }
 
     /// Whether only the follower of a site writes this tag.

@@ -64,7 +64,7 @@ fn row(site: &SiteReport, is_image: bool, now_ms: u64) -> Vec<Markup> {
     let mut cells = vec![
         html! { (site.name) },
         html! { (prefix_name(site.prefix.as_str())) },
-        html! { (mark(tone, &site.state.to_string())) @if let Some(error) = &site.error { br; small { (error) } } },
+        html! { (mark(tone, &site.state.to_string())) @if let Some(remark) = site.remark() { br; small { (remark) } } },
         site.current_as_of.as_ref().map_or(html! { "never" }, |at| time(at, now_ms)),
         time(&site.seen_at, now_ms),
         html! { (site.version) },

@@ -1,5 +1,6 @@
 //! Merges inventories into the wanted state, carries that out, and reports the result.
 
+use super::images::WantedTag;
 use super::link::{HubLink, HubNews, backoff, identity};
 use super::plan;
 use super::releases::{MAX_RETRY_PAUSE, ReleaseQueue};
@@ -150,7 +151,7 @@ impl Follower {
         let (upstream, mut listed) = (&self.writer.upstream, BTreeMap::new());
         for entry in all_repos_below(view, &upstream.row.prefix, None).take_while(|_| is_complete) {
             let (name, _) = entry?;
-            if upstream.owns(view, &name)? {
+            if upstream.covers(view, &name)? {
                 self.work.repositories.insert(name, OpenRepository::default());
             }
         }
@@ -243,6 +244,7 @@ impl Follower {
         });
         status.failure = work.refusal.clone().or(unnamed).or(work.releases.error().cloned());
         status.pending_bytes = Some(work.releases.pending_bytes(&self.writer.upstream));
+        status.withheld = work.releases.withheld().take(MAX_LACKING).map(WantedTag::name).collect();
         status.is_current = work.is_idle() && status.outage.is_none();
         if work.is_idle() {
             status.current_ms = Some(heard.at_ms);

@@ -65,7 +65,11 @@ async fn send(client: &UpstreamClient, request: &InventoryRequest) -> Result<Ups
         401 | 403 => {
             // A helper may have a new login.
             client.logins.get(login.as_ref()).await?;
-            Denied(format!("the hub refuses the login for the prefix {:?}: {reason:.300}", request.prefix.as_str()))
+            let advice = "its robot needs a valid secret and `portolan role grant PREFIX ROBOT reader` at the hub";
+            Denied(format!(
+                "the hub refuses the login for the prefix {:?} ({advice}): {reason:.200}",
+                request.prefix.as_str()
+            ))
         }
         300..=399 | 404 | 405 => Denied(format!(
             "it answers {INVENTORY_PATH} with {status}; a hub needs Portolan 0.4 or newer, and no proxy may hide that path"
@@ -181,9 +185,10 @@ impl HubLink {
             Some(hub) if !hub.caches.is_subset(&inventory.caches) => {
                 Some(format!("the hub has removed its own upstream ({advice})"))
             }
-            _ if inventory.complete && inventory.repositories.is_empty() && self.has_tags()? => {
-                Some(format!("the hub has no selected repository below {:?} (check --url)", upstream.row.namespace))
-            }
+            _ if inventory.complete && inventory.repositories.is_empty() && self.has_tags()? => Some(format!(
+                "the hub has no selected repository below {:?} (check --url and --only)",
+                upstream.row.namespace
+            )),
             _ => None,
         })
     }
@@ -193,7 +198,7 @@ impl HubLink {
         upstream.read(|view| {
             for entry in deletion::all_repos_below(view, &upstream.row.prefix, None) {
                 let (name, _) = entry?;
-                if upstream.owns(view, &name)?
+                if upstream.covers(view, &name)?
                     && query::tags(view, &name, None, 1)?.is_some_and(|tags| !tags.is_empty())
                 {
                     return Ok(true);

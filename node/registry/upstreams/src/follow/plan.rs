@@ -2,11 +2,12 @@
 
 use super::images::WantedTag;
 use crate::upstream::Upstream;
-use portolan_meta::deletion::{active_parents, attached_tag};
+use portolan_meta::deletion::active_parents;
 use portolan_meta::limits::PARENTS_PER_DELETION;
+use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::row::ChildKind;
 use portolan_meta::site::{FollowChange, ITEMS_PER_CHANGE};
-use portolan_meta::site_images::{attachments, tags_in};
+use portolan_meta::site_images::{attachments, subject_of, tags_in};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{gate, query};
 use portolan_oci::{Digest, RepoName, Tag};
@@ -21,7 +22,8 @@ pub(super) fn wanted_tags(
     listed: &[InventoryTag],
 ) -> Result<Vec<WantedTag>, RegistryError> {
     let stored = |tag: &Tag| upstream.read(|view| Ok(query::tag(view, repo, tag)?.map(|row| row.digest)));
-    let (attached, images): (Vec<_>, Vec<_>) = listed.iter().partition(|entry| attached_tag(&entry.tag).is_some());
+    let (attached, images): (Vec<_>, Vec<_>) =
+        listed.iter().partition(|entry| subject_of(&entry.tag, &entry.digest).is_some());
     let (mut differing, mut wanted) = (BTreeMap::<Digest, Vec<&InventoryTag>>::new(), Vec::new());
     for entry in attached {
         if stored(&entry.tag)? != Some(entry.digest)
@@ -59,10 +61,19 @@ pub(super) fn deletions(
     listed: &[InventoryTag],
 ) -> Result<Vec<FollowChange>, ViewError> {
     let (Some(repo), Some(follow)) = (query::repo(view, name)?, &upstream.row.follow) else { return Ok(Vec::new()) };
+    // No purge of the hub would reach a repository that `--only` excludes. An index has to go before its platforms.
+    if upstream.row.remote_name(name).is_none() {
+        let mut all = manifests_in(view, repo.id, None, usize::MAX)?;
+        all.sort_by_key(|(_, row)| row.children.iter().all(|child| child.kind == ChildKind::Blob));
+        return Ok(all
+            .into_iter()
+            .map(|(digest, _)| FollowChange::DeleteManifest { repo: name.clone(), digest })
+            .collect());
+    }
     let selected = tags_in(view, repo.id, follow.tags.as_ref(), usize::MAX)?;
     let (mut tags, mut manifests): (BTreeSet<Tag>, _) =
         (selected.into_iter().map(|(tag, _)| tag).collect(), BTreeSet::new());
-    for entry in listed.iter().filter(|entry| attached_tag(&entry.tag).is_none()) {
+    for entry in listed.iter().filter(|entry| subject_of(&entry.tag, &entry.digest).is_none()) {
         let found = attachments(view, repo.id, entry.digest)?;
         tags.extend(found.tags.into_keys());
         manifests.extend(found.manifests.difference(&entry.attached).copied());

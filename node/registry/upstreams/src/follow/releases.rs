@@ -91,6 +91,10 @@ impl ReleaseQueue {
         self.releases.iter().flat_map(|release| &release.tags)
     }
 
+    pub(super) fn withheld(&self) -> impl Iterator<Item = &WantedTag> {
+        self.releases.iter().filter(|release| release.is_withheld).flat_map(|release| &release.tags)
+    }
+
     /// Replaces the wanted tags of some repositories. Releases that stay the same continue.
     pub(super) fn replace(&mut self, repos: BTreeMap<RepoName, Vec<WantedTag>>) {
         let (replaced, kept): (Vec<_>, Vec<_>) = self.tags().partition(|tag| repos.contains_key(&tag.repo));
