@@ -64,7 +64,7 @@ async fn a_broken_delta_resumes_after_a_crash_of_both_sides() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_site_with_a_damaged_base_fetches_the_blob() -> Result<()> {
+async fn a_site_with_a_damaged_base_fetches_the_blob_and_the_base() -> Result<()> {
     let mut options = Site::one_node();
     options.environment.push(("PORTOLAN_STORAGE_VERIFY_READS", "never".to_owned()));
     let (fleet, base) = (Fleet::of(Cluster::start(Site::one_node()).await?, options, &[]).await?, version(1, 1));
@@ -74,7 +74,15 @@ async fn a_site_with_a_damaged_base_fetches_the_blob() -> Result<()> {
     std::fs::write(&files_of(&fleet.site.cluster.nodes()[0].data, &base.layers[0].digest)?[0], damaged)?;
     fleet.cost_of("v2", &version(2, 1)).await?;
     assert_eq!(fleet.site.cluster.metrics(0).await?.sum_with(OUTCOMES, "outcome=\"wrong\""), 1.0);
-    Ok(())
+    // Without a pull, because the site may be offline by then.
+    eventually("an intact base", async || {
+        let files = files_of(&fleet.site.cluster.nodes()[0].data, &base.layers[0].digest)?;
+        let is_intact = std::fs::read(files.first().ok_or("no file")?)? == base.layers[0].bytes;
+        if is_intact { Ok(()) } else { Err("it is damaged".into()) }
+    })
+    .await?;
+    fleet.site.set_offline(true);
+    eventually("the image", async || Ok(fleet.site.client.pull_and_compare(APP, "v1", &base).await?)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,10 +10,10 @@ use portolan_meta::id::NodeId;
 use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::placement::{Topology, rendezvous_rank};
 use portolan_meta::row::{Child, ChildKind, NodeRole, NodeRow, NodeState};
-use portolan_meta::site;
 use portolan_meta::site_images::{is_selected_image, is_selected_tag};
 use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
+use portolan_meta::{query, site};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_peer::PeerQuestion;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
@@ -70,6 +70,8 @@ pub struct Upstream {
     pub(crate) paced_until: Mutex<Instant>,
     /// Bytes that deltas have saved, and that the follower has not recorded yet.
     pub(crate) saved_bytes: Mutex<u64>,
+    /// The number of blobs without a copy that the follower has last seen.
+    pub(crate) lost_blobs: Mutex<u64>,
 }
 
 impl Upstream {
@@ -93,6 +95,7 @@ impl Upstream {
             import_wait: Mutex::default(),
             following: Mutex::default(),
             demanded: Remembered::new(1_024),
+            lost_blobs: Mutex::default(),
             saved_bytes: Mutex::default(),
             paced_until: Mutex::new(Instant::now()),
         })
@@ -102,8 +105,12 @@ impl Upstream {
         Ok(self.node.state.reader.local().read(read)?)
     }
 
+    /// A blob that has lost all its copies does not count, so it is fetched again.
     pub(crate) fn has(&self, repo: &RepoName, kind: ChildKind, digest: &Digest) -> Result<bool, RegistryError> {
-        self.read(|view| upstream::is_stored(view, repo, kind, digest))
+        self.read(|view| {
+            Ok(upstream::is_stored(view, repo, kind, digest)?
+                && (kind == ChildKind::Manifest || !query::locations(view, digest)?.is_empty()))
+        })
     }
 
     /// Whether a repository is fetched from this upstream, and not from one with a longer prefix.

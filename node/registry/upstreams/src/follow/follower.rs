@@ -95,6 +95,10 @@ struct Follower {
 impl Follower {
     async fn run(mut self, mut news: mpsc::Receiver<HubNews>) -> Result<(), RegistryError> {
         while self.writer.is_current()? {
+            if self.has_lost_blobs() {
+                // The next follower compares everything.
+                return self.record(FollowProgress { done: None, ..self.progress.clone() }).await;
+            }
             tokio::select! {
                 biased;
                 Some(news) = news.recv() => match news {
@@ -116,6 +120,13 @@ impl Follower {
             self.publish().await?;
         }
         Ok(())
+    }
+
+    /// Whether further blobs have lost their last copy since the previous call.
+    fn has_lost_blobs(&self) -> bool {
+        let upstream = &self.writer.upstream;
+        let lost = upstream.node.layers.replication.unreadable_blobs().damaged;
+        std::mem::replace(&mut *upstream.lost_blobs.lock(), lost) < lost
     }
 
     async fn merge(&mut self, inventory: Inventory) -> Result<(), RegistryError> {
