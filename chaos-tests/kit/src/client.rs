@@ -7,6 +7,7 @@ use portolan_oci::Digest;
 use reqwest::header::{ACCEPT, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,6 +62,7 @@ pub struct Registry {
     base: String,
     http: Client,
     login: Option<Arc<Login>>,
+    token_file: Option<PathBuf>,
 }
 
 impl Registry {
@@ -75,13 +77,19 @@ impl Registry {
             .connect_timeout(Duration::from_secs(2))
             .build()
             .expect("a client without TLS does not depend on the system");
-        Self { base: format!("http://{address}"), http, login: None }
+        Self { base: format!("http://{address}"), http, login: None, token_file: None }
     }
 
     /// Signs in as a user or robot, with its password or secret, when the node asks for it. Clones share the token.
     #[must_use]
     pub fn with_login(self, name: &str, password: &str) -> Self {
         Self { login: Some(Arc::new(Login::new(name, password))), ..self }
+    }
+
+    /// Without a login, [`Self::admin`] sends the admin token of the node with this data folder.
+    #[must_use]
+    pub fn with_admin_token(self, data: &Path) -> Self {
+        Self { token_file: self.login.is_none().then(|| data.join("admin.token")), ..self }
     }
 
     async fn send(&self, request: RequestBuilder) -> Result<Response, Failure> {
@@ -96,7 +104,10 @@ impl Registry {
     /// # Errors
     /// When the connection fails.
     pub async fn admin(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response, Failure> {
-        let request = self.http.request(method, format!("{}/api/v1/{path}", self.base));
+        let mut request = self.http.request(method, format!("{}/api/v1/{path}", self.base));
+        if let Some(Ok(token)) = self.token_file.as_ref().map(std::fs::read_to_string) {
+            request = request.bearer_auth(token.trim());
+        }
         self.send(if let Some(body) = body { request.json(body) } else { request }).await
     }
 

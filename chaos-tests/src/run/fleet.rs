@@ -40,9 +40,10 @@ impl RunFleet {
     pub(super) async fn start(hub: &Cluster, seed: u64) -> Result<Self> {
         let site = Site::start(hub, "ship", Site::one_node(), &[]).await?;
         site.link.set(Faults { rate: LINK_BITS_PER_SECOND, ..Faults::default() });
+        let admin = |at| hub.admin_registry(at, REQUEST_TIMEOUT).with_admin_token(&hub.nodes()[at].data);
         let fleet = Fleet {
             site,
-            nodes: (0..hub.nodes().len()).map(|at| hub.admin_registry(at, REQUEST_TIMEOUT)).collect(),
+            nodes: (0..hub.nodes().len()).map(admin).collect(),
             addresses: hub.nodes().iter().map(|node| node.registry.parse()).collect::<std::result::Result<_, _>>()?,
             attempts: AtomicUsize::new(0),
             random: StdRng::seed_from_u64(seed),
@@ -183,7 +184,7 @@ impl Fleet {
         self.delete_tag(&format!("{}:v{}", REPOS[1], self.released.len() - 1)).await?;
         self.site.wait_equal(self.next_node(), REPOS[1]).await?;
         eventually("a current site in the list of the hub", || async {
-            let list: Value = self.next_node().get("/api/v1/sites").await?.json().await?;
+            let list: Value = self.next_node().admin(Method::GET, "sites", None).await?.json().await?;
             if list["sites"][0]["state"] == "current" { Ok(()) } else { Err(list.to_string().into()) }
         })
         .await?;
