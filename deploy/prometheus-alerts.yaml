@@ -399,7 +399,7 @@ groups:
           summary: "{{ $labels.instance }} rebuilt wrong bytes from a delta."
           description: >-
             The node discarded them, and fetched the layer itself. An earlier layer is probably damaged on either side:
-            run `portolan scrub --now`.
+            run `portolan scrub --now`, for a site at its hub.
           runbook: docs/deltas.md#see-the-effect
 
       - alert: PortolanWrongBytes

@@ -330,7 +330,8 @@ impl Fetches {
             };
             let table = self.filler.table(fetch, &part, trusted).await;
             fetch.begin_attempt(restarts + 1, &part);
-            if restarts == 0 && part.bytes() == 0 && fetch.is_whole() {
+            // A delta always begins at the front.
+            if restarts == 0 && part.bytes() <= fetch.size / 2 && fetch.is_whole() {
                 Box::pin(self.deltas.receive(fetch, &part, &table)).await;
             }
             let resumed = part.bytes();

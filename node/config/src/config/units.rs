@@ -26,6 +26,9 @@ pub(crate) fn parse_with_unit(key: &str, value: &Value) -> Option<Value> {
     let text = value.as_str()?;
     let number = match unit_of(key)? {
         CountedUnit::Milliseconds => parse::milliseconds(text),
+        CountedUnit::Bytes if key.ends_with("_per_second") => {
+            parse::size(text).or(parse::rate(text).map(|bits| bits / 8))
+        }
         CountedUnit::Bytes => parse::size(text),
     };
     i64::try_from(number.ok()?).ok().map(Value::Integer)
@@ -64,6 +67,7 @@ mod tests {
             ("reserve_bytes", "10000000TB", None),
             ("yield_bytes_per_second", "16MiB", Some(16 << 20)),
             ("yield_bytes_per_second", "20s", None),
+            ("yield_bytes_per_second", "100Mbit/s", Some(12_500_000)),
             ("sessions", "4MiB", None),
             ("listen", "20s", None),
         ] {

@@ -25,6 +25,8 @@ const LABEL_BYTES: usize = 512;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A site waits this long for the encoding, and a further second per MiB of the blob.
 const ENCODING_WAIT: Duration = Duration::from_secs(60);
+/// The same if a client needs the blob.
+const CLIENT_WAIT: Duration = Duration::from_secs(10);
 /// Longer than the pause of a site between two attempts.
 const FAILURE_KEPT: Duration = Duration::from_secs(180);
 
@@ -77,7 +79,7 @@ impl DeltaDownload<'_> {
         match result {
             Err(error) if is_resumable(&error) => return Err(error),
             Err(ref error) => {
-                tracing::debug!(%error, digest = %self.task.blob.digest, "a delta failed; fetching the blob itself");
+                tracing::warn!(%error, digest = %self.task.blob.digest, "a delta failed; fetching the blob itself");
                 DeltaOutcome::Partial.count();
             }
             Ok(_) => {}
@@ -128,7 +130,7 @@ impl DeltaDownload<'_> {
             return self.receive(response, self.writer(part, label.file_size()), label, offset).await;
         }
         let label = DeltaLabel::of(&response).filter(|new| proposal.bases.contains(&new.base) && new.size < blob.size);
-        let label = label.ok_or_else(|| unusable("its headers are invalid"))?;
+        let label = label.ok_or_else(|| unusable("a proxy may have changed its headers"))?;
         part.discard().await;
         let mut file = self.writer(self.open_file().await?, label.file_size());
         let json = serde_json::to_string(&label).map_err(UpstreamError::failed)?;
@@ -144,10 +146,11 @@ impl DeltaDownload<'_> {
         let (blob, client) = (&self.task.blob, self.upstream.client()?);
         let plain = client.in_repo(&self.upstream.remote_name(&blob.repo)?, &format!("blobs/{}", blob.digest))?;
         let request = UpstreamRequest { offset: Some(offset), delta: Some(proposal.clone()), ..plain };
-        let deadline = Instant::now() + ENCODING_WAIT + Duration::from_secs(blob.size >> 20);
+        let (began, longest) = (Instant::now(), ENCODING_WAIT + Duration::from_secs(blob.size >> 20));
+        let may_wait = || began.elapsed() < if self.task.is_ahead() { longest } else { CLIENT_WAIT };
         loop {
             match client.request(&request).await {
-                Ok(response) if response.status() == 202 && Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                Ok(response) if response.status() == 202 && may_wait() => sleep(POLL_INTERVAL).await,
                 // The hub works, so the request may fail only because of its header.
                 Err(UpstreamError::Failed(cause)) if self.fails_repeatedly() => return Err(unusable(&cause)),
                 response => return Ok(Some(response?)),

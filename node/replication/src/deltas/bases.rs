@@ -27,7 +27,8 @@ const MAX_REPOS: usize = 2;
 const MAX_MANIFESTS: usize = 2_000;
 const MAX_EXAMINED: usize = 1_024;
 const MANIFESTS_PER_PAGE: usize = 100;
-/// The first half of the candidates are the nearest in size among the layers of so many recent images.
+/// The first candidates are the nearest in size among the layers of the recent images.
+const NEAREST_IN_SIZE: usize = 4;
 const RECENT_IMAGES: usize = 16;
 
 pub(super) type BlobBytes = BoxStream<'static, io::Result<Bytes>>;
@@ -94,7 +95,7 @@ fn rank(
     let mut latest: Vec<_> = new_layers.filter(|layers| !layers.is_empty()).take(RECENT_IMAGES).flatten().collect();
     let mut nearest = latest.clone();
     nearest.sort_by_key(|layer| layer.size.abs_diff(blob.size));
-    nearest.truncate(MAX_CANDIDATES / 2);
+    nearest.truncate(NEAREST_IN_SIZE);
     latest.retain(|layer| !nearest.contains(layer));
     nearest.into_iter().chain(latest).take(MAX_CANDIDATES).collect()
 }
@@ -187,6 +188,6 @@ mod tests {
         let images = (0..=30).map(|at_ms| SimilarLayers { at_ms, layers: vec![layer(100 + at_ms), layer(100)] });
         let ranked = rank(layer(100), images.collect(), |layer| (layer.size != 129).then_some(layer));
         let sizes: Vec<u64> = ranked.iter().map(|layer| layer.size).collect();
-        assert_eq!(sizes, [114, 115, 116, 117, 130, 128, 127, 126]);
+        assert_eq!(sizes[..8], [114, 115, 116, 117, 130, 128, 127, 126]);
     }
 }

@@ -21,8 +21,8 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Number of bases that a receiver proposes.
-pub const MAX_CANDIDATES: usize = 8;
+/// Number of bases that a receiver proposes. An image may have a dozen layers of about the same size.
+pub const MAX_CANDIDATES: usize = 16;
 /// A shorter blob is not worth the search for a base.
 const MIN_BLOB_BYTES: u64 = 1 << 20;
 /// Interval of the frames that tell a peer to keep waiting.

@@ -33,12 +33,14 @@ struct DeltaReception<'a> {
     began: Instant,
     base: Option<Digest>,
     received_bytes: u64,
+    /// The end of the last rebuilt chunk.
+    front: u64,
     /// Rebuilt bytes after the last complete chunk.
     unwritten: BytesMut,
 }
 
 impl Deltas {
-    /// Writes chunks from the front of an empty file, as far as a delta yields them.
+    /// Writes the missing chunks from the front of a file, as far as a delta yields them.
     pub(crate) async fn receive(self: &Arc<Self>, fetch: &Fetch, part: &ChunkedPart, table: &PendingChunkSums) {
         let blob = SizedBlob { digest: fetch.digest, size: fetch.size };
         let Some(source) = self.distant_source(blob, fetch.served()) else { return };
@@ -55,14 +57,16 @@ impl Deltas {
             began: Instant::now(),
             base: None,
             received_bytes: 0,
+            front: 0,
             unwritten: BytesMut::new(),
         };
+        let present = part.bytes();
         fetch.is_delta.store(true, Ordering::Relaxed);
         let outcome = reception.run().await.err().unwrap_or(DeltaOutcome::Used);
         fetch.is_delta.store(false, Ordering::Relaxed);
-        tracing::debug!(?outcome, received = reception.received_bytes, rebuilt = part.bytes(), "a delta ended");
+        tracing::debug!(?outcome, received = reception.received_bytes, rebuilt = reception.front, "a delta ended");
         match reception.base {
-            Some(base) => self.record(&base, outcome, part.bytes().saturating_sub(reception.received_bytes)),
+            Some(base) => self.record(&base, outcome, part.bytes().saturating_sub(present + reception.received_bytes)),
             None => outcome.count(),
         }
     }
@@ -99,7 +103,7 @@ impl DeltaReception<'_> {
     /// Gives up when the transfer ends, or a reader needs distant bytes. Writes are not interrupted, because the
     /// ordinary transfer has to know which chunks are missing.
     async fn unless_overtaken<T>(&self, step: impl Future<Output = T>) -> Result<T, DeltaOutcome> {
-        let (demands, reach) = (&self.fetch.demands, self.part.bytes() + MAX_LEAD_BYTES);
+        let (demands, reach) = (&self.fetch.demands, self.front + MAX_LEAD_BYTES);
         let overtaken = async {
             while demands.serve(|range| (range.start > reach).then_some(())).is_none() {
                 demands.grown().await;
@@ -172,7 +176,7 @@ impl DeltaReception<'_> {
         self.unwritten.extend_from_slice(rebuilt);
         let table = self.table.clone().await;
         loop {
-            let offset = self.part.bytes();
+            let offset = self.front;
             let length = CHUNK_BYTES.min(self.fetch.size - offset);
             if length == 0 || (self.unwritten.len() as u64) < length {
                 return Ok(());
@@ -180,6 +184,10 @@ impl DeltaReception<'_> {
             let chunk = PartChunk::new(offset / CHUNK_BYTES, vec![self.unwritten.split_to(length as usize).freeze()]);
             if table.as_ref().is_some_and(|table| table.sum(chunk.index()) != Some(chunk.sum())) {
                 return Err(DeltaOutcome::Wrong);
+            }
+            self.front += length;
+            if self.part.reader().has(&(offset..self.front)) {
+                continue;
             }
             // The ordinary transfer meets the same error of the disk, and reports it.
             self.part.write_chunk_async(chunk).await.map_err(|_| DeltaOutcome::Partial)?;

@@ -1,6 +1,6 @@
 //! A blob crosses the WAN as its difference from an earlier one, and each failure ends in an ordinary transfer.
 
-use crate::cluster::{Cluster, Plan, random, read_all, repo, until};
+use crate::cluster::{Cluster, Plan, random, read_all, read_first, repo, until};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{iter, repeat};
@@ -229,6 +229,20 @@ async fn the_setting_the_link_and_a_waiting_push_decide() {
     let mut versions = Versions::start(plan(&["a", "b"]), SIZE).await;
     versions.cluster.nodes[1].set_ack(2).await;
     assert_eq!(versions.plain_bytes().await, SIZE, "a push waits");
+    versions.cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_transfer_that_a_restart_has_interrupted_uses_a_delta_again() {
+    let mut versions = Versions::start(plan(&["a", "b", "c"]), SIZE).await;
+    versions.filter(|frames| frames.take(2).chain(beats(DeltaFrame::Working)).boxed());
+    let digest = versions.push_next().await;
+    let mut interrupted = versions.cluster.nodes[2].open(&digest).await;
+    read_first(&mut interrupted, MIB / 2).await;
+    versions.filter(|frames| frames);
+    versions.cluster.restart(2, |_| drop(interrupted)).await;
+    assert!(read_all(versions.cluster.nodes[2].open(&digest).await).await.unwrap() == versions.latest);
+    assert_eq!(versions.cluster.nodes[0].tamper.bytes(), SIZE, "only the base is sent as it is");
     versions.cluster.shutdown().await;
 }
 
