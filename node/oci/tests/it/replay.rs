@@ -51,6 +51,7 @@ fn every_fuzz_target_has_a_replay_test() {
         .iter()
         .map(|(target, _)| *target)
         .chain(["bucket", "cipher", "config", "credentials", "join_token", "notation", "pem", "scan", "signature"])
+        .chain(["delta_blob", "delta_segment"])
         .map(str::to_owned)
         .collect();
     assert_eq!(targets, replayed);

@@ -231,6 +231,7 @@ fn each_field_of_a_request_has_a_key() {
                 "issuer" | "url" if kind == SettingKind::Provider => continue,
                 "required_claims" => "require",
                 "partition" => "without_leader",
+                "bytes_per_second" => "rate",
                 "ack" => "ack_regions",
                 "requirements" => "signed_by",
                 "severity" | "deny" => "deny_severity",
