@@ -140,6 +140,7 @@ const fn is_for_everybody(route: &AdminRoute) -> bool {
 fn always_needs_credentials(route: &AdminRoute) -> bool {
     match route.right {
         AdminRight::Fixed(need) if is_read(route.method) => need.protects_reads(),
+        AdminRight::Fixed(Need::Handler) => false,
         AdminRight::Fixed(_) => !is_for_everybody(route),
         AdminRight::OnSubject { role, .. } => role != Role::Reader,
     }
