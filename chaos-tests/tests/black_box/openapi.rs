@@ -27,13 +27,13 @@ unexpected-methods = ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"]
 expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "429", "5xx"]
 # A schema cannot say that a text is a key or a cursor, or that one value has to fit another.
 [[operations]]
-include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers|stats)"
+include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers|sites|stats)"
 checks.positive_data_acceptance.expected-statuses = ["2xx", "3xx", "400", "401", "403", "404", "409", "412", "429", "5xx"]
 "#;
 const CLUSTER: &str = "/api/v1/cluster";
 const DESCRIPTION: &str = "/api/v1/openapi.json";
-/// Paths that only support reads.
-const READ_ONLY: [&str; 17] = [
+/// Paths that support reads, and no change unless they are [`DELETABLE`].
+const READ_ONLY: [&str; 18] = [
     CLUSTER,
     "/api/v1/trust",
     "/api/v1/nodes",
@@ -48,10 +48,12 @@ const READ_ONLY: [&str; 17] = [
     "/api/v1/stats/trend",
     "/api/v1/stats/sizes",
     "/api/v1/folders",
+    "/api/v1/sites",
     "/api/v1/tags",
     "/api/v1/images",
     DESCRIPTION,
 ];
+const DELETABLE: [&str; 3] = ["/api/v1/tags", "/api/v1/images", "/api/v1/sites/{name}"];
 const REPOS: &str = "/api/v1/repos";
 const BANDWIDTH: &str = "/api/v1/bandwidth";
 const LEADER: &str = "/api/v1/cluster/leader";
@@ -183,7 +185,7 @@ async fn refusals_match_the_description() -> Result<()> {
     for path in READ_ONLY.into_iter().chain(CHANGEABLE).chain(ACTIONS).chain(RECOVERIES) {
         for method in others {
             let is_supported = match method {
-                "DELETE" => [REPOS, TOKEN, BACKUP].contains(&path),
+                "DELETE" => [REPOS, TOKEN, BACKUP].contains(&path) || DELETABLE.contains(&path),
                 "PUT" => CHANGEABLE.contains(&path) && path != TOKENS && path != TOKEN,
                 "POST" => ACTIONS.contains(&path) || path == TOKENS || RECOVERIES.contains(&path),
                 _ => false,
@@ -261,6 +263,8 @@ async fn report(program: &Path, api: &Api, arguments: &[&str]) -> Result<Value> 
     // It also learns the names of the nodes from responses, and would remove the one that it tests.
     let paths = described["paths"].as_object_mut().ok_or("no paths are described")?;
     paths.remove(REMOVE);
+    // It waits for changes, and needs no credentials in the mode `open`. The tests `sites` send it.
+    paths.remove("/api/v1/inventory");
     for (_, item) in paths.iter_mut().filter(|(path, _)| path.starts_with("/api/v1/nodes/")) {
         item["parameters"][1]["schema"] = json!({"enum": ["us-east-2", "us-east-3"]});
     }
@@ -287,7 +291,7 @@ async fn report(program: &Path, api: &Api, arguments: &[&str]) -> Result<Value> 
 }
 
 /// Number of operations that require the admin token.
-const CHANGES: usize = CHANGEABLE.len() + 1 + ACTIONS.len();
+const CHANGES: usize = CHANGEABLE.len() + 1 + ACTIONS.len() + DELETABLE.len();
 /// Numbers of the other operations, which concern signatures, gates and scans.
 const GATE_READS: usize = 10;
 const GATE_CHANGES: usize = 12;

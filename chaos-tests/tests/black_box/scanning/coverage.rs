@@ -237,7 +237,8 @@ async fn an_image_of_the_release_keeps_its_report_until_it_is_read_once_more() -
     let Some(released) = binary_or_skip("6d68b630") else { return Ok(()) };
     let Some(mut cluster) = start_program(NAME, Some(released)).await? else { return Ok(()) };
     push(&cluster, "app:edge", &image_of(&EDGE)?).await?;
-    assert_eq!(findings(&report(&cluster, "app:edge").await?), "");
+    let earlier = report(&cluster, "app:edge").await?;
+    assert_eq!(findings(&earlier), "");
     cluster.terminate(0).await?;
     cluster.replace_program(0, &binary());
     cluster.restart(0)?;
@@ -245,7 +246,8 @@ async fn an_image_of_the_release_keeps_its_report_until_it_is_read_once_more() -
     finish_upgrade(&cluster).await?;
     wait_for(&cluster, "scan/report?image=app:edge", |report| {
         assert_eq!(report["state"], "scanned");
-        assert!(findings(report) == "1" || report["error"].is_string() || report["in_progress"] == true, "{report}");
+        let is_earlier = report["platforms"][0]["sbom"] == earlier["platforms"][0]["sbom"];
+        assert!(findings(report) == "1" || is_earlier || report["in_progress"] == true, "{report}");
         findings(report) == "1"
     })
     .await?;
