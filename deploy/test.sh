@@ -8,7 +8,7 @@
 #   deploy/test.sh setup           only installs, so that plain cargo and editors share the build of this script
 #
 # A skipped test fails the run, unless PORTOLAN_ALLOW_SKIP names it. Without micromamba, the default tier skips two
-# tests, and says so first. docs/testing.md describes the steps.
+# tests, and says so first. chaos-tests/TESTING.md describes the steps.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 # shellcheck source=deploy/env.sh

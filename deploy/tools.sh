@@ -154,7 +154,7 @@ announce_skips() {
     else
         lines=("Without micromamba, all tests that need these programs are skipped, which fails the run: ${missing[*]}")
     fi
-    announced_skips="$(printf '%s\n' "${lines[@]}" "To run them, install micromamba as docs/testing.md describes.")"
+    announced_skips="$(printf '%s\n' "${lines[@]}" "To run them, install micromamba as chaos-tests/TESTING.md describes.")"
     echo "$announced_skips"
 }
 

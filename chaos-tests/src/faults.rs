@@ -1,6 +1,6 @@
 //! The kinds of faults, one per file. Each implements [`kind::FaultKind`]: its text form, its requirements, its effect
 //! in one line, its injection and its end. [`ALL`] is the only list of them: [`crate::fault::Fault`] parses a fault
-//! with its arguments, the schedule plans them, `portolan-chaos list` prints them, and `docs/testing.md` has the same
+//! with its arguments, the schedule plans them, `portolan-chaos list` prints them, and `TESTING.md` has the same
 //! table.
 //!
 //! To add a fault, copy the file of a similar one, and add the file here.
@@ -135,7 +135,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::Path;
 
-    const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/testing.md");
+    const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/TESTING.md");
 
     #[test]
     fn the_documentation_has_the_table_of_all_faults() {
@@ -143,7 +143,7 @@ mod tests {
         let table = format!("| fault | effect |\n|---|---|\n{rows}");
         let docs = std::fs::read_to_string(DOCS).unwrap();
         let section = docs.split("### Faults\n").nth(1).unwrap().split("\n#").next().unwrap();
-        assert_eq!(section.trim(), table.trim(), "docs/testing.md needs this table:\n{table}");
+        assert_eq!(section.trim(), table.trim(), "chaos-tests/TESTING.md needs this table:\n{table}");
     }
 
     #[test]

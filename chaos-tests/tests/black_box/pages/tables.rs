@@ -98,9 +98,9 @@ pub(super) const THREE_MACHINES: PageGroup = PageGroup {
     ],
 };
 
-/// The cluster of `docs/testing.md`.
+/// The cluster of `chaos-tests/TESTING.md`.
 pub(super) const EMULATED_WAN: PageGroup = PageGroup {
-    pages: &["CONTRIBUTING.md", "docs/testing.md", "docs/soak.md"],
+    pages: &["CONTRIBUTING.md", "chaos-tests/TESTING.md", "chaos-tests/SOAK.md"],
     machines: &[""],
     registry: "10.77.1.1:5001",
     engine: None,

@@ -1,4 +1,4 @@
-//! The commands of `docs/testing.md` for the emulated WAN.
+//! The commands of `chaos-tests/TESTING.md` for the emulated WAN.
 
 use super::reader::follow;
 use super::tables::{EMULATED_WAN, WAN};
