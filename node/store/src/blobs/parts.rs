@@ -13,7 +13,7 @@ use super::{state_file, unsynced};
 use crate::error::StoreError;
 use crate::files;
 use bytes::Bytes;
-use portolan_cipher::key_of;
+use portolan_cipher::{HEADER_BYTES, key_of};
 use portolan_keyring::DataKey;
 use portolan_oci::Algorithm;
 use std::fs::{self, File};
@@ -193,12 +193,16 @@ impl Parts {
     /// Returns the saved state of a part, whether the part is open or not.
     ///
     /// # Errors
-    /// [`StoreError::NotFound`]; [`StoreError::Corrupt`] if the state is damaged.
+    /// [`StoreError::NotFound`]; [`StoreError::Corrupt`] if the state is damaged, or the part is not fully created.
     pub fn info(&self, id: &str) -> Result<PartInfo, StoreError> {
         let dir = self.folder().join(files::checked_name(id)?);
         let not_found = || StoreError::NotFound { what: format!("partial file {id}") };
         let note = files::read_optional(&dir.join(NOTE))?.ok_or_else(not_found)?;
         let saved = self.read_state(&dir)?.ok_or_else(not_found)?;
+        if saved.key.is_some() && files::size_of(&dir.join(DATA))? < Some(HEADER_BYTES) {
+            let reason = "its creation ended before the encryption header was written".to_owned();
+            return Err(StoreError::Corrupt { what: dir.display().to_string(), reason });
+        }
         let synced_bytes = saved.progress.offset();
         let path = dir.join(if synced_bytes.is_some() { STATE } else { DATA });
         let (length, modified) = fs::metadata(&path)

@@ -199,6 +199,23 @@ async fn an_unsynced_upload_keeps_the_bytes_after_its_last_whole_chunk() {
 }
 
 #[test]
+fn a_part_that_a_crash_left_without_its_header_is_removed_at_the_next_start() {
+    let disk = SwitchedDisk::new(1);
+    drop(disk.begin(b""));
+    drop(disk.uploads().create("whole", Algorithm::Sha256, b"").unwrap());
+    drop(disk.blobs.parts(PartKind::Fetch).create_chunked("a", Algorithm::Sha256, 9).unwrap());
+    let folders = ["uploads/a", "fetches/a"].map(|name| disk.dir.path().join(name));
+    for folder in &folders {
+        fs::write(folder.join("data"), b"").unwrap();
+    }
+
+    let restarted = open(disk.dir.path(), &disk.settings, 0);
+
+    assert_eq!(folders.map(|folder| folder.exists()), [false, false]);
+    assert!(restarted.parts(PartKind::Upload).open("whole").unwrap().is_empty());
+}
+
+#[test]
 fn an_upload_from_before_the_switch_is_converted_while_idle_or_noticed_when_it_ends() {
     let (disk, bytes) = (SwitchedDisk::new(0), noise(CHUNK + 40));
     disk.begin(&bytes).sync().unwrap();
