@@ -47,7 +47,7 @@ impl Fleet {
         Ok(image)
     }
 
-    /// Pushes a small image to [`APP`], and waits until the site has it.
+    /// Pushes a small image to [`APP`], and waits until the site serves it.
     async fn deliver(&self, tag: &str) -> Result<Image> {
         let image = self.push(APP, tag, 1_000).await?;
         self.wait_listed(&format!("?image={APP}:{tag}"), |site| site["has_image"] == true).await?;

@@ -70,7 +70,7 @@ pub trait ClusterHandler: Send + Sync + 'static {
 /// Serves blobs.
 pub trait BlobHandler: Send + Sync + 'static {
     /// Opens a blob at the requested offset. Items may have any size, and are read only as fast as the caller takes
-    /// them. An offset beyond the end is [`PeerError::Malformed`]. An empty item of a relay tells the caller to keep
+    /// them. An offset beyond the end is [`PeerError::Malformed`]. An empty item of a relay asks the caller to keep
     /// waiting.
     fn read_blob(&self, from: PeerIdentity, read: ReadBlobCall) -> HandlerFuture<'_, RemoteBlob>;
 

@@ -52,7 +52,7 @@ impl Deltas {
         self.tasks.spawn_blocking(search).await.unwrap_or_default()
     }
 
-    /// Returns a blob if this region has it.
+    /// Returns a blob if this region stores it.
     #[must_use]
     pub fn held(&self, digest: Digest) -> Option<SizedBlob> {
         self.region.read(|view, topology| self.region.find(view, topology, digest))
