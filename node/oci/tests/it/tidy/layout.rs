@@ -2,7 +2,7 @@
 
 use super::tree::{Tree, Violation};
 
-const FOLDERS_AND_FILES: [&str; 18] = [
+const FOLDERS_AND_FILES: [&str; 19] = [
     ".cargo",
     ".ci",
     ".config",
@@ -15,6 +15,7 @@ const FOLDERS_AND_FILES: [&str; 18] = [
     "Cargo.toml",
     "LICENSE",
     "README.md",
+    "SECURITY.md",
     "benches",
     "chaos-tests",
     "deploy",
