@@ -1,6 +1,6 @@
 //! skopeo, podman and containerd pull and push through the haproxy of `docs/routing.md`, while one of the two nodes of
 //! their region has one fault after the other. Each operation that begins after the documented check time succeeds at
-//! its first attempt. The test prints the table of `docs/performance.md`.
+//! its first attempt. The test prints the table of `benches/README.md`.
 //!
 //! [`clients`] runs the programs, [`load`] repeats their operations, and [`table`] counts the failures.
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Folders of the repository with pages.
-const FOLDERS: [&str; 6] = [".", "docs", "deploy", "node", "chaos-tests", "chaos-tests/released"];
+const FOLDERS: [&str; 7] = [".", "benches", "docs", "deploy", "node", "chaos-tests", "chaos-tests/released"];
 
 /// Folders whose subfolders may have a README.
 const PARENTS: [&str; 3] = ["node", "node/api", "node/registry"];

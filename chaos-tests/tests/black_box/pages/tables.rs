@@ -111,8 +111,14 @@ pub(super) const GROUPS: [&PageGroup; 3] = [&ONE_MACHINE, &THREE_MACHINES, &EMUL
 
 /// Pages whose commands other tests type: `runbook`, because each section needs a cluster of its own, and
 /// `clients`, which has cosign and oras.
-pub(super) const RUNBOOK: [&str; 5] =
-    ["docs/backup.md", "docs/recovery.md", "docs/scanning.md", "docs/signing.md", "docs/tutorial.md"];
+pub(super) const RUNBOOK: [&str; 6] = [
+    "docs/backup.md",
+    "docs/recipes.md",
+    "docs/recovery.md",
+    "docs/scanning.md",
+    "docs/signing.md",
+    "docs/tutorial.md",
+];
 
 /// Commands that run until Ctrl-C, with a part of their output when the reader may continue.
 pub(super) const SERVERS: [(&str, &str); 3] = [
