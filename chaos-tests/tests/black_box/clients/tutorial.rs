@@ -1,14 +1,14 @@
 //! Runs every command of `docs/tutorial.md`, with other ports and without Docker Hub.
 //!
-//! A comment states what the reader sees: `fails with "TEXT"` or `prints "TEXT"`. With `soon` or `within`, the reader
-//! repeats the command until then.
+//! If a comment begins with `soon` or `within`, the reader repeats the command until the comment is true.
 
 use crate::clients::docker::start_engine;
 use crate::clients::shared::busybox;
+use crate::clients::typing::{check, install, open};
 use crate::pages::markdown::{blocks, commands, read, replace_required};
-use crate::pages::terminal::Terminal;
-use portolan_test_kit::binary::binary;
 use portolan_test_kit::client::Registry;
+use portolan_test_kit::data_folder::{BlobFile, blob_files};
+use portolan_test_kit::image::Image;
 use portolan_test_kit::ports::Ports;
 use portolan_test_kit::{Result, tool, wait};
 use std::fs;
@@ -18,8 +18,7 @@ use tokio::sync::Mutex;
 
 const PAGE: &str = "docs/tutorial.md";
 const WITHIN: Duration = Duration::from_secs(180);
-/// The line after the output of a command with an exit code other than 0.
-const FAILED: &str = "the command has failed";
+const REPO: &str = "staging/app";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_tutorial_leads_from_an_empty_folder_to_a_restored_cluster() -> Result<()> {
@@ -31,8 +30,7 @@ async fn the_tutorial_leads_from_an_empty_folder_to_a_restored_cluster() -> Resu
     let (ports, engine) = (Ports::take()?, start_engine("{}").await?);
     let home = engine.home().path();
     fs::write(home.join("root.tar"), &busybox("amd64").await?.layers[0].bytes)?;
-    fs::create_dir(home.join("bin"))?;
-    std::os::unix::fs::symlink(fs::canonicalize(binary())?, home.join("bin/portolan"))?;
+    install(home)?;
     let result = follow(home, ports.base()).await;
     engine.stop().await?;
     result
@@ -49,7 +47,7 @@ async fn follow(home: &Path, base: u16) -> Result<()> {
     for command in blocks(PAGE, &page).iter().filter(|block| block.language == "sh").flat_map(commands) {
         let line = command.text.as_str();
         eprintln!("{}: {line}", command.place);
-        if line.contains("portolan dev ") {
+        if line.starts_with("portolan dev ") {
             first.enter(line).await?;
             first.wait_for(&format!("Console: http://localhost:{base}/ui/")).await?;
             wait_for_path(&registry, "/ui/").await?;
@@ -68,17 +66,8 @@ async fn follow(home: &Path, base: u16) -> Result<()> {
             check(&second, home, line).await?;
         }
     }
+    check_pushes(&registry.with_login("alice", "correct horse"), &home.join("restored")).await?;
     first.interrupt().await
-}
-
-fn open(home: &Path, log: &str) -> Result<Terminal> {
-    let environment = [
-        ("HOME", home.display().to_string()),
-        ("PATH", format!("{}/bin:{}", home.display(), std::env::var("PATH")?)),
-        ("DOCKER_HOST", format!("unix://{}/socket", home.display())),
-        ("COSIGN_PASSWORD", String::new()),
-    ];
-    Terminal::open(home, home.join(log), &environment)
 }
 
 async fn wait_for_path(registry: &Registry, path: &str) -> Result<()> {
@@ -89,15 +78,14 @@ async fn wait_for_path(registry: &Registry, path: &str) -> Result<()> {
     .await
 }
 
-/// Runs a command, and compares its result with its comment.
-async fn check(terminal: &Mutex<Terminal>, home: &Path, line: &str) -> Result<()> {
-    terminal.lock().await.run(&format!("{{ {line}\n}} >output 2>&1 || echo '{FAILED}' >>output")).await?;
-    let output = fs::read_to_string(home.join("output"))?;
-    let comment = line.split_once(" # ").unwrap_or_default().1;
-    let quoted = comment.split('"').nth(1).unwrap_or_default();
-    if output.contains(FAILED) != comment.contains("fails") || !output.contains(quoted) {
-        return Err(format!("{line}: {output}").into());
-    }
-    eprintln!("{output}");
+/// The last push has reached the restored node, whose blobs are all encrypted. The page pushes no new layer, so this
+/// function does.
+async fn check_pushes(registry: &Registry, data: &Path) -> Result<()> {
+    assert_eq!(registry.manifest(REPO, "v3").await?.digest, registry.manifest(REPO, "v1").await?.digest);
+    let image = Image::seeded(1, &[100_000]);
+    registry.push(REPO, "new", &image).await?;
+    registry.pull_and_compare(REPO, "new", &image).await?;
+    let (encrypted, plain): (Vec<_>, Vec<_>) = blob_files(data)?.into_iter().partition(BlobFile::is_encrypted);
+    assert!(!encrypted.is_empty() && plain.is_empty(), "{plain:?}");
     Ok(())
 }
