@@ -21,6 +21,11 @@ pub fn archive(files: &[(&str, &[u8])]) -> Result<Vec<u8>> {
 /// Debian with the packages of the test databases, and a package of npm. `more`: further Debian packages, each built
 /// from the vulnerable source `demo-zip`.
 pub fn debian(is_patched: bool, architecture: &str, more: &[String]) -> Result<Image> {
+    Ok(Image::of_layers(&debian_layers(is_patched, more)?, architecture))
+}
+
+/// The layers of [`debian`], as tar files.
+pub fn debian_layers(is_patched: bool, more: &[String]) -> Result<Vec<Vec<u8>>> {
     let (tls, pad) = if is_patched { ("1:3.0.2-1", "1.3.0") } else { ("1:3.0.1-1", "1.2.0") };
     let own =
         [("libdemo-tls3", "demo-tls", tls), ("demo-zip", "demo-zip", "1.2-1"), ("demo-shell", "demo-shell", "5.2-2")];
@@ -40,7 +45,7 @@ pub fn debian(is_patched: bool, architecture: &str, more: &[String]) -> Result<I
         // It must not hide a finding.
         (".trivyignore", b"CVE-2099-0001\n"),
     ])?;
-    Ok(Image::of_layers(&[system, application], architecture))
+    Ok(vec![system, application])
 }
 
 /// An artifact with a database. `kind`: `db` or `javadb`.

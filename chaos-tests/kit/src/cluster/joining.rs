@@ -1,4 +1,4 @@
-//! Clusters that `portolan cluster init` creates, and that grow with join tokens.
+//! Clusters that `portolan cluster init` or `create` sets up, and that grow with join tokens.
 
 use super::launch::{Node, READY_WITHIN};
 use super::machines::Machines;
@@ -16,6 +16,8 @@ const COMMAND_WITHIN: Duration = Duration::from_secs(90);
 
 /// Name of the configuration file in a data folder.
 const CONFIG: &str = "portolan.toml";
+
+const AUTH_MODE: &str = "PORTOLAN_AUTH_MODE";
 
 impl Cluster {
     /// Creates a cluster with one node in the first region. Then others join, until each region has `nodes_per_region`:
@@ -61,6 +63,31 @@ impl Cluster {
         Ok((cluster, tokens))
     }
 
+    /// Runs `portolan cluster create` with plain HTTP in the first region. One node joins in each other region, with the
+    /// printed token. Waits until all nodes are ready. Later requests sign in as the printed admin.
+    ///
+    /// # Errors
+    /// When a command fails, or a node does not become ready within the time limit.
+    pub async fn create_closed(machines: Machines, mut options: Options) -> crate::Result<Self> {
+        let regions = machines.regions.clone();
+        let (first, others) = regions.split_first().ok_or("a cluster needs a region")?;
+        // As in the printed join commands.
+        options.environment.push((AUTH_MODE, "enforce".to_owned()));
+        let mut cluster = Self::prepare_machines(machines, options)?;
+        cluster.add_machine(first, None)?;
+        let expected = others.join(",");
+        let output = cluster.init(&["cluster", "create", "--plain-http", "--json", "--expect", &expected]).await?;
+        let mut created: Value = serde_json::from_str(&output)?;
+        cluster.sign_in(serde_json::from_value(created["admin"].take())?);
+        for (index, region) in others.iter().enumerate() {
+            let token = created["tokens"][index]["token"].as_str().ok_or("the output has too few tokens")?;
+            let node = cluster.join_with_token(region, token, None).await?;
+            cluster.restart(node)?;
+            cluster.wait_ready(node).await?;
+        }
+        Ok(cluster)
+    }
+
     /// Runs `portolan restore` with these arguments in the first region, and waits until the node accepts pushes.
     ///
     /// # Errors
@@ -100,7 +127,7 @@ impl Cluster {
     /// A cluster without nodes, for machines.
     fn prepare_machines(machines: Machines, options: Options) -> crate::Result<Self> {
         if options.access {
-            return Err("only clusters of `portolan dev` have an admin login".into());
+            return Err("the option `access` is for `portolan dev`; use `Cluster::create_closed`".into());
         }
         let mut cluster = Self::prepare(options)?;
         cluster.machines = Some(machines);
@@ -256,7 +283,7 @@ impl Cluster {
         vec![
             ("PORTOLAN_PUBLIC_LISTEN", registry.clone()),
             ("PORTOLAN_OPS_LISTEN", ops.clone()),
-            ("PORTOLAN_AUTH_MODE", "open".to_owned()),
+            (AUTH_MODE, self.setting(node, AUTH_MODE).unwrap_or_else(|| "open".to_owned())),
         ]
     }
 

@@ -1,22 +1,29 @@
 //! The first month of a team, with all capabilities in one cluster: it enforces roles, encrypts everything, and keeps
-//! the blobs of its first region in a bucket. The clients are skopeo, cosign and docker.
+//! the blobs of its first region in a bucket. The month begins with `cluster create` and a settings file, and ends with
+//! a release that reaches a site as a delta. The clients are skopeo, cosign and docker.
 
+mod settings;
 mod team;
 
 use super::upstreams::origin::DockerRegistry;
 use crate::backup::Place;
 use crate::buckets::restore::restore;
-use crate::buckets::shared::{REGION, WITHIN, options, start, wait_in_bucket};
+use crate::buckets::shared::{REGION, WITHIN, set_storage, wait_in_bucket};
 use crate::buckets::upkeep::keys;
+use crate::deltas::OUTCOMES;
 use crate::encryption;
 use crate::operator_cli::run;
+use crate::pages::markdown::replace_required;
 use crate::restore::Machine;
 use crate::scanning::fixtures::{assert_fails, enable, findings, scanning, trivy_or_skip};
 use portolan_chaos_tests::receiver::EventReceiver;
 use portolan_test_kit::bucket::Minio;
-use portolan_test_kit::cluster::{Cluster, MasterKeyFile, Options};
+use portolan_test_kit::cluster::{Cluster, Machines, MasterKeyFile, Options};
+use portolan_test_kit::site::{Site, eventually};
+use portolan_test_kit::wan::proxy::{Faults, Proxy};
 use portolan_test_kit::{Result, tool, wait};
 use serde_json::json;
+use settings::{BASE, RELEASES};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -54,6 +61,7 @@ async fn a_team_migrates_releases_loses_a_region_and_restores_everything() -> Re
     let machine = month.restore(&backup).await?;
     assert_eq!(month.records().await?, records);
     month.verify(&machine).await?;
+    month.release_to_a_site(&machine).await?;
     month.team.stop().await
 }
 
@@ -71,11 +79,17 @@ struct FirstMonth {
 impl FirstMonth {
     async fn start(trivy: PathBuf) -> Result<Self> {
         let (minio, key, root) = (Minio::start().await?, MasterKeyFile::create()?, TempDir::new()?);
-        let mut options = Options { access: true, ..options(1, &["us-east", "ap-south"]) }.with_master_key(&key);
-        options.environment.push(("PORTOLAN_SCAN_WORK_DIR", root.path().display().to_string()));
-        let cluster = start(&minio, scanning(options, &trivy)).await?;
+        let mut options = Options::patient().with_master_key(&key);
+        options.environment.extend([
+            ("PORTOLAN_SCAN_WORK_DIR", root.path().display().to_string()),
+            ("PORTOLAN_CLUSTER_PROFILE", "lan".to_owned()),
+            ("PORTOLAN_CLUSTER_PROMOTE_AFTER_MS", "1000".to_owned()),
+        ]);
+        let machines = Machines::loopback(&[REGION, "us-east", "ap-south"]);
+        let cluster = Cluster::create_closed(machines, scanning(options, &trivy)).await?;
+        cluster.wait_voters(&[EU], WITHIN, |voters| voters.len() == 3).await?;
+        set_storage(&cluster, &minio.arguments(REGION), &["--wait"]).await?;
         cluster.set_encryption("all").await?;
-        cluster.command(EU, &["repo", "set", "team", "--regions", "eu-west,us-east"]).await?;
         let (team, receiver) = (Team::create(&cluster).await?, EventReceiver::start().await?);
         Ok(Self { team, cluster, minio, receiver, key, trivy, root })
     }
@@ -101,9 +115,9 @@ impl FirstMonth {
     async fn release_through_a_gate(&self) -> Result<()> {
         let (team, url) = (&self.team, &self.receiver.url);
         enable(&self.cluster).await?;
-        team.run(ADMIN, "portolan signer set '' release --key cosign.pub").await?;
-        team.run(ADMIN, "portolan gate set prod --signed-by release --deny-severity critical").await?;
-        team.run(ADMIN, &format!("portolan webhook set prod deploy --on image.replicated --url {url}")).await?;
+        team.write("webhook.url", url)?;
+        team.write("webhook.secret", "a secret of the team")?;
+        team.apply(&[BASE, RELEASES].concat()).await?;
         team.push("bad").await?;
         team.sign("bad").await?;
         assert_fails(team.promote("bad").await, &["gate \"prod\" refuses", "CVE-2099-0001 (critical)"]);
@@ -227,6 +241,9 @@ impl FirstMonth {
         let (team, tags) = (&self.team, ["v1", "v2", "v3", "v4"]);
         self.check_refusals().await?;
         self.wait_counted().await?;
+        team.check_settings().await?;
+        // The restored cluster has only one region.
+        team.apply(&replace_required(&[BASE, RELEASES].concat(), "ack_regions = 2", "ack_regions = 1")?).await?;
         team.push("v4").await?;
         self.sign_and_promote("v4").await?;
         for tag in tags {
@@ -242,5 +259,39 @@ impl FirstMonth {
         assert!(scrub["nodes"][0]["checked"] == objects && scrub["nodes"][0]["damaged"] == 0, "{objects}: {scrub}");
         team.samples().check_absent(&machine.folder)?;
         encryption::buckets::check_encrypted(&self.minio, &team.samples()).await
+    }
+
+    /// A new site gets one release in full, and its rebuild as a delta. It then serves the rebuild offline.
+    async fn release_to_a_site(&mut self, hub: &Machine) -> Result<()> {
+        let link = Proxy::start(hub.addresses[0].parse()?, Faults::default()).await?;
+        let site = Cluster::start(Site::one_node()).await?;
+        let secret = self.team.issue_secret("robot add ship").await?;
+        self.team.run(ADMIN, "portolan role grant prod ship reader").await?;
+        let login = self.team.write("login", &format!("ship:{secret}\n"))?;
+        let url = format!("http://{}/prod", link.address());
+        site.command(0, &["upstream", "set", "prod", "--follow", "--url", &url, "--credentials-file", &login]).await?;
+
+        let (full, delta) = (self.roll_out("v5", &link).await?, self.roll_out("v6", &link).await?);
+        let size = self.team.size("v6");
+        assert!(full > size / 2 && delta < size / 5, "releases of {size} bytes took {full} and {delta}");
+        eventually("a used delta", async || {
+            let used = site.metrics(0).await?.sum_with(OUTCOMES, "outcome=\"used\"");
+            if used >= 1.0 { Ok(()) } else { Err("the site has counted none".into()) }
+        })
+        .await?;
+
+        link.set(Faults { cut: true, ..Faults::default() });
+        self.team.set_host(&site.nodes()[0].registry);
+        self.team.deploy("v6").await?;
+        self.team.verify_with_cosign("v6").await
+    }
+
+    /// Releases an image through the gate, and waits until the site has it. Returns the bytes on the link.
+    async fn roll_out(&self, tag: &str, link: &Proxy) -> Result<u64> {
+        let before = link.forwarded();
+        self.team.push(tag).await?;
+        self.sign_and_promote(tag).await?;
+        self.team.run(ADMIN, &format!("portolan site ls --image prod/app:{tag} --wait 2m")).await?;
+        Ok(link.forwarded() - before)
     }
 }

@@ -1,12 +1,14 @@
 //! The machine of a team: its clients, keys, accounts and images.
 
+use super::settings::BASE;
 use crate::clients::cosign::{SIGN, VERIFY, home_with_keys};
 use crate::clients::daemon::Daemon;
 use crate::clients::docker::start_engine;
 use crate::scanning::fixtures::{debian, vulnerable};
+use portolan_chaos_tests::release_content::debian_layers;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::Cluster;
-use portolan_test_kit::image::Image;
+use portolan_test_kit::image::{Image, source_tree};
 use portolan_test_kit::samples::Samples;
 use portolan_test_kit::tool::Home;
 use portolan_test_kit::{Result, layout};
@@ -20,7 +22,7 @@ pub(super) const CI: &str = "ci";
 pub(super) const DEPLOY: &str = "deploy";
 
 pub(super) struct Team {
-    /// By tag. Only `bad` has a critical finding.
+    /// By tag. Only `bad` has a critical finding. `v6` is a rebuild of `v5`, and both are large enough for a delta.
     images: BTreeMap<&'static str, Image>,
     secrets: BTreeMap<&'static str, String>,
     home: Home,
@@ -30,27 +32,63 @@ pub(super) struct Team {
 }
 
 impl Team {
-    /// Creates the robots, and builds the images.
+    /// Builds the images, applies the first settings, and gives the robots their secrets.
     pub(super) async fn create(cluster: &Cluster) -> Result<Self> {
-        let secrets = BTreeMap::from([
-            (ADMIN, cluster.admin().ok_or("no admin")?.secret.clone()),
-            (CI, cluster.add_robot(0, CI, "team", "writer").await?),
-            (DEPLOY, cluster.add_robot(0, DEPLOY, "prod", "reader").await?),
-        ]);
-        cluster.command(0, &["role", "grant", "prod", CI, "writer"]).await?;
+        let secrets = BTreeMap::from([(ADMIN, cluster.admin().ok_or("no admin")?.secret.clone())]);
         let (home, mut images) = (home_with_keys().await?, BTreeMap::from([("bad", vulnerable()?)]));
         for tag in ["v1", "v2", "v3", "v4"] {
             images.insert(tag, debian(true, "amd64", &[format!("app-{tag}")])?);
         }
+        for (version, tag) in [(1, "v5"), (2, "v6")] {
+            let mut layers = debian_layers(true, &[format!("app-{tag}")])?;
+            layers.push(source_tree(version, 1));
+            images.insert(tag, Image::of_layers(&layers, "amd64"));
+        }
         for (tag, image) in &images {
             layout::write_image(&home.path().join(tag), image, tag)?;
         }
-        Ok(Self { images, secrets, home, engine: start_engine("{}").await?, host: String::new() })
+        let (engine, host) = (start_engine("{}").await?, cluster.nodes()[0].registry.clone());
+        let mut team = Self { images, secrets, home, engine, host };
+        team.apply(BASE).await?;
+        for robot in [CI, DEPLOY] {
+            let secret = team.issue_secret(&format!("robot rotate {robot}")).await?;
+            team.secrets.insert(robot, secret);
+        }
+        Ok(team)
+    }
+
+    /// Runs a `portolan` command that prints a secret, and returns the secret.
+    pub(super) async fn issue_secret(&self, command: &str) -> Result<String> {
+        Ok(self.report(ADMIN, command).await?["secret"].as_str().ok_or("the output has no secret")?.to_owned())
+    }
+
+    /// Writes a file into the folder in which commands run, and returns its path.
+    pub(super) fn write(&self, name: &str, text: &str) -> Result<String> {
+        let path = self.home.path().join(name);
+        std::fs::write(&path, text)?;
+        Ok(path.display().to_string())
+    }
+
+    /// Replaces the settings file, and applies it.
+    pub(super) async fn apply(&self, settings: &str) -> Result<()> {
+        self.write("settings.toml", settings)?;
+        self.run(ADMIN, "portolan settings apply settings.toml --prune --yes").await?;
+        self.check_settings().await
+    }
+
+    /// Fails unless the cluster matches the settings file.
+    pub(super) async fn check_settings(&self) -> Result<()> {
+        self.run(ADMIN, "portolan settings diff settings.toml").await.map(drop)
+    }
+
+    /// Lets all later commands use this registry, without a login of the clients.
+    pub(super) fn set_host(&mut self, host: &str) {
+        host.clone_into(&mut self.host);
     }
 
     /// Signs in to a registry, which all later commands use.
     pub(super) async fn connect(&mut self, host: &str) -> Result<()> {
-        host.clone_into(&mut self.host);
+        self.set_host(host);
         for robot in [CI, DEPLOY] {
             self.run(robot, "docker login $HOST -u $PORTOLAN_USER --password-stdin <<<$PORTOLAN_PASSWORD").await?;
         }
@@ -80,6 +118,10 @@ impl Team {
         self.images[tag].manifest.digest.to_string()
     }
 
+    pub(super) fn size(&self, tag: &str) -> u64 {
+        self.images[tag].blobs().map(|blob| blob.bytes.len() as u64).sum()
+    }
+
     pub(super) async fn push(&self, tag: &str) -> Result<()> {
         let copy = "skopeo --insecure-policy copy --dest-tls-verify=false";
         self.run(CI, &format!("{copy} oci:{tag}:{tag} docker://$HOST/team/app:{tag}")).await.map(drop)
@@ -106,9 +148,14 @@ impl Team {
 
     /// Checks the signature of an image in `prod`, with cosign and with the cluster.
     pub(super) async fn verify(&self, tag: &str) -> Result<()> {
+        self.verify_with_cosign(tag).await?;
+        self.run(DEPLOY, &format!("portolan image verify prod/app:{tag}")).await.map(drop)
+    }
+
+    pub(super) async fn verify_with_cosign(&self, tag: &str) -> Result<()> {
         let output = self.run(DEPLOY, &format!("cosign verify {} $HOST/prod/app:{tag}", VERIFY.join(" "))).await?;
         assert!(output.contains(&self.digest(tag)), "{output}");
-        self.run(DEPLOY, &format!("portolan image verify prod/app:{tag}")).await.map(drop)
+        Ok(())
     }
 
     pub(super) fn samples(&self) -> Samples {
