@@ -51,6 +51,8 @@ async fn each_node_needs_a_login_and_pushes_wait_for_two_regions_once_three_have
     };
     check_pushes(&first).await?;
     wait_for(&first, "audit", |log| log.contains("manifest.put")).await?;
+    on_machine(&first, "repo set near --regions eu").await?;
+    on_machine(&first, "repo set near/wide --regions all").await?;
     first.kill().await?;
     first.start_until_ready().await?;
     let mut others = Vec::new();
@@ -67,7 +69,11 @@ async fn each_node_needs_a_login_and_pushes_wait_for_two_regions_once_three_have
     }
     assert!(!first.log()?.contains(password));
     let is_quiet = |status: &str| !status.contains("ack_deferred") && !status.contains("open_access");
-    wait_for(&first, "status --json", |status| status.contains("ap1") && is_quiet(status)).await
+    wait_for(&first, "status --json", |status| status.contains("ap1") && is_quiet(status)).await?;
+    let settings = on_machine(&first, "settings export").await?;
+    let acks: Vec<_> = settings.lines().filter_map(|line| line.strip_prefix("ack_regions = ")).collect();
+    assert_eq!(acks, ["2", "1", "2"], "only the prefix with one region waits for one: {settings}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -61,11 +61,19 @@ impl DeferredAck {
             if topology.all_regions().filter(|region| topology.full_nodes_up(region) > 0).count() < Self::REGIONS {
                 return Ok(());
             }
-            for (narrow, row) in policies.iter().filter(|(below, _)| policies.below(below).ack.is_none()) {
-                // A prefix that was limited to one region meanwhile has to remain writable.
-                if row.regions.as_ref().and_then(|regions| regions.named()).is_some_and(|named| named.len() < 2) {
-                    return self.set_ack(narrow, row, 1).await;
-                }
+            let is_narrow = |row: &PolicyRow| {
+                row.regions.as_ref().and_then(|regions| regions.named()).is_some_and(|named| named.len() < 2)
+            };
+            // A prefix that was limited to one region meanwhile has to remain writable. Wider prefixes below it must
+            // not inherit that exception, so the longest ones come first.
+            let narrow: Vec<_> = policies.iter().filter(|(_, row)| is_narrow(row)).map(|(prefix, _)| prefix).collect();
+            let exceptions = policies.iter().filter(|(below, row)| {
+                row.regions.is_some()
+                    && policies.below(below).ack.is_none()
+                    && narrow.iter().any(|above| above.contains(below))
+            });
+            if let Some((below, row)) = exceptions.max_by_key(|(below, _)| below.as_str().len()) {
+                return self.set_ack(below, row, if is_narrow(row) { 1 } else { 2 }).await;
             }
             self.set_ack(&prefix, &own, 2).await?;
         }
