@@ -129,7 +129,8 @@ impl SettingsRun {
     fn announce(&self, is_json: bool) -> io::Result<()> {
         let text = self.changes.lines(false) + &self.expiring.join("\n");
         if is_json {
-            self.expiring.iter().for_each(|line| eprintln!("{line}"));
+            // The JSON comes after the writes, too late for a person who has to confirm them.
+            text.lines().for_each(|line| eprintln!("{line}"));
         } else if !text.is_empty() {
             print_line(text.trim_end())?;
         }

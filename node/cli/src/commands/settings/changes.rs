@@ -1,12 +1,13 @@
 //! The differences between the cluster and the file, for people and for scripts.
 
 use super::entry::{SettingEntry, SettingKind, SettingName};
-use super::keys::{KeyForm, SettingKey};
+use super::keys::{DEFAULT_KEEP, KeyForm, SettingKey};
 use super::live::LiveSettings;
 use super::plan::SettingsPlan;
 use super::spellings::origin;
 use crate::commands::terminal::print_line;
 use portolan_oci::Digest;
+use portolan_units::parse;
 use portolan_units::text::printable;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -103,6 +104,7 @@ impl PlannedChange {
         let [old, new] =
             [&self.from, &self.to].map(|value| value.as_ref().and_then(Value::as_array).map_or(&[][..], Vec::as_slice));
         let exceeds = |one: &[Value], other: &[Value]| one.iter().any(|item| !other.contains(item));
+        let [old_ms, new_ms] = [&self.from, &self.to].map(|value| parse::milliseconds(value.as_ref()?.as_str()?).ok());
         match self.path.rsplit('.').next()? {
             "members" => None,
             "rehearse" => self.to.is_some().then_some("the gate is no longer enforced, and refuses nothing"),
@@ -110,12 +112,24 @@ impl PlannedChange {
             "follow" => self.to.is_none().then_some("the cache evicts images, and misses the quarantines of the hub"),
             "disabled" => self.to.is_none().then_some("the account is enabled again"),
             _ if self.to.is_none() => Some("it returns to its default, or is inherited"),
+            "mode" => (self.from == Some(json!("enforce"))).then_some("clients no longer need a role"),
+            "allow_host" => exceeds(new, old).then_some("it may permit more"),
+            "trusted_root" | "timestamp_ca" | "audience" | "users_filter" | "groups_filter" => {
+                Some("it may permit more")
+            }
+            "keep" => {
+                (new_ms < old_ms.or(parse::milliseconds(DEFAULT_KEEP).ok())).then_some("images are evicted sooner")
+            }
             _ if self.from.is_none() => None,
+            "certificates" | "issuer" | "users" | "groups" => Some("it may permit more"),
+            // That of a signer is one text, and that of a robot a list.
+            "identity" if new.is_empty() => Some("it may permit more"),
+            "max_database_age" => (new_ms > old_ms).then_some("reports of older databases pass"),
             "immutable" => Some("tags that only the old globs select can be overwritten"),
             "signed_by" | "attested" | "deny_severity" | "require" => {
                 exceeds(old, new).then_some("an earlier requirement ends")
             }
-            "identity" | "subject" | "only" | "via" | "never_outside" => {
+            "identity" | "subject" | "aws_profile" | "only" | "via" | "never_outside" => {
                 exceeds(new, old).then_some("it may permit more")
             }
             _ => None,
@@ -183,5 +197,39 @@ impl fmt::Display for PlannedChange {
             PlannedAction::Update => write!(formatter, "~ {path}: {} -> {}", plain(&json!(from)), plain(&json!(to)))?,
         }
         note.iter().try_for_each(|note| write!(formatter, " ({note})"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PlannedAction, PlannedChange, Value, json};
+
+    #[test]
+    fn a_key_that_protects_less_has_a_warning() {
+        for (key, from, to, warns) in [
+            ("mode", json!("enforce"), json!("open"), true),
+            ("mode", json!("open"), json!("enforce"), false),
+            ("identity", json!("https://ci/a"), json!("*"), true),
+            ("identity", json!(["a", "b"]), json!(["a"]), false),
+            ("certificates", json!("(file 1)"), json!("(file 2)"), true),
+            ("allow_host", Value::Null, json!(["cdn"]), true),
+            ("aws_profile", json!(["a"]), json!(["a", "b"]), true),
+            ("users_filter", Value::Null, json!("(cn=*)"), true),
+            ("keep", Value::Null, json!("7d"), true),
+            ("keep", json!("7d"), json!("14d"), false),
+            ("max_database_age", json!("7d"), json!("14d"), true),
+            ("max_database_age", Value::Null, json!("14d"), false),
+        ] {
+            let [from, to] = [from, to].map(|value| Some(value).filter(|value| !value.is_null()));
+            let change = PlannedChange {
+                action: PlannedAction::Update,
+                path: format!("a.{key}"),
+                from,
+                to,
+                done: false,
+                note: None,
+            };
+            assert_eq!(change.loss().is_some(), warns, "{change}");
+        }
     }
 }

@@ -40,6 +40,8 @@ const fn key(name: &'static str, form: KeyForm, help: &'static str) -> SettingKe
     SettingKey { name, form, help, default: "", needed: &[], excluded: &[] }
 }
 
+pub(super) const DEFAULT_KEEP: &str = "30d";
+
 const ACCESS: &[SettingKey] = &[
     key("mode", Choice(&["open", "rehearse", "enforce"]), "Whether requests need a role"),
     key("cut_off_limit", Text(spellings::duration_or_none), "How long logins work without a leader").or("none"),
@@ -102,7 +104,7 @@ const UPSTREAM: &[SettingKey] = &[
     key("ca", Content(certificates), "CA certificates of the registry"),
     key("allow_host", Set(spellings::allowed_host), "Private or plain HTTP servers for tokens and blobs"),
     key("check", Text(duration), "Interval at which a pulled tag is checked").or("5m"),
-    key("keep", Text(duration), "Time after its last pull at which an image is evicted").or("30d"),
+    key("keep", Text(duration), "Time after its last pull at which an image is evicted").or(DEFAULT_KEEP),
     key("via", Set(item), "Regions whose nodes connect to the registry"),
     key("only", Set(item), "Globs for the names that are fetched"),
     key("mirror_of", Text(line), "Name of the registry in the mirror requests of containerd"),
