@@ -1,5 +1,8 @@
 //! `portolan completion` and `portolan manual`. Both come from the definition of the commands.
 
+#[cfg(test)]
+mod page;
+
 use super::terminal::print_line;
 use crate::cli::{Cli, CompletionArgs, ManualArgs};
 use clap::{Arg, Command, CommandFactory};
@@ -39,7 +42,19 @@ fn for_all_machines(command: Command) -> Command {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{Arg, Command, DEFAULT_SERVER, ManualArgs, for_all_machines, pages};
+    use super::{Arg, Cli, Command, CommandFactory, DEFAULT_SERVER, ManualArgs, for_all_machines, page, pages};
+
+    #[test]
+    fn the_page_of_commands_is_current() {
+        const WRITE: &str = "PORTOLAN_WRITE_DOCS";
+        let text = page::markdown(for_all_machines(Cli::command()));
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
+        if std::env::var_os(WRITE).is_some() {
+            std::fs::write(path, &text).unwrap();
+        }
+        let is_current = std::fs::read_to_string(path).is_ok_and(|stored| stored == text);
+        assert!(is_current, "docs/commands.md is out of date: run this test once with {WRITE}=1");
+    }
 
     #[test]
     fn each_command_has_a_manual_page() {

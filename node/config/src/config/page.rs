@@ -27,6 +27,22 @@ A node reads one TOML file: `portolan serve --config FILE`. `portolan cluster cr
   `main`, the host name with the port of `peer.listen`, and files in the data folder.
 "#;
 
+/// The keys that operators set, by table. The page names them first.
+const COMMON: [(&str, &[&str]); 12] = [
+    ("node", &["name", "region", "zone", "role", "data_dir"]),
+    ("cluster", &["profile", "out_after_ms"]),
+    ("public", &["listen", "tls_cert", "tls_key", "tls_names", "trusted_proxies", "external_url"]),
+    ("peer", &["listen", "advertise", "seeds"]),
+    ("ops", &["listen"]),
+    ("auth", &["mode"]),
+    ("storage", &["reserve_bytes", "cache_bytes"]),
+    ("limits", &["principal_requests", "principal_bytes"]),
+    ("audit", &["keep_bytes", "syslog", "otlp"]),
+    ("scan", &["trivy", "jobs"]),
+    ("replication", &["deltas"]),
+    ("encryption", &["key_file", "key_command"]),
+];
+
 /// The sources of the settings structs. Their comments are the meanings of the keys.
 const SOURCES: [&str; 7] = [
     include_str!("tables.rs"),
@@ -94,8 +110,13 @@ fn comments(struct_name: &str) -> BTreeMap<&'static str, String> {
     comments
 }
 
+fn common_keys() -> String {
+    let rows = COMMON.map(|(table, keys)| format!("| [{table}](#{table}) | `{}` |\n", keys.join("`, `")));
+    format!("\nMost clusters need only these keys:\n\n| table | keys |\n|---|---|\n{}", rows.concat())
+}
+
 fn page() -> (String, BTreeMap<&'static str, Vec<&'static str>>) {
-    let (mut page, mut keys) = (INTRODUCTION.to_owned(), BTreeMap::<_, Vec<_>>::new());
+    let (mut page, mut keys) = (INTRODUCTION.to_owned() + &common_keys(), BTreeMap::<_, Vec<_>>::new());
     for SettingsGroup { table, name, keys: defaults } in groups() {
         if !keys.contains_key(table) {
             write!(page, "\n## `[{table}]`\n\n{}\n\n| key | default | meaning |\n|---|---|---|\n", about(table))
@@ -126,6 +147,9 @@ fn the_page_lists_every_key_with_its_default_and_meaning() {
             let is_listed = listed.get(table).is_some_and(|keys| keys.contains(key));
             assert!(is_listed, "{table}.{key} is missing on the page");
         }
+    }
+    for (table, keys) in COMMON {
+        assert!(keys.iter().all(|key| listed[table].contains(key)), "[{table}] lacks one of {keys:?}");
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
     if std::env::var_os(WRITE).is_some() {

@@ -30,10 +30,10 @@ fn is_about(alert: &str, warning: &str) -> bool {
 
 #[test]
 fn each_warning_above_a_notice_has_an_alert_and_a_section_in_the_docs() {
-    let (alerts, table) = (read("deploy/prometheus-alerts.yaml"), read("docs/metrics.md"));
+    let (alerts, table) = (read("deploy/prometheus-alerts.yaml"), read("docs/troubleshooting.md"));
     for (warning, severity) in KINDS {
         let row = format!("| `{warning}` | {severity:?} |").to_lowercase();
-        assert!(table.contains(&row), "docs/metrics.md lacks the row {row}");
+        assert!(table.contains(&row), "docs/troubleshooting.md lacks the row {row}");
         if severity == Severity::Notice {
             continue;
         }
