@@ -33,7 +33,8 @@ checks.positive_data_acceptance.expected-statuses = ["2xx", "3xx", "400", "401",
 const CLUSTER: &str = "/api/v1/cluster";
 const DESCRIPTION: &str = "/api/v1/openapi.json";
 /// Paths that support reads, and no change unless they are [`DELETABLE`].
-const READ_ONLY: [&str; 18] = [
+const READ_ONLY: [&str; 19] = [
+    "/api/v1/documents",
     CLUSTER,
     "/api/v1/trust",
     "/api/v1/nodes",

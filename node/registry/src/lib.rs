@@ -30,9 +30,9 @@ pub mod scanning;
 pub mod stats;
 
 pub use catalog::{
-    CatalogAnswer, ConfigReport, CopyState, CriticalRepo, FolderSummary, FoldersReport, FoundTag, HighlightsReport,
-    ImageCatalog, ImageDetails, LayerReport, PlatformReport, RecentPush, ReferrerReport, SearchReport, TagRegion,
-    TagSummary, TagsQuery, TagsReport,
+    CatalogAnswer, ConfigReport, CopyState, CriticalRepo, DocumentReport, DocumentsReport, FolderSummary,
+    FoldersReport, FoundTag, HighlightsReport, ImageCatalog, ImageDetails, LayerReport, PlatformReport, RecentPush,
+    ReferrerReport, SearchReport, TagOrder, TagPosition, TagRegion, TagSummary, TagsQuery, TagsReport,
 };
 pub use portolan_meta::command::ManifestMatch;
 pub use portolan_meta::id::PrincipalId;

@@ -215,6 +215,7 @@ impl Registry {
         self.credentials.answer(&mut handlers);
         self.upstreams.answer(&mut handlers);
         self.storage.answer(&mut handlers);
+        self.audit.answer(&mut handlers);
         handlers
     }
 

@@ -1,6 +1,6 @@
-//! `/api/v1/audit`: the audit log of this node, and the proven lines of all nodes.
+//! `/api/v1/audit`: the audit log of a node, and the proven lines of all nodes.
 
-use super::shared::{BAD_ACCESS, ENTRIES};
+use super::shared::{BAD_ACCESS, ENTRIES, NO_SUCH_NODE};
 use crate::endpoint::ParameterKind::{NumberFrom, OneOf, Text, TextUpTo, Time};
 use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use crate::errors::ApiError;
@@ -13,10 +13,10 @@ pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_AUDIT, &READ_AUDIT_HEA
 
 pub const READ_AUDIT: AdminEndpoint<AuditPage> =
     AdminRoute::new(&Method::GET, "audit", "readAudit", AdminRight::AUDITORS)
-        .summary("Read the audit log of the node that responds.")
-        .takes(&[AUDIT_AFTER, ENTRIES, AUDIT_PRINCIPAL, AUDIT_REPO, DECISION, SINCE, UNTIL])
+        .summary("Read the audit log of a node.")
+        .takes(&[AUDIT_NODE, AUDIT_AFTER, ENTRIES, AUDIT_PRINCIPAL, AUDIT_REPO, DECISION, SINCE, UNTIL])
         .returns(&[(200, "The lines, and where to continue.")])
-        .refuses(&[BAD_ACCESS])
+        .refuses(&[BAD_ACCESS, NO_SUCH_NODE])
         .handled_by(|call, (), ()| {
             Box::pin(async move {
                 let query = &call.query;
@@ -29,7 +29,10 @@ pub const READ_AUDIT: AdminEndpoint<AuditPage> =
                     since_ms: query.get("since").map(|text| time("since", text)).transpose()?,
                     until_ms: query.get("until").map(|text| time("until", text)).transpose()?,
                 };
-                Ok(call.registry.audit.read(&filter).await?)
+                Ok(match query.get("node") {
+                    Some(node) => call.registry.audit.read_at(node, &filter).await?,
+                    None => call.registry.audit.read(&filter).await?,
+                })
             })
         });
 
@@ -39,6 +42,7 @@ pub const READ_AUDIT_HEADS: AdminEndpoint<AuditHeadsReport> =
         .returns(&[(200, "The heads as this node knows them.")])
         .handled_by(|call, (), ()| Box::pin(async move { Ok(call.registry.audit.heads()?) }));
 
+const AUDIT_NODE: ApiParameter = ApiParameter::new("node", Text, "Name of a member. Default: the node that responds.");
 const AUDIT_AFTER: ApiParameter = ApiParameter::new("after", NumberFrom(0), "Return the lines after this number.");
 const AUDIT_PRINCIPAL: ApiParameter =
     ApiParameter::new("principal", Text, "Return only the lines about this user or robot.");

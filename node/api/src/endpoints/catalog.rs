@@ -1,7 +1,7 @@
-//! `/api/v1/search`, `folders`, `highlights`, `tags` and `images`: what people look for in a browser.
+//! `/api/v1/search`, `folders`, `highlights`, `tags`, `images` and `documents`: what people look for in a browser.
 
 use super::shared::{AFTER, BAD_REQUEST, IMAGE, NO_SUCH_IMAGE, PREFIX_PATTERN, REPO_PATTERN};
-use crate::endpoint::ParameterKind::{Matching, NameMatching, NumberFrom, TextUpTo};
+use crate::endpoint::ParameterKind::{Matching, NameMatching, NumberFrom, OneOf, TextUpTo};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, EndpointSubject,
     OptionalPrefix,
@@ -11,12 +11,12 @@ use http::Method;
 use portolan_auth::{Identity, Who};
 use portolan_oci::{PageSize, RepoName};
 use portolan_registry::{
-    FoldersReport, HighlightsReport, ImageDetails, ImageRef, Readable, RegistryError, SearchReport, TagsQuery,
-    TagsReport,
+    DocumentsReport, FoldersReport, HighlightsReport, ImageDetails, ImageRef, Readable, RegistryError, SearchReport,
+    TagOrder, TagsQuery, TagsReport,
 };
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] =
-    &[&READ_SEARCH, &READ_FOLDERS, &READ_HIGHLIGHTS, &READ_TAGS, &READ_IMAGES];
+    &[&READ_SEARCH, &READ_FOLDERS, &READ_HIGHLIGHTS, &READ_TAGS, &READ_IMAGES, &READ_DOCUMENTS];
 
 pub const READ_SEARCH: AdminEndpoint<AgedReply<SearchReport>> =
     AdminRoute::new(&Method::GET, "search", "readSearch", AdminRight::EVERYBODY)
@@ -62,10 +62,10 @@ pub const READ_TAGS: AdminEndpoint<AgedReply<TagsReport>, (), RepoName> =
             "List the tags of a repository with their images: size, platforms, signatures, and the copies in each \
              region.",
         )
-        .takes(&[TAGS_OF, TAG_TEXT, TAG_DIGEST, PAGE_ENTRIES, AFTER_TAG])
+        .takes(&[TAGS_OF, TAG_TEXT, TAG_DIGEST, TAG_ORDER, PAGE_ENTRIES, AFTER_TAG])
         .returns(&[(
             200,
-            "The tags, the highest version first. They are as current as tag reads of the repository, and marked in \
+            "The tags, in the requested order. They are as current as tag reads of the repository, and marked in \
              the same way if no leader confirmed them. This request is no pull.",
         )])
         .refuses(&[BAD_REQUEST, NO_SUCH_IMAGE])
@@ -77,6 +77,7 @@ pub const READ_TAGS: AdminEndpoint<AgedReply<TagsReport>, (), RepoName> =
                     text: text(&call)?.map(str::to_owned),
                     digest: call.query.get("digest").map(str::parse).transpose()?,
                     n: entries(&call)?,
+                    order: tag_order(&call)?,
                     after: call.after().map(str::parse).transpose()?,
                 };
                 let answer = call.registry.catalog.tags(&wanted).await?;
@@ -94,6 +95,20 @@ pub const READ_IMAGES: AdminEndpoint<AgedReply<ImageDetails>, (), ImageRef> =
         .handled_by(|call, image, ()| {
             Box::pin(async move {
                 let answer = call.registry.catalog.details(&image).await?;
+                Ok(AgedReply::new(&answer.report, answer.stale))
+            })
+        });
+
+pub const READ_DOCUMENTS: AdminEndpoint<AgedReply<DocumentsReport>, (), ImageRef> =
+    AdminRoute::new(&Method::GET, "documents", "readDocuments", AdminRight::READERS)
+        .summary("Get the README of a Helm chart, a model or another artifact, and the values of a chart.")
+        .takes(&[IMAGE])
+        .returns(&[(200, "The texts. This request is no pull.")])
+        .refuses(&[BAD_REQUEST, NO_SUCH_IMAGE])
+        .expensive()
+        .handled_by(|call, image, ()| {
+            Box::pin(async move {
+                let answer = call.registry.catalog.documents(&image).await?;
                 Ok(AgedReply::new(&answer.report, answer.stale))
             })
         });
@@ -123,9 +138,14 @@ const TAG_DIGEST: ApiParameter = ApiParameter::new(
     Matching("^(sha256:[a-f0-9]{64}|sha512:[a-f0-9]{128})$"),
     "Return only tags that point to this manifest.",
 );
+const TAG_ORDER: ApiParameter = ApiParameter::new(
+    "sort",
+    OneOf(&["version", "pushed", "size", "pulled"]),
+    "Begin with the highest version, the latest push, the largest image or the latest pull. Default: `version`.",
+);
 const AFTER_TAG: ApiParameter = ApiParameter::new(
     "after",
-    Matching("^([A-Za-z0-9_][A-Za-z0-9._-]{0,127})?$"),
+    Matching("^(([0-9]{1,19}:)?[A-Za-z0-9_][A-Za-z0-9._-]{0,127})?$"),
     "Return the tags after this one. The field `next` of a page has the value. An empty value starts at the \
      beginning.",
 );
@@ -171,6 +191,16 @@ fn text(call: &AdminCall) -> Result<Option<&str>, ApiError> {
             Err(ApiError::Query { key: "q", reason: format!("must not exceed {MAX_TEXT} characters") })
         }
         text => Ok(text),
+    }
+}
+
+fn tag_order(call: &AdminCall) -> Result<TagOrder, ApiError> {
+    match call.query.get("sort") {
+        None | Some("version") => Ok(TagOrder::Version),
+        Some("pushed") => Ok(TagOrder::Pushed),
+        Some("size") => Ok(TagOrder::Size),
+        Some("pulled") => Ok(TagOrder::Pulled),
+        Some(_) => Err(ApiError::Query { key: "sort", reason: "must be version, pushed, size or pulled".to_owned() }),
     }
 }
 

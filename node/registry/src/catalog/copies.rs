@@ -92,6 +92,22 @@ impl<'a> CopyFinder<'a> {
     }
 }
 
+/// The size in [`CopyFinder::copies`], without the work for the regions.
+pub(super) fn image_bytes(
+    view: &dyn View,
+    repo: &RepoName,
+    image: &Digest,
+    manifest: &ManifestRow,
+) -> Result<u64, ViewError> {
+    let Ok(contents) = contents(view, repo, image, OBJECTS_PER_IMAGE)? else { return Ok(listed_bytes(manifest)) };
+    contents
+        .unwrap_or_default()
+        .blobs
+        .iter()
+        .map(|digest| Ok(query::blob(view, digest)?.map_or(0, |row| row.size)))
+        .sum()
+}
+
 fn copy_state(blobs: &[&CountedBlob], region: &str, required: u32) -> CopyState {
     let is_complete = |blob: &&CountedBlob| blob.copies.get(region).copied().unwrap_or_default() >= required;
     if blobs.iter().any(|blob| blob.is_lost) {

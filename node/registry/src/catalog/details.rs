@@ -103,7 +103,14 @@ mod tests {
         let repo = query::repo(&registry.state, &name).unwrap().unwrap().id;
         let manifest = query::manifest(&registry.state, &name, &digest("image")).unwrap().unwrap();
         let mut parts = ImageParts::read(&registry.state, (&name, repo), manifest).unwrap();
-        let layer = LayerReport { digest: digest("base"), media_type: String::new(), bytes: 1, command: None };
+        let layer = LayerReport {
+            digest: digest("base"),
+            media_type: String::new(),
+            bytes: 1,
+            command: None,
+            title: None,
+            model_path: None,
+        };
         parts.details.layers = vec![layer; layers];
         parts
     }

@@ -57,6 +57,8 @@ pub(super) fn layers(manifest: &Value) -> Vec<LayerReport> {
             media_type: text(layer, "mediaType").unwrap_or_default().to_owned(),
             bytes: layer["size"].as_u64().unwrap_or_default(),
             command: None,
+            title: text(&layer["annotations"], "org.opencontainers.image.title").map(str::to_owned),
+            model_path: text(&layer["annotations"], "org.cncf.model.filepath").map(str::to_owned),
         })
     };
     lists.flatten().filter_map(layer).collect()

@@ -3,23 +3,27 @@
 //! `report`: requests and responses. `ranked`: the order of tags. `fields`: manifests and configurations as JSON.
 //! `search` and `folders` find names. `copies` and `attached` describe images; `tags` has a page of them, and `details`
 //! a single one. `configs`: configurations, which are blobs. `highlights`: latest pushes and critical findings.
+//! `tag_order`: other orders than by version. `documents`: READMEs and the values of charts.
 
 mod attached;
 mod configs;
 mod copies;
 mod details;
+mod documents;
 mod fields;
 mod folders;
 mod highlights;
 mod ranked;
 mod report;
 mod search;
+mod tag_order;
 mod tags;
 
 use configs::{IMAGE_TIME, ImageConfigs, LIST_TIME};
 use details::ImageParts;
 use highlights::HighlightCache;
 use portolan_consensus::StateView;
+use portolan_meta::gate;
 use portolan_meta::id::RepoId;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query::{self, Manifest};
@@ -32,12 +36,13 @@ use portolan_registry_base::state::{FreshView, LongReads, Staleness, StateReader
 use portolan_registry_content::pull::{Pulls, missing_manifest};
 use portolan_registry_gates::SignatureChecks;
 pub use report::{
-    ConfigReport, CopyState, CriticalRepo, FolderSummary, FoldersReport, FoundTag, HighlightsReport, ImageDetails,
-    LayerReport, PlatformReport, RecentPush, ReferrerReport, SearchReport, TagRegion, TagSummary, TagsQuery,
-    TagsReport,
+    ConfigReport, CopyState, CriticalRepo, DocumentReport, DocumentsReport, FolderSummary, FoldersReport, FoundTag,
+    HighlightsReport, ImageDetails, LayerReport, PlatformReport, RecentPush, ReferrerReport, SearchReport, TagRegion,
+    TagSummary, TagsQuery, TagsReport,
 };
 use search::SearchWords;
 use std::sync::Arc;
+pub use tag_order::{TagOrder, TagPosition};
 use tags::TagPage;
 
 /// A report, and whether it may be stale.
@@ -52,6 +57,7 @@ pub struct CatalogAnswer<T> {
 pub struct ImageCatalog {
     reader: Arc<StateReader>,
     long_reads: Arc<LongReads>,
+    pulls: Arc<Pulls>,
     configs: ImageConfigs,
     highlights: HighlightCache,
     signatures: Arc<SignatureChecks>,
@@ -61,7 +67,7 @@ impl ImageCatalog {
     pub(crate) fn new(state: &StateServices, pulls: &Arc<Pulls>, signatures: &Arc<SignatureChecks>) -> Self {
         let (reader, long_reads) = (Arc::clone(&state.reader), Arc::clone(&state.long_reads));
         let (configs, highlights) = (ImageConfigs::new(pulls), HighlightCache::default());
-        Self { reader, long_reads, configs, highlights, signatures: Arc::clone(signatures) }
+        Self { reader, long_reads, pulls: Arc::clone(pulls), configs, highlights, signatures: Arc::clone(signatures) }
     }
 
     /// Finds at most `n` repositories and `n` tags whose names contain all words of a text, and images by the beginning
@@ -132,10 +138,8 @@ impl ImageCatalog {
     /// # Errors
     /// `ManifestUnknown`, `Deletion` (the image is in the trash), `NotConfirmed`, `View`.
     pub async fn details(&self, image: &ImageRef) -> Result<CatalogAnswer<ImageDetails>, RegistryError> {
-        let ImageRef { repo, reference } = image;
-        let lookup = |view: &StateView| Ok(view.read(|view| find_image(view, image))?);
-        let missing = |view: &StateView| view.read(|view| missing_manifest(view, repo, reference));
-        let ((id, manifest), stale) = self.reader.find(repo, lookup, missing).await?;
+        let repo = &image.repo;
+        let ((id, manifest), stale) = self.find(image).await?;
         let (view, name) = (self.reader.local(), repo.clone());
         let read = move || view.read(|view| ImageParts::read(view, (&name, id), manifest));
         let parts = self.long_reads.run(read).await??;
@@ -146,6 +150,33 @@ impl ImageCatalog {
         let mut report = parts.into_report(config.as_ref());
         report.verification = self.signatures.reports(repo, &[report.digest], IMAGE_TIME).await?.pop();
         Ok(CatalogAnswer { report, stale })
+    }
+
+    /// The README of an artifact, and the values of a Helm chart.
+    ///
+    /// # Errors
+    /// As [`Self::details`].
+    pub async fn documents(&self, image: &ImageRef) -> Result<CatalogAnswer<DocumentsReport>, RegistryError> {
+        let ((_, manifest), stale) = self.find(image).await?;
+        let quarantine = self.reader.local().read(|view| gate::quarantine(view, &image.repo, &manifest.digest))?;
+        let find = move || documents::find_layer(fields::layers(&fields::parse(&manifest.bytes)));
+        let unread = |reason| DocumentsReport { documents: Vec::new(), error: Some(reason) };
+        let report = match self.long_reads.run(find).await? {
+            None => DocumentsReport::default(),
+            Some(_) if quarantine.is_some() => unread("the image is quarantined".to_owned()),
+            Some(layer) => match documents::read_layer(&self.pulls, &image.repo, &layer).await {
+                Ok(bytes) => self.long_reads.run(move || documents::unpack(&layer, &bytes)).await?,
+                Err(reason) => unread(reason),
+            },
+        };
+        Ok(CatalogAnswer { report, stale })
+    }
+
+    async fn find(&self, image: &ImageRef) -> Result<((RepoId, Manifest), Option<Staleness>), RegistryError> {
+        let ImageRef { repo, reference } = image;
+        let lookup = |view: &StateView| Ok(view.read(|view| find_image(view, image))?);
+        let missing = |view: &StateView| view.read(|view| missing_manifest(view, repo, reference));
+        self.reader.find(repo, lookup, missing).await
     }
 
     /// Reads across all repositories.

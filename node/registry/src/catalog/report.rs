@@ -1,6 +1,7 @@
 //! Requests and responses: search results, folders of repositories, tags, and the parts of an image.
 
-use portolan_oci::{Digest, RepoName, Tag};
+use super::tag_order::{TagOrder, TagPosition};
+use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::open_enum::OpenEnum;
 use portolan_registry_gates::report::{QuarantineReport, SignatureState, SignaturesReport};
 use portolan_registry_scanning::report::ScanSummary;
@@ -123,8 +124,9 @@ pub struct TagsQuery {
     pub digest: Option<Digest>,
     /// Maximum number of tags.
     pub n: usize,
-    /// Last tag of the previous page. It need not exist any more.
-    pub after: Option<Tag>,
+    pub order: TagOrder,
+    /// End of the previous page. Its tag need not exist any more.
+    pub after: Option<TagPosition>,
 }
 
 /// Tags of a repository, without those of signatures.
@@ -135,7 +137,7 @@ pub struct TagsReport {
     pub repository: String,
     /// Number of matching tags on all pages.
     pub total: u64,
-    /// The tags of this page: the highest version first, then tags without a number in lexical order.
+    /// The tags of this page. By default the highest version first, then tags without a number in lexical order.
     pub tags: Vec<TagSummary>,
     /// Value of the parameter `after` for the next page; `null` on the last page.
     pub next: Option<String>,
@@ -285,6 +287,40 @@ pub struct LayerReport {
     pub bytes: u64,
     /// Command that created the layer, according to the configuration; `null` if it is unknown.
     pub command: Option<String>,
+    /// Name of the file in the annotation `org.opencontainers.image.title`.
+    pub title: Option<String>,
+    /// Name of the file in the annotation `org.cncf.model.filepath`.
+    pub model_path: Option<String>,
+}
+
+impl LayerReport {
+    /// The name of the file, if the layer is one.
+    #[must_use]
+    pub fn file_name(&self) -> Option<&str> {
+        self.model_path.as_deref().or(self.title.as_deref())
+    }
+}
+
+/// The texts for people in a Helm chart, a model or another artifact.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Documents")]
+pub struct DocumentsReport {
+    /// The README, and the values of a chart.
+    pub documents: Vec<DocumentReport>,
+    /// Why some may be missing; `null` if the list is complete.
+    pub error: Option<String>,
+}
+
+/// A text file in an artifact.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Document")]
+pub struct DocumentReport {
+    /// Name of the file.
+    pub name: String,
+    /// Its first 64 KiB.
+    pub text: String,
+    /// Whether the file is longer.
+    pub truncated: bool,
 }
 
 /// The configuration of a container image. The registry does not check its values.

@@ -1,10 +1,11 @@
-//! A page of tags: found by their names alone, then described.
+//! A page of tags: found and sorted, then described.
 
 use super::attached::referrers;
-use super::copies::CopyFinder;
+use super::copies::{CopyFinder, image_bytes};
 use super::fields;
-use super::ranked::{FirstEntries, RankedTag};
+use super::ranked::FirstEntries;
 use super::report::{TagSummary, TagsQuery, TagsReport};
+use super::tag_order::{TagOrder, TagPosition};
 use portolan_meta::deletion::attached_tag;
 use portolan_meta::gate;
 use portolan_meta::id::RepoId;
@@ -43,11 +44,11 @@ impl TagPage {
         observed: ObservedStates,
     ) -> Result<Self, ViewError> {
         let (total, tags, has_more) = find(view, repo, wanted)?;
-        let next = tags.last().filter(|_| has_more).map(Tag::to_string);
+        let next = tags.last().filter(|_| has_more).map(TagPosition::to_string);
         let copies = CopyFinder::new(view, &wanted.repo)?.with_observed(observed);
         let mut images = ImageReader { view, repo, name: &wanted.repo, copies };
         let (mut summaries, mut configs) = (Vec::with_capacity(tags.len()), Vec::new());
-        for tag in tags {
+        for tag in tags.into_iter().map(TagPosition::into_tag) {
             let Some(row) = query::tag(view, &wanted.repo, &tag)? else { continue };
             let Some(manifest) = query::manifest_row(view, repo, &row.digest)? else { continue };
             let (summary, config) = images.summary(&tag, row, &manifest)?;
@@ -64,35 +65,51 @@ impl TagPage {
 }
 
 /// The number of matching tags, those of the page, and whether there are more.
-fn find(view: &dyn View, repo: RepoId, wanted: &TagsQuery) -> Result<(u64, Vec<Tag>, bool), ViewError> {
+fn find(view: &dyn View, repo: RepoId, wanted: &TagsQuery) -> Result<(u64, Vec<TagPosition>, bool), ViewError> {
     let text = wanted.text.as_deref().unwrap_or_default().to_ascii_lowercase();
-    let after = wanted.after.clone().map(RankedTag::from);
     let (mut total, mut first) = (0, FirstEntries::new(wanted.n));
-    let mut add = |tag: Tag| {
+    let mut add = |tag: Tag| -> Result<(), ViewError> {
         if attached_tag(&tag).is_some() || !tag.as_str().to_ascii_lowercase().contains(&text) {
-            return;
+            return Ok(());
         }
         total += 1;
-        let tag = RankedTag::from(tag);
-        if after.as_ref().is_none_or(|after| *after < tag) {
-            first.add(tag);
+        let position = TagPosition::new(sort_value(view, repo, wanted, &tag)?, tag);
+        if wanted.after.as_ref().is_none_or(|after| *after < position) {
+            first.add(position);
         }
+        Ok(())
     };
     if let Some(digest) = &wanted.digest {
-        query::tags_of(view, repo, digest, TAGS_OF_MANIFEST)?.into_iter().for_each(|(tag, _)| add(tag));
+        query::tags_of(view, repo, digest, TAGS_OF_MANIFEST)?.into_iter().try_for_each(|(tag, _)| add(tag))?;
     } else {
         let mut last: Option<Tag> = None;
         loop {
             let page = query::tags(view, &wanted.repo, last.as_ref(), PAGE)?.unwrap_or_default();
             last = page.last().filter(|_| page.len() == PAGE).cloned();
-            page.into_iter().for_each(&mut add);
+            page.into_iter().try_for_each(&mut add)?;
             if last.is_none() {
                 break;
             }
         }
     }
     let (tags, has_more) = first.finish();
-    Ok((total, tags.into_iter().map(|ranked| ranked.tag).collect(), has_more))
+    Ok((total, tags, has_more))
+}
+
+/// The value that decides the place of a tag before its version does.
+fn sort_value(view: &dyn View, repo: RepoId, wanted: &TagsQuery, tag: &Tag) -> Result<u64, ViewError> {
+    if wanted.order == TagOrder::Version {
+        return Ok(0);
+    }
+    let Some(TagRow { digest, at_ms, .. }) = query::tag(view, &wanted.repo, tag)? else { return Ok(0) };
+    if wanted.order == TagOrder::Pushed {
+        return Ok(at_ms);
+    }
+    let Some(manifest) = query::manifest_row(view, repo, &digest)? else { return Ok(0) };
+    if wanted.order == TagOrder::Size {
+        return image_bytes(view, &wanted.repo, &digest, &manifest);
+    }
+    Ok(retention::ages(view, &ManifestPlace { repo, digest }, &manifest)?.pulled_ms)
 }
 
 /// Reads what the page shows about the images of a repository.
@@ -158,12 +175,12 @@ impl ImageReader<'_> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{Digest, ObservedStates, PAGE, TagPage, TagsQuery, query};
+    use super::{Digest, ObservedStates, PAGE, TagOrder, TagPage, TagsQuery, query};
     use portolan_registry_deletion::lifecycle::fixtures::{TestRegistry, digest};
 
     fn wanted(text: &str, image: Option<Digest>, n: usize, after: Option<&str>) -> TagsQuery {
         let (text, after) = (Some(text.to_owned()), after.map(|tag| tag.parse().unwrap()));
-        TagsQuery { repo: "app".parse().unwrap(), text, digest: image, n, after }
+        TagsQuery { repo: "app".parse().unwrap(), text, digest: image, n, order: TagOrder::Version, after }
     }
 
     fn page(registry: &TestRegistry, wanted: &TagsQuery) -> TagPage {

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use super::search::{SearchWords, search};
+use super::tag_order::TagOrder;
 use super::tags::TagPage;
 use super::{RepoPrefix, TagsQuery, View, ViewError, query};
 use bytes::Bytes;
@@ -53,7 +54,8 @@ fn rows_read(tags: usize) -> [usize; 3] {
     let page = |text: &str, expected: usize| {
         counted(&|view| {
             let (text, repo_name) = (Some(text.to_owned()), "app".parse().unwrap());
-            let wanted = TagsQuery { repo: repo_name, text, digest: None, n: 50, after: None };
+            let wanted =
+                TagsQuery { repo: repo_name, text, digest: None, n: 50, order: TagOrder::Version, after: None };
             let page = TagPage::read(view, repo, &wanted, ObservedStates::new()).unwrap();
             assert_eq!(page.report.tags.len(), expected);
         })

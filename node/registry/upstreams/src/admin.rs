@@ -196,7 +196,13 @@ impl SignInQuestion {
 impl Upstream {
     /// The origin, and the name that a repository has there.
     pub fn source_of(&self, repo: &portolan_oci::RepoName) -> String {
-        format!("{}/{}", self.row.origin, self.row.remote_name(repo).unwrap_or_default())
+        format!("{}/{}", self.row.origin, self.row.remote_name(repo).as_ref().unwrap_or(&self.row.namespace))
+    }
+
+    /// `cache`, `migration` or `site`.
+    #[must_use]
+    pub const fn kind(&self) -> &'static str {
+        crate::report::kind_name(self.row.migrates, self.row.follow.is_some())
     }
 
     /// Returns the realm. Each node that may fetch has to run a credential helper itself, so all of them try that.

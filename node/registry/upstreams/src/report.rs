@@ -169,11 +169,15 @@ impl UpstreamReport {
     /// `cache`, `migration` or `site`.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
-        match self {
-            Self { migrate: true, .. } => "migration",
-            Self { follow: true, .. } => "site",
-            _ => "cache",
-        }
+        kind_name(self.migrate, self.follow)
+    }
+}
+
+pub(crate) const fn kind_name(migrates: bool, follows: bool) -> &'static str {
+    match (migrates, follows) {
+        (true, _) => "migration",
+        (false, true) => "site",
+        (false, false) => "cache",
     }
 }
 

@@ -74,6 +74,13 @@ impl Upstreams {
         Ok(longest.filter(|upstream| !upstream.row.is_ending && upstream.row.remote_name(repo).is_some()))
     }
 
+    /// Like [`Self::of`], for a name that may be a folder. The folder of an upstream often has no name at its origin.
+    pub fn of_folder(&self, name: &RepoName) -> Result<Option<Arc<Upstream>>, RegistryError> {
+        let own =
+            self.with_all(|all| all.iter().find(|upstream| upstream.row.prefix.as_str() == name.as_str()).cloned())?;
+        if own.is_some() { Ok(own) } else { self.of(name) }
+    }
+
     pub(crate) fn at(&self, prefix: &RepoPrefix) -> Result<Arc<Upstream>, RegistryError> {
         let found = self.with_all(|all| all.iter().find(|upstream| upstream.row.prefix == *prefix).cloned())?;
         Ok(found.ok_or_else(|| UpstreamError::Unknown(prefix.as_str().to_owned()))?)

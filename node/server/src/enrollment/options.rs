@@ -4,6 +4,7 @@ use portolan_auth::AuthMode;
 use portolan_config::config::NodeConfig;
 use portolan_config::own_address::server_names;
 use portolan_trust::TrustFolder;
+use portolan_units::text::shell_word;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Returns words for a shell.
@@ -35,11 +36,4 @@ pub fn join_options(config: &NodeConfig) -> String {
     }
     words.push(format!("--public {}", shell_word(&listen.to_string())));
     words.join(" ")
-}
-
-/// Quotes a text if a shell would change it.
-#[must_use]
-pub fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "-_.,:/".contains(letter));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

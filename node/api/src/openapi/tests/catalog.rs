@@ -111,7 +111,14 @@ fn image(full: bool) -> ImageDetails {
         tags: vec![text("v1")],
         annotations: texts(),
         platforms: vec![PlatformReport { platform: text("linux/amd64"), digest, bytes: 1 }],
-        layers: vec![LayerReport { digest, media_type: text("a/b"), bytes: 1, command: optional("COPY /app") }],
+        layers: vec![LayerReport {
+            digest,
+            media_type: text("a/b"),
+            bytes: 1,
+            command: optional("COPY /app"),
+            title: optional("a"),
+            model_path: optional("b/a"),
+        }],
         config: full.then(|| config(full)),
         referrers: vec![referrer],
         verification: Some(SignaturesReport {

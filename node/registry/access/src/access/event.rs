@@ -2,6 +2,7 @@
 
 use portolan_auth::{Access, AccessDenied, Identity, Permission};
 use portolan_meta::row::Role;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ impl AuditDecision {
 }
 
 /// The decisions that the audit log distinguishes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DecisionKind {
     /// The request was permitted.
     Allowed,

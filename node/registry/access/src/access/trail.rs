@@ -33,8 +33,9 @@ use portolan_meta::outcome::Outcome;
 use portolan_meta::row::AccessMode;
 use portolan_meta::view::ViewError;
 use portolan_meta::{access, query};
+use portolan_peer::{PeerQuestion, Peers, QuestionHandlers};
 use portolan_registry_base::config::AuditSettings;
-use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::error::{MemberChangeError, RegistryError};
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateServices, StateWriter};
 use portolan_registry_base::tasks::outcome;
@@ -70,6 +71,13 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Pause after a review of such requests that failed.
 const REVIEW_RETRY: Duration = Duration::from_secs(10);
+/// Time for another node to search its log.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+impl PeerQuestion for AuditFilter {
+    const TOPIC: &'static str = "audit_lines";
+    type Answer = Result<AuditPage, String>;
+}
 
 /// The audit log of this node.
 pub struct AuditTrail {
@@ -78,6 +86,7 @@ pub struct AuditTrail {
     node: String,
     region: String,
     consensus: Arc<Consensus>,
+    peers: Arc<Peers>,
     /// The newest log entry that this node has applied.
     applied: watch::Receiver<u64>,
     writer: StateWriter,
@@ -120,6 +129,7 @@ impl AuditTrail {
             node: setup.node.clone(),
             region: setup.region.clone(),
             consensus: Arc::clone(&layers.consensus),
+            peers: Arc::clone(&layers.peers),
             applied: layers.consensus.applied(),
             writer: state.writer.clone(),
             control: OnceLock::new(),
@@ -208,6 +218,34 @@ impl AuditTrail {
         });
         let found = outcome(search).await?.map_err(RegistryError::Audit)?;
         Ok(AuditPage { node: self.node.clone(), lines: found.lines, next: found.next, first: found.first })
+    }
+
+    /// Reads lines of any member.
+    ///
+    /// # Errors
+    /// `Members`, `Audit`, `RemoteAudit`, `View`.
+    pub async fn read_at(&self, node: &str, filter: &AuditFilter) -> Result<AuditPage, RegistryError> {
+        if node == self.node {
+            return self.read(filter).await;
+        }
+        let members = self.consensus.local().read(query::nodes)?;
+        let Some(member) = members.iter().find(|member| member.name == node) else {
+            let known = members.into_iter().map(|member| member.name).collect();
+            return Err(MemberChangeError::Unknown { node: node.to_owned(), known }.into());
+        };
+        let answer = if self.peers.health().is_silent(member.id) {
+            Err("the node does not answer".to_owned())
+        } else {
+            self.peers.ask(member.id, filter, ANSWER_WITHIN).await.unwrap_or_else(|error| Err(error.to_string()))
+        };
+        answer.map_err(|reason| RegistryError::RemoteAudit { node: node.to_owned(), reason })
+    }
+
+    /// Adds the questions of other nodes.
+    pub fn answer(self: &Arc<Self>, handlers: &mut QuestionHandlers) {
+        handlers.add(self, |trail, _, filter: AuditFilter| async move {
+            Ok(trail.read(&filter).await.map_err(|error| error.to_string()))
+        });
     }
 
     /// The latest proven line of each node.

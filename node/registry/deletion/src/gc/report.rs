@@ -364,6 +364,14 @@ pub struct HoldsReport {
     pub next: Option<String>,
 }
 
+impl HoldsReport {
+    /// The value of `after` with which a page begins at the holds of an image, which is named with its digest.
+    #[must_use]
+    pub fn start_of(image: &str) -> String {
+        format!("{image}:")
+    }
+}
+
 /// A hold on an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ActiveHold {

@@ -377,7 +377,7 @@ impl RepoAction {
 }
 
 /// Which lines of the audit log to read.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditFilter {
     /// Continues after the line with this number.
     pub after: Option<u64>,
