@@ -2,6 +2,8 @@
 //!
 //! [`setup`] starts a cluster with images and accounts of every kind, and has the list of all pages.
 
+mod artifacts;
+mod content;
 mod cut_off;
 mod live;
 mod pages;

@@ -1,5 +1,6 @@
 //! A cluster with images, accounts and settings of every kind, and the addresses of all pages.
 
+use super::artifacts::{push_chart, push_model};
 use crate::signed::attach;
 use portolan_signing_fixtures::{CosignKey, SIGNATURE};
 use portolan_test_kit::Result;
@@ -25,7 +26,7 @@ pub(super) const WRITER: (&str, &str) = ("writer", "correct horse");
 pub(super) const READER: (&str, &str) = ("reader", "battery staple");
 
 /// Every page, with a text that it shows to an admin at any width.
-pub(super) const PAGES: [(&str, &str); 29] = [
+pub(super) const PAGES: [(&str, &str); 33] = [
     ("/ui/", "team/shop:latest"),
     ("/ui/repos/", "library"),
     ("/ui/?q=shop+v1.10", "team/shop:v1.10"),
@@ -34,12 +35,16 @@ pub(super) const PAGES: [(&str, &str); 29] = [
     ("/ui/repos/team/shop?q=1.9", "v1.9"),
     ("/ui/images/team/shop:v1.9", HOSTILE),
     ("/ui/images/team/shop:latest", "linux/arm64"),
+    ("/ui/images/tools/chart:1.2.0_b7", "replicas: 2"),
+    ("/ui/images/tools/model:v1", HOSTILE),
     ("/ui/delete?image=team/shop:v1.9&image=team/shop:latest", "Remove 2 tags"),
     ("/ui/trash/team/shop", "v1.8"),
     ("/ui/settings/", "all repositories"),
     ("/ui/settings/team/shop?size=true", "expire pr-* older 30d"),
     ("/ui/vulnerabilities", "Scanning is not enabled"),
     ("/ui/regions", "Nodes and possible losses"),
+    ("/ui/sites", "No site follows"),
+    ("/ui/upstreams", "There are no upstreams"),
     ("/ui/activity", "Garbage collection"),
     ("/ui/audit", "team/shop"),
     ("/ui/users", "reader"),
@@ -108,6 +113,8 @@ async fn push_images(cluster: &Cluster, text: &str) -> Result<()> {
     for (seed, repo) in (0..).zip(["library/busybox", "team/web", "tools/lint"]) {
         registry.push(repo, "v2.0", &Image::seeded(seed, &[50_000])).await?;
     }
+    push_chart(&registry, text).await?;
+    push_model(&registry, text, "# Ranker\n\nSorts search results.").await?;
     let oldest = version_of_shop(8, "1.8", "amd64", text)?;
     registry.push(REPO, "v1.8", &oldest).await?;
     registry.push(REPO, "v1.9", &version_of_shop(9, "1.9", "amd64", text)?).await?;

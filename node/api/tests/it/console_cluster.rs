@@ -106,24 +106,30 @@ async fn the_pages_of_a_region_without_a_leader_say_what_its_node_knows() {
     assert!(page.contains("As the node n3 knows it"), "{page}");
     page_with(&anybody, CONNECTION, &["No leader answers since "]).await;
     page_with(&olga, ACTIVITY, &["No leader answers since ", "critical</span>", ELSEWHERE]).await;
-    page_with(&ada, AUDIT, &["No leader answers since ", "n3 (this page)"]).await;
+    page_with(&ada, AUDIT, &["No leader answers since ", "n3 (this page)", "The lines of n1, n2 are missing"]).await;
     server.cluster.heal(3);
     page_with(&olga, REGIONS, &["Pushes and pulls work", "Survives: any one region, or any one node"]).await;
     server.stop().await;
 }
 
 #[tokio::test]
-async fn auditors_find_each_request_once_on_the_pages_of_the_log() {
+async fn auditors_find_each_request_to_any_node_once_on_the_pages_of_the_log() {
     const REQUESTS: usize = 120;
-    let server = Server::with_access(Setup::default()).await;
-    let (ci, ada) = (server.as_user(1, "ci"), server.as_user(1, "ada"));
-    for number in 0..REQUESTS {
+    let server = Server::with_access(Setup { nodes: 3, ..Setup::default() }).await;
+    let (clients, ada) = ([1, 2, 3].map(|node| server.as_user(node, "ci")), server.as_user(1, "ada"));
+    // The second node has more than a page of lines.
+    for (number, ci) in (0..REQUESTS).zip([0, 1, 2, 1].map(|at| &clients[at]).into_iter().cycle()) {
         let request = ci.request("GET", &format!("/v2/team/app/manifests/missing-{number}"));
         let pulled = request.header("User-Agent", "<img src=x onerror=alert(1)>").send().await.unwrap();
         assert_eq!(pulled.status(), 404);
     }
-    let is_complete = |report: &Value| report["lines"].as_array().is_some_and(|lines| lines.len() == REQUESTS);
-    ada.report_until("audit?principal=ci", is_complete).await;
+    for (node, count) in [("n1", 30), ("n2", 60), ("n3", 30)] {
+        let is_complete = |report: &Value| report["lines"].as_array().is_some_and(|lines| lines.len() == count);
+        ada.report_until(&format!("audit?principal=ci&node={node}"), is_complete).await;
+    }
+    let of_one = page_with(&ada, &format!("{AUDIT}?principal=ci&node=n3"), &[]).await;
+    assert_eq!(of_one.matches("<code>missing-").count(), 30, "{of_one}");
+    assert_eq!(ada.get(&format!("{AUDIT}?node=n9")).await.status(), 404);
 
     let (mut address, mut text, mut pages) = (format!("{AUDIT}?principal=ci&repo=team&since=24h"), String::new(), 0);
     loop {

@@ -28,6 +28,8 @@ pub(crate) const SETTINGS: &str = "/ui/settings/";
 pub(crate) const VULNERABILITIES: &str = "/ui/vulnerabilities";
 /// The sites of this cluster: `?q=PREFIX` or `?q=REPO:TAG`.
 pub(crate) const SITES: &str = "/ui/sites";
+/// Caches, migrations and hubs, with their imports.
+pub(crate) const UPSTREAMS: &str = "/ui/upstreams";
 /// The SBOM of an image as a file: `?image=team/app:v1`.
 pub(crate) const SBOM: &str = "/ui/sbom";
 /// Regions and nodes.

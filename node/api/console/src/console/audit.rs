@@ -1,12 +1,14 @@
-//! The audit log of this node, the newest lines first, and where the other nodes have theirs.
+//! The audit logs of all nodes or of one, the newest lines first.
 
 mod line;
+mod merge;
 mod search;
 
 use super::address::AUDIT;
 use super::call::PageCall;
 use super::frame::ConsolePage;
 use super::parts::{Tone, choice, empty, field, filter, next_page, notice, section, submit, table};
+use super::repo_parts::listed;
 use super::serve::{PageResult, get_page, reasons};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
@@ -14,6 +16,7 @@ use axum::Router;
 use http::StatusCode;
 use line::ShownAuditLine;
 use maud::{Markup, html};
+use merge::MergedAuditLines;
 use portolan_api::endpoints::audit::{READ_AUDIT, READ_AUDIT_HEADS};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_registry::{AccessMode, AuditHeadsReport, ClusterReport, DecisionKind, NodeReport};
@@ -30,33 +33,37 @@ pub(crate) fn routes() -> Router<ConsoleState> {
     Router::new().route(AUDIT, get_page(show))
 }
 
-/// `GET /ui/audit[?principal=&repo=&decision=&since=][&until=&before=]`. The last two are the position of a further
-/// page.
+/// `GET /ui/audit[?principal=&repo=&decision=&node=&since=][&until=&at=&before=]`. The last three are the position of a
+/// further page.
 async fn show(call: Arc<PageCall>) -> PageResult {
     let now_ms = call.registry.now_ms();
     let search = AuditSearch::of(&call.query, now_ms);
-    let (status, lines) = match search.run(&call.api).await {
-        Ok(found) => (StatusCode::OK, lines(&found, &search, call.registry.access.mode())),
-        // The person can correct the values.
-        Err(refusal) if refusal.status == StatusCode::BAD_REQUEST => {
-            (refusal.status, notice(Tone::Bad, &reasons(&refusal)))
-        }
-        Err(refusal) => return Err(refusal),
-    };
-    let cluster = call.api.call(&READ_CLUSTER, &[]).await?;
     let heads = call.api.call(&READ_AUDIT_HEADS, &[]).await?;
-    let asked = cluster.nodes.iter().find(|node| node.id == cluster.asked);
+    let cluster = call.api.call(&READ_CLUSTER, &[]).await?;
+    let (status, lines) = match merge::search_nodes(&call.api, &search, &cluster).await {
+        Ok(MergedAuditLines { found, unread }) => {
+            (StatusCode::OK, html! { (missing_logs(&unread)) (lines(&found, &search, call.registry.access.mode())) })
+        }
+        // The person can correct the values, or select another node.
+        Err(refusal) => (refusal.status, notice(Tone::Bad, &reasons(&refusal))),
+    };
     let content = html! {
-        @if let Some(asked) = asked { p { "Requests to the node " code { (asked.name) } ", the newest first." } }
-        (conditions(&search))
+        (conditions(&search, &cluster.nodes))
         (lines)
         (section("Logs of the nodes", &logs(&cluster, &heads, &search, now_ms)))
     };
     Ok(ConsolePage::new("Audit log", content).with_status(status).into())
 }
 
+fn missing_logs(nodes: &[String]) -> Markup {
+    let text = html! { p { "The lines of " (listed(nodes)) " are missing. Select a node to read only its log." } };
+    html! { @if !nodes.is_empty() { (notice(Tone::Warning, &text)) } }
+}
+
 /// The form that selects lines.
-fn conditions(search: &AuditSearch<'_>) -> Markup {
+fn conditions(search: &AuditSearch<'_>, nodes: &[NodeReport]) -> Markup {
+    let nodes = nodes.iter().map(|node| (node.name.as_str(), node.name.as_str()));
+    let nodes: Vec<_> = [("", "All")].into_iter().chain(nodes).collect();
     let decisions = DecisionKind::ALL.map(|kind| (kind.name(), kind.name()));
     let decisions: Vec<_> = [("", "All")].into_iter().chain(decisions).collect();
     let periods = PERIODS.map(|(name, text, _)| (name, text));
@@ -66,6 +73,7 @@ fn conditions(search: &AuditSearch<'_>) -> Markup {
             (field("User or robot", "principal", search.principal, ""))
             (field("Repository", "repo", search.repo, "Also a prefix, such as team"))
             (choice("Decision", "decision", &decisions, search.decision))
+            (choice("Node", "node", &nodes, search.node))
             (choice("Time", "since", &periods, search.period))
             (submit("Show lines"))
         },
@@ -81,7 +89,7 @@ fn lines(found: &FoundAuditLines, search: &AuditSearch<'_>, mode: AccessMode) ->
         (_, Some(_)) => {
             html! { "The search has not reached the end of the selected time. The next page continues it." }
         }
-        (_, None) => html! { "Select a longer time, or open the log of another node." },
+        (_, None) => html! { "Select a longer time, or fewer conditions." },
     };
     html! {
         @if found.lines.is_empty() {
@@ -97,7 +105,7 @@ fn rows(lines: &[ShownAuditLine]) -> Vec<Vec<Markup>> {
     lines.iter().map(ShownAuditLine::cells).collect()
 }
 
-/// The nodes, with links to the same search in their logs.
+/// The nodes, with links to the same search in their consoles, which may work while this node cannot reach them.
 fn logs(cluster: &ClusterReport, heads: &AuditHeadsReport, search: &AuditSearch<'_>, now_ms: u64) -> Markup {
     let row = |node: &NodeReport| {
         let head = heads.heads.iter().find(|head| head.node == node.name);
@@ -142,7 +150,7 @@ mod tests {
     #[test]
     fn the_form_has_the_selected_values() {
         let query = Query::parse("principal=%22%3E%3Cb%3E&repo=team&decision=late&since=7d");
-        let form = conditions(&AuditSearch::of(&query, 0)).into_string();
+        let form = conditions(&AuditSearch::of(&query, 0), &[]).into_string();
         for words in ["value=\"&quot;&gt;&lt;b&gt;\"", "value=\"late\" selected", "value=\"7d\" selected"] {
             assert!(form.contains(words), "{words}: {form}");
         }

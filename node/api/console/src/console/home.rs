@@ -11,6 +11,7 @@ use super::repo_parts::{folder_table, image_link, no_repositories};
 use super::serve::{PageResult, get_page};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
+use super::upstreams;
 use axum::Router;
 use maud::{Markup, html};
 use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_SEARCH};
@@ -48,14 +49,14 @@ async fn all_repositories(call: &PageCall) -> Result<ConsolePage, PageRefusal> {
         no_repositories(call).await
     } else {
         html! {
-            (folder_table(&report.folders, None))
+            (folder_table(&report.folders, None, |name| upstreams::origin(call, name)))
             @if let Some(next) = &report.next { (next_page(&with_query(REPOS, &[("after", next)]))) }
             @if call.may_call(&READ_LIFECYCLE.route, &[("prefix", "")]) {
                 p { a href=(settings("")) { "Settings and size of all repositories" } }
             }
         }
     };
-    Ok(ConsolePage::new("Images", content))
+    Ok(ConsolePage::new("Images", html! { (content) (upstreams::link(call)) }))
 }
 
 /// A reference without the host of this registry. People copy references from their commands and manifests.
@@ -64,7 +65,8 @@ fn without_host<'t>(text: &'t str, host: &str) -> &'t str {
 }
 
 async fn search(call: &PageCall, text: &str) -> Result<ConsolePage, PageRefusal> {
-    let report = call.api.call(&READ_SEARCH, &non_empty(&[("q", text), ("n", FOUND)])).await?;
+    // No name has a `+`: Helm stores that of a version as `_`.
+    let report = call.api.call(&READ_SEARCH, &non_empty(&[("q", &text.replace('+', "_")), ("n", FOUND)])).await?;
     let content = results(&report, call.host(), call.registry.now_ms());
     Ok(ConsolePage::new(format!("Search for “{text}”"), content))
 }
@@ -92,7 +94,7 @@ fn found_row(found: &FoundTag, host: &str, now_ms: u64) -> Vec<Markup> {
     let name = match &found.tag {
         Some(tag) => {
             let reference = format!("{}:{tag}", found.repository);
-            image_link(host, &reference, &reference, found.artifact_type.as_deref())
+            image_link(host, &reference, &reference, found.artifact_type.as_deref(), &found.digest)
         }
         // The next cell has the digest.
         None => {

@@ -1,10 +1,12 @@
 //! One image: how to pull it, where its copies are, what it contains, and the way back to an earlier image of its tag.
 //!
-//! In reading order: `text`, `lists`, `details`, `copies` and `history`.
+//! In reading order: `text`, `lists`, `details`, `about`, `holds`, `copies` and `history`.
 
+mod about;
 mod copies;
 mod details;
 mod history;
+mod holds;
 mod lists;
 mod text;
 
@@ -50,16 +52,24 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (Err(refusal), _, history) => return missing(&call, &image, refusal, history.ok().flatten().as_ref()),
     };
     let (now_ms, scan) = (call.registry.now_ms(), scan(&call, &image, 0).await);
+    let (description, documents, holds) =
+        join!(about::description(&call, &details), about::documents(&call, &details), holds::holds(&call, &details));
     let moves = history.as_ref().ok().and_then(Option::as_ref).map_or(0, |history| history.moves.len());
     let lists = ShownLists::all(address(&image), details::rows(&details) + moves);
     let content = html! {
         (path(&image))
         @if let Some(quarantine) = &details.quarantine { (signatures::quarantine(quarantine, now_ms)) }
+        (description)
         (details::pull(&details, call.host(), &image.to_string()))
+        @if details.artifact_type.is_some() && !call.is_secure() {
+            p { small { "This address has no TLS, so Helm and oras may need " code { "--plain-http" } "." } }
+        }
         (details::summary(&details, &format!("{}/{image}", call.host()), now_ms))
         (links(&call, &image))
         @if let Some(report) = &details.verification { (signatures::verdicts(report)) }
+        (part(&holds, Markup::clone))
         (part(&scan, Markup::clone))
+        (part(&documents, Markup::clone))
         (section("Copies", &live("copies", &part(&copies, copies::copies))))
         @if details.truncated { (notice(Tone::Idle, &html! { p { "The image is too large to show all of it." } })) }
         @if let Some(config) = &details.config { (details::configuration(config, now_ms)) }

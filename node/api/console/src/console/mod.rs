@@ -11,17 +11,18 @@
 //! address and works without a script; the script copies texts, and refreshes the parts that change.
 //!
 //! In reading order: `state`, `address`, `session`, `same_origin`, `refusal`, `client`, `call`, `times`, `parts`,
-//! `charts`, `gzip`, `assets`, `frame`, `serve`; then the pages:
+//! `artifacts`, `charts`, `gzip`, `assets`, `frame`, `serve`; then the pages:
 //!
 //! - images: `home`, `repository`, `deletion` and `trash`, with `repo_parts`, which they share; `image` and `settings`;
 //! - scans: `findings` of an image, and the search in `vulnerabilities`;
 //! - people: `sign_in`, `account`, `principals`, `roles` and `welcome`;
-//! - the cluster: `regions`, `sites`, `activity` with `copy_queues`, and `audit`;
+//! - the cluster: `regions`, `sites`, `upstreams`, `activity` with `copy_queues`, and `audit`;
 //! - `overview`: the first page, with parts of the others.
 
 mod account;
 mod activity;
 mod address;
+mod artifacts;
 mod assets;
 mod audit;
 mod call;
@@ -52,6 +53,7 @@ mod sites;
 mod state;
 mod times;
 mod trash;
+mod upstreams;
 mod vulnerabilities;
 mod welcome;
 
@@ -100,6 +102,7 @@ pub(crate) fn routes(public: &PublicApi, api: Router) -> Router {
     images
         .merge(people)
         .merge(cluster)
+        .merge(upstreams::routes())
         .route("/ui/assets/{name}", get(assets::asset))
         .route(CONNECTION, get(connection_notice))
         .route("/ui/{*rest}", get_page(unknown))

@@ -5,6 +5,7 @@
 
 use maud::{Markup, html};
 pub(crate) use portolan_units::rounded::counted;
+use portolan_units::text::is_control;
 use std::borrow::Cow;
 
 /// Maximum number of characters of a text that clients have chosen, such as an annotation.
@@ -225,9 +226,15 @@ pub(crate) fn cut(text: &str) -> Cow<'_, str> {
 /// A text without what follows this number of characters.
 pub(crate) fn cut_after(text: &str, characters: usize) -> Cow<'_, str> {
     match text.char_indices().nth(characters) {
-        Some((end, _)) => Cow::Owned(format!("{}…", &text[..end])),
-        None => Cow::Borrowed(text),
+        Some((end, _)) => Cow::Owned(format!("{}…", without_controls(&text[..end]))),
+        None => without_controls(text),
     }
+}
+
+/// Replaces the characters with which a text could hide or reorder its parts.
+pub(crate) fn without_controls(text: &str) -> Cow<'_, str> {
+    let is_hidden = |character: char| is_control(character) && !character.is_whitespace();
+    if text.contains(is_hidden) { Cow::Owned(text.replace(is_hidden, "\u{fffd}")) } else { Cow::Borrowed(text) }
 }
 
 /// A text of the API, which has its commands between backticks.
@@ -381,6 +388,11 @@ mod tests {
         assert_eq!(cut(&longest), longest);
         assert_eq!(cut(&format!("{longest}ü")), format!("{longest}…"));
         assert_eq!(cut_after("üüü", 2), "üü…");
+    }
+
+    #[test]
+    fn a_name_cannot_reverse_its_ending() {
+        assert_eq!(cut("a\u{202e}txt.exe\n"), "a\u{fffd}txt.exe\n");
     }
 
     #[test]

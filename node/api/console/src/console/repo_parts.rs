@@ -1,6 +1,7 @@
 //! Parts that the pages about repositories share, and what their forms have in common.
 
 use super::address::{LOGIN, REPOS, TRASH, image, repo, settings, trash, with_query};
+use super::artifacts::ArtifactKind;
 use super::call::PageCall;
 use super::parts::{Tone, command, copy_button, counted, crumbs, empty, mark, notice, number, panel, table, tabs};
 use super::refusal::PageRefusal;
@@ -9,7 +10,7 @@ use http::StatusCode;
 use maud::{Markup, html};
 use portolan_api::query::Query;
 use portolan_auth::Action;
-use portolan_oci::ParseError;
+use portolan_oci::{Digest, ParseError};
 use portolan_registry::stats::StatsReport;
 use portolan_registry::{AccessMode, FolderSummary, ImageRef, RepoPrefix, Role};
 
@@ -45,13 +46,19 @@ pub(crate) fn views(name: &str, current: &str) -> Markup {
     tabs("Pages about the repository", &entries)
 }
 
-/// Folders and repositories with links to them. `pulls`: a report by repository.
-pub(crate) fn folder_table(folders: &[FolderSummary], pulls: Option<&StatsReport>) -> Markup {
+/// Folders and repositories with links to them. `pulls`: a report by repository. `origin`: the upstream of a name.
+pub(crate) fn folder_table(
+    folders: &[FolderSummary],
+    pulls: Option<&StatsReport>,
+    origin: impl Fn(&str) -> Option<Markup>,
+) -> Markup {
     // The sums of a truncated report would be too low.
     let pulls = pulls.filter(|report| !report.truncated);
     let row = |folder: &FolderSummary| {
         let link = html! { a href=(repo(&folder.name)) { (folder.name) } };
-        let mut cells = vec![link, html! { (folder_contents(folder)) }];
+        let contents =
+            html! { (folder_contents(folder)) @if let Some(origin) = origin(&folder.name) { "; " (origin) } };
+        let mut cells = vec![link, contents];
         cells.extend(pulls.map(|report| html! { (number(folder_pulls(report, &folder.name))) }));
         cells
     };
@@ -138,14 +145,15 @@ fn push_commands(host: &str, reference: &str, mode: AccessMode) -> Markup {
     }
 }
 
-/// The command that pulls an image. `artifact_type`: container images have none, and docker pulls only them.
-pub(crate) fn pull_command(name: &str, artifact_type: Option<&str>) -> String {
-    format!("{} pull {name}", if artifact_type.is_some() { "oras" } else { "docker" })
-}
-
 /// A link to an image, and a button that copies the command that pulls it.
-pub(crate) fn image_link(host: &str, reference: &str, text: &str, artifact_type: Option<&str>) -> Markup {
-    let command = pull_command(&format!("{host}/{reference}"), artifact_type);
+pub(crate) fn image_link(
+    host: &str,
+    reference: &str,
+    text: &str,
+    artifact_type: Option<&str>,
+    digest: &Digest,
+) -> Markup {
+    let command = ArtifactKind::of(artifact_type).pull_command(&format!("{host}/{reference}"), digest);
     html! { a href=(image(reference)) { (text) } " " span.copy { (copy_button(&command)) } }
 }
 
@@ -203,9 +211,9 @@ pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Markup>]) -> Re
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        AccessMode, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, RepoPrefix, StatusCode,
-        folder_contents, folder_table, general_refusal, html, image_link, listed, outcome_table, path, push_commands,
-        repo_in, selected_images,
+        AccessMode, Digest, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, RepoPrefix,
+        StatusCode, folder_contents, folder_table, general_refusal, html, image_link, listed, outcome_table, path,
+        push_commands, repo_in, selected_images,
     };
     use portolan_registry::stats::{StatsEntry, StatsReport};
 
@@ -218,10 +226,10 @@ mod tests {
         });
         let folders = [FolderSummary { name: "team/app".to_owned(), is_repository: true, below: 1 }];
         let mut report = StatsReport { rows: rows.into(), truncated: false };
-        let html = folder_table(&folders, Some(&report)).into_string();
+        let html = folder_table(&folders, Some(&report), |_| None).into_string();
         assert!(html.contains("\"Pulls\"><div>1,003<"), "{html}");
         report.truncated = true;
-        assert!(!folder_table(&folders, Some(&report)).into_string().contains("Pulls"));
+        assert!(!folder_table(&folders, Some(&report), |_| None).into_string().contains("Pulls"));
     }
 
     #[test]
@@ -274,7 +282,7 @@ mod tests {
     #[test]
     fn the_button_beside_an_image_copies_the_command_that_pulls_it() {
         for (artifact_type, expected) in [(None, "docker pull eu.reg/a:v1"), (Some("x/y"), "oras pull eu.reg/a:v1")] {
-            let html = image_link("eu.reg", "a:v1", "v1", artifact_type).into_string();
+            let html = image_link("eu.reg", "a:v1", "v1", artifact_type, &Digest::sha256_of(b"x")).into_string();
             assert!(html.contains("href=\"/ui/images/a:v1\">v1</a>"), "{html}");
             assert!(html.contains(&format!("data-copy=\"{expected}\"")), "{html}");
         }

@@ -1,19 +1,21 @@
 //! A repository with its tags, or a folder of repositories. A name can be both.
 
 use super::address::{DELETE, REPOS, repo, settings, trash, with_query};
+use super::artifacts::ArtifactKind;
 use super::call::PageCall;
 use super::charts::{PERIOD, SINCE, pulls_chart};
 use super::client::non_empty;
 use super::frame::ConsolePage;
 use super::parts::{
-    Tone, command, counted, cut, empty, field, filter, live_table, mark, next_page, number, remove, section,
-    select_all, select_row, short_digest, size, submit, unbroken,
+    Tone, command, counted, cut, empty, field, filter, hidden, live_table, mark, next_page, number, remove, section,
+    select_all, select_row, short_digest, size, submit, tabs, unbroken,
 };
 use super::refusal::PageRefusal;
-use super::repo_parts::{first_push, folder_table, image_link, path, pull_command, views};
+use super::repo_parts::{first_push, folder_table, image_link, path, views};
 use super::serve::{PageResult, get_page};
 use super::state::ConsoleState;
 use super::times::time;
+use super::upstreams;
 use crate::console::findings::summary_mark;
 use crate::console::signatures::state_mark;
 use axum::Router;
@@ -45,6 +47,10 @@ const ON_ITS_WAY: &str = "on its way";
 const MISSING: &str = "missing";
 const STREAMED: &str = "streamed";
 
+/// The orders of the tags, with their names in addresses.
+const ORDERS: [(&str, &str); 4] =
+    [("", "Highest version"), ("pushed", "Last pushed"), ("size", "Largest"), ("pulled", "Last pulled")];
+
 const COLUMNS: [&str; 8] = ["Tag", "Digest", "Content", "Size", "Pushed", "Pulls", "Last pull", "Copies"];
 
 pub(crate) fn routes() -> Router<ConsoleState> {
@@ -56,26 +62,31 @@ struct TagListQuery<'a> {
     name: &'a str,
     /// Part of the tags.
     text: &'a str,
-    /// Last tag of the page before.
+    /// One of [`ORDERS`].
+    sort: &'a str,
+    /// End of the page before.
     after: &'a str,
 }
 
 impl TagListQuery<'_> {
-    /// Whether the page begins with the newest tag.
+    /// Whether the page begins with the first of all tags.
     const fn is_from_start(&self) -> bool {
         self.text.is_empty() && self.after.is_empty()
     }
 }
 
-/// `GET /ui/repos/NAME[?q=][&after=][&below=]`. `after` continues the tags, `below` the list of repositories.
+/// `GET /ui/repos/NAME[?q=][&sort=][&after=][&below=]`. `after` continues the tags, `below` the list of repositories.
 async fn show(call: Arc<PageCall>) -> PageResult {
     let name = call.below(REPOS);
-    let [text, after, below] = ["q", "after", "below"].map(|key| call.query.get(key).unwrap_or_default().trim());
-    let query = TagListQuery { name: name.trim_end_matches('/'), text, after };
+    let [text, sort, after, below] =
+        ["q", "sort", "after", "below"].map(|key| call.query.get(key).unwrap_or_default().trim());
+    let query = TagListQuery { name: name.trim_end_matches('/'), text, sort, after };
     let (folders, tags) = tokio::try_join!(read_folders(&call, &query, below), read_tags(&call, &query))?;
+    let origin = upstreams::origin(&call, query.name);
+    let has_upstream = origin.is_some() && call.may_call(&READ_TAGS.route, &[("repo", query.name)]);
     let tags = match tags {
-        // The API says why there is nothing.
-        None if folders.is_none() => Some(request_tags(&call, &query).await?),
+        // The API says why there is nothing. A cache has a page before its first pull.
+        None if folders.is_none() && !has_upstream => Some(request_tags(&call, &query).await?),
         tags => tags,
     };
     let (trend, pulls) = Box::pin(read_pulls(&call, &query, tags.is_some())).await;
@@ -89,15 +100,14 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         }
         None => html! {},
     };
-    let repo = query.name.parse().ok().filter(|_| tags.is_some());
-    let source = repo.and_then(|repo| Some(call.registry.upstreams.of(&repo).ok()??.source_of(&repo)));
     let content = html! {
         (path(query.name, None))
-        @if let Some(source) = source { p { "Upstream: " code { (source) } } }
+        @if let Some(origin) = origin { p { "This is a " (origin) "." } }
+        @if tags.is_none() && folders.is_none() { p { "This node knows no images with this name yet." } }
         @if tags.is_some() { (views(query.name, REPOS)) }
         (trend)
         (list)
-        @if let Some(folders) = folders { (folder_list(query.name, folders, pulls.as_ref(), tags.is_some())) }
+        @if let Some(folders) = folders { (folder_list(&call, query.name, folders, pulls.as_ref(), tags.is_some())) }
     };
     Ok(ConsolePage::new(query.name, content).into())
 }
@@ -125,7 +135,8 @@ fn pulls_of(report: &StatsReport, reference: &str) -> Option<u64> {
 }
 
 async fn request_tags(call: &PageCall, query: &TagListQuery<'_>) -> Result<TagsReport, PageRefusal> {
-    let parameters = [("repo", query.name), ("n", TAGS), ("q", query.text), ("after", query.after)];
+    let parameters =
+        [("repo", query.name), ("n", TAGS), ("q", query.text), ("sort", query.sort), ("after", query.after)];
     call.api.call(&READ_TAGS, &non_empty(&parameters)).await
 }
 
@@ -160,7 +171,13 @@ fn if_known<T>(report: Result<T, PageRefusal>) -> Result<Option<T>, PageRefusal>
 }
 
 /// With `has_tags`, `pulls` is about the tags, and says nothing about this list.
-fn folder_list(name: &str, report: FoldersReport, pulls: Option<&StatsReport>, has_tags: bool) -> Markup {
+fn folder_list(
+    call: &PageCall,
+    name: &str,
+    report: FoldersReport,
+    pulls: Option<&StatsReport>,
+    has_tags: bool,
+) -> Markup {
     let FoldersReport { mut folders, mut next, .. } = report;
     if has_tags && folders.len() > FOLDERS_BESIDE_TAGS {
         folders.truncate(FOLDERS_BESIDE_TAGS);
@@ -169,7 +186,7 @@ fn folder_list(name: &str, report: FoldersReport, pulls: Option<&StatsReport>, h
     section(
         "Repositories below",
         &html! {
-            (folder_table(&folders, pulls.filter(|_| !has_tags)))
+            (folder_table(&folders, pulls.filter(|_| !has_tags), |name| upstreams::origin(call, name)))
             @if let Some(next) = next {
                 p { a href=(with_query(&repo(name), &[("below", &next)])) { "More repositories" } }
             }
@@ -206,17 +223,21 @@ fn tag_list(
     let rows: Vec<_> = report.tags.iter().map(|tag| tag_row(report, tag, pulls, (host, now_ms), may_delete)).collect();
     let tags = live_table("Tags", &COLUMNS, &rows);
     let address = repo(query.name);
+    let orders = ORDERS
+        .map(|(sort, text)| (text, with_query(&address, &[("q", query.text), ("sort", sort)]), sort == query.sort));
     html! {
         @if let Some(newest) = report.tags.first().filter(|_| query.is_from_start()) {
             @let name = format!("{host}/{}:{}", report.repository, newest.tag);
-            (command(&pull_command(&name, newest.artifact_type.as_deref())))
+            (command(&ArtifactKind::of(newest.artifact_type.as_deref()).pull_command(&name, &newest.digest)))
         }
         @if !query.is_from_start() || report.next.is_some() {
             (filter(&address, &html! {
                 (field("Part of the tag", "q", query.text, &counted(report.total, "tag")))
+                @if !query.sort.is_empty() { (hidden("sort", query.sort)) }
                 (submit("Filter tags"))
             }))
         }
+        @if report.total > 1 { (tabs("Order of the tags", &orders)) }
         @if may_delete {
             (filter(DELETE, &html! { (select_all("image")) (tags) p { (remove("Delete selected tags…")) } }))
         } @else {
@@ -224,7 +245,7 @@ fn tag_list(
         }
         (legend(&report.tags))
         @if let Some(next) = &report.next {
-            (next_page(&with_query(&address, &[("q", query.text), ("after", next)])))
+            (next_page(&with_query(&address, &[("q", query.text), ("sort", query.sort), ("after", next)])))
         }
     }
 }
@@ -240,7 +261,7 @@ fn tag_row(
     let reference = format!("{}:{}", report.repository, tag.tag);
     let name = html! {
         @if may_delete { (select_row("image", &reference)) " " }
-        (image_link(host, &reference, &tag.tag, tag.artifact_type.as_deref()))
+        (image_link(host, &reference, &tag.tag, tag.artifact_type.as_deref(), &tag.digest))
         @if let Some(mark) = state_mark(&tag.signature_state, tag.signer.as_deref()) { " " (mark) }
         @if tag.quarantined { " " (mark(Tone::Bad, "quarantined")) }
         @if let Some(scan) = tag.scan.as_ref().filter(|_| tag.artifact_type.is_none()) { " " (summary_mark(scan)) }
@@ -261,6 +282,9 @@ fn tag_row(
 }
 
 fn tag_content(tag: &TagSummary) -> Markup {
+    if let Some(name) = ArtifactKind::of(tag.artifact_type.as_deref()).name() {
+        return html! { (name) };
+    }
     if let Some(found) = &tag.artifact_type {
         return html! { code { (cut(found)) } };
     }
@@ -354,7 +378,7 @@ mod tests {
     }
 
     fn list(tags: Vec<TagSummary>, text: &str, may_delete: bool) -> String {
-        let query = TagListQuery { name: "team/app", text, after: "" };
+        let query = TagListQuery { name: "team/app", text, sort: "", after: "" };
         let report = TagsReport { repository: "team/app".to_owned(), total: 70, tags, next: Some("v1".to_owned()) };
         tag_list(&query, &report, None, ("eu.reg:5000", 0), may_delete).into_string()
     }

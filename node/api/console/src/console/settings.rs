@@ -1,8 +1,9 @@
 //! Settings of a prefix of repository names, each with the prefix that it comes from, and the size of the repositories.
 //!
-//! In reading order: `effective`, `usage`, `fields` and `change`.
+//! In reading order: `effective`, `commands`, `usage`, `fields` and `change`.
 
 mod change;
+mod commands;
 mod effective;
 mod fields;
 mod gates;
@@ -46,6 +47,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let own = lifecycle.as_ref().ok().filter(|_| call.may_call(&SET_LIFECYCLE.route, &query(&prefix)));
     let entered = own.map(|report| LifecycleForm::of_settings(&report.settings, may_set_quota(&call)));
     let now_ms = call.registry.now_ms();
+    let placement_change = placement.as_ref().map(|report| placement_change(report, &prefix)).unwrap_or_default();
     let size = match usage {
         Some(usage) => part(usage, |report| usage::usage(report, now_ms))?,
         None => measurement(&prefix),
@@ -59,10 +61,19 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (webhooks)
         @if let Some(entered) = entered {
             (section("Change retention and quota", &editor(&prefix, &entered)))
-            (section("Change the placement", &command("portolan repo set --help")))
+            (placement_change)
         }
     };
     Ok(ConsolePage::new(title(&prefix), content).into())
+}
+
+fn placement_change(report: &ReposReport, prefix: &RepoPrefix) -> Markup {
+    let (settings, _) = effective::placement_of(report, prefix);
+    let content = html! {
+        p { "This command has the current values. Leave out the options that the prefix should keep inheriting." }
+        (command(&commands::placement(prefix, &settings)))
+    };
+    section("Change the placement", &content)
 }
 
 /// A part of the page. Without a leader, some have the reason why they are missing.

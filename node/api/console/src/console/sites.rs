@@ -3,11 +3,12 @@
 use super::address::{SITES, with_query};
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{Tone, command, empty, field, filter, live, mark, next_page, prefix_name, submit, table};
-use super::serve::{PageResult, get_page};
+use super::parts::{Tone, command, empty, field, filter, live, mark, next_page, notice, prefix_name, submit, table};
+use super::serve::{PageResult, get_page, reasons};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
 use axum::Router;
+use http::StatusCode;
 use maud::{Markup, html};
 use portolan_api::endpoints::sites::LIST_SITES;
 use portolan_registry::{OpenEnum, SiteReport, SiteState};
@@ -27,7 +28,16 @@ pub(crate) fn routes() -> Router<ConsoleState> {
 async fn show(call: Arc<PageCall>) -> PageResult {
     let text = call.query.get("q").unwrap_or_default().trim();
     let is_image = text.contains(':');
-    let report = call.api.call(&LIST_SITES, &[(if is_image { "image" } else { "prefix" }, text)]).await?;
+    let input = field("Image or prefix", "q", text, "Such as prod/app:v7 or prod");
+    let form = filter(SITES, &html! { (input) (submit("Show sites")) });
+    let report = match call.api.call(&LIST_SITES, &[(if is_image { "image" } else { "prefix" }, text)]).await {
+        // The person can correct the name.
+        Err(refusal) if matches!(refusal.status, StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND) => {
+            let content = html! { (form) (notice(Tone::Bad, &reasons(&refusal))) };
+            return Ok(ConsolePage::new("Sites", content).with_status(refusal.status).into());
+        }
+        report => report?,
+    };
     let mut sites: Vec<&SiteReport> = report.sites.iter().collect();
     sites.sort_by_key(|site| (!report.lags(site), site.error.is_none()));
     let from: usize = call.query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
@@ -47,7 +57,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         }
     };
     let content = html! {
-        (filter(SITES, &html! { (field("Image or prefix", "q", text, "Such as prod/app:v7 or prod")) (submit("Show sites")) }))
+        (form)
         (live("sites", &list))
         @if sites.len() > end { (next_page(&with_query(SITES, &[("q", text), ("from", &end.to_string())]))) }
     };

@@ -16,6 +16,11 @@ pub(super) struct ShownAuditLine {
     /// The beginning of a line that somebody has damaged.
     #[serde(skip)]
     damaged: Option<String>,
+    /// The node whose log has the line.
+    #[serde(skip)]
+    pub(super) node_id: u64,
+    #[serde(skip)]
+    node: String,
     pub(super) seq: Option<u64>,
     pub(super) time: String,
     address: Option<String>,
@@ -42,18 +47,23 @@ pub(super) struct ShownAuditLine {
 
 impl ShownAuditLine {
     /// The headings of [`Self::cells`].
-    pub(super) const COLUMNS: [&'static str; 5] = ["Time (UTC)", "Who", "Action", "Decision", "From"];
+    pub(super) const COLUMNS: [&'static str; 6] = ["Time (UTC)", "Who", "Action", "Decision", "From", "Node"];
 
     pub(super) fn parse(line: &str) -> Self {
         let damaged = |_| Self { damaged: Some(cut(line).into_owned()), ..Self::default() };
         serde_json::from_str(line).unwrap_or_else(damaged)
     }
 
+    pub(super) fn in_log(self, node_id: u64, node: &str) -> Self {
+        Self { node_id, node: node.to_owned(), ..self }
+    }
+
     /// The cells of a row.
     pub(super) fn cells(&self) -> Vec<Markup> {
+        let node = html! { (self.node) };
         if let Some(line) = &self.damaged {
             let nothing = || html! { "–" };
-            return vec![mark(Tone::Bad, "damaged"), nothing(), html! { code { (line) } }, nothing(), nothing()];
+            return vec![mark(Tone::Bad, "damaged"), nothing(), html! { code { (line) } }, nothing(), nothing(), node];
         }
         vec![
             html! { time datetime=(self.time) { (second(&self.time)) } },
@@ -61,6 +71,7 @@ impl ShownAuditLine {
             self.subject(),
             self.outcome(),
             self.origin(),
+            node,
         ]
     }
 

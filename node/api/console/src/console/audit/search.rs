@@ -1,4 +1,4 @@
-//! Finds the newest lines of the audit log of this node.
+//! Finds the newest lines of the audit log of one node.
 //!
 //! The API answers from the oldest line on. So this searches one span of time after the other, each before the last
 //! one, until a page is full. Many lines have the same time, so a position in the log is a time and a number.
@@ -33,13 +33,27 @@ pub(super) const PERIODS: [(&str, &str, u64); 4] = [
     ("30d", "Last 30 days", 30 * 86_400_000),
 ];
 
-/// A position in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A position in the merged logs of all nodes. Their lines are ordered by time, then by node, then by number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct AuditPosition {
     /// All lines before it are older than this time, in milliseconds since the Unix epoch.
     until_ms: u64,
-    /// All lines before it have smaller numbers. `None`: the time alone decides.
-    before: Option<u64>,
+    /// The id of a node, and the number of a line in its log. [`ANY`]: the time alone decides.
+    node: u64,
+    before: u64,
+}
+
+const ANY: u64 = u64::MAX;
+
+impl AuditPosition {
+    const fn until(until_ms: u64) -> Self {
+        Self { until_ms, node: ANY, before: ANY }
+    }
+
+    /// The position before a line; `None` if somebody has damaged it.
+    pub(super) fn of(line: &ShownAuditLine) -> Option<Self> {
+        Some(Self { until_ms: parse_moment(&line.time)?.saturating_add(1), node: line.node_id, before: line.seq? })
+    }
 }
 
 /// What a person looks for. The texts are as in the address; the API checks them.
@@ -48,6 +62,8 @@ pub(super) struct AuditSearch<'q> {
     pub(super) principal: &'q str,
     pub(super) repo: &'q str,
     pub(super) decision: &'q str,
+    /// Name of the node whose log is searched; empty for all.
+    pub(super) node: &'q str,
     /// Name of the period.
     pub(super) period: &'static str,
     since_ms: u64,
@@ -63,10 +79,22 @@ pub(super) struct FoundAuditLines {
     pub(super) next: Option<AuditPosition>,
 }
 
+impl FoundAuditLines {
+    /// The first page of these lines. `rest`: the position after all of them.
+    pub(super) fn page(mut lines: Vec<ShownAuditLine>, rest: Option<AuditPosition>) -> Self {
+        if lines.len() <= ROWS {
+            return Self { lines, next: rest };
+        }
+        lines.truncate(ROWS);
+        Self { next: lines.iter().rev().find_map(AuditPosition::of).or(rest), lines }
+    }
+}
+
 impl<'q> AuditSearch<'q> {
     /// Reads the parameters of the page.
     pub(super) fn of(query: &'q Query, now_ms: u64) -> Self {
         let text = |key: &str| query.get(key).unwrap_or_default().trim();
+        let number = |key| text(key).parse().unwrap_or(ANY);
         let period = PERIODS.into_iter().find(|(name, ..)| *name == text("since"));
         let (period, _, length_ms) = period.unwrap_or(PERIODS[0]);
         let until_ms = parse_moment(text("until")).unwrap_or(now_ms.saturating_add(1));
@@ -74,32 +102,39 @@ impl<'q> AuditSearch<'q> {
             principal: text("principal"),
             repo: text("repo"),
             decision: text("decision"),
+            node: text("node"),
             period,
             since_ms: now_ms.saturating_sub(length_ms),
-            position: AuditPosition { until_ms, before: text("before").parse().ok() },
+            position: AuditPosition { until_ms, node: number("at"), before: number("before") },
         }
+    }
+
+    /// The same search in the log of one node.
+    pub(super) const fn at(self, node: &'q str) -> Self {
+        Self { node, ..self }
     }
 
     /// The address of this search at a page of the console, which may be that of another node.
     pub(super) fn address(&self, page: &str, position: Option<AuditPosition>) -> String {
-        let until = position.map(|position| rfc3339(position.until_ms)).unwrap_or_default();
-        let before = position.and_then(|position| position.before).map(|before| before.to_string()).unwrap_or_default();
-        let parameters = [("since", self.period), ("until", until.as_str()), ("before", before.as_str())];
-        with_query(page, &[&self.conditions()[..], &parameters[..]].concat())
+        let address = with_query(&with_query(page, &self.conditions()), &[("since", self.period)]);
+        let Some(AuditPosition { until_ms, node, before }) = position else { return address };
+        let [node, before] =
+            [node, before].map(|number| if number == ANY { String::new() } else { number.to_string() });
+        with_query(&address, &[("until", &rfc3339(until_ms)), ("at", &node), ("before", &before)])
     }
 
-    fn conditions(&self) -> [(&'static str, &'q str); 3] {
-        [("principal", self.principal), ("repo", self.repo), ("decision", self.decision)]
+    fn conditions(&self) -> [(&'static str, &'q str); 4] {
+        [("principal", self.principal), ("repo", self.repo), ("decision", self.decision), ("node", self.node)]
     }
 
-    /// Finds the newest lines.
-    pub(super) async fn run(&self, api: &ApiClient) -> Result<FoundAuditLines, PageRefusal> {
+    /// Finds the newest lines of the node, which has this id.
+    pub(super) async fn run(&self, api: &ApiClient, node_id: u64) -> Result<FoundAuditLines, PageRefusal> {
         let (mut end, mut span, mut growth, mut requests) = (self.position.until_ms, FIRST_SPAN_MS, GROWTH, 0);
         let mut lines: Vec<ShownAuditLine> = Vec::new();
         while end > self.since_ms && lines.len() <= ROWS && requests < REQUESTS {
             let start = end.saturating_sub(span).max(self.since_ms);
             let limit = if span > FIRST_SPAN_MS { SPAN_REQUESTS } else { usize::MAX };
-            let (found, sent) = self.newest_between(api, start..end, (ROWS + 1 - lines.len(), limit)).await?;
+            let (found, sent) = self.newest_between(api, node_id, start..end, (ROWS + 1 - lines.len(), limit)).await?;
             requests += sent;
             let Some(found) = found else {
                 (span, growth) = (span / GROWTH, 1);
@@ -112,14 +147,8 @@ impl<'q> AuditSearch<'q> {
             }
             end = start;
         }
-        let rest = (end > self.since_ms).then_some(AuditPosition { until_ms: end, before: None });
-        let next = if lines.len() > ROWS {
-            lines.truncate(ROWS);
-            lines.iter().rev().find_map(position_of).or(rest)
-        } else {
-            rest
-        };
-        Ok(FoundAuditLines { lines, next })
+        let rest = (end > self.since_ms).then_some(AuditPosition::until(end));
+        Ok(FoundAuditLines::page(lines, rest))
     }
 
     /// The newest lines of a period, the newest first, and the number of requests for them. At most `most` lines stay
@@ -127,20 +156,23 @@ impl<'q> AuditSearch<'q> {
     async fn newest_between(
         &self,
         api: &ApiClient,
+        node_id: u64,
         period: Range<u64>,
         (most, limit): (usize, usize),
     ) -> Result<(Option<Vec<ShownAuditLine>>, usize), PageRefusal> {
-        let is_before = |line: &ShownAuditLine| match (line.seq, self.position.before) {
-            (Some(seq), Some(before)) => seq < before,
-            _ => true,
-        };
+        let is_before = |line: &ShownAuditLine| AuditPosition::of(line).is_none_or(|position| position < self.position);
         let (since, until) = (rfc3339(period.start), rfc3339(period.end));
         let (mut newest, mut after, mut requests) = (Vec::new(), String::new(), 0);
         loop {
             let parameters = [("since", since.as_str()), ("until", until.as_str()), ("after", after.as_str())];
-            let page = api.call(&READ_AUDIT, &non_empty(&[self.conditions(), parameters].concat())).await?;
+            let page = api.call(&READ_AUDIT, &non_empty(&[&self.conditions()[..], &parameters].concat())).await?;
             requests += 1;
-            let lines = page.lines.iter().rev().map(|line| ShownAuditLine::parse(line)).filter(is_before);
+            let lines = page
+                .lines
+                .iter()
+                .rev()
+                .map(|line| ShownAuditLine::parse(line).in_log(node_id, &page.node))
+                .filter(is_before);
             newest = lines.chain(newest).take(most).collect();
             let next = page.next.to_string();
             if page.next == 0 || next == after {
@@ -152,12 +184,6 @@ impl<'q> AuditSearch<'q> {
             after = next;
         }
     }
-}
-
-/// The position before a line; `None` if somebody has damaged it.
-fn position_of(line: &ShownAuditLine) -> Option<AuditPosition> {
-    let time_ms = parse_moment(&line.time)?;
-    Some(AuditPosition { until_ms: time_ms.saturating_add(1), before: Some(line.seq?) })
 }
 
 #[cfg(test)]
@@ -211,7 +237,7 @@ mod tests {
             loop {
                 let query = Query::parse(&target);
                 let search = AuditSearch::of(&query, NOW_MS);
-                let page = search.run(&api()).await.unwrap();
+                let page = search.run(&api(), 1).await.unwrap();
                 assert!(page.lines.len() <= ROWS);
                 found.extend(page.lines.iter().map(|line| line.seq.unwrap()));
                 let Some(next) = page.next else { break };
@@ -225,13 +251,13 @@ mod tests {
 
     #[tokio::test]
     async fn of_a_period_with_many_lines_only_the_newest_stay_in_memory() {
-        let query = Query::parse("before=900");
+        let query = Query::parse("at=1&before=900");
         let search = AuditSearch::of(&query, NOW_MS);
-        let (lines, requests) = search.newest_between(&api(), 0..NOW_MS + 1, (200, 8)).await.unwrap();
+        let (lines, requests) = search.newest_between(&api(), 1, 0..NOW_MS + 1, (200, 8)).await.unwrap();
         let found: Vec<u64> = lines.unwrap().iter().map(|line| line.seq.unwrap()).collect();
         assert_eq!(found, (700..900).rev().collect::<Vec<_>>());
         assert_eq!(requests, 8, "seven with lines, and one that finds no more");
-        let (lines, requests) = search.newest_between(&api(), 0..NOW_MS + 1, (200, 7)).await.unwrap();
+        let (lines, requests) = search.newest_between(&api(), 1, 0..NOW_MS + 1, (200, 7)).await.unwrap();
         assert_eq!((lines.is_none(), requests), (true, 7), "a shorter period needs fewer requests");
     }
 
@@ -256,7 +282,7 @@ mod tests {
             busy_log(request)
         });
         let api = ApiClient::new(log, "eu.reg", Extensions::new(), Identity::admin_token().into());
-        let page = AuditSearch::of(&query, NOW_MS).run(&api).await.unwrap();
+        let page = AuditSearch::of(&query, NOW_MS).run(&api, 1).await.unwrap();
         let found: Vec<u64> = page.lines.iter().map(|line| line.seq.unwrap()).collect();
         let newest = NOW_MS - HOUR_MS;
         assert_eq!(found, (newest + 1 - ROWS as u64..=newest).rev().collect::<Vec<_>>());

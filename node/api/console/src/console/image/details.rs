@@ -3,8 +3,8 @@
 use super::lists::ShownLists;
 use super::text::{code, link, pair};
 use crate::console::address;
+use crate::console::artifacts::ArtifactKind;
 use crate::console::parts::{command, copyable, cut, digest, facts, section, size};
-use crate::console::repo_parts::pull_command;
 use crate::console::times::time;
 use maud::{Markup, html};
 use portolan_registry::{ConfigReport, ImageDetails, LayerReport, PlatformReport, ReferrerReport};
@@ -16,14 +16,16 @@ const MAX_TAGS: usize = 20;
 /// The commands that pull an image: by the name on this page, and by the digest, which never names another image.
 pub(super) fn pull(details: &ImageDetails, host: &str, name: &str) -> Markup {
     let exact = format!("{}@{}", details.repository, details.digest);
-    let by = |name: &str| command(&pull_command(&format!("{host}/{name}"), details.artifact_type.as_deref()));
-    html! { (by(name)) @if name != exact { (by(&exact)) } }
+    let kind = ArtifactKind::of(details.artifact_type.as_deref());
+    let by = |name: &str| command(&kind.pull_command_for(&format!("{host}/{name}"), &details.digest, &details.layers));
+    html! { (by(name)) @if by(name).0 != by(&exact).0 { (by(&exact)) } }
 }
 
 /// The facts about an image. `name`: with the host, as in a manifest of Kubernetes.
 pub(super) fn summary(details: &ImageDetails, name: &str, now_ms: u64) -> Markup {
     let pulled = details.pulled_at.as_ref().map_or_else(|| html! { "none known" }, |at| time(at, now_ms));
-    let kind = details.artifact_type.as_ref().unwrap_or(&details.media_type);
+    let artifact_type = details.artifact_type.as_deref();
+    let kind = ArtifactKind::of(artifact_type).name().or(artifact_type).unwrap_or(&details.media_type);
     let mut rows = vec![
         ("Name", copyable(name)),
         ("Digest", digest(&details.digest.to_string())),
@@ -68,6 +70,10 @@ pub(super) fn contents(details: &ImageDetails, lists: &ShownLists) -> Markup {
         let made_by = layer.command.as_deref().map_or_else(|| html! { "–" }, code);
         vec![digest(&layer.digest.to_string()), html! { (size(layer.bytes)) }, made_by]
     };
+    let file = |layer: &LayerReport| {
+        let name = cut(layer.file_name().unwrap_or(&layer.media_type));
+        vec![html! { (name) }, html! { (size(layer.bytes)) }, digest(&layer.digest.to_string())]
+    };
     let variable = |text: &String| pair(text.split_once('=').unwrap_or((text.as_str(), "")));
     let referrer = |referrer: &ReferrerReport| {
         let kind = cut(referrer.artifact_type.as_deref().unwrap_or("unknown type"));
@@ -75,7 +81,11 @@ pub(super) fn contents(details: &ImageDetails, lists: &ShownLists) -> Markup {
     };
     html! {
         (lists.show(("platforms", "Platforms"), &["Platform", "Image", "Size"], details.platforms.iter(), platform))
-        (lists.show(("layers", "Layers"), &["Layer", "Size", "Command"], details.layers.iter(), layer))
+        @if details.artifact_type.is_some() || details.layers.iter().any(|layer| layer.file_name().is_some()) {
+            (lists.show(("layers", "Files"), &["File", "Size", "Digest"], details.layers.iter(), file))
+        } @else {
+            (lists.show(("layers", "Layers"), &["Layer", "Size", "Command"], details.layers.iter(), layer))
+        }
         @if let Some(config) = &details.config {
             (lists.show(("environment", "Environment"), &["Variable", "Value"], config.environment.iter(), variable))
             (texts(lists, ("labels", "Labels"), &config.labels))
@@ -156,7 +166,7 @@ mod tests {
 
     #[test]
     fn an_image_with_many_layers_shows_the_first() {
-        let image = image(500);
+        let image = ImageDetails { artifact_type: None, ..image(500) };
         assert_eq!(rows(&image), 505);
         let lists = ShownLists::all("/ui/images/team/app:v1".to_owned(), rows(&image));
         let page = contents(&image, &lists).into_string();
@@ -170,8 +180,7 @@ mod tests {
             pull(&details, "eu.reg", name).into_string()
         };
         let exact = format!("team/app@{}", Digest::sha256_of(b"x"));
-        for (artifact_type, expected) in [(None, "docker"), (Some("application/vnd.cncf.helm.config.v1+json"), "oras")]
-        {
+        for (artifact_type, expected) in [(None, "docker"), (Some("application/spdx+json"), "oras")] {
             let html = commands(artifact_type, "team/app:v1");
             for name in ["team/app:v1", &exact] {
                 assert!(html.contains(&format!(">{expected} pull eu.reg/{name}</code>")), "{html}");

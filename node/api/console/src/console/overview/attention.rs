@@ -2,7 +2,7 @@
 
 use super::reports::{OverviewReports, known};
 use crate::console::activity::offered;
-use crate::console::address::{ACTIVITY, REGIONS, image, repo, settings};
+use crate::console::address::{REGIONS, UPSTREAMS, image, repo, settings};
 use crate::console::parts::{Tone, counted, cut, mark, notice, panel, prefix_name, size, with_commands};
 use maud::{Markup, html};
 use portolan_registry::stats::{SizeTrend, SizesReport};
@@ -98,7 +98,7 @@ fn upstreams(reports: &OverviewReports) -> Vec<AttentionItem> {
     let all = known(&reports.upstreams).into_iter().flat_map(|report| &report.upstreams);
     let texts = all.filter_map(|one| {
         let error = one.error.as_ref()?;
-        Some(html! { a href=(ACTIVITY) { (one.url) " for " (prefix_name(&one.prefix)) } ": " (cut(error)) })
+        Some(html! { a href=(UPSTREAMS) { (one.url) " for " (prefix_name(&one.prefix)) } ": " (cut(error)) })
     });
     texts.map(|text| (Tone::Warning, "upstream", text)).collect()
 }
@@ -183,7 +183,7 @@ mod tests {
         let upstreams = [upstream("hub", "failing", Some("<h1>502")), upstream("quay", "ok", None)];
         reports.upstreams = Some(Ok(from_value(json!({"upstreams": upstreams})).expect("a list")));
         let html = attention(&reports, false).into_string();
-        assert!(html.contains("\"/ui/activity\">https://example.com for hub</a>: &lt;h1&gt;502"), "{html}");
+        assert!(html.contains("\"/ui/upstreams\">https://example.com for hub</a>: &lt;h1&gt;502"), "{html}");
         assert_eq!(html.matches("<li>").count(), 1, "{html}");
     }
 

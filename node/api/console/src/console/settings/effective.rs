@@ -52,12 +52,7 @@ pub(super) fn lifecycle(report: &LifecycleReport) -> Markup {
 
 /// Where the blobs of repositories below a prefix are, and what a push and a read wait for.
 pub(super) fn placement(report: &ReposReport, prefix: &RepoPrefix) -> Markup {
-    let own = report.prefixes.iter().find(|found| found.prefix == *prefix).map(|found| &found.settings);
-    let (settings, from) = match report.repositories.first() {
-        Some(repo) => (repo.settings.clone(), repo.from.clone()),
-        // All repositories together have only these.
-        None => own.map(|own| (own.clone(), all_from(own, prefix))).unwrap_or_default(),
-    };
+    let (settings, from) = placement_of(report, prefix);
     let SettingsOrigin { regions, copies, ack, tag_reads, partition, blob_checks } = &from;
     let checks =
         if settings.blob_checks == Some(BlobChecks::Regional) { "within the region" } else { "always current" };
@@ -76,6 +71,15 @@ pub(super) fn placement(report: &ReposReport, prefix: &RepoPrefix) -> Markup {
     let rows =
         values.map(|(name, value, from)| vec![html! { (name) }, html! { (value) }, origin(from.as_ref(), prefix)]);
     table("Placement", &["Setting", "Value", "From"], &rows)
+}
+
+pub(super) fn placement_of(report: &ReposReport, prefix: &RepoPrefix) -> (RepoSettings, SettingsOrigin) {
+    let own = report.prefixes.iter().find(|found| found.prefix == *prefix).map(|found| &found.settings);
+    match report.repositories.first() {
+        Some(repo) => (repo.settings.clone(), repo.from.clone()),
+        // All repositories together have only these.
+        None => own.map(|own| (own.clone(), all_from(own, prefix))).unwrap_or_default(),
+    }
 }
 
 /// The origin of settings that all belong to one prefix.

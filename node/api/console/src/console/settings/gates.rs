@@ -1,10 +1,11 @@
 //! The signers and the gates that apply at or below a prefix.
 
+use super::commands;
 use crate::console::call::PageCall;
-use crate::console::parts::{Tone, cut, mark, prefix_name, section, table};
+use crate::console::parts::{Tone, command, cut, mark, prefix_name, section, table};
 use crate::console::refusal::PageRefusal;
 use maud::{Markup, html};
-use portolan_api::endpoints::gates::{LIST_GATES, LIST_SIGNERS};
+use portolan_api::endpoints::gates::{LIST_GATES, LIST_SIGNERS, SET_GATE, SET_SIGNER};
 use portolan_registry::RepoPrefix;
 use portolan_registry::gates::{GateReport, SignerReport};
 
@@ -14,11 +15,26 @@ pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup
         call.api.call(&LIST_SIGNERS, &parameters).into_future(),
         call.api.call(&LIST_GATES, &parameters).into_future()
     )?;
-    let signers: Vec<_> = signers.signers.iter().map(signer).collect();
-    let gates: Vec<_> = gates.gates.iter().map(gate).collect();
+    let (signers, gates) = (signers.signers, gates.gates);
+    let gate_list = html! {
+        (table("Gates", &["Prefix", "Tags", "Requires", "Mode"], &gates.iter().map(gate).collect::<Vec<_>>()))
+        @if call.may_call(&SET_GATE.route, &parameters) {
+            @for own in gates.iter().filter(|gate| gate.prefix == prefix.as_str()) {
+                (command(&commands::gate(prefix, own, &signers)))
+            }
+        }
+    };
+    let signer_list = html! {
+        (table("Signers", &["Prefix", "Name", "Trusts"], &signers.iter().map(signer).collect::<Vec<_>>()))
+        @for own in signers.iter().filter(|signer| signer.prefix == prefix.as_str()) {
+            @if call.may_call(&SET_SIGNER.route, &[("prefix", &own.prefix), ("name", &own.name)]) {
+                (command(&commands::signer(own)))
+            }
+        }
+    };
     Ok(html! {
-        @if !gates.is_empty() { (section("Gates", &table("Gates", &["Prefix", "Tags", "Requires", "Mode"], &gates))) }
-        @if !signers.is_empty() { (section("Signers", &table("Signers", &["Prefix", "Name", "Trusts"], &signers))) }
+        @if !gates.is_empty() { (section("Gates", &gate_list)) }
+        @if !signers.is_empty() { (section("Signers", &signer_list)) }
     })
 }
 

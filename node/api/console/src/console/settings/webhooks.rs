@@ -1,12 +1,13 @@
 //! The webhooks of a prefix, with their last attempts.
 
+use super::commands;
 use crate::console::call::PageCall;
-use crate::console::parts::{Tone, mark, section, table};
+use crate::console::parts::{Tone, command, mark, section, table};
 use crate::console::refusal::PageRefusal;
 use crate::console::times::time;
 use futures::future::try_join_all;
 use maud::{Markup, html};
-use portolan_api::endpoints::webhooks::{LIST_WEBHOOKS, READ_WEBHOOK_LOG};
+use portolan_api::endpoints::webhooks::{LIST_WEBHOOKS, READ_WEBHOOK_LOG, SET_WEBHOOK};
 use portolan_registry::{RepoPrefix, WebhookAttempt, WebhookReport};
 
 const SHOWN_ATTEMPTS: usize = 10;
@@ -17,10 +18,15 @@ pub(super) async fn webhooks(call: &PageCall, prefix: &RepoPrefix) -> Result<Mar
     }
     let all = call.api.call(&LIST_WEBHOOKS, &[("prefix", prefix.as_str())]).await?.webhooks;
     let own = all.iter().filter(|webhook| webhook.prefix == prefix.as_str());
-    let logs = try_join_all(own.map(|webhook| attempts(call, webhook))).await?;
+    let logs = try_join_all(own.clone().map(|webhook| attempts(call, webhook))).await?;
     let rows: Vec<_> = all.iter().map(row).collect();
     let content = html! {
         (table("Webhooks", &["Prefix", "Name", "Receiver", "Events", "State", "Missed"], &rows))
+        @for webhook in own {
+            @if call.may_call(&SET_WEBHOOK.route, &[("prefix", &webhook.prefix), ("name", &webhook.name)]) {
+                (command(&commands::webhook(webhook)))
+            }
+        }
         @for log in logs { (log) }
     };
     Ok(html! { @if !all.is_empty() { (section("Webhooks", &content)) } })
