@@ -52,8 +52,9 @@ impl Seaweed {
         let process = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true).spawn()?;
         let client = S3Client::new(format!("127.0.0.1:{}", ports.base()), secret)?;
         let server = Self { _process: process, client, _ports: ports, folder };
-        // The bucket can exist before a volume accepts its objects.
-        for key in ["", "ready"] {
+        // The bucket can exist before a volume accepts its objects. After the first object, the master creates further
+        // volumes, and may hold back the next write for 20 s.
+        for key in ["", "ready", "ready", "ready"] {
             wait::until("SeaweedFS to start", WITHIN, || async {
                 let log = || fs::read_to_string(server.folder.path().join("log")).unwrap_or_default();
                 let response = server.client.request(Method::PUT, key, "", key.into()).await;
