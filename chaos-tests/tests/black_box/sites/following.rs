@@ -197,3 +197,64 @@ async fn an_image_that_is_tagged_with_its_own_digest_is_fetched_ahead() -> Resul
     fleet.site.set_offline(true);
     Ok(fleet.site.client.pull_and_compare(APP, &tag, &image).await?)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_tag_stays_while_the_download_of_its_successor_fails() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let old = fleet.deliver("v1").await?;
+    fleet.site.set_offline(true);
+    let new = fleet.push(APP, "v2", 2_000_000).await?;
+    fleet.at_hub("tag rm fleet/app:v1 --yes").await?;
+    for file in files_of(&fleet.hub.nodes()[0].data, &new.layers[0].digest)? {
+        std::fs::remove_file(file)?;
+    }
+    fleet.site.set_offline(false);
+    fleet.site.wait_report(|report| has_error(report, "fleet/app:v2")).await?;
+    assert_eq!(fleet.tags(APP).await?, ["v1"]);
+    fleet.site.client.pull_and_compare(APP, "v1", &old).await?;
+
+    fleet.admin.push(APP, "v2", &new).await?;
+    fleet.site.wait_equal(&fleet.admin, APP).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signature_arrives_when_its_quarantine_ends_also_after_a_crash() -> Result<()> {
+    let mut fleet = Fleet::start(&[]).await?;
+    for (tag, crashes) in [("v1", false), ("v2", true)] {
+        let legacy = format!("sha256-{}.sig", fleet.deliver(tag).await?.manifest.digest.hex());
+        fleet.site.set_offline(true);
+        fleet.push(APP, &legacy, 100).await?;
+        fleet.at_hub(&format!("image quarantine {APP}:{legacy} --reason doubt --yes")).await?;
+        fleet.site.set_offline(false);
+        fleet.wait_current().await?;
+        if crashes {
+            fleet.site.crash().await?;
+        }
+        fleet.at_hub(&format!("image quarantine {APP}:{legacy} --lift")).await?;
+        fleet.wait_current().await?;
+        assert!(fleet.tags(APP).await?.contains(&legacy), "{tag}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_moves_as_a_whole_when_the_site_compares_everything() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    fleet.push(WEB, "stable", 100).await?;
+    fleet.deliver("stable").await?;
+    fleet.deliver("local").await?;
+    fleet.wait_current().await?;
+    let before = served_tags(&fleet.site.client, WEB).await?;
+    fleet.site.set_offline(true);
+    // With this, the site loses its cursor.
+    fleet.at_site("tag rm fleet/app:local --yes").await?;
+    fleet.push("builds/x", "v2", 100).await?;
+    fleet.at_hub("image promote builds/x:v2 fleet/app:stable builds/x:v2 fleet/web:stable").await?;
+    fleet.push(APP, "stable", 100).await?;
+    fleet.at_hub("image quarantine fleet/app:stable --reason bad --yes").await?;
+    fleet.site.set_offline(false);
+    fleet.wait_current().await?;
+    assert_eq!(served_tags(&fleet.site.client, WEB).await?, before, "the hub never had it beside the old app");
+    fleet.at_hub("image quarantine fleet/app:stable --lift").await?;
+    fleet.site.wait_equal(&fleet.admin, WEB).await
+}

@@ -84,7 +84,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         eprintln!("warning: without the login of a robot, `portolan site ls` at the hub does not show this site");
     }
     if site.is_some() && !args.only.is_empty() {
-        eprintln!("note: --only takes names below the prefix; stored images with other names go to the trash");
+        eprintln!("note: --only takes names below the prefix; stored images with other names are deleted");
     }
     if !wanted.migrate
         && site.is_none_or(|site| site.tags.is_some())

@@ -136,7 +136,7 @@ pub struct InventoryTag {
     pub digest: Digest,
     /// Time of its last move, in milliseconds since the Unix epoch. The tags of a release have the same one.
     pub moved_at: u64,
-    /// Times of its other moves since `after`.
+    /// Times of its other moves since `after`. In a complete inventory, those that it shares with another tag.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub earlier: BTreeSet<u64>,
     /// The referrers of the image and of its platforms, recursively.

@@ -95,6 +95,9 @@ impl InventorySelection {
                 listed.push(InventoryRepository { name, tags: self.tags(view, repo.id, after, &mut room)?, purged });
             }
         }
+        if after.is_none() {
+            drop_single_moves(&mut listed);
+        }
         Ok(listed)
     }
 
@@ -113,7 +116,9 @@ impl InventorySelection {
             room.take(attached.manifests.len())?;
             attached_tags.extend(attached.tags);
             let mut entry = InventoryTag { attached: attached.manifests, bytes: attached.bytes, ..bare(tag, &row) };
-            if let Some(since_ms) = after.map(Revision::at_ms).filter(|since_ms| *since_ms < row.at_ms) {
+            // A site without a cursor may have any earlier image of the tag.
+            let since_ms = after.map_or(0, Revision::at_ms);
+            if since_ms < row.at_ms {
                 let moves = query::tag_moves(view, repo, &entry.tag, TAG_HISTORY as usize)?;
                 let times = moves.into_iter().map(|(_, moved)| moved.at_ms);
                 entry.earlier = times.filter(|at_ms| since_ms < *at_ms && *at_ms < row.at_ms).collect();
@@ -122,6 +127,19 @@ impl InventorySelection {
         }
         listed.extend(attached_tags.into_iter().map(|(tag, row)| bare(tag, &row)));
         Ok(listed)
+    }
+}
+
+/// Keeps a complete inventory small: only a move that several tags share can join their releases.
+fn drop_single_moves(listed: &mut [InventoryRepository]) {
+    let mut counts = BTreeMap::<u64, usize>::new();
+    for tag in listed.iter().flat_map(|repo| &repo.tags) {
+        for at_ms in tag.earlier.iter().chain([&tag.moved_at]) {
+            *counts.entry(*at_ms).or_default() += 1;
+        }
+    }
+    for tag in listed.iter_mut().flat_map(|repo| &mut repo.tags) {
+        tag.earlier.retain(|at_ms| counts[at_ms] > 1);
     }
 }
 

@@ -59,7 +59,7 @@ struct OpenRepository {
     tags: Arc<[InventoryTag]>,
     /// `None` once they are carried out.
     purged: Option<BTreeSet<Digest>>,
-    /// Whether only deletions are left that a hold forbids.
+    /// Whether only deletions are left that a hold forbids, or attachments that a quarantine withholds.
     is_held: bool,
 }
 
@@ -140,8 +140,13 @@ impl Follower {
         if self.status.outage.take().is_some() || inventory.quarantines.is_some() {
             self.work.releases.restart();
         }
+        let has_quarantines = inventory.quarantines.is_some();
         self.work.quarantines = inventory.quarantines.or(self.work.quarantines.take());
-        let listed = upstream.read(|view| self.list(view, inventory.repositories, inventory.complete))?;
+        let mut listed = upstream.read(|view| self.list(view, inventory.repositories, inventory.complete))?;
+        // The end of a quarantine lists no repository, but one that is still open may lack the attachment.
+        if has_quarantines {
+            listed.extend(self.work.repositories.iter().map(|(name, open)| (name.clone(), Arc::clone(&open.tags))));
+        }
         self.obey_orders().await?;
         let compare = move || {
             let compared =
@@ -207,9 +212,17 @@ impl Follower {
                 continue;
             }
             let (upstream, local, tags) = (Arc::clone(&self.writer.upstream), name.clone(), Arc::clone(&repo.tags));
-            let compare = move || upstream.read(|view| plan::deletions(view, &upstream, &local, &tags));
-            repo.is_held = false;
-            for change in self.writer.upstream.node.state.long_reads.run(compare).await?? {
+            let compare = move || {
+                upstream.read(|view| {
+                    Ok((
+                        plan::deletions(view, &upstream, &local, &tags)?,
+                        plan::withholds_attachment(view, &local, &tags)?,
+                    ))
+                })
+            };
+            let (deletions, is_withheld) = self.writer.upstream.node.state.long_reads.run(compare).await??;
+            repo.is_held = is_withheld;
+            for change in deletions {
                 match self.writer.propose(change).await? {
                     Outcome::Refused(Refusal::UnknownTag | Refusal::UnknownManifest) => {}
                     Outcome::Refused(Refusal::Deletion(DeletionRefusal::Held { .. }) | Refusal::ListedByIndex(_))

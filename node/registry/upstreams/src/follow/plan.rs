@@ -52,6 +52,20 @@ pub(super) fn wanted_tags(
     Ok(wanted)
 }
 
+/// Whether a listed attachment is quarantined. Its image arrives without it.
+pub(super) fn withholds_attachment(
+    view: &dyn View,
+    repo: &RepoName,
+    listed: &[InventoryTag],
+) -> Result<bool, ViewError> {
+    for digest in listed.iter().flat_map(|entry| &entry.attached) {
+        if gate::quarantine(view, repo, digest)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns the deletions of the selected tags and of the attachments that the hub no longer has. An image that has lost
 /// its tag keeps its signatures, because pods may have pinned its digest.
 pub(super) fn deletions(

@@ -27,6 +27,8 @@ struct PendingRelease {
     download: Option<AbortHandle>,
     /// Whether it waits for the end of a quarantine of the hub.
     is_withheld: bool,
+    /// Whether the last failure was a refusal of the site itself, as by a gate, which may last forever.
+    is_refused: bool,
     failures: u32,
     error: Option<String>,
     retry_at: Instant,
@@ -41,7 +43,15 @@ impl Drop for PendingRelease {
 
 impl PendingRelease {
     fn new(tags: Vec<WantedTag>) -> Self {
-        Self { tags, download: None, is_withheld: false, failures: 0, error: None, retry_at: Instant::now() }
+        Self {
+            tags,
+            download: None,
+            is_withheld: false,
+            is_refused: false,
+            failures: 0,
+            error: None,
+            retry_at: Instant::now(),
+        }
     }
 
     fn pause(&mut self) {
@@ -52,6 +62,7 @@ impl PendingRelease {
 
     fn fail(&mut self, ReleaseFailure { name, error }: &ReleaseFailure) {
         self.failures += 1;
+        self.is_refused = !matches!(error, RegistryError::Upstream(_));
         self.retry_at = Instant::now() + backoff(self.failures + 1, MAX_RETRY_PAUSE);
         let is_reported = match error {
             RegistryError::Upstream(UpstreamError::RateLimited { .. }) => false,
@@ -171,7 +182,7 @@ impl ReleaseQueue {
 
     /// The repositories with a release that is expected to arrive.
     pub(super) fn arriving(&self) -> BTreeSet<&RepoName> {
-        let expected = self.releases.iter().filter(|release| !release.is_withheld && release.error.is_none());
+        let expected = self.releases.iter().filter(|release| !release.is_withheld && !release.is_refused);
         expected.flat_map(|release| &release.tags).map(|tag| &tag.repo).collect()
     }
 
