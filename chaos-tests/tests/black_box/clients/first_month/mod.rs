@@ -286,7 +286,7 @@ impl FirstMonth {
         self.team.verify_with_cosign("v6").await
     }
 
-    /// Releases an image through the gate, and waits until the site has it. Returns the bytes on the link.
+    /// Releases an image through the gate, and waits until the site serves it. Returns the bytes on the link.
     async fn roll_out(&self, tag: &str, link: &Proxy) -> Result<u64> {
         let before = link.forwarded();
         self.team.push(tag).await?;
