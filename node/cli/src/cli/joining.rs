@@ -78,7 +78,7 @@ pub struct JoinArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each node reads the secret from cluster.secret_file, and joins the others at peer.seeds when it starts with an empty
-data folder. The secret permits nothing else, but everybody who has it can add nodes.")]
+data folder. The secret permits nothing else, but its holder can add nodes.")]
 pub struct ClusterSecretArgs {
     /// Write the secret to this file, unless the file has one already [default: print it]
     #[arg(long, value_name = "FILE")]
@@ -174,7 +174,7 @@ impl NewNodeArgs {
 
 const FILES_HELP: &str = "\
 The command writes the configuration, and the identity and the certificates of the node in its data folder. Then it
-starts the systemd unit `portolan`, if this machine has it. After a failure, run the command again.";
+starts the systemd unit `portolan`, if it is installed. After a failure, run the command again.";
 
 /// Arguments of `portolan cluster token`.
 #[derive(Debug, Args)]
