@@ -12,6 +12,7 @@ use crate::headers;
 use crate::identification::identify;
 use crate::query::Query;
 use axum::body::Body;
+use futures::stream;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderValue, Method, Response};
 use portolan_auth::{Action, AdminAudit, Credentials, Identity, Need, Who};
@@ -78,8 +79,11 @@ impl EndpointReply for InventoryReply {
     type Report = Inventory;
 
     fn into_response(self) -> Response<Body> {
-        let mut response =
-            Response::new(Body::from(if self.is_compressed { self.body.0 } else { self.body.decompressed() }));
+        let mut response = Response::new(if self.is_compressed {
+            Body::from(self.body.0)
+        } else {
+            Body::from_stream(stream::iter(self.body.decompressed()))
+        });
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response.headers_mut().extend(self.is_compressed.then(|| (CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
         response

@@ -4,7 +4,7 @@ use crate::inventory::InventorySelection;
 use crate::telemetry;
 use bytes::Bytes;
 use flate2::Compression;
-use flate2::read::GzDecoder;
+use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::inventory::Inventory;
 use portolan_registry_content::services::ContentServices;
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::{self, Cursor, Read, Write};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const SHARED_RESPONSES: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
 /// Bounds the memory, and leaves the other slots of long reads to people.
 const CONCURRENT_READS: usize = 2;
+const CHUNK_BYTES: u64 = 16 << 10;
 
 /// An [`Inventory`] as JSON in gzip.
 #[derive(Clone)]
@@ -41,12 +42,15 @@ impl CompressedInventory {
         Self(encoder.write_all(&json).and_then(|()| encoder.finish()).expect("memory accepts all writes").into())
     }
 
-    /// The JSON, for a client that does not accept gzip.
-    #[must_use]
-    pub fn decompressed(&self) -> Bytes {
-        let mut json = Vec::new();
-        GzDecoder::new(&self.0[..]).read_to_end(&mut json).expect("this process has compressed it");
-        json.into()
+    /// The JSON, for a client that does not accept gzip. In chunks, so that a thousand slow clients do not each hold a
+    /// whole copy.
+    pub fn decompressed(self) -> impl Iterator<Item = io::Result<Vec<u8>>> {
+        let mut decoder = GzDecoder::new(Cursor::new(self.0));
+        std::iter::from_fn(move || {
+            let mut chunk = Vec::new();
+            let read = (&mut decoder).take(CHUNK_BYTES).read_to_end(&mut chunk);
+            read.map(|length| (length > 0).then_some(chunk)).transpose()
+        })
     }
 }
 
@@ -147,4 +151,20 @@ impl InventoryWaits {
 
 fn last_revision(view: &dyn View) -> Result<Revision, ViewError> {
     Ok(site::cursor(view, &RepoPrefix::default())?.revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CompressedInventory, Compression, GzEncoder, Write, io};
+
+    #[test]
+    fn a_large_inventory_is_decompressed_in_small_chunks() -> io::Result<()> {
+        let json = serde_json::to_vec(&Vec::from_iter(0..100_000))?;
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(&json)?;
+        let chunks = CompressedInventory(encoder.finish()?.into()).decompressed().collect::<io::Result<Vec<_>>>()?;
+        assert_eq!(chunks.iter().map(Vec::len).max(), Some(16 << 10));
+        assert_eq!(chunks.concat(), json);
+        Ok(())
+    }
 }
