@@ -3,7 +3,9 @@
 use super::address::{SITES, with_query};
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{Tone, command, empty, field, filter, live, mark, next_page, notice, prefix_name, submit, table};
+use super::parts::{
+    Tone, command, empty, field, filter, live, mark, next_page, notice, prefix_name, size, submit, table,
+};
 use super::serve::{PageResult, get_page, reasons};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
@@ -43,7 +45,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let from: usize = call.query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
     let (end, now_ms) = (from.saturating_add(ENTRIES), call.registry.now_ms());
     let rows: Vec<_> = sites.iter().skip(from).take(ENTRIES).map(|site| row(site, is_image, now_ms)).collect();
-    let mut columns = vec!["Site", "Prefix", "State", "Current as of", "Seen", "Version"];
+    let mut columns = vec!["Site", "Prefix", "State", "Current as of", "Seen", "Version", "Saved by deltas"];
     columns.extend(is_image.then_some("Has image"));
     let list = html! {
         @if sites.is_empty() {
@@ -78,6 +80,7 @@ fn row(site: &SiteReport, is_image: bool, now_ms: u64) -> Vec<Markup> {
         site.current_as_of.as_ref().map_or(html! { "never" }, |at| time(at, now_ms)),
         time(&site.seen_at, now_ms),
         html! { (site.version) },
+        html! { (size(site.delta_saved_bytes)) },
     ];
     cells.extend(is_image.then(|| match site.has_image {
         Some(true) => mark(Tone::Good, "yes"),
