@@ -84,10 +84,16 @@ async fn die_during_change(geo: &mut Geo, (from, heir): (usize, usize), victim: 
     let observer =
         cluster.running().into_iter().find(|node| *node != leader && cluster.nodes()[*node].region != *region);
     let observer = observer.ok_or("no other region has a follower")?;
-    // The caller closes the connection once the change is committed, without waiting for the response.
     let (promote, observers) = (path(cluster, heir, "promote"), [observer]);
+    // A node that has just restarted counts as silent until it answers the next ping.
+    wait::until("the heir to be eligible", WITHIN, async || {
+        let checked = cluster.change(&observers, &format!("{promote}?dry_run=true"), None, WITHIN).await;
+        checked.map_err(|error| error.to_string())?.map_err(|refused| refused.reason)
+    })
+    .await?;
+    // The caller closes the connection once the change is committed, without waiting for the response.
     tokio::select! {
-        changed = cluster.change(&observers, &promote, None, WITHIN) => assert!(changed?.is_ok()),
+        changed = cluster.change(&observers, &promote, None, WITHIN) => drop(changed?.map_err(|refused| refused.reason)?),
         committed = cluster.wait_member(leader, heir, WITHIN, |member| member["vote"] == "always") => drop(committed?),
     }
     wait_vote(cluster, observer, heir).await?;
