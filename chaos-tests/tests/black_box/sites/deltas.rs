@@ -36,7 +36,9 @@ async fn two_sites_get_a_rebuild_from_one_encoding_and_report_the_saved_bytes() 
     other.wait_report(|report| report["delta_saved_bytes"].as_u64() > Some(1 << 20)).await?;
     fleet.wait_listed("", |site| site["delta_saved_bytes"].as_u64() > Some(1 << 20)).await?;
     assert!(fleet.at_site("upstream ls").await?.contains("deltas have saved"));
-    let page = fleet.admin.get("/ui/sites").await?.text().await?;
+    let admin = fleet.hub.admin().ok_or("the hub has no admin")?;
+    let request = http_client().get(format!("http://{}/ui/sites", fleet.hub.nodes()[0].registry));
+    let page = request.basic_auth(&admin.name, Some(&admin.secret)).send().await?.text().await?;
     assert!(page.contains("Saved by deltas") && page.contains("MB<"), "{page}");
     let unrelated = fleet.cost_of("other", &Image::seeded(1, &[3_000_000])).await?;
     assert!(unrelated < 1.01, "{unrelated}");
