@@ -7,6 +7,7 @@ use crate::delta_debugging::minimize;
 use crate::history::{Call, History, Micros, Outcome, Record};
 use crate::invariants::{Evidence, Invariant, Violation};
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+use std::collections::HashMap;
 use std::fmt::Write;
 
 /// Maximum number of checks while a history is shortened.
@@ -47,12 +48,17 @@ pub fn shortest(invariant: &dyn Invariant, evidence: &Evidence, violation: &Viol
 
 /// Whether the history has all pushes of the digest of each read.
 fn has_all_pushes(rest: &[Record], all: &[Record]) -> bool {
-    let is_push_of = |push: &Record, digest: &str| push.call.is_write() && pushed_digest(&push.call) == Some(digest);
-    let count = |records: &[Record], digest: &str| records.iter().filter(|record| is_push_of(record, digest)).count();
-    rest.iter().all(|read| match read_digest(read) {
-        Some(digest) => count(rest, digest) == count(all, digest),
-        None => true,
-    })
+    let (kept, all) = (push_counts(rest), push_counts(all));
+    rest.iter().filter_map(read_digest).all(|digest| kept.get(digest) == all.get(digest))
+}
+
+/// The number of pushes of each digest.
+fn push_counts(records: &[Record]) -> HashMap<&str, usize> {
+    let mut counts = HashMap::new();
+    for digest in records.iter().filter_map(|record| pushed_digest(&record.call)) {
+        *counts.entry(digest).or_default() += 1;
+    }
+    counts
 }
 
 /// The digest of a push.
