@@ -40,6 +40,7 @@
 //! | 4 | caches: credential helpers; [`crate::command::DeletionCommand::EmptyTrash`]; the cause of their deletions |
 //! | 4 | webhooks keep rejected events: [`crate::webhook::RejectedEvents`] |
 //! | 4 | hubs and their sites: [`mod@crate::site`] |
+//! | 4 | each removal from the trash continues a purge: [`crate::deletion::is_being_purged`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -99,6 +100,8 @@ pub const FURTHER_SIGNATURES: u32 = 4;
 pub const SETTINGS_FILES: u32 = 4;
 /// Introduces sites, and the revisions that they follow.
 pub const SITES: u32 = 4;
+/// Introduces purges that last although the garbage collection takes one of their steps.
+pub const RESUMED_PURGES: u32 = 4;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -4,7 +4,9 @@ use super::{APP, Fleet, WEB, wait_status};
 use portolan_test_kit::Result;
 use portolan_test_kit::site::{eventually, served_tags};
 use portolan_test_kit::wan::proxy::Faults;
-use serde_json::Value;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::timeout;
 
 const MB: usize = 1_000_000;
 
@@ -59,6 +61,31 @@ async fn a_purge_ends_a_download_and_removes_its_bytes() -> Result<()> {
     eventually("the removal", async || Ok((parts()? == 0).then_some(()).ok_or("the file exists")?)).await?;
     assert!(fleet.fetched().await? < 15e6);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_finishes_a_purge_after_a_crash() -> Result<()> {
+    let mut fleet = Fleet::start(&[]).await?;
+    fleet.deliver("leak").await?;
+    fleet.site.set_offline(true);
+    fleet.at_hub("image purge fleet/app:leak --reason leak --yes").await?;
+    fleet.site.set_offline(false);
+    // Without a pause, because the purge ends a quarter of a second after it has freed the blobs.
+    let freed = async {
+        while gc_status(&fleet).await?["freed_blobs"] == 0 {}
+        Result::Ok(())
+    };
+    timeout(Duration::from_secs(120), freed).await??;
+    fleet.site.crash().await?;
+    eventually("the end of the purge", async || {
+        let status = gc_status(&fleet).await?;
+        if status["unfinished_purges"] == json!([]) { Ok(()) } else { Err(status.to_string().into()) }
+    })
+    .await
+}
+
+async fn gc_status(fleet: &Fleet) -> Result<Value> {
+    Ok(fleet.site.client.get("/api/v1/gc").await?.error_for_status()?.json().await?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

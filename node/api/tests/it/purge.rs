@@ -8,6 +8,8 @@ use portolan_registry::{
 };
 use portolan_testing::Setup;
 use serde_json::json;
+use std::time::Duration;
+use tokio::time::Instant;
 
 async fn purge(registry: &Registry, target: &TrashTarget) -> Result<PurgeReport, RegistryError> {
     registry.gc.purge(target, &PurgeRequest { reason: "token in a layer".to_owned(), dry_run: false }, "mona").await
@@ -168,6 +170,37 @@ async fn every_node_knows_an_unfinished_purge_and_its_blobs() {
         if unfinished.is_empty() { Ok(()) } else { Err(format!("{unfinished:?}")) }
     })
     .await;
+    drop(registry);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_purge_that_is_interrupted_after_any_command_leaves_no_layer_when_it_is_repeated() {
+    let server = Server::start().await;
+    let (client, registry) = (server.client(1), server.cluster.registry(1));
+    let mut applied = server.cluster.layers(1).consensus.applied();
+    for seed in 0..16 {
+        let (commands, has_collection) = (1 + seed / 2, seed % 2 == 1);
+        let (_, platform) = client.push_image("a", "leak", seed).await;
+        let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": [descriptor(IMAGE, &platform)]});
+        assert_eq!(client.put_manifest("a", "leak", INDEX, index.to_string().into_bytes()).await.status(), 201);
+        let (leak, last) = (image("a:leak"), *applied.borrow() + commands);
+        tokio::select! {
+            biased;
+            _ = applied.wait_for(|index| *index >= last) => {}
+            report = purge(&registry, &leak) => assert!(report.unwrap().done),
+        }
+        if has_collection {
+            registry.gc.run(Instant::now() + Duration::from_secs(60), false).await.unwrap();
+        }
+        until(async || match purge(&registry, &leak).await {
+            Ok(PurgeReport { done: true, .. }) | Err(RegistryError::ManifestUnknown { .. }) => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+        let left = server.cluster.layers(1).blobs.files_of(&Digest::sha256_of(&random(seed, 3000))).unwrap();
+        assert!(left.is_empty(), "after {commands} commands; with a collection: {has_collection}");
+    }
     drop(registry);
     server.stop().await;
 }

@@ -10,7 +10,8 @@ use portolan_meta::key;
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::limits::DECISIONS_PER_DISMISSAL;
 use portolan_meta::outcome::Outcome;
-use portolan_meta::row::{Decision, DecisionRow};
+use portolan_meta::query;
+use portolan_meta::row::{Decision, DecisionRow, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
 
 /// Applies another command in the same transaction.
@@ -41,6 +42,13 @@ pub(super) fn record(tx: &mut ApplyTransaction<'_>, before: &dyn View, command: 
         put(tx, &DecisionRow { decision, index: tx.index, at_ms: tx.now_ms })?;
     }
     Ok(())
+}
+
+/// Records the purge of a manifest, whichever command has removed it.
+pub(super) fn record_purge(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
+    let Some(repo) = query::repo_name(tx.view(), place.repo)? else { return Ok(()) };
+    let decision = Decision::Purge { repo, digest: place.digest };
+    put(tx, &DecisionRow { decision, index: tx.index, at_ms: tx.now_ms })
 }
 
 fn put(tx: &mut ApplyTransaction<'_>, row: &DecisionRow) -> Result<(), ViewError> {

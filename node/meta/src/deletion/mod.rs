@@ -25,8 +25,8 @@ pub use histories::{OldHistories, old_histories};
 pub use holds::{held, holds, holds_in};
 pub use names::attached_tag_stem;
 pub use names::{all_repos_below, attached_tag, repos_below};
+pub use purges::{PURGED_WITH_IMAGE, is_being_purged, purged_blobs, unfinished_purges};
 pub use purges::{is_purge_over, recorded_purges};
-pub use purges::{purged_blobs, unfinished_purges};
 pub use references::{BlobReference, ExpiredPins, expired_pins, is_referenced, references};
 pub use trash::{
     ManifestState, TrashEntry, active_parents, gc, is_ready, stored_manifest, trash_after, trash_of, trashed,

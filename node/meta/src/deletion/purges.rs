@@ -1,13 +1,28 @@
 //! Unfinished purges. The image is gone by then, so only these rows name its blobs.
 
+use super::trashed;
+use crate::codec::read;
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
+use crate::level::{RESUMED_PURGES, level};
 use crate::limits;
 use crate::query::list;
 use crate::row::{ManifestPlace, PurgeRow};
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
+
+/// The author in the trash of the platforms and referrers that a purge has yet to remove. No account has such a name.
+pub const PURGED_WITH_IMAGE: &str = "the purge of its image";
+
+/// Whether a manifest waits in the trash for the next step of a purge. A push after the request is not part of that.
+pub fn is_being_purged(view: &dyn View, place: &ManifestPlace, now_ms: u64) -> Result<bool, ViewError> {
+    let (RESUMED_PURGES.., Some((trash, manifest))) = (level(view)?, trashed(view, place)?) else { return Ok(false) };
+    let purge: Option<PurgeRow> = read(view, Family::Sys, &key::deletion::purge(place))?;
+    let is_requested =
+        purge.is_some_and(|purge| manifest.at_ms <= purge.requested_ms && !is_purge_over(&purge, now_ms));
+    Ok(is_requested || trash.by == PURGED_WITH_IMAGE)
+}
 
 /// Returns the images with an unfinished purge, unless its last request was more than [`limits::PURGE_MS`] ago.
 ///

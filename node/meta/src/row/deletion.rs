@@ -14,6 +14,7 @@ pub struct TrashRow {
     /// End of the restore window, by the state's clock.
     pub until_ms: u64,
     /// Identity of the client; empty if a rule deleted the content, or if it was removed with its image.
+    /// A purge writes [`crate::deletion::PURGED_WITH_IMAGE`] instead.
     pub by: String,
     /// Text of the retention rule that deleted the content; else empty.
     pub rule: String,

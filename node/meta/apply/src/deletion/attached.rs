@@ -6,7 +6,7 @@ use super::trash::{hold_refusal, trash_manifest};
 use crate::tag::point;
 use crate::tx::ApplyTransaction;
 use portolan_meta::codec::{corrupt, decode, read};
-use portolan_meta::deletion::{attached_tag, attached_tag_stem, stored_manifest};
+use portolan_meta::deletion::{PURGED_WITH_IMAGE, attached_tag, attached_tag_stem, stored_manifest};
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::limits;
@@ -32,6 +32,8 @@ pub(super) struct TrashRemoval {
     /// Whether this is a purge of the manifest. Then the pins of its blobs end, also those of uploads, and its
     /// platforms and referrers are removed even if clients still use them.
     pub(super) is_purge: bool,
+    /// Whether the manifest belongs to an unfinished purge. Its platforms and referrers then do too.
+    pub(super) continues_purge: bool,
 }
 
 /// The decision about a manifest that belongs to a removed image.
@@ -156,6 +158,10 @@ fn trash_unneeded(
     }
     let due = TrashRow { at_ms: tx.now_ms, until_ms: tx.now_ms, by: String::new(), rule: String::new(), revision: 0 };
     trash_manifest(tx, &place, &row, &due)?;
+    if removal.continues_purge {
+        // Only now, so that the event of the deletion has no author.
+        tx.put(Family::Sys, key::deletion::trash(&place), &TrashRow { by: PURGED_WITH_IMAGE.to_owned(), ..due });
+    }
     Ok(None)
 }
 

@@ -9,10 +9,10 @@ use super::trash::{hold_refusal, remove_uses};
 use crate::children::{self, RemainingPin};
 use crate::scanned;
 use crate::tx::{ApplyTransaction, refused, too_many};
-use crate::{awaited, parts};
+use crate::{awaited, decisions, parts};
 use portolan_meta::codec::{decode, read};
 use portolan_meta::command::TrashedTag;
-use portolan_meta::deletion::{ManifestState, trashed};
+use portolan_meta::deletion::{ManifestState, is_being_purged, trashed};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
@@ -44,7 +44,7 @@ pub(super) fn forget(
             progress.tags += 1;
         }
     }
-    let removal = TrashRemoval { pin_ms, is_requested: is_purge, is_purge };
+    let removal = TrashRemoval { pin_ms, is_requested: is_purge, is_purge, continues_purge: false };
     let mut hold = None;
     for place in manifests {
         match remove(tx, place, removal)? {
@@ -73,7 +73,7 @@ pub(crate) fn forget_images_with(
     blob: &Digest,
     pin_ms: u64,
 ) -> Result<Option<Outcome>, ViewError> {
-    let removal = TrashRemoval { pin_ms, is_requested: true, is_purge: false };
+    let removal = TrashRemoval { pin_ms, is_requested: true, is_purge: false, continues_purge: false };
     while let Some(digest) = query::parents(tx.view(), ChildKind::Blob, blob, repo, 1)?.pop() {
         match remove(tx, &ManifestPlace { repo, digest }, removal)? {
             RemovalStep::Removed => {}
@@ -130,6 +130,8 @@ fn remove_one(
     if !tx.has_room() || !remove_tags(tx, place)? {
         return Ok(RemovalStep::MoreToDo);
     }
+    let continues_purge = is_being_purged(tx.view(), place, tx.now_ms)?;
+    let removal = TrashRemoval { is_purge: removal.is_purge || continues_purge, continues_purge, ..removal };
     if let Some(step) = trash_referrers(tx, place, removal)? {
         return Ok(step);
     }
@@ -143,6 +145,9 @@ fn remove_one(
         return Ok(RemovalStep::MoreToDo);
     }
     remove_rest(tx, place, &row, removal)?;
+    if continues_purge {
+        decisions::record_purge(tx, place)?;
+    }
     Ok(RemovalStep::Removed)
 }
 

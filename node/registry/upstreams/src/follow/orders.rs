@@ -1,7 +1,7 @@
 //! Takes over the quarantines and purges of the hub. They precede all other work.
 
 use super::writer::{FollowWriter, failure_of};
-use portolan_meta::deletion::stored_manifest;
+use portolan_meta::deletion::{stored_manifest, unfinished_purges};
 use portolan_meta::gate::{self, QuarantineRow};
 use portolan_meta::limits::{PARENTS_PER_DELETION, QUARANTINED_DIGESTS};
 use portolan_meta::policy::RepoPrefix;
@@ -45,9 +45,13 @@ impl FollowWriter {
     /// Purges these manifests, and keeps them from being fetched. Readmits those that the hub no longer lists.
     pub(super) async fn set_purges(&self, repo: &RepoName, purged: &BTreeSet<Digest>) -> Result<(), RegistryError> {
         self.bar(repo, purged.iter().copied()).await?;
+        let interrupted = self.upstream.read(|view| self.interrupted_purges(view, repo))?;
         let (mut failure, mut readmitted) = (None, Vec::new());
         for digest in purged {
             failure = failure.or(failure_of(self.purge_with_indexes(repo, *digest).await)?);
+        }
+        for digest in interrupted {
+            failure = failure.or(failure_of(self.purge(repo, digest).await)?);
         }
         for row in self.upstream.read(|view| site::purged_in(view, repo))? {
             readmitted.extend((row.is_from_hub && !purged.contains(&row.digest)).then_some(row.digest));
@@ -56,6 +60,22 @@ impl FollowWriter {
             self.commit(FollowChange::Readmit { repo: repo.clone(), digests: digests.to_vec() }).await?;
         }
         failure.map_or(Ok(()), Err)
+    }
+
+    /// The purges for the hub that have removed their manifest, but not yet its bytes on this node.
+    fn interrupted_purges(&self, view: &dyn View, name: &RepoName) -> Result<Vec<Digest>, ViewError> {
+        let Some(repo) = query::repo(view, name)? else { return Ok(Vec::new()) };
+        let (node, mut found) = (&self.upstream.node, Vec::new());
+        for (image, purge) in unfinished_purges(view, node.state.reader.now_ms())? {
+            if image.repo == repo.id
+                && purge.nodes.contains(&node.layers.consensus.node())
+                && site::purged(view, name, &image.digest)?.is_some_and(|row| row.is_from_hub)
+                && stored_manifest(view, &image)?.is_none()
+            {
+                found.push(image.digest);
+            }
+        }
+        Ok(found)
     }
 
     async fn bar(&self, repo: &RepoName, digests: impl IntoIterator<Item = Digest>) -> Result<(), RegistryError> {

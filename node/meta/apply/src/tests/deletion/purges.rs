@@ -1,8 +1,9 @@
 //! Records of unfinished purges.
 
-use super::super::world::{World, digest, tag};
-use super::run;
-use portolan_meta::command::DeletionCommand;
+use super::super::world::{self, World, digest, index, repo, tag};
+use super::{WINDOW_MS, WorldEvent, delete, forget, forget_or_purge, place, progress, purge, ready_world, run};
+use portolan_meta::command::{Command, DeletionCommand};
+use portolan_meta::decisions::purged_at;
 use portolan_meta::deletion::{purged_blobs, unfinished_purges};
 use portolan_meta::family::Family;
 use portolan_meta::founding::restored;
@@ -11,6 +12,7 @@ use portolan_meta::key;
 use portolan_meta::limits;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::row::ManifestPlace;
+use portolan_meta::site;
 use portolan_meta::view::View;
 use std::collections::BTreeSet;
 
@@ -91,4 +93,57 @@ fn the_number_and_the_age_of_recorded_purges_are_limited() {
     assert_eq!(begin(&mut world, "new", 0, &["x"]), Outcome::Done);
     assert_eq!(unfinished(&world), BTreeSet::from([image("new")]));
     assert!(rows(&world) < before, "old rows must disappear");
+}
+
+/// A purge has moved the index `all` with the platform `m` to the trash, and the restore window is over.
+fn interrupted_purge(level: u32) -> World {
+    let mut world = ready_world();
+    for level in 3..=level {
+        assert_eq!(world.run(1, Command::RaiseLevel { level }), Outcome::Done);
+    }
+    world.upload(1, "app", "layer");
+    world.put_ok(world::image("m", &["layer"], &[]));
+    world.put_ok(index("all", &["m"], &["leak"]));
+    let begin = DeletionCommand::BeginPurge { image: place(&world, "all"), tag: None, part: 0, blobs: Vec::new() };
+    assert_eq!(run(&mut world, begin), Outcome::Done);
+    delete(&mut world, "all");
+    world.now_ms += WINDOW_MS;
+    world
+}
+
+#[test]
+fn a_purge_lasts_whichever_of_its_steps_the_collection_takes() {
+    for steps in [[false, false], [false, true], [true, false], [true, true]] {
+        let mut world = interrupted_purge(4);
+        for (is_purge, name) in steps.into_iter().zip(["all", "m"]) {
+            assert_eq!(forget_or_purge(&mut world, &[name], is_purge), progress(0, 1), "{name}");
+            assert!(purged_at(&world.state, &repo("app"), digest(name)).unwrap().is_some(), "{name}: no decision");
+            assert!(site::purged(&world.state, &repo("app"), &digest(name)).unwrap().is_some(), "sites keep {name}");
+        }
+        assert_eq!(world.collect(&["layer"]), 1, "the layer is still pinned");
+    }
+}
+
+#[test]
+fn a_collection_continues_no_purge_that_is_over_or_older_than_the_push() {
+    let pushed_again: WorldEvent = |world| {
+        assert_eq!(purge(world, &["all", "m"]), progress(0, 2));
+        world.upload(1, "app", "layer");
+        world.put_ok(world::image("m", &["layer"], &[]));
+        world.put_ok(index("all", &["m"], &[]));
+        delete(world, "all");
+        world.now_ms += WINDOW_MS;
+    };
+    let cases: [(&str, u32, WorldEvent); 3] = [
+        ("pushed again", 4, pushed_again),
+        ("over", 4, |world| world.now_ms += limits::PURGE_MS),
+        ("nodes of 0.3 apply the same log", 3, |_| ()),
+    ];
+    for (case, level, event) in cases {
+        let mut world = interrupted_purge(level);
+        event(&mut world);
+        assert_eq!(forget(&mut world, &["all", "m"]), progress(0, 2), "{case}");
+        assert_ne!(purged_at(&world.state, &repo("app"), digest("all")).unwrap(), Some(world.now_ms), "{case}");
+        assert_eq!(world.collect(&["layer"]), 0, "{case}");
+    }
 }

@@ -11,7 +11,7 @@ use super::steps::DeletionSteps;
 use crate::gc::{PendingFiles, PurgeReport, SharedBlob, TrashTarget};
 use futures::future::BoxFuture;
 use portolan_meta::command::{Command, DeletionCommand};
-use portolan_meta::deletion::{self, TrashEntry};
+use portolan_meta::deletion::{self, PURGED_WITH_IMAGE, TrashEntry};
 use portolan_meta::id::RepoId;
 use portolan_meta::limits::{BLOBS_PER_COLLECT, TRASH_PER_FORGET};
 use portolan_meta::outcome::{Outcome, Refusal};
@@ -116,6 +116,7 @@ impl Purges {
     async fn purge_image(&self, image: &ImageRef, by: &str) -> Result<PurgeReport, RegistryError> {
         let (found, unfinished) = self.find(image).await?;
         let (mut report, mut is_complete) = (PurgeReport::default(), true);
+        let is_new = unfinished.is_none();
         let record = match (found, unfinished) {
             // The image that clients have pushed under the tag since must not disappear because of a repeated request.
             (Some(found), Some(purge)) if found.digest != purge.image.digest => {
@@ -127,7 +128,6 @@ impl Purges {
                 return Err(DeletionError::Held { name, until: hold.until_ms.map(rfc3339) }.into());
             }
             (Some(found), unfinished) => {
-                let is_new = unfinished.is_none();
                 let record = PurgeRecord::of(image, &found, unfinished);
                 // The client may leave before this request ends, and repeat it at another node.
                 for command in record.commands() {
@@ -141,13 +141,21 @@ impl Purges {
                     }
                     return Err(refused(refusal));
                 }
-                (report.images, is_complete) = self.remove_image(&found).await?;
+                let PurgedImage { repo, manifests, .. } = found;
+                (report.images, is_complete) =
+                    self.remove_all(move |view| trashed_among(view, repo, &manifests)).await?;
                 record
             }
             // An earlier request has removed the image, which may have had no blobs.
             (None, Some(purge)) => purge,
             (None, None) => return Err(RegistryError::manifest_unknown(&image.repo, image.reference.clone())),
         };
+        if !is_new {
+            let repo = record.image.repo;
+            let (images, is_gone) = self.remove_all(move |view| left_by_purges(view, repo)).await?;
+            report.images += images;
+            is_complete &= is_gone;
+        }
         self.collect(&record.blobs, true, &mut report).await?;
         let (gone, shared) = self.split_shared(&record.blobs).await?;
         report.shared = self.describe_shared(shared).await?;
@@ -208,14 +216,16 @@ impl Purges {
         self.steps.record(DeletionCommand::UpdatePurge { image: record.image, nodes, is_complete: false }).await
     }
 
-    /// Removes a deleted image and everything attached to it from the trash. Returns the number of removed manifests,
-    /// and whether none of them is left in the trash.
-    async fn remove_image(&self, found: &PurgedImage) -> Result<(u64, bool), RegistryError> {
+    /// Removes the entries of an image from the trash, as long as `find` has any. Returns the number of removed
+    /// manifests, and whether none of them is left in the trash.
+    async fn remove_all(
+        &self,
+        find: impl Fn(&dyn View) -> Result<Vec<TrashEntry>, ViewError> + Clone + Send + 'static,
+    ) -> Result<(u64, bool), RegistryError> {
         let mut removed = 0;
         loop {
             // What is attached to the image comes to the trash once the image is removed, unless others need it.
-            let (repo, manifests) = (found.repo, found.manifests.clone());
-            let entries = self.steps.read(move |view| trashed_among(view, repo, &manifests)).await?;
+            let entries = self.steps.read(find.clone()).await?;
             let (images, is_useful) = self.forget(&entries, true).await?;
             removed += images;
             if !is_useful {
@@ -399,6 +409,19 @@ fn trashed_among(view: &dyn View, repo: RepoId, manifests: &[Digest]) -> Result<
         }
     }
     Ok(entries)
+}
+
+/// The platforms and referrers that interrupted purges have left in the trash of a repository.
+fn left_by_purges(view: &dyn View, repo: RepoId) -> Result<Vec<TrashEntry>, ViewError> {
+    let (mut left, mut after) = (Vec::new(), None);
+    loop {
+        let (entries, next) = trash_page(view, Some(repo), after.as_ref())?;
+        left.extend(entries.into_iter().filter(|entry| entry.row.by == PURGED_WITH_IMAGE));
+        after = next;
+        if after.is_none() {
+            return Ok(left);
+        }
+    }
 }
 
 /// What is left on a node. The state knows the files of a node that does not answer.
