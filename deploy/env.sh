@@ -16,6 +16,8 @@ checkout="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd -P)"
 export RUSTC_WORKSPACE_WRAPPER="$checkout/deploy/rustc.sh"
 # Clippy replaces the wrapper, but checks the crates again if this differs from its last run.
 export CLIPPY_CONF_DIR="$checkout"
+# The allocator of rustc uses huge pages and keeps its freed memory, which saves most of its page faults.
+export MALLOC_CONF="${MALLOC_CONF-thp:always,metadata_thp:always,dirty_decay_ms:-1}"
 tools="$HOME/.cache/portolan/tools"
 releases="$HOME/.cache/portolan/released"
 # On Debian, only root has the sbin folders in its path, and rustup adds its folder only at the next login. The tools
@@ -124,7 +126,7 @@ write_cargo_config() {
         echo "rustc-workspace-wrapper = $(toml_string "$RUSTC_WORKSPACE_WRAPPER")"
         echo
         echo "[env]"
-        for name in CC CXX CLIPPY_CONF_DIR ROCKSDB_LIB_DIR ROCKSDB_STATIC; do
+        for name in CC CXX CLIPPY_CONF_DIR MALLOC_CONF ROCKSDB_LIB_DIR ROCKSDB_STATIC; do
             if [ -n "${!name:-}" ]; then echo "$name = $(toml_string "${!name}")"; fi
         done
     } >"$file" || echo "cannot write $file; plain cargo commands will compile everything again" >&2
