@@ -35,11 +35,13 @@ if [ "${#wan[@]}" -gt 0 ]; then need ip iproute2; fi
 if can_install; then need busybox busybox-static; fi
 prepare_build
 
-echo "== building (the first time takes some minutes)"
-cargo build "${release[@]}" --locked -p portolan
 if [ "${#release[@]}" -gt 0 ]; then
+    announce optimize "building the optimized Portolan"
+    cargo build --release --locked -p portolan
     bin="$CARGO_TARGET_DIR/release"
 else
+    announce node "building Portolan"
+    cargo build --locked -p portolan
     bin="$CARGO_TARGET_DIR/debug"
     echo "This quick build is not for measurements; deploy/demo.sh --release builds the optimized one."
 fi

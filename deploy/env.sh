@@ -1,5 +1,6 @@
 # Sourced by other scripts: installs what a build needs, and sets its output folder.
 #
+#   announce STEP [TITLE]    prints the title of a step, with its usual minutes if it is a long one
 #   need COMMAND PACKAGE     adds a Debian package to the missing ones if its command is missing
 #   need_build               does this for everything that a build needs; checks the Rust toolchain
 #   install_packages         installs the missing packages, or prints the command for it
@@ -26,6 +27,17 @@ export PATH="$tools:$PATH:/usr/local/sbin:/usr/sbin:/sbin:$HOME/.cargo/bin"
 
 # shellcheck source=deploy/rocksdb.sh
 . "$(dirname "${BASH_SOURCE[0]}")/rocksdb.sh"
+
+# Minutes of the long steps on two cores, with empty caches.
+declare -A usual_minutes=(
+    [apt]=1 [rocksdb]=3 [node]=8 [nextest]=3 [build]=4 [tests]=9 [lint]=6 [build-all]=3 [checks]=6
+    [fuzz]=4 [released]=15 [slow]=3 [optimize]=40 [black-box]=55 [clients]=15
+)
+
+announce() {
+    local minutes="${usual_minutes[$1]:-}"
+    echo "== ${2:-$1}${minutes:+ (about $minutes min in a first run on two cores)}"
+}
 
 missing_packages=()
 
@@ -61,7 +73,7 @@ install_packages() {
     fi
     local as_root=()
     if [ "$(id -u)" -ne 0 ]; then as_root=(sudo); fi
-    echo "== installing: ${missing_packages[*]}"
+    announce apt "installing: ${missing_packages[*]}"
     # Without recommended packages, because the tests do not use them. RUNLEVEL=1 prevents that services start.
     if ! { "${as_root[@]}" apt-get update -qq &&
         "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 \

@@ -91,7 +91,7 @@ prepare_rocksdb() {
     folder="$HOME/.cache/portolan/rocksdb/${crate##*/}-$machine-clang$(clang -dumpversion)${1:-}"
     if [ ! -e "$folder/librocksdb.a" ]; then
         mkdir -p "${folder%/*}"
-        echo "== compiling RocksDB (once; some minutes)"
+        announce rocksdb "compiling RocksDB"
         if ! compile_rocksdb "$crate" "$folder" "$machine"; then
             echo "RocksDB did not compile in groups of files; cargo compiles it file by file, which takes longer" >&2
             return 0

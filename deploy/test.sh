@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
-# Runs the checks of the project and prints one summary. Installs what it needs on a bare Debian machine.
+# Runs the tests of the project and prints one summary. Installs what it needs on a bare Debian machine.
 #
-#   deploy/test.sh                 the default tier, with the quick build: format lint unit smoke
-#   deploy/test.sh full            also libraries fuzz slow, and with the optimized build: chaos faults upgrade
+#   deploy/test.sh                 the tests of the product, and the demo: product demo
+#   deploy/test.sh checks          what a contributor runs in addition: format lint workspace smoke
+#   deploy/test.sh full            both, libraries fuzz slow, and with the optimized build: chaos faults upgrade
 #                                  packages clients conformance
-#   deploy/test.sh format lint     only these steps; there are also demo, and soak for long runs
+#   deploy/test.sh format lint     only these steps; there are also unit (product and workspace), and soak for long runs
 #   deploy/test.sh setup           only installs, so that plain cargo and editors share the build of this script
+#   deploy/test.sh setup checks    only installs, also the programs of these steps
 #
-# A skipped test fails the run, unless PORTOLAN_ALLOW_SKIP names it. Without micromamba, the default tier skips two
-# tests, and says so first. chaos-tests/TESTING.md describes the steps.
+# A skipped test fails the run, unless PORTOLAN_ALLOW_SKIP names it. Without micromamba, the checks skip two tests, and
+# say so first. chaos-tests/TESTING.md describes the steps.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 # shellcheck source=deploy/env.sh
@@ -20,17 +22,22 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 # shellcheck source=deploy/test-kubernetes.sh
 . deploy/test-kubernetes.sh
 
-default=(format lint unit smoke)
+default=(product demo)
+checks=(format lint workspace smoke)
 optimized=(chaos faults upgrade packages clients conformance)
-full=("${default[@]}" libraries fuzz slow "${optimized[@]}")
+full=("${default[@]}" "${checks[@]}" libraries fuzz slow "${optimized[@]}")
 steps=()
 for name in "$@"; do
     if [ "$name" = full ]; then
         steps+=("${full[@]}")
-    elif [[ " ${full[*]} demo soak setup " = *" $name "* ]]; then
+    elif [ "$name" = checks ]; then
+        steps+=("${checks[@]}")
+    elif [ "$name" = unit ]; then
+        steps+=(product workspace)
+    elif [[ " ${full[*]} soak setup " = *" $name "* ]]; then
         steps+=("$name")
     else
-        echo "unknown step: $name; use setup, full, or some of: ${full[*]} demo soak" >&2
+        echo "unknown step: $name; use setup, checks, full, or some of: ${full[*]} unit soak" >&2
         exit 2
     fi
 done
@@ -43,21 +50,22 @@ wants() {
     return 1
 }
 
-# The steps that need more programs than the default tier.
+# The steps that need the test programs of the whole workspace, and not only those of the product.
+wants_workspace() { wants workspace smoke slow soak "${optimized[@]}"; }
+
+# The steps that need more programs than the checks.
 wants_all_programs() { wants chaos faults packages clients; }
 
-set_up() {
-    need_build
+need_black_box_programs() {
     if wants chaos faults packages clients conformance soak; then
         announce_skips full
-    elif wants setup smoke; then
-        announce_skips default
+    elif wants smoke; then
+        announce_skips checks
     fi
     need ip iproute2
     need pgrep procps
     need busybox busybox-static
     need skopeo skopeo
-    need openssl openssl
     need "/usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime
     need curl curl
     need strace strace
@@ -89,25 +97,32 @@ set_up() {
         # Without a font, the pictures of pages have boxes instead of letters.
         need "/usr/share/fonts/truetype/*/*.ttf" fonts-dejavu-core
     fi
+}
+
+set_up() {
+    need_build
+    need openssl openssl
+    if wants_workspace; then need_black_box_programs; fi
     prepare_build
+
     mkdir -p "$tools"
-    install_nextest
-    need_component fmt rustfmt
-    need_component clippy clippy
+    if wants product || wants_workspace; then install_nextest; fi
+    if wants format; then need_component fmt rustfmt; fi
+    if wants lint fuzz; then need_component clippy clippy; fi
     if wants chaos; then install_python schemathesis; install_axe; install_azurite; install_seaweedfs; fi
     if wants libraries; then install_deny; fi
-    if wants setup smoke chaos packages clients soak; then install_trivy; fi
-    if wants setup smoke chaos faults clients conformance soak; then install_minio; fi
+    if wants smoke chaos packages clients soak; then install_trivy; fi
+    if wants smoke chaos faults clients conformance soak; then install_minio; fi
     if wants clients; then install_helm; install_python receivers; install_go_servers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
-    if wants setup smoke conformance; then (need_go_programs conformance && install_go_programs); fi
+    if wants smoke conformance; then (need_go_programs conformance && install_go_programs); fi
 }
 
 # step NAME COMMAND...: runs a command and adds a line to the summary.
 step() {
     local name=$1 started=$SECONDS status result=ok tests
     shift
-    echo "== $name"
+    announce "$name"
     "$@" 2>&1 | tee "$logs/$name.log"
     status=${PIPESTATUS[0]}
     # The test runner counts the tests of other steps as skipped.
@@ -117,11 +132,12 @@ step() {
     return "$status"
 }
 
-# All test programs. They always have the quick build, also if the node that they test is optimized.
+# The test programs. They always have the quick build, also if the node that they test is optimized.
 # `--tests` and `--all-targets` would omit the black-box tests, and `--bins` would add programs without tests.
 workspace=(--locked --workspace)
 if wants chaos upgrade; then workspace+=(--features portolan-chaos-tests/s3-server); fi
-targets=("${workspace[@]}" --lib --bin portolan-tag-writer --test '*')
+targets=(--locked --lib --test '*')
+if wants_workspace; then targets=("${workspace[@]}" --lib --bin portolan-tag-writer --test '*'); fi
 
 # Without `-D warnings`, because clippy would check all crates again after a plain `cargo clippy`. Cargo repeats the
 # warnings of the crates that are checked already.
@@ -131,7 +147,18 @@ run_lint() {
         ! grep -q '^warning' "$logs/clippy.txt"
 }
 
-build_quick() { cargo build --locked -p portolan && cargo nextest run "${targets[@]}" --no-run; }
+build_product() {
+    cargo build --locked -p portolan || return
+    if wants product || wants_workspace; then cargo nextest run --locked --lib --test '*' --no-run; fi
+}
+
+build_quick() {
+    step build build_product || return
+    if wants_workspace; then step build-all cargo nextest run "${targets[@]}" --no-run; fi
+}
+
+# On other ports than those of `deploy/demo.sh --keep`, whose cluster may still be running.
+run_demo() { "$CARGO_TARGET_DIR/debug/portolan" dev --demo --data "$logs/demo" --base-port 15001; }
 
 # Without the history of the project, the tests of the upgrade report a skip.
 build_releases() {
@@ -145,11 +172,14 @@ build_releases() {
 # Modules of tests that install Portolan from its packages.
 installed='compose|kubernetes|packages'
 
+# The crates that `portolan` consists of, without those tests in `oci` that check the sources and the scripts.
+product_tests='deps(=portolan) and not (binary_id(portolan-oci::it) and test(/^(setup|shared_build|skips|tidy)::/))'
+
 # The tests of a step, as a filter of the test runner.
 filter_of() {
     case $1 in
-        demo) echo 'binary(black_box) and test(=dev::the_demo_shows_the_loss_of_a_region)' ;;
-        unit) echo 'not binary(black_box)' ;;
+        product) echo "$product_tests" ;;
+        workspace) echo "not binary(black_box) and not ($product_tests)" ;;
         # The profile `quick` of .config/nextest.toml selects them.
         smoke) echo 'binary(black_box)' ;;
         chaos) echo "binary(black_box) and not test(/^($installed|clients|conformance|scenarios|sign_in|upgrade)::/)" ;;
@@ -209,8 +239,11 @@ raise_priority() {
 }
 
 test_quick_build() {
+    local name=checks
+    if wants product; then name=tests; fi
     PORTOLAN_BIN="$CARGO_TARGET_DIR/debug/portolan" PORTOLAN_CHAOS_KILLS="${PORTOLAN_CHAOS_KILLS:-5}" \
-        run_together tests quick unit smoke demo
+        run_together "$name" quick product workspace smoke
+    if wants demo; then step demo run_demo; fi
     if wants slow; then
         run_tests slow default --run-ignored only -E 'not binary(black_box) and not test(/in_larger_worlds$/)'
     fi
@@ -270,7 +303,7 @@ print_summary() {
 }
 
 set_up
-if [ "${steps[*]}" = setup ]; then
+if wants setup; then
     echo "Ready: cargo build, cargo test, cargo clippy and editors use $CARGO_TARGET_DIR."
     exit 0
 fi
@@ -288,7 +321,7 @@ if wants libraries; then step libraries "$tools/deny/bin/cargo-deny" --locked -L
 # The fuzz targets are a workspace of their own, which nothing else compiles.
 if wants fuzz; then step fuzz cargo clippy --locked --manifest-path node/oci/fuzz/Cargo.toml -- -D warnings; fi
 if wants chaos upgrade clients; then step released build_releases; fi
-if wants unit smoke demo slow soak "${optimized[@]}" && step build build_quick; then
+if { wants product demo || wants_workspace; } && build_quick; then
     test_quick_build
     if wants soak "${optimized[@]}"; then test_optimized_build; fi
 fi

@@ -7,7 +7,7 @@
 #   install_helm             helm from conda-forge, where micromamba is installed
 #   install_trivy            the same for Trivy
 #   install_minio            the same for MinIO, an S3 server
-#   announce_skips TIER      says which tests lack these two programs; the default tier may skip them
+#   announce_skips TIER      says which tests lack these two programs; the tier `checks` may skip them
 #   install_seaweedfs        a second S3 server, from conda-forge
 #   install_azurite          the emulator of Azure Storage, where npm is installed
 #   need_go_programs         remembers the clients, the identity provider and the conformance suites that are missing;
@@ -46,7 +46,15 @@ install_from_conda() {
     fi
 }
 
-# The version comes from conda-forge where micromamba is installed; elsewhere cargo builds it, which takes ten minutes.
+# The runner only starts processes, so it needs no optimization. Its feature for updates would add an HTTP client.
+build_nextest() {
+    announce nextest "compiling cargo-nextest"
+    CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_INCREMENTAL=0 \
+        cargo install --quiet --locked --debug --no-default-features --features default-no-update \
+        --root "$tools/nextest" --version 0.9.128 cargo-nextest
+}
+
+# The program comes from conda-forge where micromamba is installed; elsewhere cargo builds it.
 install_nextest() {
     local minor
     minor="$(cargo nextest --version 2>/dev/null | sed -nE '1s/^cargo-nextest 0\.9\.([0-9]+).*/\1/p')"
@@ -56,7 +64,7 @@ install_nextest() {
     if command -v micromamba >/dev/null 2>&1 &&
         micromamba create --yes --quiet --prefix "$tools/nextest" --channel conda-forge 'cargo-nextest>=0.9.128' >/dev/null; then
         ln -sf nextest/bin/cargo-nextest "$tools/cargo-nextest"
-    elif cargo install --quiet --locked --root "$tools/nextest" --version 0.9.128 cargo-nextest; then
+    elif build_nextest; then
         ln -sf nextest/bin/cargo-nextest "$tools/cargo-nextest"
     else
         echo "Cannot install cargo-nextest. Install version 0.9.128 or newer, then run this script again." >&2
@@ -130,15 +138,15 @@ install_minio() {
     fi
 }
 
-# Programs that only micromamba installs, each with its test in the default tier.
+# Programs that only micromamba installs, each with its test in the tier `checks`.
 from_conda=(
     "minio buckets::requests::each_blob_is_written_once_and_read_once_per_region"
     "trivy scanning::reports::an_image_is_read_once_and_a_new_database_reads_no_layer"
 )
 announced_skips=
 
-# announce_skips default|full: prints and remembers which tests cannot run without micromamba. The default tier needs
-# only Debian and Rust, so it may skip them.
+# announce_skips checks|full: prints and remembers which tests cannot run without micromamba. The checks need
+# only Debian and Rust, so they may skip them.
 announce_skips() {
     local entry program test missing=() lines=()
     if command -v micromamba >/dev/null 2>&1; then return 0; fi
@@ -146,11 +154,11 @@ announce_skips() {
         read -r program test <<<"$entry"
         if command -v "$program" >/dev/null 2>&1; then continue; fi
         missing+=("$program") lines+=("  $test (needs $program)")
-        if [ "$1" = default ]; then export PORTOLAN_ALLOW_SKIP="${PORTOLAN_ALLOW_SKIP:-},($program is not installed)"; fi
+        if [ "$1" = checks ]; then export PORTOLAN_ALLOW_SKIP="${PORTOLAN_ALLOW_SKIP:-},($program is not installed)"; fi
     done
     if [ "${#missing[@]}" -eq 0 ]; then return 0; fi
-    if [ "$1" = default ]; then
-        lines=("Without micromamba, the default tier skips these tests:" "${lines[@]}")
+    if [ "$1" = checks ]; then
+        lines=("Without micromamba, the checks skip these tests:" "${lines[@]}")
     else
         lines=("Without micromamba, all tests that need these programs are skipped, which fails the run: ${missing[*]}")
     fi

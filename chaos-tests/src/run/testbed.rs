@@ -164,7 +164,7 @@ fn add_sickness(environment: &mut Vec<(&'static str, String)>) -> Result<TempDir
 
 /// Lets all nodes scan. Returns the folder for their plain layers, which must not be in an encrypted data folder.
 fn add_scanner(environment: &mut Vec<(&'static str, String)>) -> Result<TempDir> {
-    let trivy = tool::find("trivy").ok_or("trivy is not in the PATH; `deploy/test.sh setup` installs it")?;
+    let trivy = tool::find("trivy").ok_or("trivy is not in the PATH; `deploy/test.sh setup checks` installs it")?;
     let work = TempDir::with_prefix("portolan-scans")?;
     environment.push(("PORTOLAN_SCAN_TRIVY", trivy.display().to_string()));
     environment.push(("PORTOLAN_SCAN_WORK_DIR", work.path().display().to_string()));

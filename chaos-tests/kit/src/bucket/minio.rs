@@ -152,7 +152,7 @@ impl Minio {
 fn spawn(folder: &Path, address: &str) -> crate::Result<(Child, String)> {
     let secret = write_credentials(&folder.join("credentials"))?;
     let log = File::create(folder.join("log"))?;
-    let process = Command::new(tool::find("minio").ok_or("minio is not installed; run deploy/test.sh setup")?)
+    let process = Command::new(tool::find("minio").ok_or("minio is not installed; run deploy/test.sh setup checks")?)
         .args(["server", "--quiet", "--address", address, "--certs-dir"])
         .args([folder.join("certs"), folder.join("data")])
         .env_clear()

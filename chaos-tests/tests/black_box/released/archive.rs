@@ -62,7 +62,7 @@ pub(super) fn launcher_at(now: SystemTime) -> Result<Vec<String>> {
 pub(super) fn clock_at(now: SystemTime) -> Result<Vec<(&'static str, String)>> {
     let environment = clock::environment_at(now);
     if environment.is_empty() {
-        return Err("libfaketime is not installed; run `deploy/test.sh setup`".into());
+        return Err("libfaketime is not installed; run `deploy/test.sh setup checks`".into());
     }
     Ok(environment)
 }

@@ -32,13 +32,13 @@ fn without_apt_get_missing_packages_are_listed_and_the_script_continues() {
 }
 
 #[test]
-fn only_the_default_tier_without_micromamba_may_skip_minio_and_trivy() {
+fn only_the_checks_without_micromamba_may_skip_minio_and_trivy() {
     for (tier, installed, skipped, is_allowed) in [
-        ("default", &[][..], "minio", true),
-        ("default", &[], "trivy", true),
-        ("default", &[], "skopeo", false),
-        ("default", &["minio"], "minio", false),
-        ("default", &["micromamba"], "trivy", false),
+        ("checks", &[][..], "minio", true),
+        ("checks", &[], "trivy", true),
+        ("checks", &[], "skopeo", false),
+        ("checks", &["minio"], "minio", false),
+        ("checks", &["micromamba"], "trivy", false),
         ("full", &[], "minio", false),
     ] {
         let check = format!("deploy/test-skips.sh - <<<'skipped: a test ({skipped} is not installed)'");
@@ -49,9 +49,9 @@ fn only_the_default_tier_without_micromamba_may_skip_minio_and_trivy() {
 }
 
 #[test]
-fn the_announced_tests_belong_to_the_default_tier() {
+fn the_announced_tests_belong_to_the_checks() {
     let settings = std::fs::read_to_string(Path::new(ROOT).join(".config/nextest.toml")).unwrap();
-    let (_, output) = run("announce_skips default", &[]);
+    let (_, output) = run("announce_skips checks", &[]);
     let tests: Vec<&str> = output.split_whitespace().filter(|word| word.contains("::")).collect();
     assert_eq!(tests.len(), 2, "{output}");
     assert!(tests.iter().all(|test| settings.contains(&format!("test(={test})"))), "{output}");
