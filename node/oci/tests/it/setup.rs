@@ -56,3 +56,24 @@ fn the_announced_tests_belong_to_the_checks() {
     assert_eq!(tests.len(), 2, "{output}");
     assert!(tests.iter().all(|test| settings.contains(&format!("test(={test})"))), "{output}");
 }
+
+#[test]
+fn no_black_box_test_of_a_promise_is_repeated() {
+    let root = Path::new(ROOT);
+    let settings: toml::Table = std::fs::read_to_string(root.join(".config/nextest.toml")).unwrap().parse().unwrap();
+    let overrides = settings["profile"]["default"]["overrides"].as_array().unwrap();
+    let rule = overrides.iter().find(|rule| rule.get("retries").is_some()).unwrap();
+    assert_eq!(rule["retries"].as_integer(), Some(0));
+    let modules: Vec<&str> = rule["filter"].as_str().unwrap().split(['(', '|', ')']).collect();
+
+    let page = std::fs::read_to_string(root.join("node/ARCHITECTURE.md")).unwrap();
+    let promises = page.split("\n## ").find(|section| section.starts_with("Promises")).unwrap();
+    let is_black_box = |file: &&str| root.join("chaos-tests/tests/black_box").join(file).is_file();
+    let files: Vec<&str> = promises.split('`').filter(is_black_box).collect();
+    assert!(files.len() > 10, "{files:?}");
+
+    for file in files {
+        let module = file.trim_end_matches(".rs").replace('/', "::");
+        assert!(modules.contains(&module.as_str()), "add {module} to the tests with `retries = 0`");
+    }
+}
