@@ -98,13 +98,16 @@ impl Report {
         verdicts
     }
 
-    /// The overall result in a few words.
+    /// The overall result in a few words. An invariant that had nothing to examine does not count.
     pub(super) fn verdict(&self) -> String {
-        let broken = self.verdicts().iter().filter(|(_, times)| *times > 0).count();
-        match (self.held, self.verdicts().len()) {
+        let verdicts = self.verdicts();
+        let broken = verdicts.iter().filter(|(_, times)| *times > 0).count();
+        let checked = verdicts.iter().filter(|(check, times)| check.calls > 0 || *times > 0).count();
+
+        match (self.held, checked) {
             (true, 0) => "Nothing was checked".to_owned(),
-            (true, 1) => "The one invariant held".to_owned(),
-            (true, all) => format!("All {all} invariants held"),
+            (true, 1) => "The one checked invariant held".to_owned(),
+            (true, all) => format!("All {all} checked invariants held"),
             (false, all) => format!(
                 "Failed: {} of {}",
                 text_format::plural(self.run.violations.len(), "violation", "violations"),

@@ -125,7 +125,7 @@ fn the_tables_of_the_page_show_the_figures() {
     );
     let text = text_of(page.root_element());
     for part in [
-        "All 2 invariants held",
+        "The one checked invariant held",
         "small, seed 7",
         "portolan-chaos run small --seed 7",
         "2027-01-15 08:00:00 UTC",
@@ -231,7 +231,7 @@ fn violations_of_unlisted_invariants_are_shown() {
     let page = parsed(&page);
     assert_eq!(cells(&page, "verdicts")[2], ["replicas_agree", "", "violated 1 ×", "0"]);
     let text = text_of(page.root_element());
-    assert!(text.contains("Failed: 1 violation of 1 of 3 invariants"), "{text}");
+    assert!(text.contains("Failed: 1 violation of 1 of 2 invariants"), "{text}");
     assert!(text.contains("No single call proves this violation."), "{text}");
 }
 
