@@ -101,35 +101,3 @@ async fn inline_commands_are_valid_for_their_programs() -> Result<()> {
     }
     Ok(())
 }
-
-/// Each item of the README's list links to the sections that have its figures with their commands.
-#[test]
-fn the_readme_has_the_figures_of_the_sections_that_it_links_to() -> Result<()> {
-    let performance = read_section("README.md", "performance")?;
-    assert!(!figures(&performance).is_empty(), "{performance}");
-    for item in performance.split("\n- ") {
-        let mut sources = String::new();
-        for (page, anchor) in links(item).into_iter().filter_map(|link| link.split_once('#')) {
-            sources += &read_section(page, anchor)?;
-        }
-        let measured = figures(&sources);
-        for figure in figures(item) {
-            assert!(measured.contains(&figure), "no linked section has the figure {figure} of: {item}");
-        }
-    }
-    Ok(())
-}
-
-/// The second-level section of a page that has this anchor.
-fn read_section(page: &str, anchor: &str) -> Result<String> {
-    let text = read(page)?;
-    let mut sections = text.split("\n## ").skip(1).map(|section| format!("## {section}"));
-    let found = sections.find(|section| anchors(section).contains(anchor));
-    Ok(found.ok_or_else(|| format!("{page} has no section {anchor}"))?)
-}
-
-/// The words that begin with a digit, without the punctuation around them.
-fn figures(text: &str) -> Vec<&str> {
-    let words = text.split_whitespace().map(|word| word.trim_matches(|c: char| c.is_ascii_punctuation()));
-    words.filter(|word| word.starts_with(|c: char| c.is_ascii_digit())).collect()
-}

@@ -219,15 +219,6 @@ impl Action {
         }
     }
 
-    /// Returns the source of a mount, a second repository that the action reads.
-    #[must_use]
-    pub const fn reads_from(&self) -> Option<&RepoName> {
-        match self {
-            Self::MountBlob { from, .. } => from.as_ref(),
-            _ => None,
-        }
-    }
-
     /// Whether the action belongs to an upload session that exists. Such a request counts for a while after its token
     /// has expired, so that long uploads can be completed.
     #[must_use]
@@ -273,9 +264,9 @@ mod tests {
 
     #[test]
     fn open_mode_requires_the_admin_token_only_for_cluster_changes() {
-        let (repo, digest): (RepoName, _) = ("a".parse().unwrap(), Digest::sha256_of(b""));
+        let repo: RepoName = "a".parse().unwrap();
+        let digest = Digest::sha256_of(b"");
         let mount = Action::MountBlob { repo: repo.clone(), from: Some("b".parse().unwrap()), digest };
-        assert_eq!(mount.reads_from().map(RepoName::as_str), Some("b"));
         for (action, access) in [
             (Action::Base, Access::Read),
             (Action::IssueToken, Access::Read),

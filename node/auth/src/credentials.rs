@@ -64,12 +64,6 @@ impl Credentials {
         }
     }
 
-    /// Whether clients ask for a new token after `error="invalid_token"`.
-    #[must_use]
-    pub const fn is_token(&self) -> bool {
-        matches!(self, Self::Token { .. })
-    }
-
     fn of_bearer(value: &str) -> Self {
         if value.is_empty() {
             Self::None
@@ -157,7 +151,6 @@ mod tests {
         ] {
             let parsed = Credentials::parse(Some(&header));
             assert!(parsed == expected, "{header}: {parsed:?}, not {expected:?}");
-            assert_eq!(parsed.is_token(), matches!(expected, Credentials::Token { .. }));
         }
         assert_eq!(Credentials::parse(None), Credentials::None);
     }

@@ -136,15 +136,6 @@ impl ErrorBody {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { errors: vec![ErrorEntry { code, message: message.into(), detail: None }] }
     }
-
-    /// Adds details to the first error.
-    #[must_use]
-    pub fn with_detail(mut self, detail: Value) -> Self {
-        if let Some(entry) = self.errors.first_mut() {
-            entry.detail = Some(detail);
-        }
-        self
-    }
 }
 
 #[cfg(test)]
@@ -169,7 +160,8 @@ mod tests {
 
     #[test]
     fn the_body_has_the_format_of_the_specification() {
-        let body = ErrorBody::new(ErrorCode::DigestInvalid, "no").with_detail(json!({"digest": "x"}));
+        let mut body = ErrorBody::new(ErrorCode::DigestInvalid, "no");
+        body.errors[0].detail = Some(json!({"digest": "x"}));
         assert_eq!(
             serde_json::to_value(&body).unwrap(),
             json!({"errors": [{"code": "DIGEST_INVALID", "message": "no", "detail": {"digest": "x"}}]}),
