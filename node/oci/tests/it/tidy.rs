@@ -7,7 +7,6 @@ mod circles;
 mod edges;
 mod engines;
 mod keys;
-mod layout;
 mod length;
 mod modules;
 mod names;
@@ -24,7 +23,7 @@ use tree::{Tree, Violation};
 type Rule = fn(&Tree) -> Vec<Violation>;
 
 /// All rules with their titles.
-const RULES: [(&str, Rule); 14] = [
+const RULES: [(&str, Rule); 13] = [
     ("crate length", length::long_crates),
     ("file length", length::long_files),
     ("function length", length::long_functions),
@@ -38,7 +37,6 @@ const RULES: [(&str, Rule); 14] = [
     ("shared type names", names::shared_type_names),
     ("overlapping keys", keys::overlapping_keys),
     ("paths of the admin API in its clients", admin_paths::spelled_paths),
-    ("unknown top-level entries", layout::unknown_entries),
 ];
 
 #[test]

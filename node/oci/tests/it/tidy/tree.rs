@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fmt, fs, io};
 
-const SKIPPED: [&str; 3] = ["target", ".git", "fuzz"];
+/// The folders with sources. Any other entry of a checkout belongs to its owner or to an editor.
+const FOLDERS: [&str; 5] = ["benches", "chaos-tests", "deploy", "node", "proto"];
+const SKIPPED: [&str; 2] = ["target", "fuzz"];
 const KINDS: [&str; 4] = ["rs", "toml", "proto", "sh"];
 
-/// The workspace: its top-level entries, and all sources.
+/// All sources of the workspace.
 #[derive(Default)]
 pub(crate) struct Tree {
-    /// Names of the top-level entries, without those in `.gitignore`.
-    pub(crate) top: BTreeSet<String>,
     /// Content of the Rust, TOML, protobuf and shell files, by path from the top level, with slashes.
     pub(crate) files: BTreeMap<String, String>,
     /// The parsed Rust files. Empty until a rule needs them.
@@ -38,21 +38,10 @@ impl fmt::Display for Violation {
 impl Tree {
     /// Reads the workspace from the disk.
     pub(crate) fn read(root: &Path) -> io::Result<Self> {
-        let ignored = fs::read_to_string(root.join(".gitignore")).unwrap_or_default();
-        let ignored: BTreeSet<&str> = ignored.lines().map(|line| line.trim_matches('/')).collect();
         let mut tree = Self::default();
-        for entry in fs::read_dir(root)? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if ignored.contains(name.as_str()) {
-                continue;
-            }
-            if entry.file_type()?.is_dir() {
-                tree.add_folder(&entry.path(), &name)?;
-            } else {
-                tree.add_file(&entry.path(), &name)?;
-            }
-            tree.top.insert(name);
+        tree.add_file(&root.join("Cargo.toml"), "Cargo.toml")?;
+        for folder in FOLDERS {
+            tree.add_folder(&root.join(folder), folder)?;
         }
         Ok(tree)
     }
@@ -61,8 +50,7 @@ impl Tree {
     pub(crate) fn of(files: &[(&str, &str)]) -> Self {
         let files: BTreeMap<_, _> =
             files.iter().map(|&(path, content)| (path.to_owned(), content.to_owned())).collect();
-        let top = files.keys().map(|path| path.split('/').next().unwrap_or(path).to_owned()).collect();
-        Self { top, files, ..Self::default() }
+        Self { files, ..Self::default() }
     }
 
     /// Returns the parsed Rust files with their paths.
@@ -90,12 +78,15 @@ impl Tree {
     }
 
     fn add_folder(&mut self, folder: &Path, name: &str) -> io::Result<()> {
-        if SKIPPED.iter().any(|skipped| name == *skipped || name.ends_with(&format!("/{skipped}"))) {
-            return Ok(());
-        }
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
-            let name = format!("{name}/{}", entry.file_name().to_string_lossy());
+            let own_name = entry.file_name().to_string_lossy().into_owned();
+            // Editors keep settings, locks and old versions in hidden entries.
+            if own_name.starts_with('.') || SKIPPED.contains(&own_name.as_str()) {
+                continue;
+            }
+
+            let name = format!("{name}/{own_name}");
             if entry.file_type()?.is_dir() {
                 self.add_folder(&entry.path(), &name)?;
             } else {
@@ -151,4 +142,19 @@ fn dependencies_are_found_in_all_tables_and_under_an_alias() {
     "#;
     let found = dependencies(&manifest.parse().unwrap());
     assert_eq!(found.into_iter().collect::<Vec<_>>(), ["a", "b", "c", "d", "e"]);
+}
+
+#[test]
+fn the_files_of_editors_are_not_read() {
+    let root = tempfile::tempdir().unwrap();
+    for folder in FOLDERS.into_iter().chain([".vscode", "notes", "node/.history"]) {
+        fs::create_dir(root.path().join(folder)).unwrap();
+    }
+    for file in ["Cargo.toml", "node/a.rs", "try.rs", ".vscode/a.sh", "notes/a.rs", "node/.history/a.rs", "node/.#a.rs"]
+    {
+        fs::write(root.path().join(file), "").unwrap();
+    }
+
+    let tree = Tree::read(root.path()).unwrap();
+    assert_eq!(tree.files.keys().collect::<Vec<_>>(), ["Cargo.toml", "node/a.rs"]);
 }
