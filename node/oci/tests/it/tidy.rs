@@ -14,6 +14,7 @@ mod paths;
 mod source;
 mod tokens;
 mod tree;
+mod tuples;
 mod unused;
 mod words;
 
@@ -23,10 +24,11 @@ use tree::{Tree, Violation};
 type Rule = fn(&Tree) -> Vec<Violation>;
 
 /// All rules with their titles.
-const RULES: [(&str, Rule); 13] = [
+const RULES: [(&str, Rule); 14] = [
     ("crate length", length::long_crates),
     ("file length", length::long_files),
     ("function length", length::long_functions),
+    ("packed statements", tuples::packed_statements),
     ("circular imports", circles::circular_imports),
     ("engines outside of their crate", engines::misplaced_engines),
     ("dependencies between crates", edges::forbidden_imports),

@@ -1,4 +1,6 @@
 //! Limits the length of crates, files and functions. Files should have at most 300 lines.
+//!
+//! Only lines of code count, so that comments and blank lines cost nothing.
 
 use super::tokens::Token;
 use super::tree::{Tree, Violation};
@@ -7,13 +9,20 @@ const CRATE_LINES: usize = 20_000;
 const FILE_LINES: usize = 600;
 const FUNCTION_LINES: usize = 70;
 
+/// Counts those of a file's lines that are neither blank nor only a comment.
+fn code_lines<'a>(path: &str, lines: impl Iterator<Item = &'a str>) -> usize {
+    let comment = if path.ends_with(".sh") { "#" } else { "//" };
+    lines.map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(comment)).count()
+}
+
 /// Finds crates that are too long without their tests.
 pub(crate) fn long_crates(tree: &Tree) -> Vec<Violation> {
     let check = |folder: &str| {
         let sources = format!("{folder}/src/");
         let product = tree.files.iter().filter(|(path, _)| path.starts_with(&sources) && !path.contains("/tests"));
-        let lines = product.flat_map(|(_, text)| text.lines().take_while(|line| *line != "mod tests {")).count();
-        let message = format!("{lines} lines without tests; the limit is {CRATE_LINES}");
+        let lines: usize =
+            product.map(|(path, text)| code_lines(path, text.lines().take_while(|line| *line != "mod tests {"))).sum();
+        let message = format!("{lines} lines of code without tests; the limit is {CRATE_LINES}");
         (lines > CRATE_LINES).then_some(Violation { path: sources, line: 0, message })
     };
     tree.crates().filter_map(|(folder, _)| check(folder)).collect()
@@ -24,9 +33,9 @@ pub(crate) fn long_files(tree: &Tree) -> Vec<Violation> {
     let sources = tree.files.iter().filter(|(path, _)| !path.ends_with(".toml"));
     sources
         .filter_map(|(path, text)| {
-            let lines = text.lines().count();
-            let message = format!("{lines} lines; the limit is {FILE_LINES}");
-            (lines > FILE_LINES).then(|| Violation { path: path.clone(), line: lines, message })
+            let lines = code_lines(path, text.lines());
+            let message = format!("{lines} lines of code; the limit is {FILE_LINES}");
+            (lines > FILE_LINES).then(|| Violation { path: path.clone(), line: 0, message })
         })
         .collect()
 }
@@ -35,10 +44,11 @@ pub(crate) fn long_files(tree: &Tree) -> Vec<Violation> {
 pub(crate) fn long_functions(tree: &Tree) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (path, source) in tree.rust() {
+        let text: Vec<&str> = tree.files[path].lines().collect();
         for function in functions(&source.tokens) {
-            let lines = function.last - function.first + 1;
+            let lines = code_lines(path, text[function.first - 1..function.last].iter().copied());
             if lines > FUNCTION_LINES {
-                let message = format!("fn {} has {lines} lines; the limit is {FUNCTION_LINES}", function.name);
+                let message = format!("fn {} has {lines} lines of code; the limit is {FUNCTION_LINES}", function.name);
                 violations.push(Violation { path: path.to_owned(), line: function.first, message });
             }
         }
@@ -96,10 +106,21 @@ mod tests {
 
     #[test]
     fn a_file_of_601_lines_is_too_long() {
-        let (short, long) = ("\n".repeat(FILE_LINES), "\n".repeat(FILE_LINES + 1));
+        let short = "code // why\n".repeat(FILE_LINES);
+        let long = short.clone() + "#[test]\n";
         let tree = Tree::of(&[("a.rs", &short), ("b.rs", &long), ("c.proto", &long), ("Cargo.toml", &long)]);
         let paths: Vec<_> = long_files(&tree).into_iter().map(|violation| violation.path).collect();
         assert_eq!(paths, ["b.rs", "c.proto"]);
+    }
+
+    #[test]
+    fn comments_and_blank_lines_do_not_count() {
+        let function = format!("fn f() {{\n{}}}\n", "    // why\n    \n".repeat(FILE_LINES));
+        let script = "# why\n\ntrue\n".repeat(FILE_LINES);
+        let tree = Tree::of(&[("a.rs", &function), ("b.sh", &script)]);
+
+        assert_eq!(long_files(&tree), []);
+        assert_eq!(long_functions(&tree), []);
     }
 
     #[test]
@@ -126,9 +147,9 @@ mod tests {
 
     #[test]
     fn a_crate_is_measured_without_its_tests_and_its_nested_crates() {
-        let full = "\n".repeat(CRATE_LINES) + "mod tests {\n}\n";
+        let full = "code\n\n// why\n".repeat(CRATE_LINES) + "mod tests {\n}\n";
         for (further, expected) in [("a/src/b.rs", 1), ("a/src/b/tests.rs", 0), ("a/b/src/lib.rs", 0)] {
-            let tree = Tree::of(&[("a/Cargo.toml", ""), ("a/src/lib.rs", &full), (further, "\n")]);
+            let tree = Tree::of(&[("a/Cargo.toml", ""), ("a/src/lib.rs", &full), (further, "code\n")]);
             assert_eq!(long_crates(&tree).len(), expected, "{further}");
         }
     }
