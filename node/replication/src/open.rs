@@ -1,6 +1,7 @@
 //! Opens a blob wherever its bytes are: the entry point for pulls.
 
 use crate::body::{BlobSource, OpenedBlob};
+use crate::buckets::writer::ObjectContent;
 use crate::deltas::SizedBlob;
 use crate::error::{BlobOpenError, BlobReadError};
 use crate::fetch::{FetchReason, Fetches};
@@ -17,6 +18,7 @@ use crate::telemetry;
 use crate::transfer::{FetchHandle, FetchProgress};
 use bytes::Bytes;
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use futures::stream::{empty, iter, try_unfold};
 use metrics::Counter;
 use portolan_meta::id::NodeId;
@@ -332,6 +334,16 @@ impl Opener {
         let mut reader = self.passthrough.read(*digest, size, range.clone(), None, relay);
         let source = BlobSource::Through(reader.begin().await.map_err(FailoverReadError::open_error)?);
         Ok(OpenedBlob::read(size, range, source, reader))
+    }
+}
+
+impl ObjectContent for Opener {
+    fn open_file(&self, digest: Digest, size: u64) -> BoxFuture<'_, Option<OpenedBlob>> {
+        Box::pin(async move { self.open_local(&digest, 0..size).await.ok().flatten() })
+    }
+
+    fn report_damage(&self, digest: &Digest) -> Result<(), ViewError> {
+        self.replace_damaged(digest).map(drop)
     }
 }
 

@@ -173,7 +173,7 @@ impl Replication {
             fetches: Arc::clone(&fetches),
             batches,
             confirm: Arc::clone(&confirm),
-            objects: ObjectWriter::start(&buckets, (&opener, &holders), &peers, &workers),
+            objects: ObjectWriter::start(&buckets, opener.clone(), &holders, &peers, &workers),
             stop: stop.clone(),
         };
         workers.spawn("reclaim", reclaim.run(stop.clone()));

@@ -2,11 +2,12 @@
 
 use super::clients::BucketClients;
 use super::health;
+use crate::body::OpenedBlob;
 use crate::error::BlobReadError;
 use crate::holders::{BlobRecord, Holders};
-use crate::open::Opener;
 use crate::outcome::TransferOutcome;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{StreamExt, TryStreamExt};
 use portolan_bucket::{BucketError, ObjectKey, SINGLE_PUT_BYTES};
@@ -49,10 +50,19 @@ impl PeerQuestion for ObjectWriteQuestion {
     type Answer = bool;
 }
 
+/// The files from which this node writes objects. The code that opens them also reads buckets, so it is passed in.
+pub(crate) trait ObjectContent: Send + Sync {
+    /// Opens a whole blob; `None` if neither the disk nor the cache has a readable file of it.
+    fn open_file(&self, digest: Digest, size: u64) -> BoxFuture<'_, Option<OpenedBlob>>;
+
+    /// Reports that the file of a blob has wrong bytes, so that the node replaces it.
+    fn report_damage(&self, digest: &Digest) -> Result<(), ViewError>;
+}
+
 /// Writes objects.
 pub(crate) struct ObjectWriter {
     pub(crate) clients: Arc<BucketClients>,
-    opener: Arc<Opener>,
+    content: Arc<dyn ObjectContent>,
     holders: Arc<Holders>,
     peers: Arc<Peers>,
 }
@@ -61,13 +71,14 @@ impl ObjectWriter {
     /// Also starts the controllers that find out whether this node can write.
     pub(crate) fn start(
         clients: &Arc<BucketClients>,
-        (opener, holders): (&Arc<Opener>, &Arc<Holders>),
+        content: Arc<dyn ObjectContent>,
+        holders: &Arc<Holders>,
         peers: &Arc<Peers>,
         workers: &WorkerSet,
     ) -> Arc<Self> {
         let writer = Arc::new(Self {
             clients: Arc::clone(clients),
-            opener: Arc::clone(opener),
+            content,
             holders: Arc::clone(holders),
             peers: Arc::clone(peers),
         });
@@ -141,13 +152,13 @@ impl ObjectWriter {
         let Ok((key, data_key)) = self.clients.begin_write(store, digest).inspect_err(failed) else {
             return Some(TransferOutcome::Broken);
         };
-        let blob = self.opener.open_local(&digest, 0..record.size).await.ok()??;
+        let blob = self.content.open_file(digest, record.size).await?;
         let copy = NewCopy { digest, file: key.id, generation: record.generation };
         // Sabotaged: the object counts before it exists.
         if portolan_sabotage::is(Sabotage::RecordBeforePut) {
             commit(&self.clients, store, &copy).await;
         }
-        let repair = || self.opener.replace_damaged(&digest).map(drop).map_err(io::Error::other);
+        let repair = || self.content.report_damage(&digest).map_err(io::Error::other);
         let content = verified(digest, blob.stream.map_err(io::Error::other).boxed(), repair);
         let written = tokio::select! {
             written = self.clients.put(store, (*key, data_key.as_ref()), record.size, content) => written,
