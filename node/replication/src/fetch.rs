@@ -1,20 +1,20 @@
 //! The transfers of this node: at most one per digest, however many readers it has.
 
-use crate::arrival::ArrivingBlobs;
-use crate::cache::BlobCache;
-use crate::chunk_sums::ChunkSumsLookup;
 use crate::config::ReplicationConfig;
-use crate::confirm::{FinishedFile, LocationCommitter};
 use crate::deltas::Deltas;
+use crate::disk::arrival::ArrivingBlobs;
+use crate::disk::cache::BlobCache;
+use crate::disk::confirm::{FinishedFile, LocationCommitter};
+use crate::disk::parts::FetchParts;
 use crate::error::BlobOpenError;
-use crate::fill::{FillResult, PartFiller};
 use crate::holders::Holders;
 use crate::outcome::TransferOutcome;
-use crate::parts::FetchParts;
-use crate::source::{FailoverReadError, SourceClient};
+use crate::sources::chunk_sums::ChunkSumsLookup;
+use crate::sources::source::{FailoverReadError, SourceClient};
 use crate::status::FetchStatus;
 use crate::telemetry;
-use crate::transfer::{Fetch, FetchHandle, ReadScope};
+use crate::transfers::fill::{FillResult, PartFiller};
+use crate::transfers::transfer::{Fetch, FetchHandle, ReadScope};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use portolan_meta::id::FileId;

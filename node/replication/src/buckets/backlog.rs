@@ -1,6 +1,6 @@
 //! Counts the bytes in the buckets of all regions that do not follow the encryption settings yet.
 
-use crate::parts::blocking;
+use crate::disk::parts::blocking;
 use portolan_consensus::StateView;
 use portolan_meta::id::{FileId, StoreId};
 use portolan_meta::keyring::{EncryptionScope, KeyringRow, keyring};

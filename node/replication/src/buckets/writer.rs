@@ -2,7 +2,7 @@
 
 use super::clients::BucketClients;
 use super::health;
-use crate::body::OpenedBlob;
+use crate::disk::body::OpenedBlob;
 use crate::error::BlobReadError;
 use crate::holders::{BlobRecord, Holders};
 use crate::outcome::TransferOutcome;

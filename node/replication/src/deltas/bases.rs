@@ -3,8 +3,8 @@
 //! A copy begins before the manifest of its blob exists, so its tag and its position in the image are unknown.
 
 use super::node::{Deltas, MAX_CANDIDATES, NearbyBlobs, SizedBlob};
-use crate::plan::MissingCopies;
-use crate::source::FailoverReader;
+use crate::planning::plan::MissingCopies;
+use crate::sources::source::FailoverReader;
 use crate::telemetry::ReadPurpose;
 use bytes::Bytes;
 use futures::stream::{BoxStream, try_unfold};

@@ -1,9 +1,9 @@
 //! Decides whether a transfer from another region tries a delta.
 
 use super::node::{DeltaOutcome, Deltas, SizedBlob};
-use crate::bandwidth::IncomingLink;
 use crate::config::DeltaMode;
-use crate::transfer::Fetch;
+use crate::sources::bandwidth::IncomingLink;
+use crate::transfers::transfer::Fetch;
 use portolan_meta::id::NodeId;
 use portolan_meta::row::TrafficClass;
 use std::sync::Arc;

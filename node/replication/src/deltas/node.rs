@@ -2,11 +2,11 @@
 
 use super::cache::DeltaCache;
 use super::rates::LinkHistory;
-use crate::cache::BlobCache;
 use crate::config::{DeltaMode, ReplicationConfig};
+use crate::disk::cache::BlobCache;
+use crate::disk::local::LocalFiles;
 use crate::holders::Holders;
-use crate::local::LocalFiles;
-use crate::source::SourceClient;
+use crate::sources::source::SourceClient;
 use crate::telemetry;
 use lru::LruCache;
 use parking_lot::Mutex;

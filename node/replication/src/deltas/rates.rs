@@ -1,6 +1,6 @@
 //! What a node has learned about its links to other regions.
 
-use crate::bandwidth::IncomingLink;
+use crate::sources::bandwidth::IncomingLink;
 use portolan_meta::id::NodeId;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;

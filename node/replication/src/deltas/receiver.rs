@@ -3,9 +3,9 @@
 use super::coding::DeltaRebuilder;
 use super::links::DeltaPlan;
 use super::node::{DeltaOutcome, Deltas, HEARTBEAT, SizedBlob};
-use crate::fill::PendingChunkSums;
 use crate::telemetry;
-use crate::transfer::Fetch;
+use crate::transfers::fill::PendingChunkSums;
+use crate::transfers::transfer::Fetch;
 use bytes::BytesMut;
 use futures::TryStreamExt;
 use portolan_delta::FORMAT;

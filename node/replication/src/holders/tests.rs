@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::{BlobAvailability, NodeLocality, Proximity, SourceCandidate, SourceScore, known, local_copies};
-use crate::rows::Rows;
+use crate::planning::rows::Rows;
 use bytes::Bytes;
 use portolan_meta::command::{Command, NewCopy};
 use portolan_meta::id::{FileId, NodeId, StoreId};

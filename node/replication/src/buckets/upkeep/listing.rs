@@ -1,8 +1,8 @@
 //! Compares the listing of a bucket with its locations, a page at a time. Both are in the order of the digests.
 
 use super::objects::{BucketObjects, BucketUpkeepError, PAGE};
-use crate::confirm::{FinishedFile, LocationCommitter};
-use crate::parts::FetchParts;
+use crate::disk::confirm::{FinishedFile, LocationCommitter};
+use crate::disk::parts::FetchParts;
 use bytes::BytesMut;
 use futures::TryStreamExt;
 use portolan_bucket::{ListedObject, ObjectKey};
@@ -200,7 +200,7 @@ mod tests {
 
     use super::ObjectVerdict::{Discard, Keep};
     use super::{Digest, ListedObject, ObjectKey, ObjectVerdict, StoreId, judge};
-    use crate::rows::Rows;
+    use crate::planning::rows::Rows;
     use portolan_meta::codec::encode;
     use portolan_meta::command::Command;
     use portolan_meta::family::Family;

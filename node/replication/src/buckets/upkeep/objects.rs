@@ -1,7 +1,7 @@
 //! Checks and deletes the objects of one bucket.
 
 use crate::buckets::clients::BucketClients;
-use crate::parts::blocking;
+use crate::disk::parts::blocking;
 use futures::TryStreamExt;
 use futures::future::ready;
 use futures::stream::{BoxStream, StreamExt};

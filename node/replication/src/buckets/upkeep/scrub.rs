@@ -1,7 +1,7 @@
 //! Hashes all objects of a bucket, only on request because reads cost money. After a restart the pass begins again.
 
 use super::objects::{BucketObjects, BucketUpkeepError, CONCURRENT_REQUESTS, PAGE};
-use crate::scrub::{ScrubPace, rate};
+use crate::disk::scrub::{ScrubPace, rate};
 use crate::telemetry;
 use futures::future::try_join_all;
 use parking_lot::Mutex;

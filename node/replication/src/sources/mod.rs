@@ -1,0 +1,10 @@
+//! Reads the bytes of a blob from other nodes or from a bucket. If a source fails, the next one continues at the same
+//! offset. The caller decides whether the bytes are stored.
+//!
+//! - `source`: one read over as many sources as it needs.
+//! - `chunk_sums`: loads the checksums that verify each chunk on arrival.
+//! - `bandwidth`: limits the bytes from other regions.
+
+pub(crate) mod bandwidth;
+pub(crate) mod chunk_sums;
+pub(crate) mod source;
