@@ -2,11 +2,11 @@
 
 use crate::clock::{ClusterClock, ClusterTime, counted_clocks};
 use crate::config::ConsensusConfig;
-use crate::early_commit::{SharedEntry, SyncedLog, is_distant};
-use crate::read_vote::to_read_vote;
-use crate::sole_replica::SoleReplica;
-use crate::state_machine::{ApplyNotifier, StateMachine};
-use crate::types::{ApplyReply, EncodedProposal, RaftTypes, index_of};
+use crate::encoding::types::{ApplyReply, EncodedProposal, RaftTypes, index_of};
+use crate::quorum::early_commit::{SharedEntry, SyncedLog, is_distant};
+use crate::quorum::read_vote::to_read_vote;
+use crate::quorum::sole_replica::SoleReplica;
+use crate::storage::state_machine::{ApplyNotifier, StateMachine};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};

@@ -1,7 +1,7 @@
 //! Metrics of this crate.
 
 use crate::error::ProposeError;
-use crate::status::ConsensusStatus;
+use crate::reports::status::ConsensusStatus;
 use metrics::{
     Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };

@@ -1,10 +1,10 @@
 //! The records of Raft's requests and answers.
 
 use super::stored::{LogEntryRecord, StoredMembershipRecord};
-use crate::encoding::{self, Encoding, own_records};
-use crate::types::{
+use crate::encoding::types::{
     AppendRequest, LogEntry, LogId, RaftTypes, SnapshotMeta, StoredMembership, Vote, VoteRequest, VoteResponse,
 };
+use crate::encoding::{self, Encoding, own_records};
 use openraft::raft::{AppendError, SnapshotResponse, TransferLeaderError, TransferLeaderRequest};
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,8 @@
 //!
 //! Questions between nodes have field names, so those of votes and log ids must stay as well.
 
+use crate::encoding::types::{EncodedProposal, LeaderId, LogEntry, LogId, StoredMembership, Vote};
 use crate::encoding::{self, Encoding};
-use crate::types::{EncodedProposal, LeaderId, LogEntry, LogId, StoredMembership, Vote};
 use bytes::Bytes;
 use openraft::{EmptyNode, EntryPayload, Membership};
 use serde::{Deserialize, Serialize};

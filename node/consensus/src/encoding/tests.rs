@@ -1,10 +1,10 @@
 use super::messages::VoteCall;
 use super::{Encoding, decode, encode};
-use crate::early_commit::SharedEntry;
-use crate::types::{
+use crate::encoding::types::{
     AppendRequest, AppendResult, EncodedProposal, LogEntry, LogId, RaftTypes, SnapshotMeta, StoredMembership, Vote,
     VoteRequest, VoteResponse,
 };
+use crate::quorum::early_commit::SharedEntry;
 use bytes::Bytes;
 use openraft::raft::{
     AppendError, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,

@@ -1,7 +1,9 @@
 //! The handlers of the calls of other nodes.
 
 use super::Consensus;
-use crate::{failover, passed_commit, vote_survey};
+use crate::background::passed_commit;
+use crate::leadership::failover;
+use crate::requests::vote_survey;
 use portolan_peer::{ClusterHandler, QuestionHandlers, RaftHandler, StateHandler};
 use std::sync::Arc;
 

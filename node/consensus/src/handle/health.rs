@@ -1,7 +1,7 @@
 //! Facts for the readiness of this node. None of them makes a call.
 
 use super::Consensus;
-use crate::early_commit::is_majority;
+use crate::quorum::early_commit::is_majority;
 
 impl Consensus {
     /// Whether a sync of the Raft log or a write of the state is overdue.

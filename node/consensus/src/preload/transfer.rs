@@ -2,11 +2,11 @@
 
 use super::progress::PreloadTracker;
 use super::search::PreloadSource;
+use crate::encoding::types::index_of;
 use crate::error::PreloadError;
-use crate::markers;
-use crate::pace::TransferPace;
-use crate::snapshot::announced_file;
-use crate::types::index_of;
+use crate::storage::markers;
+use crate::storage::pace::TransferPace;
+use crate::storage::snapshot::announced_file;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use portolan_peer::{DescribeStateCall, PeerError, Peers, ReadCheckpointCall, RemoteBlob, RemoteCheckpoint};
