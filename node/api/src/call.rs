@@ -1,11 +1,11 @@
 //! The input of a handler.
 
-use crate::audit_event::AuditDetail;
-use crate::concurrency::ConcurrencyLimits;
 use crate::errors::ApiError;
-use crate::external_url::external_url;
-use crate::headers;
-use crate::query::Query;
+use crate::limits::concurrency::ConcurrencyLimits;
+use crate::protocol::external_url::external_url;
+use crate::protocol::headers;
+use crate::protocol::query::Query;
+use crate::telemetry::audit_event::AuditDetail;
 use axum::body::Body;
 use http::header::{IF_RANGE, RANGE, USER_AGENT};
 use http::request::Parts;

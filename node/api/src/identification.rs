@@ -1,7 +1,7 @@
 //! Identifies the sender of a request.
 
-use crate::client_info::ClientInfo;
 use crate::errors::ApiError;
+use crate::server::client_info::ClientInfo;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;

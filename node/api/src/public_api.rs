@@ -1,6 +1,6 @@
 //! What the public port needs from the rest of the node.
 
-use crate::proxy_network::ProxyNetwork;
+use crate::protocol::proxy_network::ProxyNetwork;
 use portolan_registry::Registry;
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! The input of a handler of the admin API.
 
 use super::route::AdminRoute;
-use crate::audit_event::AuditDetail;
 use crate::call::AuthorizedRequest;
-use crate::concurrency::ConcurrencyLimits;
 use crate::errors::ApiError;
-use crate::query::{Query, segments};
+use crate::limits::concurrency::ConcurrencyLimits;
+use crate::protocol::query::{Query, segments};
+use crate::telemetry::audit_event::AuditDetail;
 use axum::body::Body;
 use http::request::Parts;
 use portolan_auth::Identity;

@@ -1,7 +1,7 @@
 //! The output of a handler: a report, or a wrapper that adds headers.
 
-use crate::headers;
-use crate::listing::{JSON, ReportWithAge, json, with_age};
+use crate::distribution::listing::{JSON, ReportWithAge, json, with_age};
+use crate::protocol::headers;
 use axum::body::Body;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};

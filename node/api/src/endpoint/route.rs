@@ -2,8 +2,8 @@
 
 use super::parameter::{ApiParameter, ParameterPlace};
 use super::subject::SubjectScope;
-use crate::query::encode;
-use crate::request_body::SMALL_BODY_BYTES;
+use crate::limits::request_body::SMALL_BODY_BYTES;
+use crate::protocol::query::encode;
 use http::Method;
 use portolan_auth::{AdminAudit, Need};
 use portolan_registry::Role;

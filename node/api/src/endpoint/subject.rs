@@ -2,7 +2,7 @@
 //! difference would let a client use one repository with its role on another.
 
 use crate::errors::ApiError;
-use crate::query::Query;
+use crate::protocol::query::Query;
 use portolan_oci::RepoName;
 use portolan_registry::{ImageRef, RepoPrefix, TrashTarget};
 

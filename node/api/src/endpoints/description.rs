@@ -1,7 +1,7 @@
 //! `/api/v1/openapi.json`: the description of the admin API.
 
+use crate::distribution::listing::JSON;
 use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, EndpointReply};
-use crate::listing::JSON;
 use axum::body::Body;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderValue, Method, Response};

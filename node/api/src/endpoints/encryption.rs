@@ -6,7 +6,7 @@ use crate::endpoint::{
     AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal, RevisedReply,
 };
 use crate::errors::ApiError;
-use crate::headers::{self, revision_condition};
+use crate::protocol::headers::{self, revision_condition};
 use http::Method;
 use http::header::ETAG;
 use portolan_auth::AdminAudit;

@@ -10,8 +10,8 @@ use crate::endpoint::{
     EndpointSubject, RevisedReply, SubjectScope,
 };
 use crate::errors::ApiError;
-use crate::headers;
-use crate::query::Query;
+use crate::protocol::headers;
+use crate::protocol::query::Query;
 use http::Method;
 use portolan_auth::Who;
 use portolan_oci::RepoName;

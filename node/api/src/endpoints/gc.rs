@@ -8,7 +8,7 @@ use crate::endpoint::{
     SubjectScope, one_of,
 };
 use crate::errors::ApiError;
-use crate::query::Query;
+use crate::protocol::query::Query;
 use http::Method;
 use portolan_registry::{
     ExplainReport, ExplainSubject, GcPauseRequest, GcReport, GcRunReport, ImageRef, PurgeReport, PurgeRequest,

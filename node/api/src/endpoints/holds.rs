@@ -7,7 +7,7 @@ use crate::endpoint::{
     SubjectScope,
 };
 use crate::errors::ApiError;
-use crate::query::Query;
+use crate::protocol::query::Query;
 use http::Method;
 use portolan_auth::Who;
 use portolan_oci::RepoName;

@@ -8,7 +8,7 @@ use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, OptionalPrefix, TaggedReply,
 };
 use crate::errors::ApiError;
-use crate::headers;
+use crate::protocol::headers;
 use http::Method;
 use portolan_auth::Need;
 use portolan_registry::{

@@ -6,7 +6,7 @@ use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, TaggedReply,
 };
 use crate::errors::ApiError;
-use crate::headers;
+use crate::protocol::headers;
 use http::Method;
 use portolan_registry::{
     ChangeOptions, MemberAction, MemberChange, MemberReport, MembersReport, VoterSettings, VotersReport,

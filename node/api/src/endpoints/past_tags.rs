@@ -8,7 +8,7 @@ use crate::endpoint::{
     SubjectScope,
 };
 use crate::errors::ApiError;
-use crate::query::Query;
+use crate::protocol::query::Query;
 use http::Method;
 use portolan_oci::{Reference, Tag};
 use portolan_registry::{ImageRef, PastTagsReport, TrashTarget};

@@ -4,7 +4,7 @@ use super::gates::overriding;
 use super::shared::{BAD_DELETION, DRY_RUN, NO_SUCH_IMAGE};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiRefusal};
 use crate::errors::ApiError;
-use crate::mirror::stored_image;
+use crate::protocol::mirror::stored_image;
 use http::Method;
 use portolan_auth::{Need, Who};
 use portolan_oci::Reference;

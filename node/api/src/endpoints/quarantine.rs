@@ -9,7 +9,7 @@ use crate::endpoint::{
     SubjectScope,
 };
 use crate::errors::ApiError;
-use crate::query::Query;
+use crate::protocol::query::Query;
 use http::Method;
 use portolan_registry::gates::{QuarantineChange, QuarantineRequest, QuarantinesReport};
 use portolan_registry::{ImageRef, RepoPrefix};

@@ -7,8 +7,8 @@ use crate::endpoint::{
     EndpointSubject, SubjectScope,
 };
 use crate::errors::ApiError;
-use crate::headers;
-use crate::query::{Query, encode};
+use crate::protocol::headers;
+use crate::protocol::query::{Query, encode};
 use http::Method;
 use portolan_oci::RepoName;
 use portolan_registry::{RepoPrefix, RepoSettings, ReposReport, SettingsChange};

@@ -12,8 +12,8 @@ use crate::endpoint::{
     EndpointSubject, RevisedReply, StreamReply, SubjectScope, one_of,
 };
 use crate::errors::ApiError;
-use crate::headers;
-use crate::query::Query;
+use crate::protocol::headers;
+use crate::protocol::query::Query;
 use axum::body::Body;
 use http::Method;
 use portolan_registry::scanning::{

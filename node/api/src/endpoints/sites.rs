@@ -1,16 +1,16 @@
 //! `/api/v1/inventory` and `/api/v1/sites`: the clusters that follow this one.
 
 use super::shared::{ACCOUNT_PATTERN, BAD_ACCESS, DRY_RUN, NO_SUCH_IMAGE, PREFIX_BELOW, UPGRADE_FIRST};
-use crate::client_info::ClientInfo;
 use crate::endpoint::ParameterKind::{Matching, Text};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, EndpointReply,
     EndpointSubject, OptionalPrefix, SubjectScope, one_of,
 };
 use crate::errors::ApiError;
-use crate::headers;
 use crate::identification::identify;
-use crate::query::Query;
+use crate::protocol::headers;
+use crate::protocol::query::Query;
+use crate::server::client_info::ClientInfo;
 use axum::body::Body;
 use futures::stream;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};

@@ -5,7 +5,7 @@ use crate::endpoint::ParameterKind::{Flag, Text};
 use crate::endpoint::{
     AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, ApiRefusal, RevisedReply,
 };
-use crate::headers::revision_condition;
+use crate::protocol::headers::revision_condition;
 use http::Method;
 use portolan_registry::{StorageChange, StorageReport, StorageRequest};
 

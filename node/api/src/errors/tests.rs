@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use super::{ApiError, respond};
-use crate::route::RouteError;
+use crate::protocol::route::RouteError;
 use http_body_util::BodyExt;
 use portolan_auth::AccessDenied;
 use portolan_consensus::{IncompatibleNode, UpgradeError};

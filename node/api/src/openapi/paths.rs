@@ -6,11 +6,11 @@ use super::common::{
 };
 use super::layout::layout;
 use super::schemas::ApiSchemas;
-use crate::admin::PATHS;
+use crate::dispatch::admin::PATHS;
+use crate::distribution::listing::JSON;
 use crate::endpoint::{AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, ParameterKind, ParameterPlace};
 use crate::endpoints::{self, GROUPS};
-use crate::listing::JSON;
-use crate::route::is_read;
+use crate::protocol::route::is_read;
 use portolan_auth::Need;
 use portolan_registry::Role;
 use serde_json::{Value, json};

@@ -1,13 +1,13 @@
 //! Generates the schemas of the API description from the types of requests and responses.
 
 use crate::endpoint::AnyEndpoint;
-use crate::typed_text::FILE_FIELDS;
+use crate::endpoint::typed_text::FILE_FIELDS;
 use schemars::generate::SchemaSettings;
 use schemars::transform::transform_subschemas;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-/// A text without the characters that [`crate::typed_text`] refuses.
+/// A text without the characters that [`crate::endpoint::typed_text`] refuses.
 const ONE_LINE: &str = r"^[^\u0000-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]*$";
 
 /// The schemas of the endpoints so far.

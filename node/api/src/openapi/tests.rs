@@ -6,8 +6,8 @@ mod catalog;
 mod deletion;
 
 use super::paths;
+use crate::distribution::listing::{ReportAge, ReportWithAge};
 use crate::endpoints::description::DESCRIPTION;
-use crate::listing::{ReportAge, ReportWithAge};
 use portolan_oci::Digest;
 use portolan_registry::warnings::Severity;
 use portolan_registry::{
@@ -36,7 +36,7 @@ fn the_file_contains_the_current_description() {
         return;
     }
     let outdated = DESCRIPTION.lines().zip(current.lines()).find(|(file, current)| file != current);
-    assert_eq!(outdated, None, "openapi.json is outdated; to update it, run the command in openapi.rs");
+    assert_eq!(outdated, None, "openapi.json is outdated; to update it, run the command in openapi/mod.rs");
     assert_eq!(DESCRIPTION.len(), current.len());
 }
 
