@@ -58,28 +58,60 @@ fn levels(value: Option<String>) -> (EnvFilter, Option<String>) {
             Some(format!("has the unknown level {directive:?}; known levels: {}", LEVEL_NAMES.join(", "))),
         );
     }
-    match EnvFilter::try_new(with_nested_crates(&value)) {
+    match EnvFilter::try_new(with_moved_modules(&value)) {
         Ok(filter) => (filter, None),
         Err(error) => (default(), Some(format!("is {value:?}: {error}"))),
     }
 }
 
-/// Lets a directive such as `portolan_registry::gc=debug` select the module in the parts of that crate, too. Released
-/// configurations name modules in this way.
-fn with_nested_crates(levels: &str) -> String {
-    let nested =
-        levels.split(',').filter_map(|directive| directive.trim().split_once("::")).flat_map(|(name, rest)| {
-            let parts: &[&str] = match name {
-                "portolan" => &["config", "process", "server", "cli"],
-                "portolan_api" => &["console"],
-                "portolan_registry" => {
-                    &["base", "access", "deletion", "content", "cluster", "upstreams", "events", "scanning", "gates"]
-                }
-                _ => &[],
-            };
-            parts.iter().map(move |part| format!(",{name}_{part}::{rest}"))
-        });
-    levels.to_owned() + &nested.collect::<String>()
+/// Lets a directive such as `portolan_registry::gc=debug` select the module in the nested crates and in the folders of
+/// that crate, too. Released configurations name modules in this way.
+fn with_moved_modules(levels: &str) -> String {
+    let mut extended = levels.to_owned();
+    for (name, rest) in levels.split(',').filter_map(|directive| directive.trim().split_once("::")) {
+        extended.extend(nested_crates(name).iter().map(|nested| format!(",{name}_{nested}::{rest}")));
+        extended.extend(folders(name).iter().map(|folder| format!(",{name}::{folder}::{rest}")));
+    }
+    extended
+}
+
+fn nested_crates(name: &str) -> &'static [&'static str] {
+    match name {
+        "portolan" => &["config", "process", "server", "cli"],
+        "portolan_api" => &["console"],
+        "portolan_registry" => {
+            &["base", "access", "deletion", "content", "cluster", "upstreams", "events", "scanning", "gates"]
+        }
+        _ => &[],
+    }
+}
+
+/// The folders of a crate whose modules are at its top level in 0.4.
+fn folders(name: &str) -> &'static [&'static str] {
+    match name {
+        "portolan_api" => {
+            &["dispatch", "distribution", "endpoint", "limits", "ports", "protocol", "server", "telemetry"]
+        }
+        "portolan_consensus" => &[
+            "background",
+            "clock",
+            "encoding",
+            "handle",
+            "leadership",
+            "members",
+            "preload",
+            "quorum",
+            "recovery",
+            "reports",
+            "requests",
+            "storage",
+            "transport",
+        ],
+        "portolan_replication" => {
+            &["copying", "disk", "holders", "planning", "serving", "sources", "transfers", "upkeep"]
+        }
+        _ => &[],
+    }
 }
 
 fn is_level(word: &str) -> bool {
@@ -262,6 +294,14 @@ mod tests {
         ] {
             assert_eq!(shows_requests(&EnvFilter::new(value)), expected, "{value}");
         }
+    }
+
+    #[test]
+    fn a_module_is_also_selected_without_the_name_of_its_folder() {
+        let (filter, _) = levels(Some("warn,portolan_replication::scrub=debug".to_owned()));
+        let scrub = || tracing::enabled!(target: "portolan_replication::disk::scrub", tracing::Level::DEBUG);
+        let cache = || tracing::enabled!(target: "portolan_replication::disk::cache", tracing::Level::DEBUG);
+        assert!(super::is_enabled(&filter, scrub) && !super::is_enabled(&filter, cache));
     }
 
     #[test]
