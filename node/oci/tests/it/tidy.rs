@@ -6,6 +6,7 @@ mod admin_paths;
 mod circles;
 mod edges;
 mod engines;
+mod folders;
 mod keys;
 mod length;
 mod modules;
@@ -24,12 +25,14 @@ use tree::{Tree, Violation};
 type Rule = fn(&Tree) -> Vec<Violation>;
 
 /// All rules with their titles.
-const RULES: [(&str, Rule); 14] = [
+const RULES: [(&str, Rule); 16] = [
     ("crate length", length::long_crates),
     ("file length", length::long_files),
     ("function length", length::long_functions),
     ("packed statements", tuples::packed_statements),
     ("circular imports", circles::circular_imports),
+    ("wide folders", folders::wide_folders),
+    ("circular imports between folders", folders::circular_folders),
     ("engines outside of their crate", engines::misplaced_engines),
     ("dependencies between crates", edges::forbidden_imports),
     ("unused dependencies", unused::unused_dependencies),

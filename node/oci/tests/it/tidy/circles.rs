@@ -7,21 +7,23 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Finds files that import each other, directly or indirectly.
 pub(crate) fn circular_imports(tree: &Tree) -> Vec<Violation> {
+    let roots = tree.files.keys().filter(|path| is_root(path));
+    roots.flat_map(|root| cycles(&Modules::read(tree, root).uses())).collect()
+}
+
+/// Reports each cycle among these imports once.
+pub(super) fn cycles(uses: &Uses<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for root in tree.files.keys().filter(|path| is_root(path)) {
-        let modules = Modules::read(tree, root);
-        let uses = modules.uses();
-        let mut reported = BTreeSet::new();
-        for &file in uses.keys() {
-            if reported.contains(file) {
-                continue;
-            }
-            if let Some(cycle) = shortest_cycle(&uses, file) {
-                reported.extend(cycle.iter().copied());
-                let steps = cycle.windows(2).map(|step| format!("→ {} ({})", step[1], uses[step[0]][step[1]]));
-                let message = format!("circular import: {file} {}", steps.collect::<Vec<_>>().join(" "));
-                violations.push(Violation { path: file.to_owned(), line: 0, message });
-            }
+    let mut reported = BTreeSet::new();
+    for &file in uses.keys() {
+        if reported.contains(file) {
+            continue;
+        }
+        if let Some(cycle) = shortest_cycle(uses, file) {
+            reported.extend(cycle.iter().copied());
+            let steps = cycle.windows(2).map(|step| format!("→ {} ({})", step[1], uses[step[0]][step[1]]));
+            let message = format!("circular import: {file} {}", steps.collect::<Vec<_>>().join(" "));
+            violations.push(Violation { path: file.to_owned(), line: 0, message });
         }
     }
     violations
