@@ -6,6 +6,7 @@ use crate::encoding::types::{ApplyReply, EncodedProposal, RaftTypes, index_of};
 use crate::quorum::early_commit::{SharedEntry, SyncedLog, is_distant};
 use crate::quorum::read_vote::to_read_vote;
 use crate::quorum::sole_replica::SoleReplica;
+use crate::reports::ping_reports::PingReports;
 use crate::storage::state_machine::{ApplyNotifier, StateMachine};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
@@ -42,6 +43,7 @@ pub(crate) struct RaftGroup {
     pub(crate) log: Arc<RaftLog>,
     pub(crate) state: Arc<StateDatabase>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) reports: Arc<PingReports>,
     pub(crate) notifier: ApplyNotifier,
     pub(crate) sole_replica: SoleReplica,
     pub(crate) synced: SyncedLog,
@@ -125,6 +127,14 @@ impl RaftGroup {
     /// See [`crate::Consensus::is_stalled`].
     pub(crate) fn is_stalled(&self) -> bool {
         self.log.is_stalled() || self.state.is_stalled()
+    }
+
+    /// Whether a node can write to its disk. Another node counts as writable until a ping says otherwise.
+    pub(crate) fn can_write(&self, node: NodeId) -> bool {
+        if node == self.node {
+            return self.reports.is_writable() && !self.is_stalled();
+        }
+        self.reports.last_reply(node).is_none_or(|seen| seen.reply.writable)
     }
 
     pub(crate) fn leads(&self) -> bool {

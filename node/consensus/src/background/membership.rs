@@ -236,14 +236,15 @@ impl MembershipController {
     }
 
     /// Returns the voter with the best rank, of those that answer. Of several, it is the one that lacks the fewest log
-    /// entries. Voters that cannot take over soon come last, as does the one that has just failed to.
+    /// entries. Voters that cannot take over soon or cannot write come last, as does the one that has just failed to.
     fn successor(&self, voters: impl Iterator<Item = (LeaderRank, NodeId)>) -> Option<NodeId> {
-        let (detector, within) = (self.group.peers.health(), self.group.config.answers_within());
+        let detector = self.group.peers.health();
+        let within = self.group.config.answers_within();
         let failed = self.failed_transfer.lock().map(|(node, _)| node);
         let others = voters.filter(|(_, id)| *id != self.group.node && detector.answers(*id, within));
         let best = others.min_by_key(|(rank, id)| {
             let missing = missing_entries(&self.group, *id);
-            (failed == Some(*id), missing > MAX_MISSING_ENTRIES, *rank, missing)
+            (failed == Some(*id), missing > MAX_MISSING_ENTRIES, !self.group.can_write(*id), *rank, missing)
         });
         best.map(|(_, id)| id)
     }
@@ -268,7 +269,8 @@ impl MembershipController {
         let better = better_leaders(candidates, continuing, self.group.node, preferred_regions);
         // A node in maintenance may have transferred the leadership just now, because it stops.
         let stopping = maintenance(view)?.map(|row| row.node);
-        Ok(self.successor(better.into_iter().filter(|(_, id)| stopping != Some(*id))))
+        // A node that cannot write would pass the leadership on again.
+        Ok(self.successor(better.into_iter().filter(|(_, id)| stopping != Some(*id) && self.group.can_write(*id))))
     }
 
     /// Whether the leadership may be transferred now. Each attempt interrupts writes, so a pause follows a failed one.

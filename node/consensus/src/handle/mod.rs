@@ -84,7 +84,6 @@ pub struct Consensus {
     group: Arc<RaftGroup>,
     proposer: Arc<Proposer>,
     barrier: ReadBarrier,
-    reports: Arc<PingReports>,
     server: Arc<ConsensusHandler>,
     workers: Arc<ConsensusWorkers>,
     controller: Arc<MembershipController>,
@@ -126,8 +125,9 @@ impl Consensus {
         let limits = BatchLimits { entries: config.apply_batch_entries, bytes: config.apply_batch_bytes };
         let traces = Arc::new(EntryTraces::new(config.traced_entries));
         let machine = StateMachine::open(Arc::clone(&state), notifier.clone(), limits, Arc::clone(&traces))?;
-        let (unreachable, sole_replica, synced) =
-            (UnreachableFollowers::default(), SoleReplica::default(), SyncedLog::default());
+        let unreachable = UnreachableFollowers::default();
+        let sole_replica = SoleReplica::default();
+        let synced = SyncedLog::default();
         let network = RaftTransport::new(
             Arc::clone(&peers),
             transfers.clone(),
@@ -146,6 +146,7 @@ impl Consensus {
             log,
             state,
             peers,
+            reports: Arc::new(PingReports::new()),
             notifier,
             sole_replica,
             synced,
@@ -166,7 +167,7 @@ impl Consensus {
         (transfers, unreachable): (SnapshotTransfers, UnreachableFollowers),
     ) -> Arc<Self> {
         let proposer = Arc::new(Proposer::new(Arc::clone(&group), local.incarnation));
-        let reports = Arc::new(PingReports::new());
+        let reports = Arc::clone(&group.reports);
         let server = ConsensusHandler::new(
             Arc::clone(&group),
             Arc::clone(&reports),
@@ -212,20 +213,7 @@ impl Consensus {
         spawn("checkpoints", Arc::clone(&source).remove_unused_checkpoints().boxed());
         spawn("metadata_eraser", Arc::clone(source.eraser()).run().boxed());
         let hasher = StateHasher::default();
-        Arc::new(Self {
-            local,
-            members,
-            group,
-            proposer,
-            barrier,
-            reports,
-            server,
-            workers,
-            controller,
-            source,
-            hasher,
-            tasks,
-        })
+        Arc::new(Self { local, members, group, proposer, barrier, server, workers, controller, source, hasher, tasks })
     }
 
     /// Creates a new group from the listed voters; does nothing if this node already has a log. Only the first listed
@@ -476,23 +464,23 @@ impl Consensus {
     /// Sets the condition that this node reports in pings. Until the first call it reports that it is ready and
     /// writable.
     pub fn set_condition(&self, condition: NodeCondition) {
-        self.reports.set_condition(condition);
+        self.group.reports.set_condition(condition);
     }
 
     /// Sets the committed level up to which this node's data folder refuses older software. The node does not report
     /// higher levels as applied. Until the first call there is no limit.
     pub fn set_fenced_level(&self, level: u32) {
-        self.reports.set_fenced_level(level);
+        self.group.reports.set_fenced_level(level);
     }
 
     /// Sets the load that this node reports in pings. It is stored here, so that an answer costs only a copy.
     pub fn set_load(&self, load: NodeLoad) {
-        self.reports.set_load(load);
+        self.group.reports.set_load(load);
     }
 
     /// Sets the CAs of the certificates between nodes that this node reports in pings.
     pub fn set_trust(&self, trust: PeerTrust) {
-        self.reports.set_trust(trust);
+        self.group.reports.set_trust(trust);
     }
 
     /// Returns this node's estimate of the cluster time, which is never before an applied time stamp. Compare times in

@@ -52,7 +52,7 @@ pub(crate) fn answer(group: &Arc<RaftGroup>, handlers: &mut QuestionHandlers) {
 pub(crate) async fn run(group: Arc<RaftGroup>) {
     loop {
         sleep(CHECK_INTERVAL).await;
-        if group.leads() && group.is_stalled() {
+        if group.leads() && !group.can_write(group.node) {
             step_down(&group).await;
         } else if let Some(loss) = own_loss(&group).await {
             take_over(&group, loss).await;
@@ -108,14 +108,26 @@ fn successor(voters: &[BTreeSet<u64>], ends: &BTreeMap<NodeId, Option<LogId>>) -
     is_majority(voters, |node| ends.contains_key(&node)).then_some(*best)
 }
 
-/// Passes on the leadership of a node whose disk is stalled. Its heartbeats prevent an election, but each write needs
-/// one more follower, and all of them stop once the queue of the log is full.
+/// Passes on the leadership of a node that cannot write.
+///
+/// If its disk is stalled, its heartbeats prevent an election, but each write needs one more follower, and all of them
+/// stop once the queue of the log is full. If its disk lacks space or inodes, Raft works until RocksDB needs more of them.
+/// Then Raft stops, and it is too late for a transfer.
 async fn step_down(group: &RaftGroup) {
     // A process that was paused finds its sync overdue, but the next one is quick.
     sleep(Duration::from_millis(group.config.housekeeping_interval_ms)).await;
-    if group.is_stalled() {
-        let result = leadership_transfer::transfer(group, LeadershipTransferRequest { to: None }).await;
-        tracing::warn!(?result, "the disk of the metadata is stalled; tried to transfer the leadership");
+    if group.can_write(group.node) {
+        return;
+    }
+
+    // If all disks are full, the voters would pass the leadership around, and each transfer interrupts the deletions
+    // that make room.
+    let candidate = leadership_transfer::best_candidate(group).await;
+    let Some(successor) = candidate.filter(|node| group.can_write(*node) || group.is_stalled()) else { return };
+
+    let result = leadership_transfer::transfer(group, LeadershipTransferRequest { to: Some(successor) }).await;
+    tracing::warn!(?result, "this node cannot write to its disk; tried to transfer the leadership");
+    if group.leads() {
         sleep(Duration::from_millis(group.config.down_after_ms)).await;
     }
 }

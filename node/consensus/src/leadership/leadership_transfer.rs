@@ -217,21 +217,22 @@ pub(crate) async fn transfer(
 
 /// Returns the voter with the best rank, of those that answer within a heartbeat interval, or else the first one that
 /// answers later. Of several, it is the one that lacks the fewest log entries. All are pinged at the same time, because
-/// a leader that stops cannot wait for a silent one.
-async fn best_candidate(group: &RaftGroup) -> Option<NodeId> {
+/// a leader that stops cannot wait for a silent one. Voters that cannot write come last.
+pub(super) async fn best_candidate(group: &RaftGroup) -> Option<NodeId> {
     let ranks = ranks(group);
+    let rank = |node| (!group.can_write(node), ranks.get(&node).copied());
     let others = voters(group).into_iter().filter(|node| *node != group.node);
     let checks = others.map(|node| async move { (check_eligibility(group, node).await, node) });
     let mut checks: FuturesUnordered<_> = checks.collect();
     let deadline = Instant::now() + group.config.profile.timing().heartbeat;
     let mut candidates = BTreeSet::new();
     while let Ok(Some((missing, node))) = timeout_at(deadline, checks.next()).await {
-        candidates.extend(missing.map(|missing| (ranks.get(&node).copied(), missing, node)));
+        candidates.extend(missing.map(|missing| (rank(node), missing, node)));
     }
     while candidates.is_empty()
         && let Some((missing, node)) = checks.next().await
     {
-        candidates.extend(missing.map(|missing| (ranks.get(&node).copied(), missing, node)));
+        candidates.extend(missing.map(|missing| (rank(node), missing, node)));
     }
     candidates.first().map(|(_, _, node)| *node)
 }

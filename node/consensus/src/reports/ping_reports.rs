@@ -144,6 +144,11 @@ impl PingReports {
         self.condition.lock().clone()
     }
 
+    /// Whether this node can store, by the condition that it reports.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.condition.lock().writable
+    }
+
     pub(crate) fn set_condition(&self, condition: NodeCondition) {
         *self.condition.lock() = condition;
     }

@@ -1,8 +1,10 @@
 //! The replacement of a leader before Raft's timers end.
 
-use crate::cluster::{Cluster, eventually, fast_config, wait_until_all_answer};
-use portolan_consensus::{ConsensusConfig, TimingProfile};
+use crate::cluster::{Cluster, deadline, eventually, fast_config, wait_until_all_answer};
+use portolan_consensus::{ConsensusConfig, NodeCondition, TimingProfile};
+use portolan_meta::command::{Command, MembershipCommand};
 use portolan_meta::id::NodeId;
+use portolan_meta::row::VoterSettingsRow;
 use std::time::Instant;
 
 /// Its timers are so long that a busy machine does not reach them.
@@ -44,5 +46,58 @@ async fn a_single_voter_that_loses_the_leader_causes_no_election() {
     let is_silent = || status().nodes[&NodeId(leader)].last_seen_ms > Some(silence_ms);
     eventually("the voter has lost the leader", || std::future::ready(is_silent())).await;
     assert_eq!(status().term, term);
+    cluster.stop().await;
+}
+
+/// Changes whether a node reports that it can write, and waits until all nodes know that.
+async fn set_writable(cluster: &Cluster, id: u64, writable: bool) {
+    let seen_by = |at: u64| cluster.node(at).consensus.status().nodes[&NodeId(id)].condition.clone();
+    let own = seen_by(id).expect("a node knows its own condition");
+    cluster.node(id).consensus.set_condition(NodeCondition { writable, ..own });
+
+    let is_known = |at| seen_by(at).is_some_and(|condition| condition.writable == writable);
+    eventually("all nodes know the condition", || async { cluster.ids().all(is_known) }).await;
+}
+
+/// Fails if the leadership moves during ten rounds of pings, in which the leader reconsiders it many times.
+async fn check_no_transfer(cluster: &Cluster, leader: u64) {
+    let status = || cluster.node(leader).consensus.status();
+    let term = status().term;
+    let since_ping = || status().nodes[&NodeId(leader % 3 + 1)].last_seen_ms;
+    for _ in 0..10 {
+        let mut before = since_ping();
+        eventually("the next ping", || {
+            let now = since_ping();
+            std::future::ready(now < std::mem::replace(&mut before, now))
+        })
+        .await;
+    }
+
+    assert_eq!((cluster.leader().await, status().term), (leader, term));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_cannot_write_hands_over_only_to_a_voter_that_can() {
+    let cluster =
+        Cluster::start(3, 0, ConsensusConfig { profile: PROFILE, promote_after_ms: 0, ..fast_config() }).await;
+    wait_until_all_answer(&cluster).await;
+    // Each node has its own region, so node 3 is the last choice.
+    let preferred_regions = vec!["r1".to_owned(), "r2".to_owned()];
+    let settings = VoterSettingsRow { preferred_regions, ..VoterSettingsRow::default() };
+    let command = Command::Membership(MembershipCommand::SetVoterSettings { settings, expected: None });
+    cluster.node(1).consensus.propose(command, deadline()).await.expect("cannot set the preferred regions");
+    eventually("the preferred node leads", || async { cluster.leader().await == 1 }).await;
+
+    for id in [3, 2, 1] {
+        set_writable(&cluster, id, false).await;
+    }
+    check_no_transfer(&cluster, 1).await;
+
+    set_writable(&cluster, 3, true).await;
+    eventually("the writable node leads", || async { cluster.leader().await == 3 }).await;
+    check_no_transfer(&cluster, 3).await;
+
+    set_writable(&cluster, 1, true).await;
+    eventually("the preferred node leads again", || async { cluster.leader().await == 1 }).await;
     cluster.stop().await;
 }
