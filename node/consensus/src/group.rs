@@ -203,6 +203,13 @@ impl RaftGroup {
         state.err().map_or_else(|| "its task has ended".to_owned(), |error| error.to_string())
     }
 
+    /// Ends all tasks and waits of this node once Raft has failed. Its metrics keep naming the last leader, so reads would
+    /// otherwise retry until their deadlines, and delay the exit of the node.
+    pub(crate) async fn stop_with_raft(self: Arc<Self>) {
+        self.wait_stopped().await;
+        self.stopping.cancel();
+    }
+
     /// Waits until `pick` finds a value in the metrics. Returns `None` if Raft stopped.
     async fn until<T>(&self, mut pick: impl FnMut(&RaftServerMetrics<RaftTypes>) -> Option<T>) -> Option<T> {
         let mut metrics = self.raft.server_metrics();
@@ -216,11 +223,15 @@ impl RaftGroup {
         }
     }
 
-    /// Waits until this node has applied an index. Returns false if it has not before the deadline.
+    /// Waits until this node has applied an index. Returns false if it has not before the deadline, or if it stops.
     pub(crate) async fn wait_applied(&self, index: u64, deadline: Instant) -> bool {
         let mut applied = self.notifier.applied.subscribe();
         let waited = timeout_at(deadline, applied.wait_for(|applied| *applied >= index));
-        matches!(waited.instrument(debug_span!("wait_applied", index)).await, Ok(Ok(_)))
+        tokio::select! {
+            biased;
+            result = waited.instrument(debug_span!("wait_applied", index)) => matches!(result, Ok(Ok(_))),
+            () = self.stopping.cancelled() => false,
+        }
     }
 
     /// Adds the time stamp to a proposal, and writes it through Raft if this node leads.

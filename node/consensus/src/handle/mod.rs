@@ -200,6 +200,7 @@ impl Consensus {
             tasks.spawn(name, group.stopping.clone().run_until_cancelled_owned(worker).map(drop));
         };
         spawn("read_index", reads.boxed());
+        spawn("raft_stop", Arc::clone(&group).stop_with_raft().boxed());
         spawn("pings", Arc::clone(&workers.pings).run().boxed());
         spawn("failover", failover::run(Arc::clone(&group)).boxed());
         spawn("passed_commits", passed_commit::run(Arc::clone(&group), Arc::clone(&workers.members)).boxed());

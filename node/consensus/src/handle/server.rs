@@ -238,6 +238,11 @@ impl RaftHandler for ConsensusHandler {
 
 impl ClusterHandler for ConsensusHandler {
     fn ping(&self, from: PeerIdentity, call: PingCall) -> HandlerFuture<'_, PingReply> {
+        // The voters replace a leader early only if its pings fail. This node may still finish its downloads for a while.
+        if self.group.stopping.is_cancelled() {
+            return std::future::ready(Err(PeerError::Stopped)).boxed();
+        }
+
         let status = self.group.raft_status();
         let mut condition = self.reports.condition();
         if self.group.is_stalled() {

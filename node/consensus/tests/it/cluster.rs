@@ -62,7 +62,7 @@ pub(crate) struct Node {
     pub(crate) state: Arc<StateDatabase>,
     /// Shows whether the other nodes have excluded this one.
     pub(crate) local: Arc<LocalIdentity>,
-    log: Arc<RaftLog>,
+    pub(crate) log: Arc<RaftLog>,
     transport: MemoryNode,
 }
 

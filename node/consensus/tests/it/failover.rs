@@ -1,7 +1,7 @@
 //! The replacement of a leader before Raft's timers end.
 
-use crate::cluster::{Cluster, deadline, eventually, fast_config, wait_until_all_answer};
-use portolan_consensus::{ConsensusConfig, NodeCondition, TimingProfile};
+use crate::cluster::{Cluster, TIMEOUT, commit, deadline, eventually, fast_config, wait_until_all_answer};
+use portolan_consensus::{ConsensusConfig, Freshness, NodeCondition, ReadBarrierError, TimingProfile};
 use portolan_meta::command::{Command, MembershipCommand};
 use portolan_meta::id::NodeId;
 use portolan_meta::row::VoterSettingsRow;
@@ -99,5 +99,29 @@ async fn a_leader_that_cannot_write_hands_over_only_to_a_voter_that_can() {
 
     set_writable(&cluster, 1, true).await;
     eventually("the preferred node leads again", || async { cluster.leader().await == 1 }).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_raft_has_failed_ends_its_waits_and_fails_its_pings() {
+    let cluster = start().await;
+    let leader = cluster.leader().await;
+    let follower = leader % 3 + 1;
+    let consensus = &cluster.node(leader).consensus;
+    let late = deadline() + TIMEOUT;
+
+    // A closed log refuses the next append, as a failing disk does.
+    cluster.node(leader).log.close();
+    let read = async {
+        consensus.propose(commit(leader, 1), late).await.expect_err("the log is closed");
+        consensus.view(Freshness::Linearizable { deadline: late }).await
+    };
+    let waits = futures::future::join(consensus.wait_applied(u64::MAX, late), read);
+    let (is_applied, view) = tokio::time::timeout(TIMEOUT, waits).await.expect("the node still waits");
+    assert!(!is_applied);
+    assert!(matches!(view, Err(ReadBarrierError::Stopped)));
+
+    assert!(cluster.node(follower).peers.ping(NodeId(leader), TIMEOUT).await.is_err());
+    cluster.put(follower, 2).await;
     cluster.stop().await;
 }

@@ -217,7 +217,7 @@ impl StateReader {
         let confirmed = if may_be_stale { self.try_linearizable().await } else { self.linearizable().await };
         match confirmed {
             Ok(view) => Ok(FreshView { view, stale: None, by_bound: false }),
-            Err(RegistryError::NotConfirmed) if may_be_stale => {
+            Err(RegistryError::NotConfirmed | RegistryError::Stopping) if may_be_stale => {
                 let view = self.local();
                 let stale = Some(self.stale(&view)?);
                 Ok(FreshView { view, stale, by_bound: false })
