@@ -20,7 +20,7 @@ const WITHIN: Duration = Duration::from_secs(60);
 const HEALTHY: usize = 0;
 const SICK: usize = 1;
 
-/// A region with two nodes, of which [`SICK`] has a small disk.
+/// A region in which the node [`SICK`] has a small disk.
 struct Region {
     // The order of the fields matters: the nodes stop before the disk is unmounted.
     cluster: Cluster,
@@ -30,9 +30,13 @@ struct Region {
 
 impl Region {
     async fn with_free_bytes(free: usize) -> Result<Self> {
+        Self::start(2, free).await
+    }
+
+    async fn start(nodes_per_region: usize, free: usize) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let disk = Tmpfs::mount_at(&folder.path().join("eu-2"), 256).await?;
-        let mut options = Options { regions: vec!["eu"], nodes_per_region: 2, ..Options::patient() };
+        let mut options = Options { regions: vec!["eu"], nodes_per_region, ..Options::patient() };
         options.folder = Some(folder.path().to_owned());
         options.environment.push(("PORTOLAN_STORAGE_RESERVE_BYTES", RESERVE.to_string()));
         let cluster = Cluster::start(options).await?;
@@ -124,17 +128,27 @@ async fn a_node_that_refuses_a_layer_fails_its_write_check_until_it_has_space() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_free_inodes_keeps_following_the_log() -> Result<()> {
-    if !tool::root_or_skip("a_node_without_free_inodes_keeps_following_the_log") {
+async fn a_leader_without_free_inodes_hands_over_and_follows_the_log() -> Result<()> {
+    if !tool::root_or_skip("a_leader_without_free_inodes_hands_over_and_follows_the_log") {
         return Ok(());
     }
-    let region = Region::with_free_bytes(2 * RESERVE).await?;
-    let (cluster, disk) = (&region.cluster, region.disk.path());
+    // Of two nodes, only the first would vote.
+    let region = Region::start(3, 2 * RESERVE).await?;
+    let cluster = &region.cluster;
+    let disk = region.disk.path();
+    cluster.command(HEALTHY, &["cluster", "transfer-leader", "eu-2"]).await?;
     let is_reserved = async || fs::metadata(disk.join("spare/inodes/63")).map_err(|error| error.to_string());
     wait::until("the reserve of inodes", WITHIN, is_reserved).await?;
     limit_inodes(disk, 2_000).await?;
     while fs::write(disk.join(rand::random::<u64>().to_string()), "").is_ok() {}
     wait_status(cluster, "/summary", "pushes fail at eu-2").await?;
+    wait_failing(cluster, "/readyz/fresh").await?;
+    wait::until("another node to lead", WITHIN, async || match cluster.leader().await {
+        Ok(leader) if leader != SICK => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await?;
+
     let is_released = async || if is_reserved().await.is_err() { Ok(()) } else { Err("none is free".to_owned()) };
     wait::until("the release of inodes", WITHIN, is_released).await?;
     // So many bytes make RocksDB create its next files.

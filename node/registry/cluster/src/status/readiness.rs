@@ -207,6 +207,11 @@ impl ReadinessCheck {
     pub fn for_current_tags(&self) -> Result<Readiness, RegistryError> {
         let mut readiness = self.for_pulls()?;
         readiness.reasons.extend(self.staleness());
+
+        // Raft stops as soon as RocksDB cannot create a file. The reads that wait for it at that moment fail, and clients
+        // do not repeat a `HEAD`.
+        let inode_fault = self.write_fault().filter(|fault| *fault == WriteFault::NoInodes);
+        readiness.reasons.extend(inode_fault.map(|fault| fault.to_string()));
         Ok(readiness)
     }
 }
