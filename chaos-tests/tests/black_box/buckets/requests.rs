@@ -174,15 +174,16 @@ async fn a_large_blob_is_written_in_parts_and_read_in_ranges() -> Result<()> {
 async fn a_cold_pull_costs_one_request_for_each_segment_and_one_for_the_table() -> Result<()> {
     let Some(minio) = Minio::start_or_skip("the requests of cold pulls").await? else { return Ok(()) };
     let mut cluster = start(&minio, counting_options(2)).await?;
-    let (small, large) = (LargeBlob::new(1, 48), LargeBlob::new(2, 128));
+    let small = LargeBlob::new(1, 48);
+    let large = LargeBlob::new(2, 128);
     for blob in [small, large] {
         blob.push(&cluster.nodes()[0], REPO).await?;
     }
-    for (blob, pattern, most) in [
+    for (blob, pattern, expected) in [
         (small, PullPattern::Whole, 7),
         (large, PullPattern::Whole, 17),
-        (large, PullPattern::Containerd, 20),
-        (large, PullPattern::Ollama, 20),
+        (large, PullPattern::Containerd, 17),
+        (large, PullPattern::Ollama, 17),
     ] {
         // One of them is the relay.
         for node in 0..2 {
@@ -192,7 +193,7 @@ async fn a_cold_pull_costs_one_request_for_each_segment_and_one_for_the_table() 
             blob.pull_as(pattern, &cluster.nodes()[node].registry, REPO).await?;
             let reads = take_counts(&minio).reads;
             eprintln!("{} MiB, {pattern:?}, node {node}: {reads} reads", blob.size() / MIB);
-            assert!((most - 4..=most).contains(&reads), "{pattern:?}: {reads} reads");
+            assert_eq!(reads, expected, "{pattern:?}");
         }
     }
     Ok(())

@@ -260,6 +260,12 @@ impl Opener {
         let needs_transfer = is_long && known.can_store && !known.is_relay;
         let join = || self.fetches.join(*digest, known.size, known.generation, FetchReason::LongRange).ok().flatten();
         let whole = needs_transfer.then(join).flatten();
+        if let Some(whole) = &whole {
+            // If the range reached the relay before that transfer, the relay would fetch it in many short requests. If
+            // the transfer fails, the range finds its own sources.
+            let _ = wait_for_start(whole.progress()).await;
+        }
+
         let reader = self.ranges.read(*digest, known.size, range.clone(), transfer, whole).await?;
         let Some(reader) = reader else { return Ok(None) };
         Ok(Some(OpenedBlob::read(known.size, range, reader.source(), reader)))
