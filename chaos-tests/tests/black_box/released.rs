@@ -7,6 +7,7 @@ mod archive;
 pub(crate) mod capabilities;
 mod description;
 pub(crate) mod fixture;
+mod fleet;
 mod joined;
 mod recording;
 pub(crate) mod world;
@@ -212,5 +213,6 @@ async fn record() -> Result<()> {
     let folder = std::env::var_os("PORTOLAN_RELEASED_FOLDER").ok_or("PORTOLAN_RELEASED_FOLDER is not set")?;
     fixture::record(Path::new(&folder)).await?;
     joined::record(Path::new(&folder)).await?;
-    capabilities::record(Path::new(&folder)).await
+    capabilities::record(Path::new(&folder)).await?;
+    fleet::record(Path::new(&folder)).await
 }

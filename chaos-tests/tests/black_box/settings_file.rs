@@ -1,7 +1,7 @@
 //! `portolan settings` with real clusters.
 
 mod proxy;
-mod round_trip;
+pub(crate) mod round_trip;
 
 use crate::operator_cli::{self, CommandOutput, program};
 use crate::scanning::fixtures::push;
@@ -15,9 +15,9 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 /// A cluster, and the folder in which its commands run.
-struct ManagedCluster {
-    cluster: Cluster,
-    files: TempDir,
+pub(crate) struct ManagedCluster {
+    pub(crate) cluster: Cluster,
+    pub(crate) files: TempDir,
 }
 
 impl ManagedCluster {
@@ -26,11 +26,11 @@ impl ManagedCluster {
         Ok(Self { cluster, files: TempDir::new()? })
     }
 
-    fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.cluster.nodes()[0].registry
     }
 
-    fn save(&self, name: &str, text: &str) -> Result<()> {
+    pub(crate) fn save(&self, name: &str, text: &str) -> Result<()> {
         Ok(std::fs::write(self.files.path().join(name), text)?)
     }
 
@@ -49,7 +49,7 @@ impl ManagedCluster {
         Ok(output)
     }
 
-    async fn run(&self, line: &str) -> Result<String> {
+    pub(crate) async fn run(&self, line: &str) -> Result<String> {
         self.output(line).await?.success_output().map_err(|error| format!("{line}: {error}").into())
     }
 
@@ -58,6 +58,10 @@ impl ManagedCluster {
         let server = proxy.listen(self.address()).await?;
         operator_cli::run(self.command(line, &server.address().to_string())).await?.success_output()?;
         Ok(proxy)
+    }
+
+    pub(crate) async fn count_writes(&self, line: &str) -> Result<usize> {
+        Ok(self.count(line).await?.writes.load(SeqCst))
     }
 
     /// Returns false if `apply` has nothing to write.

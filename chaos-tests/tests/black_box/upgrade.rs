@@ -14,7 +14,7 @@ mod load;
 use crate::operator_cli::{finish_upgrade, portolan};
 use crate::released::administration::{Round, add_admin};
 use crate::released::capabilities::RecordedCluster;
-use crate::released::fixture::RELEASED;
+use crate::released::fixture::{LATEST, RELEASED};
 use crate::released::world;
 use leaders::change_leaders;
 use load::Load;
@@ -71,7 +71,7 @@ async fn a_cluster_is_upgraded_and_downgraded_node_by_node_under_load() -> Resul
 /// The operator keeps the command line of the release, and changes accounts and rules after each step.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joined_cluster_returns_to_the_latest_release_until_the_upgrade_is_finished() -> Result<()> {
-    let Some(released) = binary_or_skip(RELEASED[RELEASED.len() - 1]) else { return Ok(()) };
+    let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
     let options = || Options {
         program: Some(released.clone()),
         nodes_per_region: 1,
@@ -87,7 +87,8 @@ async fn a_joined_cluster_returns_to_the_latest_release_until_the_upgrade_is_fin
 
     // The release would apply its own rules to the state of a later backup.
     let folder = tempfile::tempdir()?;
-    let (target, node) = (folder.path().join("backup").display().to_string(), &cluster.nodes()[0]);
+    let target = folder.path().join("backup").display().to_string();
+    let node = &cluster.nodes()[0];
     let token = node.data.join("admin.token").display().to_string();
     portolan(&["backup", &target, "--same-disk", "--server", &node.registry, "--token-file", &token])
         .await?
@@ -101,9 +102,8 @@ async fn a_joined_cluster_returns_to_the_latest_release_until_the_upgrade_is_fin
 /// Both versions read and write the same encrypted files and objects, and send the same webhook.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_with_a_bucket_and_encryption_returns_to_the_latest_release() -> Result<()> {
-    let commit = RELEASED[RELEASED.len() - 1];
-    let Some(released) = binary_or_skip(commit) else { return Ok(()) };
-    let mut recorded = RecordedCluster::start(commit, Some(released.clone())).await?;
+    let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
+    let mut recorded = RecordedCluster::start(LATEST, Some(released.clone())).await?;
     recorded.check_reports().await?;
     let steps = [Version::Current, Version::Released, Version::Current].map(|to| [0, 1, 2].map(|node| (node, to)));
     upgrade(&mut recorded.cluster, &released, steps.as_flattened()).await?;
@@ -115,7 +115,7 @@ async fn a_cluster_with_a_bucket_and_encryption_returns_to_the_latest_release() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mixed_cluster_elects_leaders_and_transfers_the_leadership_in_both_directions() -> Result<()> {
-    let Some(released) = binary_or_skip(RELEASED[RELEASED.len() - 1]) else { return Ok(()) };
+    let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
     // A node of the release refuses reads that an election delays for longer than this.
     let environment = vec![(PATIENT.0, "15000".to_owned())];
     let mut cluster = Cluster::start(Options { program: Some(released), environment, ..Options::default() }).await?;
@@ -132,10 +132,23 @@ async fn a_mixed_cluster_elects_leaders_and_transfers_the_leadership_in_both_dir
     Ok(())
 }
 
-/// The release knows no mirrors, so the copies follow the upload, whichever version has received it.
+/// Version 0.3 knows no mirrors, so the copies follow the upload, whichever version has received it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mixed_cluster_copies_large_layers_after_their_upload() -> Result<()> {
-    let Some(released) = binary_or_skip(RELEASED[RELEASED.len() - 1]) else { return Ok(()) };
+    let Some(released) = binary_or_skip("6d68b630") else { return Ok(()) };
+    assert!(push_large_layers(released).await? < 1.0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mixed_cluster_mirrors_large_layers_with_the_latest_release() -> Result<()> {
+    let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
+    assert!(push_large_layers(released).await? >= 1.0);
+    Ok(())
+}
+
+/// Pushes a layer at each version of a mixed cluster, and pulls it at the other. Returns the mirrors of the current one.
+async fn push_large_layers(released: PathBuf) -> Result<f64> {
     let mut cluster = Cluster::start(Options { program: Some(released), ..Options::patient() }).await?;
     cluster.command(0, &["repo", "set", "models", "--ack-regions", "3", "--ack-copies", "1"]).await?;
     cluster.terminate(0).await?;
@@ -143,13 +156,14 @@ async fn a_mixed_cluster_copies_large_layers_after_their_upload() -> Result<()> 
     cluster.restart(0)?;
     cluster.wait_writable(0).await?;
     for (from, to) in [(0, 1), (1, 0)] {
-        let (tag, image) = (format!("v{from}"), Image::seeded(from as u64, &[20 << 20]));
+        let tag = format!("v{from}");
+        let image = Image::seeded(from as u64, &[20 << 20]);
         cluster.registry(from).push("models/a", &tag, &image).await?;
         cluster.registry(to).pull_and_compare("models/a", &tag, &image).await?;
     }
-    assert!(cluster.metrics(0).await?.sum("portolan_upload_mirrors_total") < 1.0);
+    let mirrors = cluster.metrics(0).await?.sum("portolan_upload_mirrors_total");
     cluster.stop().await?;
-    Ok(())
+    Ok(mirrors)
 }
 
 /// Makes the steps under load, and finishes the upgrade. A step names a node by its position in a random order.

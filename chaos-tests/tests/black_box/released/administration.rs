@@ -90,6 +90,14 @@ const COMMANDS: &[&str] = &[
     "image verify TEAM/prod/app:v1",
     "image quarantined TEAM",
     "scan exception ls TEAM",
+    // From 0.4 on.
+    "gate set TEAM/prod --merge --enforce",
+    "signer set TEAM release --merge",
+    "webhook set TEAM ci --merge --tags v*,stable",
+    "image promote TEAM/app:v1 TEAM/spare:first TEAM/app:v1 TEAM/spare:second",
+    "tag rm TEAM/spare:first --yes",
+    "image purge TEAM/spare:second --reason token --dry-run",
+    "image rm TEAM/spare:second --yes",
 ];
 const PROVIDER_SECRET: &str = "the secret of a recorded provider";
 
@@ -167,6 +175,6 @@ impl Round {
 }
 
 /// Each image has its own blobs, so that a purge removes them.
-fn seed_of(image: &str) -> u64 {
+pub(super) fn seed_of(image: &str) -> u64 {
     image.bytes().fold(0, |seed, byte| seed.wrapping_mul(131).wrapping_add(byte.into()))
 }

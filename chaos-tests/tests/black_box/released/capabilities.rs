@@ -1,13 +1,14 @@
 //! The data of a released cluster with upstreams, webhooks, gates, scans, usage counts, a bucket and encryption.
 
 mod recording;
-mod scene;
+pub(super) mod scene;
 
 pub(super) use recording::record;
 
 use super::archive;
 use super::fixture::{RELEASED, WITHIN, folder};
 use super::joined::check_answers;
+use super::recording::check_calls;
 use crate::operator_cli::finish_upgrade;
 use crate::scanning::fixtures::{assert_fails, run};
 use portolan_test_kit::cluster::{Cluster, KEY_FILE, Machines, Options};
@@ -110,11 +111,7 @@ impl RecordedCluster {
     /// The commands of the recording print all their fields, and this version continues in the target of the backup.
     async fn check_commands(&self) -> Result<()> {
         let calls = scene::run_commands(&self.cluster, self.root.path()).await?;
-        for released in &self.fixture.calls {
-            let call = calls.iter().find(|call| call.line == released.line).ok_or("a recorded command is missing")?;
-            released.check(call).map_err(|error| format!("portolan {}: {error}", released.line))?;
-        }
-        Ok(())
+        check_calls(&self.fixture.calls, &calls)
     }
 }
 

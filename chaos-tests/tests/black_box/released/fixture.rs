@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 /// Commits of all released versions with recorded files, oldest first.
-pub(crate) const RELEASED: [&str; 3] = ["e2c0929", "c9531511", "6d68b630"];
+pub(crate) const RELEASED: [&str; 4] = ["e2c0929", "c9531511", "6d68b630", "2084bf5c"];
+pub(crate) const LATEST: &str = RELEASED[RELEASED.len() - 1];
 
 pub(super) const WITHIN: Duration = Duration::from_secs(60);
 /// Enough for a few pushes, so that the data folders have snapshots and a log that begins after them.

@@ -2,7 +2,7 @@
 
 use super::administration::{Round, add_admin, admin};
 use super::fixture::{RELEASED, WITHIN, folder};
-use super::recording::{RecordedCommand, RecordedResponse};
+use super::recording::{RecordedCommand, RecordedResponse, check_calls};
 use super::{archive, world};
 use crate::operator_cli::{CommandOutput, finish_upgrade, portolan, program};
 use portolan_oci::Digest;
@@ -110,10 +110,7 @@ async fn a_joined_cluster_keeps_its_accounts_rules_trash_and_audit_log() -> Resu
         fixture.check(&cluster).await?;
         check_trash(&cluster).await?;
         let calls = Round::run(&cluster, 0, "later").await?.calls();
-        for released in &fixture.calls {
-            let call = calls.iter().find(|call| call.line == released.line).ok_or("a recorded command is missing")?;
-            released.check(call).map_err(|error| format!("portolan {}: {error}", released.line))?;
-        }
+        check_calls(&fixture.calls, &calls)?;
         // The released CA signs the certificate of a new node.
         cluster.join(&[REGIONS[1]]).await?;
         // This version continues in the target of the released one.

@@ -6,6 +6,7 @@ use portolan_oci::Digest;
 use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::Cluster;
+use portolan_test_kit::image::Image;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -67,6 +68,12 @@ impl RecordedResponse {
     }
 }
 
+/// The paths that a pull of an image requests.
+pub(super) fn paths_of(repo: &str, tag: &str, image: &Image) -> Vec<String> {
+    let blobs = image.blobs().map(|blob| format!("/v2/{repo}/blobs/{}", blob.digest));
+    blobs.chain([format!("/v2/{repo}/manifests/{tag}")]).collect()
+}
+
 /// Whether a later JSON value contains all values of this one. It may have more fields.
 fn is_subset(value: &Value, later: &Value) -> bool {
     match (value, later) {
@@ -122,6 +129,15 @@ impl RecordedCommand {
         }
         Err(format!("exit code {:?} instead of {:?}, and without the fields {missing:?}", later.exit, self.exit))
     }
+}
+
+/// Checks each recorded command against the later run of the same line.
+pub(super) fn check_calls(recorded: &[RecordedCommand], later: &[RecordedCommand]) -> Result<()> {
+    for released in recorded {
+        let call = later.iter().find(|call| call.line == released.line).ok_or("a recorded command is missing")?;
+        released.check(call).map_err(|error| format!("portolan {}: {error}", released.line))?;
+    }
+    Ok(())
 }
 
 #[test]

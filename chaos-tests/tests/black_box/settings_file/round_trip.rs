@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-const COMMANDS: &str = include_str!("commands.txt");
+pub(crate) const COMMANDS: &str = include_str!("commands.txt");
 const VALIDATOR: &str = "import json, jsonschema, tomllib
 jsonschema.validate(tomllib.load(open('file', 'rb')), json.load(open('schema')))";
 /// The generator of P-256 as a key.
@@ -21,6 +21,12 @@ const KEYS: &str = r#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "one", "alg
 
 async fn prepare(other: &str) -> Result<ManagedCluster> {
     let managed = ManagedCluster::start().await?;
+    add_inputs(&managed, other).await?;
+    Ok(managed)
+}
+
+/// Creates the user and the files that [`COMMANDS`] name.
+pub(crate) async fn add_inputs(managed: &ManagedCluster, other: &str) -> Result<()> {
     managed.run("user add alice").await?;
     for name in ["client_secret", "bind_password", "credentials", "headers"] {
         managed.save(name, "name:s3cret\n")?;
@@ -31,12 +37,11 @@ async fn prepare(other: &str) -> Result<ManagedCluster> {
     managed.save("keys", KEYS)?;
     managed.save("ca", &NotationKey::authority("root").self_signed().certificate().pem())?;
     managed.save("key", &CosignKey::generate().public())?;
-    managed.save("root", &SigstoreInstance::new("own").trusted_root())?;
-    Ok(managed)
+    managed.save("root", &SigstoreInstance::new("own").trusted_root())
 }
 
 /// Each secret comes from the file with the name of its key. The providers do not exist.
-fn for_empty_cluster(export: &str) -> String {
+pub(crate) fn for_empty_cluster(export: &str) -> String {
     let lines = export.lines().map(|line| match line.strip_suffix(" = { stored = true }") {
         Some(key) => format!("{key} = {{ file = '{key}' }}\n"),
         None if line.starts_with("[providers.") => format!("{line}\nunchecked = true\n"),

@@ -6,7 +6,7 @@ use std::path::Path;
 use toml::Value;
 
 /// Files of each released version. Together they have every key of that version.
-const RELEASED: [[(&str, &str); 3]; 3] = [
+const RELEASED: [[(&str, &str); 3]; 4] = [
     [
         ("e2c0929/every-key.toml", include_str!("../../../../chaos-tests/released/e2c0929/config/every-key.toml")),
         ("e2c0929/readme.toml", include_str!("../../../../chaos-tests/released/e2c0929/config/readme.toml")),
@@ -21,6 +21,11 @@ const RELEASED: [[(&str, &str); 3]; 3] = [
         ("6d68b630/every-key.toml", include_str!("../../../../chaos-tests/released/6d68b630/config/every-key.toml")),
         ("6d68b630/joining.toml", include_str!("../../../../chaos-tests/released/6d68b630/config/joining.toml")),
         ("6d68b630/init.toml", include_str!("../../../../chaos-tests/released/6d68b630/config/init.toml")),
+    ],
+    [
+        ("2084bf5c/every-key.toml", include_str!("../../../../chaos-tests/released/2084bf5c/config/every-key.toml")),
+        ("2084bf5c/joining.toml", include_str!("../../../../chaos-tests/released/2084bf5c/config/joining.toml")),
+        ("2084bf5c/init.toml", include_str!("../../../../chaos-tests/released/2084bf5c/config/init.toml")),
     ],
 ];
 

@@ -16,17 +16,18 @@ use portolan_meta::row::{
     self, BandwidthRow, BlobRow, ChildKind, ClusterRow, DedupeRow, LocationRow, ManifestRow, NodeRow, PinRow,
     ReclaimRow, ReferrerRow, RepoRow, StagedRow, StoreRow, TagHistoryRow, TagRow,
 };
-use portolan_meta::{events, gate, key, keyring, lease, scan, stats, storage, upstream, webhook};
+use portolan_meta::{events, gate, key, keyring, lease, scan, site, stats, storage, upstream, webhook};
 use portolan_oci::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One file for each released version, with what it adds to the earlier ones.
-const RELEASED: [&str; 3] = [
+const RELEASED: [&str; 4] = [
     include_str!("../../../../chaos-tests/released/e2c0929/stored.txt"),
     include_str!("../../../../chaos-tests/released/c9531511/stored.txt"),
     include_str!("../../../../chaos-tests/released/6d68b630/stored.txt"),
+    include_str!("../../../../chaos-tests/released/2084bf5c/stored.txt"),
 ];
 
 /// Decodes a value and encodes it again.
@@ -118,6 +119,15 @@ const TYPES: &[(&str, Rewrite)] = &[
     ("SizeHistory", rewrite::<stats::SizeHistory>),
     ("UpstreamRow", rewrite::<upstream::UpstreamRow>),
     ("WebhookRow", rewrite::<webhook::WebhookRow>),
+    ("FinishedMigrations", rewrite::<Vec<upstream::FinishedMigration>>),
+    ("FollowProgress", rewrite::<site::FollowProgress>),
+    ("NodeIds", rewrite::<Vec<NodeId>>),
+    ("OwnerRow", rewrite::<storage::OwnerRow>),
+    ("PrefixRevisions", rewrite::<site::PrefixRevisions>),
+    ("PulledImage", rewrite::<site::PulledImage>),
+    ("PurgedRow", rewrite::<site::PurgedRow>),
+    ("Revision", rewrite::<site::Revision>),
+    ("SiteRow", rewrite::<site::SiteRow>),
 ];
 
 fn rewrite<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -269,6 +279,29 @@ fn keys_of_level_3() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
+/// The same for the keys of level 4.
+fn keys_of_level_4() -> Vec<(&'static str, Vec<u8>)> {
+    let name = "team/app".parse().unwrap();
+    let tag = "v1".parse().unwrap();
+    let prefix = RepoPrefix::parse("team").unwrap();
+    let digest = Digest::sha256_of(b"a");
+    vec![
+        ("unwritable", key::UNWRITABLE.to_vec()),
+        ("site.count", site::COUNT.to_vec()),
+        ("site.lineage", site::LINEAGE.to_vec()),
+        ("site.revisions", site::revisions_key(&prefix)),
+        ("site.move", site::move_key(&name, &tag)),
+        ("site.purged", site::purged_key(&name, &digest)),
+        ("site.report", site::report_key(&site::SiteName { principal: PrincipalId(7), prefix: prefix.clone() })),
+        ("site.progress", site::progress_key(&prefix)),
+        ("site.pulled", site::pulled_key(&prefix, &site::PulledImage { repo: name, digest })),
+        ("storage.owner", storage::owner_key("eu", "s3://bucket/prefix")),
+        ("upstream.finished", upstream::FINISHED.to_vec()),
+        ("upstream.local", upstream::local_key(RepoId(5), &tag)),
+        ("upstream.scope", upstream::scope_key(&prefix, "app:v*")),
+    ]
+}
+
 /// The lines of a file, each as type and bytes.
 fn lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
     file.lines().filter(|line| !line.starts_with('#')).map(|line| line.split_once(' ').unwrap())
@@ -322,11 +355,11 @@ fn later_fields_of_released_types_are_encoded_only_with_a_value() {
 
 #[test]
 fn keys_and_column_families_match_released_versions() {
-    let keys = [keys(), keys_of_level_2(), keys_of_level_3()].concat();
-    for file in RELEASED {
+    let keys = [keys(), keys_of_level_2(), keys_of_level_3(), keys_of_level_4()];
+    for (file, keys) in RELEASED.into_iter().zip(keys) {
         let released: Vec<_> =
             lines(file).filter_map(|(name, text)| Some((name.strip_prefix("key.")?, text))).collect();
-        assert!(released.len() >= 25, "the file has only {} keys", released.len());
+        assert_eq!(released.len(), keys.len(), "each key of a level has a line in its file");
         for (name, text) in released {
             let (_, key) =
                 keys.iter().find(|(known, _)| *known == name).unwrap_or_else(|| panic!("unknown key {name}"));

@@ -6,7 +6,7 @@ use super::scene::{
 };
 use crate::released::archive;
 use crate::released::fixture::WITHIN;
-use crate::released::recording::{RecordedCommand, RecordedResponse};
+use crate::released::recording::{RecordedCommand, RecordedResponse, paths_of};
 use crate::s3::BucketServer;
 use crate::scanning::fixtures::{self as scans, debian, push, run, wait_for};
 use portolan_chaos_tests::release_content::attach;
@@ -94,11 +94,6 @@ async fn ask(cluster: &Cluster, paths: impl IntoIterator<Item = String>) -> Resu
         answers.push(RecordedResponse::ask(&cluster.registry(0), &path).await?.without(&CHANGING));
     }
     Ok(answers)
-}
-
-fn paths_of(repo: &str, tag: &str, image: &Image) -> Vec<String> {
-    let blobs = image.blobs().map(|blob| format!("/v2/{repo}/blobs/{}", blob.digest));
-    blobs.chain([format!("/v2/{repo}/manifests/{tag}")]).collect()
 }
 
 fn file_with(text: &str) -> Result<NamedTempFile> {

@@ -24,7 +24,7 @@ pub(super) const RECEIVER_LOGIN: &str = "Bearer recorded";
 /// The state names these addresses, so they are the same in each run. Only these tests use their IP address.
 pub(super) const BUCKET_ADDRESS: &str = "127.3.0.1:9000";
 pub(super) const RECEIVER_ADDRESS: &str = "127.3.0.1:9001";
-pub(super) const ORIGIN_ADDRESS: &str = "127.3.0.1:9002";
+pub(crate) const ORIGIN_ADDRESS: &str = "127.3.0.1:9002";
 
 /// Commands that work on the finished recording. ROOT stands for its folder.
 const COMMANDS: [&str; 15] = [
@@ -53,8 +53,8 @@ pub(super) struct Servers {
 }
 
 /// The registry behind the cache.
-pub(super) struct Origin {
-    pub(super) cluster: Cluster,
+pub(crate) struct Origin {
+    pub(crate) cluster: Cluster,
     _proxy: Proxy,
 }
 
@@ -72,14 +72,14 @@ impl Servers {
 }
 
 impl Origin {
-    pub(super) async fn start() -> Result<Self> {
+    pub(crate) async fn start() -> Result<Self> {
         let cluster = Cluster::start(Options { regions: vec!["origin"], ..Options::patient() }).await?;
         let proxy = forward(ORIGIN_ADDRESS, &cluster.nodes()[0].registry).await?;
         Ok(Self { cluster, _proxy: proxy })
     }
 }
 
-async fn forward(fixed: &str, target: &str) -> Result<Proxy> {
+pub(crate) async fn forward(fixed: &str, target: &str) -> Result<Proxy> {
     let proxy = Proxy::bind(fixed.parse()?, target.parse()?, Faults::default()).await;
     Ok(proxy.map_err(|error| format!("cannot listen at {fixed}: {error}"))?)
 }
