@@ -3,7 +3,7 @@
 //! During a rolling upgrade, nodes of two versions apply the same log and must hold the same state. So apply depends on
 //! the level, never on the binary: a command, row, limit or placement rule that the previous version does not know
 //! requires the level that introduces it. The leader raises the level when all members support it. After that, older
-//! versions are refused. Levels 1 to 3 are released, so their rules never change: new rules belong to level 4.
+//! versions are refused. Levels 1 to 4 are released, so their rules never change: new rules belong to level 5.
 //!
 //! | level | introduces |
 //! |---|---|
@@ -41,6 +41,7 @@
 //! | 4 | webhooks keep rejected events: [`crate::webhook::RejectedEvents`] |
 //! | 4 | hubs and their sites: [`mod@crate::site`] |
 //! | 4 | each removal from the trash continues a purge: [`crate::deletion::is_being_purged`] |
+//! | 5 | the rules of version 0.5, which are those of level 4 so far |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -54,7 +55,7 @@ use crate::view::{View, ViewError};
 pub const RELEASED: u32 = 1;
 
 /// The highest level that this software supports. It also supports all earlier ones.
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 5;
 
 /// Introduces [`crate::row::RetentionRule::WholeImages`].
 pub const WHOLE_IMAGES: u32 = 3;
