@@ -5,6 +5,7 @@ mod downloads;
 mod failures;
 mod following;
 mod reports;
+mod versions;
 
 use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;

@@ -14,7 +14,7 @@ const DELTA: &str = "application/vnd.portolan.delta.v1";
 
 impl Fleet {
     /// Returns the bytes on the link per byte of the layer.
-    async fn cost_of(&self, tag: &str, image: &Image) -> Result<f64> {
+    pub(super) async fn cost_of(&self, tag: &str, image: &Image) -> Result<f64> {
         let before = self.site.link.forwarded();
         self.admin.push(APP, tag, image).await?;
         self.site.wait_equal(&self.admin, APP).await?;
