@@ -67,6 +67,7 @@ need_black_box_programs() {
     need busybox busybox-static
     need skopeo skopeo
     need "/usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime
+    need "/usr/lib/*/libeatmydata.so" libeatmydata1
     need curl curl
     need strace strace
     need haproxy haproxy

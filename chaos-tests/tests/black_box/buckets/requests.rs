@@ -11,6 +11,7 @@ use portolan_test_kit::data_folder::blob_files;
 use portolan_test_kit::image::{Image, MANIFEST};
 use portolan_test_kit::large_blob::{LargeBlob, PullOutcome, PullPattern};
 use portolan_test_kit::plain_http::http_client;
+use portolan_test_kit::sickness::{self, StalledSyncs};
 use portolan_test_kit::tool::{self, Home};
 use portolan_test_kit::{Result, layout, process, wait};
 use reqwest::{Method, StatusCode};
@@ -30,6 +31,8 @@ pub(crate) fn counting_options(nodes: usize) -> Options {
         ("PORTOLAN_CLUSTER_SUSPECT_PHI", "1000.0"),
         ("PORTOLAN_REPLICATION_OPEN_TIMEOUT_MS", "30000"),
         ("PORTOLAN_REPLICATION_RECLAIM_MS", "500"),
+        // On a busy machine, a sync can take so long that no node may be the relay. This library skips all syncs.
+        ("LD_PRELOAD", "libeatmydata.so"),
         // A larger cache keeps gigabytes of its disk free, which a small disk lacks.
         ("PORTOLAN_STORAGE_CACHE_BYTES", "536870912"),
     ];
@@ -167,6 +170,40 @@ async fn a_large_blob_is_written_in_parts_and_read_in_ranges() -> Result<()> {
         check_range(&cluster, node, &blob, blob.size() - 1_000..blob.size()).await?;
         check_range(&cluster, node, &blob, 32 * MIB - 7..32 * MIB + 7).await?;
     }
+    Ok(())
+}
+
+/// A relay has to store the blob. So after a stall of all disks, the region has no relay until the leader has committed
+/// that they work again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn just_after_a_stall_of_all_disks_each_node_reads_a_blob_at_most_once() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("a pull after a stall").await? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut options = counting_options(2);
+    // The library that stalls syncs has to come before the one that skips them.
+    options.environment = [sickness::environment(folder.path())?, options.environment].concat();
+    let mut cluster = start(&minio, options).await?;
+    let blob = LargeBlob::new(1, 100);
+    blob.push(&cluster.nodes()[0], REPO).await?;
+    empty_caches(&mut cluster).await?;
+
+    let stalls = [StalledSyncs::begin(&cluster, 0)?, StalledSyncs::begin(&cluster, 1)?];
+    for node in 0..2 {
+        wait::until("the node to notice its stall", WITHIN, async || {
+            let status = cluster.ops(node).get("/readyz/write").await.map_err(|error| error.to_string())?.status();
+            if status.is_success() { Err(status.to_string()) } else { Ok(()) }
+        })
+        .await?;
+    }
+    stalls.into_iter().try_for_each(StalledSyncs::end)?;
+    try_join_all((0..2).map(|node| cluster.wait_writable(node))).await?;
+
+    take_counts(&minio);
+    try_join_all((0..4).map(|client| pull(&cluster, client % 2, &blob))).await?;
+    let reads = take_counts(&minio).reads;
+    eprintln!("cold read after a stall: {reads} reads");
+    // Thirteen segments and the table.
+    assert!(reads <= 2 * 14, "{reads} reads");
     Ok(())
 }
 
