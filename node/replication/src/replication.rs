@@ -141,8 +141,10 @@ impl Replication {
     ) -> Arc<Self> {
         follow_settings(&blobs, &consensus);
         telemetry::describe(peers.members().iter().map(|member| member.node));
-        let (store, stop) = (StoreId::from(me.node), CancellationToken::new());
-        let (tasks, workers) = (TaskTracker::new(), WorkerSet::new(&stop));
+        let store = StoreId::from(me.node);
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
+        let workers = WorkerSet::new(&stop);
         let confirm = LocationCommitter::new(&config, store, Arc::clone(&blobs), Arc::clone(&consensus));
         let buckets = BucketClients::new(&config, &me, &consensus, blobs.keyring());
         let upkeep = BucketUpkeep::start(&config, &buckets, (&blobs, &confirm), &workers);

@@ -174,8 +174,11 @@ async fn only_the_new_master_key_restores_moments_before_its_replacement() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_option_encrypts_the_backups_of_a_plain_cluster() -> Result<()> {
-    let (key, new, root) = (MasterKeyFile::create()?, MasterKeyFile::create()?, tempfile::tempdir()?);
-    let (mut old, place) = (small_cluster().await?, Place::folder(&root.path().join("backup")));
+    let key = MasterKeyFile::create()?;
+    let new = MasterKeyFile::create()?;
+    let root = tempfile::tempdir()?;
+    let mut old = small_cluster().await?;
+    let place = Place::folder(&root.path().join("backup"));
     let image = Image::seeded(1, &[2 * CHUNK]);
     let whole_chunks = [0, CHUNK, 8 << 20].map(|size| Blob::new(vec![7; size]));
     for blob in &whole_chunks {
@@ -190,7 +193,8 @@ async fn a_key_option_encrypts_the_backups_of_a_plain_cluster() -> Result<()> {
 
     // The second round begins as after a crash in the middle of the first one.
     let own: String = serde_json::from_slice(&fs::read(place.files.join("own-key.json"))?)?;
-    let (own_file, both) = (place.files.join("keys").join(&own), format!("cat {} {}", new.path(), key.path()));
+    let own_file = place.files.join("keys").join(&own);
+    let both = format!("cat {} {}", new.path(), key.path());
     let wrapped = fs::read(&own_file)?;
     for option in ["--metadata-only", "--keep=1s"] {
         fs::write(&own_file, &wrapped)?;
