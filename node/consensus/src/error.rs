@@ -120,6 +120,9 @@ pub enum IneligibleReason {
         /// Log entries that it lacks.
         entries: u64,
     },
+    /// It may be unable to store its vote or the next log entries.
+    #[error("its disk is stalled, or has almost no space or inodes left")]
+    CannotWrite,
 }
 
 /// Why the state of another node cannot be stored on this one.

@@ -6,7 +6,7 @@ use crate::encoding::types::{ApplyReply, EncodedProposal, RaftTypes, index_of};
 use crate::quorum::early_commit::{SharedEntry, SyncedLog, is_distant};
 use crate::quorum::read_vote::to_read_vote;
 use crate::quorum::sole_replica::SoleReplica;
-use crate::reports::ping_reports::PingReports;
+use crate::reports::ping_reports::{PingReports, STALLED};
 use crate::storage::state_machine::{ApplyNotifier, StateMachine};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
@@ -22,7 +22,7 @@ use portolan_store::{RaftLog, StateDatabase};
 use portolan_trace::TraceContext;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -44,6 +44,8 @@ pub(crate) struct RaftGroup {
     pub(crate) state: Arc<StateDatabase>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) reports: Arc<PingReports>,
+    /// See [`crate::Consensus::set_short_of_space`].
+    pub(crate) is_short_of_space: AtomicBool,
     pub(crate) notifier: ApplyNotifier,
     pub(crate) sole_replica: SoleReplica,
     pub(crate) synced: SyncedLog,
@@ -129,12 +131,12 @@ impl RaftGroup {
         self.log.is_stalled() || self.state.is_stalled()
     }
 
-    /// Whether a node can write to its disk. Another node counts as writable until a ping says otherwise.
+    /// Whether a node can rely on writing its metadata. Another node counts as writable until a ping says otherwise.
     pub(crate) fn can_write(&self, node: NodeId) -> bool {
         if node == self.node {
-            return self.reports.is_writable() && !self.is_stalled();
+            return !self.is_short_of_space.load(Ordering::Relaxed) && !self.is_stalled();
         }
-        self.reports.last_reply(node).is_none_or(|seen| seen.reply.writable)
+        self.reports.last_reply(node).is_none_or(|seen| !seen.reply.failures.contains_key(STALLED))
     }
 
     pub(crate) fn leads(&self) -> bool {

@@ -41,7 +41,7 @@
 //! | 4 | webhooks keep rejected events: [`crate::webhook::RejectedEvents`] |
 //! | 4 | hubs and their sites: [`mod@crate::site`] |
 //! | 4 | each removal from the trash continues a purge: [`crate::deletion::is_being_purged`] |
-//! | 5 | the rules of version 0.5, which are those of level 4 so far |
+//! | 5 | a further reason to refuse a transfer of the leadership; the apply has the rules of level 4 |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -103,6 +103,8 @@ pub const SETTINGS_FILES: u32 = 4;
 pub const SITES: u32 = 4;
 /// Introduces purges that last although the garbage collection takes one of their steps.
 pub const RESUMED_PURGES: u32 = 4;
+/// Introduces the answer between nodes that a voter cannot become the leader because of its disk.
+pub const UNWRITABLE_SUCCESSORS: u32 = 5;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -30,6 +30,7 @@ pub(crate) async fn keep_updated(
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let ready = registry.pull_readiness().is_ok_and(|readiness| readiness.is_ready());
             consensus.set_condition(condition(registry, blobs, ready, url));
+            consensus.set_short_of_space(!consensus.is_stalled() && blobs.endangers_metadata());
         }
     };
     tokio::join!(updates, registry.watch_disk(DISK_CHECK_INTERVAL, stop));

@@ -392,6 +392,13 @@ impl Blobs {
         self.shared.health.fault(&self.shared.space)
     }
 
+    /// Whether so few bytes or inodes are free that the next write of the metadata may fail, which stops the node.
+    #[must_use]
+    pub fn endangers_metadata(&self) -> bool {
+        // A stalled disk may not report its free space.
+        self.write_fault() != Some(WriteFault::Stalled) && self.shared.space.endangers_metadata()
+    }
+
     /// Writes and syncs a small file, for [`Self::write_fault`]. Blocks for as long as the disk does; make one call at
     /// a time.
     pub fn probe_writes(&self) {

@@ -269,7 +269,7 @@ impl MembershipController {
         let better = better_leaders(candidates, continuing, self.group.node, preferred_regions);
         // A node in maintenance may have transferred the leadership just now, because it stops.
         let stopping = maintenance(view)?.map(|row| row.node);
-        // A node that cannot write would pass the leadership on again.
+        // A node that cannot write would be refused.
         Ok(self.successor(better.into_iter().filter(|(_, id)| stopping != Some(*id) && self.group.can_write(*id))))
     }
 

@@ -66,7 +66,7 @@ use state_hash::{StateHash, StateHasher};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
@@ -147,6 +147,7 @@ impl Consensus {
             state,
             peers,
             reports: Arc::new(PingReports::new()),
+            is_short_of_space: AtomicBool::new(false),
             notifier,
             sole_replica,
             synced,

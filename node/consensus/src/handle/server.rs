@@ -245,7 +245,7 @@ impl ClusterHandler for ConsensusHandler {
 
         let status = self.group.raft_status();
         let mut condition = self.reports.condition();
-        if self.group.is_stalled() {
+        if !self.group.can_write(self.group.node) {
             condition.failures.insert(STALLED.to_owned(), String::new());
         }
         if !self.members.contains(from.node) {

@@ -11,7 +11,7 @@
 use crate::encoding;
 use crate::encoding::types::{LogId, Vote};
 use crate::group::RaftGroup;
-use crate::leadership::leadership_transfer::{self, LeadershipTransferRequest};
+use crate::leadership::leadership_transfer::{self, LeadershipTransferReply, LeadershipTransferRequest};
 use crate::quorum::early_commit::is_majority;
 use futures::future::join_all;
 use openraft::Instant as _;
@@ -120,15 +120,15 @@ async fn step_down(group: &RaftGroup) {
         return;
     }
 
-    // If all disks are full, the voters would pass the leadership around, and each transfer interrupts the deletions
-    // that make room.
-    let candidate = leadership_transfer::best_candidate(group).await;
-    let Some(successor) = candidate.filter(|node| group.can_write(*node) || group.is_stalled()) else { return };
-
-    let result = leadership_transfer::transfer(group, LeadershipTransferRequest { to: Some(successor) }).await;
-    tracing::warn!(?result, "this node cannot write to its disk; tried to transfer the leadership");
-    if group.leads() {
-        sleep(Duration::from_millis(group.config.down_after_ms)).await;
+    match leadership_transfer::transfer(group, LeadershipTransferRequest { to: None }).await {
+        Ok(LeadershipTransferReply::Done(done)) => {
+            let name = group.peers.name(done.leader);
+            tracing::warn!(peer = %done.leader, name, "the disk is stalled or full; transferred the leadership");
+        }
+        result => {
+            tracing::warn!(?result, "the disk is stalled or full, but no other voter has taken over the leadership");
+            sleep(Duration::from_millis(group.config.down_after_ms)).await;
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use portolan_meta::id::NodeId;
+use portolan_meta::level::{UNWRITABLE_SUCCESSORS, level};
 use portolan_meta::membership::voter_settings;
 use portolan_meta::query;
 use portolan_meta::row::{NodeRow, VoterSettingsRow};
@@ -217,22 +218,21 @@ pub(crate) async fn transfer(
 
 /// Returns the voter with the best rank, of those that answer within a heartbeat interval, or else the first one that
 /// answers later. Of several, it is the one that lacks the fewest log entries. All are pinged at the same time, because
-/// a leader that stops cannot wait for a silent one. Voters that cannot write come last.
-pub(super) async fn best_candidate(group: &RaftGroup) -> Option<NodeId> {
+/// a leader that stops cannot wait for a silent one.
+async fn best_candidate(group: &RaftGroup) -> Option<NodeId> {
     let ranks = ranks(group);
-    let rank = |node| (!group.can_write(node), ranks.get(&node).copied());
     let others = voters(group).into_iter().filter(|node| *node != group.node);
     let checks = others.map(|node| async move { (check_eligibility(group, node).await, node) });
     let mut checks: FuturesUnordered<_> = checks.collect();
     let deadline = Instant::now() + group.config.profile.timing().heartbeat;
     let mut candidates = BTreeSet::new();
     while let Ok(Some((missing, node))) = timeout_at(deadline, checks.next()).await {
-        candidates.extend(missing.map(|missing| (rank(node), missing, node)));
+        candidates.extend(missing.map(|missing| (ranks.get(&node).copied(), missing, node)));
     }
     while candidates.is_empty()
         && let Some((missing, node)) = checks.next().await
     {
-        candidates.extend(missing.map(|missing| (rank(node), missing, node)));
+        candidates.extend(missing.map(|missing| (ranks.get(&node).copied(), missing, node)));
     }
     candidates.first().map(|(_, _, node)| *node)
 }
@@ -265,7 +265,11 @@ async fn check_eligibility(group: &RaftGroup, node: NodeId) -> Result<u64, Ineli
     })?;
     // It could not store its vote, and writes would wait for the election.
     if reply.failures.contains_key(STALLED) {
-        return Err(IneligibleReason::Behind { entries: missing_entries(group, node) });
+        // The request may come from a node of 0.4, which cannot decode the exact reason.
+        if !group.state.read(level).is_ok_and(|level| level >= UNWRITABLE_SUCCESSORS) {
+            return Err(IneligibleReason::Behind { entries: missing_entries(group, node) });
+        }
+        return Err(IneligibleReason::CannotWrite);
     }
     match wait_for_missing_entries(group, node, deadline).await {
         entries if entries > MAX_MISSING_ENTRIES => Err(IneligibleReason::Behind { entries }),

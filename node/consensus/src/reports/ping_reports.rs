@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Name of the failure in the pings of a node whose Raft log or state is stalled.
+/// Name of the failure in the pings of a node whose Raft log or state is stalled or short of space. Both cases have
+/// this name, because it also keeps a leader of 0.4 from transferring the leadership to the node.
 pub(crate) const STALLED: &str = "stalled";
 
 /// Condition of a node, which it reports in pings.
@@ -142,11 +143,6 @@ impl PingReports {
 
     pub(crate) fn condition(&self) -> NodeCondition {
         self.condition.lock().clone()
-    }
-
-    /// Whether this node can store, by the condition that it reports.
-    pub(crate) fn is_writable(&self) -> bool {
-        self.condition.lock().writable
     }
 
     pub(crate) fn set_condition(&self, condition: NodeCondition) {

@@ -1,7 +1,9 @@
 //! The replacement of a leader before Raft's timers end.
 
 use crate::cluster::{Cluster, TIMEOUT, commit, deadline, eventually, fast_config, wait_until_all_answer};
-use portolan_consensus::{ConsensusConfig, Freshness, NodeCondition, ReadBarrierError, TimingProfile};
+use portolan_consensus::{
+    ConsensusConfig, Freshness, IneligibleReason, LeadershipTransferError, ReadBarrierError, TimingProfile,
+};
 use portolan_meta::command::{Command, MembershipCommand};
 use portolan_meta::id::NodeId;
 use portolan_meta::row::VoterSettingsRow;
@@ -49,16 +51,6 @@ async fn a_single_voter_that_loses_the_leader_causes_no_election() {
     cluster.stop().await;
 }
 
-/// Changes whether a node reports that it can write, and waits until all nodes know that.
-async fn set_writable(cluster: &Cluster, id: u64, writable: bool) {
-    let seen_by = |at: u64| cluster.node(at).consensus.status().nodes[&NodeId(id)].condition.clone();
-    let own = seen_by(id).expect("a node knows its own condition");
-    cluster.node(id).consensus.set_condition(NodeCondition { writable, ..own });
-
-    let is_known = |at| seen_by(at).is_some_and(|condition| condition.writable == writable);
-    eventually("all nodes know the condition", || async { cluster.ids().all(is_known) }).await;
-}
-
 /// Fails if the leadership moves during ten rounds of pings, in which the leader reconsiders it many times.
 async fn check_no_transfer(cluster: &Cluster, leader: u64) {
     let status = || cluster.node(leader).consensus.status();
@@ -89,15 +81,17 @@ async fn a_leader_that_cannot_write_hands_over_only_to_a_voter_that_can() {
     eventually("the preferred node leads", || async { cluster.leader().await == 1 }).await;
 
     for id in [3, 2, 1] {
-        set_writable(&cluster, id, false).await;
+        cluster.node(id).consensus.set_short_of_space(true);
     }
     check_no_transfer(&cluster, 1).await;
 
-    set_writable(&cluster, 3, true).await;
+    cluster.node(3).consensus.set_short_of_space(false);
     eventually("the writable node leads", || async { cluster.leader().await == 3 }).await;
+    let refusal = cluster.node(2).consensus.transfer_leadership(Some(NodeId(1)), deadline()).await;
+    assert!(matches!(refusal, Err(LeadershipTransferError::Ineligible { why: IneligibleReason::CannotWrite, .. })));
     check_no_transfer(&cluster, 3).await;
 
-    set_writable(&cluster, 1, true).await;
+    cluster.node(1).consensus.set_short_of_space(false);
     eventually("the preferred node leads again", || async { cluster.leader().await == 1 }).await;
     cluster.stop().await;
 }

@@ -374,6 +374,7 @@ pub enum LeaderChangeError {
 const fn instead_of(why: IneligibleReason) -> &'static str {
     match why {
         IneligibleReason::NoVote => "choose a voter, or omit the node",
+        IneligibleReason::CannotWrite => "repair the disk, or choose another node",
         IneligibleReason::Silent => "restore it, or choose another node",
         IneligibleReason::Behind { .. } => "wait until it has caught up, or choose another node",
     }

@@ -12,6 +12,9 @@ const SPACE_CHECK_BYTES: u64 = 1 << 20;
 /// Number of inodes that blobs leave to the metadata. A node stops if RocksDB cannot create its next file.
 const RESERVE_INODES: u64 = 128;
 
+/// Free bytes that the databases may need at any moment for their next logs and tables.
+const METADATA_BYTES: u64 = 128 << 20;
+
 /// Time for which a refused write counts.
 const REFUSAL_KEPT: Duration = Duration::from_secs(15 * 60);
 
@@ -46,6 +49,11 @@ impl DiskSpace {
         Ok(())
     }
 
+    /// Whether the next file of a database may not fit.
+    pub(super) fn endangers_metadata(&self) -> bool {
+        files::free_space(&self.root).is_ok_and(|free| is_nearly_used_up(&free, self.reserve_bytes))
+    }
+
     /// Checks the free space each time that a growing file crosses a multiple of [`SPACE_CHECK_BYTES`].
     pub(super) fn check_step(&self, length: u64, added: u64) -> Result<(), StoreError> {
         if length.is_multiple_of(SPACE_CHECK_BYTES)
@@ -75,10 +83,30 @@ impl DiskSpace {
     }
 }
 
+/// Blobs stop at the reserve, so they alone never use half of its bytes.
+fn is_nearly_used_up(free: &files::FreeSpace, reserve_bytes: u64) -> bool {
+    free.bytes < METADATA_BYTES.min(reserve_bytes / 2) || free.inodes.is_some_and(|inodes| inodes < RESERVE_INODES)
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{DiskSpace, Mutex};
+    use super::{DiskSpace, Mutex, files, is_nearly_used_up};
+
+    #[test]
+    fn the_metadata_is_endangered_only_far_below_the_reserve_or_without_inodes() {
+        for (free_mib, inodes, reserve_mib, expected) in [
+            (900, None, 1_024, false),
+            (100, None, 1_024, true),
+            (900, Some(16), 1_024, true),
+            (5_000, Some(16), 1_024, true),
+            (60, Some(1_000), 64, false),
+            (8, Some(1_000), 64, true),
+        ] {
+            let free = files::FreeSpace { bytes: free_mib << 20, inodes };
+            assert_eq!(is_nearly_used_up(&free, reserve_mib << 20), expected, "{free_mib} MiB, {inodes:?}");
+        }
+    }
 
     #[test]
     fn a_refused_write_counts_until_there_is_room_for_it() {

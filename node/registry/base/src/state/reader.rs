@@ -231,7 +231,7 @@ impl StateReader {
     pub async fn confirm(&self) -> Result<Option<Staleness>, RegistryError> {
         match self.try_linearizable().await {
             Ok(_) => Ok(None),
-            Err(RegistryError::NotConfirmed) => Ok(Some(self.stale(&self.local())?)),
+            Err(RegistryError::NotConfirmed | RegistryError::Stopping) => Ok(Some(self.stale(&self.local())?)),
             Err(error) => Err(error),
         }
     }

@@ -210,8 +210,9 @@ impl ReadinessCheck {
 
         // Raft stops as soon as RocksDB cannot create a file. The reads that wait for it at that moment fail, and clients
         // do not repeat a `HEAD`.
-        let inode_fault = self.write_fault().filter(|fault| *fault == WriteFault::NoInodes);
-        readiness.reasons.extend(inode_fault.map(|fault| fault.to_string()));
+        if self.consensus.is_short_of_space() {
+            readiness.reasons.push("the disk has almost no space or inodes left for the metadata".to_owned());
+        }
         Ok(readiness)
     }
 }
