@@ -8,7 +8,8 @@
 # of the crate's own build, at the level of optimization of RocksDB's own makefile.
 
 # Beginnings of the paths that are compiled without optimization: features that no node uses, and code that runs only
-# while a database opens or makes a checkpoint. Remove a path if a profile of `benches/compare` has time in it.
+# while a database opens or makes a checkpoint. Remove a path if a profile of `benches/compare` has time in it, and
+# delete ~/.cache/portolan/rocksdb after each change.
 rocksdb_cold_paths=(
     'cache/(charged|clock|compressed_secondary|secondary|tiered_secondary)_cache'
     'db/(blob/|convenience|db_filesnapshot|db_info_dumper|experimental|external_sst|forward_iterator|import_column)'

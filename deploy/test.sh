@@ -7,7 +7,7 @@
 #                                  packages clients conformance
 #   deploy/test.sh format lint     only these steps; there are also unit (product and workspace), and soak for long runs
 #   deploy/test.sh setup           only installs, so that plain cargo and editors share the build of this script
-#   deploy/test.sh setup checks    only installs, also the programs of these steps
+#   deploy/test.sh setup checks    only installs, also the programs of the checks
 #
 # A skipped test fails the run, unless PORTOLAN_ALLOW_SKIP names it. Without micromamba, the checks skip two tests, and
 # say so first. chaos-tests/TESTING.md describes the steps.
@@ -28,7 +28,10 @@ optimized=(chaos faults upgrade packages clients conformance)
 full=("${default[@]}" "${checks[@]}" libraries fuzz slow "${optimized[@]}")
 steps=()
 for name in "$@"; do
-    if [ "$name" = full ]; then
+    if [ "$name" = --help ] || [ "$name" = -h ]; then
+        sed -n '2,/^set /s/^# \{0,1\}//p' deploy/test.sh
+        exit 0
+    elif [ "$name" = full ]; then
         steps+=("${full[@]}")
     elif [ "$name" = checks ]; then
         steps+=("${checks[@]}")
@@ -174,7 +177,8 @@ build_releases() {
 installed='compose|kubernetes|packages'
 
 # The crates that `portolan` consists of, without those tests in `oci` that check the sources and the scripts.
-product_tests='deps(=portolan) and not (binary_id(portolan-oci::it) and test(/^(setup|shared_build|skips|tidy)::/))'
+product_tests='deps(=portolan) and not package(/^portolan-(features|signing-fixtures|testing)$/)'
+product_tests+=' and not (binary_id(portolan-oci::it) and test(/^(setup|shared_build|skips|tidy)::/))'
 
 # The tests of a step, as a filter of the test runner.
 filter_of() {
@@ -303,12 +307,15 @@ print_summary() {
     printf '%-17s %5ds\n' total "$SECONDS"
 }
 
-set_up
 if wants setup; then
-    echo "Ready: cargo build, cargo test, cargo clippy and editors use $CARGO_TARGET_DIR."
-    exit 0
+    missing_report="$(mktemp -t portolan-setup.XXXXXX)"
+    trap 'rm -f "$missing_report"' EXIT
+    set_up
+    finish_setup
+    exit
 fi
 
+set_up
 logs="$(mktemp -d -t portolan-test.XXXXXX)"
 touch "$logs/started"
 # Ctrl-C does not reach programs that the script runs in the background.

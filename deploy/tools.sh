@@ -18,6 +18,25 @@
 # If a program cannot be installed, its tests or measurements are skipped. The summary says so, and a skipped test
 # fails the run, unless announce_skips has allowed it.
 
+# report_missing MESSAGE: warns about a program that is not installed. Some installations run in subshells, so the
+# summary of the setup gets the messages through the file $missing_report.
+report_missing() {
+    echo "$1" | tee -a "${missing_report:-/dev/null}" >&2
+}
+
+# finish_setup: repeats those warnings, and fails unless they concern only skips that announce_skips has allowed.
+finish_setup() {
+    local missing
+    missing="$(<"$missing_report")"
+    if [ -n "$allows_conda_skips" ]; then missing="$(grep -v 'with micromamba' <<<"$missing" || true)"; fi
+    if [ -n "$missing" ]; then
+        printf '%s\n' "The setup is incomplete:" "$missing" >&2
+        return 1
+    fi
+
+    echo "Ready: cargo build, cargo test, cargo clippy and editors use $CARGO_TARGET_DIR. No test was run."
+}
+
 # wheel FOLDER REQUIREMENTS-FILE...: installs Python wheels into a folder of their own.
 wheel() {
     local folder=$1 work status=0
@@ -81,7 +100,7 @@ install_python() {
         cp "$pins" "$home/pins"
     else
         rm -rf "$home"
-        echo "cannot install $pins; its test will be skipped" >&2
+        report_missing "cannot install $pins; its test will be skipped"
     fi
 }
 
@@ -95,7 +114,7 @@ install_axe() {
     if [ -s "$tools/axe.min.js" ] && [ "$(cat "$tools/axe.pin" 2>/dev/null)" = "$package" ]; then return 0; fi
     rm -f "$tools/axe.min.js"
     if ! command -v npm >/dev/null 2>&1; then
-        echo "npm is not installed; the accessibility of the web console will not be checked" >&2
+        report_missing "npm is not installed; the accessibility of the web console will not be checked"
         return 0
     fi
     echo "== installing: $package"
@@ -105,7 +124,7 @@ install_axe() {
         tar -xzf "$work/package.tgz" -C "$work" package/axe.min.js; then
         mv "$work/package/axe.min.js" "$tools/axe.min.js" && echo "$package" >"$tools/axe.pin"
     else
-        echo "cannot install $package; the accessibility of the web console will not be checked" >&2
+        report_missing "cannot install $package; the accessibility of the web console will not be checked"
     fi
     rm -rf "$work"
 }
@@ -125,7 +144,7 @@ install_trivy() {
     if install_from_conda "$tools/trivy-package" trivy=0.70.0; then
         ln -sf trivy-package/bin/trivy "$tools/trivy"
     elif ! command -v trivy >/dev/null 2>&1; then
-        echo "cannot install Trivy with micromamba; put version 0.70.0 on PATH, or its tests will be skipped" >&2
+        report_missing "cannot install Trivy with micromamba; put version 0.70.0 on PATH, or its tests will be skipped"
     fi
 }
 
@@ -134,7 +153,7 @@ install_minio() {
     if install_from_conda "$tools/minio-package" minio-server=2025.01.20; then
         ln -sf minio-package/bin/minio "$tools/minio"
     elif ! command -v minio >/dev/null 2>&1; then
-        echo "cannot install MinIO with micromamba; put release 2025-01-20 on PATH, or its tests will be skipped" >&2
+        report_missing "cannot install MinIO with micromamba; put release 2025-01-20 on PATH, or its tests will be skipped"
     fi
 }
 
@@ -143,7 +162,7 @@ from_conda=(
     "minio buckets::requests::each_blob_is_written_once_and_read_once_per_region"
     "trivy scanning::reports::an_image_is_read_once_and_a_new_database_reads_no_layer"
 )
-announced_skips=
+announced_skips= allows_conda_skips=
 
 # announce_skips checks|full: prints and remembers which tests cannot run without micromamba. The checks need
 # only Debian and Rust, so they may skip them.
@@ -158,6 +177,7 @@ announce_skips() {
     done
     if [ "${#missing[@]}" -eq 0 ]; then return 0; fi
     if [ "$1" = checks ]; then
+        allows_conda_skips=yes
         lines=("Without micromamba, the checks skip these tests:" "${lines[@]}")
     else
         lines=("Without micromamba, all tests that need these programs are skipped, which fails the run: ${missing[*]}")
@@ -170,7 +190,7 @@ install_seaweedfs() {
     if install_from_conda "$tools/seaweedfs-package" seaweedfs=4.18; then
         ln -sf seaweedfs-package/bin/weed "$tools/weed"
     elif ! command -v weed >/dev/null 2>&1; then
-        echo "cannot install SeaweedFS with micromamba; put weed 4.18 on PATH, or its test will be skipped" >&2
+        report_missing "cannot install SeaweedFS with micromamba; put weed 4.18 on PATH, or its test will be skipped"
     fi
 }
 
@@ -183,7 +203,7 @@ install_azurite() {
         echo "$package" >"$home/packages"
         ln -s azurite-package/node_modules/.bin/azurite-blob "$tools/azurite-blob"
     elif ! command -v azurite-blob >/dev/null 2>&1; then
-        echo "cannot install $package with npm; put azurite-blob on PATH, or its test will be skipped" >&2
+        report_missing "cannot install $package with npm; put azurite-blob on PATH, or its test will be skipped"
     fi
 }
 
@@ -281,7 +301,7 @@ prepare_go() {
 install_go_programs() {
     local program name go work
     if ! prepare_go; then
-        echo "cannot install Go; the tests of clients and conformance that need it will be skipped" >&2
+        report_missing "cannot install Go; the tests of clients and conformance that need it will be skipped"
         return 0
     fi
     # Without optimization, which takes a third of the time.
@@ -291,18 +311,18 @@ install_go_programs() {
         echo "== installing: $program"
         # Twice, for networks that lose a download.
         # shellcheck disable=SC2086 # two words
-        build_module $program || build_module $program || echo "cannot build $name; its tests will be skipped" >&2
+        build_module $program || build_module $program || report_missing "cannot build $name; its tests will be skipped"
     done
     if [ -n "$missing_provider" ]; then
         echo "== installing: oidc-provider"
         # shellcheck disable=SC2086 # several words
-        build_provider "$work" $provider || echo "cannot build oidc-provider; its tests will be skipped" >&2
+        build_provider "$work" $provider || report_missing "cannot build oidc-provider; its tests will be skipped"
     fi
     for program in "${missing_suites[@]}"; do
         read -r name _ <<<"$program"
         echo "== installing: $name"
         # shellcheck disable=SC2086 # several words
-        build_suite "$work" $program || echo "cannot build $name; its tests will be skipped" >&2
+        build_suite "$work" $program || report_missing "cannot build $name; its tests will be skipped"
     done
     # Takes half a minute, for which nobody has to wait.
     rm -rf "$work" &
@@ -317,7 +337,7 @@ install_go_servers() (
     done
     if [ "${#missing[@]}" -eq 0 ]; then return 0; fi
     if ! prepare_go; then
-        echo "cannot install Go; the registries that are written in it will be skipped" >&2
+        report_missing "cannot install Go; the registries that are written in it will be skipped"
         return 0
     fi
     trap 'rm -rf "$work"' EXIT
@@ -330,7 +350,7 @@ install_go_servers() (
         echo "== installing: $program"
         # Twice, for networks that lose a download.
         # shellcheck disable=SC2086 # two words
-        build_module $program || build_module $program || echo "cannot build $name; it will be skipped" >&2
+        build_module $program || build_module $program || report_missing "cannot build $name; it will be skipped"
     done
 )
 

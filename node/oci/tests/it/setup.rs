@@ -11,7 +11,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 fn run(commands: &str, installed: &[&str]) -> (bool, String) {
     let folder = tempfile::tempdir().unwrap();
     let folders = std::env::var_os("PATH").unwrap();
-    for program in ["bash", "grep", "sort"] {
+    for program in ["bash", "grep", "sort", "tee"] {
         let path = std::env::split_paths(&folders).map(|folder| folder.join(program)).find(|path| path.exists());
         symlink(path.unwrap(), folder.path().join(program)).unwrap();
     }
@@ -75,5 +75,21 @@ fn no_black_box_test_of_a_promise_is_repeated() {
     for file in files {
         let module = file.trim_end_matches(".rs").replace('/', "::");
         assert!(modules.contains(&module.as_str()), "add {module} to the tests with `retries = 0`");
+    }
+}
+
+#[test]
+fn the_setup_fails_if_a_program_is_missing_whose_tests_may_not_be_skipped() {
+    for (installation, installed, is_ready) in [
+        ("true", &[][..], true),
+        ("install_trivy", &[], true),
+        ("(report_missing 'cannot install Go')", &[], false),
+        ("report_missing 'cannot install Trivy with micromamba'", &["micromamba"], false),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let prepare = format!("tools='{}'; missing_report=$tools/missing; : >$missing_report", folder.path().display());
+        let (is_success, output) =
+            run(&format!("{prepare}; announce_skips checks; {installation}; finish_setup"), installed);
+        assert_eq!((is_success, output.contains("Ready")), (is_ready, is_ready), "{output}");
     }
 }
