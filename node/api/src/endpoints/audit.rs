@@ -1,6 +1,6 @@
 //! `/api/v1/audit`: the audit log of a node, and the proven lines of all nodes.
 
-use super::shared::{BAD_ACCESS, ENTRIES, NO_SUCH_NODE};
+use super::shared::{BAD_ACCESS, ENTRIES, NO_SUCH_NODE, REPORTING_NODE};
 use crate::endpoint::ParameterKind::{NumberFrom, OneOf, Text, TextUpTo, Time};
 use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use crate::errors::ApiError;
@@ -14,7 +14,7 @@ pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_AUDIT, &READ_AUDIT_HEA
 pub const READ_AUDIT: AdminEndpoint<AuditPage> =
     AdminRoute::new(&Method::GET, "audit", "readAudit", AdminRight::AUDITORS)
         .summary("Read the audit log of a node.")
-        .takes(&[AUDIT_NODE, AUDIT_AFTER, ENTRIES, AUDIT_PRINCIPAL, AUDIT_REPO, DECISION, SINCE, UNTIL])
+        .takes(&[REPORTING_NODE, AUDIT_AFTER, ENTRIES, AUDIT_PRINCIPAL, AUDIT_REPO, DECISION, SINCE, UNTIL])
         .returns(&[(200, "The lines, and where to continue.")])
         .refuses(&[BAD_ACCESS, NO_SUCH_NODE])
         .handled_by(|call, (), ()| {
@@ -39,10 +39,18 @@ pub const READ_AUDIT: AdminEndpoint<AuditPage> =
 pub const READ_AUDIT_HEADS: AdminEndpoint<AuditHeadsReport> =
     AdminRoute::new(&Method::GET, "audit/heads", "readAuditHeads", AdminRight::AUDITORS)
         .summary("Get the latest proven line of the audit log of each node.")
-        .returns(&[(200, "The heads as this node knows them.")])
-        .handled_by(|call, (), ()| Box::pin(async move { Ok(call.registry.audit.heads()?) }));
+        .takes(&[REPORTING_NODE])
+        .returns(&[(200, "The heads as that node knows them.")])
+        .refuses(&[BAD_ACCESS, NO_SUCH_NODE])
+        .handled_by(|call, (), ()| {
+            Box::pin(async move {
+                Ok(match call.query.get("node") {
+                    Some(node) => call.registry.audit.heads_at(node).await?,
+                    None => call.registry.audit.heads()?,
+                })
+            })
+        });
 
-const AUDIT_NODE: ApiParameter = ApiParameter::new("node", Text, "Name of a member. Default: the node that responds.");
 const AUDIT_AFTER: ApiParameter = ApiParameter::new("after", NumberFrom(0), "Return the lines after this number.");
 const AUDIT_PRINCIPAL: ApiParameter =
     ApiParameter::new("principal", Text, "Return only the lines about this user or robot.");

@@ -55,6 +55,8 @@ pub(super) const AFTER: ApiParameter =
 pub(super) const PREFIX_BELOW: ApiParameter =
     ApiParameter::new("prefix", TextUpTo(255), "Prefix of repository names. Default: all repositories.")
         .example("team");
+pub(super) const REPORTING_NODE: ApiParameter =
+    ApiParameter::new("node", Text, "Name of a member. Default: the node that responds.");
 pub(super) const ENTRIES: ApiParameter = ApiParameter::new(
     "n",
     NumberFrom(0),

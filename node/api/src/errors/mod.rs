@@ -372,7 +372,7 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         | E::NotConfirmed
         | E::Unreachable(_)
         | E::OwnerUnreachable(_)
-        | E::RemoteAudit { .. }
+        | E::MemberReport { .. }
         | E::Unplaceable(_)
         | E::Stopping
         | E::Upgrade(UpgradeError::Unavailable) => ErrorResponse::unavailable(ErrorCode::Unavailable, RETRY_SOON),

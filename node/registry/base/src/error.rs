@@ -211,9 +211,9 @@ pub enum RegistryError {
     /// The audit log of this node cannot be read.
     #[error("cannot read the audit log")]
     Audit(#[source] std::io::Error),
-    /// The audit log of another node cannot be read now.
-    #[error("cannot get the audit log of {node}: {reason}")]
-    RemoteAudit { node: String, reason: String },
+    /// A report of another node cannot be read now.
+    #[error("cannot get {subject} of {node}: {reason}")]
+    MemberReport { subject: &'static str, node: String, reason: String },
     /// The upgrade cannot be finished.
     #[error(transparent)]
     Upgrade(#[from] UpgradeError),

@@ -5,6 +5,7 @@
 //! - [`state`]: reads of the required freshness, responses without a leader, and proposals.
 //! - [`contents`]: the manifests and blobs of an image, and the images that contain a blob.
 //! - [`image`]: the durability of an image in each region, and requests that wait for it.
+//! - [`member_reports`]: reports that only one node has.
 //! - [`inventory`]: the messages between a site and its hub.
 //! - [`settings`]: settings of repositories, and bandwidth limits between regions.
 //! - [`credentials`]: encrypted credentials, and the distribution and rotation of their keys.
@@ -19,6 +20,7 @@ pub mod fixtures;
 pub mod image;
 pub mod inventory;
 pub mod layers;
+pub mod member_reports;
 pub mod open_enum;
 pub mod settings;
 pub mod state;

@@ -185,7 +185,7 @@ mod tests {
         let at = "1970-01-01T00:00:00.000Z".to_owned();
         let head = AuditHeadReport { node: "n2".to_owned(), sequence: 7, hash: String::new(), at };
         let query = Query::parse("principal=ci");
-        let heads = AuditHeadsReport { heads: vec![head], former: Vec::new() };
+        let heads = AuditHeadsReport { node: None, heads: vec![head], former: Vec::new() };
         let text = logs(&cluster, &heads, &AuditSearch::of(&query, 60_000), 60_000).into_string();
         assert!(text.contains("href=\"http://b:5000/ui/audit?principal=ci&amp;since=1h\""), "{text}");
         assert!(text.contains("1 minute ago") && text.contains("not yet"), "{text}");

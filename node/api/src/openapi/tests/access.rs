@@ -143,6 +143,7 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
         (
             "AuditHeads",
             value(AuditHeadsReport {
+                node: Some("a".to_owned()),
                 former: vec![portolan_registry::FormerMember { node: "n2".to_owned(), removed_at: head.at.clone() }],
                 heads: vec![head],
             }),

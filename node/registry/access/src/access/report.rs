@@ -257,6 +257,9 @@ pub struct AuditPage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AuditHeads")]
 pub struct AuditHeadsReport {
+    /// Name of the node whose state has these heads.
+    #[serde(default)]
+    pub node: Option<String>,
     /// The heads, by id of the node.
     pub heads: Vec<AuditHeadReport>,
     /// Nodes that have left the cluster. Their audit logs are only in their data folders.

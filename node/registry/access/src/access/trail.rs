@@ -33,15 +33,17 @@ use portolan_meta::outcome::Outcome;
 use portolan_meta::row::AccessMode;
 use portolan_meta::view::ViewError;
 use portolan_meta::{access, query};
-use portolan_peer::{PeerQuestion, Peers, QuestionHandlers};
+use portolan_peer::{PeerQuestion, QuestionHandlers};
 use portolan_registry_base::config::AuditSettings;
-use portolan_registry_base::error::{MemberChangeError, RegistryError};
+use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::member_reports::MemberReports;
 use portolan_registry_base::state::{StateServices, StateWriter};
 use portolan_registry_base::tasks::outcome;
 use portolan_units::time::rfc3339;
 use queue::EventQueue;
 use search::find_lines;
+use serde::{Deserialize, Serialize};
 use state::LogState;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -71,12 +73,18 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
 const SETTLE: Duration = Duration::from_secs(1);
 /// Pause after a review of such requests that failed.
 const REVIEW_RETRY: Duration = Duration::from_secs(10);
-/// Time for another node to search its log.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 impl PeerQuestion for AuditFilter {
     const TOPIC: &'static str = "audit_lines";
     type Answer = Result<AuditPage, String>;
+}
+
+#[derive(Serialize, Deserialize)]
+struct AuditHeadsQuestion {}
+
+impl PeerQuestion for AuditHeadsQuestion {
+    const TOPIC: &'static str = "audit_heads";
+    type Answer = Result<AuditHeadsReport, String>;
 }
 
 /// The audit log of this node.
@@ -86,7 +94,7 @@ pub struct AuditTrail {
     node: String,
     region: String,
     consensus: Arc<Consensus>,
-    peers: Arc<Peers>,
+    members: MemberReports,
     /// The newest log entry that this node has applied.
     applied: watch::Receiver<u64>,
     writer: StateWriter,
@@ -108,7 +116,8 @@ impl AuditTrail {
         portolan_audit::describe();
         queue::describe();
         let folder = setup.data_dir.join(FOLDER);
-        let (syslog, otlp) = (settings.syslog.clone(), settings.otlp.clone());
+        let syslog = settings.syslog.clone();
+        let otlp = settings.otlp.clone();
         let targets = syslog.map(ExportTarget::Syslog).into_iter().chain(otlp.map(ExportTarget::Otlp));
         let exporter = |target| {
             let consensus = Arc::clone(&layers.consensus);
@@ -129,7 +138,7 @@ impl AuditTrail {
             node: setup.node.clone(),
             region: setup.region.clone(),
             consensus: Arc::clone(&layers.consensus),
-            peers: Arc::clone(&layers.peers),
+            members: MemberReports::new(layers, "the audit log"),
             applied: layers.consensus.applied(),
             writer: state.writer.clone(),
             control: OnceLock::new(),
@@ -223,28 +232,26 @@ impl AuditTrail {
     /// Reads lines of any member.
     ///
     /// # Errors
-    /// `Members`, `Audit`, `RemoteAudit`, `View`.
+    /// `Members`, `Audit`, `MemberReport`, `View`.
     pub async fn read_at(&self, node: &str, filter: &AuditFilter) -> Result<AuditPage, RegistryError> {
-        if node == self.node {
-            return self.read(filter).await;
-        }
-        let members = self.consensus.local().read(query::nodes)?;
-        let Some(member) = members.iter().find(|member| member.name == node) else {
-            let known = members.into_iter().map(|member| member.name).collect();
-            return Err(MemberChangeError::Unknown { node: node.to_owned(), known }.into());
-        };
-        let answer = if self.peers.health().is_silent(member.id) {
-            Err("the node does not answer".to_owned())
-        } else {
-            self.peers.ask(member.id, filter, ANSWER_WITHIN).await.unwrap_or_else(|error| Err(error.to_string()))
-        };
-        answer.map_err(|reason| RegistryError::RemoteAudit { node: node.to_owned(), reason })
+        self.members.get(node, filter, self.read(filter)).await
+    }
+
+    /// The latest proven line of each node, as any member knows them.
+    ///
+    /// # Errors
+    /// `Members`, `MemberReport`, `View`.
+    pub async fn heads_at(&self, node: &str) -> Result<AuditHeadsReport, RegistryError> {
+        self.members.get(node, &AuditHeadsQuestion {}, async { self.heads() }).await
     }
 
     /// Adds the questions of other nodes.
     pub fn answer(self: &Arc<Self>, handlers: &mut QuestionHandlers) {
         handlers.add(self, |trail, _, filter: AuditFilter| async move {
             Ok(trail.read(&filter).await.map_err(|error| error.to_string()))
+        });
+        handlers.add(self, |trail, _, AuditHeadsQuestion {}| async move {
+            Ok(trail.heads().map_err(|error| error.to_string()))
         });
     }
 
@@ -267,7 +274,7 @@ impl AuditTrail {
             .read(removed_nodes)?
             .into_iter()
             .map(|(_, row)| FormerMember { node: row.name, removed_at: rfc3339(row.at_ms) });
-        Ok(AuditHeadsReport { heads: heads.collect(), former: former.collect() })
+        Ok(AuditHeadsReport { node: Some(self.node.clone()), heads: heads.collect(), former: former.collect() })
     }
 
     async fn write(&self, control: &Arc<AccessControl>, stop: &CancellationToken) {

@@ -32,7 +32,7 @@ pub struct RecoveryServices {
     pub decisions: DecisionAdmin,
     /// The tags of the past.
     pub past: PastTags,
-    pub scrub: ScrubAdmin,
+    pub scrub: Arc<ScrubAdmin>,
     /// Recoveries from a lost majority.
     pub cluster: Arc<ClusterRecovery>,
     pub drills: Arc<DrillAdmin>,
@@ -59,7 +59,7 @@ impl RecoveryServices {
             },
             cluster,
             past: PastTags::new(reader, long_reads),
-            scrub: ScrubAdmin::new(layers, writer),
+            scrub: Arc::new(ScrubAdmin::new(layers, writer)),
             drills,
             restarts,
         }

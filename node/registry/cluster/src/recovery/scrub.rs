@@ -6,8 +6,10 @@ use portolan_meta::command::RecoveryCommand;
 use portolan_meta::query;
 use portolan_meta::recovery::scrub_request;
 use portolan_meta::view::ViewError;
+use portolan_peer::{PeerQuestion, QuestionHandlers};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::member_reports::MemberReports;
 use portolan_replication::Replication;
 use portolan_store::ScrubProgress;
 use portolan_units::time::rfc3339;
@@ -15,17 +17,45 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Requests a scrub, and reports its progress on this node.
+/// Requests a scrub, and reports its progress.
 pub struct ScrubAdmin {
     consensus: Arc<Consensus>,
     replication: Arc<Replication>,
     writer: RecoveryWriter,
+    members: MemberReports,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ScrubQuestion {}
+
+impl PeerQuestion for ScrubQuestion {
+    const TOPIC: &'static str = "scrub_progress";
+    type Answer = Result<ScrubReport, String>;
 }
 
 impl ScrubAdmin {
     pub(super) fn new(layers: &LowerLayers, writer: &RecoveryWriter) -> Self {
-        let (consensus, replication) = (Arc::clone(&layers.consensus), Arc::clone(&layers.replication));
-        Self { consensus, replication, writer: writer.clone() }
+        Self {
+            consensus: Arc::clone(&layers.consensus),
+            replication: Arc::clone(&layers.replication),
+            writer: writer.clone(),
+            members: MemberReports::new(layers, "the scrub"),
+        }
+    }
+
+    /// Adds the questions of other nodes.
+    pub fn answer(self: &Arc<Self>, handlers: &mut QuestionHandlers) {
+        handlers.add(self, |scrub, _, ScrubQuestion {}| async move {
+            Ok(scrub.status().map_err(|error| error.to_string()))
+        });
+    }
+
+    /// The progress on any member.
+    ///
+    /// # Errors
+    /// `Members`, `MemberReport`, `View`.
+    pub async fn status_at(&self, node: &str) -> Result<ScrubReport, RegistryError> {
+        self.members.get(node, &ScrubQuestion {}, async { self.status() }).await
     }
 
     /// The progress on this node.

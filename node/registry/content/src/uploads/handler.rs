@@ -125,7 +125,7 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::Unreachable(_)
         | E::OwnerUnreachable(_)
         | E::OwnerFailed(_)
-        | E::RemoteAudit { .. }
+        | E::MemberReport { .. }
         | E::Unplaceable(_)
         | E::Store(_)
         | E::View(_)
