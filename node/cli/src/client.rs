@@ -4,15 +4,18 @@
 use crate::cli::{CredentialArgs, ServerArgs};
 use crate::credentials::{ClientCredential, SignIn};
 use crate::node_connection::NodeConnection;
+use crate::node_route::NodeRoute;
 use crate::request::{DownloadSlot, NodeRequest, NodeResponse, TIMEOUT};
 use crate::response_warnings::ResponseWarnings;
 use futures::future::BoxFuture;
 use http::Method;
+use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_config::data_dir::DEFAULT_CONFIG;
 use portolan_config::own_node::{DEFAULT_SERVER, own_config, own_data_dir};
 use portolan_https::{ResponseBody, SendError};
 pub use portolan_process::client_error::ClientError;
 use portolan_process::error::CommandError;
+use portolan_registry::AccessMode;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::sync::Arc;
@@ -118,13 +121,12 @@ impl NodeClient {
         Ok(Self { connection: self.connection.to_server(server)?, sign_in })
     }
 
-    /// Reads the trusted CA certificates again: from the file `ca`, or by default those of [`NodeConnection::open`].
+    /// Reads the trusted CA certificates again, because the cluster may have replaced its CA.
     ///
     /// # Errors
     /// Fails if there are none now. The client then trusts the same ones as before.
-    pub(crate) fn renew_trust(&mut self, ca: Option<&Path>) -> Result<(), ClientError> {
-        self.connection = NodeConnection::open(self.connection.server(), ca)?;
-        Ok(())
+    pub(crate) fn renew_trust(&mut self) -> Result<(), ClientError> {
+        self.connection.renew_trust()
     }
 
     /// The connection, and the `Authorization` header for requests of images.
@@ -132,13 +134,42 @@ impl NodeClient {
     /// # Errors
     /// Fails if the node does not answer.
     pub async fn for_images(&self) -> Result<(NodeConnection, Option<String>), ClientError> {
+        self.connection.detect_tls().await?;
         let Some(sign_in) = &self.sign_in else { return Ok((self.connection.clone(), None)) };
         Ok((self.connection.clone(), sign_in.image_authorization(&self.connection).await?))
+    }
+
+    /// Checks that the credentials count for images. `purpose` says what the command does with them.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or demands a user or robot that the command does not have.
+    pub async fn require_account(&self, purpose: &'static str) -> Result<(), ClientError> {
+        if self.call(&READ_ACCESS, &[]).await?.data.mode != AccessMode::Enforce {
+            return Ok(());
+        }
+
+        match self.send(NodeRequest::get("/v2/")).await {
+            Err(ClientError::Unauthorized { .. }) if self.user_name().await?.is_none() => {
+                Err(ClientError::NeedsAccount { purpose })
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Address of the node, as given.
     pub fn server(&self) -> &str {
         self.connection.server()
+    }
+
+    /// The route to the node. Its scheme is final after the first response.
+    pub fn route(&self) -> &NodeRoute {
+        self.connection.route()
+    }
+
+    /// Whether the server has HTTPS, for a command that sends no request. Without a scheme and an answer, it has not.
+    pub(crate) async fn speaks_tls(&self) -> bool {
+        // An error is about the CA certificates, which only a server with TLS needs.
+        self.connection.detect_tls().await.is_err() || self.route().is_secure()
     }
 
     /// Host and port of the node.

@@ -12,7 +12,9 @@ pub mod endpoint_request;
 #[doc(hidden)]
 pub mod fake_node;
 mod lenient;
+pub mod member_client;
 pub mod node_connection;
+pub mod node_route;
 mod printable_report;
 pub mod request;
 mod response_warnings;

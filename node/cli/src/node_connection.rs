@@ -1,20 +1,22 @@
 //! The connection to one node: sends single requests, and explains failures.
 
 use crate::lenient;
+use crate::node_route::{NodeRoute, address, with_tls};
 use crate::printable_report::printable_report;
 use crate::request::{DownloadSlot, NodeRequest, NodeResponse};
 use crate::response_warnings::ResponseWarnings;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
-use portolan_config::own_address::is_own_address;
-use portolan_config::own_node::{authorities_of, registry_instead_of};
-use portolan_https::{HttpsClient, SendError, TrustStore};
+use portolan_config::own_address::is_loopback;
+use portolan_config::own_node::registry_instead_of;
+use portolan_https::{SendError, TrustStore};
 use portolan_oci::ErrorBody;
 use portolan_process::client_error::ClientError;
 use portolan_units::text::printable;
 use serde::de::DeserializeOwned;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use url::Url;
 
@@ -32,53 +34,76 @@ const NOT_TLS: &str = "InvalidContentType";
 /// The address of a node, with an HTTP client for it. Clones share their connections.
 #[derive(Clone)]
 pub struct NodeConnection {
-    http: HttpsClient,
-    /// `http`, without a proxy if the node is on this machine.
-    routed: HttpsClient,
-    base: Url,
     server: String,
-    /// Origin of the trusted CA certificates, if the connection uses TLS.
-    trust: Option<String>,
+    /// The address that the user has given for the cluster, and the file with its CA certificates.
+    given: Url,
+    ca: Option<PathBuf>,
+    /// The route that `server` describes. Without a scheme, it has plain HTTP.
+    assumed: NodeRoute,
+    /// The route once its scheme is known.
+    confirmed: Arc<OnceLock<NodeRoute>>,
 }
 
 impl NodeConnection {
-    /// Prepares requests to the node at `server`: `host:port` or a URL. An `https://` address needs CA certificates:
-    /// those in the file `ca`, or by default those of the cluster for the node of this machine, and those of the system
-    /// for all others.
+    /// Prepares requests to the node at `server`: `host:port` or a URL. An address without a scheme changes to HTTPS if
+    /// its port speaks TLS, and never back. `ca` has the CA certificates.
     ///
     /// # Errors
     /// Fails if the address is invalid, there are no CA certificates, or the HTTP client cannot be created.
     pub fn open(server: &str, ca: Option<&Path>) -> Result<Self, ClientError> {
         let server = server.to_owned();
-        let Some(base) = address(&server) else { return Err(ClientError::Address { server }) };
-        let is_secure = base.scheme() == "https";
-        let trust = match ca.or_else(|| authorities_of(&server)) {
-            _ if !is_secure => Ok(TrustStore::empty()),
-            Some(path) => TrustStore::from_file(path),
-            None => TrustStore::from_system(),
-        };
-        let trust = trust.map_err(|source| ClientError::Authorities { server: server.clone(), source })?;
-        let origin = is_secure.then(|| trust.to_string());
-        let http = HttpsClient::new(trust, None)?;
-        Ok(Self { routed: client_for(&http, &server), http, base, server, trust: origin })
+        let Some(given) = address(&server) else { return Err(ClientError::Address { server }) };
+        let assumed = NodeRoute::open(given.clone(), &given, ca)?;
+        let has_scheme = server.contains("://") || assumed.is_secure();
+        let confirmed = if has_scheme { OnceLock::from(assumed.clone()) } else { OnceLock::new() };
+        Ok(Self { server, given, ca: ca.map(Path::to_owned), assumed, confirmed: Arc::new(confirmed) })
     }
 
-    /// Prepares requests to another node that trusts the same CA certificates.
+    /// Prepares requests to another node of the cluster. Its certificate may have the name that the user has given
+    /// instead of its own address.
     ///
     /// # Errors
     /// Fails if the address is invalid, or would change between plain HTTP and TLS.
     pub(crate) fn to_server(&self, server: &str) -> Result<Self, ClientError> {
+        let own = self.route();
+        let inherits_tls = own.is_secure() && !server.contains("://");
+        let base = address(server).map(|base| if inherits_tls { with_tls(&base) } else { base });
         let server = server.to_owned();
-        match address(&server).filter(|base| base.scheme() == self.base.scheme()) {
-            Some(base) => Ok(Self {
-                routed: client_for(&self.http, &server),
-                http: self.http.clone(),
-                base,
-                server,
-                trust: self.trust.clone(),
-            }),
-            None => Err(ClientError::Address { server }),
+        let Some(base) = base.filter(|base| base.scheme() == own.base.scheme()) else {
+            return Err(ClientError::Address { server });
+        };
+
+        let assumed = NodeRoute::trusting(base, own.trust.clone())?;
+        Ok(Self { server, confirmed: Arc::new(assumed.clone().into()), assumed, ..self.clone() })
+    }
+
+    /// Reads the CA certificates again.
+    pub(crate) fn renew_trust(&mut self) -> Result<(), ClientError> {
+        if self.route().is_secure() {
+            let renewed = NodeRoute::open(self.route().base.clone(), &self.given, self.ca.as_deref())?;
+            self.confirmed = Arc::new(renewed.into());
         }
+        Ok(())
+    }
+
+    /// The route of the next request. Its scheme is final after the first response.
+    pub(crate) fn route(&self) -> &NodeRoute {
+        self.confirmed.get().unwrap_or(&self.assumed)
+    }
+
+    /// Changes to HTTPS if the scheme is still open, and the port speaks TLS.
+    pub(crate) async fn detect_tls(&self) -> Result<(), ClientError> {
+        if self.confirmed.get().is_some() {
+            return Ok(());
+        }
+
+        let secure = with_tls(&self.assumed.base);
+        // Without any trust, each handshake ends at the certificate.
+        if NodeRoute::trusting(secure.clone(), TrustStore::empty())?.refuses_certificate().await {
+            let route = NodeRoute::open(secure, &self.given, self.ca.as_deref())?;
+            self.confirmed.get_or_init(|| route);
+        }
+        Ok(())
     }
 
     /// Address of the node, as given.
@@ -88,8 +113,8 @@ impl NodeConnection {
 
     /// Host and port of the node.
     pub(crate) fn host(&self) -> (String, u16) {
-        let host = self.base.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        (host.to_owned(), self.base.port_or_known_default().unwrap_or(80))
+        let host = self.route().base.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        (host.to_owned(), self.route().base.port_or_known_default().unwrap_or(80))
     }
 
     /// Sends a request as it is, and returns the response, whatever its status.
@@ -98,7 +123,27 @@ impl NodeConnection {
     /// Fails if the node does not answer in time.
     pub fn send<'a>(&'a self, request: &'a NodeRequest<'_>) -> BoxFuture<'a, Result<NodeResponse, ClientError>> {
         // Not an `async fn`: the compiler repeats the body of one beside each command that awaits it.
-        Box::pin(self.send_and_redirect(request))
+        Box::pin(async move {
+            // On a network, a plain request to a port with TLS would reveal its credentials.
+            if !is_loopback(&self.server) {
+                self.detect_tls().await?;
+            }
+            let is_confirmed = self.confirmed.get().is_some();
+            let result = self.send_and_redirect(request).await;
+            if is_confirmed {
+                return result;
+            }
+
+            if may_be_tls_port(&result) {
+                self.detect_tls().await?;
+                if self.route().is_secure() {
+                    return self.send_and_redirect(request).await;
+                }
+            }
+            result.inspect(|_| {
+                self.confirmed.get_or_init(|| self.assumed.clone());
+            })
+        })
     }
 
     /// Sends a request, and follows the redirects of a proxy.
@@ -124,7 +169,7 @@ impl NodeConnection {
                 builder.body(request.body.clone().unwrap_or_default().into()).map_err(|_| self.invalid_address())?;
             let response = match request.download {
                 Some(slot) => self.download(http_request, slot, request.timeout).await,
-                None => self.routed.send(http_request, request.timeout, MAX_RESPONSE_BYTES).await,
+                None => self.route().http.send(http_request, request.timeout, MAX_RESPONSE_BYTES).await,
             };
             let response = response.map_err(|source| self.connection_error(source))?;
             match redirect(request, &url, response.status(), response.headers()) {
@@ -149,7 +194,11 @@ impl NodeConnection {
         within: Duration,
     ) -> Result<Response<Bytes>, ClientError> {
         let request = request.header(header::USER_AGENT, USER_AGENT).body(body).map_err(|_| self.invalid_address())?;
-        self.routed.send(request, within, MAX_RESPONSE_BYTES).await.map_err(|source| self.connection_error(source))
+        self.route()
+            .http
+            .send(request, within, MAX_RESPONSE_BYTES)
+            .await
+            .map_err(|source| self.connection_error(source))
     }
 
     /// Returns the URL of a path on the node.
@@ -157,7 +206,7 @@ impl NodeConnection {
     /// # Errors
     /// Fails if the path is invalid.
     pub fn url(&self, path: &str) -> Result<Url, ClientError> {
-        self.base.join(path).map_err(|_| self.invalid_address())
+        self.route().base.join(path).map_err(|_| self.invalid_address())
     }
 
     /// Creates the error of an address to which no request can be sent.
@@ -172,7 +221,7 @@ impl NodeConnection {
         slot: &DownloadSlot,
         within: Duration,
     ) -> Result<Response<Bytes>, SendError> {
-        let (head, mut body) = self.routed.open(request, within).await?.into_parts();
+        let (head, mut body) = self.route().http.open(request, within).await?.into_parts();
         // A server that ignores the range would send the beginning again.
         let expected = if slot.offset > 0 { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
         if head.status == expected {
@@ -191,12 +240,13 @@ impl NodeConnection {
     /// Creates the error of a connection that failed.
     pub fn connection_error(&self, source: SendError) -> ClientError {
         let server = self.server.clone();
-        match &self.trust {
-            None => ClientError::Unreachable { server, source },
-            Some(_) if source.root_cause().to_string().contains(NOT_TLS) => {
-                ClientError::PlainHttp { server, host: self.base.authority().to_owned() }
-            }
-            Some(trust) => ClientError::Tls { server, trust: trust.clone(), source },
+        let route = self.route();
+        if !route.is_secure() {
+            ClientError::Unreachable { server, source }
+        } else if source.root_cause().to_string().contains(NOT_TLS) {
+            ClientError::PlainHttp { server, host: route.base.authority().to_owned() }
+        } else {
+            ClientError::Tls { server, trust: route.trust.to_string(), source }
         }
     }
 
@@ -233,7 +283,7 @@ impl NodeConnection {
             // A registry explains its errors.
             _ if status == 404 && response.body.is_empty() => {
                 let (host, port) = self.host();
-                let guess = || format!("{}:5000 by default", self.base.host_str().unwrap_or_default());
+                let guess = || format!("{}:5000 by default", self.route().base.host_str().unwrap_or_default());
                 let registry = registry_instead_of(&host, port).map_or_else(guess, str::to_owned);
                 ClientError::NoRegistry { server, registry }
             }
@@ -242,17 +292,12 @@ impl NodeConnection {
     }
 }
 
-/// The URL of `host:port`, `http://host[:port]` or `https://host[:port]`; `None` for anything else.
-fn address(server: &str) -> Option<Url> {
-    let url = match server.split_once("://") {
-        Some(("http" | "https", _)) => Url::parse(server).ok()?,
-        None if server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => {
-            Url::parse(&format!("http://{server}")).ok()?
-        }
-        Some(_) | None => return None,
-    };
-    let is_plain = url.path() == "/" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty();
-    (url.has_host() && is_plain).then_some(url)
+/// A port with TLS closes the connection after a plain request, or responds with 400 like nginx.
+fn may_be_tls_port(result: &Result<NodeResponse, ClientError>) -> bool {
+    match result {
+        Ok(response) => response.status == 400,
+        Err(error) => matches!(error, ClientError::Unreachable { source: SendError::Connection(_), .. }),
+    }
 }
 
 /// The beginning of a text on one line, which is enough to recognise a server.
@@ -268,24 +313,11 @@ fn redirect(request: &NodeRequest<'_>, url: &Url, status: StatusCode, headers: &
     (is_read && status.is_redirection() && next.scheme() == url.scheme()).then_some(next)
 }
 
-/// The client for a node. Requests to this machine use no proxy, under any of its names.
-#[must_use]
-pub fn client_for(http: &HttpsClient, server: &str) -> HttpsClient {
-    // Without a proxy, no name is resolved here.
-    let has_proxy = std::env::vars_os().any(|(name, _)| name.to_string_lossy().to_lowercase().ends_with("_proxy"));
-    let addresses = address(server).filter(|_| has_proxy).and_then(|url| url.socket_addrs(|| None).ok());
-    if addresses.into_iter().flatten().any(|address| is_own_address(address.ip())) {
-        http.without_proxy()
-    } else {
-        http.clone()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{ClientError, NodeConnection, address, redirect};
+    use super::{ClientError, NodeConnection, redirect};
     use crate::fake_node::serve;
     use crate::request::{NodeRequest, NodeResponse};
     use crate::response_warnings::ResponseWarnings;
@@ -366,26 +398,5 @@ mod tests {
         let signed = NodeRequest { authorization: Some("Bearer secret"), ..NodeRequest::get("/") };
         assert_eq!(redirected_to(&signed, 301, "/x"), None);
         assert_eq!(redirected_to(&NodeRequest { method: Method::PUT, ..NodeRequest::get("/") }, 301, "/x"), None);
-    }
-
-    #[test]
-    fn only_plain_server_addresses_are_accepted() {
-        for (given, expected) in [
-            ("127.0.0.1:5000", Some("http://127.0.0.1:5000/")),
-            ("[::1]:5000", Some("http://[::1]:5000/")),
-            ("node-a:5000", Some("http://node-a:5000/")),
-            ("http://node-a", Some("http://node-a/")),
-            ("http://node-a:5000/", Some("http://node-a:5000/")),
-            ("https://node-a:5000", Some("https://node-a:5000/")),
-            ("127.0.0.1", None),
-            ("127.0.0.1:99999", None),
-            ("a b:1", None),
-            ("", None),
-            ("http://", None),
-            ("ftp://node-a:5000", None),
-            ("http://node-a/v2/?n=1", None),
-        ] {
-            assert_eq!(address(given).as_ref().map(url::Url::as_str), expected, "{given:?}");
-        }
     }
 }

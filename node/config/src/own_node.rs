@@ -26,6 +26,8 @@ struct OwnNode {
     ops: SocketAddr,
     /// The CA certificates of the cluster, if they have issued the certificate for clients.
     ca: Option<PathBuf>,
+    /// The certificate for clients, if the operator has provided it.
+    certificate: Option<PathBuf>,
     data_dir: PathBuf,
     master_key: MasterKeySource,
 }
@@ -67,6 +69,7 @@ impl OwnNode {
             public,
             ops: address("ops").unwrap_or(OPS_ADDRESS),
             ca: is_issued.then(|| trust.paths().roots.clone()),
+            certificate: certificate.filter(|_| !is_issued),
             data_dir,
             master_key: MasterKeySource::choose(path("encryption", "key_file"), command, None),
         })
@@ -104,6 +107,13 @@ pub fn default_server() -> &'static str {
 /// The CA certificates for a server, if it is the node of this machine and the cluster has issued its certificate.
 pub fn authorities_of(server: &str) -> Option<&'static Path> {
     OwnNode::get().filter(|node| node.serves(server))?.ca.as_deref()
+}
+
+/// The operator's certificate with which the node of this machine serves clients. In a container, commands have the
+/// variables of the node.
+pub fn own_certificate() -> Option<PathBuf> {
+    let of_container = std::env::var_os(variable_of("public", "tls_cert")).map(PathBuf::from);
+    of_container.or_else(|| OwnNode::get()?.certificate.clone())
 }
 
 /// The data folder of the node of this machine, if there is one.

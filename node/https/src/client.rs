@@ -8,6 +8,7 @@ use http_body_util::{BodyExt, Limited};
 use reqwest::{Body, Client, redirect, retry};
 use rustls::ClientConfig;
 use std::error::Error as StdError;
+use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 use thiserror::Error;
@@ -77,6 +78,17 @@ impl SendError {
             cause = source;
         }
         cause
+    }
+
+    /// Whether the server has answered with TLS, and its certificate was refused.
+    #[must_use]
+    pub fn is_refused_certificate(&self) -> bool {
+        let mut cause = self.root_cause();
+        // `io::Error` does not list the error that it wraps as its source.
+        while let Some(wrapped) = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+            cause = wrapped;
+        }
+        matches!(cause.downcast_ref(), Some(rustls::Error::InvalidCertificate(_)))
     }
 }
 

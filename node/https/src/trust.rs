@@ -1,11 +1,11 @@
 //! The CA certificates that a client trusts.
 
-use crate::verifier::ServerVerifier;
+use crate::verifier::{KnownServer, ServerVerifier};
 use portolan_pem::PemError;
 use rustls::client::WantsClientCert;
 use rustls::crypto::ring;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
-use rustls_pki_types::{CertificateDer, TrustAnchor};
+use rustls_pki_types::{CertificateDer, ServerName, TrustAnchor};
 use std::env;
 use std::fmt::{self, Display, Formatter};
 use std::io;
@@ -27,6 +27,7 @@ pub struct TrustStore {
     /// The same ones, as a server would present them.
     certificates: Vec<CertificateDer<'static>>,
     origin: String,
+    known: KnownServer,
 }
 
 /// The reason why there are no trusted CA certificates.
@@ -68,7 +69,12 @@ impl TrustStore {
     /// Trusts nothing. For a client of `http://` URLs, which needs no certificates.
     #[must_use]
     pub fn empty() -> Self {
-        Self { roots: RootCertStore::empty(), certificates: Vec::new(), origin: "no CA certificates".to_owned() }
+        Self {
+            roots: RootCertStore::empty(),
+            certificates: Vec::new(),
+            origin: "no CA certificates".to_owned(),
+            known: KnownServer::default(),
+        }
     }
 
     /// Reads a PEM file. Certificates of an unsupported kind are ignored.
@@ -92,7 +98,11 @@ impl TrustStore {
 
     fn of(certificates: Vec<CertificateDer<'static>>, origin: String) -> Result<Self, TrustStoreError> {
         let roots = parsable(&certificates);
-        if roots.is_empty() { Err(TrustStoreError::Empty { origin }) } else { Ok(Self { roots, certificates, origin }) }
+        if roots.is_empty() {
+            Err(TrustStoreError::Empty { origin })
+        } else {
+            Ok(Self { roots, certificates, origin, ..Self::empty() })
+        }
     }
 
     /// Reads the certificates of the system. `SSL_CERT_FILE` replaces them, and `SSL_CERT_DIR` adds a folder.
@@ -120,7 +130,7 @@ impl TrustStore {
             return Err(TrustStoreError::System { origin, source: found.errors.into_iter().next() });
         }
         // The problems of single files do not matter while other certificates remain.
-        Ok(Self { roots, certificates: found.certs, origin })
+        Ok(Self { roots, certificates: found.certs, origin, ..Self::empty() })
     }
 
     /// Adds the certificates of the system, if it has any.
@@ -131,6 +141,21 @@ impl TrustStore {
             self.certificates.extend(system.certificates);
             self.origin = format!("{} and the {}", self.origin, system.origin);
         }
+        self
+    }
+
+    /// Also accepts trusted certificates for this host name, at any address. The nodes behind a load balancer often
+    /// have a certificate for its name only. Ignores an invalid name.
+    #[must_use]
+    pub fn also_for_name(mut self, name: &str) -> Self {
+        self.known.names.extend(ServerName::try_from(name.to_owned()).ok());
+        self
+    }
+
+    /// Also accepts exactly the certificate that a server loads from this file, whatever its issuer, names and dates.
+    #[must_use]
+    pub fn and_server_certificate(mut self, file: &Path) -> Self {
+        self.known.certificate_file = Some(file.to_owned());
         self
     }
 
@@ -145,6 +170,7 @@ impl TrustStore {
             roots: self.roots,
             certificates: self.certificates,
             algorithms: provider.signature_verification_algorithms,
+            known: self.known,
         };
         let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions()?;
         Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))

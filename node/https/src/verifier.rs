@@ -9,6 +9,7 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -16,6 +17,25 @@ pub(crate) struct ServerVerifier {
     pub(crate) roots: RootCertStore,
     pub(crate) certificates: Vec<CertificateDer<'static>>,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
+    pub(crate) known: KnownServer,
+}
+
+/// Identifies a server whose certificate does not contain the address that the client connects to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KnownServer {
+    /// Names that count like the host of the URL.
+    pub(crate) names: Vec<ServerName<'static>>,
+    /// The file from which the server loads its certificate.
+    pub(crate) certificate_file: Option<PathBuf>,
+}
+
+impl KnownServer {
+    /// Reads the file for each handshake, because the certificate may be renewed while a command runs.
+    fn has_certificate(&self, presented: &CertificateDer<'_>) -> bool {
+        let pem = self.certificate_file.as_ref().and_then(|file| std::fs::read(file).ok());
+        let chain = pem.and_then(|pem| portolan_pem::certificates(&pem).ok());
+        chain.is_some_and(|chain| chain.first() == Some(presented))
+    }
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -27,13 +47,20 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if self.known.has_certificate(own) {
+            return Ok(ServerCertVerified::assertion());
+        }
+
         let parsed = ParsedCertificate::try_from(own)?;
         if self.certificates.contains(own) {
             check_dates(own, now)?;
         } else {
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, self.algorithms.all)?;
         }
-        verify_server_name(&parsed, name)?;
+
+        if !self.known.names.iter().any(|known| verify_server_name(&parsed, known).is_ok()) {
+            verify_server_name(&parsed, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -77,7 +104,7 @@ fn check_dates(der: &[u8], time: UnixTime) -> Result<(), CertificateError> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{CertificateDer, Duration, RootCertStore, ServerCertVerifier, ServerVerifier, UnixTime};
+    use super::{CertificateDer, Duration, KnownServer, RootCertStore, ServerCertVerifier, ServerVerifier, UnixTime};
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
     fn self_signed() -> CertificateDer<'static> {
@@ -92,7 +119,8 @@ mod tests {
         let (trusted, other, mut roots) = (self_signed(), self_signed(), RootCertStore::empty());
         roots.add(trusted.clone()).unwrap();
         let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
-        let verifier = ServerVerifier { roots, certificates: vec![trusted.clone()], algorithms };
+        let verifier =
+            ServerVerifier { roots, certificates: vec![trusted.clone()], algorithms, known: KnownServer::default() };
         for (certificate, name, year, is_accepted) in [
             (&trusted, "registry", 2025, true),
             (&other, "registry", 2025, false),
@@ -104,6 +132,40 @@ mod tests {
             let result =
                 verifier.verify_server_cert(certificate, &verifier.certificates, &name.try_into().unwrap(), &[], now);
             assert_eq!(result.is_ok(), is_accepted, "{name} {year}: {result:?}");
+        }
+    }
+
+    fn accepts(trusted: &[CertificateDer<'static>], known: &KnownServer, presented: &CertificateDer<'_>) -> bool {
+        let verifier = ServerVerifier {
+            roots: RootCertStore::empty(),
+            certificates: trusted.to_vec(),
+            algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms,
+            known: known.clone(),
+        };
+        let in_2025 = UnixTime::since_unix_epoch(Duration::from_secs(1_750_000_000));
+        verifier.verify_server_cert(presented, &[], &"10.0.1.10".try_into().unwrap(), &[], in_2025).is_ok()
+    }
+
+    #[test]
+    fn a_further_name_replaces_the_address_but_not_the_trust() {
+        let named = |name: &'static str| KnownServer { names: vec![name.try_into().unwrap()], certificate_file: None };
+        let trusted = [self_signed()];
+
+        assert!(accepts(&trusted, &named("registry"), &trusted[0]));
+        assert!(!accepts(&trusted, &named("other"), &trusted[0]));
+        assert!(!accepts(&trusted, &named("registry"), &self_signed()));
+    }
+
+    #[test]
+    fn only_the_current_first_certificate_of_the_servers_file_needs_no_ca() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let known = KnownServer { names: Vec::new(), certificate_file: Some(file.path().to_owned()) };
+        let [old, new] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["registry".to_owned()]).unwrap().cert);
+
+        for (first, second) in [(&old, &new), (&new, &old)] {
+            std::fs::write(file.path(), first.pem() + &second.pem()).unwrap();
+            assert!(accepts(&[], &known, first.der()));
+            assert!(!accepts(&[], &known, second.der()));
         }
     }
 }

@@ -8,7 +8,7 @@ use portolan_oci::ErrorCode;
 pub enum ClientError {
     /// The node does not answer.
     #[error(
-        "{server} does not answer: {}. Check that it is the registry address of a node, with https:// for TLS",
+        "{server} does not answer: {}. Check that it is the registry address of a node or of its load balancer",
         source.root_cause()
     )]
     Unreachable {
@@ -111,6 +111,21 @@ pub enum ClientError {
         /// Each place with credentials, with the reason why they do not help.
         attempts: Vec<String>,
     },
+    /// The command needs images, and has no user or robot.
+    #[error(
+        "{purpose}, which needs an account; the admin token does not permit that. Create an admin robot with \
+         `portolan robot add NAME` and `portolan role grant / NAME admin`, and set PORTOLAN_USER and PORTOLAN_PASSWORD"
+    )]
+    NeedsAccount {
+        /// What the command does with images.
+        purpose: &'static str,
+    },
+    /// No known address leads to exactly this node.
+    #[error("{node} has no address of its own that this machine can use; run the command on that node")]
+    NoOwnAddress {
+        /// Name of the node.
+        node: String,
+    },
     /// A change failed with this error, and it is unknown whether the node has applied it.
     #[error("{0}\nThe change may have been applied; retrying is safe.")]
     UncertainChange(Box<Self>),
@@ -144,6 +159,11 @@ impl ClientError {
         matches!(self, Self::Refused { status: 403 | 404, .. })
     }
 
+    /// Whether the node refuses the credentials, or they lack a role.
+    pub const fn is_denial(&self) -> bool {
+        matches!(self, Self::Unauthorized { .. } | Self::Refused { status: 401 | 403, .. })
+    }
+
     /// Whether the node has not answered at all.
     pub const fn is_silence(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Tls { .. })
@@ -161,6 +181,8 @@ impl ClientError {
             | Self::PlainHttp { .. }
             | Self::NoRegistry { .. }
             | Self::Client(_)
+            | Self::NeedsAccount { .. }
+            | Self::NoOwnAddress { .. }
             | Self::Unauthorized { .. } => false,
         }
     }
@@ -186,6 +208,8 @@ impl ClientError {
             | Self::PlainHttp { .. }
             | Self::NoRegistry { .. }
             | Self::Client(_)
+            | Self::NeedsAccount { .. }
+            | Self::NoOwnAddress { .. }
             | Self::Unauthorized { .. } => false,
         }
     }

@@ -127,6 +127,9 @@ async fn open_session(
     let mut pause = PAUSES[0];
     loop {
         let opening = async {
+            if !args.metadata_only {
+                client.require_account("a backup reads all images").await?;
+            }
             let (keys, target) = BackupKeys::open(args, client, target.clone()).await?;
             BackupSession::open(client.clone(), target, (args.metadata_only, keys), stop.clone()).await
         };

@@ -64,7 +64,7 @@ const REMOVAL_WITHIN: Duration = Duration::from_secs(10);
 /// Fails if the user does not confirm it, the cluster refuses, or the nodes of the region do not return in time.
 pub(crate) async fn run(args: &DrillArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let site = DrillSite::survey(&client, args.query.server.ca.as_deref(), &args.region).await?;
+    let site = DrillSite::survey(&client, &args.region).await?;
     if !args.yes {
         approve(&description(args, &site, only_in(&client, &args.region).await?.as_ref()), &args.region)?;
     }

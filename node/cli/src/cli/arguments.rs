@@ -36,7 +36,7 @@ pub struct MergeArgs {
 /// Server of a command, and the identity of the client.
 #[derive(Clone, Debug, Args)]
 pub struct ServerArgs {
-    /// Registry address of any node: HOST:PORT or http(s)://HOST:PORT
+    /// Address of any node or load balancer: HOST:PORT or http(s)://HOST:PORT
     #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER", default_value = default_server())]
     pub server: String,
     /// CA certificates for https:// (PEM) [default: the CA of the node on this machine, else the system store]

@@ -50,7 +50,7 @@ pub(crate) struct ImageArgs {
 /// Server and output format of a command with a reference.
 #[derive(Debug, Args)]
 pub(crate) struct RefQueryArgs {
-    /// Registry address of any node: HOST:PORT or http(s)://HOST:PORT [default: the host in REF, else this machine]
+    /// Address of any node or load balancer: HOST:PORT or http(s)://HOST:PORT [default: the host in REF, else this machine]
     #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER")]
     pub(crate) server: Option<String>,
     /// CA certificates for https:// (PEM) [default: the CA of the node on this machine, else the system store]

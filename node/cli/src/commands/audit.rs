@@ -136,10 +136,10 @@ async fn verify(args: &AuditVerifyArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let nodes = node_logs(&client).await?;
     let committed = committed_lines(&nodes).await;
-    let wanted = |node: &NodeLog| args.node.as_ref().is_none_or(|name| *name == node.name);
+    let wanted = |node: &NodeLog| args.node.as_ref().is_none_or(|name| *name == node.member.name);
     let mut results = Vec::new();
     for mut node in nodes.into_iter().filter(wanted) {
-        let known = committed.of(&node.name);
+        let known = committed.of(&node.member.name);
         results.push(verify_log(&mut node, &known).await);
     }
     if results.is_empty() {

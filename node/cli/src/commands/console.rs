@@ -70,8 +70,7 @@ async fn own_token(client: &NodeClient, access: &AccessReport) -> Option<String>
 /// The URL of the node. An address that only this machine reaches is replaced by that for other clients, if this user
 /// may read it.
 async fn reachable_url(client: &NodeClient) -> String {
-    let server = client.server().trim_end_matches('/');
-    let given = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };
+    let given = client.route().origin();
     if !is_loopback(&given) {
         return given;
     }

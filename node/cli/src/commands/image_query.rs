@@ -213,11 +213,15 @@ pub(super) fn interpret(text: &str, server: Option<&str>) -> Result<(ImageRef, O
     }
 }
 
-/// URL of the registry host in a reference. As for other clients, this is plain HTTP on this machine and TLS elsewhere.
+/// Address of the registry host in a reference. As for other clients, only this machine may answer with plain HTTP.
 fn server_url(host: &str) -> String {
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
     let is_local = name == "localhost" || name == "::1" || name.starts_with("127.");
-    format!("{}://{host}", if is_local { "http" } else { "https" })
+    match host.rsplit_once(':') {
+        _ if !is_local => format!("https://{host}"),
+        Some(_) => host.to_owned(),
+        None => format!("http://{host}"),
+    }
 }
 
 #[cfg(test)]
@@ -346,10 +350,10 @@ mod tests {
     #[test]
     fn only_registry_hosts_on_this_machine_use_plain_http() {
         for (host, want) in [
-            ("localhost:5001", "http://localhost:5001"),
+            ("localhost:5001", "localhost:5001"),
             ("localhost", "http://localhost"),
-            ("127.0.0.1:5001", "http://127.0.0.1:5001"),
-            ("[::1]:5001", "http://[::1]:5001"),
+            ("127.0.0.1:5001", "127.0.0.1:5001"),
+            ("[::1]:5001", "[::1]:5001"),
             ("registry.example.com", "https://registry.example.com"),
             ("registry.example.com:5000", "https://registry.example.com:5000"),
         ] {

@@ -499,7 +499,7 @@ mod tests {
         let removal = IntentAction::Remove { lost: false, compromised: false };
         for (region, wait, expected) in [
             ("mars", false, "unknown region \"mars\"; known regions: eu, us"),
-            ("eu", true, "eu-2 leaves too, and then does not answer; to wait, name a node of another region"),
+            ("eu", true, "eu-2 leaves too, and then does not answer; to wait, give --server an address in another"),
         ] {
             let error = RegionChange::plan(&client, region, removal, wait).await.err().unwrap().to_string();
             assert!(error.starts_with(expected), "{error}");

@@ -2,6 +2,7 @@
 
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::endpoint_request::EndpointRequest;
+use crate::member_client::connect_directly;
 use crate::request::NodeRequest;
 use futures::future::join_all;
 use portolan_registry::{ClusterReport, PrincipalChange};
@@ -37,30 +38,27 @@ pub(super) async fn revoke(
 async fn repeat(client: &NodeClient, revocation: &NodeRequest<'_>, nodes: Vec<String>) -> Vec<String> {
     // The addresses are in the status, which not everybody may read.
     let Ok(cluster) = client.cluster().await else { return nodes };
-    let requests = nodes.into_iter().map(|name| {
-        let address = registry_address(&cluster.data, &name);
-        async move {
-            let is_confirmed = match address {
-                Some(address) => is_revoked_at(client, revocation, &address).await,
-                None => false,
-            };
-            (!is_confirmed).then_some(name)
-        }
+    let requests = nodes.into_iter().map(async |name| {
+        let error = revoke_at(client, revocation, &cluster.data, &name).await.err()?;
+        eprintln!("portolan: {name} needs a direct connection, and was not reached: {error}");
+        Some(name)
     });
     join_all(requests).await.into_iter().flatten().collect()
 }
 
-fn registry_address(cluster: &ClusterReport, name: &str) -> Option<String> {
-    cluster.nodes.iter().find(|node| node.name == name)?.registry.clone()
-}
+async fn revoke_at(
+    client: &NodeClient,
+    revocation: &NodeRequest<'_>,
+    cluster: &ClusterReport,
+    name: &str,
+) -> Result<(), ClientError> {
+    let node = cluster.nodes.iter().find(|node| node.name == name);
+    let node = node.ok_or_else(|| ClientError::NoOwnAddress { node: name.to_owned() })?;
+    let direct = connect_directly(client, cluster, node).await?;
 
-async fn is_revoked_at(client: &NodeClient, revocation: &NodeRequest<'_>, address: &str) -> bool {
-    let Ok(node) = client.for_server(address) else { return false };
-    match node.send(NodeRequest { timeout: REPEAT_TIMEOUT, ..revocation.clone() }).await {
-        // With 404 and 409, the node has applied the revocation meanwhile: it knows nothing to revoke.
-        Ok(response) => matches!(response.status, 200 | 404 | 409),
-        Err(_) => false,
-    }
+    let response = direct.send(NodeRequest { timeout: REPEAT_TIMEOUT, ..revocation.clone() }).await?;
+    // With 404 and 409, the node has applied the revocation meanwhile: it knows nothing to revoke.
+    if matches!(response.status, 200 | 404 | 409) { Ok(()) } else { Err(direct.response_error(&response)) }
 }
 
 /// A sentence about nodes that have not confirmed a change; empty if there are none. `risk` is what they may still do.

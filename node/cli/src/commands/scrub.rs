@@ -6,6 +6,7 @@ use super::formatting::{age, distance, grouped, now_ms};
 use super::terminal::{Colour, align_right, paint, print_line, render_marked_table, table};
 use crate::cli::ScrubArgs;
 use crate::client::{ClientError, NodeClient};
+use crate::member_client::MemberClient;
 use display::ScrubDisplay;
 use futures::future::join_all;
 use portolan_api::endpoints::scrub::{READ_SCRUB, REQUEST_SCRUB};
@@ -28,15 +29,6 @@ const SILENT_AFTER: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 #[error("these nodes may not have checked their copies yet: {}", .0.join(", "))]
 struct UncheckedNodes(Vec<String>);
-
-/// A node with copies.
-struct CheckedNode {
-    name: String,
-    /// Whether the user has given the address of this node.
-    is_given: bool,
-    /// `None`: nobody knows the address of the node.
-    client: Option<NodeClient>,
-}
 
 /// The scrub of all nodes.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -66,21 +58,14 @@ pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
 }
 
 /// The nodes that store copies.
-async fn nodes(client: &NodeClient) -> Result<Vec<CheckedNode>, ClientError> {
+async fn nodes(client: &NodeClient) -> Result<Vec<MemberClient>, ClientError> {
     let cluster = client.cluster().await?.data;
-    let full = cluster.nodes.into_iter().filter(|node| node.role == NodeRole::Full);
-    let nodes = full.map(|node| {
-        // The given address works from here; the others are those that the nodes have for clients.
-        let other = || node.registry.as_deref().and_then(|registry| client.for_server(registry).ok());
-        let is_given = node.id == cluster.asked;
-        let client = if is_given { Some(client.clone()) } else { other() };
-        CheckedNode { name: node.name, is_given, client }
-    });
-    Ok(nodes.collect())
+    let full = cluster.nodes.iter().filter(|node| node.role == NodeRole::Full);
+    Ok(full.map(|node| MemberClient::new(client, &cluster, node)).collect())
 }
 
 /// Waits until all nodes have carried out a request, except those whose progress stays unknown.
-async fn wait(nodes: &[CheckedNode], requested: &ScrubReport, json: bool) -> Result<ScrubOverview, CommandError> {
+async fn wait(nodes: &[MemberClient], requested: &ScrubReport, json: bool) -> Result<ScrubOverview, CommandError> {
     let mut display = ScrubDisplay::new(json);
     let mut last_progress = Instant::now();
     loop {
@@ -103,23 +88,13 @@ fn is_done(node: &ScrubReport, requested: &ScrubReport) -> bool {
 }
 
 impl ScrubOverview {
-    async fn read(nodes: &[CheckedNode]) -> Result<Self, ClientError> {
-        let requests = nodes.iter().map(|node| async move {
-            match &node.client {
-                Some(client) => client.call(&READ_SCRUB, &[]).await.map(|report| Some(report.data)),
-                None => Ok(None),
-            }
-        });
+    async fn read(nodes: &[MemberClient]) -> Result<Self, ClientError> {
+        let requests = nodes.iter().map(|node| node.read(&READ_SCRUB, &[]));
         let mut overview = Self::default();
         for (node, answer) in nodes.iter().zip(join_all(requests).await) {
             match answer {
-                Ok(Some(report)) if report.node == node.name => overview.nodes.push(report),
-                // An address on loopback belongs to another node from here.
-                Ok(_) => {
-                    let reason = "its registry port cannot be reached from here".to_owned();
-                    overview.unknown.insert(node.name.clone(), reason);
-                }
-                Err(error) if node.is_given && !error.is_temporary() => return Err(error),
+                Ok(report) => overview.nodes.push(report),
+                Err(error) if error.is_denial() => return Err(error),
                 Err(error) => {
                     overview.unknown.insert(node.name.clone(), error.reason());
                 }
@@ -170,7 +145,7 @@ fn left_ms(node: &ScrubReport, now_ms: u64) -> Option<u64> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{BTreeMap, CheckedNode, NodeClient, ScrubOverview, ScrubReport, is_done, render, wait};
+    use super::{BTreeMap, MemberClient, NodeClient, ScrubOverview, ScrubReport, is_done, render, wait};
     use crate::commands::retention::tests::NOW_MS;
     use crate::fake_node::{error_body, serve};
     use std::sync::atomic::{AtomicUsize, Ordering};
@@ -236,9 +211,10 @@ warning: the progress of ap-1 is unknown: it does not answer";
             (200, serde_json::to_string(&report).unwrap())
         });
         let fast = serve(|_| (200, serde_json::to_string(&done_on_eu()).unwrap()));
-        let node = |name: &str, address: &str| {
-            let client = Some(NodeClient::new(address).unwrap());
-            CheckedNode { name: name.to_owned(), is_given: true, client }
+        let node = |name: &str, address: &str| MemberClient {
+            name: name.to_owned(),
+            given: NodeClient::new(address).unwrap(),
+            direct: None,
         };
         let nodes = [node("us-1", &slow), node("eu-1", &fast)];
         let overview = wait(&nodes, &running(), true).await.unwrap();

@@ -124,7 +124,7 @@ pub enum UsageError {
     #[error("--lost gives up the copies of the node; without a terminal, confirm that with --yes")]
     YesMissing,
     /// All nodes of a region leave, and with them the one that the command asks for the progress.
-    #[error("{node} leaves too, and then does not answer; to wait, name a node of another region with --server")]
+    #[error("{node} leaves too, and then does not answer; to wait, give --server an address in another region")]
     AskedNodeLeaves {
         /// Name of the asked node.
         node: String,

@@ -127,7 +127,7 @@ impl BlobCopier {
                     let Some(error) = transfer.read_from(client, repo).await? else {
                         return Ok(BlobCopy::Stored(transfer.received));
                     };
-                    if position == 0 && is_refusal(&error) {
+                    if position == 0 && error.is_denial() {
                         return Err(error.into());
                     }
                     is_gone &= error.is_not_found();
@@ -152,11 +152,6 @@ impl BlobCopier {
         self.failures.fetch_add(1, Ordering::Relaxed);
         Ok(BlobCopy::Unreachable)
     }
-}
-
-/// Whether the node would refuse all other blobs as well.
-const fn is_refusal(error: &ClientError) -> bool {
-    matches!(error, ClientError::Unauthorized { .. } | ClientError::Refused { status: 401 | 403, .. })
 }
 
 /// A blob on its way to the target.

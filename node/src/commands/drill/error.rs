@@ -1,7 +1,6 @@
 //! The errors of `portolan dr drill`.
 
 use super::probe::ProbeError;
-use portolan_cli::client::ClientError;
 use portolan_process::error::CommandError;
 
 /// Why a drill was not carried out or not measured.
@@ -17,13 +16,13 @@ pub(super) enum DrillError {
     },
     /// The command cannot observe the cluster while the region fails.
     #[error(
-        "nothing would observe the drill: this machine reaches no node outside {region}. Run the command on a machine \
-         that does, or open the registry ports of the nodes to this one"
+        "nothing would observe the drill: it needs a direct connection to a node outside {region}. Open their registry \
+         ports to this machine, or give the load balancer of another region with --server. Not reached:{unreached}"
     )]
     NoObserver {
         region: String,
-        /// The last problem with another node.
-        source: Option<ClientError>,
+        /// A line for each node, with the reason.
+        unreached: String,
     },
     /// A drill needs a confirmation, and standard input is not a terminal.
     #[error("a drill stops the nodes of a region; without a terminal, confirm it with --yes")]

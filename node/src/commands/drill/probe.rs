@@ -7,8 +7,9 @@ use http::{Request, Response, StatusCode, header};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::query::encode;
 use portolan_cli::client::{ClientError, NodeClient};
-use portolan_cli::node_connection::{USER_AGENT, client_for};
-use portolan_https::{HttpsClient, SendError, TrustStore};
+use portolan_cli::node_connection::USER_AGENT;
+use portolan_cli::node_route::NodeRoute;
+use portolan_https::SendError;
 use portolan_oci::media_type::{OCI_CONFIG, OCI_MANIFEST};
 use portolan_oci::{Digest, ErrorBody, ManifestError, ParsedManifest, manifest};
 use portolan_registry::AccessMode;
@@ -91,34 +92,22 @@ struct ProbeNames {
 pub(super) struct ProbeClient {
     /// Gets the access tokens; `None` if the cluster is open.
     access: Option<NodeClient>,
-    /// URL of the node, without a slash at its end.
-    server: String,
-    trust: TrustStore,
+    route: NodeRoute,
 }
 
 impl ProbeClient {
-    /// Creates a client of the node with this id of a cluster. `None` if the address belongs to another node: a node
-    /// may listen only on the loopback interface of its machine.
+    /// Creates a client of the same server as `client`.
     ///
     /// # Errors
     /// Fails if the node does not answer, or demands credentials that the command does not have.
-    pub(super) async fn open(
-        client: NodeClient,
-        trust: &TrustStore,
-        node: (&str, u64),
-    ) -> Result<Option<Self>, ClientError> {
+    pub(super) async fn open(client: NodeClient) -> Result<Self, ClientError> {
         let access = client.call(&READ_ACCESS, &[]).await?.data;
-        if (access.cluster_id.as_str(), access.node_id) != node {
-            return Ok(None);
-        }
-        let server = client.server().trim_end_matches('/');
-        let server = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };
         let is_open = access.mode == AccessMode::Open;
         if !is_open {
             // The client signs in only when a node demands that, and a request for a token never does.
             client.get("/v2/").await?;
         }
-        Ok(Some(Self { access: (!is_open).then_some(client), server, trust: trust.clone() }))
+        Ok(Self { route: client.route().clone(), access: (!is_open).then_some(client) })
     }
 
     /// Lists up to `limit` images, as repositories with a tag. The repositories are spread over the alphabet, without
@@ -207,7 +196,7 @@ impl ProbeClient {
     }
 
     /// Prepares a new connection with an access token for this scope.
-    async fn connect(&self, scope: &str) -> Result<ProbeConnection<'_>, ProbeError> {
+    async fn connect(&self, scope: &str) -> Result<ProbeConnection, ProbeError> {
         let authorization = match &self.access {
             Some(client) => {
                 let target = format!("/v2/token?service=portolan&scope={}", encode(scope));
@@ -216,20 +205,18 @@ impl ProbeClient {
             }
             None => None,
         };
-        let http = HttpsClient::new(self.trust.clone(), None).map_err(ClientError::from)?;
-        Ok(ProbeConnection { http: client_for(&http, &self.server), server: &self.server, authorization })
+        Ok(ProbeConnection { route: self.route.reconnected()?, authorization })
     }
 }
 
-struct ProbeConnection<'a> {
-    http: HttpsClient,
-    server: &'a str,
+struct ProbeConnection {
+    route: NodeRoute,
     authorization: Option<String>,
 }
 
-impl ProbeConnection<'_> {
+impl ProbeConnection {
     fn url(&self, target: &str) -> String {
-        format!("{}{target}", self.server)
+        format!("{}{target}", self.route.origin())
     }
 
     async fn manifest(&self, repo: &str, reference: &str) -> Result<ParsedManifest, ProbeError> {
@@ -253,7 +240,7 @@ impl ProbeConnection<'_> {
             Some(authorization) => request.header(header::AUTHORIZATION, authorization),
             None => request,
         };
-        let response = self.http.send(request.body(body)?, TIMEOUT, MAX_BYTES).await?;
+        let response = self.route.http.send(request.body(body)?, TIMEOUT, MAX_BYTES).await?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -267,7 +254,7 @@ impl ProbeConnection<'_> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, as it should")]
 
-    use super::{NodeClient, ProbeClient, ProbeError, ProbeImage, TrustStore};
+    use super::{NodeClient, ProbeClient, ProbeError, ProbeImage};
     use portolan_cli::credentials::ClientCredential;
     use portolan_cli::fake_node::{ReceivedRequest, error_body, serve};
     use portolan_oci::manifest;
@@ -300,11 +287,8 @@ mod tests {
     #[tokio::test]
     async fn probes_pull_with_the_rights_of_the_user() {
         for mode in ["open", "enforce"] {
-            let client =
-                || NodeClient::signed_in(&serve_image(mode), ClientCredential::password("ci", "secret")).unwrap();
-            let other = ProbeClient::open(client(), &TrustStore::empty(), ("c", 1)).await.unwrap();
-            assert!(other.is_none(), "the address of another node");
-            let client = ProbeClient::open(client(), &TrustStore::empty(), ("c", 2)).await.unwrap().unwrap();
+            let client = NodeClient::signed_in(&serve_image(mode), ClientCredential::password("ci", "secret")).unwrap();
+            let client = ProbeClient::open(client).await.unwrap();
             client.pull("team/app", "v1").await.unwrap();
             client.compare("team/app", &ProbeImage::new("team/app", "v1".to_owned())).await.unwrap();
             let other = ProbeImage::new("team/web", "v1".to_owned());

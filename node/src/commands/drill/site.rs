@@ -4,17 +4,17 @@ use super::error::DrillError;
 use super::probe::ProbeClient;
 use super::probes::ProbedRegion;
 use futures::future::join_all;
-use portolan_cli::client::{ClientError, NodeClient};
-use portolan_config::own_node::authorities_of;
-use portolan_https::TrustStore;
+use portolan_cli::client::NodeClient;
+use portolan_cli::member_client::connect_directly;
 use portolan_process::error::CommandError;
 use portolan_registry::{ClusterReport, NodeReport};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 /// Time limit for the status. Another node answers sooner than one that hangs.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Stands for the region in measurements through `--server`, where a load balancer may choose any node.
+const GIVEN_SERVER: &str = "server";
 
 /// The region that fails, and the clients of the others.
 pub(super) struct DrillSite {
@@ -30,11 +30,12 @@ pub(super) struct DrillSite {
 }
 
 impl DrillSite {
-    /// Finds the nodes of the region, and connects to all others. `ca` has the CA certificates for `https://`.
+    /// Finds the nodes of the region, and connects to all others. If this machine reaches only a load balancer, the
+    /// drill measures through that.
     ///
     /// # Errors
     /// Fails if the region does not exist, or if no node outside it answers this machine.
-    pub(super) async fn survey(client: &NodeClient, ca: Option<&Path>, region: &str) -> Result<Self, CommandError> {
+    pub(super) async fn survey(client: &NodeClient, region: &str) -> Result<Self, CommandError> {
         let cluster = client.cluster().await?.data;
         let (inside, outside): (Vec<&NodeReport>, Vec<&NodeReport>) =
             cluster.nodes.iter().partition(|node| node.region == region);
@@ -43,32 +44,43 @@ impl DrillSite {
             let known = known.into_iter().collect::<Vec<_>>().join(", ");
             return Err(DrillError::UnknownRegion { region: region.to_owned(), known }.into());
         }
-        let trust = trust_store(client.server(), ca)?;
-        let opened = join_all(outside.iter().map(|node| open(client, &trust, &cluster, node))).await;
-        let (mut regions, mut observers, mut problem) = (BTreeMap::new(), Vec::new(), None);
-        for (node, opened) in outside.iter().zip(opened) {
-            let clients: &mut Vec<ProbeClient> = regions.entry(node.region.clone()).or_default();
-            match opened {
-                Ok(Some((probe, observer))) => {
-                    clients.push(probe);
-                    observers.push(observer);
+        client.require_account("a drill pushes and pulls images").await?;
+
+        let mut regions: BTreeMap<String, Vec<ProbeClient>> = BTreeMap::new();
+        let mut observers = Vec::new();
+        let mut unreached = String::new();
+        let connections = join_all(outside.iter().map(|node| connect_directly(client, &cluster, node))).await;
+        for (node, connection) in outside.iter().zip(connections) {
+            let probes = regions.entry(node.region.clone()).or_default();
+            match connection {
+                Ok(direct) => {
+                    probes.push(ProbeClient::open(direct.clone()).await?);
+                    observers.push(direct);
                 }
-                Ok(None) => {}
-                Err(error) => problem = Some(error),
+                Err(error) => unreached += &format!("\n  {}: {error}", node.name),
             }
         }
+
+        if observers.is_empty() {
+            // An address that leads into the failing region may be that of a node there.
+            if inside.iter().any(|node| node.id == cluster.asked) {
+                return Err(DrillError::NoObserver { region: region.to_owned(), unreached }.into());
+            }
+            regions.entry(GIVEN_SERVER.to_owned()).or_default().push(ProbeClient::open(client.clone()).await?);
+            observers.push(client.clone());
+        }
+        if !unreached.is_empty() {
+            eprintln!("warning: measuring a node needs a direct connection, and these were not reached:{unreached}");
+        }
+
         let (tested, untested): (Vec<_>, Vec<_>) = regions.into_iter().partition(|(_, clients)| !clients.is_empty());
-        let site = Self {
+        Ok(Self {
             nodes: inside.into_iter().map(|node| node.name.clone()).collect(),
             regions: tested.into_iter().map(|(name, clients)| ProbedRegion { name, clients }).collect(),
             untested: untested.into_iter().map(|(name, _)| name).collect(),
             observers,
             cluster_id: cluster.cluster_id,
-        };
-        if site.status().await.is_none() {
-            return Err(DrillError::NoObserver { region: region.to_owned(), source: problem }.into());
-        }
-        Ok(site)
+        })
     }
 
     /// Requests the status of the cluster from the first node that answers.
@@ -86,35 +98,4 @@ impl DrillSite {
         let clients = &self.regions[number % self.regions.len()].clients;
         &clients[number / self.regions.len() % clients.len()]
     }
-}
-
-/// Creates clients of a node, for the probes and for the status. `None` if this machine does not reach the node.
-async fn open(
-    client: &NodeClient,
-    trust: &TrustStore,
-    cluster: &ClusterReport,
-    node: &NodeReport,
-) -> Result<Option<(ProbeClient, NodeClient)>, ClientError> {
-    // The given address works from here; the other one is that which the node has for clients.
-    let given = (node.id == cluster.asked).then(|| client.clone());
-    let public = node.registry.as_deref().and_then(|registry| client.for_server(registry).ok());
-    let mut result = Ok(None);
-    for candidate in given.into_iter().chain(public) {
-        match ProbeClient::open(candidate.clone(), trust, (cluster.cluster_id.as_str(), node.id)).await {
-            Ok(Some(probe)) => return Ok(Some((probe, candidate))),
-            Ok(None) => {}
-            Err(error) => result = Err(error),
-        }
-    }
-    result
-}
-
-/// The CA certificates for the server of the command, which are those for all nodes.
-fn trust_store(server: &str, ca: Option<&Path>) -> Result<TrustStore, ClientError> {
-    let found = match ca.or_else(|| authorities_of(server)) {
-        _ if !server.starts_with("https://") => Ok(TrustStore::empty()),
-        Some(path) => TrustStore::from_file(path),
-        None => TrustStore::from_system(),
-    };
-    found.map_err(|source| ClientError::Authorities { server: server.to_owned(), source })
 }

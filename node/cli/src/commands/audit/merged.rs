@@ -22,13 +22,7 @@ pub(super) struct MergedLog {
 impl MergedLog {
     pub(super) fn new(nodes: Vec<NodeLog>, former: Vec<UnreadLog>, filter: AuditFilter) -> Self {
         let new_problems = former.iter().map(|log| format!("no audit log of {}: {}", log.node, log.reason)).collect();
-        let mut log = Self { nodes, former, filter, problems: BTreeMap::new(), new_problems, first_error: None };
-        let unknown: Vec<String> =
-            log.nodes.iter().filter(|node| node.client.is_none()).map(|node| node.name.clone()).collect();
-        for name in unknown {
-            log.note(&name, "its registry address is unknown; run the command with --server on that node");
-        }
-        log
+        Self { nodes, former, filter, problems: BTreeMap::new(), new_problems, first_error: None }
     }
 
     /// Returns the oldest entry. `None`: there are no further ones now.
@@ -37,7 +31,7 @@ impl MergedLog {
             let filter = &self.filter;
             let filled = join_all(self.nodes.iter_mut().map(|node| node.fill(filter))).await;
             for (at, result) in filled.into_iter().enumerate() {
-                let name = self.nodes[at].name.clone();
+                let name = self.nodes[at].member.name.clone();
                 match result {
                     Ok(true) => drop(self.problems.remove(&name)),
                     Ok(false) => {}

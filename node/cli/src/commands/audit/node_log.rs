@@ -2,6 +2,7 @@
 
 use super::entry::AuditEntry;
 use crate::client::{ClientError, NodeClient};
+use crate::member_client::MemberClient;
 use portolan_api::endpoints::audit::{READ_AUDIT, READ_AUDIT_HEADS};
 use portolan_registry::{AuditFilter, FormerMember};
 use portolan_units::time::parse_moment;
@@ -13,9 +14,7 @@ const PAGE: usize = 2_000;
 
 /// The log of a node, and the position in it.
 pub(super) struct NodeLog {
-    pub(super) name: String,
-    /// `None`: nobody knows the address of the node.
-    pub(super) client: Option<NodeClient>,
+    pub(super) member: MemberClient,
     /// Number of the last requested line; `None` before the first request.
     after: Option<u64>,
     /// Number of the oldest line that the node still has.
@@ -30,11 +29,12 @@ pub(super) struct NodeLog {
 /// The node does not answer, or refuses to show the status of the cluster.
 pub(super) async fn node_logs(client: &NodeClient) -> Result<Vec<NodeLog>, ClientError> {
     let cluster = client.cluster().await?.data;
-    let logs = cluster.nodes.into_iter().map(|node| {
-        // The given address works from here; the others are those that the nodes have for clients.
-        let other = || node.registry.as_deref().and_then(|registry| client.for_server(registry).ok());
-        let client = if node.id == cluster.asked { Some(client.clone()) } else { other() };
-        NodeLog { name: node.name, client, after: None, first: 0, entries: VecDeque::new(), is_at_end: false }
+    let logs = cluster.nodes.iter().map(|node| NodeLog {
+        member: MemberClient::new(client, &cluster, node),
+        after: None,
+        first: 0,
+        entries: VecDeque::new(),
+        is_at_end: false,
     });
     Ok(logs.collect())
 }
@@ -67,14 +67,14 @@ impl NodeLog {
     /// The node does not answer, or refuses to show its log.
     pub(super) async fn next_page(&mut self, filter: &AuditFilter) -> Result<Vec<String>, ClientError> {
         self.is_at_end = true;
-        let Some(client) = &self.client else { return Ok(Vec::new()) };
         let parameters = AuditFilter { after: self.after, n: PAGE, ..filter.clone() }.parameters();
         let parameters: Vec<_> = parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let page = client.call(&READ_AUDIT, &parameters).await?.data;
+        let page = self.member.read(&READ_AUDIT, &parameters).await?;
         // A node reads fewer lines only at the end of its log. A further request would find the line about this one,
         // and so on for ever.
         self.is_at_end = page.next.saturating_sub(self.after.unwrap_or_default()) < PAGE as u64;
-        (self.after, self.first) = (Some(page.next).filter(|next| *next > 0), page.first);
+        self.after = Some(page.next).filter(|next| *next > 0);
+        self.first = page.first;
         Ok(page.lines)
     }
 
@@ -85,7 +85,7 @@ impl NodeLog {
 
     /// Whether [`Self::fill`] has something to do.
     pub(super) fn needs_page(&self) -> bool {
-        self.entries.is_empty() && !self.is_at_end && self.client.is_some()
+        self.entries.is_empty() && !self.is_at_end
     }
 
     /// Requests pages until there is an entry, or the end of the log. Returns whether the node was asked.

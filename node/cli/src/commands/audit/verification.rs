@@ -20,8 +20,8 @@ pub(super) struct CommittedLines {
 /// Asks all nodes for the committed lines. Silent nodes are left out.
 pub(super) async fn committed_lines(nodes: &[NodeLog]) -> CommittedLines {
     let reports = nodes.iter().map(|node| async move {
-        let report = node.client.as_ref()?.call(&READ_AUDIT_HEADS, &[]).await;
-        Some((node.name.clone(), report.ok()?.data))
+        let report = node.member.read(&READ_AUDIT_HEADS, &[]).await;
+        Some((node.member.name.clone(), report.ok()?))
     });
     CommittedLines { reports: join_all(reports).await.into_iter().flatten().collect() }
 }
@@ -51,19 +51,17 @@ pub(super) struct Verification {
 
 /// Reads the whole log of a node and verifies it.
 pub(super) async fn verify_log(node: &mut NodeLog, known: &[ChainHead]) -> Verification {
-    if node.client.is_none() {
-        return Verification::failed(node.name.clone(), "its registry address is unknown".to_owned());
-    }
-    let (mut verifier, progress) = (ChainVerifier::new(known), ProgressBar::new_spinner());
+    let mut verifier = ChainVerifier::new(known);
+    let progress = ProgressBar::new_spinner();
     let result = read(node, &mut verifier, &progress).await;
     progress.finish_and_clear();
     if let Err(error) = result {
-        return Verification::failed(node.name.clone(), error.to_string());
+        return Verification::failed(node.member.name.clone(), error.to_string());
     }
     let mut verdict = verifier.finish();
     // The node has removed these because of their age while they were read.
     verdict.breaks.retain(|found| !matches!(found, ChainBreak::Missing { to, .. } if *to < node.first));
-    Verification { node: node.name.clone(), verdict, error: None }
+    Verification { node: node.member.name.clone(), verdict, error: None }
 }
 
 async fn read(node: &mut NodeLog, verifier: &mut ChainVerifier, progress: &ProgressBar) -> Result<(), ClientError> {
@@ -71,7 +69,7 @@ async fn read(node: &mut NodeLog, verifier: &mut ChainVerifier, progress: &Progr
         let lines = node.next_page(&AuditFilter::default()).await?;
         lines.iter().for_each(|line| verifier.add(line));
         progress.inc(lines.len() as u64);
-        progress.set_message(format!("{}: {} lines", node.name, progress.position()));
+        progress.set_message(format!("{}: {} lines", node.member.name, progress.position()));
     }
     Ok(())
 }
@@ -145,7 +143,7 @@ mod tests {
             hash: "07".repeat(32),
             at: String::new(),
         });
-        (reporter.to_owned(), AuditHeadsReport { heads: heads.collect(), former: Vec::new() })
+        (reporter.to_owned(), AuditHeadsReport { node: None, heads: heads.collect(), former: Vec::new() })
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub async fn run(args: &ClientConfigArgs) -> Result<(), CommandError> {
     if args.tool == ContainerTool::Docker && !args.mirror.is_empty() {
         return Err(CommandError::Usage(UsageError::DockerMirror));
     }
-    let mut source = RegistrySource::new(args)?;
+    let mut source = RegistrySource::new(args).await?;
     if args.tool == ContainerTool::Kubernetes {
         return source.print_for_kubernetes().await;
     }
@@ -101,7 +101,7 @@ struct RegistrySource<'a> {
 }
 
 impl<'a> RegistrySource<'a> {
-    fn new(args: &'a ClientConfigArgs) -> Result<Self, CommandError> {
+    async fn new(args: &'a ClientConfigArgs) -> Result<Self, CommandError> {
         let client = NodeClient::from_args(&args.server)?;
         let login = client.given_login().filter(|_| args.with_login).map(str::to_owned);
         if args.with_login && login.is_none() {
@@ -110,7 +110,7 @@ impl<'a> RegistrySource<'a> {
         let server = args.server.server.as_str();
         let ca = args.server.ca.as_deref().or_else(|| authorities_of(server));
         // Without a scheme, a CA says that the registry has HTTPS. The command may not need the server at all.
-        let is_secure = server.starts_with("https://") || !server.contains("://") && ca.is_some();
+        let is_secure = !server.contains("://") && ca.is_some() || client.speaks_tls().await;
         let (host, port) = client.host();
         let host = args.name.clone().or_else(|| registry_names(&host, port).into_iter().next()).unwrap_or(host);
         let name = RegistryAddress { is_secure, host };
@@ -151,7 +151,7 @@ impl<'a> RegistrySource<'a> {
             last_problem = problem;
             tokio::time::sleep(interval).await;
             // The operator may have replaced the CA. If its file cannot be read now, `read` reports that.
-            let _ = self.client.renew_trust(self.ca);
+            let _ = self.client.renew_trust();
         }
     }
 

@@ -3,7 +3,6 @@
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use futures::{Stream, stream};
 use portolan_registry::ClusterReport;
-use std::path::Path;
 use std::time::Duration;
 
 /// Time limit of a request. Another node answers sooner than one that hangs.
@@ -49,8 +48,8 @@ impl FailoverClient {
     ///
     /// # Errors
     /// Those of [`NodeClient::renew_trust`].
-    pub(crate) fn renew_trust(&mut self, ca: Option<&Path>) -> Result<(), ClientError> {
-        self.client.renew_trust(ca)
+    pub(crate) fn renew_trust(&mut self) -> Result<(), ClientError> {
+        self.client.renew_trust()
     }
 
     /// Requests the status from the current node, or else from the next one that answers.
