@@ -91,7 +91,7 @@ pub use site::{SiteCommand, SiteListArgs};
 use std::path::PathBuf;
 use std::time::Duration;
 pub use storage::{BucketArgs, StorageAction, StorageSetArgs};
-pub use trust::{TrustChangeArgs, TrustCommand};
+pub use trust::{TrustChangeArgs, TrustCommand, TrustRotateArgs};
 pub(crate) use upstream::fetch_rate;
 pub use upstream::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 

@@ -105,6 +105,8 @@ pub const SITES: u32 = 4;
 pub const RESUMED_PURGES: u32 = 4;
 /// Introduces the answer between nodes that a voter cannot become the leader because of its disk.
 pub const UNWRITABLE_SUCCESSORS: u32 = 5;
+/// Introduces the replacement of the CA by one of the operator.
+pub const IMPORTED_AUTHORITIES: u32 = 5;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -164,6 +164,11 @@ impl ClientError {
         matches!(self, Self::Unauthorized { .. } | Self::Refused { status: 401 | 403, .. })
     }
 
+    /// Whether this client has refused the certificate of the server.
+    pub fn is_refused_certificate(&self) -> bool {
+        matches!(self, Self::Tls { source, .. } if source.is_refused_certificate())
+    }
+
     /// Whether the node has not answered at all.
     pub const fn is_silence(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Tls { .. })

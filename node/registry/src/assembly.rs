@@ -206,7 +206,7 @@ impl ClusterLayer {
         let StateLayer { config, layers, state, credentials, stop, leaving, workers, .. } = base;
         let traffic = Arc::default();
         let maintenance = NodeMaintenance::new(Arc::clone(&layers.consensus));
-        let trust = TrustAdmin::new(&layers.consensus, state);
+        let trust = TrustAdmin::new(layers, state, &node.data_dir);
         let departures = DepartureTracker::new(Arc::clone(&layers.consensus));
         workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
         let deferred_ack = DeferredAck::start(state, &node.data_dir, workers);

@@ -95,7 +95,7 @@ pub use portolan_registry_cluster::storage::{
 };
 pub use portolan_registry_cluster::tokens::{CreatedToken, JoinTokens, TokenReport, TokenRequest, TokensReport};
 pub use portolan_registry_cluster::trust::{
-    AuthorityReport, TrustAdmin, TrustBlocker, TrustReport, TrustStage, trust_blockers,
+    AuthorityReport, AuthorityRequest, TrustAdmin, TrustBlocker, TrustReport, TrustStage, trust_blockers,
 };
 pub use portolan_registry_content::admission::WriteOrigin;
 pub use portolan_registry_content::list::{Listing, Lists, Referrer, TagHistory, TagHistoryAnswer, TagMove};

@@ -216,6 +216,7 @@ impl Registry {
         self.upstreams.answer(&mut handlers);
         self.storage.answer(&mut handlers);
         self.audit.answer(&mut handlers);
+        self.trust.answer(&mut handlers);
         self.recovery.scrub.answer(&mut handlers);
         handlers
     }

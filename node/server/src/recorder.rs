@@ -8,6 +8,7 @@ use portolan_config::peer_files::PeerFileSelection;
 use portolan_consensus::LocalNode;
 use portolan_peer::CertificateDates;
 use portolan_process::error::CommandError;
+use portolan_trust::CertificateFacts;
 use portolan_units::time;
 use rustls_pki_types::CertificateDer;
 use std::collections::BTreeMap;
@@ -132,7 +133,8 @@ fn read_validity(purpose: &str, path: &Path) -> Option<Validity> {
 
 /// Validity of the certificates in a file, which depends on their purpose. One valid CA is enough, so the CA that
 /// expires last counts. For the public port, only the server's own certificate counts, because chains may contain
-/// expired ones for old clients. For a peer, every certificate of the chain has to be valid.
+/// expired ones for old clients. The same holds for a peer certificate of the cluster, because peers trust its CA
+/// directly. In a chain that was made by hand, every certificate has to be valid.
 pub(crate) fn validity_of(purpose: &str, chain: &[CertificateDer<'_>]) -> Option<Validity> {
     let validities = chain.iter().map(|certificate| {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -142,6 +144,7 @@ pub(crate) fn validity_of(purpose: &str, chain: &[CertificateDer<'_>]) -> Option
     match purpose {
         "peer_ca" => validities.max_by_key(|validity| validity.not_after),
         "public" => validities.next(),
+        _ if CertificateFacts::read(chain.first()?).is_ok_and(|facts| facts.node.is_some()) => validities.next(),
         _ => validities.min_by_key(|validity| validity.not_after),
     }
 }
@@ -151,6 +154,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
     use super::read_validity;
+    use portolan_trust::{Authority, CertifiedNode, NodeKey};
 
     fn certificate(expiry_year: i32) -> String {
         let mut params = rcgen::CertificateParams::new(vec!["portolan-peer".to_owned()]).unwrap();
@@ -172,5 +176,17 @@ mod tests {
         std::fs::write(&path, "no certificate").unwrap();
         assert!(read_validity("peer", &path).is_none());
         assert!(read_validity("peer", &folder.path().join("absent")).is_none());
+    }
+
+    #[test]
+    fn an_expired_earlier_ca_in_the_chain_of_a_node_raises_no_alarm() {
+        let now = rcgen::date_time_ymd(2040, 1, 1).into();
+        let node = CertifiedNode { cluster_id: "c".to_owned(), node: 1 };
+        let key = NodeKey::generate().unwrap().public_key();
+        let chain = Authority::create("c", now).unwrap().certify(&key, &node, now).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), chain + &certificate(2030)).unwrap();
+
+        assert_eq!(read_validity("peer", file.path()).unwrap().not_after.to_datetime().year(), 2040);
     }
 }

@@ -7,6 +7,7 @@ use crate::certified_node::CertifiedNode;
 use crate::error::TrustError;
 use crate::fingerprint::KeyFingerprint;
 use crate::random;
+use crate::succession::{GENERATED_NAME, MAX_CHAIN, path_to_root};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -20,8 +21,6 @@ mod tests;
 
 /// Days for which the certificate of an authority is valid: 20 years.
 const AUTHORITY_DAYS: u32 = 7_305;
-/// Maximum number of certificates that follow that of a node in its chain. Each replacement of the authority adds one.
-const MAX_CHAIN: usize = 4;
 /// First line of a certificate in PEM format.
 const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 /// Last line of a certificate in PEM format.
@@ -57,7 +56,9 @@ impl Authority {
     pub fn successor(&self, cluster_id: &str, now: SystemTime) -> Result<Self, TrustError> {
         let next = Self::create(cluster_id, now)?;
         let chain = next.cross_signed(&self.issuer, cluster_id, now)? + &self.chain;
-        let chain = sections(&chain).take(MAX_CHAIN).map(|certificate| format!("{certificate}\n")).collect();
+        let is_valid = |pem: &&str| CertificateFacts::from_pem(pem).is_ok_and(|facts| now <= facts.not_after);
+        let chain =
+            sections(&chain).filter(is_valid).take(MAX_CHAIN).map(|certificate| format!("{certificate}\n")).collect();
         Ok(Self { chain, ..next })
     }
 
@@ -115,6 +116,17 @@ impl Authority {
         let above = sections(certificates).filter(|certificate| *certificate != own).take(MAX_CHAIN - 1);
         let chain = std::iter::once(own).chain(above).map(|certificate| format!("{certificate}\n")).collect();
         Ok(Self { chain, ..authority })
+    }
+
+    /// Checks the dates of the certificates between this authority and its root.
+    ///
+    /// # Errors
+    /// One of them has expired, or is not valid yet.
+    pub fn check_validity(&self, now: SystemTime) -> Result<(), TrustError> {
+        match path_to_root(&self.chain).into_iter().find(|link| !(link.not_before..=link.not_after).contains(&now)) {
+            Some(link) => Err(TrustError::OutOfDate { subject: link.subject }),
+            None => Ok(()),
+        }
     }
 
     /// Replaces the certificates that follow that of a node in its chain. The first one belongs to this authority.
@@ -197,7 +209,7 @@ impl Debug for Authority {
 fn authority_params(cluster_id: &str, key: KeyFingerprint, now: SystemTime) -> Result<CertificateParams, TrustError> {
     let mut params = CertificateParams::new(Vec::new()).map_err(TrustError::Sign)?;
     // Each authority has its own name, so that peers find the issuer of a certificate without trying all keys.
-    let name = format!("Portolan cluster {cluster_id} {:.8}", key.to_string());
+    let name = format!("{GENERATED_NAME}{cluster_id} {:.8}", key.to_string());
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

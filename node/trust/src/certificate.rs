@@ -151,14 +151,14 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-fn parse(der: &[u8]) -> Result<X509Certificate<'_>, TrustError> {
+pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, TrustError> {
     match x509_parser::parse_x509_certificate(der) {
         Ok(([], certificate)) => Ok(certificate),
         _ => Err(TrustError::Certificate),
     }
 }
 
-fn system_time(seconds: i64) -> SystemTime {
+pub(crate) fn system_time(seconds: i64) -> SystemTime {
     let distance = Duration::from_secs(seconds.unsigned_abs());
     if seconds < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance }
 }

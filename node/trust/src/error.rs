@@ -45,6 +45,12 @@ pub enum TrustError {
     /// The certificate cannot sign others.
     #[error("the certificate does not belong to a CA; expected one with the basic constraint CA:TRUE")]
     NoAuthority,
+    /// Clients would refuse a certificate in the chain of a CA.
+    #[error("the certificate of {subject:?} has expired or is not valid yet; `openssl x509 -dates` shows its dates")]
+    OutOfDate {
+        /// Its subject.
+        subject: String,
+    },
     /// Others could guess the secret for new nodes.
     #[error("the secret is too short or too regular; create one with `portolan cluster secret`")]
     WeakSecret,

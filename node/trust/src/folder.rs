@@ -9,6 +9,7 @@ use crate::paths::{FOLDER, TrustPaths};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,8 @@ const SECRET: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
 /// Last line of a private key in PEM format.
 const KEY_END: &str = "-----END PRIVATE KEY-----\n";
+/// File with the key of an operator's CA, from its arrival until the state of the cluster names that CA.
+const OFFERED_KEY: &str = "offered-ca.key";
 
 /// The folder `trust` in the data folder. Each file is replaced atomically, and is durable when the call returns.
 #[derive(Clone, Debug)]
@@ -79,6 +82,34 @@ impl TrustFolder {
         let path = &self.paths.authority_keys;
         let text = read(path)?.unwrap_or_default();
         text.split_inclusive(KEY_END).map(AuthorityKey::from_pem).collect::<Result<_, _>>().map_err(unusable(path))
+    }
+
+    /// Saves the key of an authority that the state does not have yet.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn save_offered_key(&self, key: &AuthorityKey) -> Result<(), TrustError> {
+        self.write(&self.folder.join(OFFERED_KEY), key.to_pem(), SECRET)
+    }
+
+    /// Loads that key, with the time at which it was saved.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is damaged.
+    pub fn load_offered_key(&self) -> Result<Option<(AuthorityKey, SystemTime)>, TrustError> {
+        let path = self.folder.join(OFFERED_KEY);
+        let Some(pem) = read(&path)? else { return Ok(None) };
+        let key = AuthorityKey::from_pem(&pem).map_err(unusable(&path))?;
+        let saved = fs::metadata(&path).and_then(|file| file.modified());
+        Ok(Some((key, saved.map_err(|source| TrustError::File { action: "read", path, source })?)))
+    }
+
+    /// Removes that key.
+    ///
+    /// # Errors
+    /// The file cannot be removed.
+    pub fn remove_offered_key(&self) -> Result<(), TrustError> {
+        self.remove(&self.folder.join(OFFERED_KEY))
     }
 
     /// Saves the key pair and the certificate of a new node. A node that no authority has certified yet saves

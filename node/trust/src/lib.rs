@@ -22,6 +22,7 @@
 //! - [`CertificateFacts`], [`certified_keys`], [`renewal_time`]: read certificates;
 //! - [`NodeKey`]: the key pair of a node;
 //! - [`Authority`], [`AuthorityKey`]: the CA of a cluster;
+//! - [`TrustLoss`]: the clients that its replacement would cut off;
 //! - [`JoinToken`], [`TokenId`], [`TokenSecret`]: invite a machine;
 //! - [`JoinSecret`]: invites all nodes of a cluster that does not exist yet;
 //! - [`TrustFolder`], [`TrustPaths`]: the files of a node;
@@ -41,6 +42,7 @@ mod paths;
 mod random;
 #[cfg(test)]
 mod replay;
+mod succession;
 mod token;
 
 pub use authority::Authority;
@@ -54,4 +56,5 @@ pub use host::{PEER_NAME, is_host};
 pub use join_secret::JoinSecret;
 pub use key::NodeKey;
 pub use paths::TrustPaths;
+pub use succession::{TrustLoss, has_root, is_generated, loss_by_import, loss_by_successor};
 pub use token::{JoinToken, TokenError, TokenId, TokenSecret};

@@ -15,7 +15,7 @@ use portolan_consensus::UpgradeError;
 use portolan_oci::{ErrorBody, ErrorCode, ErrorEntry, ParseError};
 use portolan_registry::{
     AccessChangeError, CredentialError, DeletionError, EventError, LeaderChangeError, MemberChangeError, PolicyError,
-    ProviderError, Registry, RegistryError, TokenRequestError, TrustChangeError, UpstreamError,
+    ProviderError, Registry, RegistryError, TokenRequestError, UpstreamError,
 };
 use portolan_registry::{GateError, ScanError, StorageChangeError};
 use serde_json::json;
@@ -395,7 +395,7 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::NotPromoted(failures) => registry(failures.first().map_or(&E::Stopping, |(_, first)| first)),
         E::Denied(denied) => refused(denied, None),
         // All refusals conflict with the current state of the cluster.
-        E::Trust(TrustChangeError::UpgradeFirst | TrustChangeError::Refused(_)) => conflict(ErrorCode::TrustUnfit),
+        E::Trust(_) => conflict(ErrorCode::TrustUnfit),
         E::Upgrade(UpgradeError::Blocked(_)) | E::Recovery(_) | E::LevelTooLow(_) => conflict(ErrorCode::NodeUnfit),
         E::StorageFull => ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, ErrorCode::StorageFull),
         E::Upgrade(UpgradeError::State(_))
@@ -550,6 +550,7 @@ fn is_public(error: &ApiError) -> bool {
         error,
         ApiError::NoMajority { .. }
             | ApiError::NotAudited
+            | ApiError::Registry(RegistryError::MemberReport { .. })
             | ApiError::Registry(RegistryError::Unplaceable(_) | RegistryError::Event(EventError::HubIncomplete(_)))
             | ApiError::Registry(RegistryError::Upstream(_) | RegistryError::Gate(_) | RegistryError::NotPromoted(_))
             | ApiError::Denied { .. }

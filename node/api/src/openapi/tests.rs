@@ -375,6 +375,7 @@ fn trust(full: bool) -> TrustReport {
         authorities: vec![AuthorityReport { key: "9f86d081".to_owned(), certificate: "PEM".to_owned() }],
         changed_by: full.then(|| "admin".to_owned()),
         changed_at: full.then(|| "2025-11-21T11:20:31.999Z".to_owned()),
+        warnings: Vec::new(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs};
 use clap::{Args, Subcommand};
+use std::path::PathBuf;
 
 /// Commands about the CA of a cluster.
 #[derive(Debug, Subcommand)]
@@ -10,10 +11,26 @@ pub enum TrustCommand {
     Status(QueryArgs),
     /// Replace the CA by a new one; every node gets a new certificate
     #[command(after_help = ADMIN_TOKEN_HELP)]
-    Rotate(TrustChangeArgs),
+    Rotate(TrustRotateArgs),
     /// Replace certificates that were made by hand by those of a new CA of the cluster
     #[command(after_help = ADMIN_TOKEN_HELP)]
     Adopt(TrustChangeArgs),
+}
+
+/// Arguments of `portolan cluster trust rotate`.
+#[derive(Debug, Args)]
+pub struct TrustRotateArgs {
+    /// Certificate of your new intermediate CA (PEM), then those above it [default: the cluster generates a CA]
+    #[arg(long, value_name = "FILE", requires = "ca_key", conflicts_with = "cancel")]
+    pub(crate) ca_cert: Option<PathBuf>,
+    /// Private key for --ca-cert (PKCS #8, PEM); each voter gets a copy
+    #[arg(long, value_name = "FILE", requires = "ca_cert")]
+    pub(crate) ca_key: Option<PathBuf>,
+    /// Replace the CA although some clients will refuse the new certificates
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) change: TrustChangeArgs,
 }
 
 /// Arguments of `portolan cluster trust rotate` and `portolan cluster trust adopt`.

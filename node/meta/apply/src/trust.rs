@@ -5,7 +5,7 @@ use portolan_meta::command::AuthorityCommand;
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
 use portolan_meta::key;
-use portolan_meta::level::{TRUST, level};
+use portolan_meta::level::{IMPORTED_AUTHORITIES, TRUST, level};
 use portolan_meta::membership::{member, tokens};
 use portolan_meta::outcome::{Outcome, Refusal, RotationRefusal};
 use portolan_meta::row::{AuthorityRow, RotationRequest, TrustPhase, TrustRow};
@@ -15,15 +15,18 @@ use std::collections::BTreeSet;
 
 pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &AuthorityCommand) -> Result<Outcome, ViewError> {
     let now = level(tx.view())?;
-    if now < TRUST {
-        return refused(Refusal::LevelTooLow { required: TRUST, now });
+    let required = if matches!(command, AuthorityCommand::Import { .. }) { IMPORTED_AUTHORITIES } else { TRUST };
+    if now < required {
+        return refused(Refusal::LevelTooLow { required, now });
     }
+
     match command {
         AuthorityCommand::Record(authority) => record(tx, authority),
         AuthorityCommand::Request { adopts, without, by } => request(tx, *adopts, *without, by),
         AuthorityCommand::Introduce(authority) => introduce(tx, authority),
         AuthorityCommand::Advance { revision } => advance(tx, *revision),
         AuthorityCommand::Cancel { by } => cancel(tx, by),
+        AuthorityCommand::Import { authority, by } => import(tx, authority, by),
     }
 }
 
@@ -87,6 +90,22 @@ fn introduce(tx: &mut ApplyTransaction<'_>, authority: &AuthorityRow) -> Result<
         (TrustPhase::Distributing, _) => store(tx, TrustRow { next, ..row }),
         _ => Ok(Outcome::Done),
     }
+}
+
+fn import(tx: &mut ApplyTransaction<'_>, authority: &AuthorityRow, by: &str) -> Result<Outcome, ViewError> {
+    let Some(row) = trust(tx.view())?.filter(|row| row.authority.is_some()) else {
+        return refused(Refusal::Rotation(RotationRefusal::NoAuthority));
+    };
+    let is_repetition = row.authorities().last() == Some(authority) && row.phase != TrustPhase::Reverting;
+    if is_repetition {
+        return Ok(Outcome::Done);
+    }
+    if row.phase != TrustPhase::Settled || row.request.is_some() {
+        return refused(Refusal::Rotation(RotationRefusal::UnderWay));
+    }
+
+    let next = Some(authority.clone());
+    store(tx, TrustRow { next, phase: TrustPhase::Distributing, changed_by: by.to_owned(), ..row })
 }
 
 fn advance(tx: &mut ApplyTransaction<'_>, revision: u64) -> Result<Outcome, ViewError> {

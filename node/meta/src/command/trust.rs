@@ -31,6 +31,13 @@ pub enum AuthorityCommand {
         /// Identity of the client.
         by: String,
     },
+    /// Begins a rotation to the CA of an operator, whose key the voters have received. It is one command, because a
+    /// leader that found only a request would create a CA itself.
+    Import {
+        authority: AuthorityRow,
+        /// Identity of the client.
+        by: String,
+    },
 }
 
 impl AuthorityCommand {
@@ -42,6 +49,7 @@ impl AuthorityCommand {
             Self::Introduce(_) => "IntroduceAuthority",
             Self::Advance { .. } => "AdvanceRotation",
             Self::Cancel { .. } => "CancelRotation",
+            Self::Import { .. } => "ImportAuthority",
         }
     }
 }

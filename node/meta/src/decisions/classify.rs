@@ -219,7 +219,7 @@ fn of_membership(command: &MembershipCommand) -> Option<Decision> {
 
 fn of_authority(command: &AuthorityCommand) -> Option<Decision> {
     match command {
-        AuthorityCommand::Request { .. } => Some(Decision::AuthorityRotation),
+        AuthorityCommand::Request { .. } | AuthorityCommand::Import { .. } => Some(Decision::AuthorityRotation),
         AuthorityCommand::Record(_)
         | AuthorityCommand::Introduce(_)
         | AuthorityCommand::Advance { .. }

@@ -20,4 +20,7 @@ pub enum RotationRefusal {
     /// The nodes already stop accepting the previous CA.
     #[error("the rotation is in its last phase and cannot be cancelled; start another one if the new CA must go")]
     LastPhase,
+    /// Another rotation has not ended.
+    #[error("the CA is being replaced already; wait until `portolan cluster trust status` shows the end, or cancel it")]
+    UnderWay,
 }

@@ -3,30 +3,44 @@
 //!
 //! - `report`: responses.
 //! - `progress`: the members that have not finished the current phase.
+//! - `clients`: the clients that a replacement cuts off.
+//! - `offer`: brings the key of an operator's CA to the voters.
 
+mod clients;
+mod offer;
 mod progress;
 mod report;
 
+use clients::{OF_INTERMEDIATE, cut_off_by_import, cut_off_by_successor};
+use offer::AuthorityKeyOffers;
 use portolan_consensus::{Consensus, ConsensusStatus};
 use portolan_meta::command::{AuthorityCommand, Command};
 use portolan_meta::id::NodeId;
+use portolan_meta::level::{IMPORTED_AUTHORITIES, level};
 use portolan_meta::outcome::{Outcome, Refusal};
-use portolan_meta::row::{TrustPhase, TrustRow};
+use portolan_meta::row::{AuthorityRow, TrustPhase, TrustRow};
 use portolan_meta::trust::trust;
 use portolan_meta::view::{View, ViewError};
+use portolan_peer::QuestionHandlers;
 use portolan_registry_base::error::{RegistryError, TrustChangeError};
+use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateReader, StateServices, StateWriter, refused};
-use portolan_trust::KeyFingerprint;
+use portolan_trust::{Authority, KeyFingerprint, TrustError, TrustFolder};
 use portolan_units::time::rfc3339;
 pub use progress::trust_blockers;
-pub use report::{AuthorityReport, TrustBlocker, TrustReport, TrustStage};
+pub use report::{AuthorityReport, AuthorityRequest, TrustBlocker, TrustReport, TrustStage};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Reports about the CA of the cluster and changes of it, through any node.
 pub struct TrustAdmin {
     consensus: Arc<Consensus>,
     reader: Arc<StateReader>,
     writer: StateWriter,
+    offers: Arc<AuthorityKeyOffers>,
+    /// The names for which the CA issues this node a certificate for clients, if it does.
+    server_names: PathBuf,
 }
 
 /// What follows for the CA if the machine of a removed node cannot be trusted.
@@ -58,9 +72,20 @@ impl TheftEffect {
 }
 
 impl TrustAdmin {
-    pub fn new(consensus: &Arc<Consensus>, state: &StateServices) -> Arc<Self> {
-        let StateServices { reader, writer, .. } = state;
-        Arc::new(Self { consensus: Arc::clone(consensus), reader: Arc::clone(reader), writer: writer.clone() })
+    pub fn new(layers: &LowerLayers, state: &StateServices, data_dir: &Path) -> Arc<Self> {
+        let folder = TrustFolder::new(data_dir);
+        Arc::new(Self {
+            consensus: Arc::clone(&layers.consensus),
+            reader: Arc::clone(&state.reader),
+            writer: state.writer.clone(),
+            server_names: folder.paths().server_names.clone(),
+            offers: Arc::new(AuthorityKeyOffers { peers: Arc::clone(&layers.peers), folder }),
+        })
+    }
+
+    /// Adds the questions of other nodes.
+    pub fn answer(&self, handlers: &mut QuestionHandlers) {
+        self.offers.answer(handlers);
     }
 
     /// The CA and the progress of its replacement, as this node knows them.
@@ -73,12 +98,75 @@ impl TrustAdmin {
     }
 
     /// Replaces the CA by a new one, for the identity `by`. Returns once the request is committed. Has no effect while
-    /// the CA is being replaced.
+    /// the CA is being replaced. `is_forced`: the operator accepts that clients are cut off.
     ///
     /// # Errors
-    /// `Trust`, `NoQuorum`.
-    pub async fn rotate(&self, by: &str) -> Result<TrustReport, RegistryError> {
-        self.change(AuthorityCommand::Request { adopts: false, without: None, by: by.to_owned() }, by).await
+    /// `Trust`, `NotConfirmed`, `NoQuorum`.
+    pub async fn rotate(&self, is_forced: bool, by: &str) -> Result<TrustReport, RegistryError> {
+        let current = self.settled_authority().await?;
+        let loss = current.and_then(|current| cut_off_by_successor(&current, &self.consensus.status(), self.now()));
+        self.check_loss(loss.as_deref(), is_forced).await?;
+
+        let command = AuthorityCommand::Request { adopts: false, without: None, by: by.to_owned() };
+        Ok(TrustReport { warnings: Vec::from_iter(loss), ..self.change(command, by).await? })
+    }
+
+    /// Replaces the CA by one of the operator. Otherwise like [`Self::rotate`].
+    ///
+    /// # Errors
+    /// `Trust`, `NotConfirmed`, `NoQuorum`; the upgrade is not finished.
+    pub async fn import(
+        &self,
+        wanted: &AuthorityRequest,
+        is_forced: bool,
+        by: &str,
+    ) -> Result<TrustReport, RegistryError> {
+        if self.reader.linearizable().await?.read(level)? < IMPORTED_AUTHORITIES {
+            return Err(TrustChangeError::UpgradeFirst.into());
+        }
+
+        let unusable = |error: TrustError| TrustChangeError::Unusable(error.to_string());
+        let given = Authority::of_operator(&wanted.certificates, &wanted.key).map_err(unusable)?;
+        given.check_validity(self.now()).map_err(unusable)?;
+        let authority = AuthorityRow {
+            key: given.fingerprint().0,
+            certificate: given.certificate().to_owned(),
+            chain: given.chain().to_owned(),
+        };
+
+        let current = self.settled_authority().await?;
+        let loss = current.as_ref().and_then(|current| cut_off_by_import(current, &authority));
+        self.check_loss(loss.as_deref(), is_forced).await?;
+        let has_new_key = current.is_some_and(|current| current.key != authority.key);
+        let warning = loss.or_else(|| has_new_key.then(|| OF_INTERMEDIATE.to_owned()));
+
+        // The key of a CA that the state refuses must not stay on the voters.
+        let command = AuthorityCommand::Import { authority, by: by.to_owned() };
+        let rehearsal = self.writer.propose_or_rehearse(Command::Authority(Box::new(command.clone())), true).await?;
+        if let Outcome::Refused(Refusal::Rotation(refusal)) = rehearsal {
+            return Err(TrustChangeError::Refused(refusal).into());
+        }
+
+        self.offers.send(&self.consensus.status(), given.key()).await?;
+        Ok(TrustReport { warnings: Vec::from_iter(warning), ..self.change(command, by).await? })
+    }
+
+    /// The CA of the cluster; `None` while it is being replaced, or if there is none.
+    async fn settled_authority(&self) -> Result<Option<AuthorityRow>, RegistryError> {
+        let row = self.reader.linearizable().await?.read(trust)?;
+        Ok(row.filter(|row| row.phase == TrustPhase::Settled && row.request.is_none()).and_then(|row| row.authority))
+    }
+
+    /// Refuses to cut off clients. If this node serves them with plain HTTP or with a certificate of the operator, they
+    /// do not depend on the CA, and the warning suffices.
+    async fn check_loss(&self, loss: Option<&str>, is_forced: bool) -> Result<(), TrustChangeError> {
+        let Some(loss) = loss.filter(|_| !is_forced) else { return Ok(()) };
+        let certifies_for_clients = tokio::fs::metadata(&self.server_names).await.is_ok_and(|names| names.len() > 0);
+        if certifies_for_clients { Err(TrustChangeError::CutsOffClients(loss.to_owned())) } else { Ok(()) }
+    }
+
+    fn now(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(self.reader.now_ms())
     }
 
     /// Gives a cluster its own CA, whose certificates replace those of an operator. Otherwise like [`Self::rotate`].
@@ -160,5 +248,6 @@ pub(crate) fn trust_report(view: &dyn View, status: &ConsensusStatus) -> Result<
         authorities: authorities.collect(),
         changed_by: has_changed.then(|| row.changed_by.clone()),
         changed_at: has_changed.then(|| rfc3339(row.changed_ms)),
+        warnings: Vec::new(),
     })
 }

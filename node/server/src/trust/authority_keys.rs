@@ -6,16 +6,23 @@ use portolan_consensus::ConsensusStatus;
 use portolan_meta::id::NodeId;
 use portolan_meta::row::{TrustPhase, TrustRow};
 use portolan_peer::PeerError;
-use portolan_trust::{AuthorityKey, KeyFingerprint};
+use portolan_trust::{AuthorityKey, KeyFingerprint, TrustError, TrustFolder};
+use std::time::Duration;
+
+/// Time after which a node removes the key of an operator's CA whose import was never committed.
+const OFFER_KEPT: Duration = Duration::from_secs(3_600);
 
 /// Fetches missing keys if this node votes, and removes those that it must not or need not have.
 ///
 /// # Errors
 /// A file cannot be used, or no other voter has shared a missing key.
 pub(super) async fn place_keys(issuer: &CertificateIssuer, row: &TrustRow) -> Result<(), TrustFailure> {
-    let (status, folder) = (issuer.consensus.status(), issuer.folder.clone());
-    let held = on_disk(move || folder.load_authority_keys()).await?;
+    let status = issuer.consensus.status();
     let wanted: Vec<KeyFingerprint> = row.authorities().map(|authority| KeyFingerprint(authority.key)).collect();
+    let folder = issuer.folder.clone();
+    let named = wanted.clone();
+    let held = on_disk(move || load_with_offered(&folder, &named)).await?;
+
     if !status.voters.contains(&status.node) {
         if !held.is_empty() && voters_have(&status, &wanted) {
             save(issuer, Vec::new()).await?;
@@ -44,6 +51,22 @@ pub(super) async fn place_keys(issuer: &CertificateIssuer, row: &TrustRow) -> Re
         save(issuer, keys).await?;
     }
     result
+}
+
+/// Loads the keys of this node. An offered key joins them once the state names its CA.
+fn load_with_offered(folder: &TrustFolder, wanted: &[KeyFingerprint]) -> Result<Vec<AuthorityKey>, TrustError> {
+    let mut keys = folder.load_authority_keys()?;
+    let Some((offered, saved)) = folder.load_offered_key()? else { return Ok(keys) };
+
+    let is_wanted = wanted.contains(&offered.fingerprint());
+    if is_wanted && !keys.contains(&offered) {
+        keys.push(offered);
+        folder.save_authority_keys(&keys)?;
+    }
+    if is_wanted || saved.elapsed().is_ok_and(|age| age > OFFER_KEPT) {
+        folder.remove_offered_key()?;
+    }
+    Ok(keys)
 }
 
 /// Whether every voter has reported these keys.

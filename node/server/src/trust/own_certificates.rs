@@ -6,10 +6,11 @@ use bytes::Bytes;
 use portolan_config::peer_files::PeerFileSelection;
 use portolan_meta::command::{Command, JoinCommand};
 use portolan_meta::membership::node_key;
-use portolan_meta::row::TrustRow;
+use portolan_meta::row::{AuthorityRow, TrustRow};
 use portolan_peer::CertifyCall;
 use portolan_trust::{
-    CertificateFacts, KeyFingerprint, NodeCredentials, NodeKey, TrustError, TrustFolder, certified_keys, renewal_time,
+    CertificateFacts, KeyFingerprint, NodeCredentials, NodeKey, TrustError, TrustFolder, certified_keys, is_generated,
+    renewal_time,
 };
 use portolan_units::time;
 use std::collections::BTreeSet;
@@ -42,9 +43,10 @@ impl OwnCertificates {
     pub(super) async fn follow(&self, issuer: &CertificateIssuer, row: &TrustRow) -> Result<(), TrustFailure> {
         self.accept_authorities(issuer, row).await?;
         let credentials = load_credentials(issuer).await?;
-        let Some(authority) = row.issuer().map(|authority| KeyFingerprint(authority.key)) else {
+        let Some(authority) = row.issuer() else {
             // The certificate of an operator is in use, or will be again.
-            let (folder, files) = (issuer.folder.clone(), self.files.clone());
+            let folder = issuer.folder.clone();
+            let files = self.files.clone();
             return on_disk(move || if files.is_own_configured() { Ok(()) } else { folder.remove_certificate() }).await;
         };
         self.renew(issuer, authority, &credentials).await?;
@@ -92,7 +94,7 @@ impl OwnCertificates {
     async fn renew(
         &self,
         issuer: &CertificateIssuer,
-        authority: KeyFingerprint,
+        authority: &AuthorityRow,
         credentials: &NodeCredentials,
     ) -> Result<(), TrustFailure> {
         let facts = CertificateFacts::from_pem(&credentials.certificate)?;
@@ -103,7 +105,7 @@ impl OwnCertificates {
         let valid_until = end_date(&chain)?;
         let folder = issuer.folder.clone();
         on_disk(move || folder.save_certificate(&chain)).await?;
-        tracing::info!(valid_until, ca = %authority, "renewed the peer certificate");
+        tracing::info!(valid_until, ca = %KeyFingerprint(authority.key), "renewed the peer certificate");
         Ok(())
     }
 
@@ -111,7 +113,7 @@ impl OwnCertificates {
     async fn renew_for_clients(
         &self,
         issuer: &CertificateIssuer,
-        authority: KeyFingerprint,
+        authority: &AuthorityRow,
     ) -> Result<(), TrustFailure> {
         let folder = issuer.folder.clone();
         let (names, credentials) = on_disk(move || load_server(&folder)).await?;
@@ -125,14 +127,17 @@ impl OwnCertificates {
         let valid_until = end_date(&chain)?;
         let folder = issuer.folder.clone();
         on_disk(move || folder.save_server_certificate(&chain)).await?;
-        tracing::info!(valid_until, ca = %authority, "renewed the certificate of the public port");
+        tracing::info!(valid_until, ca = %KeyFingerprint(authority.key), "renewed the certificate of the public port");
         Ok(())
     }
 
     /// Whether a certificate is from another CA, old enough, or from the future: such a one was issued while this node
     /// knew no other clock.
-    fn is_due(&self, chain: &str, facts: &CertificateFacts, authority: KeyFingerprint, now: SystemTime) -> bool {
-        certified_keys(chain.as_bytes()).get(1) != Some(&authority)
+    fn is_due(&self, chain: &str, facts: &CertificateFacts, authority: &AuthorityRow, now: SystemTime) -> bool {
+        // A company may renew its intermediate CA with the same key.
+        let lacks_renewed_ca = !is_generated(&authority.certificate) && !chain.ends_with(&authority.chain);
+        certified_keys(chain.as_bytes()).get(1) != Some(&KeyFingerprint(authority.key))
+            || lacks_renewed_ca
             || now < facts.not_before
             || renewal_time(facts, self.spread) <= now
     }
@@ -175,11 +180,16 @@ fn load_server(folder: &TrustFolder) -> Result<(Vec<String>, Option<NodeCredenti
 async fn obtain(
     issuer: &CertificateIssuer,
     key: &NodeKey,
-    authority: KeyFingerprint,
+    authority: &AuthorityRow,
     server_names: Vec<String>,
 ) -> Result<String, TrustFailure> {
     let public_key = Bytes::from(key.public_key());
-    let call = CertifyCall { node: issuer.consensus.node(), public_key, authority, server_names };
+    let call = CertifyCall {
+        node: issuer.consensus.node(),
+        public_key,
+        authority: KeyFingerprint(authority.key),
+        server_names,
+    };
     Ok(issuer.obtain(call).await.map_err(TrustFailure::Issuers)?.certificate)
 }
 

@@ -7,7 +7,7 @@ use portolan_consensus::ConsensusStatus;
 use portolan_meta::command::{AuthorityCommand, Command};
 use portolan_meta::row::{AuthorityRow, TrustPhase, TrustRow};
 use portolan_registry::trust_blockers;
-use portolan_trust::{Authority, AuthorityKey, KeyFingerprint, TrustError, TrustFolder};
+use portolan_trust::{Authority, AuthorityKey, KeyFingerprint, TrustError, TrustFolder, is_generated};
 use std::time::SystemTime;
 
 /// Does the next step, if this node leads and there is one.
@@ -28,8 +28,11 @@ pub(super) async fn advance(issuer: &CertificateIssuer, row: &TrustRow) -> Resul
     let is_free = blockers(issuer, row, &status)? == 0;
     let creates = match row.phase {
         TrustPhase::Settled => is_free,
-        // The node that created the new CA may have gone before any other had the key.
-        TrustPhase::Distributing => row.next.as_ref().is_some_and(is_lost),
+        // The node that created the new CA may have gone before any other had the key. A generated CA is no
+        // substitute for that of an operator, who can offer its key again.
+        TrustPhase::Distributing => {
+            row.next.as_ref().is_some_and(|next| is_lost(next) && is_generated(&next.certificate))
+        }
         TrustPhase::Issuing | TrustPhase::Reverting | TrustPhase::Retiring => false,
     };
     if creates {

@@ -174,3 +174,28 @@ fn a_rotation_after_a_theft_waits_until_the_nodes_have_left() {
     done(&mut world, AuthorityCommand::Introduce(authority(3)));
     assert_eq!(row(&world).next, Some(authority(3)));
 }
+
+#[test]
+fn the_ca_of_an_operator_passes_the_same_phases_from_level_5() {
+    let import = |number| AuthorityCommand::Import { authority: authority(number), by: "operator".to_owned() };
+    assert_eq!(run(&mut world(), import(2)), Outcome::Refused(Refusal::LevelTooLow { required: 5, now: 2 }));
+
+    let mut world = World::at_level_3();
+    for level in [4, 5] {
+        assert_eq!(world.run(1, Command::RaiseLevel { level }), Outcome::Done);
+    }
+    assert_eq!(run(&mut world, import(2)), refused(RotationRefusal::NoAuthority));
+    done(&mut world, AuthorityCommand::Record(authority(1)));
+    done(&mut world, import(2));
+    assert_eq!(run(&mut world, import(3)), refused(RotationRefusal::UnderWay));
+
+    for expected in [
+        (TrustPhase::Issuing, Some(2), vec![1, 2]),
+        (TrustPhase::Retiring, Some(2), vec![2]),
+        (TrustPhase::Settled, Some(2), vec![2]),
+    ] {
+        assert_eq!(advance(&mut world), expected);
+        done(&mut world, import(2));
+        assert_eq!(row(&world).phase, expected.0, "a repetition changes nothing");
+    }
+}

@@ -13,4 +13,13 @@ pub enum TrustChangeError {
     /// The state of the cluster does not permit the change.
     #[error("{0}")]
     Refused(RotationRefusal),
+    /// Some clients would refuse the nodes afterwards. The text names them, and the file that they need.
+    #[error("{0}. To replace the CA nevertheless, add --yes (in the API, force=true)")]
+    CutsOffClients(String),
+    /// The CA of the operator is invalid.
+    #[error("cannot use this CA: {0}")]
+    Unusable(String),
+    /// A voter has not stored the key of the operator's CA.
+    #[error("cannot give the key of the CA to node {node}: {reason}; check `portolan cluster status`, then retry")]
+    KeyNotStored { node: u64, reason: String },
 }

@@ -59,6 +59,20 @@ pub struct TrustReport {
     /// Time of the last change by the cluster's clock, in UTC, in the format of RFC 3339 with milliseconds.
     #[schemars(extend("format" = "date-time"))]
     pub changed_at: Option<String>,
+    /// In the response to a change, the clients that will refuse the new certificates.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// An intermediate CA of the operator.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("example" = { "certificates": "-----BEGIN CERTIFICATE-----…", "key": "…" }))]
+pub struct AuthorityRequest {
+    /// Its certificate, then those of the CAs above it, in PEM format.
+    pub certificates: String,
+    /// Its private key, as unencrypted PKCS #8 in PEM format. Only the voters store it.
+    pub key: String,
 }
 
 /// A member that a replacement of the CA waits for.
@@ -84,6 +98,13 @@ impl TrustReport {
     /// The report of a cluster whose certificates an operator creates.
     pub(super) fn manual() -> Self {
         let stage = TrustStage::Manual.into();
-        Self { stage, waiting_for: Vec::new(), authorities: Vec::new(), changed_by: None, changed_at: None }
+        Self {
+            stage,
+            waiting_for: Vec::new(),
+            authorities: Vec::new(),
+            changed_by: None,
+            changed_at: None,
+            warnings: Vec::new(),
+        }
     }
 }

@@ -57,6 +57,7 @@ fn trust(stage: TrustStage, waiting_for: &[&str]) -> TrustReport {
         authorities: Vec::new(),
         changed_by: None,
         changed_at: None,
+        warnings: Vec::new(),
     }
 }
 
