@@ -156,6 +156,8 @@ fn broken(defect: &Defect, scope: Option<Scope>) -> AccessDenied {
         Defect::Wrong
         | Defect::Ended { .. }
         | Defect::Disabled
+        | Defect::Lapsed
+        | Defect::NoPassword
         | Defect::WrongNetwork { .. }
         | Defect::WrongClaims { .. } => AccessDenied::SignIn { scope, defect: Some(defect.clone()) },
         Defect::InvalidToken | Defect::ExpiredToken => AccessDenied::InvalidToken { scope },

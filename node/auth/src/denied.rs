@@ -92,6 +92,15 @@ fn sign_in_message(defect: Option<&Defect>) -> String {
         Some(Defect::Disabled) => {
             "this account is disabled, or its identity provider no longer confirms it; ask an admin".to_owned()
         }
+        Some(Defect::Lapsed) => {
+            "the secret is suspended 30 days after your last sign-in; sign in again at /login or with `portolan login`"
+                .to_owned()
+        }
+        Some(Defect::NoPassword) => {
+            "the password is empty; if this program cannot read the login of docker, run `portolan login`, or give it \
+             a secret from `portolan secret add`"
+                .to_owned()
+        }
         Some(Defect::WrongNetwork { address }) => {
             let address = address.map_or_else(|| "here".to_owned(), |address| address.to_string());
             format!("the secret does not work from {address}; use it in its own networks, or ask for another one")

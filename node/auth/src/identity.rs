@@ -101,6 +101,8 @@ pub enum Proof {
 pub enum Defect {
     /// Wrong password or secret, or unknown user.
     Wrong,
+    /// A name without a password. Some programs send that if docker has stored a sign-in token.
+    NoPassword,
     /// The secret is right, but has ended.
     Ended {
         /// Its end, in milliseconds since the Unix epoch.
@@ -109,6 +111,8 @@ pub enum Defect {
     /// The password, secret or identity token is right, but the user or robot is disabled, or its provider does not
     /// confirm it any more.
     Disabled,
+    /// The secret is right, but its owner has not signed in at the identity provider for too long.
+    Lapsed,
     /// The token is invalid, or its principal or proof is not valid any more.
     InvalidToken,
     /// The secret is right, or the token for which it was shown, but it does not work from the address of the client.

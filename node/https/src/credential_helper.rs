@@ -68,14 +68,6 @@ impl CredentialHelper {
         })
     }
 
-    /// Stores a sign-in token for a registry.
-    ///
-    /// # Errors
-    /// As [`Self::get`].
-    pub async fn store_token(&self, registry: &str, token: &str) -> Result<(), HelperFailure> {
-        self.store(registry, TOKEN_NAME, token).await
-    }
-
     /// Stores a name with its password.
     ///
     /// # Errors

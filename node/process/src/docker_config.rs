@@ -95,22 +95,7 @@ impl DockerConfig {
         }
     }
 
-    /// Stores a sign-in token for a registry, as `docker login` does.
-    ///
-    /// # Errors
-    /// Fails if the credential helper does, or the file cannot be written.
-    pub async fn store(self, registry: &str, name: &str, token: &str) -> Result<(), DockerConfigError> {
-        let login = if let Some(helper) = self.helper(registry) {
-            helper.store_token(registry, token).await?;
-            // `docker logout` looks for this entry.
-            json!({})
-        } else {
-            json!({ "auth": BASE64.encode(format!("{name}:").as_bytes()), "identitytoken": token })
-        };
-        self.insert(registry, login)
-    }
-
-    /// Stores a password as `docker login` does.
+    /// Stores a secret or a sign-in token as the password. Jib, OpenTofu and others ignore the field for tokens.
     ///
     /// # Errors
     /// Fails if the helper fails, or the file cannot be written.
@@ -237,9 +222,9 @@ mod tests {
     async fn a_stored_token_keeps_the_other_settings_and_is_private() {
         let folder = tempfile::tempdir().unwrap();
         let before = json!({ "auths": { "other": { "auth": "Ym9iOng=" } }, "psFormat": "table" });
-        config(folder.path(), &before).store("eu.example.org", "alice", "a.b.c").await.unwrap();
+        config(folder.path(), &before).store_password("eu.example.org", "alice", "a.b.c").await.unwrap();
         let after = DockerConfig::read_from(folder.path()).unwrap();
-        assert_eq!(login(&after, "eu.example.org").await.as_deref(), Some("a.b.c"));
+        assert_eq!(login(&after, "eu.example.org").await.as_deref(), Some("alice:a.b.c"));
         assert_eq!(
             (login(&after, "other").await.as_deref(), &after.content["psFormat"]),
             (Some("bob:x"), &json!("table"))
@@ -247,7 +232,7 @@ mod tests {
         let mode = std::fs::metadata(folder.path().join("config.json")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let new = DockerConfig::read_from(&folder.path().join("new")).unwrap();
-        new.store("eu.example.org", "alice", "a.b.c").await.unwrap();
+        new.store_password("eu.example.org", "alice", "a.b.c").await.unwrap();
         assert!(folder.path().join("new/config.json").exists());
     }
 

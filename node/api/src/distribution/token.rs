@@ -12,12 +12,12 @@ use crate::protocol::query::Query;
 use axum::body::Body;
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Response};
-use portolan_auth::{Credentials, SCOPES, Scope, parse_scopes};
+use portolan_auth::{Credentials, SCOPES, Scope, SignInOrigin, parse_scopes};
 use portolan_registry::IssuedToken;
 use serde::Serialize;
 
 /// Parameters that a client may send in the query or in the form.
-const PARAMETERS: [&str; 3] = ["scope", "offline_token", "access_type"];
+const PARAMETERS: [&str; 4] = ["scope", "offline_token", "access_type", "grant_type"];
 
 /// The response has no `issued_at`: a client with another clock would consider the token as expired.
 #[derive(Serialize)]
@@ -52,20 +52,28 @@ pub(crate) async fn issue(call: AuthorizedRequest) -> Result<Response<Body>, Api
     let too_many = || ApiError::Query { key: "scope", reason: format!("has more than {SCOPES} values; ask for fewer") };
     let mut asked = parse_scopes(call.query.all("scope")).ok_or_else(too_many)?;
     add_long_names(&call.registry.upstreams, &mut asked);
-    let wants_sign_in = call.query.all("offline_token").any(|value| value == "true")
-        || call.query.all("access_type").any(|value| value == "offline");
     let wanted = words(&asked);
-    let issued = call.registry.access.issue(&call.identity, asked, wants_sign_in).await;
+    let issued = call.registry.access.issue(&call.identity, asked, gets_sign_in_token(&call)).await;
     if !wanted.is_empty() {
         let granted = issued.as_ref().map(|issued| words(&issued.scopes)).unwrap_or_default();
         call.detail.set(&[("scope", &wanted), ("granted", &granted)]);
     }
     let issued = issued?;
     let IssuedToken { token, expires_in, refresh_token, .. } = &issued;
-    let (expires_in, refresh_token) = (*expires_in, refresh_token.as_deref());
-    let mut response = json(&TokenResponse { token, access_token: token, expires_in, refresh_token }, JSON);
+    let refresh_token = refresh_token.as_deref();
+    let mut response =
+        json(&TokenResponse { token, access_token: token, expires_in: *expires_in, refresh_token }, JSON);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
+}
+
+/// A sign-in token that arrives as a password is not returned. docker would move it into a field of its file that Jib,
+/// OpenTofu and others ignore.
+fn gets_sign_in_token(call: &AuthorizedRequest) -> bool {
+    let has = |key, wanted: &str| call.query.all(key).any(|value| value == wanted);
+    let has_token = call.identity.principal().is_some_and(|own| matches!(own.origin, SignInOrigin::Token(_)));
+    let is_asked_for = has("offline_token", "true") || has("access_type", "offline");
+    is_asked_for && (!has_token || has("grant_type", "refresh_token"))
 }
 
 /// Scopes in the form in which clients ask for them.

@@ -11,10 +11,13 @@ ten minutes, and in any browser that reaches the node. Without the token, the co
 
 /// Arguments of `portolan login`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(mut_arg("user", |user| user.short('u').alias("username")), after_help = "\
 The command shows an address, which you can open on any device. It stores the login where docker does, so docker is
 signed in, too. `docker logout` removes it. For a password or a secret, give --user.")]
 pub struct BrowserLoginArgs {
+    /// Address of the registry, as for `docker login` [default: --server]
+    #[arg(value_name = "HOST[:PORT]")]
+    pub(crate) registry: Option<String>,
     /// Identity provider [default: the only one of the cluster]
     #[arg(long, value_name = "NAME", value_parser = principal)]
     pub(crate) provider: Option<String>,

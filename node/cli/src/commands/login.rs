@@ -22,18 +22,22 @@ const MIN_PAUSE: Duration = Duration::from_millis(200);
 /// # Errors
 /// Fails if the person does not sign in in time, the provider refuses, or the login cannot be stored.
 pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
-    let client = NodeClient::without_credentials(&args.query.server)?;
+    let mut server = args.query.server.clone();
+    server.server = args.registry.clone().unwrap_or(server.server);
+    let client = NodeClient::without_credentials(&server)?;
     // Nobody should sign in for a login that cannot be stored.
     let config = DockerConfig::read()?;
-    let ((host, port), given) = (client.host(), &args.query.server.credentials);
+    let (host, port) = client.host();
     let registry = registry_names(&host, port).swap_remove(0);
-    if args.provider.is_none() && (given.user.is_some() || given.password_stdin) {
-        let (name, password) = typed_login(given)?;
-        // This needs an account in each mode of access, but no role.
-        client.with_credential(ClientCredential::password(&name, &password)).call(&LIST_ROLES, &[("n", "1")]).await?;
-        config.store_password(&registry, &name, &password).await?;
+
+    if args.provider.is_none() && (server.credentials.user.is_some() || server.credentials.password_stdin) {
+        let (name, password) = typed_login(&server.credentials)?;
+        let client = client.with_credential(ClientCredential::password(&name, &password));
+        let token = sign_in_token(&client).await?;
+        config.store_password(&registry, &name, &token.unwrap_or(password)).await?;
         return print_login(args, &registry, &name, &serde_json::json!({ "name": name }).to_string());
     }
+
     let provider = match &args.provider {
         Some(provider) => provider.clone(),
         None => only_provider(client.call(&READ_ACCESS, &[]).await?.data)?,
@@ -44,8 +48,17 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
     // Standard output has only the result, which a program may read.
     eprintln!("{}", instructions(&sign_in));
     let (name, token, json) = wait(&client, &sign_in).await?;
-    config.store(&registry, &name, &token).await?;
+    config.store_password(&registry, &name, &token).await?;
     print_login(args, &registry, &name, &json)
+}
+
+/// Checks the credentials, and exchanges a password for a sign-in token. `None` for a secret, which is made to be stored.
+async fn sign_in_token(client: &NodeClient) -> Result<Option<String>, ClientError> {
+    // This needs an account in each mode of access, but no role. The client sends its credentials from then on.
+    client.call(&LIST_ROLES, &[("n", "1")]).await?;
+
+    let issued: serde_json::Value = client.parse(&client.get("/v2/token?offline_token=true").await?)?;
+    Ok(issued["refresh_token"].as_str().map(str::to_owned))
 }
 
 fn print_login(args: &BrowserLoginArgs, registry: &str, name: &str, json: &str) -> Result<(), CommandError> {

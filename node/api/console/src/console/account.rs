@@ -16,9 +16,10 @@ use super::state::ConsoleState;
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
+use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::principals::PrincipalEndpoints;
 use portolan_auth::PrincipalRef;
-use portolan_registry::{GrantsReport, PrincipalKind, PrincipalReport, PrincipalSettings};
+use portolan_registry::{GrantsReport, PrincipalKind, PrincipalReport, PrincipalSettings, ProviderKind};
 use std::sync::Arc;
 
 /// Number of roles on the page.
@@ -75,19 +76,28 @@ async fn set_password(call: &PageCall, api: &ApiClient, own: &PrincipalRef) -> R
 async fn page(call: &PageCall, own: &PrincipalRef, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
     let name = &*own.name;
     let (report, roles) = read_with_roles(call, own.kind, name).await?;
-    let (managed, now_ms) = (ManagedAccess::of(call).await, call.registry.now_ms());
+    let managed = ManagedAccess::of(call).await;
+    let now_ms = call.registry.now_ms();
+    let providers = call.api.call(&READ_ACCESS, &[]).await?.providers;
+    let uses_browser =
+        providers.iter().any(|one| one.kind == ProviderKind::Oidc && report.provider.as_ref() == Some(&one.name));
     // Robots cannot revoke their own secrets.
     let revocation = (own.kind == PrincipalKind::User).then(|| format!("{}{REVOKE}", address(own.kind, name)));
     let content = html! {
         (facts(&[("Name", html! { (name) }), ("Signed in with", html! { (call.identity.proof.to_string()) })]))
         (form(LOGOUT, &submit("Sign out")))
         (section("Use docker", &html! {
-            p { "Sign in on your machine, with the same password or secret:" }
+            @if uses_browser {
+                p { a href="/login" { "Get a sign-in token" } ", and give it as the password:" }
+            } @else {
+                p { "Sign in on your machine, with the same password or secret:" }
+            }
             (command(&format!("docker login {} -u {name}", call.host())))
         }))
         (section("Your roles", &own_roles(&report, &roles, &grants_table(&roles.grants, &managed, now_ms))))
         (section("Your secrets", &html! {
             p { "Programs and machines sign in with a secret, so that they do not need your password." }
+            @if uses_browser { p { "Your secrets work for 30 days after your last sign-in. Each sign-in renews them." } }
             (secrets_table(&report.secrets, revocation.as_deref(), now_ms))
         }))
         @if !call.registry.access.is_cut_off() { (credentials(call, outcome, &report)) }

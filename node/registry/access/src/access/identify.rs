@@ -33,7 +33,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use uses::{SecretUses, next_day_ms};
 use validity::proof_networks;
-pub(crate) use validity::{ProofValidity, proof_validity};
+pub(crate) use validity::{ProofValidity, proof_validity, sign_in_ends_ms};
 
 /// Time for which a password counts that a directory has accepted.
 const ACCEPTED_MS: u64 = 10 * 60 * 1_000;
@@ -226,6 +226,9 @@ impl Identifier {
         match credentials {
             Credentials::None => Ok(CheckedCredentials::valid(Identity::anonymous(), u64::MAX)),
             Credentials::Secret(secret) => self.by_secret(secret, address, now_ms),
+            Credentials::Password { password, .. } if password.is_empty() => {
+                Ok(CheckedCredentials::refused(Defect::NoPassword))
+            }
             Credentials::Password { name, password } if !is_plausible(name, password) => {
                 Ok(CheckedCredentials::refused(Defect::Wrong))
             }
@@ -507,15 +510,17 @@ impl Identifier {
             ProofValidity::Valid { until_ms } => (until_ms, None),
             ProofValidity::Ended { at_ms } => (0, Some(Defect::Ended { at_ms })),
             ProofValidity::Disabled => (0, Some(Defect::Disabled)),
+            ProofValidity::Lapsed => (0, Some(Defect::Lapsed)),
             ProofValidity::Invalid => return Ok(CheckedCredentials::unknown(Defect::Wrong)),
         };
-        // An admin may have enabled the principal since.
-        let is_final = defect != Some(Defect::Disabled);
+        // An admin may have enabled the principal since, or the person may have signed in at another node.
+        let is_final = !matches!(defect, Some(Defect::Disabled | Defect::Lapsed));
         let origin = match proof {
             Proof::Password | Proof::Provider(_) => SignInOrigin::Person,
             Proof::Secret(_) | Proof::Certificate | Proof::None | Proof::AdminToken => SignInOrigin::Machine,
         };
-        let (name, subjects) = (row.name.as_str().into(), access::subjects(id, row).into());
+        let name = row.name.as_str().into();
+        let subjects = access::subjects(id, row).into();
         let who = Who::Principal(PrincipalRef { id, name, kind: row.kind, subjects, epoch: row.epoch, origin });
         let networks = proof_networks(row, &proof);
         let identity = Identity { who, proof, scopes: None, networks, defect, account: None };

@@ -118,7 +118,8 @@ pub struct SecretReport {
     /// Time of the creation, in UTC, in the format of RFC 3339 with milliseconds.
     #[schemars(extend("format" = "date-time"))]
     pub created_at: String,
-    /// End of the secret, in the same format; `null`: it does not end.
+    /// End of the secret, in the same format; `null`: it does not end. For a person who signs in with OpenID Connect,
+    /// it is at most 30 days after the last sign-in.
     #[schemars(extend("format" = "date-time"))]
     pub ends_at: Option<String>,
     /// Networks from which the secret works, such as `10.0.0.0/8`; empty if it works everywhere.

@@ -183,6 +183,8 @@ fn principal(identity: &Identity) -> Result<Option<&PrincipalRef>, AccessDenied>
                 defect @ (Defect::Wrong
                 | Defect::Ended { .. }
                 | Defect::Disabled
+                | Defect::Lapsed
+                | Defect::NoPassword
                 | Defect::WrongNetwork { .. }
                 | Defect::WrongClaims { .. }),
             ),

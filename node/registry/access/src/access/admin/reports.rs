@@ -1,5 +1,6 @@
 //! Rows about access as clients see them. No report has a password, a secret or a hash.
 
+use crate::access::identify::sign_in_ends_ms;
 use crate::access::report::{
     GrantReport, LdapSettings, OidcSettings, PrincipalReport, ProviderKind, ProviderReport, ProviderSettings,
     ProviderSummary, SearchSettings, SecretReport, WorkloadIdentity,
@@ -29,7 +30,9 @@ pub(crate) fn principal_report(
     }
     groups.sort();
     let used_ms = access::activity(view, id)?.used_ms;
-    let secrets = row.secrets.iter().map(|secret| secret_report(secret, used_ms.get(&secret.number).copied()));
+    let sign_in_ends_ms = sign_in_ends_ms(view, (id, row))?;
+    let secrets =
+        row.secrets.iter().map(|secret| secret_report(secret, used_ms.get(&secret.number).copied(), sign_in_ends_ms));
     let (certificate, provider) = match &row.external {
         Some(external) if external.provider == ExternalId::CERTIFICATE => (Some(external.subject.clone()), None),
         external => (None, external.as_ref().map(|external| external.provider.clone())),
@@ -52,12 +55,12 @@ pub(crate) fn principal_report(
     })
 }
 
-fn secret_report(secret: &SecretRow, used_ms: Option<u64>) -> SecretReport {
+fn secret_report(secret: &SecretRow, used_ms: Option<u64>, sign_in_ends_ms: Option<u64>) -> SecretReport {
     SecretReport {
         number: secret.number,
         label: secret.label.clone(),
         created_at: rfc3339(secret.created_ms),
-        ends_at: secret.until_ms.map(rfc3339),
+        ends_at: secret.until_ms.into_iter().chain(sign_in_ends_ms).min().map(rfc3339),
         networks: secret.networks.iter().map(ToString::to_string).collect(),
         last_used_on: used_ms.map(|used_ms| rfc3339(used_ms).chars().take(DATE_LENGTH).collect()),
     }

@@ -3,7 +3,8 @@
 use portolan_auth::Proof;
 use portolan_meta::access;
 use portolan_meta::id::PrincipalId;
-use portolan_meta::row::{ExternalId, PrincipalRow};
+use portolan_meta::limits::CONFIRMED_MS;
+use portolan_meta::row::{ExternalId, PrincipalKind, PrincipalRow, ProviderRow};
 use portolan_meta::source_network::SourceNetwork;
 use portolan_meta::view::{View, ViewError};
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub(crate) enum ProofValidity {
     },
     /// The principal is disabled, or its provider does not confirm it any more.
     Disabled,
+    /// The person has to sign in at the provider again.
+    Lapsed,
     /// The proof was revoked.
     Invalid,
 }
@@ -49,10 +52,24 @@ pub(crate) fn proof_validity(
     };
     Ok(match (proof_until_ms, active_until_ms) {
         (None, _) => ProofValidity::Invalid,
+        (Some(_), None) if row.is_enabled && sign_in_ends_ms(view, (id, row))?.is_some() => ProofValidity::Lapsed,
         (Some(_), None) => ProofValidity::Disabled,
         (Some(at_ms), _) if at_ms <= now_ms => ProofValidity::Ended { at_ms },
         (Some(until_ms), Some(active_until_ms)) => ProofValidity::Valid { until_ms: until_ms.min(active_until_ms) },
     })
+}
+
+/// The time at which all credentials of a person stop working, unless the person signs in again. Only OpenID Connect
+/// has one, because the cluster asks a directory about its users by itself.
+pub(crate) fn sign_in_ends_ms(
+    view: &dyn View,
+    (id, row): (PrincipalId, &PrincipalRow),
+) -> Result<Option<u64>, ViewError> {
+    let Some(external) = row.external.as_ref().filter(|_| row.kind == PrincipalKind::User) else { return Ok(None) };
+    if !matches!(access::provider(view, &external.provider)?, Some(ProviderRow::Oidc(_))) {
+        return Ok(None);
+    }
+    Ok(Some(access::activity(view, id)?.confirmed_ms.saturating_add(CONFIRMED_MS)))
 }
 
 /// The networks from which a proof works; `None`: it works everywhere.
@@ -65,7 +82,7 @@ pub(crate) fn proof_networks(row: &PrincipalRow, proof: &Proof) -> Option<Arc<[S
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{ProofValidity, proof_networks, proof_validity};
+    use super::{ProofValidity, proof_networks, proof_validity, sign_in_ends_ms};
     use portolan_auth::Proof;
     use portolan_meta::codec::encode;
     use portolan_meta::family::Family;
@@ -74,7 +91,8 @@ mod tests {
     use portolan_meta::limits::CONFIRMED_MS;
     use portolan_meta::memory::MemoryState;
     use portolan_meta::row::{
-        ExternalId, LdapRow, LdapSearch, PrincipalActivityRow, PrincipalKind, PrincipalRow, ProviderRow, SecretRow,
+        ExternalId, LdapRow, LdapSearch, OidcRow, PrincipalActivityRow, PrincipalKind, PrincipalRow, ProviderRow,
+        SecretRow,
     };
 
     const ID: PrincipalId = PrincipalId(7);
@@ -158,5 +176,21 @@ mod tests {
         let until_ms = 5 + CONFIRMED_MS;
         assert_eq!(found(&state, until_ms - 1), ProofValidity::Valid { until_ms });
         assert_eq!(found(&state, until_ms), ProofValidity::Disabled);
+        assert_eq!(sign_in_ends_ms(&state, (ID, &user)).unwrap(), None, "the cluster asks a directory by itself");
+
+        let issuer = OidcRow {
+            issuer: String::new(),
+            client_id: None,
+            client_secret: None,
+            audience: String::new(),
+            groups_claim: None,
+            required_claims: [].into(),
+            keys: None,
+            are_keys_pinned: false,
+            ca: None,
+        };
+        state.put(Family::Sys, key::provider("corp"), encode(&ProviderRow::Oidc(issuer)));
+        assert_eq!(sign_in_ends_ms(&state, (ID, &user)).unwrap(), Some(until_ms));
+        assert_eq!(found(&state, until_ms), ProofValidity::Lapsed);
     }
 }

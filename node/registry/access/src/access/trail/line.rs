@@ -181,9 +181,9 @@ impl<'a> RequestLine<'a> {
 
 const fn defect(defect: &Defect) -> &'static str {
     match defect {
-        Defect::Wrong => "wrong",
+        Defect::Wrong | Defect::NoPassword => "wrong",
         Defect::Ended { .. } => "ended",
-        Defect::Disabled => "disabled",
+        Defect::Disabled | Defect::Lapsed => "disabled",
         Defect::InvalidToken => "invalid_token",
         Defect::WrongNetwork { .. } => "wrong_network",
         Defect::WrongClaims { .. } => "wrong_claims",
