@@ -9,7 +9,7 @@ use crate::protocol::headers;
 use crate::server::body::BlobBody;
 use crate::server::serve::sendfile::{FileBody, FileLane};
 use axum::body::Body;
-use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, LOCATION};
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, IF_RANGE, LOCATION, USER_AGENT};
 use http::{HeaderValue, Response, StatusCode};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry::BlobDownload;
@@ -22,6 +22,7 @@ pub(crate) async fn read(
     has_rate_limit: bool,
 ) -> Result<Response<Body>, ApiError> {
     let is_public = call.is_public;
+    let is_ollama = call.parts.headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"ollama/"));
     let mut response = if headers::is_not_modified(&call.parts.headers, digest) {
         call.registry.repositories.blob_stat(repo, digest).await?;
         headers::empty(StatusCode::NOT_MODIFIED)
@@ -38,6 +39,10 @@ pub(crate) async fn read(
     headers::content(response.headers_mut(), digest);
     if response.status() == StatusCode::TEMPORARY_REDIRECT {
         return Ok(headers::unstored(response));
+    }
+    // Ollama expects a redirect to a CDN, and reads the address from any response.
+    if is_ollama {
+        response.headers_mut().insert(LOCATION, headers::text(call.parts.uri.path()));
     }
     headers::immutable(response.headers_mut(), is_public);
     Ok(response)

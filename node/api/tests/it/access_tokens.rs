@@ -78,8 +78,12 @@ async fn a_token_is_for_the_permitted_part_of_what_was_asked() {
         let found = tokens.owner_and_scopes(response, asked).await;
         assert_eq!(found, (owner.to_owned(), scopes.to_owned()), "{who:?} asks for {asked}");
     }
+
+    // Ollama asks without a scope before it pulls from a public prefix.
+    let response = tokens.client("").get(TOKEN).await;
+    assert_eq!(tokens.owner_and_scopes(response, "nothing").await, (String::new(), String::new()));
+
     for (who, query) in [
-        ("", ""),
         ("wrong password", ""),
         ("wrong password", "?scope=repository:team/app:pull"),
         ("wrong password", "?scope=repository:pub/base:pull&scope=repository:team/app:push"),

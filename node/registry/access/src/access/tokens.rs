@@ -61,9 +61,6 @@ impl TokenIssuer {
         let scopes = match (mode, &principal) {
             (AccessMode::Open | AccessMode::Rehearse, _) => asked,
             (AccessMode::Enforce, Ok(Some(principal))) => self.permitted_to(principal, &asked).await?,
-            (AccessMode::Enforce, Ok(None)) if asked.is_empty() => {
-                return Err(AccessDenied::SignIn { scope: None, defect: None }.into());
-            }
             (AccessMode::Enforce, Ok(None)) => self.permitted(self.rows.anyone(), &asked)?,
             (AccessMode::Enforce, Err(denied)) => {
                 // Common clients send an old secret with every request, also for public images.
