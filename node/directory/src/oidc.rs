@@ -28,6 +28,9 @@ use url::Url;
 /// How long the endpoints of an issuer are known. They rarely change.
 const METADATA_KEPT: Duration = Duration::from_secs(60 * 60);
 
+/// Separates the device code of an issuer from the verifier of PKCE.
+const BEFORE_VERIFIER: &str = "~pkce~";
+
 /// Scopes of a sign-in.
 const SCOPES: &str = "openid profile";
 /// Dex, Authelia and others return groups only if a client asks for this scope.
@@ -110,7 +113,6 @@ impl OidcIssuer {
     ) -> Result<String, DirectoryError> {
         let metadata = self.metadata().await?;
         let mut url = self.authorization_endpoint(&metadata)?;
-        let challenge = BASE64URL_NOPAD.encode(Digest::sha256_of(verifier.as_bytes()).raw());
         url.query_pairs_mut()
             .append_pair("response_type", "code")
             .append_pair("client_id", self.client.id()?)
@@ -118,7 +120,7 @@ impl OidcIssuer {
             .append_pair("scope", &self.scopes(&metadata))
             .append_pair("state", state)
             .append_pair("nonce", nonce)
-            .append_pair("code_challenge", &challenge)
+            .append_pair("code_challenge", &challenge_of(verifier))
             .append_pair("code_challenge_method", "S256");
         Ok(url.into())
     }
@@ -146,13 +148,25 @@ impl OidcIssuer {
         }
     }
 
-    /// Begins a sign-in on another device.
+    /// Begins a sign-in on another device. RFC 8628 has no PKCE, so only an issuer that refuses the plain request gets
+    /// a challenge, such as Keycloak for a client that requires it. The verifier then travels in the device code,
+    /// because any node may get the next request.
     ///
     /// # Errors
     /// `Unreachable`; `Refused` if the issuer does not support that.
     pub async fn begin_device(&self) -> Result<DeviceAuthorization, DirectoryError> {
         let metadata = self.metadata().await?;
-        self.client.begin_device(&metadata, &self.scopes(&metadata)).await
+        let scopes = self.scopes(&metadata);
+        let plain = self.client.begin_device(&metadata, &[("scope", &scopes)]).await;
+        if !matches!(plain, Err(DirectoryError::Refused(_))) {
+            return plain;
+        }
+
+        let verifier = random_text();
+        let challenge = challenge_of(&verifier);
+        let fields = [("scope", scopes.as_str()), ("code_challenge", &challenge), ("code_challenge_method", "S256")];
+        let begun = self.client.begin_device(&metadata, &fields).await?;
+        Ok(DeviceAuthorization { device_code: format!("{}{BEFORE_VERIFIER}{verifier}", begun.device_code), ..begun })
     }
 
     /// Asks whether a sign-in on another device is complete.
@@ -160,7 +174,12 @@ impl OidcIssuer {
     /// # Errors
     /// `Unreachable`; `Refused` if the person has declined, or if the code is unknown.
     pub async fn poll_device(&self, device_code: &str) -> Result<DevicePoll, DirectoryError> {
-        let fields = [("grant_type", "urn:ietf:params:oauth:grant-type:device_code"), ("device_code", device_code)];
+        let mut fields = vec![("grant_type", "urn:ietf:params:oauth:grant-type:device_code")];
+        match device_code.rsplit_once(BEFORE_VERIFIER) {
+            Some((code, verifier)) => fields.extend([("device_code", code), ("code_verifier", verifier)]),
+            None => fields.push(("device_code", device_code)),
+        }
+
         let metadata = self.metadata().await?;
         match self.client.token(&metadata, &fields).await? {
             TokenAnswer::Issued(token) => Ok(DevicePoll::Done(token)),
@@ -203,4 +222,9 @@ impl OidcIssuer {
         let supported = wanted.filter(|wanted| metadata.scopes_supported.iter().any(|scope| scope == wanted));
         supported.fold(SCOPES.to_owned(), |scopes, scope| scopes + " " + scope)
     }
+}
+
+/// The challenge of PKCE with the method S256.
+fn challenge_of(verifier: &str) -> String {
+    BASE64URL_NOPAD.encode(Digest::sha256_of(verifier.as_bytes()).raw())
 }

@@ -138,12 +138,12 @@ impl IssuerClient {
     pub(super) async fn begin_device(
         &self,
         metadata: &IssuerMetadata,
-        scopes: &str,
+        fields: &[(&str, &str)],
     ) -> Result<DeviceAuthorization, DirectoryError> {
         let url = metadata.device_authorization_endpoint.as_deref();
         let url = self.endpoint(url, "sign-in on another device; use the browser")?;
         let secret = self.secret.as_deref().map(|secret| ("client_secret", secret));
-        let body = form(&[("client_id", self.id()?), ("scope", scopes)], secret.as_slice());
+        let body = form(&[("client_id", self.id()?)], &[fields, secret.as_slice()].concat());
         let response = self.post(Request::post(url.as_str()), body).await?;
         if response.status().is_success() {
             return parse(url.as_str(), response.body());

@@ -145,6 +145,24 @@ async fn a_sign_in_on_another_device_is_polled() {
     );
 }
 
+#[tokio::test]
+async fn an_issuer_that_demands_pkce_on_another_device_gets_it() {
+    let (server, issuer) = issuer(&[
+        ("/device", 400, r#"{"error": "invalid_request", "error_description": "Missing parameter: code_challenge"}"#),
+        ("/device", 200, r#"{"device_code": "d", "user_code": "AB", "verification_uri": "x", "expires_in": 300}"#),
+        ("/token", 400, r#"{"error": "authorization_pending"}"#),
+    ])
+    .await;
+
+    let begun = issuer.begin_device().await.unwrap();
+    assert_eq!(issuer.poll_device(&begun.device_code).await, Ok(DevicePoll::Pending));
+
+    let requests = server.requests();
+    let (_, verifier) = requests[3].split_once("&device_code=d&code_verifier=").unwrap();
+    let challenge = format!("code_challenge={}&code_challenge_method=S256", super::challenge_of(verifier));
+    assert!(requests[2].contains(&challenge), "{requests:?}");
+}
+
 #[test]
 fn random_texts_differ() {
     let (one, other) = (random_text(), random_text());
