@@ -139,7 +139,12 @@ fn note_failure(
     } else {
         let unsigned = format!("{} {}, then {} again", write.digest, reasons.join(". It also "), write.verb);
         let parts = (!reasons.is_empty()).then_some(unsigned).into_iter().chain(findings.cloned());
-        parts.collect::<Vec<_>>().join(". In addition, ")
+        let mut reason = parts.collect::<Vec<_>>().join(". In addition, ");
+        // `docker buildx build --push` creates another digest in each run, so its repetition never passes.
+        if reason.ends_with("push again") {
+            reason += &format!(", or tag this digest with `portolan image promote {0}@DIGEST {0}:{tag}`", write.repo);
+        }
+        reason
     };
     let message = |verb| format!("gate {:?} {verb} {}:{tag}: {reason}", gate.prefix.as_str(), write.repo);
     match write.overriding {

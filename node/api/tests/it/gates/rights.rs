@@ -18,7 +18,8 @@ async fn a_maintainer_below_a_gate_can_neither_weaken_nor_override_it() {
     assert_denied(alice.put_manifest("team/app", "v1", IMAGE, bytes).await, &["gate \"\" refuses"]).await;
     let refusal =
         format!("gate \"\" refuses team/app:v1: {image} has no signature by \"release\" (see `portolan image verify`)");
-    let reference = format!("v1 gate={refusal}; sign team/app@{image}, then push again");
+    let promotion = "tag this digest with `portolan image promote team/app@DIGEST team/app:v1`";
+    let reference = format!("v1 gate={refusal}; sign team/app@{image}, then push again, or {promotion}");
     expect_line(&ada, "", &json!({"reference": reference, "status": 403})).await;
 
     let mut wanted = release(&[("team/app:old", "team/app:v1")]);
