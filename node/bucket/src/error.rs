@@ -109,6 +109,16 @@ impl BucketFailure {
         Self { status, code: code.to_owned(), is_not_found, ..Self::new(&format!("{status} {code}{message}")) }
     }
 
+    /// Reads an error of OAuth, with which the token service at `host` refuses the identity of the machine.
+    pub(crate) fn of_token_service(host: &str, status: u16, body: &str) -> Option<Self> {
+        let error: serde_json::Value = serde_json::from_str(body).ok()?;
+        let code = error["error"].as_str()?;
+        // Azure appends ids and the time, which differ for each request.
+        let description = error["error_description"].as_str().unwrap_or("no reason").split(" Trace ID:").next()?;
+        let text = format!("the token service {host} answers {status} {code}: {description}");
+        Some(Self { status, code: code.to_owned(), ..Self::new(&text) })
+    }
+
     /// Takes the innermost cause, because the outer ones have URLs and durations.
     pub(crate) fn of_error(error: &(dyn StdError + 'static)) -> Self {
         let cause = iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
@@ -133,5 +143,20 @@ impl BucketFailure {
 
     pub(crate) const fn during(self, operation: &'static str) -> BucketError {
         BucketError::Request { operation, failure: self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BucketFailure;
+
+    #[test]
+    fn a_refused_identity_names_the_token_service_and_its_reason() {
+        let read = |body| BucketFailure::of_token_service("login.example", 400, body).map(|failure| failure.text);
+        let refusal = r#"{"error": "invalid_client", "error_description": "AADSTS70021: No match. Trace ID: 7"}"#;
+        let expected = "the token service login.example answers 400 invalid_client: AADSTS70021: No match.";
+
+        assert_eq!(read(refusal).as_deref(), Some(expected));
+        assert_eq!(read("<Error><Code>AccessDenied</Code></Error>"), None);
     }
 }

@@ -141,8 +141,10 @@ impl BucketTransport {
     async fn attempt(&self, request: HttpRequest, stall: Duration) -> Result<HttpResponse, BucketFailure> {
         let is_completion = request.method() == Method::POST && is_multipart_step(&request);
         let progress = Arc::new(Notify::new());
-        let (notifier, sent, length) =
-            (Arc::clone(&progress), telemetry::bytes("sent"), request.body().content_length());
+        let notifier = Arc::clone(&progress);
+        let sent = telemetry::bytes("sent");
+        let length = request.body().content_length();
+        let uri = request.uri().clone();
         let mut request = request.map(|body| {
             body.map_frame(move |frame| {
                 notifier.notify_one();
@@ -174,7 +176,9 @@ impl BucketTransport {
         if status.is_success() && !text.contains("<Error>") {
             return Ok(HttpResponse::from_parts(head, body.clone().into()));
         }
-        Err(BucketFailure::of_response(status.as_u16(), status.canonical_reason().unwrap_or_default(), &text))
+        let reason = status.canonical_reason().unwrap_or_default();
+        let of_identity = BucketFailure::of_token_service(uri.host().unwrap_or_default(), status.as_u16(), &text);
+        Err(of_identity.unwrap_or_else(|| BucketFailure::of_response(status.as_u16(), reason, &text)))
     }
 }
 
