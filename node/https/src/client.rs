@@ -223,7 +223,7 @@ fn is_plain_and_local(uri: &Uri) -> bool {
             Ok(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
             // Amazon has these services in fd00:ec2::/32.
             Ok(IpAddr::V6(address)) => address.is_loopback() || address.segments().starts_with(&[0xfd00, 0xec2]),
-            Err(_) => host.eq_ignore_ascii_case("localhost"),
+            Err(_) => ["localhost", "metadata.google.internal"].iter().any(|name| host.eq_ignore_ascii_case(name)),
         }
 }
 

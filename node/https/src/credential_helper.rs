@@ -5,7 +5,7 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 /// User name with which credential helpers store a token instead of a password.
@@ -78,9 +78,10 @@ impl CredentialHelper {
     }
 
     async fn run(&self, action: &str, input: &str) -> Result<Vec<u8>, HelperFailure> {
-        let reason = match timeout(self.within, self.exchange(action, input)).await {
+        let mut errors = Vec::new();
+        let mut reason = match timeout(self.within, self.exchange(action, input, &mut errors)).await {
             Ok(Ok((status, output))) if status.success() => return Ok(output),
-            // A helper prints its message to standard output. An object there would be a login.
+            // The protocol has the message on standard output. An object there would be a login.
             Ok(Ok((status, output))) => {
                 let output = String::from_utf8_lossy(&output);
                 let message = output.trim_start().lines().next().filter(|line| !line.starts_with('{'));
@@ -89,22 +90,60 @@ impl CredentialHelper {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no answer within {} s", self.within.as_secs()),
         };
+
+        // Scripts and the tools of clouds explain their failure on standard error.
+        if let Some(line) = String::from_utf8_lossy(&errors).trim().lines().last() {
+            reason += &format!(": {line:.300}");
+        }
         Err(HelperFailure { program: self.program.clone(), reason })
     }
 
-    async fn exchange(&self, action: &str, input: &str) -> io::Result<(ExitStatus, Vec<u8>)> {
+    /// Returns the standard output, and leaves the begin of standard error in `errors`.
+    async fn exchange(&self, action: &str, input: &str, errors: &mut Vec<u8>) -> io::Result<(ExitStatus, Vec<u8>)> {
         let mut command = Command::new(&self.program);
-        command.arg(action).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
-        let (mut helper, mut output) = (command.spawn()?, Vec::new());
-        if let Some(mut stdin) = helper.stdin.take() {
-            // A helper that does not read its input says why.
-            let _ = stdin.write_all(input.as_bytes()).await;
+        command.arg(action).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        let mut helper = command.spawn()?;
+
+        // An agent that the helper starts may keep standard error open, so nothing waits for its end.
+        let stderr = helper.stderr.take();
+        let read_errors = async {
+            if let Some(mut stderr) = stderr {
+                (&mut stderr).take(MAX_OUTPUT_BYTES).read_to_end(errors).await?;
+                tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await?;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            failure = read_errors => failure,
+            result = output_of(helper, input) => result,
         }
-        if let Some(stdout) = helper.stdout.take()
-            && stdout.take(MAX_OUTPUT_BYTES + 1).read_to_end(&mut output).await? as u64 > MAX_OUTPUT_BYTES
-        {
-            return Err(io::Error::other("its output exceeds 64 KiB"));
-        }
-        Ok((helper.wait().await?, output))
+    }
+}
+
+async fn output_of(mut helper: Child, input: &str) -> io::Result<(ExitStatus, Vec<u8>)> {
+    if let Some(mut stdin) = helper.stdin.take() {
+        // A helper that does not read its input says why.
+        let _ = stdin.write_all(input.as_bytes()).await;
+    }
+
+    let mut output = Vec::new();
+    if let Some(stdout) = helper.stdout.take()
+        && stdout.take(MAX_OUTPUT_BYTES + 1).read_to_end(&mut output).await? as u64 > MAX_OUTPUT_BYTES
+    {
+        return Err(io::Error::other("its output exceeds 64 KiB"));
+    }
+    Ok((helper.wait().await?, output))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CredentialHelper, Duration};
+
+    #[tokio::test]
+    async fn a_failure_has_the_last_line_of_standard_error() {
+        let shell = CredentialHelper { program: "sh".to_owned(), within: Duration::from_secs(60) };
+        let result = shell.run("-s", "echo starting >&2; echo 'no such profile' >&2; exit 1").await;
+        assert_eq!(result.map_err(|error| error.to_string()), Err("sh: exit status: 1: no such profile".to_owned()));
     }
 }

@@ -160,7 +160,7 @@ async fn a_redirect_is_returned_and_not_followed() {
 
 #[test]
 fn only_plain_requests_to_local_addresses_bypass_a_proxy() {
-    for host in ["127.0.0.2:80", "LOCALHOST", "[::1]", "169.254.0.1", "[fd00:ec2::1]"] {
+    for host in ["127.0.0.2:80", "LOCALHOST", "metadata.google.internal", "[::1]", "169.254.0.1", "[fd00:ec2::1]"] {
         let found =
             ["http", "https"].map(|scheme| super::is_plain_and_local(&format!("{scheme}://{host}").parse().unwrap()));
         assert_eq!(found, [true, false], "{host}");

@@ -173,6 +173,12 @@ impl UpstreamClient {
                 answer = Box::pin(self.authorizer.send(request, current.as_ref())).await?;
             }
         }
+        // ECR Public refuses an expired login with 400.
+        if answer.last.response.status() == 400
+            && let Some(newer) = self.logins.newer_than(login.as_ref()).await
+        {
+            answer = Box::pin(self.authorizer.send(request, Some(&newer))).await?;
+        }
         if !answer.is_login_refused {
             self.permitted.lock().put(request.scope.clone(), ());
         }

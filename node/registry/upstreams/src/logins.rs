@@ -10,6 +10,11 @@ use tokio::time::{Instant, sleep_until};
 const HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Shortest time between two runs of a helper. While its logins are refused, the backoff makes them rarer.
 const HELPER_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which the login of a helper is used. Helpers do not say when it expires, and registries refuse an expired
+/// one in many ways.
+const LOGIN_USED_FOR: Duration = Duration::from_secs(300);
+/// The same after a response that may be such a refusal.
+const DOUBTED_LOGIN_USED_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) enum LoginSource {
     Stored(Option<DockerLogin>),
@@ -40,7 +45,7 @@ impl LoginSource {
                 password: password.to_owned(),
             }));
         };
-        let host = row.host().to_owned();
+        let host = docker_key(row.host()).to_owned();
         Self::Helper(HelperLogins { is_permitted: permitted.contains(&name), name, host, last: Mutex::default() })
     }
 
@@ -49,16 +54,22 @@ impl LoginSource {
         match self {
             Self::Stored(login) => Ok(login.clone()),
             // Clients see this error, and the message of a helper may name accounts and files.
-            Self::Helper(helper) => helper.get(refused).await.map(Some).map_err(|_| {
+            Self::Helper(helper) => helper.get(refused, LOGIN_USED_FOR).await.map(Some).map_err(|_| {
                 Down(format!("the credential helper {} fails; the logs of the nodes have its message", helper.name))
             }),
         }
     }
 
+    /// Returns a newer login than `used`, if a helper has one.
+    pub(crate) async fn newer_than(&self, used: Option<&DockerLogin>) -> Option<DockerLogin> {
+        let Self::Helper(helper) = self else { return None };
+        helper.get(None, DOUBTED_LOGIN_USED_FOR).await.ok().filter(|login| Some(login) != used)
+    }
+
     /// Checks that a helper supplies a login. The error is for an admin.
     pub(crate) async fn check(&self) -> Result<(), UpstreamError> {
         let Self::Helper(helper) = self else { return Ok(()) };
-        helper.get(None).await.map(drop).map_err(UpstreamError::Conflict)
+        helper.get(None, LOGIN_USED_FOR).await.map(drop).map_err(UpstreamError::Conflict)
     }
 
     pub(crate) fn refusal(&self) -> UpstreamError {
@@ -70,19 +81,24 @@ impl LoginSource {
 }
 
 impl HelperLogins {
-    async fn get(&self, refused: Option<&DockerLogin>) -> Result<DockerLogin, String> {
+    async fn get(&self, refused: Option<&DockerLogin>, max_age: Duration) -> Result<DockerLogin, String> {
         let mut last = self.last.lock().await;
+        let mut previous = None;
         if let Some(HelperRun { ended, result }) = &*last {
             match result {
-                Ok(login) if Some(login) != refused => return result.clone(),
+                Ok(login) if Some(login) != refused && ended.elapsed() < max_age => return result.clone(),
+                Ok(login) if Some(login) != refused => previous = Some(login.clone()),
                 Err(_) if ended.elapsed() < HELPER_INTERVAL => return result.clone(),
                 _ => sleep_until(*ended + HELPER_INTERVAL).await,
             }
         }
+
         let result = self.run().await;
         if let Err(error) = &result {
             tracing::warn!(%error, host = self.host, "the credential helper of an upstream has failed");
         }
+        // A login that nobody has refused may outlast an outage of the helper.
+        let result = result.or_else(|error| previous.ok_or(error));
         last.insert(HelperRun { ended: Instant::now(), result }).result.clone()
     }
 
@@ -93,5 +109,24 @@ impl HelperLogins {
         }
         let login = CredentialHelper::new(name, HELPER_TIMEOUT).get(host).await.map_err(|error| error.to_string())?;
         login.ok_or_else(|| format!("docker-credential-{name} prints no Username and Secret for {host}"))
+    }
+}
+
+/// The name under which docker stores the login for a registry.
+fn docker_key(host: &str) -> &str {
+    match host {
+        "registry-1.docker.io" | "index.docker.io" | "docker.io" => "https://index.docker.io/v1/",
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::docker_key;
+
+    #[test]
+    fn a_helper_is_asked_for_docker_hub_as_docker_does() {
+        assert_eq!(docker_key("registry-1.docker.io"), "https://index.docker.io/v1/");
+        assert_eq!(docker_key("ghcr.io"), "ghcr.io");
     }
 }

@@ -64,6 +64,26 @@ async fn a_helper_renews_a_password_or_an_identity_token_and_no_pull_fails() -> 
     node.cluster.kill_all().await
 }
 
+/// ECR Public does that (aws/containers-roadmap#2835).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_helper_renews_a_login_that_the_registry_refuses_with_400() -> Result<()> {
+    let (mut node, home) = with_helpers().await?;
+    supply(&home, "ci", "secret")?;
+    let mock = node.mock(hosted::ecr, "ecr --credential-helper cloud").await?;
+    node.client.pull_and_compare("ecr/app", "v1", &mock.add("app", "v1", 1)).await?;
+
+    supply(&home, "ci", "next")?;
+    mock.state().login = "Basic Y2k6bmV4dA==".to_owned();
+    mock.state().behaviour = |call, state| {
+        let has_expired = !call.authorization.is_empty() && call.authorization != state.login;
+        if has_expired { MockReply::error(400, "the token has expired") } else { hosted::ecr(call, state) }
+    };
+    mock.add("app", "v2", 2);
+
+    until("the new login", async || Ok(node.status("ecr/app/manifests/v2").await? == 200)).await?;
+    node.cluster.kill_all().await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_listed_helpers_run_and_a_failing_one_is_an_outage() -> Result<()> {
     let (mut node, home) = with_helpers().await?;
