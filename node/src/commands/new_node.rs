@@ -253,7 +253,8 @@ impl<'a> NewNode<'a> {
 
     /// Starts the node if systemd can run it. Returns the files that were written, and the next steps.
     pub(super) fn start(self) -> String {
-        let (config, data_dir) = (self.config.display().to_string(), self.folder.path().display().to_string());
+        let config = self.config.display().to_string();
+        let data_dir = self.folder.path().display().to_string();
         let scheme = if self.args.https || self.args.tls_cert.is_some() { "https" } else { "http" };
         let public = self.args.public;
         let access = if public.ip().is_loopback() {
@@ -266,7 +267,9 @@ impl<'a> NewNode<'a> {
         let clients = if self.args.https {
             let ca = self.trust.paths().roots.display().to_string();
             format!(
-                "\n\nlet clients trust the registry:\n  portolan client-config all --name {}:{} --ca {ca}",
+                "\n\nlet clients trust the registry:\n  portolan client-config all --name {}:{} --ca {ca}\n\
+                 docker also needs the CA in the system store: add --system-trust, or serve a certificate that the \
+                 machines trust already (public.tls_cert)",
                 self.args.https_names.first().map_or("HOST", String::as_str),
                 public.port()
             )

@@ -36,6 +36,9 @@ pub struct ClientConfigArgs {
     /// Also write the credentials of this command, so that the tool can pull private images
     #[arg(long)]
     pub(crate) with_login: bool,
+    /// Also add the CA to the system store, as docker needs; all programs then trust it for every name
+    #[arg(long, conflicts_with = "output")]
+    pub(crate) system_trust: bool,
     /// Write the files to this folder, instead of printing a script that writes them
     #[arg(long, value_name = "DIR")]
     pub(crate) output: Option<PathBuf>,

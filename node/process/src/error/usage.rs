@@ -107,6 +107,9 @@ pub enum UsageError {
     /// `client-config --mirror` has no effect for the tool.
     #[error("--mirror is for containerd and podman; docker needs registry-mirrors in its daemon.json")]
     DockerMirror,
+    /// There is no script or no CA for the store of the system.
+    #[error("--system-trust needs the CA in --ca, and one of the tools containerd, docker, podman or all")]
+    SystemTrust,
     /// A prefix of repository names is invalid.
     #[error("invalid prefix {prefix:?}: {reason}")]
     Prefix {

@@ -9,11 +9,11 @@ const NOTE: &str =
 
 /// Without the time limit, each object of a pull waits 30 s for a node that has dropped off the network.
 const HOST: &str = "capabilities = [\"pull\", \"resolve\", \"push\"]\ndial_timeout = \"2s\"\n";
-const MIRROR: &str = "capabilities = [\"pull\", \"resolve\"]\ndial_timeout = \"2s\"\n";
+pub(super) const MIRROR: &str = "capabilities = [\"pull\", \"resolve\"]\ndial_timeout = \"2s\"\n";
 
 /// The files of containerd.
 pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
-    let mut files = files(registry, "containerd");
+    let mut files = files(registry, "containerd", HOST);
     // Without `server`, containerd turns to the other registry if no node answers.
     for (host, _) in &registry.caches {
         let text = format!("# Written by `portolan client-config`.\n{}", host_entries(registry, MIRROR));
@@ -22,9 +22,9 @@ pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
     ToolConfig { note: NOTE, files }
 }
 
-/// The files of a tool that reads `hosts.toml`.
-pub(super) fn files(registry: &ClientRegistry, tool: &str) -> Vec<ToolFile> {
-    folder_with(registry, &format!("{tool}/certs.d/{}", registry.name.host), hosts(registry))
+/// The files of a tool that reads `hosts.toml`. `settings` apply to each node.
+pub(super) fn files(registry: &ClientRegistry, tool: &str, settings: &str) -> Vec<ToolFile> {
+    folder_with(registry, &format!("{tool}/certs.d/{}", registry.name.host), hosts(registry, settings))
 }
 
 fn folder_with(registry: &ClientRegistry, folder: &str, hosts: String) -> Vec<ToolFile> {
@@ -37,13 +37,13 @@ fn folder_with(registry: &ClientRegistry, folder: &str, hosts: String) -> Vec<To
 }
 
 /// The addresses in the order of the attempts. The registry itself is the last one.
-fn hosts(registry: &ClientRegistry) -> String {
+fn hosts(registry: &ClientRegistry, settings: &str) -> String {
     let text = format!(
         "# Written by `portolan client-config`.\nserver = \"{}\"\n{}",
         registry.name.url(),
         ca_setting(registry, &registry.name)
     );
-    text + &host_entries(registry, HOST)
+    text + &host_entries(registry, settings)
 }
 
 fn ca_setting(registry: &ClientRegistry, address: &RegistryAddress) -> &'static str {

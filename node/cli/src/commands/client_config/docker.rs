@@ -5,9 +5,10 @@ use super::files::ToolConfig;
 use super::mirrors::ClientRegistry;
 
 const NOTE: &str =
-    "docker fails over from version 28 on, with the containerd image store. Older versions only read ca.crt.";
+    "docker's pulls fail over from version 28 on, with the containerd image store. Older versions only read ca.crt.";
 
-/// The files of Docker. Old versions ignore `hosts.toml`.
+/// The files of Docker. Old versions ignore `hosts.toml`. Pushes go to the name of the registry, because docker sends
+/// the login of its user to no other host.
 pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
-    ToolConfig { note: NOTE, files: containerd::files(registry, "docker") }
+    ToolConfig { note: NOTE, files: containerd::files(registry, "docker", containerd::MIRROR) }
 }

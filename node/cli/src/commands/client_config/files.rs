@@ -36,7 +36,7 @@ pub(super) struct ToolConfig {
 pub(super) fn script(registry: &str, configs: &[ToolConfig]) -> String {
     let mut text = format!(
         "#!/bin/sh\n\
-         # Configures the container tools of this machine for {registry}. Run this as root; no tool needs a restart.\n"
+         # Configures the container tools of this machine for {registry}. Run this as root.\n"
     );
     for config in configs {
         let _ = writeln!(text, "# {}", config.note);

@@ -1,7 +1,8 @@
 //! `portolan client-config`: lets the container tools of machines trust the cluster, and pull from the nearest region.
 //!
 //! `mirrors` selects the nodes, `containerd`, `docker` and `containers` create the files of their tools, `files` writes
-//! them, and `kubernetes` creates objects that run this command on all machines of a cluster.
+//! them, and `kubernetes` creates objects that run this command on all machines of a cluster. `trust` checks the
+//! certificates.
 
 mod containerd;
 mod containers;
@@ -9,6 +10,7 @@ mod docker;
 mod files;
 mod kubernetes;
 mod mirrors;
+mod trust;
 
 use super::cluster::failover::FailoverClient;
 use super::terminal::print_line;
@@ -37,14 +39,20 @@ pub async fn run(args: &ClientConfigArgs) -> Result<(), CommandError> {
         return Err(CommandError::Usage(UsageError::DockerMirror));
     }
     let mut source = RegistrySource::new(args).await?;
+    if args.system_trust && (source.ca.is_none() || args.tool == ContainerTool::Kubernetes) {
+        return Err(CommandError::Usage(UsageError::SystemTrust));
+    }
     if args.tool == ContainerTool::Kubernetes {
         return source.print_for_kubernetes().await;
     }
     match (&args.output, args.every) {
         (None, _) => {
             let registry = source.read().await?;
-            print_line(script(&registry.name.host, &configs(args.tool, &registry)).trim_end())?;
-            Ok(())
+            let mut text = script(&registry.name.host, &configs(args.tool, &registry));
+            if let Some(ca) = registry.ca.as_deref().filter(|_| args.system_trust) {
+                text += &trust::system_script(&registry.name.host, ca);
+            }
+            Ok(print_line(text.trim_end())?)
         }
         (Some(folder), None) => source.read().await.and_then(|registry| update(args.tool, folder, &registry)),
         (Some(folder), Some(interval)) => {
@@ -98,6 +106,7 @@ struct RegistrySource<'a> {
     ca: Option<&'a Path>,
     /// `Authorization` header for the pulls.
     login: Option<String>,
+    has_warned: bool,
 }
 
 impl<'a> RegistrySource<'a> {
@@ -114,16 +123,29 @@ impl<'a> RegistrySource<'a> {
         let (host, port) = client.host();
         let host = args.name.clone().or_else(|| registry_names(&host, port).into_iter().next()).unwrap_or(host);
         let name = RegistryAddress { is_secure, host };
-        Ok(Self { args, client: FailoverClient::new(client), name, ca, login })
+        Ok(Self { args, client: FailoverClient::new(client), name, ca, login, has_warned: false })
     }
 
     /// The registry with its present mirrors, if the command has a region.
     async fn read(&mut self) -> Result<ClientRegistry, CommandError> {
-        let Some(region) = &self.args.region else { return self.registry(Vec::new()) };
+        let mirrors = self.mirrors().await?;
+        let registry = self.registry(mirrors)?;
+
+        if !self.has_warned {
+            self.has_warned = true;
+            for warning in trust::warnings(self.args, &registry).await {
+                eprintln!("warning: {warning}");
+            }
+        }
+        Ok(registry)
+    }
+
+    async fn mirrors(&mut self) -> Result<Vec<RegistryAddress>, CommandError> {
+        let Some(region) = &self.args.region else { return Ok(Vec::new()) };
         let report = self.client.ask().await?.report;
         // A script may be meant for other machines.
         let machine = self.args.output.as_ref().map(|_| portolan_config::own_address::host_name());
-        self.registry(select(&report, region, machine.as_deref()).map_err(CommandError::Usage)?)
+        select(&report, region, machine.as_deref()).map_err(CommandError::Usage)
     }
 
     fn registry(&self, mirrors: Vec<RegistryAddress>) -> Result<ClientRegistry, CommandError> {

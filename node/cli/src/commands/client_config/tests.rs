@@ -45,7 +45,10 @@ ca = "ca.crt"
 [host."https://10.0.2.10".header]
 Authorization = "Basic Y2k6czNjcmV0"
 "#;
-    for (tool, folder) in [(ContainerTool::Containerd, "containerd"), (ContainerTool::Docker, "docker")] {
+    let only_pulls = hosts.replace(", \"push\"", "");
+    for (tool, folder, hosts) in
+        [(ContainerTool::Containerd, "containerd", hosts), (ContainerTool::Docker, "docker", &only_pulls)]
+    {
         let [ca, hosts_path] = ["ca.crt", "hosts.toml"].map(|file| format!("{folder}/certs.d/registry.example/{file}"));
         let expected = [(ca, CA.to_owned()), (hosts_path, hosts.to_owned())];
         assert_eq!(files(tool, &registry()), expected);
