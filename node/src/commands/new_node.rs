@@ -224,6 +224,7 @@ impl<'a> NewNode<'a> {
             peer_listen: listen_address(member.peer_address),
             public: self.args.public,
             ops: self.args.ops,
+            trusted_proxies: &self.args.trusted_proxies,
             enforces_roles: self.args.enforces_roles(),
             tls: renewed.or_else(|| self.args.tls_cert.as_deref().zip(self.args.tls_key.as_deref())),
         };

@@ -2,7 +2,8 @@
 
 use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, duration, node};
 use clap::builder::{ArgPredicate, Resettable};
-use clap::{Arg, Args, Subcommand};
+use clap::{Arg, ArgAction, Args, Subcommand};
+use portolan_api::ProxyNetwork;
 use portolan_config::config::{VALID_NAME, is_host_and_port, is_name};
 use portolan_config::data_dir::{DEFAULT_CONFIG, DEFAULT_DATA_DIR};
 use portolan_config::master_key::{CREDENTIALS_DIRECTORY, MasterKeySource};
@@ -143,6 +144,9 @@ pub struct NewNodeArgs {
     /// Private key for --tls-cert (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
+    /// Addresses or networks of the load balancers, whose headers name the clients
+    #[arg(long, value_name = "A,B", value_delimiter = ',', action = ArgAction::Set)]
+    pub trusted_proxies: Vec<ProxyNetwork>,
     /// With enforce, this node demands roles in any mode of the cluster; with open, that mode decides
     #[arg(long, value_name = "MODE", default_value = "open", value_parser = ["open", "enforce"])]
     auth: String,

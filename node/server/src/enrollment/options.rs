@@ -10,7 +10,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Returns words for a shell.
 #[must_use]
 pub fn join_options(config: &NodeConfig) -> String {
-    let (trust, mut listen, mut words) = (TrustFolder::new(&config.node.data_dir), config.public.listen, Vec::new());
+    let trust = TrustFolder::new(&config.node.data_dir);
+    let mut listen = config.public.listen;
+    let mut words = Vec::new();
     match &config.public.tls {
         Some((certificate, _)) if *certificate == trust.paths().server_certificate => {
             let own = server_names(&[], &config.peer.advertise, listen.ip());
@@ -25,6 +27,8 @@ pub fn join_options(config: &NodeConfig) -> String {
         }
         None => {}
     }
+    let proxies: Vec<String> = config.public.trusted_proxies.iter().map(ToString::to_string).collect();
+    words.extend((!proxies.is_empty()).then(|| format!("--trusted-proxies {}", shell_word(&proxies.join(",")))));
     words.extend((config.auth.mode == Some(AuthMode::Enforce)).then(|| "--auth enforce".to_owned()));
     match listen.ip() {
         // The defaults also give a node with plain HTTP for its own machine.

@@ -1,5 +1,6 @@
 //! The text of a new configuration, with comments about the settings that operators change first.
 
+use portolan_api::ProxyNetwork;
 use portolan_config::master_key::MasterKeySource;
 use portolan_meta::row::NodeRole;
 use portolan_trust::TrustPaths;
@@ -25,6 +26,7 @@ pub(super) struct ConfigText<'a> {
     pub(super) ops: SocketAddr,
     /// Certificate and key for clients; `None` for plain HTTP.
     pub(super) tls: Option<(&'a Path, &'a Path)>,
+    pub(super) trusted_proxies: &'a [ProxyNetwork],
     pub(super) enforces_roles: bool,
 }
 
@@ -41,10 +43,14 @@ impl ConfigText<'_> {
             NodeRole::Witness => node.push_str("role = \"witness\"\n"),
             NodeRole::Edge => node.push_str("role = \"edge\"\n"),
         }
-        let clients = match self.tls {
+        let mut clients = match self.tls {
             Some((cert, key)) => format!("tls_cert = {}\ntls_key = {}\n", toml_path(cert), toml_path(key)),
             None => "plain_http = true               # for HTTPS, give tls_cert and tls_key instead\n".to_owned(),
         };
+        if !self.trusted_proxies.is_empty() {
+            let networks: Vec<String> = self.trusted_proxies.iter().map(ToString::to_string).collect();
+            let _ = writeln!(clients, "trusted_proxies = {}", toml::Value::from(networks));
+        }
         let (hint, comment) = if public.ip().is_loopback() {
             ("       # for clients on other machines: \"0.0.0.0:5000\", and [auth] below", "# ")
         } else {
