@@ -1,7 +1,7 @@
 //! Connections to members of the cluster.
 
 use super::material::{RenewableTls, TlsError, TlsMaterial, provider, server_name};
-use super::verify::{PeerServerVerifier, VerifierSettings, date, named_node};
+use super::verify::{PeerServerVerifier, STILL_JOINING, VerifierSettings, date, named_node};
 use crate::certificate::CommittedKeys;
 use crate::io::{Connector, IoStream};
 use futures::future::BoxFuture;
@@ -112,6 +112,13 @@ pub(super) fn describe_error(error: io::Error) -> io::Error {
             }
             CertificateError::UnknownIssuer => {
                 "its peer certificate is not signed by this node's peer.ca; use the same CA on all nodes".to_owned()
+            }
+            // The members call a new node as soon as they have admitted it. That is no fault of TLS.
+            refusal if *refusal == STILL_JOINING => {
+                return io::Error::new(
+                    io::ErrorKind::ConnectionRefused,
+                    "the node is joining, and has not started yet",
+                );
             }
             _ => return error,
         },

@@ -6,7 +6,7 @@ use super::signatures::verify_signatures;
 use crate::certificate::{CommittedKeys, ConnectedPeer, Newcomer};
 use crate::rejection_log::Throttle;
 use portolan_meta::id::NodeId;
-use portolan_trust::{CertificateFacts, CertifiedNode, KeyFingerprint, TrustError};
+use portolan_trust::{CertificateFacts, CertifiedNode, KeyFingerprint, TrustError, is_uncertified};
 use portolan_units::time;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// Interval at which the log repeats that a certificate was accepted only because of its key.
 const KEY_LOG_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The refusal of the certificate with which a new node answers while it joins.
+pub(super) const STILL_JOINING: CertificateError = CertificateError::ApplicationVerificationFailure;
 
 /// Settings of the verification that may change while connections are accepted and opened.
 #[derive(Debug)]
@@ -251,7 +253,10 @@ impl ServerCertVerifier for PeerServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verify = |at| self.webpki.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, at);
-        self.settings.verify(end_entity, now, verify, ServerCertVerified::assertion)
+        match self.settings.verify(end_entity, now, verify, ServerCertVerified::assertion) {
+            Err(_) if is_uncertified(end_entity) => Err(STILL_JOINING.into()),
+            result => result,
+        }
     }
 
     verify_signatures!();
