@@ -18,7 +18,7 @@ use crate::commands::backup::keys::CommandKeys;
 use bucket::RestoreBucket;
 use cluster::{RestoredCluster, restore_cluster};
 use keys::RestoreSource;
-use portolan_cli::cli::RestoreArgs;
+use portolan_cli::cli::{NewNodeArgs, RestoreArgs};
 use portolan_cli::commands::decisions::{describe_loss, render_decisions};
 use portolan_cli::commands::encryption::render_unreadable;
 use portolan_cli::commands::formatting::{bytes, counted};
@@ -41,6 +41,10 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     let source = Box::pin(RestoreSource::open(args, keys)).await?;
     let node = NewNode::prepare(&args.node, true)?;
     let restored = Box::pin(restore_cluster(args, &source, &node, None)).await?;
+    if let Some(warning) = warning_about_clients(&args.node) {
+        eprintln!("warning: {warning}");
+    }
+
     let has_service = node.has_service();
     if args.node.json {
         let mut summary = restored.cluster.start_for_script(node);
@@ -60,11 +64,28 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         print_line(&summary.to_string())?;
         return wait_for_service(has_service, true);
     }
-    let (id, name, at) = (&restored.cluster.id, paint(&node.name, Colour::Strong), rfc3339(restored.data.at_ms));
+    let id = &restored.cluster.id;
+    let name = paint(&node.name, Colour::Strong);
+    let at = rfc3339(restored.data.at_ms);
     let text =
         format!("created cluster {id} with the node {name} in {}, as of {at}\n{}", args.region, describe(&restored));
     print_line(&format!("{text}\n{}", restored.cluster.start(node)))?;
     wait_for_service(has_service, false)
+}
+
+/// A backup has neither the configuration of the nodes nor the key of the CA.
+fn warning_about_clients(node: &NewNodeArgs) -> Option<&'static str> {
+    match node.tls_cert {
+        Some(_) => None,
+        None if node.https => Some(
+            "the restored cluster has a new CA, so clients and load balancers that trust the old CA refuse its HTTPS \
+             certificate; run `portolan client-config` again for them",
+        ),
+        None => Some(
+            "the restored node serves plain HTTP, also if the old cluster had HTTPS, and it has a new CA that no client \
+             trusts yet. For HTTPS, set public.tls_cert and public.tls_key, or restore with --https",
+        ),
+    }
 }
 
 /// What was restored, and what the operator has to know about it.
