@@ -93,6 +93,9 @@ fn run_command(command: &CliCommand) -> CommandFuture<'_> {
         CliCommand::Events(args) => clients::events::run(args).boxed_local(),
         CliCommand::Webhook(command) => clients::webhook::run(command).boxed_local(),
         CliCommand::Gc(command) => clients::gc::run(command).boxed_local(),
+        CliCommand::Image(ImageCommand::Restore(args)) | CliCommand::Tag(TagCommand::Restore(args)) => {
+            clients::gc::restore(args).boxed_local()
+        }
         CliCommand::Tag(TagCommand::History(args)) => clients::tag::history(args).boxed_local(),
         CliCommand::Tag(TagCommand::Ls(args)) => clients::past_tags::list(args).boxed_local(),
         CliCommand::Tag(TagCommand::Rollback(args)) => clients::past_tags::rollback(args).boxed_local(),

@@ -106,7 +106,7 @@ pub struct RoleGrantArgs {
 #[derive(Debug, Args)]
 pub struct RoleRevokeArgs {
     /// Prefix on which the role was granted; / for all repositories and the cluster
-    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    #[arg(value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// User, robot or group; or anyone, or signed-in
     #[arg(value_name = "PRINCIPAL", value_parser = principal_or_everybody)]

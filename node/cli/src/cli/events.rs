@@ -1,6 +1,6 @@
 //! Arguments of `portolan events` and `portolan webhook`.
 
-use super::arguments::{MergeArgs, QueryArgs, region, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, explicit_prefix, region, repo_prefix};
 use super::audit::{Moment, moment};
 use clap::{Args, Subcommand};
 use portolan_registry::{EventId, RepoPrefix};
@@ -73,7 +73,7 @@ pub enum WebhookCommand {
 #[derive(Debug, Args)]
 pub struct WebhookArgs {
     /// Prefix of repository names, or / for all
-    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    #[arg(value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Name of the webhook
     #[arg(value_name = "NAME")]

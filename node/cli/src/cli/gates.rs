@@ -1,6 +1,6 @@
 //! Arguments of the commands about signers, gates, promotion and quarantine.
 
-use super::arguments::{MergeArgs, QueryArgs, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, explicit_prefix, repo_prefix};
 use super::events::BelowPrefixArgs;
 use clap::{ArgGroup, Args, Subcommand};
 use portolan_oci::Digest;
@@ -25,7 +25,7 @@ pub enum SignerCommand {
 #[derive(Debug, Args)]
 pub struct SignerArgs {
     /// Prefix of repository names; / for all
-    #[arg(value_parser = repo_prefix)]
+    #[arg(value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Name of the signer, such as release
     pub(crate) name: String,
@@ -87,7 +87,7 @@ pub enum GateAction {
 #[derive(Debug, Args)]
 pub struct GateArgs {
     /// Prefix of repository names; / for all
-    #[arg(value_parser = repo_prefix)]
+    #[arg(value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     #[command(flatten)]
     pub(crate) query: QueryArgs,

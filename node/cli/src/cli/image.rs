@@ -1,7 +1,7 @@
 //! Arguments of the commands about images and tags.
 
 use super::arguments::{CredentialArgs, QueryArgs, duration, region};
-use super::deletion::{HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs};
+use super::deletion::{GcRestoreArgs, HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs};
 use super::events::BelowPrefixArgs;
 use super::gates::{PromoteArgs, QuarantineArgs};
 use super::recovery::{TagListArgs, TagRollbackArgs};
@@ -32,6 +32,8 @@ pub enum ImageCommand {
     Release(ReleaseArgs),
     /// Move an image with all its tags to the trash
     Rm(DeleteArgs),
+    /// Restore an image from the trash, like `gc restore`
+    Restore(GcRestoreArgs),
     /// Remove an image permanently, on all nodes and without the trash
     Purge(PurgeArgs),
 }
@@ -107,6 +109,8 @@ pub enum TagCommand {
     Rollback(TagRollbackArgs),
     /// Move a tag to the trash; its image stays
     Rm(DeleteArgs),
+    /// Restore a tag from the trash, like `gc restore`
+    Restore(GcRestoreArgs),
 }
 
 /// Arguments of `portolan image rm` and `portolan tag rm`.

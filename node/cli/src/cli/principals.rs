@@ -1,6 +1,6 @@
 //! Arguments of the commands about users, robots, groups and their secrets.
 
-use super::arguments::{QueryArgs, duration, repo_prefix};
+use super::arguments::{QueryArgs, duration, explicit_prefix};
 use clap::{Args, Subcommand};
 use portolan_meta::row::{BUILT_IN, is_principal_name};
 use portolan_registry::{RepoPrefix, Role, SourceNetwork, WorkloadIdentity};
@@ -133,7 +133,7 @@ pub struct RobotAddArgs {
     #[arg(value_name = "NAME", value_parser = principal)]
     pub(crate) name: String,
     /// Prefix whose maintainers manage the robot; all of its roles are below it [default: admins manage the robot]
-    #[arg(long, value_name = "PREFIX", value_parser = repo_prefix)]
+    #[arg(long, value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) home: Option<RepoPrefix>,
     /// Lifetime of the secret, such as 12h or 90d [default: it does not end]
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["certificate", "identity"])]

@@ -1,6 +1,6 @@
 //! Arguments of the commands about repositories.
 
-use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, region, repo_prefix};
+use super::arguments::{ADMIN_TOKEN_HELP, QueryArgs, explicit_prefix, region, repo_prefix};
 use super::deletion::{LifecycleArgs, UsageArgs};
 use super::events::BelowPrefixArgs;
 use clap::{Args, Subcommand, ValueEnum};
@@ -51,7 +51,7 @@ fn since(text: &str) -> Result<String, &'static str> {
 /// Arguments of `portolan repo show`.
 #[derive(Debug, Args)]
 pub struct RepoShowArgs {
-    /// Name of the repository, which need not exist yet
+    /// Name of the repository, which need not exist yet; / shows the settings for all repositories
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
     #[command(flatten)]
@@ -135,7 +135,7 @@ fn regions(text: &str) -> Result<Regions, String> {
 /// Parses a prefix, which the node validates further.
 fn prefix(text: &str) -> Result<String, String> {
     match text {
-        "" | "/" => Ok(String::new()),
+        "" | "/" => explicit_prefix(text).map(|_| String::new()),
         _ if text.trim_matches('/').is_empty() => {
             Err("a prefix needs a name component; use / for all repositories".to_owned())
         }

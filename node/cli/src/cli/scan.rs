@@ -1,6 +1,6 @@
 //! Arguments of the commands about vulnerability scans.
 
-use super::arguments::{MergeArgs, QueryArgs, duration, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, duration, explicit_prefix, repo_prefix};
 use super::events::BelowPrefixArgs;
 use clap::{ArgGroup, Args, Subcommand};
 use portolan_registry::RepoPrefix;
@@ -104,7 +104,7 @@ pub enum ExceptionCommand {
 #[derive(Debug, Args)]
 pub struct ExceptionArgs {
     /// Prefix of the gate, or one above it; / for all
-    #[arg(value_parser = repo_prefix)]
+    #[arg(value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Vulnerability, such as CVE-2021-44228, or an unchecked operating system, such as os:fedora
     pub(crate) id: String,

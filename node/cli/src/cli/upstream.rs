@@ -1,6 +1,6 @@
 //! Arguments of `portolan upstream`.
 
-use super::arguments::{MergeArgs, QueryArgs, duration, region, repo_prefix};
+use super::arguments::{MergeArgs, QueryArgs, duration, explicit_prefix, region};
 use clap::{Args, Subcommand};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_registry::RepoPrefix;
@@ -32,7 +32,7 @@ Examples:
   portolan upstream set old --url https://old.example.org --credentials-file login --migrate")]
 pub struct UpstreamSetArgs {
     /// Prefix of repository names, or / for all
-    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    #[arg(value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Address of the registry; a namespace replaces the prefix in the names there
     #[arg(long, value_name = "URL[/NAMESPACE]", required_unless_present = "merge")]
@@ -89,7 +89,7 @@ pub struct UpstreamSetArgs {
 #[derive(Debug, Args)]
 pub struct UpstreamImportArgs {
     /// Prefix of repository names, or / for all
-    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    #[arg(value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// File with lines REPO, REPO:GLOB or REPO@DIGEST, with or without a host [default: the catalog]
     #[arg(long, value_name = "FILE")]
@@ -111,7 +111,7 @@ pub struct UpstreamImportArgs {
 #[derive(Debug, Args)]
 pub struct UpstreamRemoveArgs {
     /// Prefix of repository names, or / for all
-    #[arg(value_name = "PREFIX", value_parser = repo_prefix)]
+    #[arg(value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) prefix: RepoPrefix,
     /// Remove it immediately, and leave its images as they are, also incomplete ones
     #[arg(long)]

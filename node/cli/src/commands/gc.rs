@@ -101,7 +101,11 @@ async fn explain(args: &GcExplainArgs) -> Result<(), CommandError> {
     Ok(print_report(&report?, args.query.json, |report| render_explanation(report, now_ms()))?)
 }
 
-async fn restore(args: &GcRestoreArgs) -> Result<(), CommandError> {
+/// Restores images and tags from the trash.
+///
+/// # Errors
+/// Fails if the node refuses, or does not answer.
+pub async fn restore(args: &GcRestoreArgs) -> Result<(), CommandError> {
     let wanted =
         RestoreRequest { within_ms: args.since.map(milliseconds), by_rule: args.by_rule, dry_run: args.dry_run };
     let request = async |client: &NodeClient, parameter, subject: &str| {

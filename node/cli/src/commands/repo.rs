@@ -59,14 +59,18 @@ async fn list_lifecycles(client: &NodeClient, below: &RepoPrefix) -> Result<Opti
 /// Fails if the node does not answer.
 pub async fn show(args: &RepoShowArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let mut report = client.call(&READ_REPOS, &[("name", &args.name)]).await?;
-    let lifecycle = lifecycle::read(&client, &args.name).await?;
+    let is_for_all = args.name == "/";
+    let name = args.name.trim_end_matches('/');
+    let mut report = client.call(&READ_REPOS, &[(if is_for_all { "prefix" } else { "name" }, name)]).await?;
+    let lifecycle = lifecycle::read(&client, name).await?;
     if let Some(lifecycle) = &lifecycle {
         let mut json: serde_json::Value = client.parse(&report.json)?;
         json["lifecycle"] = serde_json::json!(lifecycle);
         report.json = json.to_string();
     }
-    Ok(print_report(&report, args.query.json, |report| render_one(report, lifecycle.as_ref()))?)
+
+    let render = if is_for_all { render_for_all } else { render_one };
+    Ok(print_report(&report, args.query.json, |report| render(report, lifecycle.as_ref()))?)
 }
 
 /// Changes the given settings of a prefix, and keeps the others.
@@ -189,19 +193,35 @@ fn render_one(report: &ReposReport, lifecycle: Option<&LifecycleReport>) -> Stri
         &repo.from.partition,
         &repo.from.blob_checks,
     ];
+    let unknown = if repo.known { "" } else { "  (no pushes yet)" };
+    format!("{}{unknown}\n\n{}", repo.name, render_origins(&repo.settings, from.map(Option::as_ref), lifecycle))
+}
+
+/// Renders the settings of the prefix that covers all repositories.
+fn render_for_all(report: &ReposReport, lifecycle: Option<&LifecycleReport>) -> String {
+    let all = RepoPrefix::default();
+    let settings = report.prefixes.first().map(|prefix| prefix.settings.clone()).unwrap_or_default();
+    let from = FIELDS.map(|field| render_setting(&settings, field).map(|_| &all));
+    format!("{}\n\n{}", prefix_label(all.as_str()), render_origins(&settings, from, lifecycle))
+}
+
+fn render_origins(
+    settings: &RepoSettings,
+    from: [Option<&RepoPrefix>; FIELDS.len()],
+    lifecycle: Option<&LifecycleReport>,
+) -> String {
     let mut rows = table(&["SETTING", "VALUE", "FROM"]);
     for (field, from) in FIELDS.into_iter().zip(from) {
         rows.add_row([
             field.name().to_owned(),
-            render_setting(&repo.settings, field).unwrap_or_else(|| default_text(field).to_owned()),
-            from.as_ref().map_or("default", |prefix: &RepoPrefix| prefix_label(prefix.as_str())).to_owned(),
+            render_setting(settings, field).unwrap_or_else(|| default_text(field).to_owned()),
+            from.map_or("default", |prefix: &RepoPrefix| prefix_label(prefix.as_str())).to_owned(),
         ]);
     }
     for row in lifecycle.map(lifecycle::rows).into_iter().flatten() {
         rows.add_row(row);
     }
-    let unknown = if repo.known { "" } else { "  (no pushes yet)" };
-    format!("{}{unknown}\n\n{}", repo.name, render_table(&rows))
+    render_table(&rows)
 }
 
 /// Renders the changed settings, and the warnings about them.
