@@ -43,6 +43,7 @@ impl AdminRight {
         match (self, scope) {
             (Self::Fixed(need), _) => need,
             (_, SubjectScope::EachRepository) => Need::Principal,
+            (_, SubjectScope::Listing) => Need::Listing,
             (Self::OnSubject { role, roles: [] }, SubjectScope::Repository(repo)) => Need::Repository { repo, role },
             // No role fits, and the request fails before its handler.
             (Self::OnSubject { roles: [], .. }, SubjectScope::Invalid) => Need::Nothing,

@@ -15,6 +15,8 @@ pub enum SubjectScope {
     Cluster,
     /// The handler checks each repository that it finds.
     EachRepository,
+    /// The handler lists the repositories that the client may read, as the catalog does.
+    Listing,
     /// The subject is missing or malformed, so the handler does not run.
     Invalid,
 }

@@ -1,5 +1,6 @@
 //! `/api/v1/repos`: settings of repositories, by prefix.
 
+use super::gates::{is_observer, prefixes_of};
 use super::shared::{BAD_REQUEST, BAD_SETTINGS, DRY_RUN, NOT_HERE, PREFIX, PREFIX_PATTERN, REPO_PATTERN};
 use crate::endpoint::ParameterKind::{NameMatching, NumberFrom};
 use crate::endpoint::{
@@ -11,13 +12,13 @@ use crate::protocol::headers;
 use crate::protocol::query::{Query, encode};
 use http::Method;
 use portolan_oci::RepoName;
-use portolan_registry::{RepoPrefix, RepoSettings, ReposReport, SettingsChange};
+use portolan_registry::{Readable, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_REPOS, &SET_REPOS, &CLEAR_REPOS];
 
 pub const READ_REPOS: AdminEndpoint<AgedReply<ReposReport>, (), ReposSubject> =
     AdminRoute::new(&Method::GET, "repos", "readRepos", AdminRight::READERS_OR_OBSERVERS)
-        .summary("List the prefixes with settings, and the repositories with their effective settings.")
+        .summary("List the prefixes with settings, and the readable repositories with their effective settings.")
         .takes(&[PAGE_SIZE, LAST, NAME, PREFIX_ASKED])
         .returns(&[(200, "The page, or the requested repository or prefix.")])
         .refuses(&[BAD_REQUEST])
@@ -92,7 +93,7 @@ impl EndpointSubject for ReposSubject {
         match self {
             Self::Repository(name) => name.scope(),
             Self::Prefix(prefix) => prefix.scope(),
-            Self::All => SubjectScope::Cluster,
+            Self::All => SubjectScope::Listing,
         }
     }
 }
@@ -105,7 +106,11 @@ async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedReply<ReposR
     let answer = match subject {
         ReposSubject::Repository(name) => call.registry.settings.repo_settings(&name).await?,
         ReposSubject::Prefix(prefix) => call.registry.settings.prefix_settings(&prefix).await?,
-        ReposSubject::All => call.registry.settings.repos(Some(n), last.as_ref()).await?,
+        ReposSubject::All => {
+            let readable =
+                if is_observer(&call)? { Readable::All } else { call.registry.access.readable(&call.identity)? };
+            call.registry.settings.repos(Some(n), last.as_ref(), prefixes_of(readable)).await?
+        }
     };
     let mut reply = AgedReply::new(&answer.report, answer.stale);
     if let Some(next) = &answer.report.next {

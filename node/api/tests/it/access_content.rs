@@ -140,12 +140,19 @@ async fn lists_and_reports_contain_only_what_the_client_may_read() {
         ("an operator", &olga, "GET", "/api/v1/replication?image=team/app:1", 403, "DENIED"),
         ("bob", &bob, "GET", "/api/v1/repos?name=team/app", 200, ""),
         ("bob", &bob, "GET", "/api/v1/repos?name=secret/x", 403, "DENIED"),
-        ("bob", &bob, "GET", "/api/v1/repos", 403, "DENIED"),
+        ("nobody", &nobody, "GET", "/api/v1/repos", 401, "Bearer realm=\"portolan\""),
         ("an operator", &olga, "GET", "/api/v1/repos", 200, ""),
         ("an operator", &olga, "GET", "/api/v1/repos?name=secret/x", 200, ""),
         ("bob", &bob, "GET", "/api/v1/replication", 400, "REQUEST_INVALID"),
     ])
     .await;
+
+    for (client, sees_all) in [(&bob, false), (&olga, true)] {
+        let listed = client.get("/api/v1/repos").await.text().await.unwrap();
+        assert!(listed.contains("team/app"), "{listed}");
+        assert_eq!(listed.contains("secret/x"), sees_all, "{listed}");
+    }
+
     for (who, client, prefix, status) in [
         ("nobody", &nobody, "team", 401),
         ("alice", &alice, "team", 403),

@@ -20,9 +20,9 @@ use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::placement::Topology;
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::{PolicyRow, RepoPrefix};
-use portolan_meta::query;
 use portolan_meta::row::{BandwidthRow, NodeRow, NodeState};
 use portolan_meta::view::{View, ViewError};
+use portolan_meta::{access, query};
 use portolan_oci::RepoName;
 pub use repos::{
     AckSetting, PrefixReport, RepoReport, RepoSettings, ReposReport, SettingsChange, SettingsOrigin, TagReadsSetting,
@@ -62,22 +62,31 @@ impl ReplicatedSettings {
     }
 
     /// All prefixes with settings, and repositories after `last`: at most `n`, and at most `limits.page_entries`, which
-    /// is the default.
+    /// is the default. Omits everything that does not concern the `readable` prefixes.
     ///
     /// # Errors
     /// `NotConfirmed`.
-    pub async fn repos(&self, n: Option<usize>, last: Option<&RepoName>) -> Result<ReposAnswer, RegistryError> {
+    pub async fn repos(
+        &self,
+        n: Option<usize>,
+        last: Option<&RepoName>,
+        readable: Vec<RepoPrefix>,
+    ) -> Result<ReposAnswer, RegistryError> {
         let FreshView { view, stale, .. } = self.reader.confirmed(None).await?;
         let max = self.page_entries.max(1);
-        let (limit, last) = (n.map_or(max, |n| n.min(max)), last.cloned());
+        let limit = n.map_or(max, |n| n.min(max));
+        let last = last.cloned();
         let read = move || {
-            let read = |view: &dyn View| Ok((Policies::read(view)?, query::catalog(view, last.as_ref(), limit + 1)?));
+            let read = |view: &dyn View| {
+                Ok((Policies::read(view)?, access::catalog(view, &readable, last.as_ref(), limit + 1)?))
+            };
             let (policies, mut names) = view.read(read)?;
             let more = limit > 0 && names.len() > limit;
             names.truncate(limit);
             let next = names.last().filter(|_| more).map(RepoName::to_string);
             let repositories = names.into_iter().map(|name| repo_report(&policies, name, true)).collect();
-            Ok::<_, ViewError>(ReposReport { prefixes: prefixes(&policies, |_| true), repositories, next })
+            let applies = |prefix: &RepoPrefix| readable.iter().any(|own| own.contains(prefix) || prefix.contains(own));
+            Ok::<_, ViewError>(ReposReport { prefixes: prefixes(&policies, applies), repositories, next })
         };
         Ok(ReposAnswer { report: self.long_reads.run(read).await??, stale })
     }
