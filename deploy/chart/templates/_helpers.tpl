@@ -87,9 +87,11 @@ one. One address would not be enough: its pod would create a second cluster if i
     "PORTOLAN_LIMITS_MAINTENANCE_WAIT_MS" "9min"
     "PORTOLAN_NODE_NAME" "$(POD_NAME)"
     "PORTOLAN_NODE_REGION" .region.name
-    "PORTOLAN_OPS_LISTEN" "0.0.0.0:9100"
+    "PORTOLAN_OPS_LISTEN" "[::]:9100"
     "PORTOLAN_PEER_ADVERTISE" ($values.peers.address | default $address)
+    "PORTOLAN_PEER_LISTEN" "[::]:7000"
     "PORTOLAN_PEER_SEEDS" (include "portolan.seeds" .root)
+    "PORTOLAN_PUBLIC_LISTEN" "[::]:5000"
 }}
 {{- if ($values.scan).image }}
 {{- $_ := set $environment "PORTOLAN_SCAN_TRIVY" "/opt/trivy/trivy" }}

@@ -23,6 +23,7 @@ spec:
     - name: registry
       port: {{ .Values.service.port }}
       targetPort: registry
+      appProtocol: {{ .Values.tls.enabled | ternary "https" "http" }}
       {{- with .Values.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}

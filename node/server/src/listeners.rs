@@ -10,10 +10,11 @@ use portolan_config::peer_files::PeerFileSelection;
 use portolan_peer::tls::{SERVER_NAME, TlsError};
 use portolan_peer::{PeerTlsAcceptor as PeerAcceptor, PeerTlsConnector, TlsMaterial};
 use portolan_process::error::{CommandError, chain};
+use rustix::io::Errno;
 use rustls::CertificateError;
 use rustls_pki_types::UnixTime;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -241,10 +242,22 @@ impl Listeners {
 
 /// A socket that is bound but does not listen. Several may have the same address, unless one listens.
 fn bound_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    let address = supported(address);
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(socket)
+}
+
+/// `[::]` serves both families of addresses. On a kernel without IPv6, all addresses are those of `0.0.0.0`.
+fn supported(address: SocketAddr) -> SocketAddr {
+    let lacks_ipv6 =
+        || TcpSocket::new_v6().is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT));
+    if address.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6() {
+        SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))
+    } else {
+        address
+    }
 }
 
 /// Whether another program listens on an address.
@@ -257,7 +270,7 @@ pub fn is_taken(address: SocketAddr) -> bool {
 /// # Errors
 /// Fails if the address is in use or does not belong to this machine.
 pub(crate) async fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener, CommandError> {
-    TcpListener::bind(address).await.map_err(|source| CommandError::Listen { key, address, source })
+    TcpListener::bind(supported(address)).await.map_err(|source| CommandError::Listen { key, address, source })
 }
 
 #[cfg(test)]
