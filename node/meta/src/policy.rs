@@ -81,7 +81,7 @@ impl RepoPrefix {
     /// The prefix as an argument in a shell.
     #[must_use]
     pub fn as_argument(&self) -> &str {
-        if self.0.is_empty() { "''" } else { &self.0 }
+        if self.0.is_empty() { "/" } else { &self.0 }
     }
 
     fn is_prefix_of(&self, text: &str) -> bool {

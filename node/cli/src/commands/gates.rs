@@ -43,7 +43,7 @@ pub async fn signer(command: &SignerCommand) -> Result<(), CommandError> {
             let named = [("prefix", args.prefix.as_str()), ("name", &args.name)];
             let report = NodeClient::from_args(&args.query.server)?.call(&REMOVE_SIGNER, &named).await?;
             let used = report.data.gates.iter().map(|gate| {
-                let prefix = if gate.is_empty() { "''" } else { gate };
+                let prefix = if gate.is_empty() { "/" } else { gate };
                 format!(
                     "the gate {gate:?} no longer accepts it; `portolan gate check {prefix}` lists the affected tags"
                 )

@@ -19,7 +19,7 @@ fn only_named_skips_and_limits_of_the_platform_are_accepted() {
     let two = "seed 7\nskipped: charts (helm is not installed)\nskipped: disks (requires root)\n";
     for (output, allowed, expected) in [
         ("rule 1 is skipped: it is disabled", "", true),
-        ("skipped: a login (requires Docker 25)", "", true),
+        ("skipped: a lookup (requires Linux 5.12)", "", true),
         ("skipped: disks (requires root)", "", false),
         (two, "helm", false),
         (two, "helm, ,", false),

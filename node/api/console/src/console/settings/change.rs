@@ -35,7 +35,7 @@ pub(super) fn preview(change: &LifecycleChange, entered: &LifecycleForm, now_ms:
 pub(super) fn saved(change: &LifecycleChange, has_quota: bool) -> Markup {
     let address = format!("{SETTINGS}{}", change.prefix);
     let has_expiring = change.plan.as_ref().is_some_and(|plan| plan.expiring_tags + plan.expiring_images > 0);
-    let prefix = if change.prefix.as_str().is_empty() { "''" } else { change.prefix.as_str() };
+    let prefix = change.prefix.as_argument();
     let before = LifecycleForm::of_settings(&change.before, has_quota).replacing(&change.settings);
     html! {
         (notice(Tone::Good, &html! { p { "The settings of " (prefix_name(change.prefix.as_str())) " are saved." } }))

@@ -107,7 +107,7 @@ fn renewal(certificate: &NodeCertificate) -> Option<String> {
 /// Lets pushes to a prefix succeed with the nodes that are left. If none is, only other regions would help.
 fn weaker_ack(prefix: &str, shortfall: &AckShortfall) -> String {
     let Some(AckPolicy { regions, copies }) = shortfall.possible else { return "portolan repo ls".to_owned() };
-    let prefix = if prefix.is_empty() { "''" } else { prefix };
+    let prefix = if prefix.is_empty() { "/" } else { prefix };
     format!("portolan repo set {prefix} --ack-regions {regions} --ack-copies {copies}")
 }
 
