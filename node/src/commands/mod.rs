@@ -1,6 +1,7 @@
 //! The commands that run a node or work with its files.
 
 pub(crate) mod backup;
+mod blocked_pushes;
 pub(crate) mod config;
 pub(crate) mod create;
 mod demo;

@@ -4,13 +4,17 @@ mod compare;
 mod repeat;
 mod view;
 
+use super::blocked_pushes;
 use portolan_api::endpoints::recovery::{READ_RECOVERY, RECOVER};
+use portolan_api::endpoints::repos::READ_REPOS;
 use portolan_cli::cli::RecoverArgs;
 use portolan_cli::client::{ClientError, NodeClient, ReportResponse};
 use portolan_cli::commands::admin_api::print_result;
 use portolan_cli::commands::terminal::{confirm, print_report};
+use portolan_meta::row::NodeRole;
 use portolan_process::error::CommandError;
 use portolan_registry::{PushStatus, RecoveryReport};
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -132,5 +136,24 @@ async fn restart_and_wait(
     let after = survey(client).await?;
     let text = |after: &RecoveryReport| view::next_steps(before, after, began.elapsed());
     print_report(&after, args.query.json, text)?;
+
+    if !args.rejoin && after.data.epoch != before.epoch {
+        warn_about_pushes(client, before).await?;
+    }
+    Ok(())
+}
+
+async fn warn_about_pushes(client: &NodeClient, before: &RecoveryReport) -> Result<(), ClientError> {
+    let mut full_nodes: BTreeMap<String, usize> = BTreeMap::new();
+    for node in client.cluster().await?.data.nodes {
+        // A node that has just started has not noticed yet which others are silent.
+        let has_survived = before.survivors.iter().any(|survivor| survivor.node == node.name);
+        *full_nodes.entry(node.region).or_default() += usize::from(has_survived && node.role == NodeRole::Full);
+    }
+
+    let prefixes = client.call(&READ_REPOS, &[("n", "0")]).await?.data.prefixes;
+    if let Some(warning) = blocked_pushes::warning(&prefixes, &Vec::from_iter(full_nodes.into_values())) {
+        eprintln!("\n{warning}");
+    }
     Ok(())
 }

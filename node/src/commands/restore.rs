@@ -13,6 +13,7 @@ pub(super) mod metadata;
 mod plan;
 mod trial;
 
+use super::blocked_pushes;
 use super::new_node::{NewNode, wait_for_service};
 use crate::commands::backup::keys::CommandKeys;
 use bucket::RestoreBucket;
@@ -25,6 +26,7 @@ use portolan_cli::commands::formatting::{bytes, counted};
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_meta::policy::RepoPrefix;
 use portolan_process::error::CommandError;
+use portolan_registry::PrefixReport;
 use portolan_units::time::rfc3339;
 pub(super) use trial::{TrialResult, try_restore};
 
@@ -43,6 +45,11 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     let restored = Box::pin(restore_cluster(args, &source, &node, None)).await?;
     if let Some(warning) = warning_about_clients(&args.node) {
         eprintln!("warning: {warning}");
+    }
+    let policies = restored.data.policies.iter();
+    let prefixes = policies.map(|(prefix, row)| PrefixReport { prefix: prefix.clone(), settings: row.clone().into() });
+    if let Some(warning) = blocked_pushes::warning(&Vec::from_iter(prefixes), &[1]) {
+        eprintln!("{warning}");
     }
 
     let has_service = node.has_service();

@@ -18,6 +18,7 @@ use portolan_keyring::Keyring;
 use portolan_meta::access::settings;
 use portolan_meta::keyring::{all_sealed, keyring};
 use portolan_meta::level::{DECISIONS, level};
+use portolan_meta::policies::Policies;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::AccessMode;
@@ -56,6 +57,7 @@ pub(super) struct RestoredData {
     /// URL of the bucket with the blobs, and the number of those that it already had.
     pub(super) bucket: Option<(String, usize)>,
     pub(super) old_buckets: Vec<BucketRow>,
+    pub(super) policies: Policies,
 }
 
 /// The protective decisions after the restored moment.
@@ -102,6 +104,7 @@ pub(super) async fn restore_data(
     unreadable.retain(|name| old_buckets.iter().all(|old| *name != credentials_name(&old.region, &old.url)));
     let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
     let imports = state.read(active_imports)?;
+    let policies = state.read(|view| Policies::read(view))?;
     let evaluated = Arc::clone(&state);
     let (tags, images, needed) = spawn_blocking(move || evaluate(&evaluated, sample)).await??;
     let restored = match (&mut bucket, open_blobs(folder, &keys, &state)?) {
@@ -140,6 +143,7 @@ pub(super) async fn restore_data(
         imports,
         bucket,
         old_buckets,
+        policies,
     })
 }
 
