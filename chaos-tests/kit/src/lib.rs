@@ -6,6 +6,7 @@
 //!
 //! - [`cluster`] starts `portolan dev`, and kills and restarts its nodes; [`binary`] finds the program, and [`ports`]
 //!   reserves ports;
+//! - [`production`] installs a cluster on machines as the manual says, with TLS, roles and a load balancer;
 //! - [`client`] is a small registry client on plain HTTP, and [`wait`] waits for conditions;
 //! - [`image`] generates images, and [`layout`] writes them as OCI layouts for real clients;
 //! - [`content`] generates content from a seed, [`study`] draws sizes and popularity as in production, and
@@ -47,6 +48,7 @@ pub mod plain_http;
 pub mod podman;
 pub mod ports;
 pub mod process;
+pub mod production;
 pub mod report;
 pub mod samples;
 mod seed;

@@ -13,7 +13,7 @@ const PENDING_COPIES: [&str; 5] = [
 ];
 
 /// See the module.
-pub struct Metrics(String);
+pub struct Metrics(pub String);
 
 impl Metrics {
     /// Reads the metrics from the ops port at `host:port`.
