@@ -7,8 +7,8 @@
 # them, and allows each skip whose line contains one.
 set -uo pipefail
 
-# Limits of supported platforms, which the test script cannot remove: Debian 12 has Docker 20.
-allowed=("requires Docker 25" "requires Linux 5.12")
+# Limits of supported platforms, which the test script cannot remove.
+allowed=("requires Linux 5.12")
 IFS=, read -ra named <<<"${PORTOLAN_ALLOW_SKIP:-}"
 for text in "${named[@]}"; do
     read -r text <<<"$text"

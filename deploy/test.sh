@@ -4,7 +4,7 @@
 #   deploy/test.sh                 the tests of the product, and the demo: product demo
 #   deploy/test.sh checks          what a contributor runs in addition: format lint workspace smoke
 #   deploy/test.sh full            both, libraries fuzz slow, and with the optimized build: chaos faults upgrade
-#                                  packages clients conformance
+#                                  packages clients production conformance
 #   deploy/test.sh format lint     only these steps; there are also unit (product and workspace), and soak for long runs
 #   deploy/test.sh setup           only installs, so that plain cargo and editors share the build of this script
 #   deploy/test.sh setup checks    only installs, also the programs of the checks
@@ -21,10 +21,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 . deploy/test-debian.sh
 # shellcheck source=deploy/test-kubernetes.sh
 . deploy/test-kubernetes.sh
+# shellcheck source=deploy/test-production.sh
+. deploy/test-production.sh
 
 default=(product demo)
 checks=(format lint workspace smoke)
-optimized=(chaos faults upgrade packages clients conformance)
+optimized=(chaos faults upgrade packages clients production conformance)
 full=("${default[@]}" "${checks[@]}" libraries fuzz slow "${optimized[@]}")
 steps=()
 for name in "$@"; do
@@ -60,7 +62,7 @@ wants_workspace() { wants workspace smoke slow soak "${optimized[@]}"; }
 wants_all_programs() { wants chaos faults packages clients; }
 
 need_black_box_programs() {
-    if wants chaos faults packages clients conformance soak; then
+    if wants chaos faults packages clients production conformance soak; then
         announce_skips full
     elif wants smoke; then
         announce_skips checks
@@ -78,6 +80,7 @@ need_black_box_programs() {
     need /usr/lib/python3/dist-packages/cryptography/__init__.py python3-cryptography
     python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
     if wants soak; then need iptables iptables; fi
+    if wants production; then need debootstrap debootstrap; need mvn maven; fi
     if wants_all_programs; then
         need dockerd docker.io
         need podman podman
@@ -115,8 +118,9 @@ set_up() {
     if wants lint fuzz; then need_component clippy clippy; fi
     if wants chaos; then install_python schemathesis; install_axe; install_azurite; install_seaweedfs; fi
     if wants libraries; then install_deny; fi
-    if wants smoke chaos packages clients soak; then install_trivy; fi
-    if wants smoke chaos faults clients conformance soak; then install_minio; fi
+    if wants smoke chaos packages clients production soak; then install_trivy; fi
+    if wants smoke chaos faults clients production conformance soak; then install_minio; fi
+    if wants production; then install_production; install_kubernetes; fi
     if wants clients; then install_helm; install_python receivers; install_go_servers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
     if wants smoke conformance; then (need_go_programs conformance && install_go_programs); fi
@@ -187,12 +191,12 @@ filter_of() {
         workspace) echo "not binary(black_box) and not ($product_tests)" ;;
         # The profile `quick` of .config/nextest.toml selects them.
         smoke) echo 'binary(black_box)' ;;
-        chaos) echo "binary(black_box) and not test(/^($installed|clients|conformance|scenarios|sign_in|upgrade)::/)" ;;
+        chaos) echo "binary(black_box) and not test(/^($installed|clients|conformance|production|scenarios|sign_in|upgrade)::/)" ;;
         faults) echo 'binary(black_box) and test(/^scenarios::/)' ;;
         # Both need programs that this script builds.
         clients) echo 'binary(black_box) and test(/^(clients|sign_in)::/)' ;;
         packages) echo "binary(black_box) and test(/^($installed)::/)" ;;
-        upgrade | conformance) echo "binary(black_box) and test(/^$1::/)" ;;
+        upgrade | production | conformance) echo "binary(black_box) and test(/^$1::/)" ;;
     esac
 }
 
@@ -267,6 +271,7 @@ test_optimized_build() {
     fi
     finish_idle install_systems
     if [ -d "$debian_root" ]; then export PORTOLAN_DEBIAN_ROOT="$debian_root"; fi
+    if [ -d "$current_debian" ]; then export PORTOLAN_CURRENT_DEBIAN="$current_debian"; fi
     if [ -d "$kubernetes" ]; then export PORTOLAN_KUBERNETES="$kubernetes"; fi
     if [ -z "${background[install_go_programs]:-}" ]; then
         run_together black-box default "${optimized[@]}"
@@ -328,7 +333,7 @@ if wants lint; then step lint run_lint; fi
 if wants libraries; then step libraries "$tools/deny/bin/cargo-deny" --locked -L error check bans licenses sources; fi
 # The fuzz targets are a workspace of their own, which nothing else compiles.
 if wants fuzz; then step fuzz cargo clippy --locked --manifest-path node/oci/fuzz/Cargo.toml -- -D warnings; fi
-if wants chaos upgrade clients; then step released build_releases; fi
+if wants chaos upgrade clients production; then step released build_releases; fi
 if { wants product demo || wants_workspace; } && build_quick; then
     test_quick_build
     if wants soak "${optimized[@]}"; then test_optimized_build; fi

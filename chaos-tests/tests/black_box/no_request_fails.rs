@@ -9,7 +9,7 @@ mod load;
 mod table;
 
 use crate::pages::markdown;
-use crate::rolling_restart::{LoadBalancer, ROUTING_PAGE};
+use crate::plain_balancer::{LoadBalancer, ROUTING_PAGE};
 use load::Load;
 use portolan_chaos_tests::fault::Fault;
 use portolan_chaos_tests::faults::World;
@@ -62,8 +62,7 @@ async fn no_new_request_fails_behind_the_documented_balancer() -> Result<()> {
         disks.push(Tmpfs::mount_at(&folder.path().join(name), 512).await?);
     }
     let mut geo = start_cluster(folder.path()).await?;
-    let (nodes, second) = (&geo.cluster.nodes()[..3], geo.node(3));
-    let balancer = LoadBalancer::haproxy_with_second_node(nodes, second, folder.path()).await?;
+    let balancer = LoadBalancer::start(geo.cluster.nodes(), folder.path()).await?;
     let load = Load::prepare(&balancer.address).await?;
     let world = World::new(&mut geo.cluster, Some(&geo.wan), seed()).await?;
     let mut site = Site { world, balancer, load, check_time };

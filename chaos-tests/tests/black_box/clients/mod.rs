@@ -11,7 +11,6 @@ mod crane;
 pub(crate) mod daemon;
 mod debian;
 mod docker;
-mod first_month;
 mod helm;
 mod large_layers;
 mod mirrors;

@@ -1,7 +1,7 @@
 //! Reads stay in their region: leases, regional blob checks, pulled copies, few connections, and one name.
 
 use super::WITHIN;
-use crate::rolling_restart::LoadBalancer;
+use crate::plain_balancer::LoadBalancer;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::geo::{self, Geo, Plan};
@@ -72,7 +72,7 @@ async fn the_haproxy_of_the_manual_leaves_its_region_only_while_that_hangs_or_is
     }
     let (geo, folder) =
         (Geo::start(geo::THREE, Plan { nodes_per_region: 1, ..Plan::default() }).await?, tempfile::tempdir()?);
-    let balancer = LoadBalancer::start("haproxy", geo.cluster.nodes(), folder.path()).await?;
+    let balancer = LoadBalancer::start(geo.cluster.nodes(), folder.path()).await?;
     let client = Registry::new(&balancer.address, Duration::from_secs(3));
     let replace_and_pull = async |seed| {
         let image = Image::seeded(seed, &[100]);

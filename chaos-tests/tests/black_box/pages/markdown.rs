@@ -1,6 +1,7 @@
 //! Finds commands and configuration files in Markdown pages.
 
 use portolan_test_kit::Result;
+pub(crate) use portolan_test_kit::production::example;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -82,13 +83,6 @@ pub(crate) fn blocks(page: &str, text: &str) -> Vec<Snippet> {
         }
     }
     blocks
-}
-
-/// The first code block of a page in this language that contains `word`.
-pub(crate) fn example(page: &str, language: &str, word: &str) -> Result<String> {
-    let is_wanted = |block: &Snippet| block.language == language && block.text.contains(word);
-    let found = blocks(page, &read(page)?).into_iter().find(is_wanted);
-    Ok(found.ok_or_else(|| format!("{page} has no block of {language} with {word:?}"))?.text)
 }
 
 /// Replaces a text that an example must have.

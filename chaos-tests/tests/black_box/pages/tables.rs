@@ -27,7 +27,6 @@ pub(super) const ONE_MACHINE: PageGroup = PageGroup {
         "README.md",
         "docs/placement.md",
         "docs/reads.md",
-        "docs/routing.md",
         "docs/upstreams.md",
         "docs/sites.md",
         "docs/deltas.md",
@@ -109,12 +108,13 @@ pub(super) const EMULATED_WAN: PageGroup = PageGroup {
 
 pub(super) const GROUPS: [&PageGroup; 3] = [&ONE_MACHINE, &THREE_MACHINES, &EMULATED_WAN];
 
-/// Pages whose commands other tests type: `runbook`, because each section needs a cluster of its own, and
-/// `clients`, which has cosign and oras.
-pub(super) const RUNBOOK: [&str; 6] = [
+/// Pages whose commands other tests type: `runbook`, because each section needs a cluster of its own,
+/// `production`, which has TLS and a balancer, and `clients`, which has cosign and oras.
+pub(super) const RUNBOOK: [&str; 7] = [
     "docs/backup.md",
     "docs/recipes.md",
     "docs/recovery.md",
+    "docs/routing.md",
     "docs/scanning.md",
     "docs/signing.md",
     "docs/tutorial.md",
@@ -159,8 +159,8 @@ pub(super) const ELSEWHERE: [(&str, &str); 39] = [
     ("portolan-chaos sabotage", "it takes minutes; deploy/test.sh faults runs it"),
     ("node/oci/fuzz/run.sh", "it takes minutes; deploy/test.sh fuzz compiles the targets"),
     ("portolan cluster remove", "the next pages need all machines; the test `membership` removes nodes"),
-    ("sudo portolan cluster create", "it writes to /etc and /var/lib; the test `joining` runs it in a folder"),
-    ("sudo portolan cluster join", "the test `joining` joins clusters"),
+    ("sudo portolan cluster create", "it writes to /etc and /var/lib; each test in `production` begins with it"),
+    ("sudo portolan cluster join", "each test in `production` runs the printed ones"),
     ("portolan cluster token", "the cluster of the pages has a member list; the test `joining` creates tokens"),
     ("portolan cluster replace", "the test `joining` replaces a node"),
     ("portolan cluster trust", "the test `trust` replaces the CA of clusters"),
@@ -184,14 +184,7 @@ pub(super) const ELSEWHERE: [(&str, &str); 39] = [
 ];
 
 /// Configuration files by language, with the program that checks them and its command. The file has the name `block`.
-pub(super) const CHECKS: [(&str, &str, &str); 5] = [
-    ("haproxy", "haproxy", "haproxy -c -f block"),
-    (
-        "nginx",
-        "nginx",
-        "echo \"events {} http { include $PWD/block; }\" >nginx.conf; \
-         nginx -t -e stderr -g \"pid $PWD/nginx.pid;\" -c \"$PWD/nginx.conf\"",
-    ),
+pub(super) const CHECKS: [(&str, &str, &str); 3] = [
     (
         "yaml",
         "promtool",
@@ -207,7 +200,8 @@ pub(super) const CHECKS: [(&str, &str, &str); 5] = [
 ];
 
 /// Programs of other projects. The commands of a missing one are skipped.
-pub(super) const OPTIONAL: [&str; 5] = ["apt-get", "fuser", "haproxy", "nginx", "promtool"];
+pub(super) const OPTIONAL: [&str; 3] = ["apt-get", "fuser", "promtool"];
 
-/// Languages of blocks that show the output of programs, or diagrams. `encryption::backups` runs the one in Python.
-pub(super) const OUTPUT: [&str; 4] = ["", "json", "python", "text"];
+/// Languages of blocks that show the output of programs, or diagrams. `encryption::backups` runs the one in Python,
+/// and `production` the balancers.
+pub(super) const OUTPUT: [&str; 6] = ["", "haproxy", "json", "nginx", "python", "text"];

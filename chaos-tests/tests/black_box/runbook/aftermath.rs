@@ -91,5 +91,5 @@ async fn with_a_node_down() -> Result<()> {
 async fn with_only_the_admin_token() -> Result<()> {
     let mut operator = prepare("A node is lost").await?;
     operator.check_service(EU).await?;
-    follow_pages(&mut operator, "", &[("audit", "us-east-1"), ("access report", "us-east-1")]).await
+    follow_pages(&mut operator, "", &[]).await
 }

@@ -1,6 +1,6 @@
 //! The bad days of the runbook. Each function causes one, follows the section, and checks its promise.
 
-use super::operator::{AP, BACKUP, EU, Operator, RECOVERY, REPO, US, WITHIN, set_clock};
+use super::operator::{AP, EU, Operator, RECOVERY, REPO, US, WITHIN, set_clock};
 use crate::joining::expire_certificate;
 use portolan_chaos_tests::faults::clock;
 use portolan_test_kit::cluster::{Cluster, Options};
@@ -9,7 +9,6 @@ use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::{Result, tool, wait};
 use serde_json::Value;
-use std::time::Instant;
 
 const MIB: usize = 1 << 20;
 /// Size of the small disk, and its reserve for metadata.
@@ -36,27 +35,6 @@ pub(super) async fn lose_region(section: &str) -> Result<()> {
     operator.wait_down(US).await?;
     operator.follow().await?;
     operator.check_service(AP).await
-}
-
-pub(super) async fn lose_majority(section: &str) -> Result<()> {
-    let mut operator = prepare(section).await?;
-    for node in [US, AP] {
-        operator.cluster.kill(node).await?;
-    }
-    let lost = Instant::now();
-    for node in [US, AP] {
-        operator.cluster.lose_disk(node)?;
-    }
-    operator.see_symptom().await?;
-    operator.follow_until("--force-new-cluster").await?;
-    operator.check_service(EU).await?;
-    let (typed, took) = (operator.typed, lost.elapsed());
-    eprintln!("from the lost majority to the first accepted push: {typed} commands, {:.1} s", took.as_secs_f64());
-    for node in [US, AP] {
-        operator.wait_down(node).await?;
-    }
-    operator.follow().await?;
-    operator.check_service(US).await
 }
 
 pub(super) async fn split(section: &str) -> Result<()> {
@@ -199,39 +177,4 @@ pub(super) async fn steal_node(section: &str) -> Result<()> {
 async fn refusals(cluster: &Cluster) -> Result<f64> {
     let (eu, ap) = (cluster.metrics(EU).await?, cluster.metrics(AP).await?);
     Ok(eu.sum("portolan_peer_refused_total") + ap.sum("portolan_peer_refused_total"))
-}
-
-pub(super) async fn drill(section: &str) -> Result<()> {
-    let mut operator = prepare(section).await?;
-    operator
-        .type_in("portolan repo set only --regions us-east; portolan repo set legal --never-outside us-east")
-        .await?;
-    for (seed, repo, size) in [(31, "only/small", 20_000), (32, "only/large", 40 * MIB)] {
-        operator.cluster.registry(US).push(repo, "v1", &Image::seeded(seed, &[size])).await?;
-    }
-    operator.insist("{ portolan rpo || true; } | grep only/large").await?;
-    operator.changes.push(("--for 5m", "--for 10s --yes".to_owned()));
-    operator.follow().await?;
-    let report = std::fs::read_to_string(operator.file("drill.md"))?;
-    assert!(report.starts_with("# Drill: failure of us-east\n"), "{report}");
-    assert!(["only/small", "only/large", "legal"].iter().all(|name| report.contains(name)), "{report}");
-    assert!(!report.contains("All pulls succeeded"), "{report}");
-    operator.check_service(US).await
-}
-
-/// The commands of `docs/backup.md`.
-pub(super) async fn back_up_and_restore() -> Result<()> {
-    let mut operator = Operator::prepare(BACKUP, "Back up", Options::default()).await?;
-    operator.wait_warning("no_backup", true).await?;
-    operator.follow().await?;
-    operator.wait_warning("no_backup", false).await?;
-    // A schedule that ends after its first backup. With a closed pipe, the command would fail before it records that.
-    operator.type_in("exec 3< <(exec portolan backup /mnt/backup --every 2s); read -ru3; kill $!; cat <&3").await?;
-    operator.wait_warning("backup_overdue", true).await?;
-    operator.type_in("portolan backup /mnt/backup --retire").await?;
-    operator.wait_warning("backup_overdue", false).await?;
-    lose_all(&mut operator).await?;
-    operator.open(BACKUP, "Restore")?;
-    operator.follow().await?;
-    operator.check_service(EU).await
 }

@@ -1,12 +1,12 @@
 //! An operator, who types the commands of a page on the machines of a cluster.
 
+use super::section::Section;
 use crate::operator_cli::{CommandOutput, isolated, program, run};
-use crate::pages::markdown::{Snippet, blocks, commands, read};
+use crate::pages::markdown::Snippet;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Machines, Node, Options, PATIENT, fast_changes};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, wait};
-use std::collections::VecDeque;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,8 +14,6 @@ use tempfile::TempDir;
 
 /// The runbook.
 pub(super) const RECOVERY: &str = "docs/recovery.md";
-/// The page about backups.
-pub(super) const BACKUP: &str = "docs/backup.md";
 /// Time limit for each step, on a busy machine.
 pub(super) const WITHIN: Duration = Duration::from_secs(90);
 /// Repository of the image that every cluster has as `v1`.
@@ -37,11 +35,7 @@ pub(super) struct Operator {
     pub(super) image: Image,
     /// Texts on the page with their replacements.
     pub(super) changes: Vec<(&'static str, String)>,
-    /// The line of `portolan cluster status` that the section quotes.
-    symptom: Option<String>,
-    commands: VecDeque<Snippet>,
-    /// Number of typed commands.
-    pub(super) typed: usize,
+    section: Section,
     /// Output of the last command.
     output: String,
     home: TempDir,
@@ -63,23 +57,7 @@ impl Operator {
         cluster.registry(EU).push(REPO, "v1", &image).await?;
         cluster.wait_settled([EU, US, AP], WITHIN).await?;
         let changes = vec![("/mnt/backup", home.path().join("backup").display().to_string())];
-        let (symptom, commands, output) = (None, VecDeque::new(), String::new());
-        let mut operator = Self { cluster, image, changes, symptom, commands, typed: 0, output, home };
-        operator.open(page, heading)?;
-        Ok(operator)
-    }
-
-    /// Opens a section of a page.
-    pub(super) fn open(&mut self, page: &str, heading: &str) -> Result<()> {
-        let text = read(page)?;
-        let begin = text.find(&format!("\n## {heading}\n")).ok_or_else(|| format!("{page} has no {heading:?}"))? + 1;
-        let section = text[begin..].split("\n## ").next().unwrap_or_default();
-        // With the lines before it, so that an error has the right one.
-        let blocks = blocks(page, &("\n".repeat(text[..begin].lines().count()) + section));
-        let symptom = blocks.iter().find(|block| block.language == "text").map(|block| block.text.trim().to_owned());
-        let commands = blocks.iter().filter(|block| block.language == "sh").flat_map(commands).collect();
-        (self.symptom, self.commands) = (symptom, commands);
-        Ok(())
+        Ok(Self { cluster, image, changes, section: Section::read(page, heading)?, output: String::new(), home })
     }
 
     /// Ends the process of a node, and replaces its disk by an empty one.
@@ -95,30 +73,18 @@ impl Operator {
 
     /// Waits until the status has the line that the section quotes. `…` stands for any text.
     pub(super) async fn see_symptom(&self) -> Result<()> {
-        let symptom = self.symptom.as_deref().ok_or("the section quotes no line of the status")?;
-        wait::until(symptom, WITHIN, async || {
+        wait::until("the symptom", WITHIN, async || {
             let output = self.shell(self.observer().map_err(|error| error.to_string())?, STATUS).await;
             let output = output.map_err(|error| error.to_string())?.stdout;
-            if output.lines().any(|line| has_parts(line, symptom)) { Ok(()) } else { Err(output) }
+            if self.section.has_symptom(&output) { Ok(()) } else { Err(output) }
         })
         .await
     }
 
-    /// Types the next commands of the section, up to the first one with this text.
-    pub(super) async fn follow_until(&mut self, last: &str) -> Result<()> {
-        while let Some(command) = self.commands.pop_front() {
-            self.run(&command).await?;
-            if command.text.contains(last) {
-                return Ok(());
-            }
-        }
-        Err(format!("the section has no further command with {last:?}").into())
-    }
-
     /// Types all remaining commands of the section.
     pub(super) async fn follow(&mut self) -> Result<()> {
-        assert!(!self.commands.is_empty(), "the section has no further commands");
-        while let Some(command) = self.commands.pop_front() {
+        assert!(!self.section.commands.is_empty(), "the section has no further commands");
+        while let Some(command) = self.section.commands.pop_front() {
             self.run(&command).await?;
         }
         Ok(())
@@ -203,7 +169,6 @@ impl Operator {
 
     /// Runs a command on the machines in its comment, or else on that of a node that runs.
     async fn run(&mut self, command: &Snippet) -> Result<()> {
-        self.typed += 1;
         let (line, comment) = command.text.split_once(" # ").unwrap_or((command.text.as_str(), ""));
         let line = self.adapt(line.trim().trim_start_matches("sudo "));
         let is_named =
@@ -296,12 +261,6 @@ impl Operator {
         command.env("PORTOLAN_SERVER", registry).env("PORTOLAN_ADMIN_TOKEN_FILE", data.join("admin.token"));
         run(command).await
     }
-}
-
-/// Whether a line has all parts of a quotation, in their order. `…` separates them.
-fn has_parts(line: &str, quotation: &str) -> bool {
-    let rest = quotation.split('…').try_fold(line, |rest, part| Some(rest.split_once(part.trim())?.1));
-    rest.is_some()
 }
 
 /// Sets the clock of a node relative to that of this machine, through the file that libfaketime reads.

@@ -4,10 +4,6 @@ use super::super::containerd::start_containerd;
 use super::super::daemon::Daemon;
 use super::super::docker::start_engine;
 use portolan_test_kit::{Result, tool};
-use std::time::Duration;
-
-/// First version of Docker's engine that can keep images in containerd.
-const DOCKER_WITH_CONTAINERD: u32 = 25;
 
 /// A client with its commands. Spaces separate the words of a command, and these texts are replaced:
 ///
@@ -46,8 +42,6 @@ pub(super) enum Engine {
     /// None, but the client mounts file systems.
     Root,
     Docker,
-    /// Docker with the images in containerd, which also sends their requests.
-    DockerWithContainerd,
     Containerd,
 }
 
@@ -69,18 +63,9 @@ impl ClientCommands {
     };
 
     /// Whether this machine has everything for the client. If not, prints the reason.
-    pub(super) async fn can_run(&self) -> bool {
+    pub(super) fn can_run(&self) -> bool {
         let test = format!("the login of {}", self.name);
-        if !tool::installed_or_skip(self.program, &test) || (self.engine != Engine::None && !tool::root_or_skip(&test))
-        {
-            return false;
-        }
-        let is_recent = self.engine != Engine::DockerWithContainerd
-            || docker_version().await.is_some_and(|version| version >= DOCKER_WITH_CONTAINERD);
-        if !is_recent {
-            eprintln!("skipped: {test} (requires Docker {DOCKER_WITH_CONTAINERD})");
-        }
-        is_recent
+        tool::installed_or_skip(self.program, &test) && (self.engine == Engine::None || tool::root_or_skip(&test))
     }
 }
 
@@ -90,16 +75,9 @@ impl Engine {
         Ok(match self {
             Self::None | Self::Root => None,
             Self::Docker => Some(start_engine("{}").await?),
-            Self::DockerWithContainerd => Some(start_engine(r#"{"features":{"containerd-snapshotter":true}}"#).await?),
             Self::Containerd => Some(start_containerd().await?),
         })
     }
-}
-
-/// The first number in `Docker version 28.2.2, build e6534b4`.
-async fn docker_version() -> Option<u32> {
-    let output = tool::run(Duration::from_secs(30), "dockerd", &["--version"]).await.ok()?;
-    output.split_whitespace().nth(2)?.split('.').next()?.parse().ok()
 }
 
 const DOCKER: ClientCommands = ClientCommands {
@@ -122,9 +100,8 @@ const DOCKER: ClientCommands = ClientCommands {
     ..ClientCommands::EMPTY
 };
 
-pub(super) static CLIENTS: [ClientCommands; 11] = [
+pub(super) static CLIENTS: [ClientCommands; 10] = [
     DOCKER,
-    ClientCommands { name: "docker-containerd", engine: Engine::DockerWithContainerd, ..DOCKER },
     ClientCommands {
         name: "containerd",
         program: "ctr",

@@ -22,7 +22,7 @@ const BITS_PER_SECOND: u64 = 100_000;
 
 /// Pushes an image, and returns how long that took. `None`: the client cannot run here.
 async fn push(client: &ClientCommands, host: &str, secret: &str, image: &Image) -> Result<Option<Duration>> {
-    if !client.can_run().await {
+    if !client.can_run() {
         return Ok(None);
     }
     let mut session = Session::start(client, host, secret, image).await?;

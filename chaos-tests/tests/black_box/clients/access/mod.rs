@@ -15,7 +15,7 @@ use site::Site;
 
 /// Takes a client through all cases: without a login, with a wrong one, with its own, and after its end.
 async fn check(site: &Site, client: &ClientCommands) -> Result<()> {
-    if !client.can_run().await {
+    if !client.can_run() {
         return Ok(());
     }
     let mut session = Session::start(client, site.host(), site.secret(), site.image()).await?;

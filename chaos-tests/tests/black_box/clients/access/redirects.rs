@@ -44,7 +44,7 @@ async fn clients_follow_redirects_to_a_bucket_unless_they_refuse_its_private_add
 
     let mut failures = Vec::new();
     for client in &CLIENTS {
-        if !client.can_run().await {
+        if !client.can_run() {
             continue;
         }
         let result = push_and_pull(client, &host, &secret, &image).await;

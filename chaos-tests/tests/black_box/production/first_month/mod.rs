@@ -5,35 +5,25 @@
 mod settings;
 mod team;
 
-use super::upstreams::origin::DockerRegistry;
-use crate::backup::Place;
-use crate::buckets::restore::restore;
-use crate::buckets::shared::{REGION, WITHIN, set_storage, wait_in_bucket};
+use crate::buckets::shared::WITHIN;
 use crate::buckets::upkeep::keys;
 use crate::deltas::OUTCOMES;
 use crate::encryption;
-use crate::operator_cli::run;
 use crate::pages::markdown::replace_required;
-use crate::restore::Machine;
-use crate::scanning::fixtures::{assert_fails, enable, findings, scanning, trivy_or_skip};
+use crate::scanning::fixtures::{DATABASE, assert_fails, database, findings};
 use portolan_chaos_tests::receiver::EventReceiver;
 use portolan_test_kit::bucket::Minio;
-use portolan_test_kit::cluster::{Cluster, Machines, MasterKeyFile, Options};
-use portolan_test_kit::site::{Site, eventually};
-use portolan_test_kit::wan::proxy::{Faults, Proxy};
-use portolan_test_kit::{Result, tool, wait};
-use serde_json::json;
+use portolan_test_kit::metrics::Metrics;
+use portolan_test_kit::production::{AP, Certificates, EU, Machine, Production, SECOND_EU, US};
+use portolan_test_kit::{Result, layout, tool, wait};
+use reqwest::Url;
+use serde_json::{Value, json};
 use settings::{BASE, RELEASES};
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
 use team::{ADMIN, CI, DEPLOY, Team};
-use tempfile::TempDir;
 
-const EU: usize = 0;
-const US: usize = 1;
-/// The far region, which stores only released images.
-const AP: usize = 2;
+const MASTER_KEY: &str = "--key-file /mnt/master.key";
 
 /// Commands whose output a restore must not change.
 const RECORDS: [&str; 7] = [
@@ -49,74 +39,95 @@ const RECORDS: [&str; 7] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_team_migrates_releases_loses_a_region_and_restores_everything() -> Result<()> {
     const NAME: &str = "a_team_migrates_releases_loses_a_region_and_restores_everything";
-    let programs = ["cosign", "docker-registry", "dockerd", "minio", "skopeo"];
-    let can_run = programs.iter().all(|program| tool::installed_or_skip(program, NAME)) && tool::root_or_skip(NAME);
-    let Some(trivy) = trivy_or_skip(NAME).filter(|_| can_run) else { return Ok(()) };
-    let mut month = FirstMonth::start(trivy).await?;
+    if !["minio", "trivy"].iter().all(|program| tool::installed_or_skip(program, NAME)) {
+        return Ok(());
+    }
+    let Some(production) = Production::boot_or_skip(Certificates::Company).await? else { return Ok(()) };
+    let mut month = FirstMonth::start(&production).await?;
     month.migrate().await?;
     month.release_through_a_gate().await?;
     month.pull_in_the_far_region().await?;
     month.lose_the_far_region().await?;
-    let (records, backup) = (month.records().await?, month.back_up().await?);
-    let machine = month.restore(&backup).await?;
+
+    let records = month.records().await?;
+    month.back_up().await?;
+    month.restore().await?;
     assert_eq!(month.records().await?, records);
-    month.verify(&machine).await?;
-    month.release_to_a_site(&machine).await?;
-    month.team.stop().await
+    month.verify().await?;
+    month.release_to_a_site().await
 }
 
-struct FirstMonth {
-    team: Team,
-    cluster: Cluster,
+/// Lets all nodes reach a server of the test.
+fn forward(production: &Production, url: &str) -> Result<()> {
+    let address = Url::parse(url)?.socket_addrs(|| None)?[0];
+    production.nodes.iter().try_for_each(|node| node.forward(address))
+}
+
+/// Starts an empty bucket, and returns it with the options that name it.
+async fn start_bucket(production: &Production) -> Result<(Minio, String)> {
+    let minio = Minio::start().await?;
+    forward(production, &minio.proxy.endpoint())?;
+    fs::copy(minio.credentials_file(), production.workstation.path("/mnt/bucket"))?;
+
+    let options = minio.arguments("eu-west").join(" ").replace(&minio.credentials_file(), "/mnt/bucket");
+    Ok((minio, options))
+}
+
+async fn metrics(node: &Machine) -> Result<Metrics> {
+    Ok(Metrics(node.run("curl -fsS localhost:9100/metrics").await?))
+}
+
+struct FirstMonth<'a> {
+    production: &'a Production,
+    team: Team<'a>,
     minio: Minio,
     receiver: EventReceiver,
-    key: MasterKeyFile,
-    trivy: PathBuf,
-    /// Has the backup, the restored node, and the plain layers during scans.
-    root: TempDir,
 }
 
-impl FirstMonth {
-    async fn start(trivy: PathBuf) -> Result<Self> {
-        let (minio, key, root) = (Minio::start().await?, MasterKeyFile::create()?, TempDir::new()?);
-        let mut options = Options::patient().with_master_key(&key);
-        options.environment.extend([
-            ("PORTOLAN_SCAN_WORK_DIR", root.path().display().to_string()),
-            ("PORTOLAN_CLUSTER_PROFILE", "lan".to_owned()),
-            ("PORTOLAN_CLUSTER_PROMOTE_AFTER_MS", "1000".to_owned()),
-        ]);
-        let machines = Machines::loopback(&[REGION, "us-east", "ap-south"]);
-        let cluster = Cluster::create_closed(machines, scanning(options, &trivy)).await?;
-        cluster.wait_voters(&[EU], WITHIN, |voters| voters.len() == 3).await?;
-        set_storage(&cluster, &minio.arguments(REGION), &["--wait"]).await?;
-        cluster.set_encryption("all").await?;
-        let (team, receiver) = (Team::create(&cluster).await?, EventReceiver::start().await?);
-        Ok(Self { team, cluster, minio, receiver, key, trivy, root })
-    }
+impl<'a> FirstMonth<'a> {
+    async fn start(production: &'a Production) -> Result<Self> {
+        let workstation = &production.workstation;
+        workstation.run("portolan cluster encryption new-key /mnt/master.key").await?;
+        for node in &production.nodes {
+            let scans = "PORTOLAN_SCAN_TRIVY=/opt/tools/trivy PORTOLAN_SCAN_WORK_DIR=/run";
+            node.run(&format!("echo {scans} >>/etc/default/portolan")).await?;
+        }
+        production.install(MASTER_KEY).await?;
 
-    async fn connect(&mut self, node: usize) -> Result<()> {
-        self.team.connect(&self.cluster.nodes()[node].registry).await
+        let (minio, bucket) = start_bucket(production).await?;
+        workstation.run(&format!("portolan storage set eu-west {bucket} --wait")).await?;
+        workstation.run("portolan cluster encryption set all --yes --wait").await?;
+
+        let receiver = EventReceiver::start().await?;
+        forward(production, &receiver.url)?;
+        Ok(Self { production, team: Team::create(workstation).await?, minio, receiver })
     }
 
     /// The old registry has no referrers API, so the signature of `v1` arrives under a tag.
     async fn migrate(&mut self) -> Result<()> {
-        let old = DockerRegistry::start("").await?;
-        self.team.connect(&old.address).await?;
+        let tls = "export REGISTRY_HTTP_TLS_CERTIFICATE=/mnt/company/registry.pem REGISTRY_HTTP_TLS_KEY=/mnt/company/registry.key";
+        self.production.balancer.run(&format!("{tls}; start_distribution")).await?;
+        self.team.host = "registry.example.org:6000";
         self.team.push("v1").await?;
         self.team.sign("v1").await?;
-        self.connect(EU).await?;
-        self.team.run(ADMIN, &format!("portolan upstream set '' --url http://{} --migrate", old.address)).await?;
-        self.team.run(ADMIN, "portolan upstream import '' --wait").await?;
+        self.team.run(ADMIN, "portolan upstream set / --url https://$HOST --ca-file /mnt/ca.pem --migrate").await?;
+
+        self.team.host = "$REGISTRY";
+        self.team.run(ADMIN, "portolan upstream import / --wait").await?;
         self.team.push("v2").await?;
-        self.team.run(ADMIN, "portolan upstream rm '' --yes").await?;
-        old.daemon.stop().await
+        self.team.run(ADMIN, "portolan upstream rm / --yes").await?;
+        self.production.balancer.run("stop distribution").await.map(drop)
     }
 
     async fn release_through_a_gate(&self) -> Result<()> {
-        let (team, url) = (&self.team, &self.receiver.url);
-        enable(&self.cluster).await?;
-        team.write("webhook.url", url)?;
-        team.write("webhook.secret", "a secret of the team")?;
+        let team = &self.team;
+        let workstation = &self.production.workstation;
+        layout::write_image(&workstation.path("database"), &database(1)?, "2")?;
+        workstation.run(&format!("oras cp --from-oci-layout database:2 $REGISTRY/{DATABASE}")).await?;
+        workstation.run(&format!("portolan scan enable --database {DATABASE}")).await?;
+
+        workstation.write("webhook.url", &self.receiver.url)?;
+        workstation.write("webhook.secret", "a secret of the team")?;
         team.apply(&[BASE, RELEASES].concat()).await?;
         team.push("bad").await?;
         team.sign("bad").await?;
@@ -146,11 +157,12 @@ impl FirstMonth {
     }
 
     /// The webhook has promised that this pull needs no blob of another region.
-    async fn pull_in_the_far_region(&mut self) -> Result<()> {
-        self.connect(AP).await?;
-        let before = self.cluster.metrics(AP).await?;
+    async fn pull_in_the_far_region(&self) -> Result<()> {
+        self.production.route_to("ap-south").await?;
+        let before = metrics(&self.production.nodes[AP]).await?;
         self.team.deploy("v2").await?;
-        let (after, name) = (self.cluster.metrics(AP).await?, "portolan_blob_open_total");
+        let after = metrics(&self.production.nodes[AP]).await?;
+        let name = "portolan_blob_open_total";
         let [all, disk, memory] = ["", "source=\"local\"", "source=\"memory\""]
             .map(|label| after.sum_with(name, label) - before.sum_with(name, label));
         assert!(all >= 3.0 && disk + memory >= all, "of {all} blobs, {disk} came from the disk, {memory} from memory");
@@ -170,7 +182,7 @@ impl FirstMonth {
 
     async fn check_refusals(&self) -> Result<()> {
         for (account, line, reason) in [
-            (DEPLOY, "curl -fsS $HOST/v2/prod/app/manifests/v2", "error: 401"),
+            (DEPLOY, "curl -fsS https://$HOST/v2/prod/app/manifests/v2", "error: 401"),
             (DEPLOY, "docker pull $HOST/team/app:v2", "you lack the role reader"),
             (DEPLOY, "portolan image promote prod/app:v1 prod/app:v2", "you lack the role writer"),
             (CI, "portolan gate set prod --signed-by release --rehearse", "you lack the role maintainer"),
@@ -181,11 +193,11 @@ impl FirstMonth {
         Ok(())
     }
 
-    async fn lose_the_far_region(&mut self) -> Result<()> {
-        self.cluster.kill(AP).await?;
-        self.connect(US).await?;
+    async fn lose_the_far_region(&self) -> Result<()> {
+        // The balancer of that region turns to the others.
+        self.production.lose(&[AP]).await?;
         self.team.deploy("v2").await?;
-        self.cluster.wait_down(US, AP, WITHIN).await?;
+        self.team.run(ADMIN, "eventually prints 'ap-south-1 is down' portolan cluster status").await?;
         self.team.push("v3").await?;
         self.sign_and_promote("v3").await?;
         self.team.deploy("v3").await?;
@@ -203,42 +215,47 @@ impl FirstMonth {
         Ok(outputs)
     }
 
-    async fn back_up(&mut self) -> Result<Place> {
-        self.connect(EU).await?;
-        wait_in_bucket(&self.cluster).await?;
-        let (place, key) = (Place::folder(&self.root.path().join("backup")), self.key.path());
-        let command = format!("backup {} --same-disk --key-file {key} --verify --restore", place.target);
+    async fn back_up(&self) -> Result<()> {
+        self.production.route_to("eu-west").await?;
+        let command = format!("backup /mnt/backup {MASTER_KEY} --verify --restore");
         assert_eq!(self.team.report(ADMIN, &command).await?["encrypted"], true);
+
+        self.team.samples().check_absent(&self.production.workstation.path("/mnt/backup"))?;
+        self.check_encrypted(&[EU, SECOND_EU, US]).await
+    }
+
+    /// Checks that neither the bucket nor the disks of these nodes have plain layers.
+    async fn check_encrypted(&self, nodes: &[usize]) -> Result<()> {
         let samples = self.team.samples();
-        samples.check_absent(&place.files)?;
-        encryption::shared::check_encrypted(&self.cluster, &samples)?;
-        encryption::buckets::check_encrypted(&self.minio, &samples).await?;
-        Ok(place)
+        for node in nodes {
+            samples.check_absent(&self.production.nodes[*node].path("/var/lib/portolan"))?;
+        }
+        encryption::buckets::check_encrypted(&self.minio, &samples).await
     }
 
     /// Only the backup and the master key are left.
-    async fn restore(&mut self, backup: &Place) -> Result<Machine> {
-        self.cluster.kill_all().await?;
-        self.minio = Minio::start().await?;
-        let mut machine = Machine::new(self.root.path(), "restored")?;
-        let arguments = ["--region", REGION, "--key-file", self.key.path()];
-        let summary = run(restore(&machine, backup, &self.minio.arguments(REGION), &arguments)).await?.json()?;
+    async fn restore(&mut self) -> Result<()> {
+        self.production.lose(&[EU, SECOND_EU, US]).await?;
+        let (minio, bucket) = start_bucket(self.production).await?;
+        self.minio = minio;
+
+        let clients =
+            "--public 0.0.0.0:5000 --tls-cert /etc/portolan/registry.pem --tls-key /etc/portolan/registry.key";
+        let restore = format!("portolan restore /mnt/backup --region eu-west {MASTER_KEY} {bucket} {clients} --json");
+        let summary: Value = self.production.nodes[EU].run(&restore).await?.parse()?;
         assert_eq!(
             json!([summary["missing"], summary["unreadable"], summary["access_mode"], summary["paused_webhooks"]]),
             json!([[], [], "enforce", ["prod deploy"]])
         );
-        let config = machine.folder.join("portolan.toml");
-        let scan =
-            format!("\n[scan]\ntrivy = '{}'\nwork_dir = '{}'\n", self.trivy.display(), self.root.path().display());
-        fs::write(&config, fs::read_to_string(&config)? + &scan)?;
-        machine.start().await?;
-        self.team.connect(&machine.addresses[0]).await?;
-        Ok(machine)
+
+        self.production.nodes[EU].run("systemctl start portolan").await?;
+        self.team.run(ADMIN, "eventually curl -fsS https://$HOST/readyz/write").await.map(drop)
     }
 
     /// The restored cluster has every release, and makes the next one with the same secrets, gate and webhook.
-    async fn verify(&self, machine: &Machine) -> Result<()> {
-        let (team, tags) = (&self.team, ["v1", "v2", "v3", "v4"]);
+    async fn verify(&self) -> Result<()> {
+        let team = &self.team;
+        let tags = ["v1", "v2", "v3", "v4"];
         self.check_refusals().await?;
         self.wait_counted().await?;
         team.check_settings().await?;
@@ -255,43 +272,50 @@ impl FirstMonth {
         team.run(ADMIN, "portolan webhook resume prod deploy").await?;
         self.wait_announced(&tags).await?;
         team.run(ADMIN, "portolan gate check prod; portolan audit verify").await?;
-        let (scrub, objects) = (team.report(ADMIN, "scrub --now").await?, keys(&self.minio).await?.len());
+        let scrub = team.report(ADMIN, "scrub --now").await?;
+        let objects = keys(&self.minio).await?.len();
         assert!(scrub["nodes"][0]["checked"] == objects && scrub["nodes"][0]["damaged"] == 0, "{objects}: {scrub}");
-        team.samples().check_absent(&machine.folder)?;
-        encryption::buckets::check_encrypted(&self.minio, &team.samples()).await
+        self.check_encrypted(&[EU]).await
     }
 
     /// A new site gets one release in full, and its rebuild as a delta. It then serves the rebuild offline.
-    async fn release_to_a_site(&mut self, hub: &Machine) -> Result<()> {
-        let link = Proxy::start(hub.addresses[0].parse()?, Faults::default()).await?;
-        let site = Cluster::start(Site::one_node()).await?;
+    async fn release_to_a_site(&mut self) -> Result<()> {
         let secret = self.team.issue_secret("robot add ship").await?;
-        self.team.run(ADMIN, "portolan role grant prod ship reader").await?;
-        let login = self.team.write("login", &format!("ship:{secret}\n"))?;
-        let url = format!("http://{}/prod", link.address());
-        site.command(0, &["upstream", "set", "prod", "--follow", "--url", &url, "--credentials-file", &login]).await?;
+        self.team
+            .run(ADMIN, "portolan role grant prod ship reader; echo 192.0.2.20 ship.example.org >>/etc/hosts")
+            .await?;
+        let site = self.production.add_machine("ship", "192.0.2.20").await?;
+        site.write("login", format!("ship:{secret}\n"))?;
+        let follow = "issue_server ship
+            portolan cluster init --public 0.0.0.0:5000 --tls-cert /mnt/company/ship.pem --tls-key /mnt/company/ship.key
+            touch /etc/default/portolan
+            systemctl start portolan
+            eventually curl -fsS localhost:9100/readyz/write
+            portolan upstream set prod --follow --url https://$REGISTRY/prod --ca-file /mnt/ca.pem --credentials-file login";
+        site.run(follow).await?;
 
-        let (full, delta) = (self.roll_out("v5", &link).await?, self.roll_out("v6", &link).await?);
+        let full = self.roll_out("v5", &site).await?;
+        let delta = self.roll_out("v6", &site).await?;
         let size = self.team.size("v6");
         assert!(full > size / 2 && delta < size / 5, "releases of {size} bytes took {full} and {delta}");
-        eventually("a used delta", async || {
-            let used = site.metrics(0).await?.sum_with(OUTCOMES, "outcome=\"used\"");
-            if used >= 1.0 { Ok(()) } else { Err("the site has counted none".into()) }
-        })
-        .await?;
+        assert!(metrics(&site).await?.sum_with(OUTCOMES, "outcome=\"used\"") >= 1.0);
 
-        link.set(Faults { cut: true, ..Faults::default() });
-        self.team.set_host(&site.nodes()[0].registry);
+        self.production.balancer.run("stop haproxy").await?;
+        self.team.host = "ship.example.org:5000";
         self.team.deploy("v6").await?;
         self.team.verify_with_cosign("v6").await
     }
 
-    /// Releases an image through the gate, and waits until the site serves it. Returns the bytes on the link.
-    async fn roll_out(&self, tag: &str, link: &Proxy) -> Result<u64> {
-        let before = link.forwarded();
+    /// Releases an image through the gate, and waits until the site serves it. Returns the bytes that it has received.
+    async fn roll_out(&self, tag: &str, site: &Machine) -> Result<u64> {
+        let received = async || -> Result<u64> {
+            Ok(site.run("ip -json -stats link show eth0 | jq -j '.[0].stats64.rx.bytes'").await?.parse()?)
+        };
+        let before = received().await?;
+
         self.team.push(tag).await?;
         self.sign_and_promote(tag).await?;
         self.team.run(ADMIN, &format!("portolan site ls --image prod/app:{tag} --wait 2m")).await?;
-        Ok(link.forwarded() - before)
+        Ok(received().await? - before)
     }
 }

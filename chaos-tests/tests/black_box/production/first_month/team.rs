@@ -1,16 +1,11 @@
 //! The machine of a team: its clients, keys, accounts and images.
 
 use super::settings::BASE;
-use crate::clients::cosign::{SIGN, VERIFY, home_with_keys};
-use crate::clients::daemon::Daemon;
-use crate::clients::docker::start_engine;
 use crate::scanning::fixtures::{debian, vulnerable};
 use portolan_chaos_tests::release_content::debian_layers;
-use portolan_test_kit::binary::binary;
-use portolan_test_kit::cluster::Cluster;
 use portolan_test_kit::image::{Image, source_tree};
+use portolan_test_kit::production::Machine;
 use portolan_test_kit::samples::Samples;
-use portolan_test_kit::tool::Home;
 use portolan_test_kit::{Result, layout};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -21,21 +16,28 @@ pub(super) const CI: &str = "ci";
 /// The robot that may only pull from `prod`.
 pub(super) const DEPLOY: &str = "deploy";
 
-pub(super) struct Team {
+/// The keys of cosign, and its settings for work without the services of Sigstore.
+const CREATE_KEYS: &str = "COSIGN_PASSWORD= cosign generate-key-pair
+    cosign signing-config create --out=services.json
+    cosign trusted-root create --out=root.json";
+const SIGN: &str =
+    "COSIGN_PASSWORD= cosign sign --key=cosign.key --signing-config=services.json --trusted-root=root.json --yes";
+const VERIFY: &str = "cosign verify --key=cosign.pub --trusted-root=root.json --insecure-ignore-tlog";
+
+pub(super) struct Team<'a> {
     /// By tag. Only `bad` has a critical finding. `v6` is a rebuild of `v5`, and both are large enough for a delta.
     images: BTreeMap<&'static str, Image>,
     secrets: BTreeMap<&'static str, String>,
-    home: Home,
-    engine: Daemon,
+    machine: &'a Machine,
     /// The registry that the commands use.
-    host: String,
+    pub(super) host: &'static str,
 }
 
-impl Team {
+impl<'a> Team<'a> {
     /// Builds the images, applies the first settings, and gives the robots their secrets.
-    pub(super) async fn create(cluster: &Cluster) -> Result<Self> {
-        let secrets = BTreeMap::from([(ADMIN, cluster.admin().ok_or("no admin")?.secret.clone())]);
-        let (home, mut images) = (home_with_keys().await?, BTreeMap::from([("bad", vulnerable()?)]));
+    pub(super) async fn create(machine: &'a Machine) -> Result<Self> {
+        let secrets = BTreeMap::from([(ADMIN, machine.run("cat password").await?)]);
+        let mut images = BTreeMap::from([("bad", vulnerable()?)]);
         for tag in ["v1", "v2", "v3", "v4"] {
             images.insert(tag, debian(true, "amd64", &[format!("app-{tag}")])?);
         }
@@ -45,14 +47,16 @@ impl Team {
             images.insert(tag, Image::of_layers(&layers, "amd64"));
         }
         for (tag, image) in &images {
-            layout::write_image(&home.path().join(tag), image, tag)?;
+            layout::write_image(&machine.path(tag), image, tag)?;
         }
-        let (engine, host) = (start_engine("{}").await?, cluster.nodes()[0].registry.clone());
-        let mut team = Self { images, secrets, home, engine, host };
+        machine.run(&format!("{CREATE_KEYS}; start_docker false")).await?;
+
+        let mut team = Self { images, secrets, machine, host: "$REGISTRY" };
         team.apply(BASE).await?;
         for robot in [CI, DEPLOY] {
             let secret = team.issue_secret(&format!("robot rotate {robot}")).await?;
             team.secrets.insert(robot, secret);
+            team.run(robot, "docker login $HOST -u $PORTOLAN_USER --password-stdin <<<$PORTOLAN_PASSWORD").await?;
         }
         Ok(team)
     }
@@ -62,16 +66,9 @@ impl Team {
         Ok(self.report(ADMIN, command).await?["secret"].as_str().ok_or("the output has no secret")?.to_owned())
     }
 
-    /// Writes a file into the folder in which commands run, and returns its path.
-    pub(super) fn write(&self, name: &str, text: &str) -> Result<String> {
-        let path = self.home.path().join(name);
-        std::fs::write(&path, text)?;
-        Ok(path.display().to_string())
-    }
-
     /// Replaces the settings file, and applies it.
     pub(super) async fn apply(&self, settings: &str) -> Result<()> {
-        self.write("settings.toml", settings)?;
+        self.machine.write("settings.toml", settings)?;
         self.run(ADMIN, "portolan settings apply settings.toml --prune --yes").await?;
         self.check_settings().await
     }
@@ -81,32 +78,14 @@ impl Team {
         self.run(ADMIN, "portolan settings diff settings.toml").await.map(drop)
     }
 
-    /// Lets all later commands use this registry, without a login of the clients.
-    pub(super) fn set_host(&mut self, host: &str) {
-        host.clone_into(&mut self.host);
-    }
-
-    /// Signs in to a registry, which all later commands use.
-    pub(super) async fn connect(&mut self, host: &str) -> Result<()> {
-        self.set_host(host);
-        for robot in [CI, DEPLOY] {
-            self.run(robot, "docker login $HOST -u $PORTOLAN_USER --password-stdin <<<$PORTOLAN_PASSWORD").await?;
-        }
-        Ok(())
-    }
-
     /// Runs a line of shell with the credentials of one account. An error has both outputs.
     pub(super) async fn run(&self, account: &str, line: &str) -> Result<String> {
-        let (host, secret, engine) = (&self.host, &self.secrets[account], self.engine.home().path().display());
         let profile = format!(
-            "export HOST={host} PORTOLAN_SERVER={host} PORTOLAN_USER={account} PORTOLAN_PASSWORD={secret}\n\
-             export DOCKER_HOST=unix://{engine}/socket DOCKER_CONFIG=$HOME/{account}\n\
-             export REGISTRY_AUTH_FILE=$DOCKER_CONFIG/config.json\n\
-             portolan() {{ '{}' \"$@\"; }}",
-            binary().display()
+            "export HOST={} PORTOLAN_USER={account} PORTOLAN_PASSWORD={}
+             export DOCKER_CONFIG=~/{account} REGISTRY_AUTH_FILE=~/{account}/config.json",
+            self.host, self.secrets[account]
         );
-        std::fs::write(self.home.path().join("profile"), profile)?;
-        self.home.run("bash", &["-eo", "pipefail", "-c", &format!(". ./profile; ({line}) | tee /dev/stderr")]).await
+        self.machine.run(&format!("{profile}\n{line}")).await
     }
 
     /// The JSON of a `portolan` command.
@@ -123,12 +102,11 @@ impl Team {
     }
 
     pub(super) async fn push(&self, tag: &str) -> Result<()> {
-        let copy = "skopeo --insecure-policy copy --dest-tls-verify=false";
-        self.run(CI, &format!("{copy} oci:{tag}:{tag} docker://$HOST/team/app:{tag}")).await.map(drop)
+        self.run(CI, &format!("skopeo copy oci:{tag}:{tag} docker://$HOST/team/app:{tag}")).await.map(drop)
     }
 
     pub(super) async fn sign(&self, tag: &str) -> Result<()> {
-        self.run(CI, &format!("cosign sign {} $HOST/team/app@{}", SIGN.join(" "), self.digest(tag))).await.map(drop)
+        self.run(CI, &format!("{SIGN} $HOST/team/app@{}", self.digest(tag))).await.map(drop)
     }
 
     /// Waits for the scan, and promotes the image to `prod`.
@@ -153,7 +131,7 @@ impl Team {
     }
 
     pub(super) async fn verify_with_cosign(&self, tag: &str) -> Result<()> {
-        let output = self.run(DEPLOY, &format!("cosign verify {} $HOST/prod/app:{tag}", VERIFY.join(" "))).await?;
+        let output = self.run(DEPLOY, &format!("{VERIFY} $HOST/prod/app:{tag}")).await?;
         assert!(output.contains(&self.digest(tag)), "{output}");
         Ok(())
     }
@@ -164,9 +142,5 @@ impl Team {
             samples.add(&layer.digest.to_string(), &layer.bytes);
         }
         samples
-    }
-
-    pub(super) async fn stop(self) -> Result<()> {
-        self.engine.stop().await
     }
 }
