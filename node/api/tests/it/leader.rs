@@ -138,3 +138,19 @@ async fn a_transfer_requires_the_admin_token_and_a_reachable_node() {
     server.client(unreachable).push_image("a", "t", 1).await;
     server.stop().await;
 }
+
+/// A node of 0.4 cannot decode the exact reason.
+#[tokio::test]
+async fn an_exhausted_node_is_refused_also_before_the_upgrade_is_finished() {
+    for (level, reason) in [(4, "behind"), (5, "disk")] {
+        let server = Server::with(Setup { nodes: 3, level, ..Setup::default() }).await;
+        let (before, _) = leader(&server, 1).await;
+        let target = others(&before)[0];
+        server.cluster.layers(target as u64).consensus.set_short_of_space(true);
+
+        let refusal = put(&server, 1, &json!({ "node": format!("n{target}") })).await.text().await.unwrap();
+        assert!(refusal.contains(reason), "level {level}: {refusal}");
+        assert_eq!(leader(&server, 1).await.0, before);
+        server.stop().await;
+    }
+}

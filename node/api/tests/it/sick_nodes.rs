@@ -77,3 +77,16 @@ async fn a_push_repairs_a_blob_whose_only_file_has_vanished() {
     assert_eq!(client.get(&blob).await.text().await.unwrap(), "layer");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_node_whose_raft_has_stopped_serves_its_tags_as_stale() {
+    let server = Server::start().await;
+    let client = server.client(1);
+    client.push_image("app", "v1", 1).await;
+
+    server.cluster.layers(1).consensus.shutdown().await;
+    let response = client.get("/v2/app/manifests/v1").await;
+    assert_eq!(response.status(), 200);
+    assert!(response.headers().contains_key("warning"));
+    server.stop().await;
+}
