@@ -1,6 +1,7 @@
 # Sourced by test.sh and production.sh: the programs of the production set-up, in their current versions.
 #
 #   install_current_debian    creates the system of its machines in $current_debian, once
+#   install_packaged_clients  takes oras and cosign from it, which saves their builds
 #   install_production        also installs the programs that Debian lacks
 
 current_debian="$tools/debian-forky"
@@ -40,6 +41,18 @@ bootstrap_current_debian() {
         return
     # Java needs no CAs here, and would slow down each update of them.
     rm -f "$1/etc/ca-certificates/update.d/jks-keystore"
+}
+
+# Go still builds a client whose package needs newer libraries than this machine has.
+install_packaged_clients() {
+    local name
+    install_current_debian
+    for name in oras cosign; do
+        if "$current_debian/usr/bin/$name" version >/dev/null 2>&1; then
+            install "$current_debian/usr/bin/$name" "$tools"
+            rm -f "$tools/$name.pin"
+        fi
+    done
 }
 
 install_keycloak() {

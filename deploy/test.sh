@@ -90,7 +90,6 @@ need_black_box_programs() {
         need dpkg-shlibdeps dpkg-dev
         need iptables iptables
         need /usr/lib/cni/bridge containernetworking-plugins
-        need nginx nginx
         need prometheus prometheus
         need slapd slapd
         need docker-registry docker-registry
@@ -121,7 +120,7 @@ set_up() {
     if wants smoke chaos packages clients production soak; then install_trivy; fi
     if wants smoke chaos faults clients production conformance soak; then install_minio; fi
     if wants production; then install_production; install_kubernetes; fi
-    if wants clients; then install_helm; install_python receivers; install_go_servers; fi
+    if wants clients; then install_helm; install_packaged_clients; install_python receivers; install_go_servers; fi
     # In a subshell, so that the variables for Go do not reach other builds.
     if wants smoke conformance; then (need_go_programs conformance && install_go_programs); fi
 }

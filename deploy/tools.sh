@@ -214,7 +214,7 @@ clients=(
     "regctl github.com/regclient/regclient@v0.11.7"
     "regsync github.com/regclient/regclient@v0.11.7"
     "helm helm.sh/helm/v3@v$helm_version"
-    "cosign github.com/sigstore/cosign/v3@v3.1.3"
+    "cosign github.com/sigstore/cosign/v3@v3.1.1"
     "buildkitd github.com/moby/buildkit@v0.35.1"
     "buildctl github.com/moby/buildkit@v0.35.1"
 )
