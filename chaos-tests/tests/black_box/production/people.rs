@@ -21,6 +21,7 @@ async fn a_person_signs_in_at_keycloak_in_a_browser_and_on_the_command_line() ->
 
     let issuer = "https://id.example.org/realms/corp --ca-file /mnt/ca.pem";
     let commands = example("docs/sign-in.md", "sh", "--client-id")?.replace("https://id.example.org", issuer);
+    let commands = commands.replace("--group developers", "--group /developers");
     production
         .workstation
         .run(&format!("echo secret >secret\n{commands}portolan role grant team developers writer"))

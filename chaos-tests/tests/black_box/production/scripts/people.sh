@@ -21,7 +21,7 @@ start_keycloak() {
     "attributes": {"oauth2.device.authorization.grant.enabled": "true", "pkce.code.challenge.method": "S256"},
     "protocolMappers": [{
       "name": "groups", "protocol": "openid-connect", "protocolMapper": "oidc-group-membership-mapper",
-      "config": {"claim.name": "groups", "full.path": "false", "id.token.claim": "true"}
+      "config": {"claim.name": "groups", "full.path": "true", "id.token.claim": "true"}
     }]
   }]
 }
