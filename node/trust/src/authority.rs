@@ -16,6 +16,7 @@ use rcgen::{
 use std::fmt::{self, Debug, Formatter};
 use std::time::SystemTime;
 
+mod issuance;
 #[cfg(test)]
 mod tests;
 
@@ -55,7 +56,7 @@ impl Authority {
     /// The operating system provides no random bytes.
     pub fn successor(&self, cluster_id: &str, now: SystemTime) -> Result<Self, TrustError> {
         let next = Self::create(cluster_id, now)?;
-        let chain = next.cross_signed(&self.issuer, cluster_id, now)? + &self.chain;
+        let chain = self.with_exact_issuer(next.cross_signed(&self.issuer, cluster_id, now)?)? + &self.chain;
         let is_valid = |pem: &&str| CertificateFacts::from_pem(pem).is_ok_and(|facts| now <= facts.not_after);
         let chain =
             sections(&chain).filter(is_valid).take(MAX_CHAIN).map(|certificate| format!("{certificate}\n")).collect();
@@ -118,15 +119,20 @@ impl Authority {
         Ok(Self { chain, ..authority })
     }
 
-    /// Checks the dates of the certificates between this authority and its root.
+    /// Checks the dates and the path lengths of the certificates between this authority and its root.
     ///
     /// # Errors
-    /// One of them has expired, or is not valid yet.
+    /// One of them has expired, is not valid yet, or permits fewer CAs below it.
     pub fn check_validity(&self, now: SystemTime) -> Result<(), TrustError> {
-        match path_to_root(&self.chain).into_iter().find(|link| !(link.not_before..=link.not_after).contains(&now)) {
-            Some(link) => Err(TrustError::OutOfDate { subject: link.subject }),
-            None => Ok(()),
+        for (below, link) in path_to_root(&self.chain).into_iter().enumerate() {
+            if !(link.not_before..=link.not_after).contains(&now) {
+                return Err(TrustError::OutOfDate { subject: link.subject });
+            }
+            if link.path_length.is_some_and(|limit| below > limit) {
+                return Err(TrustError::PathTooLong { subject: link.subject });
+            }
         }
+        Ok(())
     }
 
     /// Replaces the certificates that follow that of a node in its chain. The first one belongs to this authority.
@@ -195,7 +201,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, now, NODE_CERTIFICATE_DAYS);
         let certificate = params.signed_by(&key, &self.issuer).map_err(TrustError::Sign)?;
-        Ok(certificate.pem() + &self.chain)
+        Ok(self.with_exact_issuer(certificate.pem())? + &self.chain)
     }
 }
 

@@ -45,6 +45,26 @@ pub enum TrustError {
     /// The certificate cannot sign others.
     #[error("the certificate does not belong to a CA; expected one with the basic constraint CA:TRUE")]
     NoAuthority,
+    /// A CA may not certify the name that all nodes share.
+    #[error(
+        "the name constraints of the CA exclude the certificates of nodes; issue it again, and permit the DNS name {}",
+        crate::PEER_NAME
+    )]
+    NameConstraints,
+    /// Nodes would refuse the certificates of a CA for another reason.
+    #[error(
+        "nodes cannot verify the certificates of this CA ({reason}); use one of version 3 with an ECDSA or RSA key"
+    )]
+    Unverifiable {
+        /// The result of the verification.
+        reason: String,
+    },
+    /// A chain has more CAs than one of them permits.
+    #[error("the path length of {subject:?} does not permit this CA below it; let a CA further up issue it")]
+    PathTooLong {
+        /// The CA with the limit.
+        subject: String,
+    },
     /// Clients would refuse a certificate in the chain of a CA.
     #[error("the certificate of {subject:?} has expired or is not valid yet; `openssl x509 -dates` shows its dates")]
     OutOfDate {

@@ -32,7 +32,7 @@ pub(crate) struct ChainLink {
     key: Vec<u8>,
     /// Identifies the key of the issuer; optional in X.509.
     issuer_key_id: Option<Vec<u8>>,
-    path_length: Option<usize>,
+    pub(crate) path_length: Option<usize>,
     pub(crate) not_before: SystemTime,
     pub(crate) not_after: SystemTime,
 }
@@ -197,6 +197,16 @@ mod tests {
             let issuing = ca("issuing", own, Some(&root)).pem();
             assert!(!is_generated(&issuing) && !has_root(&issuing));
             assert_eq!(loss_by_successor(&(issuing + &root.pem()), year(2027)), Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_ca_beyond_the_path_length_of_its_issuer_is_not_valid() {
+        for (limit, is_valid) in [(0, false), (1, true)] {
+            let root = ca("root", Constrained(limit), None);
+            let issuing = ca("issuing", Constrained(0), Some(&root));
+            let authority = Authority::of_operator(&(issuing.pem() + &root.pem()), &issuing.key().serialize_pem());
+            assert_eq!(authority.unwrap().check_validity(year(2027)).is_ok(), is_valid);
         }
     }
 
