@@ -11,7 +11,9 @@ mod offer;
 mod progress;
 mod report;
 
-use clients::{OF_INTERMEDIATE, cut_off_by_import, cut_off_by_successor};
+use clients::{
+    OF_INTERMEDIATE, REPLACED_KEY, cut_off_by_import, cut_off_by_successor, has_replaced, of_stolen_authority,
+};
 use offer::AuthorityKeyOffers;
 use portolan_consensus::{Consensus, ConsensusStatus};
 use portolan_meta::command::{AuthorityCommand, Command};
@@ -128,6 +130,7 @@ impl TrustAdmin {
         let unusable = |error: TrustError| TrustChangeError::Unusable(error.to_string());
         let given = Authority::of_operator(&wanted.certificates, &wanted.key).map_err(unusable)?;
         given.check_validity(self.now()).map_err(unusable)?;
+        given.check_issuance(self.now()).map_err(unusable)?;
         let authority = AuthorityRow {
             key: given.fingerprint().0,
             certificate: given.certificate().to_owned(),
@@ -135,6 +138,10 @@ impl TrustAdmin {
         };
 
         let current = self.settled_authority().await?;
+        if !is_forced && current.as_ref().is_some_and(|current| has_replaced(current, &authority)) {
+            return Err(TrustChangeError::Unusable(REPLACED_KEY.to_owned()).into());
+        }
+
         let loss = current.as_ref().and_then(|current| cut_off_by_import(current, &authority));
         self.check_loss(loss.as_deref(), is_forced).await?;
         let has_new_key = current.is_some_and(|current| current.key != authority.key);
@@ -149,6 +156,15 @@ impl TrustAdmin {
 
         self.offers.send(&self.consensus.status(), given.key()).await?;
         Ok(TrustReport { warnings: Vec::from_iter(warning), ..self.change(command, by).await? })
+    }
+
+    /// What the operator has to do about the clients and the stolen CA, if a theft replaces it.
+    pub(crate) fn warnings_after_theft(&self) -> Result<Vec<String>, RegistryError> {
+        let Some(stolen) = self.reader.local().read(trust)?.and_then(|row| row.authority) else {
+            return Ok(Vec::new());
+        };
+        let loss = cut_off_by_successor(&stolen, &self.consensus.status(), self.now());
+        Ok(loss.into_iter().chain(of_stolen_authority(&stolen)).collect())
     }
 
     /// The CA of the cluster; `None` while it is being replaced, or if there is none.

@@ -154,6 +154,9 @@ impl Members {
             let node = NodeId(change.node.id);
             let effect = self.trust.effect_of_theft(node)?;
             change.warnings.push(effect.describe(&change.node.name));
+            if effect == TheftEffect::Rotation {
+                change.warnings.extend(self.trust.warnings_after_theft()?);
+            }
             let known = self.credentials.rotate_after_removal(node, dry_run).await?.join(", ");
             if !known.is_empty() {
                 change.warnings.push(format!("after the removal, change these credentials at their issuers: {known}"));

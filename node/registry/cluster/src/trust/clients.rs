@@ -2,7 +2,7 @@
 
 use portolan_consensus::ConsensusStatus;
 use portolan_meta::row::AuthorityRow;
-use portolan_trust::{KeyFingerprint, TrustLoss, loss_by_import, loss_by_successor};
+use portolan_trust::{KeyFingerprint, TrustLoss, certified_keys, is_generated, loss_by_import, loss_by_successor};
 use portolan_units::time::date;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,6 +12,24 @@ const RENEWAL: &str = "A new intermediate CA in --ca-cert and --ca-key keeps the
 /// The warning if a company renews its intermediate CA with another key.
 pub(super) const OF_INTERMEDIATE: &str = "clients and load balancers that trust the previous intermediate CA instead \
                                           of your root refuse the new certificates; give them the root";
+
+/// The refusal of a CA for which [`has_replaced`] is true.
+pub(super) const REPLACED_KEY: &str = "the cluster has replaced this key before, possibly after a theft; issue the CA \
+                                       with a new key, or add --yes if this one is still secret";
+
+/// Whether `current` is a generated successor of a CA with the key of `other`.
+pub(super) fn has_replaced(current: &AuthorityRow, other: &AuthorityRow) -> bool {
+    is_generated(&current.certificate)
+        && current.key != other.key
+        && certified_keys(current.chain.as_bytes()).contains(&KeyFingerprint(other.key))
+}
+
+/// The warning if the stolen CA belongs to an operator. Its key is then valid outside the cluster too.
+pub(super) fn of_stolen_authority(stolen: &AuthorityRow) -> Option<String> {
+    let warning = "the node has the key of your CA: revoke its certificate, and give `portolan cluster trust rotate` a \
+                   CA with a new key";
+    (!is_generated(&stolen.certificate)).then(|| warning.to_owned())
+}
 
 /// The clients that a generated successor of `current` cuts off.
 pub(super) fn cut_off_by_successor(
