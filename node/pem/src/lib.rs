@@ -59,11 +59,20 @@ pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
 /// # Errors
 /// An item is incomplete or damaged.
 pub fn normalized(pem: &[u8]) -> Result<String, PemError> {
-    let write = |(label, der): PemItem| {
-        let lines: String = der.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
-        format!("{BEGIN}{label}{DASHES}\n{lines}{END}{label}{DASHES}\n")
-    };
-    Ok(items(pem)?.into_iter().map(write).collect())
+    Ok(items(pem)?.iter().map(|(label, der)| write_item(label, der)).collect())
+}
+
+/// Like [`normalized`], but without private keys and other items, so that the result may be published.
+///
+/// # Errors
+/// Those of [`certificates`].
+pub fn only_certificates(pem: &[u8]) -> Result<String, PemError> {
+    Ok(certificates(pem)?.iter().map(|der| write_item("CERTIFICATE", der)).collect())
+}
+
+fn write_item(label: &str, der: &[u8]) -> String {
+    let lines: String = der.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
+    format!("{BEGIN}{label}{DASHES}\n{lines}{END}{label}{DASHES}\n")
 }
 
 fn items(pem: &[u8]) -> Result<Vec<PemItem>, PemError> {

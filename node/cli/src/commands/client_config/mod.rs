@@ -200,7 +200,7 @@ fn read_authorities(path: &Path) -> Result<String, CommandError> {
     let text = read_text(path).map_err(CommandError::file(path))?;
     CertificateFacts::from_pem(&text)
         .map_err(|error| CommandError::file(path)(io::Error::new(io::ErrorKind::InvalidData, error.to_string())))?;
-    portolan_pem::normalized(text.as_bytes()).map_err(io::Error::other).map_err(CommandError::file(path))
+    portolan_pem::only_certificates(text.as_bytes()).map_err(io::Error::other).map_err(CommandError::file(path))
 }
 
 #[cfg(test)]

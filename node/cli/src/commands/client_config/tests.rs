@@ -124,3 +124,12 @@ fn each_region_of_a_kubernetes_cluster_has_its_own_pods() {
     let text = manifest(&plain, &machines, "portolan");
     assert!(!text.contains('<') && !text.contains("Secret") && !text.contains("PORTOLAN_CA"), "{text}");
 }
+
+#[test]
+fn a_private_key_in_the_file_of_the_ca_does_not_reach_the_clients() {
+    let pair = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, pair.cert.pem() + &pair.signing_key.serialize_pem()).unwrap();
+
+    assert_eq!(super::read_authorities(file.path()).unwrap(), pair.cert.pem());
+}
