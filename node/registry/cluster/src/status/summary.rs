@@ -69,6 +69,9 @@ fn effect_on_clients(warnings: &[Warning]) -> String {
             Warning::NodeNotReady(fault) | Warning::NodeStale(fault) | Warning::RequestsFailing(fault) => {
                 failing.insert(fault.node.name.as_str(), "requests");
             }
+            Warning::CertificateEnded(certificate) if certificate.purpose == "public" => {
+                failing.insert(certificate.node.name.as_str(), "requests");
+            }
             Warning::DiskFailing(NodeFault { node, .. }) | Warning::DiskFull { node, stores_blobs: true, .. } => {
                 failing.entry(node.name.as_str()).or_insert("pushes");
             }
@@ -217,6 +220,7 @@ pub(crate) fn node_report(
 #[cfg(test)]
 mod tests {
     use super::{ClusterSummary, ConsensusStatus, LinkReport, PushStatus, links, region_links};
+    use crate::status::warnings::{NamedNode, NodeCertificate};
     use portolan_consensus::NodeProgress;
     use portolan_meta::id::NodeId;
     use portolan_registry_base::fixtures::{cluster_status, node_row};
@@ -287,5 +291,12 @@ mod tests {
         let found = region_links(&rows, &links);
         let found: Vec<_> = found.iter().map(|link| (&*link.from, &*link.to, link.rtt_ms)).collect();
         assert_eq!(found, [("eu", "eu", Some(0.5)), ("eu", "us", Some(90.0)), ("us", "eu", None)]);
+    }
+
+    #[test]
+    fn requests_fail_at_a_node_whose_certificate_for_clients_has_expired() {
+        let node = NamedNode { name: "eu-1".to_owned(), address: String::new() };
+        let expired = NodeCertificate { node, purpose: "public".to_owned(), ends: 0, is_of_cluster: false };
+        assert_eq!(super::effect_on_clients(&[super::Warning::CertificateEnded(expired)]), "requests fail at eu-1");
     }
 }
