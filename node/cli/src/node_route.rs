@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::Request;
 use portolan_config::own_address::is_own_address;
-use portolan_config::own_node::{authorities_of, own_certificate};
+use portolan_config::own_node::{SERVED_CERTIFICATE, authorities_of, own_certificate, own_data_dir};
 use portolan_https::{HttpsClient, TrustStore};
 use portolan_process::client_error::ClientError;
 use portolan_trust::CertificateFacts;
@@ -74,6 +74,11 @@ fn trust_for(given: &Url, ca: Option<&Path>) -> Result<TrustStore, ClientError> 
     };
     let trust = trust.map_err(|source| ClientError::Authorities { server, source })?;
     let trust = trust.also_for_name(given.host_str().unwrap_or_default().trim_matches(['[', ']']));
+
+    let trust = match own_data_dir().filter(|_| is_on_this_machine(given)) {
+        Some(folder) => trust.and_server_certificate(&folder.join(SERVED_CERTIFICATE)),
+        None => trust,
+    };
 
     let Some(own_file) = own_file else { return Ok(trust) };
     // The other nodes may have certificates of their own for the same names.

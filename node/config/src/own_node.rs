@@ -14,6 +14,9 @@ use url::Url;
 
 /// Registry address of a node with the default settings.
 pub const DEFAULT_SERVER: &str = "127.0.0.1:5000";
+/// File in the data folder with the certificates that the node serves to clients. Commands recognize the node by it while
+/// the configured file has a renewal that the node has not loaded, or has refused.
+pub const SERVED_CERTIFICATE: &str = "served-certificate.pem";
 
 /// The addresses of the node, for clients on this machine.
 #[derive(Debug, PartialEq, Eq)]

@@ -155,7 +155,7 @@ impl TrustStore {
     /// Also accepts exactly the certificate that a server loads from this file, whatever its issuer, names and dates.
     #[must_use]
     pub fn and_server_certificate(mut self, file: &Path) -> Self {
-        self.known.certificate_file = Some(file.to_owned());
+        self.known.certificate_files.push(file.to_owned());
         self
     }
 

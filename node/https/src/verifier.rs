@@ -25,16 +25,15 @@ pub(crate) struct ServerVerifier {
 pub(crate) struct KnownServer {
     /// Names that count like the host of the URL.
     pub(crate) names: Vec<ServerName<'static>>,
-    /// The file from which the server loads its certificate.
-    pub(crate) certificate_file: Option<PathBuf>,
+    /// Files that begin with a certificate of the server.
+    pub(crate) certificate_files: Vec<PathBuf>,
 }
 
 impl KnownServer {
-    /// Reads the file for each handshake, because the certificate may be renewed while a command runs.
+    /// Reads the files for each handshake, because the certificate may be renewed while a command runs.
     fn has_certificate(&self, presented: &CertificateDer<'_>) -> bool {
-        let pem = self.certificate_file.as_ref().and_then(|file| std::fs::read(file).ok());
-        let chain = pem.and_then(|pem| portolan_pem::certificates(&pem).ok());
-        chain.is_some_and(|chain| chain.first() == Some(presented))
+        let read = |file: &PathBuf| portolan_pem::certificates(&std::fs::read(file).ok()?).ok();
+        self.certificate_files.iter().filter_map(read).any(|chain| chain.first() == Some(presented))
     }
 }
 
@@ -148,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_further_name_replaces_the_address_but_not_the_trust() {
-        let named = |name: &'static str| KnownServer { names: vec![name.try_into().unwrap()], certificate_file: None };
+        let named =
+            |name: &'static str| KnownServer { names: vec![name.try_into().unwrap()], certificate_files: Vec::new() };
         let trusted = [self_signed()];
 
         assert!(accepts(&trusted, &named("registry"), &trusted[0]));
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn only_the_current_first_certificate_of_the_servers_file_needs_no_ca() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let known = KnownServer { names: Vec::new(), certificate_file: Some(file.path().to_owned()) };
+        let known = KnownServer { names: Vec::new(), certificate_files: vec![file.path().to_owned()] };
         let [old, new] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["registry".to_owned()]).unwrap().cert);
 
         for (first, second) in [(&old, &new), (&new, &old)] {

@@ -19,7 +19,7 @@ pub mod members;
 mod net;
 mod peer_tls;
 mod preload;
-mod public_tls;
+pub mod public_tls;
 mod recorder;
 mod recovery;
 pub mod reload;

@@ -6,6 +6,7 @@ use crate::trust::ClusterTrust;
 use futures::{Stream, StreamExt};
 use portolan_api::AcceptedConnection;
 use portolan_config::config::NodeConfig;
+use portolan_config::own_node::SERVED_CERTIFICATE;
 use portolan_config::peer_files::PeerFileSelection;
 use portolan_peer::tls::{SERVER_NAME, TlsError};
 use portolan_peer::{PeerTlsAcceptor as PeerAcceptor, PeerTlsConnector, TlsMaterial};
@@ -103,7 +104,9 @@ fn load_peer(selection: &PeerFileSelection) -> Result<(TlsMaterial, PeerTlsConne
 fn load_public(config: &NodeConfig) -> Result<Option<PublicTls>, CommandError> {
     let Some((cert, key)) = config.public.tls.clone() else { return Ok(None) };
     let files = PublicTlsFiles { cert, key, client_ca: config.public.client_ca.clone() };
-    PublicTls::load(files, config.public.tls_reload).map(Some)
+    let mut tls = PublicTls::load(files, config.public.tls_reload)?;
+    tls.served_file = Some(config.node.data_dir.join(SERVED_CERTIFICATE));
+    Ok(Some(tls))
 }
 
 /// Checks that the other nodes would accept this node's certificate, because an error at the start is easier to

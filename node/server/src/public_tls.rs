@@ -58,6 +58,14 @@ pub(crate) type Fingerprint = [u8; 32];
 struct UsableCertificate {
     server: Arc<ServerConfig>,
     certificates: Vec<CertificateDer<'static>>,
+    /// The same certificates in PEM format.
+    chain: String,
+}
+
+impl UsableCertificate {
+    fn is_premature(&self) -> bool {
+        recorder::validity_of("public", &self.certificates).is_some_and(|dates| ASN1Time::now() < dates.not_before)
+    }
 }
 
 impl PublicTlsFiles {
@@ -108,12 +116,14 @@ impl CertificatePair {
             explain_pair(["public.tls_cert", "public.tls_key"], &self.cert, &self.key).unwrap_or_else(|| chain(&error))
         })?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(UsableCertificate { server: Arc::new(server), certificates })
+        let chain = portolan_pem::only_certificates(&self.cert).map_err(|error| chain(&error))?;
+        Ok(UsableCertificate { server: Arc::new(server), certificates, chain })
     }
 }
 
 /// Why rustls refuses a chain with its key, and the remedy. The first argument has the names of both settings.
-pub(crate) fn explain_pair([cert, key]: [&str; 2], chain: &[u8], secret: &[u8]) -> Option<String> {
+#[must_use]
+pub fn explain_pair([cert, key]: [&str; 2], chain: &[u8], secret: &[u8]) -> Option<String> {
     let (chain, secret) = (portolan_pem::certificates(chain).ok()?, portolan_pem::private_key(secret).ok()?);
     let Ok(signer) = rustls::crypto::ring::default_provider().key_provider.load_private_key(secret) else {
         return Some(format!(
@@ -219,6 +229,10 @@ pub struct PublicTls {
     interval: Duration,
     watch: CertificateWatch,
     current: watch::Sender<Arc<ServerConfig>>,
+    /// The certificates in use, in PEM format.
+    served: String,
+    /// Where the node keeps a copy of them; see [`portolan_config::own_node::SERVED_CERTIFICATE`].
+    pub(crate) served_file: Option<PathBuf>,
 }
 
 impl PublicTls {
@@ -231,7 +245,8 @@ impl PublicTls {
         let pair = files.read().map_err(tls_error)?;
         let certificate = pair.parse().map_err(tls_error)?;
         let watch = CertificateWatch::new(pair.fingerprint());
-        Ok(Self { files, interval, watch, current: watch::Sender::new(certificate.server) })
+        let current = watch::Sender::new(certificate.server);
+        Ok(Self { files, interval, watch, current, served: certificate.chain, served_file: None })
     }
 
     /// Returns a receiver of the TLS configuration for the next handshake.
@@ -242,6 +257,8 @@ impl PublicTls {
     /// Checks the files until `stop` is cancelled, and uses changed ones if they are valid.
     pub(crate) async fn watch_files(mut self, stop: CancellationToken) {
         let mut reloads = ReloadRequests::watch();
+        self.save_served().await;
+
         // The files may have changed since they were loaded, and this task has missed earlier requests.
         let mut pause = Duration::ZERO;
         while reloads.next_check(pause, &stop).await {
@@ -256,8 +273,16 @@ impl PublicTls {
         let fingerprint = read.as_ref().map(CertificatePair::fingerprint).map_err(Clone::clone);
         let action = self.watch.next_action(fingerprint);
         if action == ReloadAction::Reload {
-            match read.and_then(|pair| Ok((pair.fingerprint(), validate_renewal(&pair)?))) {
-                Ok((fingerprint, certificate)) => self.activate(fingerprint, certificate),
+            match read.and_then(|pair| Ok((pair.fingerprint(), validate_renewal(&pair, &self.served)?))) {
+                // Not marked as refused, so that each check tries it again.
+                Ok((_, certificate)) if certificate.is_premature() => {
+                    let cert = self.files.cert.display();
+                    tracing::info!(%cert, "the renewed certificate is not valid yet; the node keeps the previous one");
+                }
+                Ok((fingerprint, certificate)) => {
+                    self.activate(fingerprint, certificate);
+                    self.save_served().await;
+                }
                 Err(reason) => {
                     self.watch.mark_refused();
                     tracing::warn!(
@@ -271,9 +296,17 @@ impl PublicTls {
         action
     }
 
+    async fn save_served(&self) {
+        let Some(file) = &self.served_file else { return };
+        if let Err(error) = tokio::fs::write(file, &self.served).await {
+            tracing::warn!(file = %file.display(), %error, "cannot save the certificate for commands on this machine");
+        }
+    }
+
     fn activate(&mut self, fingerprint: Fingerprint, certificate: UsableCertificate) {
         self.watch.mark_loaded(fingerprint);
         self.current.send_replace(certificate.server);
+        self.served = certificate.chain;
         let validity = recorder::validity_of("public", &certificate.certificates);
         recorder::record_validity("public", validity.as_ref());
         let expiry_date = |validity: Validity| time::date(validity.not_after.timestamp());
@@ -284,14 +317,29 @@ impl PublicTls {
 
 /// Validates a changed pair. Unlike at the start, an expired certificate is an error, because the node can keep the
 /// previous one.
-fn validate_renewal(pair: &CertificatePair) -> Result<UsableCertificate, String> {
+fn validate_renewal(pair: &CertificatePair, served: &str) -> Result<UsableCertificate, String> {
     let certificate = pair.parse()?;
+    if let Some(issuer) = omitted_intermediate(&certificate.certificates, served) {
+        return Err(format!("the intermediate CA {issuer:?} is missing; append its certificate to the file"));
+    }
+
     match recorder::validity_of("public", &certificate.certificates) {
         Some(Validity { not_after, .. }) if not_after < ASN1Time::now() => {
             Err(format!("it expired on {}", time::date(not_after.timestamp())))
         }
         _ => Ok(certificate),
     }
+}
+
+/// The intermediate CA that has issued a renewed certificate, if the node serves it now and the renewal omits it.
+fn omitted_intermediate(renewed: &[CertificateDer<'_>], served: &str) -> Option<String> {
+    let [renewed] = renewed else { return None };
+    let (_, renewed) = x509_parser::parse_x509_certificate(renewed).ok()?;
+
+    let served = portolan_pem::certificates(served.as_bytes()).ok()?;
+    let mut issuers = served.iter().skip(1).filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+    let is_omitted = issuers.any(|(_, ca)| ca.subject() == renewed.issuer() && ca.subject() != ca.issuer());
+    is_omitted.then(|| renewed.issuer().to_string())
 }
 
 #[cfg(test)]

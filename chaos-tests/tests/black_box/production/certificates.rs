@@ -56,3 +56,24 @@ async fn the_clients_of_the_first_ca_work_until_the_operator_gives_them_up() -> 
         eventually portolan cluster status";
     production.nodes[EU].run(fifth).await.map(drop)
 }
+
+#[tokio::test]
+async fn a_stolen_intermediate_ca_is_reported_and_not_accepted_again() -> Result<()> {
+    let Some(production) = Production::start_or_skip(Certificates::Intermediate).await? else { return Ok(()) };
+    let script = "cd /mnt/company
+        portolan cluster remove us-east-1 --compromised --dry-run >/tmp/preview 2>&1
+        has 'revoke its certificate' </tmp/preview
+        has 'clients of your root refuse' </tmp/preview
+        portolan cluster trust rotate --yes --wait
+        eventually refused 'replaced this key before' portolan cluster trust rotate --ca-cert issuing.pem --ca-key issuing.key";
+    production.nodes[EU].run(script).await.map(drop)
+}
+
+#[tokio::test]
+async fn commands_reach_their_node_while_it_refuses_a_renewal() -> Result<()> {
+    let Some(production) = Production::start_or_skip(Certificates::Company).await? else { return Ok(()) };
+    let script = r#"file=$(sed -n 's/^tls_cert = "\(.*\)"/\1/p' /etc/portolan/portolan.toml)
+        cat /mnt/company/issuing.pem >"$file"
+        portolan repo ls"#;
+    production.nodes[EU].run(script).await.map(drop)
+}

@@ -214,3 +214,40 @@ fn a_refused_pair_is_explained() {
         assert!(explain(&chain, key).unwrap().starts_with(start), "{start}");
     }
 }
+
+#[tokio::test]
+async fn a_renewal_that_clients_would_refuse_is_neither_served_nor_saved() {
+    let named = |name: &str| {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        params
+    };
+    let [of_root, of_issuing, key] = [(); 3].map(|()| rcgen::KeyPair::generate().unwrap());
+    let root = rcgen::CertifiedIssuer::self_signed(named("root"), of_root).unwrap();
+    let issuing = rcgen::CertifiedIssuer::signed_by(named("issuing"), of_issuing, &root).unwrap();
+    let valid_from = |year| {
+        let mut params = named("registry");
+        params.not_before = rcgen::date_time_ymd(year, 1, 1);
+        params.signed_by(&key, &issuing).unwrap().pem()
+    };
+
+    let folder = tempfile::tempdir().unwrap();
+    write(folder.path(), &(valid_from(2020) + &issuing.pem()), &key.serialize_pem());
+    let copy = folder.path().join("served.pem");
+    let mut fixture = TlsFixture::of(folder);
+    fixture.tls.served_file = Some(copy.clone());
+
+    for (case, chain, is_served, next) in [
+        ("without its intermediate CA", valid_from(2021), false, ReloadAction::Wait),
+        ("not valid yet", valid_from(2099) + &issuing.pem(), false, ReloadAction::Reload),
+        ("complete", valid_from(2021) + &issuing.pem(), true, ReloadAction::Wait),
+    ] {
+        write(fixture.folder.path(), &format!("{chain}{}", key.serialize_pem()), &key.serialize_pem());
+        for action in [ReloadAction::Recheck, ReloadAction::Reload, next] {
+            assert_eq!(fixture.tls.check_files().await, action, "{case}");
+        }
+
+        assert_eq!(fixture.is_renewed(), is_served, "{case}");
+        assert_eq!(std::fs::read_to_string(&copy).ok(), is_served.then_some(chain), "{case}");
+    }
+}
