@@ -81,6 +81,7 @@ impl<'a> NewCluster<'a> {
         safeguards: Option<FoundingSafeguards>,
         place_data: impl FnOnce() -> Result<(), CommandError>,
     ) -> Result<Self, CommandError> {
+        node.check_key_pair()?;
         let peer_address = node.peer_address(None)?;
         let key = NodeKey::generate().map_err(SetupError::Trust)?;
         let tokens: Vec<JoinToken> = expect.iter().map(|region| token_for(region, authority, &peer_address)).collect();
@@ -136,7 +137,8 @@ fn create_authority(args: &InitArgs, cluster_id: &str) -> Result<Authority, Comm
         return Ok(Authority::create(cluster_id, SystemTime::now()).map_err(SetupError::Trust)?);
     };
     let read = |path: &Path| std::fs::read_to_string(path).map_err(CommandError::file(path));
-    let authority = Authority::of_operator(&read(certificate)?, &read(key)?);
+    let authority = Authority::of_operator(&read(certificate)?, &read(key)?)
+        .and_then(|authority| authority.check_issuance(SystemTime::now()).map(|()| authority));
     Ok(authority.map_err(|source| SetupError::OperatorAuthority {
         certificate: certificate.clone(),
         key: key.clone(),

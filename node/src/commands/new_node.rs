@@ -18,6 +18,7 @@ use portolan_process::restored_data::{RESTORED, remove_remains, restoring};
 use portolan_process::setup::{NodeSetup, SetupTask};
 use portolan_server::enrollment::folder::{IDENTITY, NewNodeFolder};
 use portolan_server::listeners::is_taken;
+use portolan_server::public_tls::explain_pair;
 use portolan_store::{DataDir, FolderIdentity};
 use portolan_trust::TrustFolder;
 use portolan_units::text::shell_word;
@@ -117,6 +118,8 @@ impl<'a> NewNode<'a> {
     /// # Errors
     /// Fails if a file cannot be read, or is not valid.
     pub(super) fn check_client_certificate(&self, region: &str, peer_address: &str) -> Result<(), CommandError> {
+        self.check_key_pair()?;
+
         let (cluster_id, id, role) = ("", NodeId(1), NodeRole::Full);
         let text = self.config_text(&Membership { cluster_id, id, region, role, peer_address });
         let Err(mut problems) = NodeConfig::parse(&text, []) else { return Ok(()) };
@@ -126,6 +129,17 @@ impl<'a> NewNode<'a> {
             return Ok(());
         }
         Err(CommandError::Config { path: self.config.clone(), problems })
+    }
+
+    /// Checks that `--tls-key` belongs to `--tls-cert`. The check of the configuration reports unreadable files.
+    ///
+    /// # Errors
+    /// Fails if the node could not start with them.
+    pub(super) fn check_key_pair(&self) -> Result<(), SetupError> {
+        let files = [&self.args.tls_cert, &self.args.tls_key].map(|path| std::fs::read(path.as_ref()?).ok());
+        let [Some(chain), Some(key)] = files else { return Ok(()) };
+
+        explain_pair(["--tls-cert", "--tls-key"], &chain, &key).map(SetupError::KeyPair).map_or(Ok(()), Err)
     }
 
     /// The address at which the other nodes reach this one. By default, it is the one from which this machine would

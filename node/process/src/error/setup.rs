@@ -12,6 +12,9 @@ pub enum SetupError {
     /// The data folder belongs to a node that has started.
     #[error("the data folder {} belongs to a node already; give another one with --data or --dir", .0.display())]
     FolderInUse(PathBuf),
+    /// The node could not serve clients with the given certificate and key.
+    #[error("{0}")]
+    KeyPair(String),
     /// The other one of the two commands has set up the data folder.
     #[error(
         "the data folder {} is set up for a node that has not started yet; start that node, or empty the folder",
@@ -107,6 +110,7 @@ impl SetupError {
     pub const fn is_usage_error(&self) -> bool {
         match self {
             Self::FolderInUse(_)
+            | Self::KeyPair(_)
             | Self::OtherSetup(_)
             | Self::NeedsMasterKey(_)
             | Self::ConfigExists(_)

@@ -151,6 +151,11 @@ fn a_wrong_certificate_for_clients_is_found_before_the_node_has_its_own() {
     check(&["--https"]).unwrap();
     let error = check(&["--tls-cert", &given, "--tls-key", &given]).unwrap_err().message();
     assert!(error.contains("public.tls_cert") && !error.contains("peer."), "{error}");
+
+    let pair = || portolan_trust::Authority::create("c", std::time::SystemTime::now()).unwrap();
+    std::fs::write(&given, [pair().certificate(), pair().key()].concat()).unwrap();
+    let error = check(&["--tls-cert", &given, "--tls-key", &given]).unwrap_err().message();
+    assert_eq!(error, "--tls-key does not match --tls-cert");
 }
 
 #[test]
