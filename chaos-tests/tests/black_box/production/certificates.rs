@@ -61,10 +61,9 @@ async fn the_clients_of_the_first_ca_work_until_the_operator_gives_them_up() -> 
 async fn a_stolen_intermediate_ca_is_reported_and_not_accepted_again() -> Result<()> {
     let Some(production) = Production::start_or_skip(Certificates::Intermediate).await? else { return Ok(()) };
     let script = "cd /mnt/company
-        portolan cluster remove us-east-1 --compromised --dry-run >/tmp/preview 2>&1
-        has 'revoke its certificate' </tmp/preview
-        has 'clients of your root refuse' </tmp/preview
-        portolan cluster trust rotate --yes --wait
+        portolan cluster remove us-east-1 --compromised --yes --wait 2>&1 | tee /tmp/removal
+        has 'revoke its certificate' </tmp/removal
+        has 'clients of your root refuse' </tmp/removal
         eventually refused 'replaced this key before' portolan cluster trust rotate --ca-cert issuing.pem --ca-key issuing.key";
     production.nodes[EU].run(script).await.map(drop)
 }
