@@ -52,7 +52,7 @@ start_pod() {
     eventually curl -fsS localhost:9100/readyz/write
     portolan user add admin --role admin --json | jq -j .secret >/mnt/secret
 
-    # The probes of a cluster with IPv6, if this kernel has it.
+    # The probes of a cluster with IPv6, if this kernel supports IPv6.
     if grep -qs lo /proc/net/if_inet6; then
         curl -fsS 'http://[::1]:9100/readyz' 'http://[::1]:5000/readyz'
         : </dev/tcp/::1/7000

@@ -90,7 +90,7 @@ pub(super) fn image(tag: &str) -> Image {
     Image::seeded(seed_of(tag), &[2_000])
 }
 
-/// Promotes an image through the gate, and waits until the site has it.
+/// Promotes an image through the gate, and waits for its replication to the site.
 pub(super) async fn release(hub: &ManagedCluster, tag: &str) -> Result<()> {
     hub.run(&format!("image promote {STAGING}:{tag} fleet/app:{tag}")).await?;
     let check = format!("site ls --image fleet/app:{tag} --wait 10s");

@@ -1,4 +1,4 @@
-//! Tells the operator which clients a replacement of the CA cuts off, and which file they need.
+//! Warnings about the clients that a replacement of the CA cuts off, with the file that they need.
 
 use portolan_consensus::ConsensusStatus;
 use portolan_meta::row::AuthorityRow;

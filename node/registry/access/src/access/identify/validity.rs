@@ -60,7 +60,7 @@ pub(crate) fn proof_validity(
 }
 
 /// The time at which all credentials of a person stop working, unless the person signs in again. Only OpenID Connect
-/// has one, because the cluster asks a directory about its users by itself.
+/// needs this limit, because the cluster checks LDAP accounts periodically.
 pub(crate) fn sign_in_ends_ms(
     view: &dyn View,
     (id, row): (PrincipalId, &PrincipalRow),
@@ -176,7 +176,7 @@ mod tests {
         let until_ms = 5 + CONFIRMED_MS;
         assert_eq!(found(&state, until_ms - 1), ProofValidity::Valid { until_ms });
         assert_eq!(found(&state, until_ms), ProofValidity::Disabled);
-        assert_eq!(sign_in_ends_ms(&state, (ID, &user)).unwrap(), None, "the cluster asks a directory by itself");
+        assert_eq!(sign_in_ends_ms(&state, (ID, &user)).unwrap(), None, "LDAP accounts are checked periodically");
 
         let issuer = OidcRow {
             issuer: String::new(),
