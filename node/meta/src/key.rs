@@ -22,6 +22,7 @@
 //!                   "meta.maintenance"                               MaintenanceRow
 //!                   "meta.unwritable"                                list of NodeId
 //!                   "meta.trust"                                     TrustRow
+//!                   "meta.stolen_authority" SHA-256                  NodeId
 //!                   "meta.recovery"                                  RecoveryRow
 //!                   "meta.decision" hash                             DecisionRow
 //!                   "meta.undone" hash                               DecisionRow
@@ -222,6 +223,12 @@ pub fn node_key(id: NodeId) -> Vec<u8> {
 #[must_use]
 pub fn key_owner(fingerprint: &[u8; 32]) -> Vec<u8> {
     [KEY_OWNERS, fingerprint].concat()
+}
+
+/// Key of the compromised node that had the key of a CA. Unlike other rows about nodes, it survives a restore.
+#[must_use]
+pub fn stolen_authority(fingerprint: &[u8; 32]) -> Vec<u8> {
+    [b"meta.stolen_authority".as_slice(), fingerprint].concat()
 }
 
 /// Key of the pending replacement of a member.

@@ -41,7 +41,8 @@
 //! | 4 | webhooks keep rejected events: [`crate::webhook::RejectedEvents`] |
 //! | 4 | hubs and their sites: [`mod@crate::site`] |
 //! | 4 | each removal from the trash continues a purge: [`crate::deletion::is_being_purged`] |
-//! | 5 | a further reason to refuse a transfer of the leadership; the apply has the rules of level 4 |
+//! | 5 | a further reason to refuse a transfer of the leadership |
+//! | 5 | the import of an operator's CA, unless its key [is stolen](crate::trust::is_stolen) |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -105,7 +106,7 @@ pub const SITES: u32 = 4;
 pub const RESUMED_PURGES: u32 = 4;
 /// Introduces the answer between nodes that a voter cannot become the leader because of its disk.
 pub const UNWRITABLE_SUCCESSORS: u32 = 5;
-/// Introduces the replacement of the CA by one of the operator.
+/// Introduces the replacement of the CA by one of the operator, and the record of stolen keys.
 pub const IMPORTED_AUTHORITIES: u32 = 5;
 
 impl StorageCommand {

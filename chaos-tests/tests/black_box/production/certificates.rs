@@ -64,7 +64,7 @@ async fn a_stolen_intermediate_ca_is_reported_and_not_accepted_again() -> Result
         portolan cluster remove us-east-1 --compromised --yes --wait 2>&1 | tee /tmp/removal
         has 'revoke its certificate' </tmp/removal
         has 'clients of your root refuse' </tmp/removal
-        eventually refused 'replaced this key before' portolan cluster trust rotate --ca-cert issuing.pem --ca-key issuing.key";
+        refused 'removed as compromised' portolan cluster trust rotate --yes --ca-cert issuing.pem --ca-key issuing.key";
     production.nodes[EU].run(script).await.map(drop)
 }
 

@@ -9,7 +9,7 @@ use portolan_meta::level::{IMPORTED_AUTHORITIES, TRUST, level};
 use portolan_meta::membership::{member, tokens};
 use portolan_meta::outcome::{Outcome, Refusal, RotationRefusal};
 use portolan_meta::row::{AuthorityRow, RotationRequest, TrustPhase, TrustRow};
-use portolan_meta::trust::trust;
+use portolan_meta::trust::{is_stolen, trust};
 use portolan_meta::view::ViewError;
 use std::collections::BTreeSet;
 
@@ -69,6 +69,15 @@ fn request(
     if is_under_way && without.is_none() {
         return Ok(Outcome::Done);
     }
+
+    if let Some(node) = without
+        && level(tx.view())? >= IMPORTED_AUTHORITIES
+    {
+        for authority in row.authorities() {
+            tx.put(Family::Sys, key::stolen_authority(&authority.key), &node);
+        }
+    }
+
     let mut excluded = row.request.as_ref().map_or_else(BTreeSet::new, |request| request.without.clone());
     excluded.extend(without);
     let request = Some(RotationRequest { without: excluded, by: by.to_owned() });
@@ -96,6 +105,10 @@ fn import(tx: &mut ApplyTransaction<'_>, authority: &AuthorityRow, by: &str) -> 
     let Some(row) = trust(tx.view())?.filter(|row| row.authority.is_some()) else {
         return refused(Refusal::Rotation(RotationRefusal::NoAuthority));
     };
+    if is_stolen(tx.view(), &authority.key)? {
+        return refused(Refusal::Rotation(RotationRefusal::StolenKey));
+    }
+
     let is_repetition = row.authorities().last() == Some(authority) && row.phase != TrustPhase::Reverting;
     if is_repetition {
         return Ok(Outcome::Done);

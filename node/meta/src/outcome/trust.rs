@@ -23,4 +23,7 @@ pub enum RotationRefusal {
     /// Another rotation has not ended.
     #[error("the CA is being replaced already; wait until `portolan cluster trust status` shows the end, or cancel it")]
     UnderWay,
+    /// A thief may have the key of the operator's CA.
+    #[error("the key of this CA was on a node that was removed as compromised; issue the CA with a new key")]
+    StolenKey,
 }

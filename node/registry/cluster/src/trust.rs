@@ -137,6 +137,13 @@ impl TrustAdmin {
             chain: given.chain().to_owned(),
         };
 
+        // The key of a CA that the state refuses must not stay on the voters.
+        let command = AuthorityCommand::Import { authority: authority.clone(), by: by.to_owned() };
+        let rehearsal = self.writer.propose_or_rehearse(Command::Authority(Box::new(command.clone())), true).await?;
+        if let Outcome::Refused(Refusal::Rotation(refusal)) = rehearsal {
+            return Err(TrustChangeError::Refused(refusal).into());
+        }
+
         let current = self.settled_authority().await?;
         if !is_forced && current.as_ref().is_some_and(|current| has_replaced(current, &authority)) {
             return Err(TrustChangeError::Unusable(REPLACED_KEY.to_owned()).into());
@@ -146,13 +153,6 @@ impl TrustAdmin {
         self.check_loss(loss.as_deref(), is_forced).await?;
         let has_new_key = current.is_some_and(|current| current.key != authority.key);
         let warning = loss.or_else(|| has_new_key.then(|| OF_INTERMEDIATE.to_owned()));
-
-        // The key of a CA that the state refuses must not stay on the voters.
-        let command = AuthorityCommand::Import { authority, by: by.to_owned() };
-        let rehearsal = self.writer.propose_or_rehearse(Command::Authority(Box::new(command.clone())), true).await?;
-        if let Outcome::Refused(Refusal::Rotation(refusal)) = rehearsal {
-            return Err(TrustChangeError::Refused(refusal).into());
-        }
 
         self.offers.send(&self.consensus.status(), given.key()).await?;
         Ok(TrustReport { warnings: Vec::from_iter(warning), ..self.change(command, by).await? })

@@ -6,7 +6,7 @@ use portolan_meta::id::NodeId;
 use portolan_meta::membership::tokens;
 use portolan_meta::outcome::{Outcome, Refusal, RotationRefusal};
 use portolan_meta::row::{AuthorityRow, MemberIntent, NodeRole, NodeState, TokenRow, TrustPhase, TrustRow};
-use portolan_meta::trust::trust;
+use portolan_meta::trust::{is_stolen, trust};
 
 pub(super) fn authority(number: u8) -> AuthorityRow {
     AuthorityRow { key: [number; 32], certificate: format!("certificate {number}"), chain: format!("chain {number}") }
@@ -24,6 +24,10 @@ fn done(world: &mut World, command: AuthorityCommand) {
 
 pub(super) fn request(adopts: bool, without: Option<u64>) -> AuthorityCommand {
     AuthorityCommand::Request { adopts, without: without.map(NodeId), by: "operator".to_owned() }
+}
+
+fn import(number: u8) -> AuthorityCommand {
+    AuthorityCommand::Import { authority: authority(number), by: "operator".to_owned() }
 }
 
 fn cancel() -> AuthorityCommand {
@@ -177,7 +181,6 @@ fn a_rotation_after_a_theft_waits_until_the_nodes_have_left() {
 
 #[test]
 fn the_ca_of_an_operator_passes_the_same_phases_from_level_5() {
-    let import = |number| AuthorityCommand::Import { authority: authority(number), by: "operator".to_owned() };
     assert_eq!(run(&mut world(), import(2)), Outcome::Refused(Refusal::LevelTooLow { required: 5, now: 2 }));
 
     let mut world = World::at_level_3();
@@ -198,4 +201,29 @@ fn the_ca_of_an_operator_passes_the_same_phases_from_level_5() {
         done(&mut world, import(2));
         assert_eq!(row(&world).phase, expected.0, "a repetition changes nothing");
     }
+}
+
+#[test]
+fn the_keys_that_a_compromised_node_had_are_never_imported_again() {
+    let settle = |world: &mut World| while advance(world).0 != TrustPhase::Settled {};
+    let mut world = World::at_level_3();
+    assert_eq!(world.run(1, Command::RaiseLevel { level: 4 }), Outcome::Done);
+    done(&mut world, AuthorityCommand::Record(authority(1)));
+    done(&mut world, request(false, Some(90)));
+    assert!(!is_stolen(&world.state, &authority(1).key).unwrap(), "a node of 0.4 would not write the row");
+    done(&mut world, cancel());
+
+    assert_eq!(world.run(1, Command::RaiseLevel { level: 5 }), Outcome::Done);
+    done(&mut world, import(2));
+    done(&mut world, request(false, Some(91)));
+    settle(&mut world);
+    done(&mut world, AuthorityCommand::Introduce(authority(3)));
+    settle(&mut world);
+    done(&mut world, import(4));
+    settle(&mut world);
+
+    for stolen in [1, 2] {
+        assert_eq!(run(&mut world, import(stolen)), refused(RotationRefusal::StolenKey));
+    }
+    done(&mut world, import(3));
 }

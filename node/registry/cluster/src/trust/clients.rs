@@ -17,7 +17,8 @@ pub(super) const OF_INTERMEDIATE: &str = "clients and load balancers that trust 
 pub(super) const REPLACED_KEY: &str = "the cluster has replaced this key before, possibly after a theft; issue the CA \
                                        with a new key, or add --yes if this one is still secret";
 
-/// Whether `current` is a generated successor of a CA with the key of `other`.
+/// Whether `current` is a generated successor of a CA with the key of `other`. That is the only trace of a theft before
+/// level 5.
 pub(super) fn has_replaced(current: &AuthorityRow, other: &AuthorityRow) -> bool {
     is_generated(&current.certificate)
         && current.key != other.key
