@@ -38,8 +38,10 @@ pub(super) fn found(args: &InitArgs, choices: Option<FoundingChoices>) -> Result
     args.node.master_key.source().read()?;
     let node = NewNode::prepare(&args.node, true)?;
     let id = ulid::Ulid::new().to_string();
-    let authority = create_authority(args, &id)?;
-    node.check_ports(&node.peer_address(None)?)?;
+    let peer_address = node.peer_address(None)?;
+    let authority = create_authority(args, &id, &node.server_names(&peer_address))?;
+    node.check_ports(&peer_address)?;
+
     let safeguards = choices.as_ref().map(|choices| choices.safeguards.clone());
     let cluster = NewCluster::create(&node, id, (&args.region, &args.expect), &authority, safeguards, || Ok(()))?;
     let has_service = node.has_service();
@@ -51,8 +53,9 @@ pub(super) fn found(args: &InitArgs, choices: Option<FoundingChoices>) -> Result
         print_line(&summary.to_string())?;
         return wait_for_service(has_service, true);
     }
-    let (id, name, region) = (&cluster.id, paint(&node.name, Colour::Strong), &args.region);
-    let headline = format!("created cluster {id} with the node {name} in {region}");
+
+    let name = paint(&node.name, Colour::Strong);
+    let headline = format!("created cluster {} with the node {name} in {}", cluster.id, args.region);
     let chosen = choices.map(|choices| choices.text).unwrap_or_default();
     print_line(&format!("{headline}\n{}{chosen}", cluster.start(node)))?;
     wait_for_service(has_service, false)
@@ -132,13 +135,13 @@ impl<'a> NewCluster<'a> {
 }
 
 /// Creates the CA of the cluster, or reads that of the operator.
-fn create_authority(args: &InitArgs, cluster_id: &str) -> Result<Authority, CommandError> {
+fn create_authority(args: &InitArgs, cluster_id: &str, server_names: &[String]) -> Result<Authority, CommandError> {
     let Some((certificate, key)) = args.ca_cert.as_ref().zip(args.ca_key.as_ref()) else {
         return Ok(Authority::create(cluster_id, SystemTime::now()).map_err(SetupError::Trust)?);
     };
     let read = |path: &Path| std::fs::read_to_string(path).map_err(CommandError::file(path));
     let authority = Authority::of_operator(&read(certificate)?, &read(key)?)
-        .and_then(|authority| authority.check_issuance(SystemTime::now()).map(|()| authority));
+        .and_then(|authority| authority.check_issuance(server_names, SystemTime::now()).map(|()| authority));
     Ok(authority.map_err(|source| SetupError::OperatorAuthority {
         certificate: certificate.clone(),
         key: key.clone(),

@@ -51,6 +51,13 @@ pub enum TrustError {
         crate::PEER_NAME
     )]
     NameConstraints,
+    /// A CA may not certify these names and addresses, at which a node serves clients.
+    #[error(
+        "name constraints exclude {}, so clients would refuse the certificate of the node; use a CA that permits \
+         these names, or serve clients with a certificate of your own",
+        .0.join(", ")
+    )]
+    ExcludedHosts(Vec<String>),
     /// Nodes would refuse the certificates of a CA for another reason.
     #[error(
         "nodes cannot verify the certificates of this CA ({reason}); use one of version 3 with an ECDSA or RSA key"

@@ -31,7 +31,7 @@ use portolan_trust::{Authority, KeyFingerprint, TrustError, TrustFolder};
 use portolan_units::time::rfc3339;
 pub use progress::trust_blockers;
 pub use report::{AuthorityReport, AuthorityRequest, TrustBlocker, TrustReport, TrustStage};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -41,8 +41,6 @@ pub struct TrustAdmin {
     reader: Arc<StateReader>,
     writer: StateWriter,
     offers: Arc<AuthorityKeyOffers>,
-    /// The names for which the CA issues this node a certificate for clients, if it does.
-    server_names: PathBuf,
 }
 
 /// What follows for the CA if the machine of a removed node cannot be trusted.
@@ -80,7 +78,6 @@ impl TrustAdmin {
             consensus: Arc::clone(&layers.consensus),
             reader: Arc::clone(&state.reader),
             writer: state.writer.clone(),
-            server_names: folder.paths().server_names.clone(),
             offers: Arc::new(AuthorityKeyOffers { peers: Arc::clone(&layers.peers), folder }),
         })
     }
@@ -129,8 +126,7 @@ impl TrustAdmin {
 
         let unusable = |error: TrustError| TrustChangeError::Unusable(error.to_string());
         let given = Authority::of_operator(&wanted.certificates, &wanted.key).map_err(unusable)?;
-        given.check_validity(self.now()).map_err(unusable)?;
-        given.check_issuance(self.now()).map_err(unusable)?;
+        given.check_issuance(&self.server_names().await, self.now()).map_err(unusable)?;
         let authority = AuthorityRow {
             key: given.fingerprint().0,
             certificate: given.certificate().to_owned(),
@@ -177,8 +173,17 @@ impl TrustAdmin {
     /// do not depend on the CA, and the warning suffices.
     async fn check_loss(&self, loss: Option<&str>, is_forced: bool) -> Result<(), TrustChangeError> {
         let Some(loss) = loss.filter(|_| !is_forced) else { return Ok(()) };
-        let certifies_for_clients = tokio::fs::metadata(&self.server_names).await.is_ok_and(|names| names.len() > 0);
-        if certifies_for_clients { Err(TrustChangeError::CutsOffClients(loss.to_owned())) } else { Ok(()) }
+        if self.server_names().await.is_empty() {
+            Ok(())
+        } else {
+            Err(TrustChangeError::CutsOffClients(loss.to_owned()))
+        }
+    }
+
+    /// The names for which the CA issues this node a certificate for clients. It issues none if they cannot be read.
+    async fn server_names(&self) -> Vec<String> {
+        let folder = self.offers.folder.clone();
+        tokio::task::spawn_blocking(move || folder.load_server_names().unwrap_or_default()).await.unwrap_or_default()
     }
 
     fn now(&self) -> SystemTime {

@@ -15,19 +15,39 @@ use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted
 const ISSUER_FIELD: usize = 3;
 
 impl Authority {
-    /// Issues a certificate for a node, and verifies it as the other nodes would.
+    /// Issues trial certificates, and verifies them as nodes and clients would. `hosts` are the names and addresses at
+    /// which a node serves clients with a certificate of this authority.
     ///
     /// # Errors
-    /// They would refuse it, for example because of name constraints.
-    pub fn check_issuance(&self, now: SystemTime) -> Result<(), TrustError> {
-        let key = KeyPair::generate().map_err(TrustError::Generate)?;
-        let params = node_params("Portolan node").map_err(TrustError::Sign)?;
-        let issued = first_certificate(&self.sign(params, &key.subject_public_key_info(), now)?)?;
+    /// Those of [`Self::check_validity`]; nodes or clients would refuse a certificate for another reason.
+    pub fn check_issuance(&self, hosts: &[String], now: SystemTime) -> Result<(), TrustError> {
+        self.check_validity(now)?;
 
-        verify(&issued, &first_certificate(&self.certificate)?, now).map_err(|error| match error {
+        let key = KeyPair::generate().map_err(TrustError::Generate)?.subject_public_key_info();
+        let params = node_params("Portolan node").map_err(TrustError::Sign)?;
+        let issued = first_certificate(&self.sign(params, &key, now)?)?;
+        verify(&issued, &[], &first_certificate(&self.certificate)?, now).map_err(|error| match error {
             webpki::Error::NameConstraintViolation => TrustError::NameConstraints,
             other => TrustError::Unverifiable { reason: other.to_string() },
-        })
+        })?;
+
+        let mut excluded = Vec::new();
+        for host in hosts {
+            if self.excludes_host(host, &key, now)? {
+                excluded.push(host.clone());
+            }
+        }
+        if excluded.is_empty() { Ok(()) } else { Err(TrustError::ExcludedHosts(excluded)) }
+    }
+
+    /// Nodes trust this authority directly, but clients also obey the name constraints of each CA above it. Other
+    /// errors do not count, because clients know more algorithms than webpki.
+    fn excludes_host(&self, host: &str, key: &[u8], now: SystemTime) -> Result<bool, TrustError> {
+        let issued = first_certificate(&self.certify_server(key, &[host.to_owned()], now)?)?;
+        let chain = portolan_pem::certificates(self.chain.as_bytes()).map_err(TrustError::Pem)?;
+
+        let mut results = chain.iter().map(|trusted| verify(&issued, &chain, trusted, now));
+        Ok(results.any(|result| result == Err(webpki::Error::NameConstraintViolation)))
     }
 
     /// Makes the issuer of a certificate from this authority equal to its subject, byte for byte. rcgen keeps only one
@@ -57,12 +77,17 @@ fn first_certificate(pem: &str) -> Result<CertificateDer<'static>, TrustError> {
     certificates.into_iter().next().ok_or(TrustError::Certificate)
 }
 
-fn verify(issued: &CertificateDer<'_>, authority: &CertificateDer<'_>, now: SystemTime) -> Result<(), webpki::Error> {
+fn verify(
+    issued: &CertificateDer<'_>,
+    chain: &[CertificateDer<'_>],
+    authority: &CertificateDer<'_>,
+    now: SystemTime,
+) -> Result<(), webpki::Error> {
     let trusted = [anchor_from_trusted_cert(authority)?];
     let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
 
     let issued = EndEntityCert::try_from(issued)?;
-    issued.verify_for_usage(ALL_VERIFICATION_ALGS, &trusted, &[], now, KeyUsage::server_auth(), None, None).map(drop)
+    issued.verify_for_usage(ALL_VERIFICATION_ALGS, &trusted, chain, now, KeyUsage::server_auth(), None, None).map(drop)
 }
 
 /// A certificate is a sequence of the signed fields, the algorithm and the signature. The algorithm stays.
@@ -83,7 +108,9 @@ fn replace_field(sequence: &[u8], position: usize, value: &[u8]) -> der::Result<
 mod tests {
     use super::{Authority, SystemTime, TrustError, first_certificate, parse};
     use crate::PEER_NAME;
-    use rcgen::{BasicConstraints, CertificateParams, DnType, GeneralSubtree, IsCa, KeyPair, NameConstraints};
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, GeneralSubtree, IsCa, KeyPair, NameConstraints,
+    };
 
     fn authority(change: impl FnOnce(&mut CertificateParams)) -> Authority {
         let mut params = CertificateParams::default();
@@ -101,7 +128,7 @@ mod tests {
             // The same type, under an identifier that rcgen does not merge with the first one.
             params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 11]), "Platform");
         });
-        authority.check_issuance(SystemTime::now()).unwrap();
+        authority.check_issuance(&[], SystemTime::now()).unwrap();
 
         let successor = first_certificate(authority.successor("c", SystemTime::now()).unwrap().chain()).unwrap();
         let issuer = parse(&successor).unwrap().issuer().to_string();
@@ -113,10 +140,29 @@ mod tests {
         let check = |name: &str| {
             let permitted_subtrees = vec![GeneralSubtree::DnsName(name.to_owned())];
             let constraints = NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() };
-            authority(|params| params.name_constraints = Some(constraints)).check_issuance(SystemTime::now())
+            authority(|params| params.name_constraints = Some(constraints)).check_issuance(&[], SystemTime::now())
         };
 
         check(PEER_NAME).unwrap();
         assert!(matches!(check("example.com"), Err(TrustError::NameConstraints)));
+    }
+
+    #[test]
+    fn the_name_constraints_of_the_root_apply_to_the_names_for_clients() {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let mut of_root = params.clone();
+        of_root.distinguished_name.push(DnType::CommonName, "root");
+        let permitted_subtrees = vec![GeneralSubtree::DnsName("example.com".to_owned())];
+        of_root.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+
+        let root = CertifiedIssuer::self_signed(of_root, KeyPair::generate().unwrap()).unwrap();
+        let issuing = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &root).unwrap();
+        let authority = Authority::of_operator(&(issuing.pem() + &root.pem()), &issuing.key().serialize_pem()).unwrap();
+
+        let hosts = ["registry.example.com", "registry.example.org"].map(str::to_owned);
+        authority.check_issuance(&hosts[..1], SystemTime::now()).unwrap();
+        let error = authority.check_issuance(&hosts, SystemTime::now()).unwrap_err();
+        assert!(matches!(&error, TrustError::ExcludedHosts(excluded) if *excluded == hosts[1..]), "{error}");
     }
 }
