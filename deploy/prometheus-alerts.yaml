@@ -525,11 +525,11 @@ groups:
           runbook: docs/troubleshooting.md#sick-nodes
 
       - alert: PortolanNodeDegraded
-        expr: max by (warning) (portolan_warnings{warning=~"requests_failing|copies_missing"}) > 0
+        expr: max by (warning) (portolan_warnings{warning=~"requests_failing|copies_missing|certificate_refused"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "A node keeps refusing requests, or has lost blob files ({{ $labels.warning }})."
+          summary: "A node refuses requests or a new certificate, or has lost blob files ({{ $labels.warning }})."
           description: >-
             It passes its health checks. `portolan cluster status` names the node, and its log has the details.
           runbook: docs/troubleshooting.md#sick-nodes

@@ -11,6 +11,7 @@ use portolan_config::peer_files::PeerFileSelection;
 use portolan_peer::tls::{SERVER_NAME, TlsError};
 use portolan_peer::{PeerTlsAcceptor as PeerAcceptor, PeerTlsConnector, TlsMaterial};
 use portolan_process::error::{CommandError, chain};
+use portolan_trust::TrustFolder;
 use rustix::io::Errno;
 use rustls::CertificateError;
 use rustls_pki_types::UnixTime;
@@ -103,9 +104,12 @@ fn load_peer(selection: &PeerFileSelection) -> Result<(TlsMaterial, PeerTlsConne
 
 fn load_public(config: &NodeConfig) -> Result<Option<PublicTls>, CommandError> {
     let Some((cert, key)) = config.public.tls.clone() else { return Ok(None) };
+    let is_issued_by_cluster = cert == TrustFolder::new(&config.node.data_dir).paths().server_certificate;
     let files = PublicTlsFiles { cert, key, client_ca: config.public.client_ca.clone() };
+
     let mut tls = PublicTls::load(files, config.public.tls_reload)?;
     tls.served_file = Some(config.node.data_dir.join(SERVED_CERTIFICATE));
+    tls.is_issued_by_cluster = is_issued_by_cluster;
     Ok(Some(tls))
 }
 

@@ -110,8 +110,13 @@ impl PeerCertificateRenewal {
                         reason,
                         "the changed peer certificate cannot be used; the node keeps the previous one"
                     );
+                    recorder::record_refusal("peer", &reason);
                 }
             }
+        }
+
+        if !self.watch.is_refusing() {
+            recorder::forget_refusal("peer");
         }
         action
     }

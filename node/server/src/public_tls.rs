@@ -7,6 +7,7 @@
 use crate::recorder;
 use crate::reload::ReloadRequests;
 use portolan_process::error::{CommandError, chain};
+use portolan_trust::CertificateFacts;
 use portolan_units::time;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -221,6 +222,11 @@ impl CertificateWatch {
     pub(crate) fn mark_refused(&mut self) {
         self.refused.clone_from(&self.candidate);
     }
+
+    /// Whether the node has refused a change, and the files are still not those in use.
+    pub(crate) const fn is_refusing(&self) -> bool {
+        self.refused.is_some()
+    }
 }
 
 /// The certificate of the public port.
@@ -233,6 +239,10 @@ pub struct PublicTls {
     served: String,
     /// Where the node keeps a copy of them; see [`portolan_config::own_node::SERVED_CERTIFICATE`].
     pub(crate) served_file: Option<PathBuf>,
+    /// Whether the cluster issues the certificate. It then has exactly the names that the operator has asked for.
+    pub(crate) is_issued_by_cluster: bool,
+    /// The renewal that is not valid yet, so that the node logs it only once.
+    postponed: Option<Fingerprint>,
 }
 
 impl PublicTls {
@@ -246,7 +256,16 @@ impl PublicTls {
         let certificate = pair.parse().map_err(tls_error)?;
         let watch = CertificateWatch::new(pair.fingerprint());
         let current = watch::Sender::new(certificate.server);
-        Ok(Self { files, interval, watch, current, served: certificate.chain, served_file: None })
+        Ok(Self {
+            files,
+            interval,
+            watch,
+            current,
+            served: certificate.chain,
+            served_file: None,
+            is_issued_by_cluster: false,
+            postponed: None,
+        })
     }
 
     /// Returns a receiver of the TLS configuration for the next handshake.
@@ -273,12 +292,9 @@ impl PublicTls {
         let fingerprint = read.as_ref().map(CertificatePair::fingerprint).map_err(Clone::clone);
         let action = self.watch.next_action(fingerprint);
         if action == ReloadAction::Reload {
-            match read.and_then(|pair| Ok((pair.fingerprint(), validate_renewal(&pair, &self.served)?))) {
+            match read.and_then(|pair| Ok((pair.fingerprint(), self.validate_renewal(&pair)?))) {
                 // Not marked as refused, so that each check tries it again.
-                Ok((_, certificate)) if certificate.is_premature() => {
-                    let cert = self.files.cert.display();
-                    tracing::info!(%cert, "the renewed certificate is not valid yet; the node keeps the previous one");
-                }
+                Ok((fingerprint, certificate)) if certificate.is_premature() => self.postpone(fingerprint),
                 Ok((fingerprint, certificate)) => {
                     self.activate(fingerprint, certificate);
                     self.save_served().await;
@@ -290,15 +306,57 @@ impl PublicTls {
                         reason,
                         "the changed certificate of the public port cannot be used; the node keeps the previous one"
                     );
+                    recorder::record_refusal("public", &reason);
                 }
             }
+        }
+
+        if !self.watch.is_refusing() {
+            recorder::forget_refusal("public");
         }
         action
     }
 
+    /// Validates a changed pair. Unlike at the start, an expired certificate is an error, because the node can keep
+    /// the previous one.
+    fn validate_renewal(&self, pair: &CertificatePair) -> Result<UsableCertificate, String> {
+        let certificate = pair.parse()?;
+        if let Some(issuer) = omitted_intermediate(&certificate.certificates, &self.served) {
+            return Err(format!("the intermediate CA {issuer:?} is missing; append its certificate to the file"));
+        }
+        if !self.is_issued_by_cluster
+            && let Some(names) = lost_names(&certificate.chain, &self.served)
+        {
+            return Err(format!(
+                "it is not for {}; restart the node if you mean to change all names",
+                names.join(" or ")
+            ));
+        }
+
+        match recorder::validity_of("public", &certificate.certificates) {
+            Some(Validity { not_after, .. }) if not_after < ASN1Time::now() => {
+                Err(format!("it expired on {}", time::date(not_after.timestamp())))
+            }
+            _ => Ok(certificate),
+        }
+    }
+
+    fn postpone(&mut self, fingerprint: Fingerprint) {
+        self.watch.refused = None;
+        if self.postponed.replace(fingerprint) != Some(fingerprint) {
+            let cert = self.files.cert.display();
+            tracing::info!(%cert, "the renewed certificate is not valid yet; the node keeps the previous one");
+        }
+    }
+
     async fn save_served(&self) {
         let Some(file) = &self.served_file else { return };
-        if let Err(error) = tokio::fs::write(file, &self.served).await {
+        let path = file.clone();
+        let chain = self.served.clone();
+
+        let saved =
+            tokio::task::spawn_blocking(move || portolan_durable::replace(&path, chain.as_bytes(), 0o644)).await;
+        if let Err(error) = saved.map_err(io::Error::from).flatten() {
             tracing::warn!(file = %file.display(), %error, "cannot save the certificate for commands on this machine");
         }
     }
@@ -315,19 +373,20 @@ impl PublicTls {
     }
 }
 
-/// Validates a changed pair. Unlike at the start, an expired certificate is an error, because the node can keep the
-/// previous one.
-fn validate_renewal(pair: &CertificatePair, served: &str) -> Result<UsableCertificate, String> {
-    let certificate = pair.parse()?;
-    if let Some(issuer) = omitted_intermediate(&certificate.certificates, served) {
-        return Err(format!("the intermediate CA {issuer:?} is missing; append its certificate to the file"));
-    }
+/// The names of the served certificate, if the renewal has none of them and so belongs to another server.
+fn lost_names(renewed: &str, served: &str) -> Option<Vec<String>> {
+    let renewed = CertificateFacts::from_pem(renewed).ok()?.hosts;
+    let served = CertificateFacts::from_pem(served).ok()?.hosts;
 
-    match recorder::validity_of("public", &certificate.certificates) {
-        Some(Validity { not_after, .. }) if not_after < ASN1Time::now() => {
-            Err(format!("it expired on {}", time::date(not_after.timestamp())))
-        }
-        _ => Ok(certificate),
+    let is_kept = |old: &String| renewed.iter().any(|new| covers(new, old) || covers(old, new));
+    (!served.is_empty() && !served.iter().any(is_kept)).then_some(served)
+}
+
+/// Whether a name in a certificate, such as `*.example.org`, is valid for a host.
+fn covers(name: &str, host: &str) -> bool {
+    match name.strip_prefix("*.") {
+        Some(domain) => host.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(domain)),
+        None => name.eq_ignore_ascii_case(host),
     }
 }
 

@@ -88,6 +88,22 @@ pub(crate) fn certificates() -> Vec<CertificateDates> {
     CERTIFICATES.lock().values().cloned().collect()
 }
 
+/// Why this node does not use the changed files of a certificate, by purpose.
+static REFUSALS: Mutex<BTreeMap<&'static str, String>> = Mutex::new(BTreeMap::new());
+
+pub(crate) fn record_refusal(purpose: &'static str, reason: &str) {
+    REFUSALS.lock().insert(purpose, format!("the new {purpose} certificate ({reason})"));
+}
+
+pub(crate) fn forget_refusal(purpose: &str) {
+    REFUSALS.lock().remove(purpose);
+}
+
+/// The certificates that this node refuses, with the reasons, for the status.
+pub(crate) fn refused_certificates() -> Option<String> {
+    REFUSALS.lock().values().cloned().reduce(|all, next| format!("{all} and {next}"))
+}
+
 /// Records the validity of this node's certificates, and warns about expired ones.
 pub(crate) fn record_certificates(config: &NodeConfig) {
     describe_gauge!(

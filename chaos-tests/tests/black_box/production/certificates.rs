@@ -69,10 +69,14 @@ async fn a_stolen_intermediate_ca_is_reported_and_not_accepted_again() -> Result
 }
 
 #[tokio::test]
-async fn commands_reach_their_node_while_it_refuses_a_renewal() -> Result<()> {
+async fn a_node_that_refuses_a_renewal_says_so_and_still_answers_its_commands() -> Result<()> {
     let Some(production) = Production::start_or_skip(Certificates::Company).await? else { return Ok(()) };
     let script = r#"file=$(sed -n 's/^tls_cert = "\(.*\)"/\1/p' /etc/portolan/portolan.toml)
+        cp "$file" /tmp/previous.pem
         cat /mnt/company/issuing.pem >"$file"
-        portolan repo ls"#;
+        portolan repo ls
+        eventually refused 'refuses the new public certificate' portolan cluster status
+        cat /tmp/previous.pem >"$file"
+        eventually portolan cluster status"#;
     production.nodes[EU].run(script).await.map(drop)
 }

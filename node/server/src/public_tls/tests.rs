@@ -251,3 +251,31 @@ async fn a_renewal_that_clients_would_refuse_is_neither_served_nor_saved() {
         assert_eq!(std::fs::read_to_string(&copy).ok(), is_served.then_some(chain), "{case}");
     }
 }
+
+#[tokio::test]
+async fn a_renewal_of_the_operator_has_to_keep_one_of_the_names() {
+    let write_for = |folder: &Path, names: &str| {
+        let pair = rcgen::generate_simple_self_signed(Vec::from_iter(names.split(' ').map(str::to_owned))).unwrap();
+        write(folder, &pair.cert.pem(), &pair.signing_key.serialize_pem());
+    };
+
+    for (old, new, is_issued_by_cluster, is_served) in [
+        ("registry.example.org", "wiki.example.org", false, false),
+        ("registry.example.org", "wiki.example.org", true, true),
+        ("registry.example.org old.example.org", "Registry.example.org", false, true),
+        ("registry.example.org", "*.example.org", false, true),
+        ("*.example.org", "registry.example.org", false, true),
+        ("registry.eu.example.org", "*.example.org", false, false),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        write_for(folder.path(), old);
+        let mut fixture = TlsFixture::of(folder);
+        fixture.tls.is_issued_by_cluster = is_issued_by_cluster;
+
+        write_for(fixture.folder.path(), new);
+        for action in [ReloadAction::Recheck, ReloadAction::Reload] {
+            assert_eq!(fixture.tls.check_files().await, action);
+        }
+        assert_eq!(fixture.is_renewed(), is_served, "from {old} to {new}");
+    }
+}

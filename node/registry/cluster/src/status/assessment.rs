@@ -1,6 +1,8 @@
 //! Derives warnings from the facts that this node knows about the cluster. Pure.
 
-use super::own_faults::{COPIES_MISSING, DISK_FAILING, DISK_FULL, NOT_READY, REQUESTS_FAILING, STALE};
+use super::own_faults::{
+    CERTIFICATE_REFUSED, COPIES_MISSING, DISK_FAILING, DISK_FULL, NOT_READY, REQUESTS_FAILING, STALE,
+};
 use super::probe::{OWN_ACCESS, PROBED};
 use super::warnings::{JoinMethod, NamedNode, NodeCertificate, NodeDeparture, NodeFault, SilentNode, Warning};
 use crate::members::Departure;
@@ -359,7 +361,9 @@ impl ClusterFacts<'_> {
             .or_else(|| fault(DISK_FAILING).map(Warning::DiskFailing))
             .or_else(|| stale().map(Warning::NodeStale))
             .or_else(|| fault(REQUESTS_FAILING).map(Warning::RequestsFailing));
-        check.into_iter().chain(fault(COPIES_MISSING).map(Warning::CopiesMissing)).collect()
+        let copies = fault(COPIES_MISSING).map(Warning::CopiesMissing);
+        let certificate = fault(CERTIFICATE_REFUSED).map(Warning::CertificateRefused);
+        [check, copies, certificate].into_iter().flatten().collect()
     }
 
     /// The reason why a duty of a node has failed.

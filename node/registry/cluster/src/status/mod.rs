@@ -34,7 +34,7 @@ use crate::trust::{TrustReport, trust_report};
 use assessment::{AUDIT_FAILING, ClusterFacts, WORKER_FAILING, assess, sort};
 pub use load::LoadMeter;
 use operations::{OperationFacts, UpgradeProgress, current_operations};
-use own_faults::{COPIES_MISSING, OwnFaults};
+use own_faults::{CERTIFICATE_REFUSED, COPIES_MISSING, OwnFaults};
 use parking_lot::Mutex;
 use portolan_consensus::{Consensus, ConsensusStatus};
 use portolan_meta::id::NodeId;
@@ -96,6 +96,7 @@ pub struct StatusReports {
     audit: Arc<AuditTrail>,
     probes: Vec<FailureProbe>,
     own_faults: Mutex<OwnFaults>,
+    refused_certificates: Mutex<Option<String>>,
     workers: WorkerSet,
     secret_ends: SecretEndWatch,
     /// The latest report about losses, shared by concurrent requests.
@@ -153,6 +154,7 @@ impl StatusReports {
             audit,
             probes,
             own_faults: Mutex::default(),
+            refused_certificates: Mutex::default(),
             workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),
             losses: CachedResult::default(),
@@ -236,9 +238,15 @@ impl StatusReports {
         let workers = workers.map(|(name, reason)| format!("{name}: {reason}")).reduce(|all, next| all + "; " + &next);
         let failures = [(AUDIT_FAILING, self.audit.failure()), (COPIES_MISSING, missing), (WORKER_FAILING, workers)]
             .into_iter()
+            .chain([(CERTIFICATE_REFUSED, self.refused_certificates.lock().clone())])
             .chain(faults.into_iter().map(|(name, reason)| (name, Some(reason))))
             .chain(self.probes.iter().map(|probe| (probe.name, (probe.failure)())));
         failures.filter_map(|(name, reason)| Some((name.to_owned(), reason?))).collect()
+    }
+
+    /// Sets the changed certificates that this node does not use, with the reasons.
+    pub fn set_refused_certificates(&self, description: Option<String>) {
+        *self.refused_certificates.lock() = description;
     }
 
     /// Measures the load immediately and then at each interval, until the node stops. A ping returns the last

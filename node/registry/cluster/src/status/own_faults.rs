@@ -15,6 +15,7 @@ pub(super) const DISK_FULL: &str = "disk_full";
 pub(super) const DISK_FAILING: &str = "disk_failing";
 pub(super) const REQUESTS_FAILING: &str = "requests_failing";
 pub(super) const COPIES_MISSING: &str = "copies_missing";
+pub(super) const CERTIFICATE_REFUSED: &str = "certificate_refused";
 
 /// Time for which a check of readiness has to fail. Each start and some elections fail one briefly.
 const CHECK_FAILS_FOR: Duration = Duration::from_secs(5);

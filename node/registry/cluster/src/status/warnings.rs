@@ -370,6 +370,8 @@ pub enum Warning {
     RequestsFailing(NodeFault),
     /// A node has lost files, and fetches them again. The reason has their number.
     CopiesMissing(NodeFault),
+    /// A node keeps its previous certificate, because the changed files cannot be used.
+    CertificateRefused(NodeFault),
     /// Too few nodes can store for the ack policy of a prefix. `small_fit`: enough of them are only nearly full.
     PushesBlocked { prefix: String, shortfall: AckShortfall, small_fit: bool },
 }
@@ -449,6 +451,7 @@ kinds! {
     DiskFailing "disk_failing" Critical,
     RequestsFailing "requests_failing" Warning,
     CopiesMissing "copies_missing" Warning,
+    CertificateRefused "certificate_refused" Warning,
     PushesBlocked "pushes_blocked" Critical,
 }
 
@@ -477,6 +480,7 @@ impl Warning {
             | Self::NodeStale(fault)
             | Self::DiskFailing(fault)
             | Self::RequestsFailing(fault)
+            | Self::CertificateRefused(fault)
             | Self::CopiesMissing(fault) => Some(&fault.node),
             Self::NodeDraining(departure) | Self::NodeLeaving(departure) => Some(&departure.node),
             Self::CertificateEnded(certificate) | Self::CertificateEnds(certificate) => Some(&certificate.node),

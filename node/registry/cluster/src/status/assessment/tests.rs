@@ -325,6 +325,7 @@ fn a_node_that_fails_its_clients_has_one_warning_and_is_named_in_the_first_line(
         (&["node_stale"], "requests fail at n3: "),
         (&["requests_failing"], "requests fail at n3: "),
         (&["copies_missing"], "pushes and pulls work: "),
+        (&["certificate_refused"], "pushes and pulls work: "),
     ] {
         let mut cluster = ClusterFixture::new(3, 3);
         let failures = names.iter().map(|name| ((*name).to_owned(), "the reason".to_owned())).collect();

@@ -86,6 +86,7 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::DiskFailing(fault()),
         Warning::RequestsFailing(fault()),
         Warning::CopiesMissing(fault()),
+        Warning::CertificateRefused(fault()),
         Warning::PushesBlocked { prefix: "team".to_owned(), shortfall: shortfall(), small_fit: false },
     ]
 }

@@ -52,6 +52,7 @@ fn text(warning: &Warning) -> String {
         Warning::DiskFailing(fault) => faults::disk_failing(fault, &command),
         Warning::RequestsFailing(fault) => faults::requests_failing(fault, &command),
         Warning::CopiesMissing(fault) => faults::copies_missing(fault, &command),
+        Warning::CertificateRefused(fault) => faults::certificate_refused(fault, &command),
         Warning::PushesBlocked { prefix, shortfall, small_fit } => {
             faults::pushes_blocked(prefix, shortfall, *small_fit, &command)
         }

@@ -30,6 +30,12 @@ pub(super) fn requests_failing(NodeFault { node, reason }: &NodeFault, command: 
     )
 }
 
+pub(super) fn certificate_refused(NodeFault { node, reason }: &NodeFault, command: &str) -> String {
+    format!(
+        "{node} refuses {reason}, and keeps the previous one. Correct the files before it restarts; see `{command}`"
+    )
+}
+
 pub(super) fn copies_missing(NodeFault { node, reason }: &NodeFault, command: &str) -> String {
     format!(
         "{node} has lost the files of {reason} of its copies, and fetches them again; `{command}` shows its queue. \
