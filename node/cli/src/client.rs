@@ -4,7 +4,7 @@
 use crate::cli::{CredentialArgs, ServerArgs};
 use crate::credentials::{ClientCredential, SignIn};
 use crate::node_connection::NodeConnection;
-use crate::node_route::NodeRoute;
+use crate::node_route::{HANDSHAKE_TIMEOUT, NodeRoute};
 use crate::request::{DownloadSlot, NodeRequest, NodeResponse, TIMEOUT};
 use crate::response_warnings::ResponseWarnings;
 use futures::future::BoxFuture;
@@ -134,7 +134,7 @@ impl NodeClient {
     /// # Errors
     /// Fails if the node does not answer.
     pub async fn for_images(&self) -> Result<(NodeConnection, Option<String>), ClientError> {
-        self.connection.detect_tls().await?;
+        self.connection.detect_tls(TIMEOUT).await?;
         let Some(sign_in) = &self.sign_in else { return Ok((self.connection.clone(), None)) };
         Ok((self.connection.clone(), sign_in.image_authorization(&self.connection).await?))
     }
@@ -168,8 +168,9 @@ impl NodeClient {
 
     /// Whether the server has HTTPS, for a command that sends no request. Without a scheme and an answer, it has not.
     pub(crate) async fn speaks_tls(&self) -> bool {
-        // An error is about the CA certificates, which only a server with TLS needs.
-        self.connection.detect_tls().await.is_err() || self.route().is_secure()
+        let detected = self.connection.detect_tls(HANDSHAKE_TIMEOUT).await;
+        // Apart from silence, an error is about the CA certificates, which only a server with TLS needs.
+        detected.is_err_and(|error| !error.is_silence()) || self.route().is_secure()
     }
 
     /// Host and port of the node.

@@ -1,7 +1,7 @@
 //! The connection to one node: sends single requests, and explains failures.
 
 use crate::lenient;
-use crate::node_route::{NodeRoute, address, with_tls};
+use crate::node_route::{HANDSHAKE_TIMEOUT, NodeRoute, address, with_tls};
 use crate::printable_report::printable_report;
 use crate::request::{DownloadSlot, NodeRequest, NodeResponse};
 use crate::response_warnings::ResponseWarnings;
@@ -92,16 +92,23 @@ impl NodeConnection {
     }
 
     /// Changes to HTTPS if the scheme is still open, and the port speaks TLS.
-    pub(crate) async fn detect_tls(&self) -> Result<(), ClientError> {
+    pub(crate) async fn detect_tls(&self, within: Duration) -> Result<(), ClientError> {
         if self.confirmed.get().is_some() {
             return Ok(());
         }
 
         let secure = with_tls(&self.assumed.base);
         // Without any trust, each handshake ends at the certificate.
-        if NodeRoute::trusting(secure.clone(), TrustStore::empty())?.refuses_certificate().await {
-            let route = NodeRoute::open(secure, &self.given, self.ca.as_deref())?;
-            self.confirmed.get_or_init(|| route);
+        match NodeRoute::trusting(secure.clone(), TrustStore::empty())?.probe(within).await {
+            Some(error) if error.is_refused_certificate() => {
+                let route = NodeRoute::open(secure, &self.given, self.ca.as_deref())?;
+                self.confirmed.get_or_init(|| route);
+            }
+            // A slow port may have TLS too, so credentials must not cross the network as plain text.
+            Some(error) if error.is_timeout() && !is_loopback(&self.server) => {
+                return Err(self.connection_error(error));
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -126,7 +133,7 @@ impl NodeConnection {
         Box::pin(async move {
             // On a network, a plain request to a port with TLS would reveal its credentials.
             if !is_loopback(&self.server) {
-                self.detect_tls().await?;
+                self.detect_tls(request.timeout).await?;
             }
             let is_confirmed = self.confirmed.get().is_some();
             let result = self.send_and_redirect(request).await;
@@ -135,7 +142,7 @@ impl NodeConnection {
             }
 
             if may_be_tls_port(&result) {
-                self.detect_tls().await?;
+                self.detect_tls(HANDSHAKE_TIMEOUT).await?;
                 if self.route().is_secure() {
                     return self.send_and_redirect(request).await;
                 }
@@ -398,5 +405,19 @@ mod tests {
         let signed = NodeRequest { authorization: Some("Bearer secret"), ..NodeRequest::get("/") };
         assert_eq!(redirected_to(&signed, 301, "/x"), None);
         assert_eq!(redirected_to(&NodeRequest { method: Method::PUT, ..NodeRequest::get("/") }, 301, "/x"), None);
+    }
+
+    #[tokio::test]
+    async fn no_plain_request_follows_a_handshake_without_an_answer() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut connection = NodeConnection::open(&silent.local_addr().unwrap().to_string(), None).unwrap();
+        // The route stays on loopback, but the address now looks like that of another machine.
+        connection.server = "node-a:5000".to_owned();
+
+        let request = NodeRequest { timeout: std::time::Duration::from_millis(200), ..NodeRequest::get("/v2/") };
+        assert!(connection.send(&request).await.is_err_and(|error| error.is_silence()));
+
+        silent.set_nonblocking(true).unwrap();
+        assert!(silent.incoming().map_while(Result::ok).count() <= 1, "only the handshake may connect");
     }
 }

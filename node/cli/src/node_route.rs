@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::Request;
 use portolan_config::own_address::is_own_address;
 use portolan_config::own_node::{SERVED_CERTIFICATE, authorities_of, own_certificate, own_data_dir};
-use portolan_https::{HttpsClient, TrustStore};
+use portolan_https::{HttpsClient, SendError, TrustStore};
 use portolan_process::client_error::ClientError;
 use portolan_trust::CertificateFacts;
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use url::Url;
 
 /// Time limit for a handshake that only examines the certificate of a server.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The URL of a server, with an HTTP client for it. Clones share their connections.
 #[derive(Clone)]
@@ -57,8 +57,13 @@ impl NodeRoute {
 
     /// Whether the server answers with TLS, and with a certificate that this route does not accept.
     pub(crate) async fn refuses_certificate(&self) -> bool {
-        let Ok(request) = Request::get(format!("{}readyz", self.base)).body(Bytes::new()) else { return false };
-        self.http.open(request, HANDSHAKE_TIMEOUT).await.is_err_and(|error| error.is_refused_certificate())
+        self.probe(HANDSHAKE_TIMEOUT).await.is_some_and(|error| error.is_refused_certificate())
+    }
+
+    /// Sends a request without credentials, and returns its failure.
+    pub(crate) async fn probe(&self, within: Duration) -> Option<SendError> {
+        let request = Request::get(format!("{}readyz", self.base)).body(Bytes::new()).ok()?;
+        self.http.open(request, within).await.err()
     }
 }
 

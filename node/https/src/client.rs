@@ -80,6 +80,12 @@ impl SendError {
         cause
     }
 
+    /// Whether the connection, the handshake or the response took too long.
+    #[must_use]
+    pub fn is_timeout(&self) -> bool {
+        matches!(self, Self::Timeout(_)) || matches!(self, Self::Connect(error) if error.is_timeout())
+    }
+
     /// Whether the server has answered with TLS, and its certificate was refused.
     #[must_use]
     pub fn is_refused_certificate(&self) -> bool {
