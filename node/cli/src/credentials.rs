@@ -26,6 +26,7 @@ use portolan_process::docker_config::{DockerConfig, DockerLogin, registry_names}
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{AccessMode, AccessReport, ClusterReport};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -187,8 +188,14 @@ impl CredentialPlaces {
 /// The first login under one of these names in each file.
 async fn find_stored(registries: &[String]) -> Vec<FoundCredential> {
     let mut found = Vec::new();
+    let mut files = BTreeSet::new();
     for config in DockerConfig::read_all() {
         let Ok(config) = config.map_err(|error| found.push(Err(error.to_string()))) else { continue };
+        // `REGISTRY_AUTH_FILE` often names the file of docker.
+        if !files.insert(config.path().to_owned()) {
+            continue;
+        }
+
         for registry in registries {
             if let Some(login) = config.login(registry).await.transpose() {
                 let login = login.map_err(|error| error.to_string());
@@ -313,7 +320,10 @@ impl SignIn {
         let found = self.find(connection).await?;
         let first = *self.accepted.lock();
         let others = (0..found.len()).filter(|at| Some(*at) != first);
-        let (mut attempts, mut refusal) = (Vec::new(), None);
+        let mut attempts = Vec::new();
+        let mut refusal = None;
+        let mut rejected_login = None;
+
         for at in first.into_iter().chain(others) {
             let credential = match &found[at] {
                 Ok(credential) => credential,
@@ -324,12 +334,17 @@ impl SignIn {
             };
             let response = connection.send(&request.signed(credential.header())).await?;
             if !is_refused(&request.method, response.status) {
-                *self.accepted.lock() = Some(at);
+                let is_new = self.accepted.lock().replace(at) != Some(at);
+                if let Some(rejected) = rejected_login.filter(|_| is_new && self.is_named) {
+                    eprintln!("warning: the node refuses {rejected}; continuing with {}", credential.origin);
+                }
                 return Ok(response);
             }
+
             let error = connection.response_error(&response);
             if response.status == 401 {
                 attempts.push(format!("{}: {}", credential.origin, error.reason()));
+                rejected_login = rejected_login.or(credential.name.is_some().then_some(&credential.origin));
             } else {
                 refusal.get_or_insert_with(|| sent_as(error, &credential.origin));
             }

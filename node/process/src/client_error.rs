@@ -71,7 +71,7 @@ pub enum ClientError {
         source: TrustStoreError,
     },
     /// A request over TLS failed, or the certificate of the server is not trusted.
-    #[error("request to {server} failed: {} (CA certificates: {trust}; --ca uses another file)", source.root_cause())]
+    #[error("request to {server} failed: {}{}", source.root_cause(), trust_advice(source, trust))]
     Tls {
         /// Address of the node.
         server: String,
@@ -247,4 +247,13 @@ fn reason_lines(reasons: &[String]) -> String {
 /// The credentials that a node does not accept.
 fn rejected(attempts: &[String]) -> String {
     if attempts.is_empty() { String::new() } else { format!(", and these do not work:{}", reason_lines(attempts)) }
+}
+
+/// Another CA helps only if the server has answered with a certificate.
+fn trust_advice(source: &SendError, trust: &str) -> String {
+    if source.is_refused_certificate() {
+        format!(" (CA certificates: {trust}; --ca uses another file)")
+    } else {
+        String::new()
+    }
 }

@@ -79,6 +79,24 @@ async fn walk(certificates: Certificates) -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_command_names_the_real_cause_of_a_failure() -> Result<()> {
+    let Some(production) = Production::start_or_skip(Certificates::Company).await? else { return Ok(()) };
+    let wrong_login = r#"mkdir -p ~/.docker
+        echo "{\"auths\": {\"$server\": {\"auth\": \"$(printf admin:outdated-password | base64)\"}}}" >~/.docker/config.json
+        portolan user ls --server $server 2>&1"#;
+
+    let output = production.workstation.run(&format!("server=$REGISTRY; {wrong_login} || true")).await?;
+    assert_eq!(output.matches("admin, the login for").count(), 1, "{output}");
+
+    let output = production.nodes[EU].run(&format!("server=localhost:5000; {wrong_login}")).await?;
+    assert!(output.contains("refuses admin") && output.contains("continuing with the admin token"), "{output}");
+
+    let output = production.nodes[EU].run("portolan user ls --server https://localhost:5999 2>&1 || true").await?;
+    assert!(output.contains("refused") && !output.contains("--ca"), "{output}");
+    Ok(())
+}
+
 async fn compare(production: &Production, line: &str) -> Result<()> {
     let far = call(&production.workstation, "commands", &format!("P=far; {line}")).await?;
     let near = call(&production.nodes[EU], "commands", &format!("P=near; {line}")).await?;
