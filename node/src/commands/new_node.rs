@@ -38,6 +38,8 @@ pub(super) struct NewNode<'a> {
     pub(super) name: String,
     /// Keys and certificates of the node.
     pub(super) trust: TrustFolder,
+    /// Whether its cluster is known to demand roles, whatever the configuration of the node says.
+    pub(super) is_cluster_closed: bool,
 }
 
 /// The place of a new node in its cluster.
@@ -59,7 +61,8 @@ impl<'a> NewNode<'a> {
     pub(super) fn prepare(args: &'a NewNodeArgs, founds_cluster: bool) -> Result<Self, CommandError> {
         let name = args.name.clone().map_or_else(default_name, Ok)?;
         let absolute = |path: &Path| std::path::absolute(path).map_err(SetupError::file(path));
-        let (data_dir, config) = (absolute(args.data_dir())?, absolute(&args.config_file())?);
+        let data_dir = absolute(args.data_dir())?;
+        let config = absolute(&args.config_file())?;
         let source = args.master_key.source();
         if let Some(reason) = source.misplacement(&data_dir) {
             return Err(MasterKeyError::File(source, format!("it {reason}")).into());
@@ -89,7 +92,9 @@ impl<'a> NewNode<'a> {
                 data_dir.display()
             );
         }
-        Ok(Self { args, folder: NewNodeFolder::new(folder), config, name, trust: TrustFolder::new(&data_dir) })
+
+        let trust = TrustFolder::new(&data_dir);
+        Ok(Self { args, folder: NewNodeFolder::new(folder), config, name, trust, is_cluster_closed: false })
     }
 
     /// Checks that the ports of the node are free. Otherwise it would fail only when it starts.
@@ -274,7 +279,7 @@ impl<'a> NewNode<'a> {
         let public = self.args.public;
         let access = if public.ip().is_loopback() {
             "for this machine only; [public] and [auth] in the configuration open it to others"
-        } else if self.args.enforces_roles() {
+        } else if self.args.enforces_roles() || self.is_cluster_closed {
             "where each client needs a role"
         } else {
             "where every client may push, pull and delete, unless the cluster is closed (`portolan access enforce`)"

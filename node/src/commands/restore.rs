@@ -25,6 +25,7 @@ use portolan_cli::commands::encryption::render_unreadable;
 use portolan_cli::commands::formatting::{bytes, counted};
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
 use portolan_meta::policy::RepoPrefix;
+use portolan_meta::row::AccessMode;
 use portolan_process::error::CommandError;
 use portolan_registry::PrefixReport;
 use portolan_units::time::rfc3339;
@@ -41,8 +42,10 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     let mut keys = CommandKeys::read(args.node.master_key.source()).await?;
     keys.of_bucket = Box::pin(RestoreBucket::stored_keys(args, &keys.masters)).await?;
     let source = Box::pin(RestoreSource::open(args, keys)).await?;
-    let node = NewNode::prepare(&args.node, true)?;
+    let mut node = NewNode::prepare(&args.node, true)?;
     let restored = Box::pin(restore_cluster(args, &source, &node, None)).await?;
+    node.is_cluster_closed = restored.data.mode == AccessMode::Enforce;
+
     if let Some(warning) = warning_about_clients(&args.node) {
         eprintln!("warning: {warning}");
     }
@@ -86,7 +89,8 @@ fn warning_about_clients(node: &NewNodeArgs) -> Option<&'static str> {
         Some(_) => None,
         None if node.https => Some(
             "the restored cluster has a new CA, so clients and load balancers that trust the old CA refuse its HTTPS \
-             certificate; run `portolan client-config` again for them",
+             certificate; run `portolan client-config` again for them. If the old cluster had your intermediate CA, \
+             run `portolan cluster trust rotate --yes --ca-cert FILE --ca-key FILE` instead",
         ),
         None => Some(
             "the restored node serves plain HTTP, also if the old cluster had HTTPS, and it has a new CA that no client \

@@ -21,6 +21,11 @@ async fn the_checklist_works_with_the_ca_of_the_cluster() -> Result<()> {
     follow_checklist(Certificates::Cluster, "--https --https-names registry.example.org").await
 }
 
+#[tokio::test]
+async fn the_checklist_works_with_an_intermediate_ca() -> Result<()> {
+    follow_checklist(Certificates::Intermediate, "--https --https-names registry.example.org").await
+}
+
 /// `https` has the options with which the restored node serves clients.
 async fn follow_checklist(certificates: Certificates, https: &str) -> Result<()> {
     let Some(production) = Production::start_or_skip(certificates).await? else { return Ok(()) };
@@ -40,11 +45,19 @@ async fn follow_checklist(certificates: Certificates, https: &str) -> Result<()>
     production.lose(&[EU, US, AP, SECOND_EU]).await?;
 
     let restore = example("docs/backup.md", "sh", "portolan restore")?;
-    let restore = format!("{} --public 0.0.0.0:5000 --auth enforce {https} 2>&1", restore.trim_end());
+    let restore = format!("{} --public 0.0.0.0:5000 {https} 2>&1", restore.trim_end());
     let output = production.nodes[EU].run(&format!("{restore}; systemctl start portolan")).await?;
-    assert_eq!(output.contains("has a new CA"), certificates == Certificates::Cluster, "{output}");
+    assert_eq!(output.contains("has a new CA"), certificates != Certificates::Company, "{output}");
+    assert!(output.contains("each client needs a role"), "{output}");
     assert!(output.contains(ONE_COPY), "{output}");
     production.nodes[EU].run(&format!("eventually {ONE_COPY}")).await?;
+
+    if certificates == Certificates::Intermediate {
+        let import = "cd /mnt/company
+            eventually portolan cluster trust rotate --yes --wait --ca-cert issuing.pem --ca-key issuing.key
+            eventually curl -fsS --cacert root.pem https://localhost:5000/readyz";
+        production.nodes[EU].run(import).await?;
+    }
 
     production.distribute_trust().await?;
     production.route_to("eu-west").await?;
