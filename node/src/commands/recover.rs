@@ -137,8 +137,12 @@ async fn restart_and_wait(
     let text = |after: &RecoveryReport| view::next_steps(before, after, began.elapsed());
     print_report(&after, args.query.json, text)?;
 
-    if !args.rejoin && after.data.epoch != before.epoch {
-        warn_about_pushes(client, before).await?;
+    // The recovery has succeeded, so the exit code must not invite a second one.
+    if !args.rejoin
+        && after.data.epoch != before.epoch
+        && let Err(error) = warn_about_pushes(client, before).await
+    {
+        eprintln!("warning: cannot check whether pushes work: {error}; run `portolan cluster status`");
     }
     Ok(())
 }
