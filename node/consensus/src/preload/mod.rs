@@ -4,9 +4,8 @@
 //! writes, and from the beginning after each interruption. That remains the fallback, whenever no node can share its
 //! state.
 //!
-//! `search` chooses the node, `transfer` loads its files with [`crate::storage::pace`], and `progress` reports to the operator.
-//! [`crate::preload::state_source`] is the other side.
-//!
+//! - `search`: chooses the node.
+//! - `transfer`, `progress`: load its files at a limited rate, and report to the operator.
 //! - `state_source`: the other side, which shares its state.
 
 mod progress;
