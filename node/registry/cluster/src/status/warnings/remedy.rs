@@ -55,10 +55,8 @@ impl Warning {
             Self::UpstreamFailing(_) => "portolan upstream ls",
             Self::SiteFailing(_) => "portolan site ls",
             Self::CredentialsUnreadable(_) | Self::EncryptionFailing(_) => "portolan cluster encryption status",
-            Self::AuditFailing { .. }
-            | Self::WorkerFailing { .. }
-            | Self::RequestsFailing(_)
-            | Self::CertificateRefused(_) => SHOW_LOG,
+            Self::AuditFailing { .. } | Self::WorkerFailing { .. } | Self::RequestsFailing(_) => SHOW_LOG,
+            Self::CertificateRefused(_) => "sudo portolan config check",
             Self::NodeNotReady(_) | Self::DiskFailing(_) => "sudo journalctl -k",
             Self::NodeStale(fault) => return connection_test(&fault.node),
             Self::PushesBlocked { prefix, shortfall, .. } => return Some(weaker_ack(prefix, shortfall)),

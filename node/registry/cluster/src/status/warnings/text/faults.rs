@@ -32,7 +32,8 @@ pub(super) fn requests_failing(NodeFault { node, reason }: &NodeFault, command: 
 
 pub(super) fn certificate_refused(NodeFault { node, reason }: &NodeFault, command: &str) -> String {
     format!(
-        "{node} refuses {reason}, and keeps the previous one. Correct the files before it restarts; see `{command}`"
+        "{node} refuses {reason}, and keeps the previous one. Correct the files; on that node, `{command}` shows \
+         whether it could start with them"
     )
 }
 
