@@ -26,7 +26,9 @@ pub async fn stored_backups(target: &BackupTarget) -> Result<StoredBackups, Back
     let files = target.list("backups").await?;
     let records = files.into_iter().map(|(path, _)| path).filter(|path| path.ends_with("/backup.json"));
     let read = |path: String| async move {
-        let record = target.read_record(&path, |record: &BackupRecord| record.format == AUTHENTICATED_FORMAT).await;
+        // A newer format is refused anyway, with the advice to upgrade.
+        let needs_mac = |record: &BackupRecord| (AUTHENTICATED_FORMAT..=NEWEST_FORMAT).contains(&record.format);
+        let record = target.read_record(&path, needs_mac).await;
         record.and_then(|record| record.map(|record| supported(target, &path, record.format, record)).transpose())
     };
     let mut records = stream::iter(records.map(read)).buffer_unordered(CONCURRENT_READS);
@@ -191,18 +193,42 @@ mod tests {
         );
     }
 
-    #[tokio::test]
-    async fn the_removal_of_the_last_entries_from_an_encrypted_target_shows() {
-        let (folder, master, key) = (tempfile::tempdir().unwrap(), MasterKey::generate(), DataKey::generate());
+    async fn encrypted_target(folder: &tempfile::TempDir) -> BackupTarget {
+        let master = MasterKey::generate();
+        let key = DataKey::generate();
         let masters = MasterKeys::parse(master.export().as_bytes()).unwrap();
         let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         let target = target.unlocked(masters.clone());
         target.write_json(&key_path(&key.id().0), &master.wrap(&key)).await.unwrap();
         target.encrypt_with(key, masters);
+        target
+    }
+
+    #[tokio::test]
+    async fn an_encrypted_backup_needs_a_mac_in_each_format_since_the_third() {
+        let folder = tempfile::tempdir().unwrap();
+        let target = encrypted_target(&folder).await;
+        let path = backup_record_path("a");
+
+        for format in 3..=NEWEST_FORMAT {
+            let record = BackupRecord { format, ..backup("a", 5) };
+            target.write_json(&path, &record).await.unwrap();
+            let found = stored_backups(&target).await;
+            assert!(!found.is_ok_and(|found| found.complete.contains(&record)), "format {format}");
+
+            target.write_record(&path, &record).await.unwrap();
+            assert_eq!(stored_backups(&target).await.unwrap().complete, [record]);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_removal_of_the_last_entries_from_an_encrypted_target_shows() {
+        let folder = tempfile::tempdir().unwrap();
+        let target = encrypted_target(&folder).await;
         let record =
             LogRecord { format: FORMAT, epoch: 0, after: 5, until: 9, at_ms: 90, entries: file(), blobs: Vec::new() };
-        let (path, backup) =
-            (format!("{}.json", log_path(5, 9)), BackupRecord { format: NEWEST_FORMAT, ..backup("a", 5) });
+        let path = format!("{}.json", log_path(5, 9));
+        let backup = BackupRecord { format: NEWEST_FORMAT, ..backup("a", 5) };
         let is_cut = async || stored_log(&target, &backup, None).await.map(|log| log.is_cut);
 
         target.write_json(&path, &record).await.unwrap();
