@@ -236,9 +236,11 @@ async fn a_missing_data_key_is_no_damage() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_takes_over_the_objects_whose_keys_it_has_and_encrypts_new_ones() -> Result<()> {
     let Some(minio) = Minio::start_or_skip("a restore with encrypted objects").await? else { return Ok(()) };
-    let (key, roots) = (MasterKeyFile::create()?, [tempfile::tempdir()?, tempfile::tempdir()?]);
+    let key = MasterKeyFile::create()?;
+    let roots = [tempfile::tempdir()?, tempfile::tempdir()?];
     let mut old = start(&minio, options(1, &[]).with_master_key(&key)).await?;
-    let (image, key_file) = (Image::seeded(1, &[50_000, LARGE]), ["--key-file", key.path()]);
+    let image = Image::seeded(1, &[50_000, LARGE]);
+    let key_file = ["--key-file", key.path()];
     let [full, metadata] = roots.each_ref().map(|root| Place::folder(root.path()));
     old.set_encryption("all").await?;
     old.registry(0).push(REPO, "v1", &image).await?;
@@ -248,12 +250,22 @@ async fn a_restore_takes_over_the_objects_whose_keys_it_has_and_encrypts_new_one
     old.kill(0).await?;
 
     let marker_key = format!("{REGION}/portolan-bucket.json");
-    let (marker, arguments) = (minio.get(&marker_key).await?, [&TAKE_OVER[..], &key_file].concat());
+    let marker = minio.get(&marker_key).await?;
+    let arguments = [&TAKE_OVER[..], &key_file].concat();
     // The full backup is older than the key of the objects.
     for (name, place) in [("full", &full), ("metadata", &metadata)] {
-        minio.put(&marker_key, &marker).await?;
         let mut machine = Machine::new(roots[0].path(), name)?;
-        let summary = run(restore(&machine, place, &minio.arguments(REGION), &arguments)).await?.json()?;
+        let take_over = async || {
+            minio.put(&marker_key, &marker).await?;
+            run(restore(&machine, place, &minio.arguments(REGION), &arguments)).await
+        };
+        let mut output = take_over().await?;
+        // The killed node of the previous round may have had a write of its own marker under way.
+        if name == "metadata" && output.stderr.contains("belongs to the cluster") {
+            output = take_over().await?;
+        }
+
+        let summary = output.json()?;
         assert!(summary["missing"] == json!([]) && summary["bucket"]["reused_blobs"] == 3, "{summary}");
         machine.start().await?;
         machine.registry().pull_and_compare(REPO, "v1", &image).await?;
