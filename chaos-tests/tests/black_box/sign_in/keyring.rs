@@ -165,12 +165,25 @@ async fn an_upgrade_erases_the_plain_password() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_has_the_keys_of_later_rotations_or_names_the_credentials_to_set() -> Result<()> {
     let Some((directory, mut old)) = start(options()).await? else { return Ok(()) };
-    let (home, node) = (tool::Home::new()?, &old.nodes()[0]);
+    let home = tool::Home::new()?;
+    let node = &old.nodes()[0];
     let [whole, keyless] = ["whole", "keyless"].map(|name| home.path().join(name).display().to_string());
-    old.command(0, &["backup", &keyless, "--same-disk", "--without-keys"]).await?;
+
+    // The cluster is closed, so the admin token reads no images.
+    old.command(0, &["backup", &keyless, "--same-disk", "--metadata-only", "--without-keys"]).await?;
     let token = node.data.join("admin.token").display().to_string();
-    let backup =
-        ["backup", &whole, "--same-disk", "--every", "60s", "--server", &node.registry, "--token-file", &token];
+    let backup = [
+        "backup",
+        &whole,
+        "--same-disk",
+        "--metadata-only",
+        "--every",
+        "60s",
+        "--server",
+        &node.registry,
+        "--token-file",
+        &token,
+    ];
     let mut following = home.start("backup.log", &binary().display().to_string(), &backup)?;
     let stored = async |script: &str| {
         wait::until(script, WITHIN, async || home.run("sh", &["-c", script]).await.map_err(|error| error.to_string()))
