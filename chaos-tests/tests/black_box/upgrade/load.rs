@@ -73,7 +73,8 @@ impl Load {
     /// Waits for this number of further acknowledged pushes and successful pulls.
     pub(super) async fn wait_for_calls(&self, calls: usize) -> Result<()> {
         let (pushes, pulls) = self.count();
-        wait::until("pushes and pulls", PUSH_WITHIN, async || {
+        // The released programs are not optimized, so on a busy machine each push takes seconds.
+        wait::until("pushes and pulls", PUSH_WITHIN * 4, async || {
             let (pushed, pulled) = self.count();
             let failure = self.shared.failure.lock().clone();
             let is_over = failure.is_some() || (pushed >= pushes + calls && pulled >= pulls + calls);
