@@ -1,7 +1,7 @@
 # Sourced by test.sh and production.sh: the programs of the production set-up, in their current versions.
 #
 #   install_current_debian    creates the system of its machines in $current_debian, once
-#   install_packaged_clients  takes oras and cosign from it, which saves their builds
+#   install_packaged_clients  takes oras from it, which saves its build
 #   install_production        also installs the programs that Debian lacks
 
 current_debian="$tools/debian-forky"
@@ -43,16 +43,14 @@ bootstrap_current_debian() {
     rm -f "$1/etc/ca-certificates/update.d/jks-keystore"
 }
 
-# Go still builds a client whose package needs newer libraries than this machine has.
+# Go still builds oras if its package needs newer libraries than this machine has. Go always builds cosign, because that
+# of Debian fails with "mismatched fs layers" when it adds a second signature in the older format.
 install_packaged_clients() {
-    local name
     install_current_debian
-    for name in oras cosign; do
-        if "$current_debian/usr/bin/$name" version >/dev/null 2>&1; then
-            install "$current_debian/usr/bin/$name" "$tools"
-            rm -f "$tools/$name.pin"
-        fi
-    done
+    if "$current_debian/usr/bin/oras" version >/dev/null 2>&1; then
+        install "$current_debian/usr/bin/oras" "$tools"
+        rm -f "$tools/oras.pin"
+    fi
 }
 
 install_keycloak() {
