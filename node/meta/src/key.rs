@@ -225,7 +225,7 @@ pub fn key_owner(fingerprint: &[u8; 32]) -> Vec<u8> {
     [KEY_OWNERS, fingerprint].concat()
 }
 
-/// Key of the compromised node that had the key of a CA. Unlike other rows about nodes, it survives a restore.
+/// Key of the row that marks a CA as stolen. The row names the compromised node, and survives a restore.
 #[must_use]
 pub fn stolen_authority(fingerprint: &[u8; 32]) -> Vec<u8> {
     [b"meta.stolen_authority".as_slice(), fingerprint].concat()
