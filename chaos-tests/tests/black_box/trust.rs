@@ -122,3 +122,18 @@ async fn a_cluster_with_certificates_made_by_hand_gets_its_own_ca_without_a_stop
     cluster.stop().await?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_cannot_read_its_names_for_clients_refuses_a_rotation() -> Result<()> {
+    let root = tempfile::tempdir()?;
+    let nodes = create_cluster(root.path()).await?;
+    // Even root cannot read a folder as a file.
+    std::fs::create_dir(nodes[0].trust("server.names"))?;
+
+    let token = nodes[0].folder.join("data/admin.token").display().to_string();
+    let output =
+        portolan(&["cluster", "trust", "rotate", "--server", &nodes[0].public, "--token-file", &token]).await?;
+    assert_ne!(output.code, Some(0), "{}", output.stdout);
+    assert!(output.stderr.contains("server.names"), "{}", output.stderr);
+    Ok(())
+}

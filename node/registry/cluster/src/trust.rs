@@ -34,6 +34,7 @@ pub use report::{AuthorityReport, AuthorityRequest, TrustBlocker, TrustReport, T
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::task::spawn_blocking;
 
 /// Reports about the CA of the cluster and changes of it, through any node.
 pub struct TrustAdmin {
@@ -104,7 +105,9 @@ impl TrustAdmin {
     pub async fn rotate(&self, is_forced: bool, by: &str) -> Result<TrustReport, RegistryError> {
         let current = self.settled_authority().await?;
         let loss = current.and_then(|current| cut_off_by_successor(&current, &self.consensus.status(), self.now()));
-        self.check_loss(loss.as_deref(), is_forced).await?;
+        if !is_forced {
+            check_loss(loss.as_deref(), &self.server_names().await?)?;
+        }
 
         let command = AuthorityCommand::Request { adopts: false, without: None, by: by.to_owned() };
         Ok(TrustReport { warnings: Vec::from_iter(loss), ..self.change(command, by).await? })
@@ -126,7 +129,8 @@ impl TrustAdmin {
 
         let unusable = |error: TrustError| TrustChangeError::Unusable(error.to_string());
         let given = Authority::of_operator(&wanted.certificates, &wanted.key).map_err(unusable)?;
-        given.check_issuance(&self.server_names().await, self.now()).map_err(unusable)?;
+        let server_names = self.server_names().await?;
+        given.check_issuance(&server_names, self.now()).map_err(unusable)?;
         let authority = AuthorityRow {
             key: given.fingerprint().0,
             certificate: given.certificate().to_owned(),
@@ -146,7 +150,10 @@ impl TrustAdmin {
         }
 
         let loss = current.as_ref().and_then(|current| cut_off_by_import(current, &authority));
-        self.check_loss(loss.as_deref(), is_forced).await?;
+        if !is_forced {
+            check_loss(loss.as_deref(), &server_names)?;
+        }
+
         let has_new_key = current.is_some_and(|current| current.key != authority.key);
         let warning = loss.or_else(|| has_new_key.then(|| OF_INTERMEDIATE.to_owned()));
 
@@ -169,21 +176,11 @@ impl TrustAdmin {
         Ok(row.filter(|row| row.phase == TrustPhase::Settled && row.request.is_none()).and_then(|row| row.authority))
     }
 
-    /// Refuses to cut off clients. If this node serves them with plain HTTP or with a certificate of the operator, they
-    /// do not depend on the CA, and the warning suffices.
-    async fn check_loss(&self, loss: Option<&str>, is_forced: bool) -> Result<(), TrustChangeError> {
-        let Some(loss) = loss.filter(|_| !is_forced) else { return Ok(()) };
-        if self.server_names().await.is_empty() {
-            Ok(())
-        } else {
-            Err(TrustChangeError::CutsOffClients(loss.to_owned()))
-        }
-    }
-
-    /// The names for which the CA issues this node a certificate for clients. It issues none if they cannot be read.
-    async fn server_names(&self) -> Vec<String> {
+    /// The names for which the CA issues this node a certificate for clients.
+    async fn server_names(&self) -> Result<Vec<String>, TrustChangeError> {
         let folder = self.offers.folder.clone();
-        tokio::task::spawn_blocking(move || folder.load_server_names().unwrap_or_default()).await.unwrap_or_default()
+        let names = spawn_blocking(move || folder.load_server_names().map_err(|error| error.to_string())).await;
+        names.unwrap_or_else(|error| Err(error.to_string())).map_err(TrustChangeError::UnknownClients)
     }
 
     fn now(&self) -> SystemTime {
@@ -244,6 +241,15 @@ impl TrustAdmin {
             Outcome::Refused(refusal) => Err(refused(refusal)),
             _ => Err(RegistryError::Outcome(name)),
         }
+    }
+}
+
+/// Refuses to cut off clients. A node without `server_names` serves them with plain HTTP or with a certificate of the
+/// operator. They do not depend on the CA then, and the warning suffices.
+fn check_loss(loss: Option<&str>, server_names: &[String]) -> Result<(), TrustChangeError> {
+    match loss {
+        Some(loss) if !server_names.is_empty() => Err(TrustChangeError::CutsOffClients(loss.to_owned())),
+        _ => Ok(()),
     }
 }
 

@@ -19,6 +19,9 @@ pub enum TrustChangeError {
     /// The CA of the operator is invalid.
     #[error("cannot use this CA: {0}")]
     Unusable(String),
+    /// This node cannot tell whether its clients depend on the CA.
+    #[error("cannot tell whether clients depend on the CA: {0}; correct that file, or ask another node")]
+    UnknownClients(String),
     /// A voter has not stored the key of the operator's CA.
     #[error("cannot give the key of the CA to node {node}: {reason}; check `portolan cluster status`, then retry")]
     KeyNotStored { node: u64, reason: String },
