@@ -104,13 +104,32 @@ impl NodeConnection {
                 let route = NodeRoute::open(secure, &self.given, self.ca.as_deref())?;
                 self.confirmed.get_or_init(|| route);
             }
-            // A slow port may have TLS too, so credentials must not cross the network as plain text.
-            Some(error) if error.is_timeout() && !is_loopback(&self.server) => {
-                return Err(self.connection_error(error));
+            // Credentials cross a network as plain text only if the port has shown that it has no TLS.
+            Some(error) if !is_loopback(&self.server) => {
+                if !self.speaks_plain_http(&error, within).await {
+                    return Err(self.connection_error(error));
+                }
+                self.confirmed.get_or_init(|| self.assumed.clone());
             }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Whether the handshake has failed because the port has no TLS. A port that is slow or that closes the connection
+    /// may have it.
+    async fn speaks_plain_http(&self, handshake: &SendError, within: Duration) -> bool {
+        if handshake.is_timeout() {
+            return false;
+        }
+        if handshake.root_cause().to_string().contains(NOT_TLS) {
+            return true;
+        }
+
+        // Some plain balancers close the connection without an answer, and some proxies refuse tunnels.
+        let anonymous = NodeRequest { timeout: within, ..NodeRequest::get("/readyz") };
+        let result = self.send_and_redirect(&anonymous).await;
+        result.is_ok() && !may_be_tls_port(&result)
     }
 
     /// Address of the node, as given.
@@ -419,5 +438,38 @@ mod tests {
 
         silent.set_nonblocking(true).unwrap();
         assert!(silent.incoming().map_while(Result::ok).count() <= 1, "only the handshake may connect");
+    }
+
+    /// Sends credentials to a port on a network that closes each handshake, and gives `answer` to plain requests.
+    /// Returns whether they have arrived.
+    async fn reveals_credentials(answer: &'static str) -> bool {
+        let port = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut connection = NodeConnection::open(&port.local_addr().unwrap().to_string(), None).unwrap();
+        connection.server = "node-a:5000".to_owned();
+
+        let (sender, received) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            for mut client in port.incoming().map_while(Result::ok) {
+                let mut request = [0; 4_096];
+                let length = client.read(&mut request).unwrap();
+                sender.send(String::from_utf8_lossy(&request[..length]).into_owned()).unwrap();
+                if request.starts_with(b"GET ") {
+                    client.write_all(answer.as_bytes()).unwrap();
+                }
+            }
+        });
+
+        let request = NodeRequest { authorization: Some("Bearer secret"), ..NodeRequest::get("/v2/") };
+        let result = connection.send(&request).await;
+        let has_arrived = received.try_iter().any(|request| request.contains("Bearer secret"));
+        assert_eq!(result.is_ok(), has_arrived);
+        has_arrived
+    }
+
+    #[tokio::test]
+    async fn after_a_closed_handshake_only_a_plain_port_gets_credentials() {
+        assert!(!reveals_credentials("").await);
+        assert!(!reveals_credentials("HTTP/1.1 400 Bad Request\r\n\r\n").await);
+        assert!(reveals_credentials("HTTP/1.1 200 OK\r\n\r\n").await);
     }
 }
