@@ -153,6 +153,17 @@ impl Node {
         .await
     }
 
+    /// Waits until the status of a node with plain HTTP has this text, or no longer has it.
+    async fn wait_for_warning(&self, text: &str, is_shown: bool) -> Result<()> {
+        let registry = Registry::new(&self.public, WITHIN);
+        wait::until(text, WITHIN, || async {
+            let response = registry.get("/api/v1/cluster").await.map_err(|error| error.to_string())?;
+            let status = response.text().await.map_err(|error| error.to_string())?;
+            if status.contains(text) == is_shown { Ok(()) } else { Err(status) }
+        })
+        .await
+    }
+
     async fn stop(mut self) -> Result<()> {
         let pid = self.child.id().and_then(|id| Pid::from_raw(id.cast_signed())).ok_or("the node has stopped")?;
         kill_process(pid, Signal::TERM)?;
@@ -408,5 +419,22 @@ async fn a_replaced_kubernetes_secret_renews_the_certificate() -> Result<()> {
     std::fs::rename(new, path.join("..data"))?;
     node.wait_for_subject("second").await?;
     assert!(!node.log()?.contains("cannot be used"), "an atomic replacement caused an error");
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_warns_while_the_peer_certificate_is_invalid() -> Result<()> {
+    if !have_programs("the_status_warns_while_the_peer_certificate_is_invalid") {
+        return Ok(());
+    }
+    let node = Node::start(tempfile::tempdir()?, "plain_http = true").await?;
+    let warning = "one refuses the new peer certificate";
+
+    let whole = std::fs::read(node.path("peer.pem"))?;
+    std::fs::write(node.path("peer.pem"), &whole[..whole.len() / 2])?;
+    node.wait_for_warning(warning, true).await?;
+
+    std::fs::write(node.path("peer.pem"), &whole)?;
+    node.wait_for_warning(warning, false).await?;
     node.stop().await
 }

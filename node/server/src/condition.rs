@@ -24,12 +24,13 @@ pub(crate) async fn keep_updated(
     url: &str,
     stop: &CancellationToken,
 ) {
+    registry.reports.watch_certificates(recorder::refused_certificates);
+
     let updates = async {
         let mut ticks = interval(UPDATE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let ready = registry.pull_readiness().is_ok_and(|readiness| readiness.is_ready());
-            registry.reports.set_refused_certificates(recorder::refused_certificates());
             consensus.set_condition(condition(registry, blobs, ready, url));
             consensus.set_short_of_space(!consensus.is_stalled() && blobs.endangers_metadata());
         }

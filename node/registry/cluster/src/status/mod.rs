@@ -66,7 +66,7 @@ pub use safeguards::forbidden_prefixes;
 use secret_ends::SecretEndWatch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use summary::{ClusterSummary, health_of, issue, lag_report, links, node_report, region_links};
 use tokio::time::{MissedTickBehavior, interval};
@@ -96,7 +96,7 @@ pub struct StatusReports {
     audit: Arc<AuditTrail>,
     probes: Vec<FailureProbe>,
     own_faults: Mutex<OwnFaults>,
-    refused_certificates: Mutex<Option<String>>,
+    refused_certificates: OnceLock<fn() -> Option<String>>,
     workers: WorkerSet,
     secret_ends: SecretEndWatch,
     /// The latest report about losses, shared by concurrent requests.
@@ -154,7 +154,7 @@ impl StatusReports {
             audit,
             probes,
             own_faults: Mutex::default(),
-            refused_certificates: Mutex::default(),
+            refused_certificates: OnceLock::new(),
             workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),
             losses: CachedResult::default(),
@@ -238,15 +238,16 @@ impl StatusReports {
         let workers = workers.map(|(name, reason)| format!("{name}: {reason}")).reduce(|all, next| all + "; " + &next);
         let failures = [(AUDIT_FAILING, self.audit.failure()), (COPIES_MISSING, missing), (WORKER_FAILING, workers)]
             .into_iter()
-            .chain([(CERTIFICATE_REFUSED, self.refused_certificates.lock().clone())])
+            .chain([(CERTIFICATE_REFUSED, self.refused_certificates.get().and_then(|describe| describe()))])
             .chain(faults.into_iter().map(|(name, reason)| (name, Some(reason))))
             .chain(self.probes.iter().map(|probe| (probe.name, (probe.failure)())));
         failures.filter_map(|(name, reason)| Some((name.to_owned(), reason?))).collect()
     }
 
-    /// Sets the changed certificates that this node does not use, with the reasons.
-    pub fn set_refused_certificates(&self, description: Option<String>) {
-        *self.refused_certificates.lock() = description;
+    /// Sets the function that describes the changed certificates that this node does not use. The servers know them,
+    /// and they are built on top of the registry.
+    pub fn watch_certificates(&self, describe_refused: fn() -> Option<String>) {
+        self.refused_certificates.get_or_init(|| describe_refused);
     }
 
     /// Measures the load immediately and then at each interval, until the node stops. A ping returns the last
