@@ -12,7 +12,7 @@ const SERVES: &str = "eventually push team/app:next; pull team/app:v1";
 
 #[tokio::test]
 async fn the_checklist_works_with_a_companys_certificate() -> Result<()> {
-    let options = "--tls-cert /etc/portolan/registry.pem --tls-key /etc/portolan/registry.key";
+    let options = "--auth enforce --tls-cert /etc/portolan/registry.pem --tls-key /etc/portolan/registry.key";
     follow_checklist(Certificates::Company, options).await
 }
 
@@ -26,8 +26,8 @@ async fn the_checklist_works_with_an_intermediate_ca() -> Result<()> {
     follow_checklist(Certificates::Intermediate, "--https --https-names registry.example.org").await
 }
 
-/// `https` has the options with which the restored node serves clients.
-async fn follow_checklist(certificates: Certificates, https: &str) -> Result<()> {
+/// The restored node serves clients with `options`. It has to stay closed also if they lack `--auth enforce`.
+async fn follow_checklist(certificates: Certificates, options: &str) -> Result<()> {
     let Some(production) = Production::start_or_skip(certificates).await? else { return Ok(()) };
     for node in &production.nodes {
         assert_eq!(node.run("grep ERROR /var/log/portolan.log || true").await?, "", "a correct join logs no error");
@@ -45,7 +45,7 @@ async fn follow_checklist(certificates: Certificates, https: &str) -> Result<()>
     production.lose(&[EU, US, AP, SECOND_EU]).await?;
 
     let restore = example("docs/backup.md", "sh", "portolan restore")?;
-    let restore = format!("{} --public 0.0.0.0:5000 {https} 2>&1", restore.trim_end());
+    let restore = format!("{} --public 0.0.0.0:5000 {options} 2>&1", restore.trim_end());
     let output = production.nodes[EU].run(&format!("{restore}; systemctl start portolan")).await?;
     assert_eq!(output.contains("has a new CA"), certificates != Certificates::Company, "{output}");
     assert!(output.contains("each client needs a role"), "{output}");
