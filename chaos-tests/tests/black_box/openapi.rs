@@ -27,7 +27,7 @@ unexpected-methods = ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"]
 expected-statuses = ["2xx", "3xx", "401", "403", "404", "409", "412", "429", "5xx"]
 # A schema cannot say that a text is a key or a cursor, or that one value has to fit another.
 [[operations]]
-include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers|sites|stats|trust/import)"
+include-path-regex = "^/api/v1/(gates|promote|quarantine|scan|signers|sites|stats)"
 checks.positive_data_acceptance.expected-statuses = ["2xx", "3xx", "400", "401", "403", "404", "409", "412", "429", "5xx"]
 "#;
 const CLUSTER: &str = "/api/v1/cluster";

@@ -9,6 +9,8 @@ use serde_json::{Map, Value, json};
 
 /// A text without the characters that [`crate::endpoint::typed_text`] refuses.
 const ONE_LINE: &str = r"^[^\u0000-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]*$";
+/// The same for [`FILE_FIELDS`], which may have tabs and line breaks.
+const LINES: &str = r"^[^\u0000-\u0008\u000b\u000c\u000e-\u001f\u007f-\u009f\u2028-\u202e\u2066-\u2069]*$";
 
 /// The schemas of the endpoints so far.
 pub(super) struct ApiSchemas {
@@ -42,7 +44,7 @@ impl ApiSchemas {
             schema.remove("additionalProperties");
             schema.remove("example");
         }
-        self.bodies.values_mut().for_each(restrict_texts);
+        self.bodies.values_mut().for_each(|body| restrict_texts(body, ONE_LINE));
         schemas.extend(self.bodies);
         schemas.values_mut().filter_map(|schema| <&mut Schema>::try_from(schema).ok()).for_each(simplify);
         schemas.extend([("Errors".to_owned(), errors()), ("Description".to_owned(), openapi())]);
@@ -51,19 +53,19 @@ impl ApiSchemas {
 }
 
 /// Adds the rule for all texts in a request to those that have no stricter one.
-fn restrict_texts(schema: &mut Value) {
+fn restrict_texts(schema: &mut Value, pattern: &str) {
     let is_text = schema["type"] == "string" || schema["type"][0] == "string";
     if is_text && ["pattern", "enum", "const", "format"].iter().all(|keyword| schema[keyword].is_null()) {
-        schema["pattern"] = ONE_LINE.into();
+        schema["pattern"] = pattern.into();
     }
     for (name, field) in schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten() {
-        if !FILE_FIELDS.contains(&name.as_str()) {
-            restrict_texts(field);
-        }
+        restrict_texts(field, if FILE_FIELDS.contains(&name.as_str()) { LINES } else { ONE_LINE });
     }
-    schema.get_mut("items").into_iter().for_each(restrict_texts);
+
+    let restrict = |part: &mut Value| restrict_texts(part, pattern);
+    schema.get_mut("items").into_iter().for_each(restrict);
     for keyword in ["anyOf", "oneOf"] {
-        schema.get_mut(keyword).and_then(Value::as_array_mut).into_iter().flatten().for_each(restrict_texts);
+        schema.get_mut(keyword).and_then(Value::as_array_mut).into_iter().flatten().for_each(restrict);
     }
 }
 
