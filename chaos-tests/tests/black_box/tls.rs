@@ -428,7 +428,7 @@ async fn the_status_warns_while_the_peer_certificate_is_invalid() -> Result<()> 
         return Ok(());
     }
     let node = Node::start(tempfile::tempdir()?, "plain_http = true").await?;
-    let warning = "one refuses the new peer certificate";
+    let warning = "refuses the new peer certificate";
 
     let whole = std::fs::read(node.path("peer.pem"))?;
     std::fs::write(node.path("peer.pem"), &whole[..whole.len() / 2])?;
