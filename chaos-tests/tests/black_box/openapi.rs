@@ -66,7 +66,7 @@ const TOKEN: &str = "/api/v1/tokens/{id}";
 const CHANGEABLE: [&str; 7] = [REPOS, BANDWIDTH, LEADER, UPGRADE, "/api/v1/voters", TOKENS, TOKEN];
 const REMOVE: &str = "/api/v1/nodes/{name}/remove";
 /// Paths that only support POST.
-const ACTIONS: [&str; 9] = [
+const ACTIONS: [&str; 10] = [
     "/api/v1/nodes/{name}/drain",
     "/api/v1/nodes/{name}/undrain",
     REMOVE,
@@ -74,6 +74,7 @@ const ACTIONS: [&str; 9] = [
     "/api/v1/nodes/{name}/demote",
     "/api/v1/nodes/{name}/reset-vote",
     "/api/v1/trust/rotate",
+    "/api/v1/trust/import",
     "/api/v1/trust/adopt",
     "/api/v1/trust/cancel",
 ];
