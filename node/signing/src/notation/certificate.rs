@@ -1,5 +1,6 @@
 //! The fields of a certificate that count for Notation, and the chains to trusted ones.
 
+use super::requirements::{forbidden_purpose, unsupported_extension, violation};
 use super::subject::SubjectName;
 use crate::error::SignatureError;
 use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
@@ -39,6 +40,14 @@ pub(crate) struct SigningCertificate {
     pub(super) valid: ValidPeriod,
     pub(super) role: CertificateRole,
     pub(super) is_self_issued: bool,
+    /// Why Notation refuses each signature with this certificate in its chain.
+    pub(super) violation: Option<String>,
+    pub(super) unsupported_extension: Option<String>,
+    /// Its subject and its issuer, in DER.
+    name: Vec<u8>,
+    issuer: Vec<u8>,
+    /// Number of CAs that may follow this one.
+    path_length: Option<u32>,
     kind: CertifiedKey,
     key: Vec<u8>,
 }
@@ -53,7 +62,7 @@ impl SigningCertificate {
         let signs = parsed.key_usage().ok()?.is_some_and(|usage| usage.value.digital_signature());
         let role = match parsed.extended_key_usage().ok()?.map(|usage| usage.value) {
             _ if parsed.is_ca() => CertificateRole::Authority,
-            Some(usage) if usage.time_stamping => CertificateRole::SignsTime,
+            Some(usage) if usage.time_stamping && forbidden_purpose(usage).is_none() => CertificateRole::SignsTime,
             usage if signs && usage.is_none_or(|usage| usage.code_signing) => CertificateRole::SignsCode,
             _ => CertificateRole::Other,
         };
@@ -70,9 +79,19 @@ impl SigningCertificate {
             valid: from_ms..=until_ms,
             role,
             is_self_issued: parsed.subject().as_raw() == parsed.issuer().as_raw(),
+            violation: violation(&parsed),
+            unsupported_extension: unsupported_extension(&parsed),
+            name: parsed.subject().as_raw().to_vec(),
+            issuer: parsed.issuer().as_raw().to_vec(),
+            path_length: parsed.basic_constraints().ok()?.and_then(|constraints| constraints.value.path_len_constraint),
             kind,
             key: parsed.public_key().subject_public_key.data.to_vec(),
         })
+    }
+
+    /// Whether it names the other certificate as its issuer.
+    pub(super) fn follows(&self, other: &Self) -> bool {
+        self.issuer == other.name
     }
 
     pub(crate) const fn is_rsa(&self) -> bool {
@@ -108,12 +127,18 @@ impl SigningCertificate {
         trusted: &[Self],
         usage: &'static [u8],
     ) -> Result<Vec<ValidPeriod>, &'static str> {
-        let (mut periods, mut reason) = (Vec::new(), "its CA is another one, or an intermediate CA is missing");
+        let mut periods = Vec::new();
+        let mut reason = "its CA is another one, or an intermediate CA is missing";
         for anchor in trusted {
             if anchor.der == self.der {
                 periods.push(self.valid.clone());
             } else if anchor.role == CertificateRole::Authority {
                 match self.period_below(anchor, others, usage) {
+                    // A signature can carry another certificate for the trusted CA, so its checks do not cover this one.
+                    Ok(_) if usage == CODE_SIGNING && anchor.violation.is_some() => {
+                        reason =
+                            "the trusted CA needs keyCertSign, critical keyUsage and basicConstraints, and no SHA-1";
+                    }
                     Ok(period) => periods.push(period),
                     Err(error) => reason = chain_defect(&error).unwrap_or(reason),
                 }
@@ -127,10 +152,15 @@ impl SigningCertificate {
         let between: Vec<_> = others.iter().map(|other| other.der.clone()).collect();
         // The library needs a time. If the chain is ever valid, then when its last certificate begins.
         let at_ms = others.iter().map(|one| *one.valid.start()).fold(*self.valid.start(), u64::max);
-        let (time, usage) =
-            (UnixTime::since_unix_epoch(Duration::from_millis(at_ms)), KeyUsage::required_if_present(usage));
-        let (own, anchors) = (EndEntityCert::try_from(&self.der)?, [anchor_from_trusted_cert(&anchor.der)?]);
+        let time = UnixTime::since_unix_epoch(Duration::from_millis(at_ms));
+        let usage = KeyUsage::required_if_present(usage);
+        let own = EndEntityCert::try_from(&self.der)?;
+        let anchors = [anchor_from_trusted_cert(&anchor.der)?];
         let path = own.verify_for_usage(ALL_VERIFICATION_ALGS, &anchors, &between, time, usage, None, None)?;
+        // The library ignores the constraints of a trusted certificate.
+        if anchor.path_length.is_some_and(|limit| path.intermediate_certificates().count() > limit as usize) {
+            return Err(webpki::Error::PathLenConstraintViolated);
+        }
         let is_used = |other: &&Self| path.intermediate_certificates().any(|used| *used.der() == *other.der);
         let periods = others.into_iter().filter(is_used).chain([anchor]).map(|one| &one.valid);
         Ok(periods.fold(self.valid.clone(), |one, other| *one.start().max(other.start())..=*one.end().min(other.end())))
@@ -147,6 +177,7 @@ const fn chain_defect(error: &webpki::Error) -> Option<&'static str> {
         }
         Error::PathLenConstraintViolated => "it is longer than a CA permits",
         Error::CertExpired { .. } => "its certificates are never valid at the same time",
+        Error::RequiredEkuNotFoundContext(_) => "the extension extendedKeyUsage of a CA lacks codeSigning",
         _ => "a CA may not issue it, or a critical extension is unknown",
     })
 }

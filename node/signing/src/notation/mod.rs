@@ -6,6 +6,7 @@
 
 mod certificate;
 mod envelope;
+mod requirements;
 mod signature;
 mod subject;
 mod timestamp;

@@ -14,6 +14,7 @@ const SCHEME: &str = "io.cncf.notary.signingScheme";
 const EXPIRY: &str = "io.cncf.notary.expiry";
 const AUTHENTIC_TIME: &str = "io.cncf.notary.authenticSigningTime";
 const PLUGIN: &str = "io.cncf.notary.verificationPlugin";
+const INVALID_TIMESTAMP: &str = "its timestamp is invalid, or uses SHA-1, P-521, or ECDSA with SHA-512";
 const AWS_PLUGIN: &str = "com.amazonaws.signer.notation.plugin";
 const AWS_PROFILE: &str = "com.amazonaws.signer.signingProfileVersion";
 const AWS_HEADERS: [&str; 5] = [
@@ -76,6 +77,27 @@ impl NotationSignature {
         let expiry_ms = envelope.headers.contains_key(EXPIRY).then(|| time(&envelope, EXPIRY)).transpose()?;
         Ok(Self { certificate, issuers: chain.collect::<Result<_, _>>()?, expiry_ms, scheme })
     }
+
+    pub(super) fn chain(&self) -> impl Iterator<Item = &SigningCertificate> {
+        [&self.certificate].into_iter().chain(&self.issuers)
+    }
+
+    /// Checks what Notation demands of each chain, whoever trusts it.
+    pub(super) fn check_chain(&self) -> Result<(), SignatureError> {
+        for (position, own) in self.chain().enumerate() {
+            let is_in_order = self.issuers.get(position).map_or(own.is_self_issued, |issuer| own.follows(issuer));
+            let problem = match &own.violation {
+                Some(violation) => violation,
+                None if is_in_order => continue,
+                None => "is not followed by its issuer; a signature needs the whole chain, ending with its root",
+            };
+            return Err(SignatureError::invalid(format_args!(
+                "the certificate \"{:.80}\" {problem}",
+                own.subject.to_string()
+            )));
+        }
+        Ok(())
+    }
 }
 
 fn check_key(envelope: &NotationEnvelope, certificate: &SigningCertificate) -> Result<(), SignatureError> {
@@ -94,8 +116,7 @@ fn scheme(envelope: &NotationEnvelope) -> Result<NotationScheme, SignatureError>
     match text(envelope, SCHEME)? {
         "notary.x509" => {
             let token = envelope.timestamp.as_ref().ok_or("the signature has no timestamp");
-            let time =
-                token.and_then(|token| SignedTime::read(token, &envelope.signature).ok_or("its timestamp is invalid"));
+            let time = token.and_then(|token| SignedTime::read(token, &envelope.signature).ok_or(INVALID_TIMESTAMP));
             Ok(NotationScheme::X509(time.map(Box::new)))
         }
         "notary.x509.signingAuthority" if envelope.headers.get(PLUGIN).is_some_and(|name| name != AWS_PLUGIN) => {

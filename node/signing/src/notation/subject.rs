@@ -61,6 +61,11 @@ impl SubjectName {
         }
     }
 
+    pub(super) fn repeated_attribute(&self) -> Option<&'static str> {
+        let is_repeated = |kind: &&str| self.0.iter().filter(|(own, _)| own == kind).count() > 1;
+        ATTRIBUTES.into_iter().map(|(kind, _)| kind).find(is_repeated)
+    }
+
     /// Whether it has each attribute of the other name.
     pub(super) fn includes(&self, wanted: &Self) -> bool {
         wanted.0.iter().all(|attribute| self.0.contains(attribute))

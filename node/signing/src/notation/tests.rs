@@ -7,7 +7,9 @@ use crate::SignerError;
 use portolan_oci::Digest;
 use portolan_signing_fixtures::notation::{ALGORITHMS, ENVELOPES, NotationClaims, NotationKey, SUBJECT};
 use portolan_units::time::{DAY_MS, now_ms, rfc3339};
-use rcgen::ExtendedKeyUsagePurpose;
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose,
+};
 use serde_json::json;
 
 const PROFILE: &str = "arn:aws:signer:eu-west-1:123456789012:/signing-profiles/Release";
@@ -89,6 +91,46 @@ fn a_signature_needs_the_image_the_chain_the_usage_the_subject_and_known_headers
     );
     let alone = new("alone").self_signed();
     check(&trusting(&alone, ""), &new("release").below(&alone).claims(&image()), now_ms(), "no valid chain");
+}
+
+#[test]
+fn a_chain_that_the_specification_forbids_is_refused_with_its_reason() {
+    /// The position in the chain from the root, its defect, and a part of the error.
+    type Case = (usize, fn(&mut CertificateParams), &'static str);
+    fn uncritical_usage(own: &mut CertificateParams) {
+        own.key_usages.clear();
+        own.custom_extensions.push(CustomExtension::from_oid_content(&[2, 5, 29, 15], vec![3, 2, 7, 0x80]));
+    }
+    fn critical_policy(own: &mut CertificateParams) {
+        let any_policy = vec![0x30, 8, 0x30, 6, 6, 4, 0x55, 0x1d, 0x20, 0];
+        own.custom_extensions.push(CustomExtension::from_oid_content(&[2, 5, 29, 32], any_policy));
+        own.custom_extensions[0].set_criticality(true);
+    }
+
+    let cases: [Case; 13] = [
+        (2, |own| own.extended_key_usages.clear(), VERIFIED),
+        (2, |own| own.key_usages.push(KeyUsagePurpose::KeyEncipherment), "keyEncipherment"),
+        (2, |own| own.key_usages.push(KeyUsagePurpose::KeyAgreement), "keyAgreement"),
+        (2, |own| own.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth), "serverAuth"),
+        (2, |own| own.extended_key_usages.push(ExtendedKeyUsagePurpose::Any), "anyExtendedKeyUsage"),
+        (2, |own| own.extended_key_usages.push(ExtendedKeyUsagePurpose::TimeStamping), "timeStamping"),
+        (2, uncritical_usage, "critical extension keyUsage"),
+        (2, |own| own.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 10]), "Other"), "more than one O"),
+        (2, critical_policy, "certificatePolicies"),
+        (1, |own| own.key_usages = vec![KeyUsagePurpose::CrlSign], "keyCertSign"),
+        (1, |own| own.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth), "extendedKeyUsage of a CA"),
+        (0, |own| own.key_usages.clear(), "keyCertSign"),
+        (0, |own| own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), "longer than a CA permits"),
+    ];
+    for (position, defect, expected) in cases {
+        let mut chain =
+            [NotationKey::authority("root"), NotationKey::authority("issuer"), NotationKey::new("wiki", "ES256")];
+        defect(&mut chain[position].params);
+        let [root, issuer, key] = chain;
+        let root = root.self_signed();
+        let key = key.below(&issuer.below(&root));
+        check(&trusting(&root, SUBJECT), &key.claims(&image()), now_ms(), expected);
+    }
 }
 
 #[test]

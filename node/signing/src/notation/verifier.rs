@@ -29,8 +29,16 @@ impl NotationVerifier {
     /// Returns the subject, or the profile of AWS Signer.
     pub(crate) fn verify(&self, signature: &NotationSignature, now_ms: u64) -> Result<String, SignatureError> {
         let periods = signature.certificate.trusted_periods(&signature.issuers, &self.trusted, CODE_SIGNING);
-        let periods = periods
-            .map_err(|reason| SignatureError::Untrusted { subject: quoted(&signature.certificate.subject), reason })?;
+        let periods = periods.map_err(|reason| {
+            let mut certified = signature.chain().filter(|one| !one.is_self_issued);
+            match certified.find_map(|one| one.unsupported_extension.as_ref()) {
+                Some(name) => SignatureError::invalid(format_args!(
+                    "the critical extension {name} of a certificate is unsupported"
+                )),
+                None => SignatureError::Untrusted { subject: quoted(&signature.certificate.subject), reason },
+            }
+        })?;
+        signature.check_chain()?;
         let identity = self.identity(signature)?;
         if let Some(expiry_ms) = signature.expiry_ms.filter(|expiry_ms| *expiry_ms <= now_ms) {
             return Err(SignatureError::invalid(format_args!(
@@ -43,13 +51,22 @@ impl NotationVerifier {
 
     /// The next time at which the verdict may differ.
     pub(crate) fn next_change_ms(&self, signature: &NotationSignature, now_ms: u64) -> Option<u64> {
-        let certificates = [&signature.certificate].into_iter().chain(&signature.issuers).chain(&self.trusted);
+        let certificates = signature.chain().chain(&self.trusted);
         let limits = certificates.flat_map(|one| [*one.valid.start(), one.valid.end().saturating_add(1)]);
         limits.chain(signature.expiry_ms).filter(|at_ms| *at_ms > now_ms).min()
     }
 
     fn identity(&self, signature: &NotationSignature) -> Result<String, SignatureError> {
         let subject = &signature.certificate.subject;
+        // A CA may check only one of two values, so Notation compares no such subject.
+        if let Some(kind) = subject.repeated_attribute()
+            && !self.subjects.is_empty()
+            && !self.subjects.contains(&SubjectName::default())
+        {
+            return Err(SignatureError::invalid(format_args!(
+                "the subject of the certificate has more than one {kind}"
+            )));
+        }
         let (identity, is_trusted) = match (&signature.scheme, self.aws_profiles.is_empty()) {
             // Only a signer without a CA has no subjects.
             (NotationScheme::X509(_), true) => (
