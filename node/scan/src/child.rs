@@ -37,8 +37,16 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// Returns the standard output of a command that works in `folder`.
-pub(crate) async fn run(mut command: Command, folder: &Path, limits: JobLimits) -> Result<Vec<u8>, TrivyError> {
+/// What a successful run has printed.
+#[derive(Debug)]
+pub struct TrivyOutput {
+    pub json: Vec<u8>,
+    /// The beginning of its standard error.
+    pub log: String,
+}
+
+/// Returns the output of a command that works in `folder`.
+pub(crate) async fn run(mut command: Command, folder: &Path, limits: JobLimits) -> Result<TrivyOutput, TrivyError> {
     let failed = TrivyError::io("run Trivy");
     command.current_dir(folder).process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(failed)?;
@@ -54,9 +62,13 @@ pub(crate) async fn run(mut command: Command, folder: &Path, limits: JobLimits) 
         if output.len() as u64 > OUTPUT_BYTES { Err(too_large) } else { Ok(output) }
     };
     let finish = async {
-        let (output, line) = tokio::try_join!(output, async { error_line(stderr).await.map_err(failed) })?;
+        let (json, log) = tokio::try_join!(output, async { read_log(stderr).await.map_err(failed) })?;
         let status = child.wait().await.map_err(failed)?;
-        if status.success() { Ok(output) } else { Err(TrivyError::Failed { status, line }) }
+        if status.success() {
+            Ok(TrivyOutput { json, log })
+        } else {
+            Err(TrivyError::Failed { status, line: error_line(&log) })
+        }
     };
     tokio::select! {
         result = finish => result,
@@ -65,18 +77,21 @@ pub(crate) async fn run(mut command: Command, folder: &Path, limits: JobLimits) 
     }
 }
 
-/// Returns the line that explains a failure: the first one of a crash, else the last one.
-async fn error_line(mut stderr: impl AsyncRead + Unpin) -> io::Result<String> {
+async fn read_log(mut stderr: impl AsyncRead + Unpin) -> io::Result<String> {
     let mut bytes = Vec::new();
     (&mut stderr).take(ERROR_BYTES).read_to_end(&mut bytes).await?;
     tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await?;
-    let text = String::from_utf8_lossy(&bytes);
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns the line that explains a failure: the first one of a crash, else the last one.
+fn error_line(text: &str) -> String {
     let crash = text.lines().find(|line| line.starts_with("fatal error: ") || line.starts_with("panic: "));
     let line = crash.or_else(|| text.lines().rfind(|line| !line.trim().is_empty())).unwrap_or("no message");
     // Time and level come first, and the cause comes last.
     let line = line.rsplit('\t').next().unwrap_or_default();
     let start = (line.len().saturating_sub(ERROR_LINE_BYTES)..).find(|start| line.is_char_boundary(*start));
-    Ok(plain(line[start.unwrap_or(0)..].trim(), ERROR_LINE_BYTES))
+    plain(line[start.unwrap_or(0)..].trim(), ERROR_LINE_BYTES)
 }
 
 /// Returns when a limit is exceeded.

@@ -1,9 +1,9 @@
 //! The folder of one scan, and the two steps of Trivy in it.
 
-use crate::child::{self, JobLimits};
+use crate::child::{self, JobLimits, TrivyOutput};
 use crate::database::DatabaseKind;
 use crate::error::TrivyError;
-use crate::output::MatchOutput;
+use crate::output::{MatchOutput, names_a_system};
 use crate::sandbox::SANDBOX_COMMAND;
 use std::path::{Path, PathBuf};
 use tokio::fs;
@@ -11,13 +11,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
 /// Trivy opens no socket with these, and writes nothing outside its working folder.
-const OFFLINE: &str = "--quiet --offline-scan --skip-db-update --skip-java-db-update --skip-vex-repo-update \
+const OFFLINE: &str = "--offline-scan --skip-db-update --skip-java-db-update --skip-vex-repo-update \
                        --skip-version-check --disable-telemetry";
 const IN_MEMORY: &str = "--cache-dir cache --cache-backend memory";
 const ON_DISK: &str = "--cache-dir cache --cache-backend fs";
 /// The same cache, but with the Java database.
 const WITH_JAVA: &str = "--cache-dir java --cache-backend fs";
 const FINDINGS: &str = "--format json --scanners vuln --list-all-pkgs=false";
+/// Trivy ignores the release file of a system that it does not know, but its reader for Debian accepts any text. This
+/// finds such a file without a second parser of layers outside the sandbox.
+const ANY_SYSTEM: &str = "--pkg-types os --file-patterns debian:^(etc|usr/lib)/os-release$";
 /// Makes Trivy open its database, and search it.
 const PROBE: &str = r#"{"bomFormat": "CycloneDX", "specVersion": "1.5", "components": [
     {"type": "library", "bom-ref": "probe", "name": "lodash", "version": "1.0.0", "purl": "pkg:npm/lodash@1.0.0"}]}"#;
@@ -96,6 +99,8 @@ pub struct ListedPackages {
     /// In CycloneDX.
     pub sbom: Vec<u8>,
     pub has_java: bool,
+    /// Whether the image has a release file, although Trivy has recognized no operating system.
+    pub has_unknown_system: bool,
 }
 
 /// The program, and the limits of its runs.
@@ -123,13 +128,16 @@ impl Trivy {
         // skips the layers before it.
         let has_java = folder.has_java_database && matches!(listed, Err(TrivyError::JavaDatabase));
         let sbom = if has_java { self.list(folder, WITH_JAVA).await } else { listed }?;
-        Ok(ListedPackages { sbom, has_java })
+
+        let has_unknown_system =
+            !names_a_system(&sbom) && names_a_system(&self.list(folder, &format!("{IN_MEMORY} {ANY_SYSTEM}")).await?);
+        Ok(ListedPackages { sbom, has_java, has_unknown_system })
     }
 
     async fn list(&self, folder: &JobFolder, options: &str) -> Result<Vec<u8>, TrivyError> {
         let limit = self.limits.image_bytes;
-        let step = format!("image --input image --format cyclonedx --parallel 1 {options}");
-        self.run(folder, &step).await.map_err(|error| match error {
+        let step = format!("image --input image --format cyclonedx --quiet --parallel 1 {options}");
+        self.run(folder, &step).await.map(|output| output.json).map_err(|error| match error {
             TrivyError::Failed { line, .. } if line.contains("'--skip-java-db-update'") => TrivyError::JavaDatabase,
             TrivyError::Failed { line, .. } if line.contains("exceeds maximum allowed size") => {
                 TrivyError::TooLarge { what: "the size of the layers (scan.image_bytes)", limit }
@@ -142,7 +150,7 @@ impl Trivy {
     ///
     /// # Errors
     /// Any but `Database` and `Output`.
-    pub async fn matches(&self, folder: &JobFolder) -> Result<Vec<u8>, TrivyError> {
+    pub async fn matches(&self, folder: &JobFolder) -> Result<TrivyOutput, TrivyError> {
         self.run(folder, &format!("sbom sbom.json {FINDINGS} {IN_MEMORY}")).await
     }
 
@@ -150,7 +158,7 @@ impl Trivy {
     ///
     /// # Errors
     /// Any but `Database` and `Output`.
-    pub async fn matches_cache(&self, folder: &JobFolder) -> Result<Vec<u8>, TrivyError> {
+    pub async fn matches_cache(&self, folder: &JobFolder) -> Result<TrivyOutput, TrivyError> {
         match self.run(folder, &format!("image --input image {FINDINGS} {ON_DISK}")).await {
             Err(TrivyError::Failed { line, .. }) if line.contains("image/blobs/") => Err(TrivyError::NeedsLayers),
             result => result,
@@ -163,10 +171,10 @@ impl Trivy {
     /// Any but `Database`.
     pub async fn probe(&self, folder: &JobFolder) -> Result<(), TrivyError> {
         folder.write("probe.json", PROBE.as_bytes()).await?;
-        MatchOutput::parse(&self.run(folder, &format!("sbom probe.json {FINDINGS} {IN_MEMORY}")).await?).map(drop)
+        MatchOutput::parse(&self.run(folder, &format!("sbom probe.json {FINDINGS} {IN_MEMORY}")).await?.json).map(drop)
     }
 
-    async fn run(&self, folder: &JobFolder, step: &str) -> Result<Vec<u8>, TrivyError> {
+    async fn run(&self, folder: &JobFolder, step: &str) -> Result<TrivyOutput, TrivyError> {
         // This path stays valid after a package has replaced the program.
         let mut command = Command::new("/proc/self/exe");
         command.args([SANDBOX_COMMAND, "--parent", &std::process::id().to_string()]);

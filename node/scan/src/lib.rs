@@ -24,7 +24,7 @@ mod rows;
 mod sandbox;
 mod sources;
 
-pub use child::{JobLimits, free_bytes};
+pub use child::{JobLimits, TrivyOutput, free_bytes};
 pub use database::{DatabaseKind, database_date, database_sources, unpack_database};
 pub use error::TrivyError;
 pub use job::{JobFolder, ListedPackages, Trivy};

@@ -35,6 +35,8 @@ pub struct MatchOutput {
     system: Option<TrivySystem>,
     /// The number of findings in the packages of the operating system, if Trivy has matched these.
     system_findings: Option<usize>,
+    /// The release whose advisories Trivy has searched, if its log names one.
+    searched_release: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -177,20 +179,45 @@ impl MatchOutput {
         Ok(Self { findings: RowText::of_lines(&lines), system, system_findings, ..output })
     }
 
+    /// Adds what only the log says. Trivy may search another release than the one that it reports, such as the
+    /// `latest-stable` in the address of Alpine's packages.
+    #[must_use]
+    pub fn with_log(self, log: &str) -> Self {
+        let line =
+            log.lines().find(|line| line.contains("] Detecting") && line.contains("os_version=")).unwrap_or_default();
+        let field =
+            |name: &str| line.split_once(&format!("{name}=\""))?.1.split('"').next().filter(|text| !text.is_empty());
+        let release = field("repository").or_else(|| field("os_version"));
+        Self { searched_release: release.map(|text| text.trim_end_matches("-ESM").to_owned()), ..self }
+    }
+
     /// Returns the operating system, if the lack of findings in its packages means nothing.
     #[must_use]
     pub fn unchecked(&self, sources: &AdvisorySources, has_os_packages: bool) -> Option<UncheckedSystem> {
         let TrivySystem { family, name, has_ended } = self.system.as_ref()?;
+        let other_release = self.searched_release.as_ref().filter(|searched| !name.starts_with(*searched));
+        let lacks_source = sources.lack(family, self.searched_release.as_ref().unwrap_or(name));
         let cause = match self.system_findings {
             None => UncheckedCause::Unsupported,
             Some(0) if is_only_listed(family, name) => UncheckedCause::Unsupported,
             Some(0) if !has_os_packages => UncheckedCause::NoPackageList,
+            Some(0) if lacks_source && (other_release.is_some() || !has_ended) => UncheckedCause::NoAdvisories,
             _ if *has_ended => UncheckedCause::Ended,
-            Some(0) if sources.lack(family, name) => UncheckedCause::NoAdvisories,
             Some(_) => return None,
         };
-        Some(UncheckedSystem { family: plain(family, MAX_SYSTEM_BYTES), release: plain(name, MAX_SYSTEM_BYTES), cause })
+        let release = other_release.filter(|_| cause == UncheckedCause::NoAdvisories).unwrap_or(name);
+        Some(UncheckedSystem {
+            family: plain(family, MAX_SYSTEM_BYTES),
+            release: plain(release, MAX_SYSTEM_BYTES),
+            cause,
+        })
     }
+}
+
+/// Whether an SBOM of Trivy has a component for an operating system. Texts from the image have escaped quotation marks,
+/// so they cannot imitate it.
+pub(crate) fn names_a_system(sbom: &[u8]) -> bool {
+    memchr::memmem::find(sbom, br#""type": "operating-system""#).is_some()
 }
 
 /// Trivy documents these systems as "SBOM only", but reports an empty result for them.

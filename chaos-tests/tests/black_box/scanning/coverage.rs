@@ -169,6 +169,31 @@ async fn an_unchecked_system_is_clean_nowhere_and_needs_an_exception() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_system_about_which_the_output_of_trivy_is_silent_is_unchecked() -> Result<()> {
+    let Some(cluster) = start("a_system_about_which_the_output_of_trivy_is_silent_is_unchecked").await? else {
+        return Ok(());
+    };
+    run(&cluster, "gate set prod --deny-severity critical").await?;
+    let branch = ("etc/apk/repositories", "https://mirror.example.org/alpine/latest-stable/main\n");
+    let cases: [(&str, &[LayerFile], Option<&str>); 3] = [
+        (
+            "os:alpine",
+            &[("etc/alpine-release", "3.20.3\n"), branch, APK],
+            Some("no advisories for alpine latest-stable"),
+        ),
+        ("os:arch", &[("usr/lib/os-release", "NAME=\"Arch Linux\"\nID=arch\n")], Some("a system that Trivy knows")),
+        ("os:scratch", &[("app/os-release", "ID=arch\n")], None),
+    ];
+    for (image, files, reason) in cases {
+        push(&cluster, image, &image_of(files)?).await?;
+        let unchecked = report(&cluster, image).await?["platforms"][0]["unchecked"].take();
+        assert!(unchecked["reason"].to_string().contains(reason.unwrap_or("null")), "{image}: {unchecked}");
+        assert_eq!(run(&cluster, &format!("image promote {image} prod/{image}")).await.is_err(), reason.is_some());
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_id_of_a_vendor_counts_and_no_gate_blocks_other_artifacts() -> Result<()> {
     let Some(cluster) = start("the_id_of_a_vendor_counts_and_no_gate_blocks_other_artifacts").await? else {
         return Ok(());

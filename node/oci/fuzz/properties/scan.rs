@@ -15,7 +15,7 @@ pub(crate) fn check(input: &[u8]) {
         }
         Err(error) => check_message(&error.to_string()),
     }
-    match MatchOutput::parse(input) {
+    match MatchOutput::parse(input).map(|output| output.with_log(&String::from_utf8_lossy(input))) {
         Ok(output) => {
             check_row(&output.findings);
             if let Some(system) = output.unchecked(&AdvisorySources::default(), true) {

@@ -20,7 +20,9 @@ use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::tasks::outcome;
 use portolan_registry_content::admission::WriteOrigin;
 use portolan_registry_content::uploads::ChunkHeaders;
-use portolan_scan::{JobFolder, LAYER_CACHE_TYPE, ListedPackages, MatchOutput, PACKED_CACHE, SbomOutput, TrivyError};
+use portolan_scan::{
+    JobFolder, LAYER_CACHE_TYPE, ListedPackages, MatchOutput, PACKED_CACHE, SbomOutput, TrivyError, TrivyOutput,
+};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -30,6 +32,8 @@ use tokio::task::spawn_blocking;
 
 /// Number of earlier SBOMs that are removed from a repository with the next one.
 const REPLACED_SBOMS: usize = 8;
+/// The system of an image whose release file Trivy does not recognize.
+const UNKNOWN_SYSTEM: &str = "unknown";
 const CONFIG_BYTES: u64 = 1 << 20;
 /// Shortest time between two readings for a newer Java database. The first one follows immediately, because a new image
 /// often has archives that are newer than the database.
@@ -64,8 +68,9 @@ impl ScanJob<'_> {
         let (listed, is_upgraded) =
             (self.node.trivy.sbom(&folder, may_repeat_a_layer(&config)).await, self.is_upgraded);
         let ReadLayers { json, output, packages, cache, has_java } = finish("sbom", folder, move |folder| {
-            let ListedPackages { sbom, has_java } = listed?;
-            let output = SbomOutput::parse(&sbom)?;
+            let ListedPackages { sbom, has_java, has_unknown_system } = listed?;
+            let mut output = SbomOutput::parse(&sbom)?;
+            output.os = output.os.or_else(|| has_unknown_system.then(|| UNKNOWN_SYSTEM.to_owned()));
             let packages = output.packages.deflate("the compressed list of packages")?;
             let cache = if is_upgraded { folder.pack_cache()? } else { None };
             Ok(ReadLayers { json: sbom.into(), output, packages, cache, has_java })
@@ -129,7 +134,7 @@ impl ScanJob<'_> {
         let sources = &self.databases.main.sources;
         let has_os_packages = sbom.analysis.as_ref().is_none_or(|analysis| analysis.has_os_packages);
         let unchecked =
-            output.unchecked(sources, has_os_packages).or_else(|| other_kernel(sbom)).filter(|_| self.is_upgraded);
+            output.unchecked(sources, has_os_packages).or_else(|| unreported_system(sbom)).filter(|_| self.is_upgraded);
         let (image, titles, state) = (self.target.image, output.titles, &self.node.setup.state);
         let read = self.node.read(move |view, _| {
             let mut new = Vec::new();
@@ -167,7 +172,7 @@ impl ScanJob<'_> {
         }
         let folder = self.folder().await?;
         self.node.check_space(&self.node.jobs, sbom.size)?;
-        let json = if let Some((cache, _)) = cache {
+        let printed = if let Some((cache, _)) = cache {
             self.write_layout(&folder, repo, &[self.target.config]).await?;
             self.copy(&folder, PACKED_CACHE, (repo, &cache)).await?;
             folder.unpack_cache().await?;
@@ -176,7 +181,11 @@ impl ScanJob<'_> {
             self.copy(&folder, "sbom.json", (repo, &sbom.blob)).await?;
             self.node.trivy.matches(&folder).await
         };
-        finish("match", folder, move |_| deflated(MatchOutput::parse(&json?)?)).await
+        finish("match", folder, move |_| {
+            let TrivyOutput { json, log } = printed?;
+            deflated(MatchOutput::parse(&json)?.with_log(&log))
+        })
+        .await
     }
 
     async fn folder(&self) -> Result<JobFolder, TrivyError> {
@@ -241,9 +250,11 @@ impl ScanJob<'_> {
     }
 }
 
-/// Trivy knows only Linux, and says nothing about the system of an image for Windows.
-fn other_kernel(sbom: &SbomRow) -> Option<UncheckedSystem> {
-    let family = sbom.platform.as_ref()?.split('/').next().filter(|os| ["windows", "freebsd"].contains(os))?;
+/// Trivy says nothing about an image for Windows, or about a distribution that it does not know.
+fn unreported_system(sbom: &SbomRow) -> Option<UncheckedSystem> {
+    let kernel = sbom.platform.as_deref().and_then(|platform| platform.split('/').next());
+    let other_kernel = kernel.filter(|kernel| ["windows", "freebsd"].contains(kernel));
+    let family = other_kernel.or_else(|| (sbom.os.as_deref() == Some(UNKNOWN_SYSTEM)).then_some("none"))?;
     Some(UncheckedSystem { family: family.to_owned(), release: String::new(), cause: UncheckedCause::Unsupported })
 }
 
