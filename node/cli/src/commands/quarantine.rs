@@ -48,6 +48,12 @@ pub async fn run(args: &QuarantineArgs) -> Result<(), CommandError> {
     if !args.lift && report.data.images.is_empty() {
         eprintln!("warning: this quarantine covers no stored image; it applies once the digest is pushed or fetched");
     }
+    if !args.lift && report.data.covers_cache {
+        eprintln!(
+            "warning: machines that use the cache as a mirror fall back to the original registry, and still get this \
+             image, unless their files come from `portolan client-config --mirror … --no-fallback`"
+        );
+    }
     if report.data.unconfirmed.is_empty() { Ok(()) } else { Err(CommandError::NeedsAttention) }
 }
 

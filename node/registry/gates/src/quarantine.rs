@@ -11,7 +11,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::site::sites;
-use portolan_meta::upstream::{is_stored, upstream_of};
+use portolan_meta::upstream::{is_stored, upstream_of, upstreams};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName, manifest};
 use portolan_registry_base::error::{GateError, RegistryError};
@@ -130,12 +130,14 @@ impl Quarantines {
             commit(&self.state, change, edit).await?;
             unconfirmed = self.state.fence.wait_for_all().await?;
         }
-        let (state, quarantine) = (self.state.reader.local(), QuarantineReport::from(&row));
+        let state = self.state.reader.local();
+        let quarantine = QuarantineReport::from(&row);
+        let covers_cache = state.read(upstreams)?.iter().any(|one| !one.migrates && one.prefix.overlaps(&row.prefix));
         let read = move |view: &dyn View| Ok::<_, ViewError>((affected(view, &row)?, sites(view, &row.prefix)?.len()));
         let (mut images, sites) = self.state.long_reads.run(move || state.read(read)).await??;
         let truncated = images.len() > MAX_LISTED;
         images.truncate(MAX_LISTED);
-        Ok(QuarantineChange { quarantine, images, truncated, unconfirmed, sites })
+        Ok(QuarantineChange { quarantine, images, truncated, unconfirmed, sites, covers_cache })
     }
 }
 

@@ -441,6 +441,9 @@ pub struct QuarantineChange {
     /// Number of sites that follow this prefix. They take the change over at their next contact.
     #[serde(default)]
     pub sites: usize,
+    /// Whether it covers a cache. Clients that use that cache as a mirror may turn to the original registry.
+    #[serde(default)]
+    pub covers_cache: bool,
 }
 
 /// An image that a quarantine affects.

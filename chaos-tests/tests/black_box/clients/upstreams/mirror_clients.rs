@@ -62,3 +62,43 @@ async fn three_engines_pull_one_platform_of_an_index_under_its_original_name() -
     );
     cluster.kill_all().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_the_fallback_a_quarantine_stops_containerd_and_podman() -> Result<()> {
+    if !tool::root_or_skip("a quarantine in a mirror") {
+        return Ok(());
+    }
+    let Some((mut cluster, origin, proxy)) = with_upstream("", &["ctr", "podman"]).await? else { return Ok(()) };
+    let host = &origin.address;
+    run(&cluster, &format!("upstream set hub --url http://{} --mirror-of {host}", proxy.address)).await?;
+    let image = crate::clients::shared::busybox("amd64").await?;
+    for repo in ["good", "bad"] {
+        origin.client.push(repo, "v1", &image).await?;
+    }
+    cluster.registry(0).pull_and_compare("hub/bad", "v1", &image).await?;
+    let ordered =
+        cluster.portolan(0, &words("image quarantine hub/bad:v1 --prefix hub/bad --reason malware --yes")).await?;
+    assert_eq!(ordered["covers_cache"], true);
+
+    let containerd = start_containerd().await?;
+    let podman = portolan_test_kit::podman::Podman::new()?;
+    let folders = [containerd.home().path().join("hosts"), podman.home().path().join(".config/containers")];
+    for (option, repo, is_pulled) in
+        [(" --no-fallback", "bad", false), (" --no-fallback", "good", true), ("", "bad", true)]
+    {
+        for (tool, folder) in ["containerd", "podman"].iter().zip(&folders) {
+            let mirror = format!("--region ap-south --mirror {host}=hub{option}");
+            run(&cluster, &format!("client-config {tool} {mirror} --output {}", folder.display())).await?;
+        }
+        let fetch = format!("--address=socket content fetch --plain-http --hosts-dir=hosts {host}/{repo}:v1");
+        let by_containerd = containerd.home().run("ctr", &words(&fetch)).await.map(drop);
+        let by_podman = podman.command(&words(&format!("pull --tls-verify=false {host}/{repo}:v1"))).await.map(drop);
+        assert_eq!(
+            [by_containerd.is_ok(), by_podman.is_ok()],
+            [is_pulled; 2],
+            "{repo}{option}: {by_containerd:?} {by_podman:?}"
+        );
+    }
+    containerd.stop().await?;
+    cluster.kill_all().await
+}

@@ -14,12 +14,20 @@ pub(super) const MIRROR: &str = "capabilities = [\"pull\", \"resolve\"]\ndial_ti
 /// The files of containerd.
 pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
     let mut files = files(registry, "containerd", HOST);
-    // Without `server`, containerd turns to the other registry if no node answers.
+    // Without `server`, containerd turns to the other registry after all nodes have failed or refused a pull.
+    let last = registry.sources().last().filter(|_| !registry.falls_back);
+    let server = last.map(|address| last_resort(registry, address)).unwrap_or_default();
     for (host, _) in &registry.caches {
-        let text = format!("# Written by `portolan client-config`.\n{}", host_entries(registry, MIRROR));
+        let text = format!("# Written by `portolan client-config`.\n{server}{}", host_entries(registry, MIRROR));
         files.extend(folder_with(registry, &format!("containerd/certs.d/{host}"), text));
     }
     ToolConfig { note: NOTE, files }
+}
+
+/// The settings that put an address of the cluster in the place of the original registry.
+fn last_resort(registry: &ClientRegistry, address: &RegistryAddress) -> String {
+    let login = registry.login.as_ref().map(|login| format!("\n[header]\nAuthorization = \"{login}\"\n"));
+    format!("server = \"{}\"\n{MIRROR}{}{}", address.url(), ca_setting(registry, address), login.unwrap_or_default())
 }
 
 /// The files of a tool that reads `hosts.toml`. `settings` apply to each node.

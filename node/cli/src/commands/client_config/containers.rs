@@ -36,10 +36,19 @@ fn registries(registry: &ClientRegistry) -> String {
         let _ = write!(text, "\n[[registry.mirror]]\n{}", entry(mirror));
     }
     for (host, prefix) in &registry.caches {
-        let _ = write!(text, "\n[[registry]]\nlocation = \"{host}\"\n");
-        for source in registry.sources() {
+        let mut caches = registry.sources().iter().map(|source| {
             let host = format!("{}/{prefix}", source.host).trim_end_matches('/').to_owned();
-            let _ = write!(text, "\n[[registry.mirror]]\n{}", entry(&RegistryAddress { host, ..*source }));
+            entry(&RegistryAddress { host, ..*source })
+        });
+        // The tools try the location after all mirrors.
+        let location = if registry.falls_back {
+            format!("location = \"{host}\"\n")
+        } else {
+            format!("prefix = \"{host}\"\n{}", caches.next_back().unwrap_or_default())
+        };
+        let _ = write!(text, "\n[[registry]]\n{location}");
+        for cache in caches {
+            let _ = write!(text, "\n[[registry.mirror]]\n{cache}");
         }
     }
     text

@@ -113,8 +113,9 @@ fn daemon_set(registry: &ClientRegistry, machines: &RegionMachines<'_>, image: &
     let ca = |text| if registry.ca.is_some() { text } else { "" };
     let login = if registry.login.is_some() { LOGIN_VARIABLES } else { "" };
     let settings = format!("{}{login}", ca(CA_VARIABLE));
-    let caches: Vec<String> =
+    let mut caches: Vec<String> =
         registry.caches.iter().map(|(host, prefix)| format!("\n        - --mirror={host}={prefix}")).collect();
+    caches.extend((!registry.falls_back).then(|| "\n        - --no-fallback".to_owned()));
     let replacements = [
         ("<settings>", settings.as_str()),
         ("<caches>", &caches.concat()),

@@ -52,6 +52,8 @@ pub(super) struct ClientRegistry {
     pub(super) login: Option<String>,
     /// Other registries, each with the prefix that caches it.
     pub(super) caches: Vec<(String, String)>,
+    /// Whether a pull turns to such a registry if the cluster refuses it or does not answer.
+    pub(super) falls_back: bool,
 }
 
 impl ClientRegistry {

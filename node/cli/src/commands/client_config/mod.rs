@@ -38,6 +38,9 @@ pub async fn run(args: &ClientConfigArgs) -> Result<(), CommandError> {
     if args.tool == ContainerTool::Docker && !args.mirror.is_empty() {
         return Err(CommandError::Usage(UsageError::DockerMirror));
     }
+    if args.tool == ContainerTool::All && args.no_fallback {
+        eprintln!("warning: --no-fallback does not apply to docker, which still pulls from the original registry");
+    }
     let mut source = RegistrySource::new(args).await?;
     if args.system_trust && (source.ca.is_none() || args.tool == ContainerTool::Kubernetes) {
         return Err(CommandError::Usage(UsageError::SystemTrust));
@@ -152,7 +155,14 @@ impl<'a> RegistrySource<'a> {
         let is_secure = mirrors.first().map_or(self.name.is_secure, |nearest| nearest.is_secure);
         let name = RegistryAddress { is_secure, host: self.name.host.clone() };
         let ca = self.ca.map(read_authorities).transpose()?;
-        Ok(ClientRegistry { name, mirrors, ca, login: self.login.clone(), caches: self.args.mirror.clone() })
+        Ok(ClientRegistry {
+            name,
+            mirrors,
+            ca,
+            login: self.login.clone(),
+            caches: self.args.mirror.clone(),
+            falls_back: !self.args.no_fallback,
+        })
     }
 
     /// Updates the files for ever. While no node answers, they stay as they are.

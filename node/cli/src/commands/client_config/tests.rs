@@ -11,6 +11,7 @@ fn address(is_secure: bool, host: &str) -> RegistryAddress {
 fn registry() -> ClientRegistry {
     ClientRegistry {
         caches: Vec::new(),
+        falls_back: true,
         name: address(true, "registry.example"),
         mirrors: vec![address(true, "10.0.1.10:5000"), address(true, "10.0.2.10")],
         ca: Some(CA.to_owned()),
