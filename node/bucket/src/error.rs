@@ -53,6 +53,10 @@ pub enum BucketError {
     OwnerUnconfirmed,
     #[error("the container keeps versions of deleted blobs; turn versioning off, and delete them at the provider")]
     KeepsVersions,
+    #[error(
+        "versions of deleted objects may remain, because the bucket does not tell ({0}); permit s3:GetBucketVersioning"
+    )]
+    VersionsUnknown(Box<Self>),
 }
 
 impl BucketError {

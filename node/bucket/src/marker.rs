@@ -2,7 +2,7 @@
 
 use crate::bucket::Bucket;
 use crate::error::{BucketError, BucketFailure};
-use crate::names::{MARKER, PROBES};
+use crate::names::{BucketProvider, MARKER, PROBES};
 use crate::transport::failed;
 use crate::write::SINGLE_PUT_BYTES;
 use futures::TryStreamExt;
@@ -76,6 +76,19 @@ impl Bucket {
             deleted => deleted.map(|()| false),
         };
         checked.and(deletes_singly)
+    }
+
+    /// Tries the requests with which the nodes make sure that deleted bytes are gone. A restore does not insist on them.
+    pub async fn check_cleanup(&self) -> Result<(), BucketError> {
+        let path = self.path(format!("{PROBES}/check-abort"));
+        let upload = self.clients.multipart.create_multipart(&path).await.map_err(failed("multipart put"))?;
+        let aborted = self.clients.aborts.abort_multipart(&path, &upload).await;
+        aborted.map_err(failed("abort of an upload (s3:AbortMultipartUpload)"))?;
+
+        if self.url.provider == BucketProvider::S3 {
+            self.ask_for_versioning().await?;
+        }
+        Ok(())
     }
 }
 

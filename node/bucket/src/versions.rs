@@ -19,6 +19,7 @@ use std::time::Duration;
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 const CONCURRENT_DELETES: usize = 16;
+const SETTING: &str = "read of the versioning";
 const LIST: &str = "list of object versions";
 const DELETE: &str = "delete of an object version";
 
@@ -40,19 +41,41 @@ struct ObjectVersion {
 }
 
 impl Bucket {
-    /// Whether deleted objects may still have versions. Google does not reveal that.
+    /// Whether deleted objects may still have versions. Google does not reveal that, and Azure only while versioning is
+    /// on.
+    ///
+    /// # Errors
+    /// [`BucketError::VersionsUnknown`] if S3 refuses to tell.
     pub async fn is_versioned(&self) -> Result<bool, BucketError> {
         if self.url.provider == BucketProvider::Google {
             return Ok(false);
         }
-        // This also reports suspended versioning. Some servers lack the request, and it requires a permission.
         if self.url.provider == BucketProvider::S3
-            && let Ok(answer) = self.request(LIST, Method::GET, &Path::default(), &[("versioning", "")]).await
+            && let Some(answer) = self.ask_for_versioning().await?
         {
-            return Ok(String::from_utf8_lossy(&answer).contains("<Status>"));
+            return Ok(answer);
         }
         let marker = self.clients.store.head(&self.path(MARKER)).await.map_err(failed("read of the marker"))?;
         Ok(marker.version.is_some())
+    }
+
+    /// Returns `None` if the server does not implement versions. The marker is no substitute for an answer, because it
+    /// loses its version when versioning is suspended, while older objects keep theirs.
+    pub(crate) async fn ask_for_versioning(&self) -> Result<Option<bool>, BucketError> {
+        match self.request(SETTING, Method::GET, &Path::default(), &[("versioning", "")]).await {
+            // This also reports suspended versioning.
+            Ok(answer) => return Ok(Some(String::from_utf8_lossy(&answer).contains("<Status>"))),
+            Err(error) if is_unimplemented(&error) => return Ok(None),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(_) => {}
+        }
+        // Keys that may list versions find all that exist.
+        match self.versions(self.path(MARKER).as_ref(), &VersionPage::default()).await {
+            Ok(_) => Ok(Some(true)),
+            Err(error) if is_unimplemented(&error) => Ok(None),
+            Err(error) if error.is_transient() => Err(error),
+            Err(error) => Err(BucketError::VersionsUnknown(Box::new(error))),
+        }
     }
 
     /// Deletes the earlier versions of the selected objects, among those of one blob or of all blobs.
@@ -125,4 +148,8 @@ impl Bucket {
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         Ok(body.map_err(|error| failure(&*error))?.to_bytes())
     }
+}
+
+fn is_unimplemented(error: &BucketError) -> bool {
+    matches!(error, BucketError::Request { failure, .. } if failure.status == 501 || failure.code == "NotImplemented")
 }

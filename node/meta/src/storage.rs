@@ -66,6 +66,22 @@ pub fn buckets(view: &dyn View, region: &str) -> Result<Vec<(StoreId, BucketRow)
     Ok(query::stores(view)?.into_iter().filter_map(of_region).collect())
 }
 
+/// Whether the provider of a bucket can keep deleted objects without telling the nodes. Google does so by default.
+#[must_use]
+pub fn hides_versions(url: &str) -> bool {
+    !url.starts_with("s3://")
+}
+
+/// Returns the regions with a bucket that [`hides_versions`].
+pub fn regions_that_hide_versions(view: &dyn View) -> Result<Vec<String>, ViewError> {
+    let stores = query::stores(view)?;
+    let buckets = stores.iter().filter_map(|(_, row)| row.bucket()).filter(|bucket| hides_versions(&bucket.url));
+    let mut regions: Vec<String> = buckets.map(|bucket| bucket.region.clone()).collect();
+    regions.sort();
+    regions.dedup();
+    Ok(regions)
+}
+
 /// Returns the options, the floor and the last listing of a bucket.
 pub fn details(view: &dyn View, store: StoreId) -> Result<BucketDetailsRow, ViewError> {
     Ok(read(view, Family::Sys, &details_key(store))?.unwrap_or_default())

@@ -2,7 +2,8 @@
 
 use super::restore::LARGE;
 use super::shared::{
-    REGION, WITHIN, check_objects, empty_caches, hurried, options, restart, start, wait_in_bucket, wait_status,
+    REGION, WITHIN, check_objects, empty_caches, hurried, options, restart, set_storage, start, wait_in_bucket,
+    wait_status,
 };
 use super::upkeep::key_of;
 use portolan_test_kit::bucket::{BucketFault, Minio};
@@ -149,4 +150,52 @@ async fn a_refused_part_is_repeated_and_no_part_or_version_outlasts_a_purge() ->
     let versions = minio.describe(&format!("prefix={REGION}%2Fblobs&versions=")).await?;
     assert!(!versions.contains("<Version>"), "{versions}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_that_does_not_tell_about_versions_confirms_no_purge() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("unknown versions").await? else { return Ok(()) };
+    let cluster = Cluster::start(hurried(options(1, &[]))).await?;
+    for (words, action) in
+        [(["DELETE ", "uploadId"], "s3:AbortMultipartUpload"), (["GET ", "version"], "s3:GetBucketVersioning")]
+    {
+        minio.proxy.refuse(&words, 403, "AccessDenied");
+        let refusal =
+            set_storage(&cluster, &minio.arguments(REGION), &[]).await.err().ok_or("the keys were accepted")?;
+        assert!(refusal.to_string().contains(action), "{refusal}");
+    }
+    minio.proxy.refuse(&["GET ", "version"], 501, "NotImplemented");
+    set_storage(&cluster, &minio.arguments(REGION), &["--wait"]).await?;
+
+    minio.configure("versioning=", VERSIONING).await?;
+    cluster.registry(0).push(REPO, "v1", &Image::seeded(1, &[1_000])).await?;
+    minio.configure("versioning=", &VERSIONING.replace("Enabled", "Suspended")).await?;
+    minio.proxy.refuse(&["GET ", "version"], 403, "AccessDenied");
+    assert!(cluster.command(0, &PURGE).await.is_err());
+    wait_warned(&cluster, "versions of deleted objects may remain").await?;
+
+    // The right to list versions is as good as that to read the setting.
+    minio.proxy.refuse(&["GET ", "versioning"], 403, "AccessDenied");
+    cluster.command(0, &PURGE).await?;
+    let versions = minio.describe(&format!("prefix={REGION}%2Fblobs&versions=")).await?;
+    assert!(!versions.contains("<Version>"), "{versions}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upload_that_cannot_be_aborted_is_a_warning_and_stops_no_purge_of_another_image() -> Result<()> {
+    let Some(minio) = Minio::start_or_skip("a refused abort").await? else { return Ok(()) };
+    let mut cluster = start(&minio, options(1, &[])).await?;
+    minio.proxy.refuse(&["PUT ", "partNumber=2"], 503, "SlowDown");
+    cluster.registry(0).push_blob("model", &Image::seeded(1, &[LARGE]).layers[0]).await?;
+    let is_sent = |line: &String| line.contains("partNumber=2");
+    let has_begun = async || minio.proxy.requests().into_iter().find(is_sent).ok_or_else(|| "no part".to_owned());
+    wait::until("the second part", WITHIN, has_begun).await?;
+    cluster.kill(0).await?;
+
+    minio.proxy.refuse(&["DELETE ", "uploadId"], 403, "AbortDenied");
+    restart(&mut cluster, &[0]).await?;
+    wait_warned(&cluster, "AbortDenied").await?;
+    cluster.registry(0).push(REPO, "v1", &Image::seeded(2, &[1_000])).await?;
+    cluster.command(0, &PURGE).await.map(drop)
 }

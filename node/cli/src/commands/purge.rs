@@ -55,14 +55,14 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
 }
 
 fn render(report: &PurgeReport) -> String {
-    let (images, blobs) = (counted(report.images, "image"), counted(report.freed_blobs, "blob"));
+    let images = counted(report.images, "image");
+    let blobs = counted(report.freed_blobs, "blob");
     let verb = if report.dry_run { "to purge" } else { "purged  " };
     let mut text = format!("{verb} {images}, {blobs}, {}", bytes(report.freed_bytes as f64));
     for SharedBlob { digest, referenced_by } in &report.shared {
-        let references = referenced_by.iter().map(|reference| {
-            let (repository, reference) = (&reference.repository, describe_reference(reference));
-            format!("{repository} ({reference})")
-        });
+        let references = referenced_by
+            .iter()
+            .map(|reference| format!("{} ({})", reference.repository, describe_reference(reference)));
         let references = references.collect::<Vec<_>>().join(", ");
         // The node does not name repositories that the client may not read.
         let references = if references.is_empty() { "other repositories" } else { &references };
@@ -78,6 +78,11 @@ fn render(report: &PurgeReport) -> String {
     }
     if report.done {
         text.push_str("\nchecked  all nodes have deleted their files");
+    }
+    for region in &report.unverified_regions {
+        text.push_str(&format!(
+            "\nunknown  versions or soft-deleted copies may remain in the bucket of {region}; check at its provider"
+        ));
     }
     text
 }
@@ -116,6 +121,7 @@ mod tests {
                 error: None,
             }],
             pending_metadata: vec!["ap-1".to_owned(), "ap-2".to_owned()],
+            unverified_regions: vec!["us".to_owned()],
             done: false,
         };
         let want = format!(
@@ -124,7 +130,8 @@ purged   1 image, 2 blobs, 48 MB
 shared   {digest} stays, because it is needed in team/base (v3)
 shared   {digest} stays, because it is needed in other repositories
 pending  1 file (24 MB) on ap-2, which does not answer
-pending  manifests in the metadata of ap-1, ap-2"
+pending  manifests in the metadata of ap-1, ap-2
+unknown  versions or soft-deleted copies may remain in the bucket of us; check at its provider"
         );
         assert_eq!(render(&report), want);
         // After a repetition, the numbers alone would not say that the files are gone.

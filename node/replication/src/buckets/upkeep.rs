@@ -144,7 +144,7 @@ impl BucketUpkeep {
         let interrupted = self.clients.own().unwrap_or_default().into_iter().map(|(store, _)| store);
         for store in interrupted.filter(|store| self.clients.contact(*store).open_uploads > 0) {
             let abort = async { BucketObjects::open(&self.clients, store)?.abort_uploads(&|_| false).await };
-            if !matches!(timeout(STOP_TIMEOUT, abort).await, Ok(Ok(()))) {
+            if !matches!(timeout(STOP_TIMEOUT, abort).await, Ok(Ok(None))) {
                 warn!("cannot abort the uploads to the bucket; the next start does");
             }
         }

@@ -94,6 +94,7 @@ impl BucketCheck {
             _ => {}
         }
         let deletes_singly = bucket.check_permissions().await?;
+        bucket.check_cleanup().await?;
         if !self.is_dry_run {
             bucket.write_marker(&clients.next_marker(&self.url, found.as_ref(), self.takes_over).await?).await?;
         }

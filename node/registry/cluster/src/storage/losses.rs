@@ -79,6 +79,8 @@ impl StorageAdmin {
 }
 
 fn versions_warning(url: &str, is_versioned: Option<bool>) -> Option<String> {
+    let is_versioned =
+        is_versioned.filter(|is_versioned| *is_versioned || !portolan_meta::storage::hides_versions(url));
     let keeps = is_versioned.map_or(Some("may keep"), |is_versioned| is_versioned.then_some("keeps"))?;
     Some(format!(
         "{url} {keeps} versions of objects. The nodes delete those of blobs if the server permits it; check that at \

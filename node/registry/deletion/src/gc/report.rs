@@ -320,6 +320,9 @@ pub struct PurgeReport {
     pub pending_files: Vec<PendingFiles>,
     /// Nodes whose databases may still have bytes of the removed manifests. Empty for the trash below a prefix.
     pub pending_metadata: Vec<String>,
+    /// Regions whose bucket may keep versions or soft-deleted copies of the blobs, which the nodes cannot see.
+    #[serde(default)]
+    pub unverified_regions: Vec<String>,
     /// Whether no node has a byte of the removed blobs and manifests. If not, repeat the request.
     pub done: bool,
     /// Whether the counts are those of a dry run. Then `done` is false.

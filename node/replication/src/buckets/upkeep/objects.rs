@@ -161,15 +161,16 @@ impl<'a> BucketObjects<'a> {
     /// Deletes the versions in an emptied bucket. A refusal fails only while a purge is unfinished, which would
     /// otherwise succeed without the bucket. `storage set` has warned of the other case.
     pub(super) async fn delete_all_versions(&self) -> Result<(), BucketUpkeepError> {
-        if !self.bucket.is_versioned().await? {
-            return Ok(());
-        }
-        let Err(error) = self.bucket.delete_versions(None, &|_| true).await else { return Ok(()) };
+        let deleted = match self.bucket.is_versioned().await {
+            Ok(true) => self.bucket.delete_versions(None, &|_| true).await,
+            answer => answer.map(drop),
+        };
+        let Err(error) = deleted else { return Ok(()) };
         let now_ms = self.clients.consensus.time().at_ms;
         if error.is_transient() || !self.read(move |view, _| unfinished_purges(view, now_ms)).await?.is_empty() {
             return Err(error.into());
         }
-        warn!(%error, "the bucket that the region leaves keeps versions of its objects; delete them at the provider");
+        warn!(%error, "the bucket that the region leaves may keep versions of its objects; delete them at the provider");
         Ok(())
     }
 

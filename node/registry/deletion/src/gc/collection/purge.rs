@@ -20,6 +20,7 @@ use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, NodeRow};
 use portolan_meta::short_name::other_name;
 use portolan_meta::site::sites;
+use portolan_meta::storage;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
@@ -81,7 +82,9 @@ impl Purges {
                 TrashTarget::Image(image) => (self.purge_all_names(image, by).await?, (&image.repo).into()),
                 TrashTarget::Below(prefix) => (self.purge_trash(prefix).await?, prefix.clone()),
             };
-            Ok(PurgeReport { sites: self.steps.read(move |view| sites(view, &prefix)).await?.len(), ..report })
+            let sites = self.steps.read(move |view| sites(view, &prefix)).await?.len();
+            let unverified_regions = self.steps.read(storage::regions_that_hide_versions).await?;
+            Ok(PurgeReport { sites, unverified_regions, ..report })
         })
     }
 
