@@ -38,6 +38,7 @@
 //!                   "meta.access.count"                              AccessCountRow
 //!                   "meta.access.provider" name                      ProviderRow
 //!                   "meta.access.key" node:8                         TokenKeysRow
+//!                   "meta.access.disabled" principal:8               -
 //!                   "meta.activity" principal:8                      PrincipalActivityRow
 //!                   "meta.audit.head" node:8                         AuditHeadRow
 //!                   "meta.gc"                                        GcRow
@@ -60,6 +61,7 @@
 //!                   repo:8 'a' digest [group:2]                      digests of awaited blobs
 //!                   repo:8 'd' digest   (in the trash)               ManifestRow
 //!                   repo:8 'u' digest                                ManifestUseRow
+//!                   repo:8 'w' digest                                time of the last repeated write
 //!                   repo:8 'h' digest name                           HoldRow
 //! tags              repo:8 tag                                       TagRow
 //! tags_by_manifest  repo:8 digest tag                                -

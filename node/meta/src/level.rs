@@ -43,6 +43,9 @@
 //! | 4 | each removal from the trash continues a purge: [`crate::deletion::is_being_purged`] |
 //! | 5 | a further reason to refuse a transfer of the leadership |
 //! | 5 | the import of an operator's CA, unless its key [is stolen](crate::trust::is_stolen) |
+//! | 5 | only a write [ranks](crate::deletion::written_ms) an image; attestations [belong](crate::deletion::owning_subject) to indexes |
+//! | 5 | a disabled account loses its tokens, and the state records whether a settings file has disabled it |
+//! | 5 | conditional changes of upstreams and providers; a shorter prefix guards its `never-outside` |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -108,6 +111,16 @@ pub const RESUMED_PURGES: u32 = 4;
 pub const UNWRITABLE_SUCCESSORS: u32 = 5;
 /// Introduces the replacement of the CA by one of the operator, and the record of stolen keys.
 pub const IMPORTED_AUTHORITIES: u32 = 5;
+/// Introduces ranks of images that no lookup before a push changes.
+pub const WRITTEN_RANKS: u32 = 5;
+/// Introduces attestations of BuildKit that belong to their indexes, and not to their subject.
+pub const LISTED_ATTESTATIONS: u32 = 5;
+/// Introduces the revocation of the tokens of a disabled account, and the record that a settings file has disabled it.
+pub const DISABLED_ACCOUNTS: u32 = 5;
+/// Introduces changes of upstreams and providers that name the revision that they replace.
+pub const CONDITIONAL_SETTINGS: u32 = 5;
+/// Introduces the role that a longer prefix needs to widen an inherited `never-outside`.
+pub const GUARDED_RESIDENCY: u32 = 5;
 
 impl StorageCommand {
     /// The committed level that the command requires.

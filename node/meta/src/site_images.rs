@@ -1,16 +1,15 @@
 //! The manifests and tags that a site gets together with an image.
 
-use crate::deletion::{active_parents, attached_tag, attached_tag_stem};
+use crate::deletion::{active_parents, attached_tag, attached_tag_stem, owning_subject};
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
 use crate::manifest_tree::for_each_group;
 use crate::query::{self, list};
-use crate::row::{ChildKind, TagEntry, TagRow};
+use crate::row::{ChildKind, ReferrerRow, TagEntry, TagRow};
 use crate::tag_pattern::TagPattern;
 use crate::view::{View, ViewError};
-use portolan_oci::{Digest, RepoName, Tag};
-use serde::de::IgnoredAny;
+use portolan_oci::{Digest, RepoName, Tag, media_type};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of manifests that a walk visits. A site refuses a larger image.
@@ -27,6 +26,8 @@ pub struct ImageAttachments {
     pub bytes: u64,
     /// The last push of a manifest or such a tag.
     pub changed_ms: u64,
+    /// Whether a platform has an attestation of BuildKit as its referrer.
+    pub has_attestations: bool,
 }
 
 /// The image to which a tag attaches its manifest. A tag that names its own manifest is an ordinary one.
@@ -35,14 +36,38 @@ pub fn subject_of(tag: &Tag, manifest: &Digest) -> Option<Digest> {
     attached_tag(tag).filter(|subject| subject != manifest)
 }
 
+/// Omits the attestations of BuildKit, which arrive with the index that lists them. This does not depend on the level,
+/// because a site and its hub have to agree.
 pub fn attachments(view: &dyn View, repo: RepoId, image: Digest) -> Result<ImageAttachments, ViewError> {
-    let (mut found, mut seen, mut open) = (ImageAttachments::default(), BTreeSet::from([image]), vec![image]);
+    walk(view, repo, image, false)
+}
+
+/// The attachments as a site of version 0.4 counts them: with the attestations of all builds that share a platform.
+pub fn attachments_with_attestations(
+    view: &dyn View,
+    repo: RepoId,
+    image: Digest,
+) -> Result<ImageAttachments, ViewError> {
+    walk(view, repo, image, true)
+}
+
+fn walk(view: &dyn View, repo: RepoId, image: Digest, with_attestations: bool) -> Result<ImageAttachments, ViewError> {
+    let mut found = ImageAttachments::default();
+    let mut seen = BTreeSet::from([image]);
+    let mut open = vec![image];
     let mut blobs = BTreeMap::new();
     while let Some(digest) = open.pop().filter(|_| seen.len() <= MAX_MANIFESTS) {
         let Some(row) = query::manifest_row(view, repo, &digest)? else { continue };
         found.changed_ms = found.changed_ms.max(row.at_ms);
-        let referrer = |rest: &[u8], _: IgnoredAny| Some(key::split_digest(rest)?.0);
-        let mut next = list(view, Family::Referrers, &key::referrers(repo, &digest), None, MAX_MANIFESTS, referrer)?;
+        let referrer = |rest: &[u8], row: ReferrerRow| Some((key::split_digest(rest)?.0, row.artifact_type));
+        let mut next = Vec::new();
+        for (referrer, kind) in
+            list(view, Family::Referrers, &key::referrers(repo, &digest), None, MAX_MANIFESTS, referrer)?
+        {
+            let is_attestation = kind.as_deref() == Some(media_type::BUILD_ATTESTATION);
+            found.has_attestations |= is_attestation;
+            next.extend((with_attestations || !is_attestation).then_some(referrer));
+        }
         for (tag, row) in attached_tags(view, repo, &digest)? {
             next.push(row.digest);
             found.changed_ms = found.changed_ms.max(row.at_ms);
@@ -123,7 +148,7 @@ pub fn is_selected_image(
                 image => owners.extend(image),
             }
         }
-        open.extend(owners.into_iter().chain(row.subject).filter(|owner| seen.insert(*owner)));
+        open.extend(owners.into_iter().chain(owning_subject(view, &row)?).filter(|owner| seen.insert(*owner)));
     }
     Ok(false)
 }

@@ -32,6 +32,8 @@ pub const DOCKER_SCHEMA1: &str = "application/vnd.docker.distribution.manifest.v
 pub const DOCKER_SCHEMA1_SIGNED: &str = "application/vnd.docker.distribution.manifest.v1+prettyjws";
 /// Generic binary data.
 pub const OCTET_STREAM: &str = "application/octet-stream";
+/// The artifact type of the manifest in which BuildKit stores the provenance and the SBOM of a platform.
+pub const BUILD_ATTESTATION: &str = "application/vnd.docker.attestation.manifest.v1+json";
 /// An SBOM in the format of CycloneDX.
 pub const CYCLONEDX: &str = "application/vnd.cyclonedx+json";
 

@@ -8,7 +8,9 @@ use crate::upgrade::binary_or_skip;
 use portolan_test_kit::Result;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::image::{Blob, INDEX, Image, MANIFEST, descriptor, index};
 use portolan_test_kit::site::Site;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 
 /// Starts a fleet with these programs, and sends it a delta, a quarantine, a purge and the deletion of a tag.
@@ -65,4 +67,44 @@ async fn a_current_site_follows_a_hub_of_the_latest_release_through_the_upgrade_
     let mut fleet = check_fleet(released, binary()).await?;
     upgrade(&mut fleet.hub).await?;
     check_still_follows(&fleet).await
+}
+
+/// Pushes a build of the same platform each time, and returns its attestation.
+async fn push_build(fleet: &Fleet, tag: &str, seed: u64) -> Result<Image> {
+    let platform = Image::seeded(0, &[100]);
+    let mut attestation = Image::seeded(seed, &[100]);
+    let mut manifest: Value = serde_json::from_slice(&attestation.manifest.bytes)?;
+    manifest["artifactType"] = json!(portolan_oci::media_type::BUILD_ATTESTATION);
+    manifest["subject"] = descriptor(MANIFEST, &platform.manifest);
+    attestation.manifest = Blob::new(manifest.to_string().into());
+
+    let listed = [(platform, "amd64"), (attestation.clone(), "unknown")];
+    for (image, _) in &listed {
+        fleet.admin.push(APP, &image.manifest.digest.to_string(), image).await?;
+    }
+    fleet.admin.push_manifest(APP, tag, INDEX, &index(&listed)).await?;
+    Ok(attestation)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_site_keeps_its_builds_and_a_current_fleet_sends_no_provenance_of_others() -> Result<()> {
+    let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
+    for (hub, site) in [(binary(), binary()), (binary(), released.clone()), (released, binary())] {
+        let is_mixed = hub != site;
+        let hub = Cluster::start(Options { program: Some(hub), access: true, ..Site::one_node() }).await?;
+        let fleet = Fleet::of(hub, Options { program: Some(site), ..Site::one_node() }, &["--tags", "v*"]).await?;
+        let mut attestations = Vec::new();
+        for (seed, tag) in (1..).zip(["dev", "v1", "v2"]) {
+            attestations.push(push_build(&fleet, tag, seed).await?);
+            fleet.wait_current().await?;
+        }
+
+        fleet.site.set_offline(true);
+        assert_eq!(fleet.tags(APP).await?, ["v1", "v2"]);
+        for (image, is_stored) in attestations.iter().zip([is_mixed, true, true]) {
+            let found = fleet.site.client.manifest(APP, &image.manifest.digest.to_string()).await;
+            assert_eq!(found.is_ok(), is_stored, "mixed: {is_mixed}");
+        }
+    }
+    Ok(())
 }

@@ -53,20 +53,21 @@ async fn a_push_of_an_existing_image_counts_although_the_client_only_asks_for_it
     let server = Server::with_access(Setup::default()).await;
     let registry = server.cluster.registry(1);
     let prefix = RepoPrefix::parse("team").unwrap();
-    let pushed_at = async || {
-        let rules = LifecycleSettings { retention: Some(Vec::new()), ..LifecycleSettings::default() };
+    let expires_at = async || {
+        let rules =
+            LifecycleSettings { retention: Some(vec!["expire * older 1d".to_owned()]), ..LifecycleSettings::default() };
         let plan =
             registry.lifecycle.set(&prefix, rules, (true, false)).await.unwrap().plan.expect("the rules are new");
-        plan.tags[0].pushed_at.clone()
+        plan.tags[0].expires_at.clone().unwrap()
     };
-    let before = pushed_at().await;
+    let before = expires_at().await;
     // The node reports soon, because it is about a short time. No image of the prefix lacks a tag.
     set_rule(&registry, "team", "untagged 1s").await;
     let token = server.token(1, "alice", "repository:team/app:pull,push").await;
     let client = server.client(1).with_token(&token);
     assert_eq!(client.send("HEAD", "/v2/team/app/manifests/1").await.status(), 200);
     until(async || {
-        let now = pushed_at().await;
+        let now = expires_at().await;
         if now > before { Ok(()) } else { Err(format!("{now} is not after {before}")) }
     })
     .await;

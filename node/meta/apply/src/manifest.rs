@@ -128,6 +128,7 @@ fn renew(
     if level >= DELETION {
         let now_ms = tx.now_ms;
         tx.record_use(place, |uses| uses.pushed_ms = now_ms)?;
+        trash::forget_lookups(tx, place)?;
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Holds, which protect images from clients and rules.
 
+use super::owners::owning_subject;
 use super::trash::stored_manifest;
 use crate::family::Family;
 use crate::id::RepoId;
@@ -50,7 +51,7 @@ pub fn held(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result
     }
     let now = clock_ms(view)?;
     let mut images = vec![(place.digest, row.clone())];
-    if let Some(digest) = row.subject {
+    if let Some(digest) = owning_subject(view, row)? {
         let subject = stored_manifest(view, &ManifestPlace { digest, ..*place })?;
         images.extend(subject.map(|(_, row)| (digest, row)));
     }

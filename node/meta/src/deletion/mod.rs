@@ -13,6 +13,7 @@ mod freed;
 mod histories;
 mod holds;
 mod names;
+mod owners;
 mod purges;
 mod references;
 mod trash;
@@ -25,6 +26,7 @@ pub use histories::{OldHistories, old_histories};
 pub use holds::{held, holds, holds_in};
 pub use names::attached_tag_stem;
 pub use names::{all_repos_below, attached_tag, repos_below};
+pub use owners::{belongs_to_indexes, owning_subject};
 pub use purges::{PURGED_WITH_IMAGE, is_being_purged, purged_blobs, unfinished_purges};
 pub use purges::{is_purge_over, recorded_purges};
 pub use references::{BlobReference, ExpiredPins, expired_pins, is_referenced, references};
@@ -32,4 +34,4 @@ pub use trash::{
     ManifestState, TrashEntry, active_parents, gc, is_ready, stored_manifest, trash_after, trash_of, trashed,
     trashed_reference,
 };
-pub use uses::{ImageAges, ages, reported_pulls};
+pub use uses::{ImageAges, ages, reported_pulls, written_ms};

@@ -38,6 +38,24 @@ pub fn ages(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result
     })
 }
 
+/// Returns the time at which a client has last written a manifest.
+///
+/// [`ImageAges::pushed_ms`] also counts a lookup with a token for a push, because containerd does not write an image
+/// that exists. But clients also look up the previous image of a tag, and the image to which they attach a file. That
+/// may keep an image longer, but must not rank it above newer ones.
+///
+/// # Errors
+/// See [`ages`].
+pub fn written_ms(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result<u64, ViewError> {
+    let repeated_ms = match read(view, Family::Manifests, &key::deletion::written(place))? {
+        Some(before_lookups_ms) => before_lookups_ms,
+        None => {
+            read::<ManifestUseRow>(view, Family::Manifests, &key::deletion::uses(place))?.unwrap_or_default().pushed_ms
+        }
+    };
+    Ok(row.at_ms.max(repeated_ms))
+}
+
 /// Returns every node that has started, with the time until which it has reported its pulls; 0 if it has reported none.
 ///
 /// # Errors

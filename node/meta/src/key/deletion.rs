@@ -28,6 +28,7 @@ const PURGED_BLOBS: u8 = b'b';
 const LIFECYCLE: u8 = b'd';
 const TRASHED_MANIFEST: u8 = b'd';
 const USE: u8 = b'u';
+const WRITTEN: u8 = b'w';
 const HOLD: u8 = b'h';
 const PULL_DAYS: u8 = b'p';
 
@@ -111,6 +112,12 @@ pub fn trashed_manifest(place: &ManifestPlace) -> Vec<u8> {
 #[must_use]
 pub fn uses(place: &ManifestPlace) -> Vec<u8> {
     of_manifest(USE, place)
+}
+
+/// Key of the last repeated write of a manifest. It exists only while the last push in its uses was a mere lookup.
+#[must_use]
+pub fn written(place: &ManifestPlace) -> Vec<u8> {
+    of_manifest(WRITTEN, place)
 }
 
 /// Key of the days on which regions have last pulled a manifest.

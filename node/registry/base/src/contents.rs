@@ -3,6 +3,7 @@
 //! An image includes the child manifests of its index, and the signatures, SBOMs and attestations that refer to any of
 //! its manifests. Replication status, waits and losses are reported for all of them together.
 
+use portolan_meta::deletion::belongs_to_indexes;
 use portolan_meta::manifest_tree;
 use portolan_meta::query;
 use portolan_meta::row::ChildKind;
@@ -82,13 +83,17 @@ pub struct ImageTooLarge {
     pub limit: usize,
 }
 
-/// Returns the manifests that refer to another one.
+/// Returns the manifests that refer to another one, and belong to it.
 fn referring_manifests(view: &dyn View, name: &RepoName, digest: &Digest) -> Result<Vec<Digest>, ViewError> {
     let mut found = Vec::new();
     let mut after = None;
     loop {
         let page = query::referrers(view, name, digest, None, after.as_ref(), PAGE)?;
-        found.extend(page.iter().map(|(referrer, _)| *referrer));
+        for (referrer, row) in &page {
+            if !belongs_to_indexes(view, row.artifact_type.as_deref())? {
+                found.push(*referrer);
+            }
+        }
         after = page.last().map(|(referrer, _)| *referrer);
         if page.len() < PAGE {
             break;

@@ -142,6 +142,11 @@ pub struct InventoryTag {
     /// The referrers of the image and of its platforms, recursively.
     #[schemars(with = "Vec<String>")]
     pub attached: BTreeSet<Digest>,
-    /// Size of the blobs of all these.
+    /// Those of `attached` that a site skips: attestations of BuildKit, which belong to the indexes that list them. A
+    /// site of version 0.4 would delete such an index if `attached` lacked its attestation.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub skipped: BTreeSet<Digest>,
+    /// Size of the blobs of the image and of the referrers that are not skipped.
     pub bytes: u64,
 }

@@ -6,7 +6,7 @@ use portolan_meta::limits::{QUARANTINED_DIGESTS, TAG_HISTORY};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::TagRow;
 use portolan_meta::site::{self, Revision, SiteCursor};
-use portolan_meta::site_images::{attachments, tags_in};
+use portolan_meta::site_images::{attachments, attachments_with_attestations, tags_in};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{decisions, gate, query, upstream};
@@ -108,14 +108,21 @@ impl InventorySelection {
         after: Option<Revision>,
         room: &mut EntryBudget,
     ) -> Result<Vec<InventoryTag>, RegistryError> {
-        let (selected, mut listed) = (tags_in(view, repo, self.tags.as_ref(), room.0)?, Vec::new());
+        let selected = tags_in(view, repo, self.tags.as_ref(), room.0)?;
+        let mut listed = Vec::new();
         room.take(selected.len())?;
         let mut attached_tags = BTreeMap::new();
         for (tag, row) in selected {
-            let attached = attachments(view, repo, row.digest)?;
+            let mut attached = attachments(view, repo, row.digest)?;
+            let mut entry = InventoryTag { bytes: attached.bytes, ..bare(tag, &row) };
+            if attached.has_attestations {
+                let all = attachments_with_attestations(view, repo, row.digest)?;
+                entry.skipped = &all.manifests - &attached.manifests;
+                attached = all;
+            }
             room.take(attached.manifests.len())?;
             attached_tags.extend(attached.tags);
-            let mut entry = InventoryTag { attached: attached.manifests, bytes: attached.bytes, ..bare(tag, &row) };
+            entry.attached = attached.manifests;
             // A site without a cursor may have any earlier image of the tag.
             let since_ms = after.map_or(0, Revision::at_ms);
             if since_ms < row.at_ms {
@@ -144,7 +151,15 @@ fn drop_single_moves(listed: &mut [InventoryRepository]) {
 }
 
 fn bare(tag: Tag, row: &TagRow) -> InventoryTag {
-    InventoryTag { tag, digest: row.digest, moved_at: row.at_ms, earlier: [].into(), attached: [].into(), bytes: 0 }
+    InventoryTag {
+        tag,
+        digest: row.digest,
+        moved_at: row.at_ms,
+        earlier: [].into(),
+        attached: [].into(),
+        skipped: [].into(),
+        bytes: 0,
+    }
 }
 
 fn purges(view: &dyn View, repo: &RepoName, after: Option<Revision>) -> Result<BTreeSet<Digest>, ViewError> {

@@ -9,7 +9,7 @@ use portolan_meta::row::ChildKind;
 use portolan_meta::upstream::{self, FollowedTag};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{gate, query};
-use portolan_oci::{Digest, Reference, RepoName, Tag};
+use portolan_oci::{Digest, Reference, RepoName, Tag, media_type};
 use portolan_registry_base::config::ms;
 use portolan_registry_base::error::{GateError, RegistryError, UpstreamError};
 use portolan_registry_content::gating::{GATE_ATTEMPTS, TagWrite};
@@ -118,7 +118,10 @@ impl ImportedRepo {
             listed => if_present(listed)?.flatten(),
         };
         self.has_referrers_api.get_or_init(|| listed.is_some());
-        Ok(listed.into_iter().flatten().map(|referrer| referrer.digest).collect())
+        // The attestations of other builds come with their own indexes. A migration must not leave anything behind.
+        let is_wanted = |kind: Option<&str>| self.upstream.row.migrates || kind != Some(media_type::BUILD_ATTESTATION);
+        let wanted = listed.into_iter().flatten().filter(|referrer| is_wanted(referrer.artifact_type.as_deref()));
+        Ok(wanted.map(|referrer| referrer.digest).collect())
     }
 
     /// Asks the upstream for an image. Returns `None` if a client has replaced or deleted it here.

@@ -6,13 +6,15 @@ use super::trash::{hold_refusal, trash_manifest};
 use crate::tag::point;
 use crate::tx::ApplyTransaction;
 use portolan_meta::codec::{corrupt, decode, read};
-use portolan_meta::deletion::{PURGED_WITH_IMAGE, attached_tag, attached_tag_stem, stored_manifest};
+use portolan_meta::deletion::{
+    PURGED_WITH_IMAGE, attached_tag, attached_tag_stem, belongs_to_indexes, owning_subject, stored_manifest,
+};
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::limits;
 use portolan_meta::outcome::Refusal;
 use portolan_meta::query;
-use portolan_meta::row::{Child, ChildKind, ManifestPlace, ManifestRow, ManifestUseRow, TagRow, TrashRow};
+use portolan_meta::row::{Child, ChildKind, ManifestPlace, ManifestRow, ManifestUseRow, ReferrerRow, TagRow, TrashRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Tag};
 
@@ -71,7 +73,11 @@ pub(super) fn trash_referrers(
         let page = tx.view().scan(Family::Referrers, &prefix, after.as_deref(), REFERRERS_PER_PAGE)?;
         let Some((last, _)) = page.last() else { break };
         after = Some(last.to_vec());
-        for (key, _) in page {
+        for (key, value) in page {
+            let row: ReferrerRow = decode(Family::Referrers, &key, &value)?;
+            if belongs_to_indexes(tx.view(), row.artifact_type.as_deref())? {
+                continue;
+            }
             let Some((referrer, _)) = key::split_digest(&key[prefix.len()..]) else {
                 return Err(corrupt(Family::Referrers, &key, "the key does not end in a digest"));
             };
@@ -178,7 +184,7 @@ pub(super) fn is_needed(
     if indexes.iter().any(|index| Some(index) != removed) || !query::tags_of(view, *repo, digest, 1)?.is_empty() {
         return Ok(true);
     }
-    match row.subject.filter(|subject| Some(subject) != removed) {
+    match owning_subject(view, row)?.filter(|subject| Some(subject) != removed) {
         Some(subject) => Ok(stored_manifest(view, &ManifestPlace { repo: *repo, digest: subject })?.is_some()),
         None => Ok(false),
     }

@@ -4,10 +4,10 @@ use crate::policy::prefix_limit;
 use crate::scanned;
 use crate::tx::{ApplyTransaction, refused, too_many};
 use portolan_meta::codec::read;
-use portolan_meta::deletion::{gc, holds, stored_manifest};
+use portolan_meta::deletion::{self, gc, holds, stored_manifest};
 use portolan_meta::family::Family;
 use portolan_meta::key;
-use portolan_meta::level::level;
+use portolan_meta::level::{WRITTEN_RANKS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
@@ -169,7 +169,8 @@ pub(super) fn record_pulls(
     if pulled.len() + pushed.len() > limits::PULLS_PER_RECORD {
         return refused(too_many("manifests in one command", limits::PULLS_PER_RECORD));
     }
-    let (node, now_ms) = (tx.proposer, tx.now_ms);
+    let node = tx.proposer;
+    let now_ms = tx.now_ms;
     let Some(NodeRow { region, .. }) = query::node(tx.view(), node)? else { return refused(Refusal::UnknownNode) };
     for place in pulled {
         if stored_manifest(tx.view(), place)?.is_some() {
@@ -183,7 +184,11 @@ pub(super) fn record_pulls(
         }
     }
     for place in pushed {
-        if stored_manifest(tx.view(), place)?.is_some() {
+        if let Some((_, row)) = stored_manifest(tx.view(), place)? {
+            if level(tx.view())? >= WRITTEN_RANKS {
+                let written_ms = deletion::written_ms(tx.view(), place, &row)?;
+                tx.put(Family::Manifests, key::deletion::written(place), &written_ms);
+            }
             tx.record_use(place, |uses| uses.pushed_ms = now_ms)?;
         }
     }

@@ -137,8 +137,18 @@ pub(crate) fn hide(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace, row: &M
 /// Removes the uses and the holds of a manifest that is removed permanently.
 pub(crate) fn remove_uses(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
     tx.delete(Family::Manifests, key::deletion::uses(place));
+    forget_lookups(tx, place)?;
     for (key, _) in tx.view().scan(Family::Manifests, &key::deletion::holds(place), None, limits::HOLDS_PER_IMAGE)? {
         tx.delete(Family::Manifests, key.to_vec());
+    }
+    Ok(())
+}
+
+/// Removes the record that the last push of a manifest was a mere lookup.
+pub(crate) fn forget_lookups(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
+    let key = key::deletion::written(place);
+    if tx.view().get(Family::Manifests, &key)?.is_some() {
+        tx.delete(Family::Manifests, key);
     }
     Ok(())
 }

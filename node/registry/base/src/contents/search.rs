@@ -1,6 +1,7 @@
 //! Finds the images that contain a blob.
 
 use portolan_meta::codec::corrupt;
+use portolan_meta::deletion::owning_subject;
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
@@ -69,7 +70,7 @@ impl ImageSearch {
             let mut tags = query::tags_of(view, repo, &manifest, limit.saturating_add(1))?;
             self.count(&mut tags, limit);
             let mut parents = self.parents_of(view, ChildKind::Manifest, &manifest, Some(repo), limit)?;
-            if let Some(subject) = row.subject
+            if let Some(subject) = owning_subject(view, &row)?
                 && query::manifest_row(view, repo, &subject)?.is_some()
             {
                 parents.push((repo, subject));

@@ -7,7 +7,7 @@ use portolan_meta::key;
 use portolan_meta::limits::PULL_INTERVAL_MS;
 use portolan_meta::manifest_tree::{for_each_group, may_have_groups};
 use portolan_meta::query;
-use portolan_meta::row::{Child, ChildKind, ManifestPlace, ManifestRow, ManifestUseRow, TagRow};
+use portolan_meta::row::{Child, ChildKind, ManifestPlace, ManifestRow, ManifestUseRow, ReferrerRow, TagRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use std::collections::BTreeSet;
@@ -54,11 +54,11 @@ pub(super) const fn pulled_until_ms(ages: &ImageAges) -> u64 {
     if ages.pulled_ms == 0 { 0 } else { ages.pulled_ms.saturating_add(PULL_INTERVAL_MS) }
 }
 
-/// Returns the time of the last push of an image, for its rank and for reports. Before uses were recorded, the times of
+/// Returns the time of the last write of an image, for its rank and for reports. Before uses were recorded, the times of
 /// the manifest and of its tag tell the order: if all images had the same age, `newest` would keep arbitrary ones.
-pub(super) fn last_push_ms(ages: &ImageAges, manifest: &ManifestRow, tag: &TagRow, since_ms: u64) -> u64 {
-    if ages.pushed_ms > since_ms {
-        return ages.pushed_ms;
+pub(super) fn last_push_ms(written_ms: u64, manifest: &ManifestRow, tag: &TagRow, since_ms: u64) -> u64 {
+    if written_ms > since_ms {
+        return written_ms;
     }
     // A later move is a restore of the tag, which must not displace images that were pushed last.
     let moved_ms = if tag.at_ms <= since_ms { tag.at_ms } else { 0 };
@@ -78,7 +78,7 @@ pub(super) fn counted_image(view: &dyn View, place: &ManifestPlace, row: &Manife
     if let Some((_, index)) = newest {
         return Ok(index);
     }
-    match row.subject {
+    match deletion::owning_subject(view, row)? {
         Some(subject) if query::manifest_row(view, *repo, &subject)?.is_some() => Ok(subject),
         _ => Ok(*digest),
     }
@@ -91,7 +91,8 @@ pub(super) fn manifests_of_image(
     place: &ManifestPlace,
     row: &ManifestRow,
 ) -> Result<BTreeSet<Digest>, ViewError> {
-    let (repo, image) = (place.repo, counted_image(view, place, row)?);
+    let repo = place.repo;
+    let image = counted_image(view, place, row)?;
     let mut manifests = BTreeSet::from([place.digest, image]);
     manifests.extend(deletion::active_parents(view, ChildKind::Manifest, &place.digest, repo, INDEXES)?);
     if let Some(row) = query::manifest_row(view, repo, &image)? {
@@ -101,8 +102,12 @@ pub(super) fn manifests_of_image(
         })?;
     }
     let prefix = key::referrers(repo, &image);
-    let referrers = view.scan(Family::Referrers, &prefix, None, REFERRERS)?;
-    manifests.extend(referrers.iter().filter_map(|(key, _)| Some(key::split_digest(&key[prefix.len()..])?.0)));
+    for (key, value) in view.scan(Family::Referrers, &prefix, None, REFERRERS)? {
+        let referrer: ReferrerRow = decode(Family::Referrers, &key, &value)?;
+        if !deletion::belongs_to_indexes(view, referrer.artifact_type.as_deref())? {
+            manifests.extend(key::split_digest(&key[prefix.len()..]).map(|(digest, _)| digest));
+        }
+    }
     Ok(manifests)
 }
 
@@ -116,7 +121,7 @@ pub fn attached_to(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) ->
     if let Some(index) = indexes.first() {
         return Ok(Some(*index));
     }
-    let Some(subject) = row.subject else { return Ok(None) };
+    let Some(subject) = deletion::owning_subject(view, row)? else { return Ok(None) };
     let is_stored = deletion::stored_manifest(view, &ManifestPlace { repo: place.repo, digest: subject })?.is_some();
     Ok(is_stored.then_some(subject))
 }

@@ -93,7 +93,7 @@ impl RetentionPlan {
         }
         let place = ManifestPlace { repo: self.repo, digest: row.digest };
         let Some(manifest) = query::manifest_row(view, self.repo, &row.digest)? else { return Ok(()) };
-        let pushed_ms = last_push_ms(&deletion::ages(view, &place, &manifest)?, &manifest, row, self.since_ms);
+        let pushed_ms = last_push_ms(deletion::written_ms(view, &place, &manifest)?, &manifest, row, self.since_ms);
         let image = counted_image(view, &place, &manifest)?;
         for ranking in rankings.iter_mut().filter(|ranking| ranking.counts(tag)) {
             ranking.add(tag, image, pushed_ms);
@@ -131,7 +131,7 @@ impl RetentionPlan {
             }
             let ages = image::ages(view, &place, &row)?;
             // A subject that is missing here may be in another repository or registry.
-            let verdict = match attached_to(view, &place, &row)?.or(row.subject) {
+            let verdict = match attached_to(view, &place, &row)?.or(deletion::owning_subject(view, &row)?) {
                 Some(image) => RetentionVerdict::stays(RetentionReason::Attached(image)),
                 None => {
                     let used_ms = ages.pushed_ms.max(ages.untagged_ms).max(pulled_until_ms(&ages));
@@ -179,7 +179,7 @@ impl RetentionPlan {
             Ok(expiry) => self.expires(view, &place, &manifest, expiry)?,
             Err(reason) => RetentionVerdict::stays(reason),
         };
-        ages.pushed_ms = last_push_ms(&ages, &manifest, &row, self.since_ms);
+        ages.pushed_ms = last_push_ms(deletion::written_ms(view, &place, &manifest)?, &manifest, &row, self.since_ms);
         Ok(TagVerdict { tag, row, ages, verdict })
     }
 

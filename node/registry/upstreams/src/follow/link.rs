@@ -92,7 +92,13 @@ async fn receive(mut response: UpstreamResponse) -> Result<Inventory, UpstreamEr
         false => serde_json::from_slice(&body),
     };
     let parsed = outcome(tokio::task::spawn_blocking(parse)).await?;
-    parsed.map_err(|error| Down(format!("its response is no inventory: {:.200}", error.to_string())))
+    let mut inventory: Inventory =
+        parsed.map_err(|error| Down(format!("its response is no inventory: {:.200}", error.to_string())))?;
+
+    for tag in inventory.repositories.iter_mut().flat_map(|repo| &mut repo.tags) {
+        tag.attached.retain(|digest| !tag.skipped.contains(digest));
+    }
+    Ok(inventory)
 }
 
 pub(super) struct HubLink {

@@ -157,6 +157,7 @@ mod tests {
                 moved_at: *moved_at,
                 earlier: earlier.iter().copied().collect(),
                 attached: [].into(),
+                skipped: [].into(),
                 bytes: 0,
             };
             Some(WantedTag { repo: repo.parse().ok()?, listed, attached_tags: [].into(), replaces: tag == "stable" })

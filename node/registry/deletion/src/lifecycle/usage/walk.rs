@@ -336,7 +336,7 @@ impl RepoWalk {
         }
         let owner = match &tag {
             Some(tag) => deletion::attached_tag(tag),
-            None => row.subject,
+            None => deletion::owning_subject(view, &row)?,
         };
         let owner = owner.map(|digest| image_class(view, &ManifestPlace { digest, ..place })).transpose()?.flatten();
         // A platform with a tag is an image of its own while its index is in the trash.
