@@ -39,14 +39,16 @@ pub use portolan_meta::id::PrincipalId;
 pub use portolan_meta::policy::{BlobChecks, RepoPrefix};
 pub use portolan_meta::row::{AccessMode, PrincipalKind, Role, UnknownRole};
 pub use portolan_meta::source_network::SourceNetwork;
+pub use portolan_meta::tag_pattern::TagPattern;
 pub use portolan_registry_access::access::{
     AccessAdmin, AccessChanged, AccessControl, AccessReport, AccessSettings, AccessSetup, AuditDecision, AuditEvent,
-    AuditFilter, AuditHeadReport, AuditHeadsReport, AuditPage, AuditTrail, BrowserSignIn, Caller, DecisionKind,
-    DeviceAnswer, DeviceProgress, DeviceRequest, DeviceSignIn, DeviceTokenRequest, Explanation, ExternalGroup,
-    FormerMember, GrantFilter, GrantReport, GrantRequest, GrantsChange, GrantsReport, IssuedToken, LdapSettings,
-    OidcSettings, People, PrincipalChange, PrincipalReport, PrincipalRequest, PrincipalSettings, PrincipalsReport,
-    ProviderError, ProviderKind, ProviderReport, ProviderSettings, ProviderSummary, ProvidersReport, Question,
-    Readable, RepoAction, SearchSettings, SecretReport, SecretRequest, SecretSettings, SignedIn, WorkloadIdentity,
+    AuditFilter, AuditHeadReport, AuditHeadsReport, AuditPage, AuditTrail, AuditValues, BrowserSignIn, Caller,
+    DecisionKind, DeviceAnswer, DeviceProgress, DeviceRequest, DeviceSignIn, DeviceTokenRequest, Explanation,
+    ExternalGroup, FormerMember, GrantFilter, GrantReport, GrantRequest, GrantsChange, GrantsReport, IssuedToken,
+    LdapSettings, OidcSettings, People, PrincipalChange, PrincipalReport, PrincipalRequest, PrincipalSettings,
+    PrincipalsReport, ProviderError, ProviderKind, ProviderReport, ProviderSettings, ProviderSummary, ProvidersReport,
+    Question, Readable, RepoAction, SearchSettings, SecretReport, SecretRequest, SecretSettings, SignedIn,
+    WorkloadIdentity, audit_values_text,
 };
 pub use portolan_registry_base::config::RegistryConfig;
 pub use portolan_registry_base::contents::ImageSearch;

@@ -135,6 +135,8 @@ fn record(state: &LoginState, request: &Parts, identity: Arc<Identity>, decision
         agent: client.user_agent.clone(),
         identity,
         action: "login",
+        method: None,
+        values: serde_json::Map::new(),
         access: Access::Read,
         repo: None,
         reference: None,

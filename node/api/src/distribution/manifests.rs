@@ -12,7 +12,8 @@ use portolan_oci::media_type::is_unknown_manifest;
 use portolan_oci::{Reference, RepoName, Tag};
 use portolan_registry::config::TAGS_PER_PUSH;
 use portolan_registry::stats::ManifestRequest;
-use portolan_registry::{BodyError, DeletionError, ManifestPush, RegistryError, Role};
+use portolan_registry::{AuditValues, BodyError, DeletionError, ManifestPush, RegistryError, Role};
+use serde_json::json;
 use std::collections::BTreeSet;
 
 pub(crate) async fn read(
@@ -82,9 +83,11 @@ pub(crate) async fn put(
         return Err(ApiError::TooManyTags { limit: TAGS_PER_PUSH });
     }
     let content_type = call.header(&CONTENT_TYPE).map(str::to_owned);
-    let (by, counter) = (call.identity.to_string(), call.counter().cloned());
+    let by = call.identity.to_string();
+    let counter = call.counter().cloned();
     let config = call.registry.config();
-    let (limit, idle_ms) = (config.limits.manifest_bytes, config.uploads.idle_timeout_ms);
+    let limit = config.limits.manifest_bytes;
+    let idle_ms = config.uploads.idle_timeout_ms;
     let bytes = read_request_body(call.body, limit, idle_ms).await.map_err(|error| match error {
         RequestBodyError::TooLong => RegistryError::ManifestTooLarge { limit },
         RequestBodyError::Idle => RegistryError::Idle { idle_ms },
@@ -100,6 +103,9 @@ pub(crate) async fn put(
     };
     call.detail.add(&[("gate", &gates)]);
     let answer = answer?;
+    let mut values = AuditValues::from_iter([("digest".to_owned(), json!(answer.digest.to_string()))]);
+    values.extend((!tags.is_empty()).then(|| ("tags".to_owned(), json!(tags))));
+    call.detail.set_values(values);
     if let Some(counter) = counter {
         for tag in tags.iter().chain(tag_of(&reference)).collect::<BTreeSet<_>>() {
             counter.count_manifest(&repo, &answer.digest, Some(tag), ManifestRequest::Put);

@@ -5,8 +5,9 @@
 //! - `subject`: the image or repository of a request, which is parsed once for permission and handler.
 //! - `call`, `reply`: the input and the output of a handler.
 //!
-//! - `json_body`, `typed_text`, `dry_run`: the checks that every change passes.
+//! - `json_body`, `typed_text`, `dry_run`: the checks that every change passes. `audit_values`: its record.
 
+mod audit_values;
 mod call;
 pub(crate) mod dry_run;
 mod json_body;
@@ -29,6 +30,7 @@ use crate::protocol::query::Query;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Method, Response};
+use portolan_auth::AdminAudit;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -85,7 +87,8 @@ where
         let subject = S::of_query(query);
         let scope = subject.as_ref().map_or(SubjectScope::Invalid, S::scope);
         let handle = async move |request| {
-            let (subject, (call, body)) = (subject?, AdminCall::of(request, &self.route));
+            let subject = subject?;
+            let (call, body) = AdminCall::of(request, &self.route);
             // A removal must be able to name everything that is stored.
             if matches!(*self.route.method, Method::POST | Method::PUT) {
                 for parameter in self.route.parameters {
@@ -95,7 +98,7 @@ where
             // The slot is held until the report is complete.
             let _slot = if self.route.is_expensive { Some(call.transfers.reports.take().await?) } else { None };
             let idle_ms = call.registry.config().uploads.idle_timeout_ms;
-            let body = match self.route.body {
+            let body: B = match self.route.body {
                 Some(_) => json_body::parse(body, self.route.body_bytes, idle_ms).await?,
                 None => {
                     if !self.route.method.is_safe() {
@@ -104,6 +107,13 @@ where
                     serde_json::from_value(Value::Null)?
                 }
             };
+            if !self.route.method.is_safe() && !matches!(self.route.audit, AdminAudit::Described) {
+                call.detail.set_values(audit_values::audit_values(
+                    &self.route,
+                    &call.query,
+                    &serde_json::to_value(&body)?,
+                ));
+            }
             Ok((self.handler)(call, subject, body).await?.into_response())
         };
         (scope, Box::new(|request| Box::pin(handle(request))))

@@ -7,7 +7,7 @@ use crate::telemetry::meter::CLIENT_GONE;
 use http::request::Parts;
 use http::{StatusCode, Uri};
 use portolan_auth::{AccessDenied, Action, AdminAudit, Identity, Need};
-use portolan_registry::{AuditDecision, AuditEvent, DecisionKind, Role};
+use portolan_registry::{AuditDecision, AuditEvent, AuditValues, DecisionKind, Role};
 use std::fmt::Write;
 use std::sync::{Arc, OnceLock};
 
@@ -45,6 +45,7 @@ pub(crate) struct AuditDetail(Arc<HandlerFacts>);
 struct HandlerFacts {
     subject: OnceLock<String>,
     outcome: OnceLock<String>,
+    values: OnceLock<AuditValues>,
     is_dry_run: OnceLock<bool>,
     identity: OnceLock<Arc<Identity>>,
 }
@@ -58,6 +59,11 @@ impl AuditDetail {
     /// Adds what has come of the request, such as the decision of a gate. Omits empty fields.
     pub(crate) fn add(&self, fields: &[(&str, &str)]) {
         let _ = self.0.outcome.set(shown(fields.iter().copied().filter(|(_, value)| !value.is_empty())));
+    }
+
+    /// Records the values that a change sets. They must not contain a secret.
+    pub(crate) fn set_values(&self, values: AuditValues) {
+        let _ = self.0.values.set(values);
     }
 
     pub(crate) fn set_dry_run(&self, is_dry_run: bool) {
@@ -133,6 +139,10 @@ impl<R: Fn(AuditEvent)> PendingEvent<R> {
 
     fn finish(&self, mut event: AuditEvent, status: u16) {
         event.status = status;
+        // A refused request has set nothing, and may have been refused for a secret in the wrong field.
+        if !(400..CLIENT_GONE).contains(&status) {
+            event.values = self.detail.0.values.get().cloned().unwrap_or_default();
+        }
         if let Some(subject) = self.detail.0.subject.get() {
             event.reference = Some(subject.clone());
         }
@@ -187,6 +197,8 @@ pub(crate) fn describe(
         agent: client.user_agent.clone(),
         identity: Arc::clone(identity),
         action: action.name(),
+        method: (!parts.method.is_safe()).then(|| shortened(parts.method.to_string())),
+        values: AuditValues::new(),
         access: action.access(),
         repo: repo.map(shortened),
         reference: reference.map(shortened),

@@ -10,7 +10,7 @@ use portolan_testing::{Setup, config};
 use serde_json::{Value, json};
 
 /// The lines of a node that match a query.
-async fn lines(auditor: &Client, query: &str) -> Vec<String> {
+pub(crate) async fn lines(auditor: &Client, query: &str) -> Vec<String> {
     let page = accepted(auditor.get(&format!("/api/v1/audit?{query}")).await).await;
     let lines = page["lines"].as_array().expect("a list").iter();
     lines.map(|line| line.as_str().expect("a line").to_owned()).collect()

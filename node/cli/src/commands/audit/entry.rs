@@ -1,5 +1,6 @@
 //! A line of an audit log, for people.
 
+use portolan_registry::{AuditValues, audit_values_text};
 use portolan_units::text::printable;
 use portolan_units::time::second;
 use serde::Deserialize;
@@ -18,7 +19,10 @@ pub(super) struct AuditEntry {
     pub(super) agent: Option<String>,
     pub(super) principal: Option<String>,
     pub(super) account: Option<String>,
+    proof: String,
     pub(super) action: String,
+    method: Option<String>,
+    values: AuditValues,
     pub(super) repo: Option<String>,
     pub(super) reference: Option<String>,
     pub(super) decision: Option<String>,
@@ -43,6 +47,9 @@ impl AuditEntry {
 
     /// The user or robot. A question mark follows the name if the client has not proved it.
     pub(super) fn sender(&self) -> Option<String> {
+        if self.proof == "admin-token" && self.principal.is_some() {
+            return Some("admin token".to_owned());
+        }
         self.principal.clone().or_else(|| Some(format!("{}?", self.account.as_ref()?)))
     }
 
@@ -60,7 +67,8 @@ impl Display for AuditEntry {
         let decision = self.decision.as_deref().unwrap_or("-");
         let mut text = format!("{}  {:<12}  {who:<12}  {:<15}  ", second(time), self.node, self.client());
         text.push_str(&format!("{decision:<9}  {}", self.action));
-        for part in [&self.repo, &self.reference].into_iter().flatten() {
+        let values = audit_values_text(&self.values, self.reference.as_deref());
+        for part in [&self.method, &self.repo, &self.reference, &values].into_iter().flatten() {
             text.push_str(&format!(" {part}"));
         }
         let notes = [

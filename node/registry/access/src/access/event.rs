@@ -3,9 +3,26 @@
 use portolan_auth::{Access, AccessDenied, Identity, Permission};
 use portolan_meta::row::Role;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// The values that a change sets, without secrets.
+pub type AuditValues = serde_json::Map<String, Value>;
+
+/// The values of a line as `name=value`, for people. Omits those that its `reference` shows already.
+#[must_use]
+pub fn audit_values_text(values: &AuditValues, reference: Option<&str>) -> Option<String> {
+    let shown = format!(" {} ", reference.unwrap_or_default());
+    let further = values.iter().filter_map(|(name, value)| {
+        let plain = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let is_shown = shown.contains(&format!(" {name}={plain} ")) || reference == Some(&plain);
+        // Quotation marks keep a text with spaces from looking like further values.
+        (!is_shown).then(|| if plain.contains(' ') { format!("{name}={value}") } else { format!("{name}={plain}") })
+    });
+    Some(further.collect::<Vec<_>>().join(" ")).filter(|text| !text.is_empty())
+}
 
 /// A request with the decision about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +39,9 @@ pub struct AuditEvent {
     pub identity: Arc<Identity>,
     /// Name of the action; see [`portolan_auth::Action::name`].
     pub action: &'static str,
+    /// The HTTP method of a change. It tells a grant from its revocation.
+    pub method: Option<String>,
+    pub values: AuditValues,
     /// Whether the action changes something.
     pub access: Access,
     /// The repository, or the path below `/api/v1/`.

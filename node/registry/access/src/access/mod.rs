@@ -30,7 +30,7 @@ mod trail;
 pub use admin::AccessAdmin;
 pub use caller::{Caller, IssuedToken, Readable};
 pub use control::AccessControl;
-pub use event::{AuditDecision, AuditEvent, DecisionKind};
+pub use event::{AuditDecision, AuditEvent, AuditValues, DecisionKind, audit_values_text};
 pub use people::{BrowserSignIn, DeviceAnswer, People, ProviderError, SignedIn};
 pub use report::{
     AccessChanged, AccessReport, AccessSettings, AuditFilter, AuditHeadReport, AuditHeadsReport, AuditPage,

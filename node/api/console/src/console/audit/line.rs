@@ -2,7 +2,7 @@
 
 use crate::console::parts::{Tone, cut, cut_after, digest, mark};
 use maud::{Markup, html};
-use portolan_registry::DecisionKind;
+use portolan_registry::{AuditValues, DecisionKind, audit_values_text};
 use portolan_units::time::second;
 use serde::Deserialize;
 
@@ -30,6 +30,8 @@ pub(super) struct ShownAuditLine {
     proof: Option<String>,
     account: Option<String>,
     action: String,
+    method: Option<String>,
+    values: AuditValues,
     repo: Option<String>,
     reference: Option<String>,
     decision: Option<String>,
@@ -78,7 +80,9 @@ impl ShownAuditLine {
     /// The user or robot, and how it has signed in.
     fn sender(&self) -> Markup {
         html! {
-            @if let Some(name) = &self.principal {
+            @if self.proof.as_deref() == Some("admin-token") && self.principal.is_some() {
+                "admin token"
+            } @else if let Some(name) = &self.principal {
                 code { (name) } " " small { (self.proof.as_deref().unwrap_or_default()) }
             } @else if let Some(account) = &self.account {
                 code { (account) } " " small { "not signed in" }
@@ -91,7 +95,8 @@ impl ShownAuditLine {
     }
 
     fn subject(&self) -> Markup {
-        let parts = [&self.repo, &self.reference].into_iter().flatten();
+        let values = audit_values_text(&self.values, self.reference.as_deref());
+        let parts = [&self.method, &self.repo, &self.reference, &values].into_iter().flatten();
         let is_digest = |part: &str| part.starts_with("sha256:") || part.starts_with("sha512:");
         html! {
             (self.action)

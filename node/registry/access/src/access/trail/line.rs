@@ -1,6 +1,6 @@
 //! The lines of the log, without their numbers and hashes.
 
-use crate::access::event::{AuditDecision, AuditEvent, DecisionKind};
+use crate::access::event::{AuditDecision, AuditEvent, AuditValues, DecisionKind};
 use crate::access::late::LateFinding;
 use portolan_auth::{AccessDenied, Defect, Who};
 use portolan_meta::automatic::AutomaticChange;
@@ -37,8 +37,12 @@ pub(super) struct RequestLine<'a> {
     account: Option<&'a str>,
     proof: String,
     action: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    method: Option<&'a str>,
     repo: Option<&'a str>,
     reference: Option<&'a str>,
+    #[serde(skip_serializing_if = "AuditValues::is_empty")]
+    values: &'a AuditValues,
     decision: &'static str,
     /// Why the request is refused, or would be.
     reason: Option<&'static str>,
@@ -167,8 +171,10 @@ impl<'a> RequestLine<'a> {
             account: identity.account.as_deref(),
             proof: identity.proof.to_string(),
             action,
+            method: event.method.as_deref(),
             repo,
             reference: event.reference.as_deref(),
+            values: &event.values,
             decision: event.decision.kind().name(),
             reason: refusal.map(AccessDenied::label),
             grant,
@@ -226,6 +232,8 @@ mod tests {
             agent: Some("containerd/2.2".to_owned()),
             identity: identity.into(),
             action: "manifest.read",
+            method: None,
+            values: serde_json::Map::new(),
             access: Access::Read,
             repo: Some("team/app".to_owned()),
             reference: Some("1.4".to_owned()),

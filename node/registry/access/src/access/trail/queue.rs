@@ -172,6 +172,8 @@ mod tests {
             agent: None,
             identity: Identity::anonymous().into(),
             action: "base",
+            method: None,
+            values: serde_json::Map::new(),
             access,
             repo: None,
             reference: None,

@@ -5,6 +5,7 @@ use portolan_audit::AuditLineReader;
 use portolan_meta::policy::RepoPrefix;
 use portolan_units::time::rfc3339;
 use serde::Deserialize;
+use serde_json::Value;
 use std::io;
 use std::path::Path;
 
@@ -12,6 +13,8 @@ use std::path::Path;
 const SCANNED_LINES: usize = 50_000;
 /// Size of the found lines from which on the search ends.
 const FOUND_BYTES: usize = 8 << 20;
+/// The parameters and fields of the admin API that name a prefix or an image.
+const PLACES: [&str; 7] = ["prefix", "below", "home", "image", "delete", "source", "destination"];
 
 /// A part of the log.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -32,6 +35,23 @@ struct SearchedFields {
     account: Option<String>,
     repo: Option<String>,
     decision: Option<String>,
+    action: String,
+    reference: Option<String>,
+    values: Value,
+}
+
+impl SearchedFields {
+    /// The prefixes and repositories that a change through the admin API names.
+    fn changed_prefixes(&self) -> impl Iterator<Item = RepoPrefix> {
+        // Refused requests and the lines of earlier versions have only a reference.
+        let reference = self.reference.as_deref().filter(|_| self.action.starts_with("admin.")).unwrap_or_default();
+        let pairs = reference.split(' ').filter_map(|pair| pair.split_once('='));
+        let referenced = pairs.filter(|(name, _)| PLACES.contains(name)).map(|(_, value)| value);
+
+        let objects = self.values["images"].as_array().into_iter().flatten().chain([&self.values]);
+        let set = objects.flat_map(|object| PLACES.iter().filter_map(|name| object[name].as_str()));
+        referenced.chain(set).filter_map(|image| RepoPrefix::parse(image.split([':', '@']).next()?).ok())
+    }
 }
 
 /// Finds lines, from the oldest to the newest.
@@ -75,6 +95,7 @@ fn matches(fields: &SearchedFields, filter: &AuditFilter, since: Option<&str>) -
     let is_below = |prefix: &RepoPrefix| {
         let repo = fields.repo.as_deref().and_then(|repo| RepoPrefix::parse(repo).ok());
         repo.is_some_and(|repo| prefix.contains(&repo))
+            || fields.changed_prefixes().any(|changed| changed.overlaps(prefix))
     };
     let concerns =
         |wanted: &String| [&fields.principal, &fields.account].into_iter().flatten().any(|name| name == wanted);

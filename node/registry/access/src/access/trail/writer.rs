@@ -284,6 +284,8 @@ mod tests {
                 agent: None,
                 identity: Identity { defect, ..Identity::anonymous() }.into(),
                 action: "manifest.read",
+                method: None,
+                values: serde_json::Map::new(),
                 access: Access::Read,
                 repo: None,
                 reference: None,
