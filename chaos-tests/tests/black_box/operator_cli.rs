@@ -275,13 +275,15 @@ async fn without_a_leader_output_is_marked_as_stale_and_a_watch_continues() -> R
         &["image", "status", &by_digest],
         &["tag", "history", "cut/app:v1"],
         &["repo", "show", "cut/app"],
-        &["repo", "ls"],
     ] {
         let text = at(&cluster, US, arguments).await?.success_output()?;
         assert!(text.contains("warning:") && text.contains("out of date (confirmed "), "{arguments:?}: {text}");
         let json = at(&cluster, US, &[arguments, &["--json"]].concat()).await?.json()?;
         assert!(json["stale_ms"].is_u64(), "{arguments:?}: {json}");
     }
+    let listed = at(&cluster, US, &["repo", "ls"]).await?;
+    assert!(listed.stdout.contains("out of date (confirmed "), "{}", listed.stdout);
+    assert!(listed.code == Some(1) && listed.stderr.contains("lacks retention rules"), "{}", listed.stderr);
     let result = at(&cluster, US, &["image", "wait", &by_digest, "--timeout", "2s"]).await?;
     assert!(
         result.code == Some(1) && result.stderr.contains("no leader has confirmed it"),

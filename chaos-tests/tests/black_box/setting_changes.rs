@@ -131,7 +131,7 @@ async fn a_second_set_names_what_it_drops_and_a_merge_keeps_it() -> Result<()> {
 
 async fn check_warnings(run: impl AsyncFn(&str) -> Result<CommandOutput>) -> Result<()> {
     let weaker = run("gate set tools --merge --rehearse --tags v*").await?.stderr;
-    assert!(weaker.contains("no longer enforced") && weaker.contains("only to the tags v*"), "{weaker}");
+    assert!(weaker.contains("no longer enforced") && weaker.contains("--tags * -> v*"), "{weaker}");
     let stricter = run("gate set tools --merge --enforce --deny-severity high --tags r*,v*").await?;
     assert_eq!((changes(&stricter).len(), stricter.stderr.as_str()), (3, ""));
     for (line, warning) in [
@@ -152,7 +152,7 @@ async fn check_warnings(run: impl AsyncFn(&str) -> Result<CommandOutput>) -> Res
         let added = run(&format!("{subject} --merge {secret} FILES/secret")).await?;
         assert_eq!(changes(&added), [format!("{secret}: (none) -> (new secret)")]);
         let dropped = run(&format!("{subject} --merge {dropping}")).await?.stderr;
-        assert!(dropped.contains(&format!("warning: {secret} no longer applies")), "{dropped}");
+        assert!(dropped.contains(&format!("warning: {secret} (secret) no longer applies")), "{dropped}");
     }
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! `portolan settings` with real clusters.
 
+mod drift;
 mod proxy;
 pub(crate) mod round_trip;
+mod warnings;
 
 use crate::operator_cli::{self, CommandOutput, program};
 use crate::scanning::fixtures::push;

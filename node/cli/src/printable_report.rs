@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 /// The lines of an audit log, whose hashes cover each byte. Their reader replaces the characters.
 const AUDIT_LINES: &str = "lines";
-const PEM_FIELDS: [&str; 3] = ["ca", "certificate", "key"];
+const PEM_FIELDS: [&str; 5] = ["ca", "certificate", "certificates", "key", "timestamp_ca"];
 
 /// Returns the JSON with printable texts. Invalid JSON stays as it is, for the error of its parser.
 pub(crate) fn printable_report(json: &str) -> Cow<'_, str> {

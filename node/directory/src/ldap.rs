@@ -17,6 +17,7 @@ use connection::LdapConnector;
 pub use entry::LdapUser;
 use filter::check_searches;
 use portolan_meta::row::LdapRow;
+pub use session::LdapGroup;
 use session::LdapSession;
 use std::future::ready;
 use std::pin::{Pin, pin};
@@ -107,14 +108,14 @@ impl LdapDirectory {
         }))
     }
 
-    /// The DN of a group as [`Person::groups`] lists it. Only the directory knows which spellings are equal.
+    /// Looks a group up by its DN.
     ///
     /// # Errors
     /// See [`Self::sign_in`].
-    pub fn group_name(&self, dn: String) -> LdapCall<'_, Option<String>> {
+    pub fn group(&self, dn: String) -> LdapCall<'_, Option<LdapGroup>> {
         Box::pin(self.run(SIGN_IN_WITHIN, |mut session| async move {
             session.bind_searcher().await?;
-            session.spelling(&dn).await
+            session.group(&dn).await
         }))
     }
 

@@ -17,6 +17,6 @@ mod person;
 mod test_server;
 
 pub use error::DirectoryError;
-pub use ldap::{LdapDirectory, LdapUser};
+pub use ldap::{LdapDirectory, LdapGroup, LdapUser};
 pub use oidc::{DeviceAuthorization, DevicePoll, IssuerTokens, OidcIssuer, random_text};
 pub use person::{AccountState, Person};

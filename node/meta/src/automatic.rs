@@ -174,7 +174,7 @@ fn access_change(
             }
             Some(AutomaticChange::of_account(action, row.name, &format!("groups={} by={by}", groups.join(","))))
         }
-        AccessChange::SetEnabled { principal: id, is_enabled } => {
+        AccessChange::SetEnabled { principal: id, is_enabled, .. } => {
             let action = if *is_enabled { "user.enable" } else { "user.disable" };
             principal(*id)?.map(|row| AutomaticChange::of_account(action, row.name, &format!("by={by}")))
         }

@@ -232,6 +232,9 @@ pub enum Refusal {
     /// The settings are not those that the proposer has read.
     #[error("the settings of the encryption have changed")]
     EncryptionChanged,
+    /// An upstream or a provider does not have the revision that the command expects.
+    #[error("the settings have changed")]
+    RevisionChanged,
 }
 
 /// Reason why a change of a member was refused.

@@ -4,7 +4,11 @@ use crate::glob::matches_glob;
 use crate::limits::TAG_PATTERN_BYTES;
 use portolan_oci::Tag;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
+
+/// Bounds the time for a comparison of patterns.
+const MAX_EXAMPLES: usize = 4_096;
 
 /// Selects tags by a list of globs, separated by commas: `v*,latest`. A `*` stands for any text. A glob after `!`
 /// excludes tags, wherever it is in the list: `v*,!v*-rc*`. A list of exclusions alone selects all other tags.
@@ -65,19 +69,59 @@ impl TagPattern {
     /// Whether the pattern selects a tag.
     #[must_use]
     pub fn matches(&self, tag: &Tag) -> bool {
-        let (mut is_included, mut has_inclusions) = (false, false);
+        self.selects(tag.as_str())
+    }
+
+    /// Whether the pattern certainly selects each tag that the other one selects.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        let is_included = |tag: &String| self.selects(tag) || !other.selects(tag);
+        self == other || example_tags([self, other]).is_some_and(|tags| tags.iter().all(is_included))
+    }
+
+    /// Whether the pattern selects a tag, or one of the [`example_tags`].
+    #[must_use]
+    pub fn selects(&self, tag: &str) -> bool {
+        let mut is_included = false;
+        let mut has_inclusions = false;
         for glob in self.0.split(',') {
             if let Some(glob) = excluded(glob) {
-                if matches_glob(tag.as_str(), glob) {
+                if matches_glob(tag, glob) {
                     return false;
                 }
             } else {
                 has_inclusions = true;
-                is_included |= matches_glob(tag.as_str(), glob);
+                is_included |= matches_glob(tag, glob);
             }
         }
         is_included || !has_inclusions
     }
+}
+
+/// Returns names with which to compare patterns: one for each glob, and one for each two globs that select a common tag.
+/// A `*` in a name stands for a text that no glob mentions. Returns `None` if there would be too many names.
+pub fn example_tags<'p>(patterns: impl IntoIterator<Item = &'p TagPattern>) -> Option<BTreeSet<String>> {
+    let listed = patterns.into_iter().flat_map(|pattern| pattern.0.split(','));
+    let globs: BTreeSet<&str> = listed.map(|glob| excluded(glob).unwrap_or(glob)).chain(["*"]).collect();
+    let wildcards: Vec<&str> = globs.iter().copied().filter(|glob| glob.contains('*')).collect();
+    if globs.len() + wildcards.len().pow(2) > MAX_EXAMPLES {
+        return None;
+    }
+
+    let common = wildcards.iter().flat_map(|one| wildcards.iter().filter_map(|other| common_tag(one, other)));
+    Some(common.chain(globs.into_iter().map(str::to_owned)).collect())
+}
+
+/// The most general name that two globs with a `*` both match. Only their beginnings and their ends can conflict.
+fn common_tag(one: &str, other: &str) -> Option<String> {
+    let [one, other] = [one, other].map(|glob| Vec::from_iter(glob.split('*')));
+    let [start, middle @ .., end] = one.as_slice() else { return None };
+    let [other_start, other_middle @ .., other_end] = other.as_slice() else { return None };
+
+    let start =
+        [*start, *other_start].into_iter().find(|text| text.starts_with(start) && text.starts_with(other_start))?;
+    let end = [*end, *other_end].into_iter().find(|text| text.ends_with(end) && text.ends_with(other_end))?;
+    Some([&[start], middle, other_middle, &[end]].concat().join("*"))
 }
 
 /// Returns the glob of an exclusion.
@@ -191,6 +235,25 @@ mod tests {
             assert!(pattern.matches(&tag.parse().unwrap()) && !exclusion.matches(&tag.parse().unwrap()));
             assert_eq!(pattern.matches(&other.parse().unwrap()), tag == other);
             assert_eq!(exclusion.matches(&other.parse().unwrap()), tag != other);
+        }
+    }
+
+    #[test]
+    fn a_pattern_includes_another_unless_a_tag_tells_them_apart() {
+        let globs = ["*", "a", "ab", "a*", "*b", "a*b", "*a*", "ab*"];
+        let pairs =
+            globs.iter().flat_map(|one| globs.map(|other| [format!("{one},{other}"), format!("{one},!{other}")]));
+        let patterns: Vec<_> = pairs.flatten().map(|text| TagPattern::parse(&text).unwrap()).collect();
+        let mut tags = Vec::from(["a", "b", "c"].map(str::to_owned));
+        for position in 0..39 {
+            tags.extend(["a", "b", "c"].map(|letter| format!("{}{letter}", tags[position])));
+        }
+
+        for one in &patterns {
+            for other in &patterns {
+                let expected = tags.iter().all(|tag| one.selects(tag) || !other.selects(tag));
+                assert_eq!(one.includes(other), expected, "{one} and {other}");
+            }
         }
     }
 }

@@ -70,7 +70,7 @@ pub use portolan_registry_base::settings::{
     ReposAnswer, ReposReport, SettingsChange, SettingsOrigin, TagReadsSetting,
 };
 pub use portolan_registry_base::state::Staleness;
-pub use portolan_registry_base::{config, error};
+pub use portolan_registry_base::{config, error, protections};
 pub use portolan_registry_cluster::admin::{
     ClusterAdmin, LeaderChange, LeaderChangeRequest, LeaderReport, UpgradeBlocker, UpgradeReport, UpgradeRequest,
 };

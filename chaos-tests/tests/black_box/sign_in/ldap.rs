@@ -149,6 +149,26 @@ impl Directory {
 }
 
 #[tokio::test]
+async fn a_group_that_can_get_no_members_has_a_warning() -> Result<()> {
+    if !tool::installed_or_skip("slapd", "groups of an LDAP directory") {
+        return Ok(());
+    }
+    let directory = Directory::start().await?;
+    let cluster = Cluster::start(Options { regions: vec!["eu"], access: true, ..Options::patient() }).await?;
+    directory.set_provider(&cluster).await?;
+    for (name, group, warning) in [
+        ("usual", "cn=staff,ou=groups,dc=example,dc=org", "[]"),
+        ("short", "Staff", "give its whole DN"),
+        ("empty", "ou=groups,dc=example,dc=org", "lists none"),
+        ("outside", "ou=people,dc=example,dc=org", "is not below"),
+    ] {
+        let added = cluster.portolan(0, &["group", "add", name, "--provider", "corp", "--group", group]).await?;
+        assert!(added["warnings"].to_string().contains(warning), "{added}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn people_push_with_the_password_of_their_directory() -> Result<()> {
     if !tool::installed_or_skip("slapd", "sign-in at an LDAP directory") {
         return Ok(());

@@ -1,14 +1,17 @@
 //! `/api/v1/lifecycle`: retention rules, immutable tags, quota and restore window of repositories, by prefix.
 
+use super::repos::visible_prefixes;
 use super::shared::{
     BAD_DELETION, BAD_REQUEST, DELETION_KEPT, DRY_RUN, IF_MATCH, PREFIX, PREFIX_BELOW, SETTINGS_CHANGED, UPGRADE_FIRST,
 };
 use crate::endpoint::ParameterKind::Flag;
 use crate::endpoint::{
-    AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, OptionalPrefix, TaggedReply,
+    AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, EndpointSubject, OptionalPrefix,
+    SubjectScope, TaggedReply,
 };
 use crate::errors::ApiError;
 use crate::protocol::headers;
+use crate::protocol::query::Query;
 use http::Method;
 use portolan_auth::Need;
 use portolan_registry::{
@@ -19,14 +22,17 @@ use portolan_registry::{
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] =
     &[&READ_LIFECYCLE, &SET_LIFECYCLE, &CLEAR_LIFECYCLE, &LIST_LIFECYCLES];
 
-pub const LIST_LIFECYCLES: AdminEndpoint<LifecyclePrefixes, (), OptionalPrefix> =
+pub const LIST_LIFECYCLES: AdminEndpoint<LifecyclePrefixes, (), ListedPrefixes> =
     AdminRoute::new(&Method::GET, "lifecycle/prefixes", "listLifecycles", AdminRight::READERS_OR_OBSERVERS)
         .summary("List the prefixes with retention rules, immutable tags, a quota or a restore window.")
-        .takes(&[PREFIX_BELOW])
+        .takes(&[PREFIX_BELOW, READABLE])
         .returns(&[(200, "The settings of this prefix and below it, confirmed by the leader.")])
         .refuses(&[BAD_REQUEST, UPGRADE_FIRST])
-        .handled_by(|call, OptionalPrefix(below), ()| {
-            Box::pin(async move { Ok(call.registry.lifecycle.prefixes(&below).await?) })
+        .handled_by(|call, ListedPrefixes { below, .. }, ()| {
+            Box::pin(async move {
+                let readable = call.flag("readable")?.then(|| visible_prefixes(&call)).transpose()?;
+                Ok(call.registry.lifecycle.prefixes(&below.0, readable.as_deref()).await?)
+            })
         });
 
 pub const READ_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleReport>, (), RepoPrefix> =
@@ -67,6 +73,29 @@ const SET_LIFECYCLE_ALL: ApiParameter = ApiParameter::new(
     Flag,
     "true: the response lists all tags that the rules are about. Otherwise it lists some of each kind.",
 );
+
+const READABLE: ApiParameter = ApiParameter::new(
+    "readable",
+    Flag,
+    "true: list only the prefixes that apply to readable repositories. This needs neither a role on the whole prefix \
+     nor a finished upgrade.",
+);
+
+/// The prefixes of a list.
+pub struct ListedPrefixes {
+    below: OptionalPrefix,
+    is_filtered: bool,
+}
+
+impl EndpointSubject for ListedPrefixes {
+    fn of_query(query: &Query) -> Result<Self, ApiError> {
+        Ok(Self { below: OptionalPrefix::of_query(query)?, is_filtered: query.get("readable") == Some("true") })
+    }
+
+    fn scope(&self) -> SubjectScope {
+        if self.is_filtered { SubjectScope::Listing } else { self.below.scope() }
+    }
+}
 
 /// Who changes quotas. Maintainers change everything else in their repositories.
 const QUOTA_ROLES: &[Role] = &[Role::Operator];

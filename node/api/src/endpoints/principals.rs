@@ -2,7 +2,7 @@
 //! secrets.
 
 use super::shared::{ACCESS_KEPT, ACCOUNT_PATTERN, AFTER, BAD_ACCESS, DRY_RUN, ENTRIES, NO_SUCH_PRINCIPAL};
-use crate::endpoint::ParameterKind::{Matching, NumberFrom, Text};
+use crate::endpoint::ParameterKind::{Flag, Matching, NumberFrom, Text};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use crate::errors::ApiError;
 use http::Method;
@@ -151,7 +151,7 @@ pub const READ_ROBOT: AdminEndpoint<PrincipalReport> =
 pub const CHANGE_ROBOT: AdminEndpoint<PrincipalChange, PrincipalSettings> =
     AdminRoute::new(&Method::PUT, "robots/{name}", "changeRobot", AdminRight::PRINCIPALS)
         .summary("Change a robot. Fields that are absent or null stay as they are.")
-        .takes(&[PRINCIPAL])
+        .takes(&[PRINCIPAL, FROM_FILE])
         .accepts("PrincipalChangeWanted")
         .returns(&[(
             200,
@@ -202,7 +202,7 @@ pub const READ_GROUP: AdminEndpoint<PrincipalReport> =
 pub const CHANGE_GROUP: AdminEndpoint<PrincipalChange, PrincipalSettings> =
     AdminRoute::new(&Method::PUT, "groups/{name}", "changeGroup", AdminRight::PRINCIPALS)
         .summary("Change a group. Fields that are absent or null stay as they are.")
-        .takes(&[PRINCIPAL])
+        .takes(&[PRINCIPAL, FROM_FILE])
         .accepts("PrincipalChangeWanted")
         .returns(&[(
             200,
@@ -255,6 +255,11 @@ pub const REVOKE_SECRETS: AdminEndpoint<PrincipalChange> =
             })
         });
 
+const FROM_FILE: ApiParameter = ApiParameter::new(
+    "from_file",
+    Flag,
+    "true: a settings file requests the change. If it disables the account, a later file enables it by omitting that.",
+);
 const PRINCIPAL: ApiParameter =
     ApiParameter::new("name", Matching(ACCOUNT_PATTERN), "Name of a user, robot or group.").in_path().example("ci");
 const REVOKE_SECRETS_PRINCIPAL: ApiParameter =
@@ -284,7 +289,7 @@ async fn show(call: AdminCall, kind: PrincipalKind) -> Result<PrincipalReport, A
 
 async fn change(call: AdminCall, kind: PrincipalKind, wanted: PrincipalSettings) -> Result<PrincipalChange, ApiError> {
     call.detail.set(&changed_fields(&wanted));
-    Ok(call.registry.principals.change(&call.identity, kind, &call.name, &wanted).await?)
+    Ok(call.registry.principals.change(&call.identity, kind, &call.name, &wanted, call.flag("from_file")?).await?)
 }
 
 async fn remove(call: AdminCall, kind: PrincipalKind) -> Result<PrincipalChange, ApiError> {

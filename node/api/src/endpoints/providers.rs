@@ -1,9 +1,12 @@
 //! `/api/v1/providers`: the identity providers of the cluster.
 
-use super::shared::{ACCESS_KEPT, ACCOUNT_PATTERN, BAD_ACCESS, CHECK_ONLY, NO_SUCH_PRINCIPAL};
+use super::shared::{
+    ACCESS_KEPT, ACCOUNT_PATTERN, BAD_ACCESS, CHECK_ONLY, IF_REVISION, NO_SUCH_PRINCIPAL, SETTINGS_CHANGED,
+};
 use crate::endpoint::ParameterKind::{Flag, Matching};
 use crate::endpoint::{AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter};
 use crate::errors::ApiError;
+use crate::protocol::headers::revision_condition;
 use http::Method;
 use portolan_registry::{AccessChangeError, ProviderSettings, ProvidersReport, RegistryError};
 
@@ -26,10 +29,10 @@ pub const READ_PROVIDER: AdminEndpoint<ProvidersReport> =
 pub const SET_PROVIDER: AdminEndpoint<ProvidersReport, ProviderSettings> =
     AdminRoute::new(&Method::PUT, "providers/{name}", "setProvider", AdminRight::ADMINS)
         .summary("Create an identity provider, or replace its settings. The node connects to it first.")
-        .takes(&[PROVIDER, UNCHECKED, CHECK_ONLY])
+        .takes(&[PROVIDER, UNCHECKED, CHECK_ONLY, IF_REVISION])
         .accepts("ProviderWanted")
         .returns(&[(200, "The settings are committed.")])
-        .refuses(&[BAD_ACCESS, ACCESS_KEPT])
+        .refuses(&[BAD_ACCESS, ACCESS_KEPT, SETTINGS_CHANGED])
         .handled_by(|call, (), wanted| Box::pin(set_provider(call, wanted)));
 
 pub const REMOVE_PROVIDER: AdminEndpoint<ProvidersReport> =
@@ -43,7 +46,7 @@ pub const REMOVE_PROVIDER: AdminEndpoint<ProvidersReport> =
                 Ok(call
                     .registry
                     .principals
-                    .set_provider(&call.identity, &call.name, None, call.flag("unchecked")?, false)
+                    .set_provider(&call.identity, &call.name, None, None, call.flag("unchecked")?, false)
                     .await?)
             })
         });
@@ -71,12 +74,13 @@ async fn read_provider(call: AdminCall) -> Result<ProvidersReport, ApiError> {
 async fn set_provider(call: AdminCall, wanted: ProviderSettings) -> Result<ProvidersReport, ApiError> {
     let unchecked = call.flag("unchecked")?;
     call.detail.set(&[audited_address(&wanted), ("unchecked", if unchecked { "true" } else { "false" })]);
+    let expected = revision_condition(&call.parts.headers);
     // Limits the connections to providers.
     let _slot = call.transfers.reports.take().await?;
     Ok(call
         .registry
         .principals
-        .set_provider(&call.identity, &call.name, Some(&wanted), unchecked, call.is_dry_run()?)
+        .set_provider(&call.identity, &call.name, Some(&wanted), expected, unchecked, call.is_dry_run()?)
         .await?)
 }
 

@@ -11,6 +11,7 @@ use crate::errors::ApiError;
 use crate::protocol::headers;
 use crate::protocol::query::{Query, encode};
 use http::Method;
+use portolan_auth::Who;
 use portolan_oci::RepoName;
 use portolan_registry::{Readable, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
 
@@ -27,7 +28,10 @@ pub const READ_REPOS: AdminEndpoint<AgedReply<ReposReport>, (), ReposSubject> =
 
 pub const SET_REPOS: AdminEndpoint<SettingsChange, RepoSettings, RepoPrefix> =
     AdminRoute::new(&Method::PUT, "repos", "setRepos", AdminRight::MAINTAINERS_OR_OPERATORS)
-        .summary("Replace the settings of a prefix. Settings that are absent or null are inherited.")
+        .summary(
+            "Replace the settings of a prefix. Settings that are absent or null are inherited. To widen an inherited \
+             never_outside, the client needs its role on the prefix that sets it.",
+        )
         .takes(&[PREFIX, DRY_RUN])
         .accepts("SettingsWanted")
         .returns(&[(
@@ -36,9 +40,7 @@ pub const SET_REPOS: AdminEndpoint<SettingsChange, RepoSettings, RepoPrefix> =
              behind or is disconnected uses the previous settings until it has received the change.",
         )])
         .refuses(&[BAD_SETTINGS, NOT_HERE])
-        .handled_by(|call, prefix, wanted| {
-            Box::pin(async move { Ok(call.registry.settings.set_repos(&prefix, wanted, call.is_dry_run()?).await?) })
-        });
+        .handled_by(|call, prefix, wanted| Box::pin(set(call, prefix, wanted)));
 
 pub const CLEAR_REPOS: AdminEndpoint<SettingsChange, (), RepoPrefix> =
     AdminRoute::new(&Method::DELETE, "repos", "clearRepos", AdminRight::MAINTAINERS_OR_OPERATORS)
@@ -98,6 +100,17 @@ impl EndpointSubject for ReposSubject {
     }
 }
 
+async fn set(call: AdminCall, prefix: RepoPrefix, wanted: RepoSettings) -> Result<SettingsChange, ApiError> {
+    let is_dry_run = call.is_dry_run()?;
+    if !matches!(call.identity.who, Who::AdminToken)
+        && let Some(owner) = call.registry.settings.overridden_residency(&prefix, &wanted).await?
+    {
+        let scope = owner.scope();
+        call.registry.access.permit_need(&call.identity, AdminRight::MAINTAINERS_OR_OPERATORS.need(&scope)).await?;
+    }
+    Ok(call.registry.settings.set_repos(&prefix, wanted, is_dry_run).await?)
+}
+
 async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedReply<ReposReport>, ApiError> {
     // Every parameter is validated, even if another one takes precedence.
     let n = call.page_size()?;
@@ -106,11 +119,7 @@ async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedReply<ReposR
     let answer = match subject {
         ReposSubject::Repository(name) => call.registry.settings.repo_settings(&name).await?,
         ReposSubject::Prefix(prefix) => call.registry.settings.prefix_settings(&prefix).await?,
-        ReposSubject::All => {
-            let readable =
-                if is_observer(&call)? { Readable::All } else { call.registry.access.readable(&call.identity)? };
-            call.registry.settings.repos(Some(n), last.as_ref(), prefixes_of(readable)).await?
-        }
+        ReposSubject::All => call.registry.settings.repos(Some(n), last.as_ref(), visible_prefixes(&call)?).await?,
     };
     let mut reply = AgedReply::new(&answer.report, answer.stale);
     if let Some(next) = &answer.report.next {
@@ -118,4 +127,9 @@ async fn read(call: AdminCall, subject: ReposSubject) -> Result<AgedReply<ReposR
         headers::next_page(reply.0.headers_mut(), &format!("/api/v1/repos?{n}last={}", encode(next)));
     }
     Ok(reply)
+}
+
+/// The prefixes whose settings the client may see.
+pub(super) fn visible_prefixes(call: &AdminCall) -> Result<Vec<RepoPrefix>, ApiError> {
+    Ok(prefixes_of(if is_observer(call)? { Readable::All } else { call.registry.access.readable(&call.identity)? }))
 }

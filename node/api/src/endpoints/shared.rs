@@ -22,6 +22,13 @@ pub(super) const IF_MATCH: ApiParameter = ApiParameter::new(
      response is 412. Without this header, the change has no condition.",
 )
 .in_header();
+pub(super) const IF_REVISION: ApiParameter = ApiParameter::new(
+    "If-Match",
+    Text,
+    "The `revision` that the client has read, in quotation marks; 0 if the entry must not exist. If another client has \
+     changed the entry since, the response is 412. Without this header, the change has no condition.",
+)
+.in_header();
 pub(super) const PREFIX: ApiParameter = ApiParameter::new(
     "prefix",
     NameMatching(PREFIX_PATTERN),

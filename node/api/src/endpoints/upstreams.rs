@@ -1,8 +1,9 @@
 //! `/api/v1/upstreams`: caches of other registries, imports and migrations.
 
-use super::shared::{BAD_ACCESS, CHECK_ONLY, DRY_RUN, PREFIX};
+use super::shared::{BAD_ACCESS, CHECK_ONLY, DRY_RUN, IF_REVISION, PREFIX, SETTINGS_CHANGED};
 use crate::endpoint::ParameterKind::Flag;
 use crate::endpoint::{AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, EndpointSubject};
+use crate::protocol::headers::revision_condition;
 use http::Method;
 use portolan_registry::{ImportRequest, RepoPrefix, UpstreamSettings, UpstreamsReport};
 
@@ -28,17 +29,19 @@ pub const LIST_UPSTREAMS: AdminEndpoint<UpstreamsReport> =
 pub const SET_UPSTREAM: AdminEndpoint<UpstreamsReport, UpstreamSettings> =
     AdminRoute::new(&Method::PUT, "upstreams", "setUpstream", AdminRight::ADMINS)
         .summary("Sign in at a registry, and make it the upstream of a prefix.")
-        .takes(&[PREFIX, CHECK_ONLY])
+        .takes(&[PREFIX, CHECK_ONLY, IF_REVISION])
         .accepts("UpstreamWanted")
         .returns(ALL)
-        .refuses(&[BAD_ACCESS, CONFLICT])
+        .refuses(&[BAD_ACCESS, CONFLICT, SETTINGS_CHANGED])
         .handled_by(|call, (), wanted| {
             Box::pin(async move {
                 let prefix = RepoPrefix::of_query(&call.query)?;
-                let (url, migrate) = (wanted.url.clone(), wanted.migrate.to_string());
+                let url = wanted.url.clone();
+                let migrate = wanted.migrate.to_string();
                 let helper = wanted.credential_helper.clone().unwrap_or_default();
                 let follow = if wanted.follow == Some(true) { "true" } else { "" };
-                let report = call.registry.upstreams.set(prefix.clone(), wanted, call.is_dry_run()?).await?;
+                let expected = revision_condition(&call.parts.headers);
+                let report = call.registry.upstreams.set(prefix.clone(), wanted, expected, call.is_dry_run()?).await?;
                 // A URL that was refused may contain a password.
                 call.detail.set(&[("prefix", prefix.as_str()), ("url", &url), ("migrate", &migrate)]);
                 call.detail.add(&[("credential_helper", &helper), ("follow", follow)]);

@@ -1,13 +1,14 @@
 //! `/api/v1/webhooks`: deliveries of events to other services.
 
 use super::events::{CURSOR_GONE, SINCE, start};
-use super::shared::{BAD_ACCESS, CHECK_ONLY, PREFIX, PREFIX_BELOW};
+use super::shared::{BAD_ACCESS, CHECK_ONLY, IF_REVISION, PREFIX, PREFIX_BELOW, SETTINGS_CHANGED};
 use crate::endpoint::ParameterKind::{Flag, Text, TextUpTo};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AnyEndpoint, ApiParameter, ApiRefusal, EndpointSubject,
     SubjectScope, one_of,
 };
 use crate::errors::ApiError;
+use crate::protocol::headers::revision_condition;
 use crate::protocol::query::Query;
 use http::Method;
 use portolan_auth::Need;
@@ -44,10 +45,10 @@ pub const LIST_WEBHOOKS: AdminEndpoint<WebhooksReport> =
 pub const SET_WEBHOOK: AdminEndpoint<WebhooksReport, WebhookSettings, WebhookName> =
     AdminRoute::new(&Method::PUT, "webhooks", "setWebhook", AdminRight::MAINTAINERS)
         .summary("Create a webhook at the end of the feed, or replace its settings and keep its cursor.")
-        .takes(&[PREFIX, NAME, CHECK_ONLY])
+        .takes(&[PREFIX, NAME, CHECK_ONLY, IF_REVISION])
         .accepts("WebhookWanted")
         .returns(CHANGED)
-        .refuses(&[BAD_ACCESS, CONFLICT])
+        .refuses(&[BAD_ACCESS, CONFLICT, SETTINGS_CHANGED])
         .secret()
         .handled_by(|call, name, wanted| Box::pin(set(call, name, wanted)));
 
@@ -136,7 +137,8 @@ async fn list(call: AdminCall) -> Result<WebhooksReport, ApiError> {
 async fn set(call: AdminCall, name: WebhookName, mut wanted: WebhookSettings) -> Result<WebhooksReport, ApiError> {
     wanted.registry.get_or_insert_with(|| call.host());
     let is_admin = call.registry.access.may_need(&call.identity, &Need::Cluster(&[Role::Admin]))?;
-    let report = call.registry.events.set(name, wanted, call.by(), is_admin, call.is_dry_run()?).await?;
+    let expected = revision_condition(&call.parts.headers);
+    let report = call.registry.events.set(name, wanted, expected, call.by(), is_admin, call.is_dry_run()?).await?;
     if let Some(set) = report.webhooks.first() {
         call.detail.set(&[
             ("prefix", &set.prefix),

@@ -352,7 +352,9 @@ fn registry(error: &RegistryError) -> ErrorResponse {
         E::TooMany { .. } | E::UpgradeFirst { .. } => {
             ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::ManifestInvalid)
         }
-        E::ConditionFailed { .. } => ErrorResponse::new(StatusCode::PRECONDITION_FAILED, ErrorCode::PreconditionFailed),
+        E::ConditionFailed { .. } | E::SettingsChanged => {
+            ErrorResponse::new(StatusCode::PRECONDITION_FAILED, ErrorCode::PreconditionFailed)
+        }
         E::ChildrenUnknown(_) => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::ManifestBlobUnknown),
         E::DigestMismatch { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::DigestInvalid),
         E::SizeMismatch { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::SizeInvalid),

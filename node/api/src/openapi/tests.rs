@@ -411,6 +411,7 @@ fn member_change(full: bool) -> MemberChange {
 fn every_response_field_is_described() {
     let root = description();
     let change = |full: bool| SettingsChange {
+        inherited: [("team".to_owned(), RepoSettings::default())].into(),
         prefix: "a".to_owned().try_into().unwrap(),
         before: settings(!full, false),
         settings: settings(full, true),

@@ -125,6 +125,15 @@ async fn an_empty_page_has_a_push_command_that_works_for_the_person() {
 }
 
 #[tokio::test]
+async fn the_page_of_a_deletion_names_the_immutable_tags() {
+    let server = Server::with_access(Setup::default()).await;
+    server.as_user(1, "mona").change("PUT", "lifecycle?prefix=team", &serde_json::json!({ "immutable": "1" })).await;
+    let page = Browser::sign_in(&server, "alice").await.get("/ui/delete?image=team/app:1").await;
+    page.expect(200, &["immutable, which does not prevent their deletion: <code>team/app:1"]);
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn one_form_deletes_and_another_one_restores() {
     let server = Server::with_access(Setup::default()).await;
     let client = server.as_user(1, "alice");

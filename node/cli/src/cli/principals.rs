@@ -67,10 +67,10 @@ pub struct UserSetArgs {
 /// Whether the credentials and the roles of a user or robot count.
 #[derive(Debug, Args)]
 pub(crate) struct PrincipalStateArgs {
-    /// Accept the credentials again
+    /// Accept the password and the secrets again; earlier tokens stay revoked
     #[arg(long, conflicts_with = "disable")]
     enable: bool,
-    /// Refuse the credentials, and keep the roles for later
+    /// Refuse the credentials, revoke all tokens, and keep the roles for later
     #[arg(long)]
     disable: bool,
 }

@@ -4,6 +4,7 @@ use super::admin_api::print_result;
 use super::audit;
 use super::formatting::milliseconds;
 use super::paged_report::read_all;
+use super::replacement::warn_if_weaker;
 use super::revocation::unconfirmed;
 use super::terminal::{Colour, paint, print_line};
 use crate::cli::{AccessArgs, AccessModeArgs, AccessSubcommand, CutOffLimit, QueryArgs, RotateKeysArgs};
@@ -61,13 +62,15 @@ async fn admins(client: &NodeClient) -> Result<String, CommandError> {
 
 async fn set(mode: AccessMode, args: &AccessModeArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
+    let old = client.call(&READ_ACCESS, &[]).strict().await?.data;
     let cut_off_limit_ms = match args.cut_off_limit {
         Some(CutOffLimit::Unlimited) => None,
         Some(CutOffLimit::Limited(limit)) => Some(milliseconds(limit)),
-        None => client.call(&READ_ACCESS, &[]).strict().await?.data.cut_off_limit_ms,
+        None => old.cut_off_limit_ms,
     };
     let wanted = AccessSettings { mode, cut_off_limit_ms };
     let change = client.call(&SET_ACCESS, &[]).body(&wanted).await?;
+    warn_if_weaker(&old, &change.data.access);
     let exceptions = exceptions(&client, &change.data.access).await;
     print_result(&args.query, &change, |change| render_change(change) + &exceptions)
 }

@@ -8,7 +8,7 @@ use super::import;
 use super::paged_report::read_all;
 use super::revocation::{revoke, unconfirmed};
 use super::roles::grant_everywhere;
-use super::terminal::{Colour, paint, print_line, print_report};
+use super::terminal::{Colour, paint, print_line, print_report, print_warnings};
 use crate::cli::{
     CredentialArgs, GroupAddArgs, GroupCommand, GroupSetArgs, PrincipalArgs, QueryArgs, RobotAddArgs, RobotCommand,
     RobotRotateArgs, RobotSetArgs, ServerArgs, UserAddArgs, UserCommand, UserSetArgs,
@@ -156,6 +156,9 @@ async fn rotate(args: &RobotRotateArgs) -> Result<(), CommandError> {
 async fn revoke_secrets(args: &PrincipalArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let change = revoke(client.call(&REVOKE_SECRETS, &[("principal", &args.name)])).await?;
+    if change.data.principal.kind == PrincipalKind::User {
+        eprintln!("warning: the tokens of a user stay valid; `portolan user set {} --disable` revokes them", args.name);
+    }
     print_result(&args.query, &change, |change| revoked(change, &format!("all secrets of {}", args.name)))
 }
 
@@ -182,6 +185,7 @@ async fn create(
     args: &QueryArgs,
 ) -> Result<(), CommandError> {
     let change = client.call(&PrincipalEndpoints::of(kind).create, &[]).body(wanted).await?;
+    print_warnings(&change.data.warnings);
     print_result(args, &change, |change| render::created(kind, change))
 }
 
@@ -199,6 +203,7 @@ async fn change(
     }
     let request = client.call(&PrincipalEndpoints::of(kind).change, &[("name", name)]).body(wanted);
     let change = if wanted.enabled == Some(false) { revoke(request).await? } else { request.await? };
+    print_warnings(&change.data.warnings);
     let verb = match wanted.enabled {
         Some(true) => "enabled",
         Some(false) => "disabled",

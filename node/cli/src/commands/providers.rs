@@ -2,6 +2,7 @@
 
 use super::admin_api::print_result;
 use super::replacement::SettingReplacement;
+use super::settings::spellings::compared_attribute;
 use super::terminal::{print_report, render_table, table};
 use crate::cli::{ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, QueryArgs};
 use crate::client::NodeClient;
@@ -33,10 +34,10 @@ pub async fn run(command: &ProviderCommand) -> Result<(), CommandError> {
 
 async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let find = |all: &ProvidersReport| Some(all.providers.iter().find(|one| one.name == args.name)?.settings.clone());
+    let find = |all: &ProvidersReport| all.providers.iter().find(|one| one.name == args.name).cloned();
     let listed = client.call(&LIST_PROVIDERS, &[]).strict().await;
     let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data)))?;
-    let wanted = settings(args, old.kept().cloned())?;
+    let wanted = settings(args, old.kept().map(|old| old.settings.clone()))?;
     if let ProviderSettings::Oidc(OidcSettings { issuer, client_id: Some(_), required_claims, .. }) = &wanted
         && issuer == GOOGLE
         && !required_claims.contains_key("hd")
@@ -45,6 +46,7 @@ async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
     }
     let checked = if args.unchecked { "saved without a check" } else { "saved; this node can use it" };
     let request = client.call(&SET_PROVIDER, &parameters(&args.name, args.unchecked)).body(&wanted);
+    let request = request.if_match(old.etag_or_absent(|old| old.revision));
     let report = request.within(TIMEOUT.saturating_mul(TRIAL_FACTOR)).await?;
     old.with_secrets(&report.data.changed).print(&args.query, find(&report.data).as_ref())?;
     print_result(&args.query, &report, |_| format!("provider {}: {checked}", args.name))
@@ -125,12 +127,6 @@ fn ldap_settings(args: &ProviderSetArgs, kept: Option<&LdapSettings>) -> Result<
     })
 }
 
-/// The attribute that a filter such as `(sAMAccountName={name})` compares with the name of a person.
-pub(super) fn compared_attribute(filter: &str) -> Option<&str> {
-    let (before, _) = filter.split_once("={name}")?;
-    before.rsplit(['(', ' ']).next().filter(|attribute| !attribute.is_empty())
-}
-
 fn read(file: Option<&Path>) -> Result<Option<String>, CommandError> {
     file.map(|file| read_text(file).map_err(CommandError::file(file))).transpose()
 }
@@ -205,6 +201,7 @@ mod tests {
     #[test]
     fn the_list_says_what_each_provider_is_for() {
         let provider = |name: &str, arguments: &[&str]| ProviderReport {
+            revision: None,
             name: name.to_owned(),
             settings: settings(&args(arguments), None).unwrap(),
             has_secret: false,

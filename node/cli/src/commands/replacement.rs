@@ -1,15 +1,12 @@
 //! What all commands do that replace a setting as a whole: they print `old -> new`, warn about each protection that
 //! ends, and keep omitted options with `--merge`.
 
-mod changes;
-mod kinds;
-
-use super::terminal::print_line;
+use super::settings::comparison::{ReplacedSetting, option_of};
+use super::terminal::{print_line, print_warnings};
 use crate::cli::{MergeArgs, QueryArgs};
-use changes::OptionChanges;
-use kinds::ReplacedSetting;
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::SecretChanges;
+use portolan_registry::protections::{SettingValues, Weakening, weakenings};
+use portolan_registry::{SecretChange, SecretChanges};
 use portolan_units::text::printable;
 
 pub(super) struct SettingReplacement<T> {
@@ -60,33 +57,58 @@ impl<T: ReplacedSetting> SettingReplacement<T> {
         self.kept().map(|old| format!("\"{}\"", revision(old)))
     }
 
+    /// The same for endpoints at which the revision 0 means that the setting must not exist. Version 0.4 reports no
+    /// revision of their settings.
+    pub(super) fn etag_or_absent(&self, revision: impl FnOnce(&T) -> Option<u64>) -> Option<String> {
+        let revision = self.kept().map_or(self.merges.then_some(0), revision)?;
+        Some(format!("\"{revision}\""))
+    }
+
     /// Prints what has changed. With `--json`, standard output has only the response.
     pub(super) fn print(&self, query: &QueryArgs, new: Option<&T>) -> Result<(), CommandError> {
-        let mut changes = OptionChanges::default();
-        match (&self.old, new) {
-            (Ok(Some(old)), Some(new)) => {
-                T::compare([old, new], &mut changes);
-                changes.secrets(&self.secrets);
-            }
-            (Err(error), _) => changes.warnings.push(format!("options that were not given may have ended: {error}")),
-            _ => {}
+        if let Err(error) = &self.old {
+            print_warnings(&[format!("options that were not given may have ended: {error}")]);
         }
-        if matches!(&self.old, Ok(Some(old)) if !old.is_whole()) {
-            changes.warnings.push("this node is too old to report all options; those not given have ended".to_owned());
-        }
-        for line in changes.lines.iter().map(|line| printable(line)) {
+        let (Ok(Some(old)), Some(new)) = (&self.old, new) else { return Ok(()) };
+
+        for line in self.changed_options(old, new) {
             if query.json {
                 eprintln!("{line}");
             } else {
                 print_line(&line)?;
             }
         }
-        for warning in &changes.warnings {
-            eprintln!("warning: {}", printable(warning));
+
+        let weakened = warn_if_weaker(old, new);
+        if !old.is_whole() {
+            eprintln!("warning: this node is too old to report all options; those not given have ended");
         }
-        if changes.has_dropped && !self.merges {
+        if weakened.iter().any(|one| one.is_dropped) && !self.merges {
             eprintln!("this command replaces all options; with --merge, it keeps those that you omit");
         }
         Ok(())
     }
+
+    fn changed_options(&self, old: &T, new: &T) -> Vec<String> {
+        let [old, new] = T::values([old, new]).map(|values| SettingValues::new(&values));
+        let lines = T::KEYS.iter().filter_map(|key| {
+            let [before, after] = [&old, &new].map(|values| values.shown(key.name));
+            let change = match self.secrets.get(key.name) {
+                Some(change) if *change == SecretChange::Added => "(none) -> (new secret)".to_owned(),
+                _ if before != after => format!("{before} -> {after}"),
+                Some(_) => "(secret) -> (new secret)".to_owned(),
+                None => return None,
+            };
+            Some(printable(&format!("{}: {change}", option_of(key.name))))
+        });
+        lines.collect()
+    }
+}
+
+/// Prints a warning about each protection that the new version of a setting weakens, and returns them.
+pub(super) fn warn_if_weaker<T: ReplacedSetting>(old: &T, new: &T) -> Vec<Weakening> {
+    let [old, new] = T::values([old, new]).map(|values| SettingValues::new(&values));
+    let weakened = weakenings(T::KEYS, &old, &new);
+    print_warnings(&Vec::from_iter(weakened.iter().map(|one| format!("{} {}", option_of(one.key), one.text))));
+    weakened
 }

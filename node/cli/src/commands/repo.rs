@@ -5,17 +5,16 @@ mod settings;
 
 use super::admin_api::{finish, print_result};
 use super::formatting::prefix_label;
-use super::terminal::{Colour, align_right, paint, print_line, print_report, render_table, table};
+use super::terminal::{Colour, align_right, paint, print_line, print_report, print_warnings, render_table, table};
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{BelowPrefixArgs, RepoSetArgs, RepoShowArgs};
-use crate::client::{ClientError, NodeClient, ReportResponse};
+use crate::client::{NodeClient, ReportResponse};
 use comfy_table::Table;
 use portolan_api::endpoints::lifecycle::LIST_LIFECYCLES;
 use portolan_api::endpoints::repos::{CLEAR_REPOS, READ_REPOS, SET_REPOS};
 use portolan_process::error::CommandError;
-use portolan_registry::{LifecyclePrefixes, LifecycleReport, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
-pub(super) use settings::render_setting;
-use settings::{FIELDS, apply_arguments, default_text, is_addressed};
+use portolan_registry::{LifecycleReport, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
+use settings::{FIELDS, apply_arguments, default_text, is_addressed, own_or_inherited, render_setting};
 
 /// Number of repositories per request.
 const PAGE_SIZE: &str = "1000";
@@ -23,7 +22,7 @@ const PAGE_SIZE: &str = "1000";
 /// Prints all prefixes with settings, and all repositories with the settings that apply to them.
 ///
 /// # Errors
-/// Fails if the node does not answer.
+/// Fails if the node does not answer, or cannot list the retention rules.
 pub async fn ls(BelowPrefixArgs { prefix: below, query: args }: &BelowPrefixArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
     let mut all = client.call(&READ_REPOS, &[("n", PAGE_SIZE)]).await?;
@@ -35,22 +34,25 @@ pub async fn ls(BelowPrefixArgs { prefix: below, query: args }: &BelowPrefixArgs
     }
     all.data.prefixes.retain(|one| below.contains(&one.prefix) || one.prefix.contains(below));
     all.data.repositories.retain(|repo| below.covers(&repo.name));
-    let lifecycles = if all.is_confirmed() { list_lifecycles(&client, below).await? } else { None };
+    let lifecycles = if all.is_confirmed() {
+        let listed = client.call(&LIST_LIFECYCLES, &[("prefix", below.as_str()), ("readable", "true")]).await;
+        listed.map(|listed| listed.data).map_err(|error| error.to_string())
+    } else {
+        Err("the node reaches no leader".to_owned())
+    };
+
     let mut json = serde_json::to_value(&all.data).map_err(std::io::Error::other)?;
-    json["lifecycles"] = serde_json::json!(lifecycles.as_ref().map(|listed| &listed.prefixes));
+    json["lifecycles"] = serde_json::json!(lifecycles.as_ref().ok().map(|listed| &listed.prefixes));
     // The whole report is as stale as its oldest page.
     json["stale_ms"] = serde_json::json!(all.warnings.stale_ms());
     all.json = json.to_string();
-    Ok(print_report(&all, args.json, |report| render_all(report) + &lifecycle::render_prefixes(lifecycles.as_ref()))?)
-}
+    let rules = lifecycles.as_ref().map(lifecycle::render_prefixes).unwrap_or_default();
+    print_report(&all, args.json, |report| render_all(report) + &rules)?;
 
-/// `None` without a role, a leader or a finished upgrade, which the output then says.
-async fn list_lifecycles(client: &NodeClient, below: &RepoPrefix) -> Result<Option<LifecyclePrefixes>, ClientError> {
-    match client.call(&LIST_LIFECYCLES, &[("prefix", below.as_str())]).await {
-        Ok(listed) => Ok(Some(listed.data)),
-        Err(ClientError::Refused { status: 403 | 404 | 409 | 503, .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
+    // A script would otherwise conclude that no rule exists.
+    let Err(reason) = lifecycles else { return Ok(()) };
+    eprintln!("portolan: the list lacks retention rules, immutable tags and quotas: {reason}");
+    Err(CommandError::NeedsAttention)
 }
 
 /// Prints the settings that apply to one repository.
@@ -78,17 +80,23 @@ pub async fn show(args: &RepoShowArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Fails if there is nothing to change, or the node refuses the change or does not answer.
 pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
-    let (query, is_dry_run) = (&args.query, args.lifecycle.dry_run);
+    let query = &args.query;
+    let is_dry_run = args.lifecycle.dry_run;
     let client = NodeClient::from_args(&query.server)?;
     if !lifecycle::is_addressed(args) {
         match set_placement(&client, args, is_dry_run).await? {
-            Some(change) => print_result(query, &change, |change| render_placement(change, is_dry_run))?,
+            Some(change) => {
+                print_result(query, &change, |change| render_placement(change, is_dry_run))?;
+                print_warnings(&change.data.warnings);
+            }
             None => print_line(&unchanged(&args.prefix, query.json))?,
         }
     } else if is_addressed(args) {
         set_both(&client, args).await?;
     } else {
-        print_result(query, &lifecycle::set(&client, args).await?, lifecycle::render)?;
+        let change = lifecycle::set(&client, args).await?;
+        print_result(query, &change, lifecycle::render)?;
+        print_warnings(&change.data.warnings);
     }
     warn_if_unused(&client, &args.prefix).await;
     Ok(())
@@ -96,15 +104,20 @@ pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
 
 /// Each half is a request of its own, so the second one is checked before the first one is made.
 async fn set_both(client: &NodeClient, args: &RepoSetArgs) -> Result<(), CommandError> {
-    let (mut placed, is_dry_run) = (set_placement(client, args, true).await?, args.lifecycle.dry_run);
+    let is_dry_run = args.lifecycle.dry_run;
+    let mut placed = set_placement(client, args, true).await?;
     let changed = lifecycle::set(client, args).await?.data;
+    print_warnings(&changed.warnings);
     let mut lines = vec![lifecycle::render(&changed)];
     if !is_dry_run {
         placed = set_placement(client, args, false)
             .await
             .inspect_err(|_| eprintln!("only this has changed: {}", lines[0]))?;
     }
-    lines.extend(placed.as_ref().map(|change| render_placement(&change.data, is_dry_run)));
+    if let Some(change) = &placed {
+        print_warnings(&change.data.warnings);
+        lines.push(render_placement(&change.data, is_dry_run));
+    }
     let mut json: serde_json::Value =
         client.parse(&placed.map_or_else(|| unchanged(&args.prefix, true), |change| change.json))?;
     json["lifecycle"] = serde_json::json!(changed);
@@ -224,11 +237,12 @@ fn render_origins(
     render_table(&rows)
 }
 
-/// Renders the changed settings, and the warnings about them.
+/// Renders the changed settings.
 fn render_change(change: &SettingsChange) -> String {
     let mut text = paint(prefix_label(change.prefix.as_str()), Colour::Strong);
-    let setting_text =
-        |settings: &RepoSettings, field| render_setting(settings, field).unwrap_or_else(|| "inherited".to_owned());
+    let setting_text = |settings: &RepoSettings, field| {
+        own_or_inherited(settings, &change.inherited, |one| render_setting(one, field))
+    };
     let changed: Vec<_> = FIELDS
         .into_iter()
         .map(|field| (field, setting_text(&change.before, field), setting_text(&change.settings, field)))
@@ -244,9 +258,6 @@ fn render_change(change: &SettingsChange) -> String {
         change.before.regions != change.settings.regions || change.before.copies != change.settings.copies;
     if moves_copies {
         text.push_str("\n\nNodes create missing copies and remove surplus copies in the background.");
-    }
-    for warning in &change.warnings {
-        text.push_str(&format!("\n{} {warning}", paint("warning:", Colour::Bad)));
     }
     text
 }

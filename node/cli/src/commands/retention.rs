@@ -36,7 +36,7 @@ fn row(tag: &TagRetention, repo: &str, now_ms: u64) -> [String; 6] {
         None => "never".to_owned(),
     };
     [
-        name,
+        name + if tag.immutable { " (immutable)" } else { "" },
         short_digest(&tag.digest.to_string()).to_owned(),
         distance(&tag.pushed_at, now_ms),
         tag.pulled_at.as_ref().map_or_else(|| "-".to_owned(), |at| distance_in_days(at, now_ms)),
@@ -68,6 +68,7 @@ pub(super) mod tests {
             due,
             expires_at: expires_at.map(str::to_owned),
             reason: reason.to_owned(),
+            immutable: false,
         }
     }
 

@@ -9,7 +9,7 @@ use super::admin_api::print_result;
 use super::formatting::{milliseconds, minute};
 use super::paged_report::read_all;
 use super::revocation::unconfirmed;
-use super::terminal::{Colour, paint, print_report, render_table, table};
+use super::terminal::{Colour, paint, print_report, print_warnings, render_table, table};
 use crate::cli::{RoleCommand, RoleExplainArgs, RoleGrantArgs, RoleListArgs, RoleRevokeArgs};
 use crate::client::NodeClient;
 use portolan_api::endpoints::roles::{EXPLAIN_ROLE, GRANT_ROLE, LIST_ROLES, REVOKE_ROLE};
@@ -41,7 +41,9 @@ async fn grant(args: &RoleGrantArgs) -> Result<(), CommandError> {
         ends_at: None,
     };
     let client = NodeClient::from_args(&args.query.server)?;
-    print_result(&args.query, &client.call(&GRANT_ROLE, &[]).body(&wanted).await?, render_granted)
+    let change = client.call(&GRANT_ROLE, &[]).body(&wanted).await?;
+    print_warnings(&change.data.warnings);
+    print_result(&args.query, &change, render_granted)
 }
 
 /// Grants a role in the whole cluster, and returns the sentence about it.
@@ -155,7 +157,7 @@ mod tests {
                 "eve is not reader",
             ),
         ] {
-            let change = GrantsChange { grants: vec![grant], unconfirmed: Vec::new() };
+            let change = GrantsChange { grants: vec![grant], unconfirmed: Vec::new(), warnings: Vec::new() };
             assert_eq!(render_granted(&change), granted);
             assert!(render_revoked(&change).starts_with(revoked), "{}", render_revoked(&change));
             let late = GrantsChange { unconfirmed: vec!["us-1".to_owned()], ..change };

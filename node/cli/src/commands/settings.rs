@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! file ──▶ entries ─┬─▶ plan ──▶ checks ──▶ steps ──▶ requests ──▶ sender
-//! live ──▶ entries ─┘     └────▶ changes
+//! live ──▶ entries ─┘     └────▶ changes, comparison
 //!             └──▶ export
 //! ```
 //!
@@ -12,6 +12,7 @@
 mod apply;
 mod changes;
 mod checks;
+pub(super) mod comparison;
 mod entry;
 mod export;
 mod file;
@@ -21,7 +22,7 @@ mod plan;
 mod requests;
 mod schema;
 mod sender;
-mod spellings;
+pub(super) mod spellings;
 mod steps;
 mod values;
 
@@ -64,7 +65,7 @@ async fn diff(args: &SettingsFileArgs) -> Result<(), CommandError> {
     let live = LiveSettings::read(&NodeClient::from_args(&args.query.server)?).await?;
     let plan = SettingsPlan::new(&file, &live, false);
     let mut changes = PlannedChanges::of(&plan);
-    changes.add_origins(&plan, &live);
+    changes.add_origins(&plan);
     let skipped =
         plan.wanted.values().flat_map(|entry| entry.values.values()).filter(|value| value.is_object()).count();
     let mut summary =

@@ -153,6 +153,13 @@ pub fn print_line(line: &str) -> io::Result<()> {
     out.flush()
 }
 
+/// Prints warnings on standard error, where people also see them if a program reads the output.
+pub(super) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", portolan_units::text::printable(warning));
+    }
+}
+
 /// Escapes the control characters of texts that no report has supplied, such as those of files. The escapes are those
 /// of JSON, which thus keeps its values. In a pipe it also keeps its bytes, because audit lines have hashes.
 fn escape_controls(text: &str, is_terminal: bool) -> String {

@@ -2,7 +2,7 @@
 
 use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
-use super::replacement::SettingReplacement;
+use super::replacement::{SettingReplacement, warn_if_weaker};
 use super::terminal::{render_table, require_confirmation, table};
 use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 use crate::client::{NodeClient, ReportResponse};
@@ -55,7 +55,8 @@ fn find<'r>(report: &'r UpstreamsReport, prefix: &str) -> Option<&'r UpstreamRep
 }
 
 async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
-    let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
+    let client = NodeClient::from_args(&args.query.server)?;
+    let prefix = args.prefix.as_str();
     let credentials = read_file(args.credentials_file.as_deref())?.map(|login| login.trim().to_owned());
     let listed = client.call(&LIST_UPSTREAMS, &[]).strict().await;
     let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data, prefix).cloned()))?;
@@ -77,7 +78,8 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
     };
     args.tags.iter().flat_map(TagPattern::mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
-    let report = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT).await?;
+    let request = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT);
+    let report = request.if_match(old.etag_or_absent(|old| old.revision)).await?;
     old.with_secrets(&report.data.changed).print(&args.query, find(&report.data, prefix))?;
     let site = find(&report.data, prefix).filter(|upstream| upstream.follow);
     if site.is_some_and(|site| !site.has_credentials && site.credential_helper.is_none()) {
@@ -106,7 +108,8 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
 }
 
 async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
-    let (client, prefix) = (NodeClient::from_args(&args.query.server)?, args.prefix.as_str());
+    let client = NodeClient::from_args(&args.query.server)?;
+    let prefix = args.prefix.as_str();
     if args.cancel {
         let report = client.call(&CANCEL_IMPORT, &[("prefix", prefix)]).await?;
         return print_result(&args.query, &report, |_| "the import is cancelled; the copied images stay".to_owned());
@@ -118,7 +121,11 @@ async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
         return Err(CommandError::file(path)(io::Error::other("it lists no image")));
     }
     let wanted = ImportRequest { from, every_ms: args.every.map(milliseconds) };
+    let before = client.call(&LIST_UPSTREAMS, &[]).await;
     let started = client.call(&START_IMPORT, &[("prefix", prefix)]).body(&wanted).await?;
+    if let Some(old) = before.iter().find_map(|all| find(&all.data, prefix)?.import_settings.as_ref()) {
+        warn_if_weaker(old, &wanted);
+    }
     if !args.wait {
         let line = "the import runs; `portolan upstream ls` shows its progress";
         return print_result(&args.query, &started, |_| line.to_owned());

@@ -115,7 +115,8 @@ async fn set(args: &WebhookSetArgs) -> Result<(), CommandError> {
             .or_else(|| Some(client.server().to_owned())),
         via: old.list(&args.via, |old| old.via.clone()),
     };
-    let report = client.call(&SET_WEBHOOK, &named(&args.webhook)).body(&wanted).await?;
+    let request = client.call(&SET_WEBHOOK, &named(&args.webhook)).body(&wanted);
+    let report = request.if_match(old.etag_or_absent(|old| old.revision)).await?;
     old.with_secrets(&report.data.changed).print(query, report.data.webhooks.first())?;
     warn_if_unused(&client, prefix.as_str()).await;
     let mut lines = render(&report.data);

@@ -7,7 +7,7 @@ use crate::error::DirectoryError;
 use crate::person::Person;
 use ldap3::{Ldap, LdapResult, Scope, SearchEntry, SearchOptions, SearchResult};
 use portolan_meta::limits::GROUPS_PER_USER;
-use portolan_meta::row::LdapRow;
+use portolan_meta::row::{LdapRow, LdapSearch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,15 +19,31 @@ const MEMBERS_PER_SEARCH: usize = 50;
 /// Names no attribute: a search returns the DNs only (RFC 4511, section 4.5.1.8).
 const NO_ATTRIBUTES: &str = "1.1";
 
+const ANY_ENTRY: &str = "(objectClass=*)";
+const HAS_MEMBERS: &str = "(|(member=*)(uniqueMember=*)(memberUid=*))";
+/// The groups without listed members that a group of Active Directory contains, at any depth.
+const NESTED_EMPTY_GROUPS: &str = "(&(objectClass=group)(!(member=*))(memberOf:1.2.840.113556.1.4.1941:={dn}))";
+const PRIMARY_GROUPS: &str = "the primary group of a user, such as Domain Users, does not count";
+
 // Result codes (RFC 4511, appendix A).
 const SUCCESS: u32 = 0;
 const SIZE_LIMIT_EXCEEDED: u32 = 4;
 const STRONGER_AUTH_REQUIRED: u32 = 8;
 const CONFIDENTIALITY_REQUIRED: u32 = 13;
 const NO_SUCH_OBJECT: u32 = 32;
+const INVALID_DN_SYNTAX: u32 = 34;
 const INVALID_CREDENTIALS: u32 = 49;
 const BUSY: u32 = 51;
 const UNAVAILABLE: u32 = 52;
+
+/// A group that the directory has.
+#[derive(Debug)]
+pub struct LdapGroup {
+    /// Its DN as [`Person::groups`] lists it. Only the directory knows which spellings are equal.
+    pub dn: String,
+    /// Why people may not count as its members.
+    pub problem: Option<String>,
+}
 
 /// A connection.
 pub(super) struct LdapSession {
@@ -111,9 +127,35 @@ impl LdapSession {
         Ok(Some(UserEntry::new(entry)))
     }
 
-    /// The DN of an entry as the directory spells it, in lower case.
-    pub(super) async fn spelling(&mut self, dn: &str) -> Result<Option<String>, DirectoryError> {
-        let found = self.search(dn, Scope::Base, "(objectClass=*)", 1, vec![NO_ATTRIBUTES.to_owned()]).await?;
+    /// Finds a group, and checks whether the search for the groups of a person can find it too.
+    pub(super) async fn group(&mut self, dn: &str) -> Result<Option<LdapGroup>, DirectoryError> {
+        let Some(dn) = self.spelling(dn, ANY_ENTRY).await? else { return Ok(None) };
+        Ok(Some(LdapGroup { problem: self.group_problem(&dn).await?, dn }))
+    }
+
+    async fn group_problem(&mut self, dn: &str) -> Result<Option<String>, DirectoryError> {
+        let row = Arc::clone(&self.row);
+        let Some(LdapSearch { base, .. }) = &row.groups else {
+            return Ok(Some("the provider searches no groups; give it --groups".to_owned()));
+        };
+        if self.spelling(base, ANY_ENTRY).await?.is_some_and(|base| !dn.ends_with(&base)) {
+            return Ok(Some(format!("it is not below {base:?}, where the provider searches groups")));
+        }
+        if self.spelling(dn, HAS_MEMBERS).await?.is_none() {
+            return Ok(Some(format!("the directory lists none; {PRIMARY_GROUPS}")));
+        }
+
+        // Other directories do not know this filter, and find nothing or refuse it.
+        let nested = fill(NESTED_EMPTY_GROUPS, "", dn);
+        let empty = self.search(base, Scope::Subtree, &nested, 1, vec![NO_ATTRIBUTES.to_owned()]).await;
+        let inner = empty.unwrap_or_default().pop();
+        Ok(inner
+            .map(|inner| format!("it contains {:?}, of which the directory lists none; {PRIMARY_GROUPS}", inner.dn)))
+    }
+
+    /// The DN of an entry as the directory spells it, in lower case, if the entry matches a filter.
+    async fn spelling(&mut self, dn: &str, filter: &str) -> Result<Option<String>, DirectoryError> {
+        let found = self.search(dn, Scope::Base, filter, 1, vec![NO_ATTRIBUTES.to_owned()]).await?;
         Ok(found.first().map(|entry| entry.dn.to_lowercase()))
     }
 
@@ -171,7 +213,7 @@ impl LdapSession {
         let SearchResult(entries, result) = found;
         match result.rc {
             SUCCESS | SIZE_LIMIT_EXCEEDED => Ok(entries.into_iter().map(SearchEntry::construct).collect()),
-            NO_SUCH_OBJECT if scope == Scope::Base => Ok(Vec::new()),
+            NO_SUCH_OBJECT | INVALID_DN_SYNTAX if scope == Scope::Base => Ok(Vec::new()),
             NO_SUCH_OBJECT => Err(DirectoryError::Refused(format!("there is no entry {base:?}; check the base"))),
             _ => Err(refusal(&format!("cannot search below {base:?}"), &result)),
         }

@@ -42,7 +42,12 @@ pub(super) fn change(
 ) -> Result<Outcome, ViewError> {
     let known: Option<UpstreamRow> = read(tx.view(), Family::Sys, &upstream::settings_key(prefix))?;
     match (change, known) {
-        (UpstreamChange::Set { row, credentials }, known) => return set(tx, row, credentials.as_ref(), known),
+        (UpstreamChange::Set { row, credentials, expected }, known) => {
+            if crate::level::is_outdated(tx.view(), *expected, known.as_ref().map_or(0, |known| known.revision))? {
+                return refused(Refusal::RevisionChanged);
+            }
+            return set(tx, row, credentials.as_ref(), known);
+        }
         (_, None) => return conflict("the upstream has been removed"),
         (UpstreamChange::SetTrouble { revision, error }, Some(row)) => {
             if row.revision == *revision {

@@ -13,8 +13,8 @@ pub use admins::has_admin;
 pub use catalog::catalog;
 pub use grants::lasts;
 pub use grants::{FoundGrant, GrantEntry, find_grant, grant_refusal, grants, readable};
-pub use principals::is_enabled;
 pub use principals::{
     active_until_ms, activity, external, principal, principal_id, principal_name, principals, subjects,
 };
-pub use settings::{audit_heads, provider, providers, settings, token_keys};
+pub use principals::{is_disabled_by_file, is_enabled};
+pub use settings::{audit_heads, provider, provider_revision, providers, settings, token_keys};

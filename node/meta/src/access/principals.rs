@@ -10,6 +10,14 @@ use crate::query::list;
 use crate::row::{BUILT_IN, ExternalId, PrincipalActivityRow, PrincipalKind, PrincipalRow};
 use crate::view::{View, ViewError};
 
+/// Whether a principal is disabled only because a settings file says so.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn is_disabled_by_file(view: &dyn View, id: PrincipalId) -> Result<bool, ViewError> {
+    Ok(view.get(Family::Sys, &key::disabled_by_file(id))?.is_some())
+}
+
 /// A principal, by its id. The built-in principals have no row.
 ///
 /// # Errors

@@ -1,14 +1,16 @@
 //! Queries of the settings for the whole cluster, the identity providers, and the keys and audit logs of the nodes.
 
-use crate::codec::read;
+use crate::codec::{encode, read};
 use crate::family::Family;
 use crate::id::NodeId;
 use crate::key::access as key;
 use crate::key::split_number;
+use crate::keyring::sealed;
 use crate::limits;
 use crate::query::list;
 use crate::row::{AccessRow, AuditHeadRow, ProviderRow, TokenKeysRow};
 use crate::view::{View, ViewError};
+use portolan_oci::Digest;
 
 /// The settings of the cluster. Without a row, the mode is `open`.
 ///
@@ -24,6 +26,26 @@ pub fn settings(view: &dyn View) -> Result<AccessRow, ViewError> {
 /// See [`settings`].
 pub fn provider(view: &dyn View, name: &str) -> Result<Option<ProviderRow>, ViewError> {
     read(view, Family::Sys, &key::provider(name))
+}
+
+/// A number that changes with the settings of a provider; 0 if it does not exist. The row has no log index, so this is
+/// a hash, short enough for the numbers of JavaScript.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn provider_revision(view: &dyn View, name: &str) -> Result<u64, ViewError> {
+    let Some(mut row) = provider(view, name)? else { return Ok(0) };
+    // The hash of a plain secret would help to guess it, and the nodes fetch the keys of an issuer by themselves.
+    row.secret_mut().take();
+    if let ProviderRow::Oidc(issuer) = &mut row
+        && !issuer.are_keys_pinned
+    {
+        issuer.keys = None;
+    }
+
+    let secret = sealed(view, &row.secret_name(name))?;
+    let hash = Digest::sha256_of(&encode(&(row, secret)));
+    Ok(hash.raw()[..6].iter().fold(1, |number, byte| number << 8 | u64::from(*byte)))
 }
 
 /// The identity providers, by name.

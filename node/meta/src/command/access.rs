@@ -67,6 +67,9 @@ pub enum AccessChange {
         principal: PrincipalId,
         /// Whether its credentials and its grants count.
         is_enabled: bool,
+        /// Whether a settings file requests it. Ignored below level 5.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_from_file: bool,
     },
     /// Replaces or removes the password, and ends all tokens. Permitted to the user itself, and with the role that its
     /// creation requires.
@@ -142,6 +145,9 @@ pub enum AccessChange {
         /// From level 3 on, this replaces the secret in the row.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         secret: Option<Sealed>,
+        /// From level 5 on, the change is refused unless the settings have this revision; 0 if they must not exist.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        expected: Option<u64>,
     },
     /// Replaces the keys with which the nodes sign tokens. Requires `admin`.
     RotateTokenKeys {

@@ -107,7 +107,7 @@ fn of_access(change: &AccessChange, before: &dyn View, after: &dyn View) -> Deci
             Decision::RoleEnd { principal, prefix, role, until_ms }
         }
         AccessChange::Remove { principal } => Decision::Removal(principal),
-        AccessChange::SetEnabled { principal, is_enabled } => Decision::Enabled { principal, is_enabled },
+        AccessChange::SetEnabled { principal, is_enabled, .. } => Decision::Enabled { principal, is_enabled },
         AccessChange::SetPassword { principal, password } => Decision::Password { principal, hash: password },
         AccessChange::SetWorkloads { principal, workloads } => Decision::Workloads { principal, workloads },
         AccessChange::SetMember { group, user, is_member } => Decision::Membership { group, user, is_member },

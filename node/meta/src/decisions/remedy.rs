@@ -65,10 +65,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::RoleEnd { principal, prefix, role, until_ms } => {
             of_role(view, (*principal, prefix, *role), *until_ms)?
         }
-        Decision::Provider { name, is_removed: true } => provider(view, name)?.map(|_| {
-            let change = AccessChange::SetProvider { name: name.clone(), row: None, may_lock_out: true, secret: None };
-            (format!("remove the provider {name}"), access(change))
-        }),
+        Decision::Provider { name, is_removed: true } => of_removed_provider(view, name)?,
         Decision::Provider { name, .. } => {
             provider(view, name)?.map(|_| manual(format!("change the provider {name}"), format!("provider set {name}")))
         }
@@ -160,13 +157,24 @@ fn of_settings(view: &dyn View, row: &DecisionRow) -> Lack {
     Ok(Some((text.to_owned(), Remedy::Access(new))))
 }
 
+fn of_removed_provider(view: &dyn View, name: &str) -> Lack {
+    let change = AccessChange::SetProvider {
+        name: name.to_owned(),
+        row: None,
+        may_lock_out: true,
+        secret: None,
+        expected: None,
+    };
+    Ok(provider(view, name)?.map(|_| (format!("remove the provider {name}"), access(change))))
+}
+
 fn of_principal(view: &dyn View, id: PrincipalId, decision: &Decision) -> Lack {
     let Some(mut row) = principal(view, id)? else { return Ok(None) };
     let (principal, name) = (id, row.name.clone());
     let (text, change) = match decision {
         Decision::Removal(_) => (format!("remove the {} {name}", row.kind), AccessChange::Remove { principal }),
         Decision::Enabled { is_enabled: false, .. } if row.is_enabled => {
-            (format!("disable {name}"), AccessChange::SetEnabled { principal, is_enabled: false })
+            (format!("disable {name}"), AccessChange::SetEnabled { principal, is_enabled: false, is_from_file: false })
         }
         Decision::Password { hash, .. } if row.password.is_some() && row.password != *hash => {
             (format!("replace the password of {name}"), AccessChange::SetPassword { principal, password: hash.clone() })

@@ -25,6 +25,9 @@ pub const GRANTS: &[u8] = b"meta.access.grant";
 /// Prefix of the enabled users and robots that have the role `admin` themselves and without an end.
 pub const ADMINS: &[u8] = b"meta.access.admin";
 
+/// Prefix of the disabled principals that a settings file has disabled.
+const DISABLED_BY_FILE: &[u8] = b"meta.access.disabled";
+
 /// Key of the numbers of principals and grants.
 pub const COUNTS: &[u8] = b"meta.access.count";
 
@@ -100,6 +103,12 @@ pub fn token_keys(node: NodeId) -> Vec<u8> {
 #[must_use]
 pub fn activity(id: PrincipalId) -> Vec<u8> {
     [ACTIVITIES, &id.0.to_be_bytes()].concat()
+}
+
+/// Key that exists while a principal is disabled only because a settings file says so.
+#[must_use]
+pub fn disabled_by_file(id: PrincipalId) -> Vec<u8> {
+    [DISABLED_BY_FILE, &id.0.to_be_bytes()].concat()
 }
 
 /// Key of the head of a node's audit log.

@@ -148,6 +148,9 @@ pub enum UpstreamChange {
     Set {
         row: Box<UpstreamRow>,
         credentials: Option<Sealed>,
+        /// From level 5 on, the change is refused unless the settings have this revision; 0 if they must not exist.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        expected: Option<u64>,
     },
     /// Records why the settings of this revision fail, or that they work again.
     SetTrouble {

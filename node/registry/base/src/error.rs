@@ -127,6 +127,11 @@ pub enum RegistryError {
         /// Digest of that manifest; `None` if there is none.
         now: Option<Digest>,
     },
+    /// An upstream, a webhook or a provider does not have the revision that the client has read.
+    #[error(
+        "another client has changed these settings since you read them, so nothing was changed; repeat the command"
+    )]
+    SettingsChanged,
     /// The image, with everything that belongs to it, is too large for a report.
     #[error(
         "the image and its referrers have more than {limit} manifests and blobs; give the digest of one of its child \

@@ -8,6 +8,7 @@
 //! - [`member_reports`]: reports that only one node has.
 //! - [`inventory`]: the messages between a site and its hub.
 //! - [`settings`]: settings of repositories, and bandwidth limits between regions.
+//! - [`protections`]: whether a change of a setting weakens a protection.
 //! - [`credentials`]: encrypted credentials, and the distribution and rotation of their keys.
 
 pub mod config;
@@ -22,6 +23,7 @@ pub mod inventory;
 pub mod layers;
 pub mod member_reports;
 pub mod open_enum;
+pub mod protections;
 pub mod settings;
 pub mod state;
 pub mod tasks;

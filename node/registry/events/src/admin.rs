@@ -29,11 +29,13 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(2 * RESPONSE_TIMEOUT.as_secs(
 type ChangedWebhook = Result<WebhooksReport, RegistryError>;
 
 impl EventService {
-    /// Creates a webhook at the end of the feed, or replaces its settings.
+    /// Creates a webhook at the end of the feed, or replaces its settings. With `expected`, the webhook must still have
+    /// that revision.
     pub async fn set(
         &self,
         name: WebhookName,
         mut wanted: WebhookSettings,
+        expected: Option<u64>,
         by: String,
         is_admin: bool,
         is_dry_run: bool,
@@ -57,6 +59,9 @@ impl EventService {
                 EventError::invalid("secrets", "this node cannot decrypt the stored ones; give --secret-file")
             })?;
         }
+        if expected.is_some_and(|expected| expected != row.revision) {
+            return Err(RegistryError::SettingsChanged);
+        }
         let secret = (wanted.secrets.is_none() && old.secrets.is_empty()).then(new_secret);
         let target = WebhookTarget {
             headers: wanted.headers.or_else(|| (old.url == url).then(|| old.headers.clone())).unwrap_or_default(),
@@ -67,7 +72,8 @@ impl EventService {
         let mut changed = secret_changes("url", &old.url, &target.url);
         changed.extend(secret_changes("headers", old.headers.join("\n"), target.headers.join("\n")));
         changed.extend(secret_changes("secret", old.secrets.join("\n"), target.secrets.join("\n")));
-        let (name, json) = (row.name.clone(), serde_json::json!(target).to_string());
+        let name = row.name.clone();
+        let json = serde_json::json!(target).to_string();
         if is_dry_run {
             return Ok(WebhooksReport { changed, ..self.webhooks(&|other| *other == name).await? });
         }

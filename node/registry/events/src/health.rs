@@ -86,6 +86,7 @@ impl EventService {
         let report = WebhookReport {
             prefix: row.name.prefix.as_str().to_owned(),
             name: row.name.name.clone(),
+            revision: Some(row.revision),
             origin: row.origin.clone(),
             on: on.map(str::to_owned).collect(),
             tags: row.filter.tags.as_ref().map(|tags| tags.as_str().to_owned()),

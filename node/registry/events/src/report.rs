@@ -176,6 +176,8 @@ pub struct WebhookReport {
     pub prefix: String,
     /// Unique within the prefix.
     pub name: String,
+    /// Changes with its settings. Give it in `If-Match`, in quotation marks. Version 0.4 omits it.
+    pub revision: Option<u64>,
     /// Scheme, host and port of the receiver.
     pub origin: String,
     /// The types of its events.

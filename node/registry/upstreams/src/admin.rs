@@ -58,10 +58,18 @@ impl Upstreams {
         })
     }
 
-    /// Signs in at a registry, and makes it the upstream of a prefix.
-    pub fn set(&self, prefix: RepoPrefix, mut wanted: UpstreamSettings, is_dry_run: bool) -> UpstreamsAnswer<'_> {
+    /// Signs in at a registry, and makes it the upstream of a prefix. With `expected`, the upstream must still have that
+    /// revision, also after the sign-in.
+    pub fn set(
+        &self,
+        prefix: RepoPrefix,
+        mut wanted: UpstreamSettings,
+        expected: Option<u64>,
+        is_dry_run: bool,
+    ) -> UpstreamsAnswer<'_> {
         Box::pin(async move {
-            let (node, name) = (&self.node, upstream::credential_name(&prefix));
+            let node = &self.node;
+            let name = upstream::credential_name(&prefix);
             let given = wanted.credentials.take();
             if given.as_ref().is_some_and(|login| !login.is_empty() && !login.contains(':')) {
                 return Err(UpstreamError::invalid("credentials", "expected USER:PASSWORD").into());
@@ -77,12 +85,17 @@ impl Upstreams {
             let has_new_login = given.is_some() || row.credential_helper.is_some();
             let state = node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
             node.state.reader.check_regions(&row.via)?;
+            let known = state.read(upstream::upstreams)?.into_iter().find(|known| known.prefix == row.prefix);
+            if expected.is_some_and(|expected| expected != known.as_ref().map_or(0, |known| known.revision)) {
+                return Err(RegistryError::SettingsChanged);
+            }
+
             let kept = state.read(|view| {
-                let known = upstream::upstreams(view)?
-                    .into_iter()
-                    .find(|known| known.prefix == row.prefix && known.origin == row.origin);
-                let Some(known) = known.filter(|_| !has_new_login) else { return Ok(None) };
-                (row.realm, row.credential_helper) = (known.realm, known.credential_helper);
+                let Some(known) = known.filter(|known| known.origin == row.origin && !has_new_login) else {
+                    return Ok(None);
+                };
+                row.realm = known.realm;
+                row.credential_helper = known.credential_helper;
                 node.credentials.decrypt(view, &name)
             })?;
             let login = given
@@ -94,7 +107,7 @@ impl Upstreams {
             let changed = secret_changes("credentials", old, login.as_deref().unwrap_or_default());
             let trial = Upstream::new(row.clone(), node);
             if is_dry_run {
-                trial.rehearse(UpstreamChange::Set { row: Box::new(row), credentials: None }).await?;
+                trial.rehearse(UpstreamChange::Set { row: Box::new(row), credentials: None, expected }).await?;
                 return Ok(UpstreamsReport { changed, ..self.report().await? });
             }
             let are_kept = !has_new_login && (kept.is_some() || row.credential_helper.is_some());
@@ -104,7 +117,7 @@ impl Upstreams {
                 Some(login) => Some(node.credentials.encrypt(&name, &login).await?),
                 None => None,
             };
-            trial.change(UpstreamChange::Set { row: Box::new(row), credentials }).await?;
+            trial.change(UpstreamChange::Set { row: Box::new(row), credentials, expected }).await?;
             node.state.fence.wait().await?;
             Ok(UpstreamsReport { changed, ..self.report().await? })
         })
@@ -309,6 +322,7 @@ impl Upstream {
         };
         Ok(UpstreamReport {
             prefix: row.prefix.as_str().to_owned(),
+            revision: Some(row.revision),
             url: url_of(row),
             realm: realm_origin(row),
             has_credentials: self.read(|view| sealed(view, &upstream::credential_name(&row.prefix)))?.is_some(),

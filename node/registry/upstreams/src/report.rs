@@ -95,6 +95,8 @@ pub enum UpstreamState {
 pub struct UpstreamReport {
     /// The repositories that it serves.
     pub prefix: String,
+    /// Changes with its settings. Give it in `If-Match`, in quotation marks. Version 0.4 omits it.
+    pub revision: Option<u64>,
     /// Its URL and namespace.
     pub url: String,
     /// Origin of its token service, which also gets the credentials.

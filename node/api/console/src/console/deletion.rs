@@ -19,9 +19,9 @@ use portolan_api::endpoints::catalog::READ_IMAGES;
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_auth::Action;
 use portolan_oci::{Reference, RepoName};
-use portolan_registry::{ImageDetails, ImageRef};
+use portolan_registry::{ImageDetails, ImageRef, LifecycleSettings, TagPattern};
 use portolan_units::time::rfc3339;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const TITLE: &str = "Delete images";
@@ -50,8 +50,10 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     {
         return Err(refusal.clone());
     }
-    let windows = restore_windows(&call.api, &found).await?;
+    let settings = read_settings(&call.api, &found).await?;
+    let windows: Vec<_> = settings.iter().map(|(repo, own)| (repo.to_string(), own.restore_ms.unwrap_or(0))).collect();
     let content = html! {
+        (immutable_tags(&found, &settings))
         (image_table(&found))
         (section("Can be restored until", &window_list(&windows, call.registry.now_ms())))
         (forms(&call, &found))
@@ -74,19 +76,38 @@ async fn read_details(api: &ApiClient, image: &ImageRef) -> Result<ImageDetails,
     api.call(&READ_IMAGES, &[("image", &image.to_string())]).await
 }
 
-/// How long deleted images can be restored in each repository, in milliseconds.
-async fn restore_windows(
+/// The effective settings of each repository.
+async fn read_settings(
     api: &ApiClient,
     found: &[ImageOutcome<ImageDetails>],
-) -> Result<Vec<(String, u64)>, PageRefusal> {
+) -> Result<BTreeMap<RepoName, LifecycleSettings>, PageRefusal> {
     let repos: BTreeSet<&RepoName> =
         found.iter().filter(|(_, details)| details.is_ok()).map(|(image, _)| &image.repo).collect();
-    let mut windows = Vec::new();
+    let mut settings = BTreeMap::new();
     for repo in repos {
-        let settings = api.call(&READ_LIFECYCLE, &[("prefix", repo.as_str())]).await?;
-        windows.push((repo.to_string(), settings.effective.restore_ms.unwrap_or_default()));
+        settings.insert(repo.clone(), api.call(&READ_LIFECYCLE, &[("prefix", repo.as_str())]).await?.effective);
     }
-    Ok(windows)
+    Ok(settings)
+}
+
+/// Names the immutable tags of the images, because other registries refuse to delete such tags.
+fn immutable_tags(found: &[ImageOutcome<ImageDetails>], settings: &BTreeMap<RepoName, LifecycleSettings>) -> Markup {
+    let mut names = BTreeSet::new();
+    for (ImageRef { repo, .. }, details) in found {
+        let pattern = settings.get(repo).and_then(|own| TagPattern::parse(own.immutable.as_ref()?).ok());
+        let tags = details.iter().flat_map(|details| &details.tags);
+        let immutable = tags.filter(|tag| pattern.as_ref().is_some_and(|pattern| pattern.selects(tag)));
+        names.extend(immutable.map(|tag| format!("{repo}:{tag}")));
+    }
+
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    html! {
+        @if !names.is_empty() {
+            (notice(Tone::Warning, &html! {
+                p { "These tags are immutable, which does not prevent their deletion: " code { (listed(&names)) } }
+            }))
+        }
+    }
 }
 
 fn window_list(windows: &[(String, u64)], now_ms: u64) -> Markup {

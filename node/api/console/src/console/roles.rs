@@ -6,7 +6,7 @@ use super::client::non_empty;
 use super::frame::ConsolePage;
 use super::parts::{Tone, choice, field, filter, form, hidden, next_page, notice, remove, section, submit};
 use super::principals::credentials::{lifetime, lifetime_field};
-use super::principals::forms::{FormOutcome, changed, invalid};
+use super::principals::forms::{FormOutcome, changed, invalid, warned};
 use super::principals::grants::{REVOKE_ROLE, grants_table, place, revoke_link};
 use super::principals::kinds::access_tabs;
 use super::principals::rights::ManagedAccess;
@@ -46,7 +46,7 @@ async fn grant(call: Arc<PageCall>) -> PageResult {
                 p { (grant.principal) " is " (grant.role.to_string()) " of " (place(grant)) ". " (revoke_link(grant)) }
             }
         };
-        changed(&text, &change.unconfirmed)
+        html! { (changed(&text, &change.unconfirmed)) (warned(&change.warnings)) }
     });
     Ok(page(&call, &FormOutcome::of(&call, message)?).await?.into())
 }

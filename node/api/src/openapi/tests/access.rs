@@ -42,6 +42,7 @@ fn principal(full: bool) -> PrincipalReport {
     };
     let claims = [("repository_id".to_owned(), "7".to_owned())].into();
     PrincipalReport {
+        disabled_by_file: full,
         group: full.then(|| "developers".to_owned()),
         name: "ci".to_owned(),
         kind: PrincipalKind::Robot.into(),
@@ -103,6 +104,7 @@ fn value(response: impl Serialize) -> Value {
 fn responses(full: bool) -> Vec<(&'static str, Value)> {
     let unconfirmed = || vec!["us-1".to_owned()];
     let change = PrincipalChange {
+        warnings: vec!["beware".to_owned()],
         name: "ci".to_owned(),
         secret: text(full),
         unconfirmed: unconfirmed(),
@@ -119,7 +121,12 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
         grants: vec![grant(full)],
         limited_secrets: vec![1],
     };
-    let report = ProviderReport { name: "corp".to_owned(), settings: provider(full), has_secret: full };
+    let report = ProviderReport {
+        name: "corp".to_owned(),
+        settings: provider(full),
+        has_secret: full,
+        revision: full.then_some(1),
+    };
     let head = AuditHeadReport { node: "eu-1".to_owned(), sequence: 1, hash: "00".to_owned(), at: time() };
     let device = DeviceSignIn {
         provider: "corp".to_owned(),
@@ -136,7 +143,14 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
         ("Principals", value(PrincipalsReport { principals: vec![principal(full)], next: text(full) })),
         ("PrincipalChange", value(change)),
         ("Grants", value(GrantsReport { grants: vec![grant(full)], next: text(full) })),
-        ("GrantsChange", value(GrantsChange { grants: vec![grant(full)], unconfirmed: unconfirmed() })),
+        (
+            "GrantsChange",
+            value(GrantsChange {
+                warnings: vec!["beware".to_owned()],
+                grants: vec![grant(full)],
+                unconfirmed: unconfirmed(),
+            }),
+        ),
         ("Explanation", value(explanation)),
         ("Providers", value(ProvidersReport { providers: vec![report], changed: [].into() })),
         ("AuditPage", value(AuditPage { node: "eu-1".to_owned(), lines: vec!["{}".to_owned()], next: 1, first: 1 })),

@@ -46,6 +46,7 @@ fn settings(full: bool) -> LifecycleSettings {
 
 fn retention(full: bool) -> RetentionReport {
     let tag = TagRetention {
+        immutable: full,
         repository: text("team/app"),
         tag: text("v1"),
         digest: Digest::sha256_of(b"x"),
@@ -131,6 +132,7 @@ fn lifecycle(full: bool) -> (LifecycleReport, LifecycleChange) {
     let from = LifecycleOrigin { retention: from(), immutable: from(), quota_bytes: from(), restore_ms: from() };
     let report = LifecycleReport { prefix: prefix(), settings: settings(full), effective: settings(!full), from };
     let change = LifecycleChange {
+        inherited: [("team".to_owned(), LifecycleSettings::default())].into(),
         prefix: prefix(),
         before: settings(!full),
         settings: settings(full),
@@ -156,7 +158,13 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
     let failed = vec![FailedRestore { image: text("a@x"), reason: text("it is gone") }];
     let shared = vec![SharedBlob { digest: Digest::sha256_of(b"x"), referenced_by: vec![reference(full)] }];
     let pending_metadata = vec![text("ap-2")];
-    let purge = PurgeReport { shared, pending_files: pending(), pending_metadata, ..PurgeReport::default() };
+    let purge = PurgeReport {
+        unverified_regions: vec!["eu".to_owned()],
+        shared,
+        pending_files: pending(),
+        pending_metadata,
+        ..PurgeReport::default()
+    };
     let hold = HoldReport {
         missing: vec!["v2".to_owned()],
         name: text("prod-eu"),

@@ -106,6 +106,7 @@ mod tests {
 
     fn principal(kind: PrincipalKind, name: &str, secrets: Vec<SecretReport>) -> PrincipalReport {
         PrincipalReport {
+            disabled_by_file: false,
             group: None,
             name: name.to_owned(),
             kind: kind.into(),
@@ -125,6 +126,7 @@ mod tests {
 
     fn change(secret: Option<&str>, secrets: Vec<SecretReport>) -> PrincipalChange {
         PrincipalChange {
+            warnings: Vec::new(),
             name: "ci".to_owned(),
             secret: secret.map(str::to_owned),
             unconfirmed: Vec::new(),

@@ -1,10 +1,11 @@
 //! Retention rules, immutable tags, quota and restore window of a prefix: `portolan repo set` and `portolan repo show`.
 
+use super::settings::own_or_inherited;
 use crate::cli::{InheritableSetting, LifecycleArgs, RepoSetArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::commands::formatting::{bytes, milliseconds, now_ms, prefix_label};
 use crate::commands::retention::{expiring, render_verdicts};
-use crate::commands::terminal::{Colour, confirm, paint, render_table, table};
+use crate::commands::terminal::{Colour, confirm, paint, print_warnings, render_table, table};
 use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
 use portolan_config::config::decode;
 use portolan_process::error::{CommandError, UsageError};
@@ -46,7 +47,8 @@ pub(super) async fn set(
     let policy = args.lifecycle.retention_from.as_deref().map(PolicyFile::read).transpose()?;
     let prefix = ("prefix", args.prefix.as_str());
     let current = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
-    let (LifecycleReport { settings: before, effective, .. }, mut etag) = (current.data, current.etag);
+    let LifecycleReport { settings: before, effective, .. } = current.data;
+    let mut etag = current.etag;
     let immutable = args.lifecycle.immutable.as_ref().or(effective.immutable.as_ref()).map(String::as_str);
     let imported = policy.map(|policy| policy.rules(immutable)).transpose()?.unwrap_or_default();
     let mut after = apply_arguments(before.clone(), args, imported.clone());
@@ -59,12 +61,15 @@ pub(super) async fn set(
     let has_new_rules = after.retention != before.retention && after.retention != Some(Vec::new());
     if has_new_rules && !args.lifecycle.yes && io::stdin().is_terminal() {
         let change = preview.await?.data;
-        if !confirm(&format!("{}\nApply these rules?", render_preview(&change, now_ms())))? {
+        eprintln!("{}", render_preview(&change, now_ms()));
+        print_warnings(&change.warnings);
+        if !confirm("Apply these rules?")? {
             return Err(CommandError::NotApproved);
         }
         // Others may have changed other settings meanwhile.
         let newest = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
-        (after, etag) = (apply_arguments(newest.data.settings, args, imported), newest.etag);
+        after = apply_arguments(newest.data.settings, args, imported);
+        etag = newest.etag;
     }
     Ok(client.call(&SET_LIFECYCLE, &[prefix]).body(&after).within(CHANGE_TIMEOUT).if_match(etag).await?)
 }
@@ -78,10 +83,7 @@ pub(super) fn render(change: &LifecycleChange) -> String {
 }
 
 /// The last table of `portolan repo ls`.
-pub(super) fn render_prefixes(listed: Option<&LifecyclePrefixes>) -> String {
-    let Some(LifecyclePrefixes { prefixes }) = listed else {
-        return "\n\nretention rules and quotas are not listed; that needs a role on the prefix, a leader and a finished upgrade".to_owned();
-    };
+pub(super) fn render_prefixes(LifecyclePrefixes { prefixes }: &LifecyclePrefixes) -> String {
     let mut rows = table(&["PREFIX", "RETENTION", "IMMUTABLE", "QUOTA", "RESTORE"]);
     for (prefix, settings) in prefixes {
         let cells = FIELDS.map(|field| render_setting(settings, field).unwrap_or_else(|| "-".to_owned()));
@@ -212,11 +214,12 @@ fn invalid_policy(file: &Path, reason: &str) -> CommandError {
 fn render_preview(change: &LifecycleChange, now_ms: u64) -> String {
     let Some(plan) = &change.plan else { return format!("{}\n\nThe rules stay the same.", render_change(change)) };
     let verdicts = render_verdicts(plan, change.prefix.as_str(), "--all lists more", now_ms);
-    let warnings = warnings(change);
+    let warnings = unused_rules(change);
     if plan.expiring_tags == 0 && plan.expiring_images == 0 {
         return format!("{verdicts}{warnings}\n\nNothing would expire now.");
     }
-    let (expiring, freed) = (expiring(plan), bytes(plan.expiring_bytes as f64));
+    let expiring = expiring(plan);
+    let freed = bytes(plan.expiring_bytes as f64);
     format!("{verdicts}{warnings}\n\n{expiring} would expire now. After their time in the trash, this frees {freed}.")
 }
 
@@ -224,11 +227,13 @@ fn render_preview(change: &LifecycleChange, now_ms: u64) -> String {
 fn render_change(change: &LifecycleChange) -> String {
     let prefix = prefix_label(change.prefix.as_str());
     let mut text = paint(prefix, Colour::Strong);
-    let setting_text =
-        |settings: &LifecycleSettings, field| render_setting(settings, field).unwrap_or_else(|| "inherited".to_owned());
+    let setting_text = |settings: &LifecycleSettings, field| {
+        own_or_inherited(settings, &change.inherited, |one| render_setting(one, field))
+    };
     let mut is_changed = false;
     for field in FIELDS {
-        let (before, after) = (setting_text(&change.before, field), setting_text(&change.settings, field));
+        let before = setting_text(&change.before, field);
+        let after = setting_text(&change.settings, field);
         if before != after {
             text.push_str(&format!("\n  {:<15} {before} -> {after}", field.name()));
             is_changed = true;
@@ -246,17 +251,20 @@ fn render_change(change: &LifecycleChange) -> String {
             "\n\n{expiring} expire now. To restore them, run `portolan gc restore {prefix} --since 1h --by-rule`."
         ));
     }
-    text.push_str(&warnings(change));
+    text.push_str(&unused_rules(change));
     text
 }
 
-fn warnings(change: &LifecycleChange) -> String {
+fn unused_rules(change: &LifecycleChange) -> String {
     let has_images = |plan: &RetentionReport| !plan.tags.is_empty() || plan.untagged_images > 0 || plan.truncated;
     let is_unused = change.plan.as_ref().is_some_and(|plan| !has_images(plan));
     let prefix = prefix_label(change.prefix.as_str());
-    let unused = is_unused.then(|| format!("the rules of {prefix} apply to no tag yet; check the prefix"));
     let label = paint("warning:", Colour::Bad);
-    change.warnings.iter().chain(&unused).map(|warning| format!("\n{label} {warning}")).collect()
+    if is_unused {
+        format!("\n{label} the rules of {prefix} apply to no tag yet; check the prefix")
+    } else {
+        String::new()
+    }
 }
 
 #[cfg(test)]

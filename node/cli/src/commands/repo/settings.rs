@@ -1,9 +1,11 @@
 //! Renders the settings for copies and tag reads of a prefix, and applies the arguments of a command to them. Pure.
 
 use crate::cli::{InheritableSetting, RepoSetArgs};
+use crate::commands::formatting::prefix_label;
 use portolan_meta::policy::{BlobChecks, PartitionContract, Regions};
 use portolan_process::error::UsageError;
-use portolan_registry::{AckSetting, RepoSettings, TagReadsSetting};
+use portolan_registry::{AckSetting, RepoSettings};
+use std::collections::BTreeMap;
 
 /// These settings, in the order in which they are shown.
 pub(super) const FIELDS: [InheritableSetting; 6] = [
@@ -34,7 +36,7 @@ impl InheritableSetting {
 }
 
 /// Renders a setting; `None` if it is inherited, or not one of [`FIELDS`].
-pub(in crate::commands) fn render_setting(settings: &RepoSettings, field: InheritableSetting) -> Option<String> {
+pub(super) fn render_setting(settings: &RepoSettings, field: InheritableSetting) -> Option<String> {
     let list = |regions: &std::collections::BTreeSet<String>| regions.iter().cloned().collect::<Vec<_>>().join(",");
     match field {
         InheritableSetting::Regions => settings.regions.as_ref().map(|regions| match regions {
@@ -47,12 +49,7 @@ pub(in crate::commands) fn render_setting(settings: &RepoSettings, field: Inheri
             let copies = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
             if regions == 1 { copies } else { format!("{copies} in each of {regions} regions") }
         }),
-        InheritableSetting::TagReads => settings.tag_reads.map(|reads| match reads {
-            TagReadsSetting::Linearizable => "linearizable".to_owned(),
-            TagReadsSetting::Local => "local".to_owned(),
-            TagReadsSetting::BoundedMs(ms) if ms.is_multiple_of(1_000) => format!("bounded:{}s", ms / 1_000),
-            TagReadsSetting::BoundedMs(ms) => format!("bounded:{ms}ms"),
-        }),
+        InheritableSetting::TagReads => settings.tag_reads.map(|reads| reads.to_string()),
         InheritableSetting::BlobChecks => settings.blob_checks.map(|checks| match checks {
             BlobChecks::Linearizable => "linearizable".to_owned(),
             BlobChecks::Regional => "regional".to_owned(),
@@ -69,6 +66,17 @@ pub(in crate::commands) fn render_setting(settings: &RepoSettings, field: Inheri
         | InheritableSetting::Quota
         | InheritableSetting::Restore => None,
     }
+}
+
+/// Renders a setting of a prefix, or else the value that it inherits from those `above`, with their prefix.
+pub(super) fn own_or_inherited<S>(
+    own: &S,
+    above: &BTreeMap<String, S>,
+    render: impl Fn(&S) -> Option<String>,
+) -> String {
+    let inherited =
+        |(prefix, settings): (&String, &S)| Some(format!("{} (from {})", render(settings)?, prefix_label(prefix)));
+    render(own).or_else(|| above.iter().rev().find_map(inherited)).unwrap_or_else(|| "inherited".to_owned())
 }
 
 /// Text for a setting that no prefix defines and whose default is not a fixed value.

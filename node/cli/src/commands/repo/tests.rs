@@ -138,7 +138,6 @@ team
   regions         all -> never outside eu
   tag-reads       inherited -> bounded:1500ms
 
-Nodes create missing copies and remove surplus copies in the background.
-warning: fewer than 2 full nodes in eu";
+Nodes create missing copies and remove surplus copies in the background.";
     assert_eq!(render_change(&change), want);
 }

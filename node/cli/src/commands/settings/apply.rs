@@ -12,7 +12,7 @@ use super::values::SecretReading;
 use crate::cli::SettingsApplyArgs;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::formatting::counted;
-use crate::commands::terminal::{print_line, require_confirmation};
+use crate::commands::terminal::{print_line, print_warnings, require_confirmation};
 use crate::commands::unused_prefix::warn_if_unused;
 use futures::future::join_all;
 use indicatif::ProgressBar;
@@ -29,7 +29,8 @@ const NAMED_TAGS: usize = 50;
 const CHECKED_PREFIXES: usize = 20;
 
 pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
-    let (path, is_json) = (&args.source.file, args.source.query.json);
+    let path = &args.source.file;
+    let is_json = args.source.query.json;
     let mut file = SettingsDocument::read(path, SecretReading::Read)?;
     let client = NodeClient::from_args(&args.source.query.server)?;
     let live = LiveSettings::read(&client).await.or_else(|error| file.problems.check(path).and(Err(error)))?;
@@ -42,7 +43,7 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
         SettingsRun { client, changes: PlannedChanges::of(&plan), plan, expiring: Vec::new(), warned: BTreeSet::new() };
     let writes = run.rehearse(&mut file.problems).await?;
     file.problems.check(path)?;
-    run.announce(is_json)?;
+    run.announce(is_json, &live)?;
     run.check_new_prefixes().await;
     let summary = if writes.is_empty() {
         Ok("nothing to change")
@@ -73,16 +74,17 @@ struct SettingsRun {
 }
 
 impl SettingsRun {
-    async fn send(&self, writes: &[SettingWrite], is_dry_run: bool) -> Vec<Result<WriteEffects, ClientError>> {
+    async fn send(&self, writes: &[&SettingWrite], is_dry_run: bool) -> Vec<Result<WriteEffects, ClientError>> {
         let Self { client, plan, .. } = self;
         join_all(writes.iter().map(|write| SettingSender { client, plan, write, is_dry_run }.send())).await
     }
 
     /// Sends the dry runs. Returns the writes that change anything.
     async fn rehearse(&mut self, problems: &mut FileProblems) -> Result<Vec<SettingWrite>, CommandError> {
-        let (mut writes, mut rotated) = (writes(&self.plan), BTreeSet::new());
+        let mut writes = writes(&self.plan);
+        let mut rotated = BTreeSet::new();
         let progress = ProgressBar::new(writes.len() as u64);
-        for some in writes.chunks(CONCURRENT) {
+        for some in Vec::from_iter(&writes).chunks(CONCURRENT) {
             for (SettingWrite { name, after, .. }, answer) in some.iter().zip(self.send(some, true).await) {
                 let Some(entry) = after else { continue };
                 let effects = match answer {
@@ -119,14 +121,16 @@ impl SettingsRun {
             .unconfirmed
             .iter()
             .map(|node| format!("{node} has not confirmed all changes, and may still decide without them"));
-        for warning in effects.warnings.iter().map(|text| format!("{name}: {text}")).chain(late) {
-            if self.warned.insert(warning.clone()) {
-                eprintln!("warning: {warning}");
-            }
-        }
+        self.warn_once(effects.warnings.iter().map(|text| format!("{name}: {text}")).chain(late).collect());
     }
 
-    fn announce(&self, is_json: bool) -> io::Result<()> {
+    /// The plan, the dry run and the write may each yield the same warning.
+    fn warn_once(&mut self, mut warnings: Vec<String>) {
+        warnings.retain(|warning| self.warned.insert(warning.clone()));
+        print_warnings(&warnings);
+    }
+
+    fn announce(&mut self, is_json: bool, live: &LiveSettings) -> io::Result<()> {
         let text = self.changes.lines(false) + &self.expiring.join("\n");
         if is_json {
             // The JSON comes after the writes, too late for a person who has to confirm them.
@@ -134,7 +138,7 @@ impl SettingsRun {
         } else if !text.is_empty() {
             print_line(text.trim_end())?;
         }
-        self.changes.warnings().for_each(|warning| eprintln!("warning: {warning}"));
+        self.warn_once(self.changes.warnings(&self.plan, live));
         Ok(())
     }
 
@@ -169,9 +173,12 @@ impl SettingsRun {
         let twice: BTreeSet<&SettingName> =
             writes.iter().filter(|write| write.is_second).map(|write| &write.name).collect();
         let progress = ProgressBar::new(writes.len() as u64);
+        // A failure must not keep a leaked account alive. But if the plan moves a role, its old holder has to keep it.
+        let may_revoke = !writes.iter().any(SettingWrite::grants);
+        let mut has_failed = false;
         for some in writes.chunk_by(SettingWrite::is_beside).flat_map(|all| all.chunks(CONCURRENT)) {
-            let mut has_failed = false;
-            for (SettingWrite { name, is_second, .. }, answer) in some.iter().zip(self.send(some, false).await) {
+            let some = Vec::from_iter(some.iter().filter(|write| !has_failed || may_revoke && write.revokes()));
+            for (SettingWrite { name, is_second, .. }, answer) in some.iter().zip(self.send(&some, false).await) {
                 has_failed |= answer.is_err();
                 if answer.is_ok() && (*is_second || !twice.contains(name)) {
                     self.changes.mark_done(name);
@@ -181,12 +188,9 @@ impl SettingsRun {
                     Err(error) => eprintln!("portolan: {name}: {error}"),
                 });
             }
-            if has_failed {
-                return Err(CommandError::NeedsAttention);
-            }
             progress.inc(some.len() as u64);
         }
-        Ok(())
+        if has_failed { Err(CommandError::NeedsAttention) } else { Ok(()) }
     }
 }
 

@@ -1,18 +1,21 @@
 //! The differences between the cluster and the file, for people and for scripts.
 
-use super::entry::{SettingEntry, SettingKind, SettingName};
-use super::keys::{DEFAULT_KEEP, KeyForm, SettingKey};
+use super::comparison::with_defaults;
+use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
+use super::keys::{KeyForm, SettingKey};
 use super::live::LiveSettings;
 use super::plan::SettingsPlan;
-use super::spellings::origin;
 use crate::commands::terminal::print_line;
 use portolan_oci::Digest;
-use portolan_units::parse;
+use portolan_registry::RepoPrefix;
+use portolan_registry::protections::{self, SettingValues};
 use portolan_units::text::printable;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
+
+const STAYS_DISABLED: &str = "it stays disabled until the file says `disabled = false`";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -41,7 +44,19 @@ impl PlannedChanges {
     pub(super) fn of(plan: &SettingsPlan) -> Self {
         let drifting = plan.current.keys().filter(|name| name.kind != SettingKind::Access);
         let names: BTreeSet<&SettingName> = plan.wanted.keys().chain(drifting).collect();
-        Self(names.into_iter().map(|name| (name.clone(), changes_of(plan, name))).collect())
+        let mut changes = Self(names.into_iter().map(|name| (name.clone(), changes_of(plan, name))).collect());
+
+        for (name, own) in changes.0.iter_mut().filter(|(name, _)| plan.stays_disabled(name)) {
+            own.push(PlannedChange {
+                action: PlannedAction::Update,
+                path: format!("{name}.disabled"),
+                from: Some(json!(true)),
+                to: None,
+                done: false,
+                note: Some(STAYS_DISABLED),
+            });
+        }
+        changes
     }
 
     /// Adds a change of a secret that both sides have.
@@ -52,17 +67,17 @@ impl PlannedChanges {
     }
 
     /// Compares the URLs of webhooks as far as that is possible without the node.
-    pub(super) fn add_origins(&mut self, plan: &SettingsPlan, live: &LiveSettings) {
-        for (name, old) in &live.origins {
-            let new = plan.wanted.get(name).and_then(|entry| origin(entry.secrets.get("url")?).ok());
-            if let Some(new) = new.filter(|new| new != old) {
-                self.add_secret(name, "url", old, &new);
+    pub(super) fn add_origins(&mut self, plan: &SettingsPlan) {
+        for (name, entry) in &plan.wanted {
+            let old = plan.current.get(name).and_then(|old| old.origin.as_ref());
+            if let Some((old, new)) = old.zip(entry.origin.as_ref()).filter(|(old, new)| old != new) {
+                self.add_secret(name, "url", old, new);
             }
         }
     }
 
     pub(super) fn mark_done(&mut self, name: &SettingName) {
-        self.0.get_mut(name).into_iter().flatten().for_each(|change| change.done = true);
+        self.0.get_mut(name).into_iter().flatten().for_each(|change| change.done = change.note != Some(STAYS_DISABLED));
     }
 
     fn all(&self) -> impl Iterator<Item = &PlannedChange> {
@@ -73,10 +88,17 @@ impl PlannedChanges {
         self.all().next().is_none()
     }
 
-    /// Describes the changed keys that may protect less.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let updates = self.all().filter(|one| one.action == PlannedAction::Update);
-        updates.filter_map(|one| Some(format!("{}: {}", one.path, one.loss()?)))
+    /// Describes the changed keys that may protect less, and the accounts that stay disabled.
+    pub(super) fn warnings(&self, plan: &SettingsPlan, live: &LiveSettings) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, _) in self.0.iter().filter(|(_, changes)| !changes.is_empty()) {
+            let holder =
+                if matches!(name.kind, SettingKind::Role(_)) { format!(" of {}", name.name) } else { String::new() };
+            warnings
+                .extend(plan_warnings(plan, &live.entries, name).iter().map(|text| format!("{name}{holder}: {text}")));
+            warnings.extend(plan.stays_disabled(name).then(|| format!("{name}: {STAYS_DISABLED}")));
+        }
+        warnings
     }
 
     pub(super) fn progress(&self) -> String {
@@ -99,42 +121,18 @@ impl PlannedChanges {
     }
 }
 
-impl PlannedChange {
-    fn loss(&self) -> Option<&'static str> {
-        let [old, new] =
-            [&self.from, &self.to].map(|value| value.as_ref().and_then(Value::as_array).map_or(&[][..], Vec::as_slice));
-        let exceeds = |one: &[Value], other: &[Value]| one.iter().any(|item| !other.contains(item));
-        let [old_ms, new_ms] = [&self.from, &self.to].map(|value| parse::milliseconds(value.as_ref()?.as_str()?).ok());
-        match self.path.rsplit('.').next()? {
-            "members" => None,
-            "rehearse" => self.to.is_some().then_some("the gate is no longer enforced, and refuses nothing"),
-            "tags" => self.to.is_some().then_some("other tags are left out from now on"),
-            "follow" => self.to.is_none().then_some("the cache evicts images, and misses the quarantines of the hub"),
-            "disabled" => self.to.is_none().then_some("the account is enabled again"),
-            _ if self.to.is_none() => Some("it returns to its default, or is inherited"),
-            "mode" => (self.from == Some(json!("enforce"))).then_some("clients no longer need a role"),
-            "allow_host" => exceeds(new, old).then_some("it may permit more"),
-            "trusted_root" | "timestamp_ca" | "audience" | "users_filter" | "groups_filter" => {
-                Some("it may permit more")
-            }
-            "keep" => {
-                (new_ms < old_ms.or(parse::milliseconds(DEFAULT_KEEP).ok())).then_some("images are evicted sooner")
-            }
-            _ if self.from.is_none() => None,
-            "certificates" | "issuer" | "users" | "groups" => Some("it may permit more"),
-            // That of a signer is one text, and that of a robot a list.
-            "identity" if new.is_empty() => Some("it may permit more"),
-            "max_database_age" => (new_ms > old_ms).then_some("reports of older databases pass"),
-            "immutable" => Some("tags that only the old globs select can be overwritten"),
-            "signed_by" | "attested" | "deny_severity" | "require" => {
-                exceeds(old, new).then_some("an earlier requirement ends")
-            }
-            "identity" | "subject" | "aws_profile" | "only" | "via" | "never_outside" => {
-                exceeds(new, old).then_some("it may permit more")
-            }
-            _ => None,
-        }
-    }
+/// The warnings about an entry that the plan changes. The removal of a whole entry needs a confirmation instead, except
+/// that a prefix then inherits other values.
+fn plan_warnings(plan: &SettingsPlan, live: &SettingEntries, name: &SettingName) -> Vec<String> {
+    let [old, new] = match (name.kind, plan.current.get(name), plan.wanted.get(name)) {
+        (SettingKind::Prefix, ..) => [live, &plan.target].map(|entries| {
+            let own = |prefix: &RepoPrefix| Some(json!(entries.get(&SettingKind::Prefix.at(prefix, ""))?.values));
+            SettingValues::of_prefix(&name.prefix, own)
+        }),
+        (kind, Some(old), Some(new)) => [old, new].map(|entry| SettingValues::new(&with_defaults(kind, entry))),
+        _ => return Vec::new(),
+    };
+    protections::warnings(name.kind.rules(), &old, &new)
 }
 
 fn changes_of(plan: &SettingsPlan, name: &SettingName) -> Vec<PlannedChange> {
@@ -197,39 +195,5 @@ impl fmt::Display for PlannedChange {
             PlannedAction::Update => write!(formatter, "~ {path}: {} -> {}", plain(&json!(from)), plain(&json!(to)))?,
         }
         note.iter().try_for_each(|note| write!(formatter, " ({note})"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{PlannedAction, PlannedChange, Value, json};
-
-    #[test]
-    fn a_key_that_protects_less_has_a_warning() {
-        for (key, from, to, warns) in [
-            ("mode", json!("enforce"), json!("open"), true),
-            ("mode", json!("open"), json!("enforce"), false),
-            ("identity", json!("https://ci/a"), json!("*"), true),
-            ("identity", json!(["a", "b"]), json!(["a"]), false),
-            ("certificates", json!("(file 1)"), json!("(file 2)"), true),
-            ("allow_host", Value::Null, json!(["cdn"]), true),
-            ("aws_profile", json!(["a"]), json!(["a", "b"]), true),
-            ("users_filter", Value::Null, json!("(cn=*)"), true),
-            ("keep", Value::Null, json!("7d"), true),
-            ("keep", json!("7d"), json!("14d"), false),
-            ("max_database_age", json!("7d"), json!("14d"), true),
-            ("max_database_age", Value::Null, json!("14d"), false),
-        ] {
-            let [from, to] = [from, to].map(|value| Some(value).filter(|value| !value.is_null()));
-            let change = PlannedChange {
-                action: PlannedAction::Update,
-                path: format!("a.{key}"),
-                from,
-                to,
-                done: false,
-                note: None,
-            };
-            assert_eq!(change.loss().is_some(), warns, "{change}");
-        }
     }
 }

@@ -30,6 +30,15 @@ fn names(entries: &SettingEntries, kind: SettingKind) -> impl Iterator<Item = &s
     entries.range(kind.named("")..).map_while(move |(name, _)| (name.kind == kind).then_some(name.name.as_str()))
 }
 
+/// Without the whole URL, the file cannot point a webhook back to its receiver.
+fn moved_receiver(entry: &SettingEntry, old: Option<&SettingEntry>) -> Option<String> {
+    let stored = old?.origin.as_ref()?;
+    let named = entry.origin.as_ref()?;
+    (stored != named && !entry.secrets.contains_key("url")).then(|| {
+        format!("the webhook posts to {stored}, not to {named}; give the URL with env or file, or change origin")
+    })
+}
+
 impl PlanChecks<'_> {
     pub(super) fn run(&self, problems: &mut FileProblems) {
         for (name, entry) in &self.plan.wanted {
@@ -43,6 +52,7 @@ impl PlanChecks<'_> {
                 SettingKind::Upstream if self.live.migrations.contains(&name.prefix) => {
                     vec![("", "the prefix has a migration; end it with `portolan upstream rm` first".to_owned())]
                 }
+                SettingKind::Webhook => Vec::from_iter(moved_receiver(entry, old).map(|text| ("url", text))),
                 _ => Vec::new(),
             };
             for (key, text) in mistakes.into_iter().chain(self.of_values(entry, old)) {

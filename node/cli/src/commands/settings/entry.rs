@@ -91,6 +91,10 @@ pub(super) struct SettingEntry {
     pub(super) secrets: BTreeMap<&'static str, String>,
     /// Whether a provider is saved without a connection to it. The cluster does not remember that.
     pub(super) is_unchecked: bool,
+    /// Scheme, host and port of the URL of a webhook, if they are known. The rest of the URL is a secret.
+    pub(super) origin: Option<String>,
+    /// Whether a command or the console has disabled this account of the cluster.
+    pub(super) is_disabled_by_hand: bool,
     /// Where the file has the entry, and each of its keys.
     pub(super) line: usize,
     pub(super) lines: BTreeMap<&'static str, usize>,

@@ -16,8 +16,12 @@ pub(super) fn render(entries: &SettingEntries, unmanaged: &BTreeSet<RepoPrefix>)
             SettingKind::Role(_) => roles.entry(name.path()).or_default().push(entry.holder(&name.name)),
             SettingKind::Access if json!(entry.values) == json!({ "mode": "open" }) => {}
             kind => {
-                let lines =
-                    kind.keys().iter().filter_map(|key| Some(assignment(key.name, entry.values.get(key.name)?)));
+                let lines = kind.keys().iter().filter_map(|key| match &entry.origin {
+                    Some(origin) if key.name == "url" => {
+                        Some(format!("url = {{ stored = true, origin = {} }}", json!(origin)))
+                    }
+                    _ => Some(assignment(key.name, entry.values.get(key.name)?)),
+                });
                 tables.insert(name.path(), lines.collect());
             }
         }

@@ -1,10 +1,10 @@
 //! The keys of each kind of entry. Each is named after the option that sets it.
 
 use super::entry::{SettingEntry, SettingKind};
-use super::spellings::{self, SpelledText, address, certificates, duration, globs, item, line};
+use super::spellings::{self, SpelledText, address, certificates, compared_attribute, duration, globs, item, line};
 use crate::cli::{principal, principal_or_everybody};
-use crate::commands::providers::compared_attribute;
 use KeyForm::{Choice, Content, Flag, Number, Regions, Rules, Secret, SecretUrl, Set, Text};
+use portolan_registry::protections::{ProtectedKey, keys as rules};
 use serde_json::{Value, json};
 
 #[derive(Clone, Copy)]
@@ -39,8 +39,6 @@ pub(super) struct SettingKey {
 const fn key(name: &'static str, form: KeyForm, help: &'static str) -> SettingKey {
     SettingKey { name, form, help, default: "", needed: &[], excluded: &[] }
 }
-
-pub(super) const DEFAULT_KEEP: &str = "30d";
 
 const ACCESS: &[SettingKey] = &[
     key("mode", Choice(&["open", "rehearse", "enforce"]), "Whether requests need a role"),
@@ -104,7 +102,7 @@ const UPSTREAM: &[SettingKey] = &[
     key("ca", Content(certificates), "CA certificates of the registry"),
     key("allow_host", Set(spellings::allowed_host), "Private or plain HTTP servers for tokens and blobs"),
     key("check", Text(duration), "Interval at which a pulled tag is checked").or("5m"),
-    key("keep", Text(duration), "Time after its last pull at which an image is evicted").or(DEFAULT_KEEP),
+    key("keep", Text(duration), "Time after its last pull at which an image is evicted").or("30d"),
     key("via", Set(item), "Regions whose nodes connect to the registry"),
     key("only", Set(item), "Globs for the names that are fetched"),
     key("mirror_of", Text(line), "Name of the registry in the mirror requests of containerd"),
@@ -156,20 +154,51 @@ const WEBHOOK: &[SettingKey] = &[
     key("via", Set(item), "Regions whose nodes may send"),
 ];
 
+struct KeyTable {
+    keys: &'static [SettingKey],
+    rules: &'static [ProtectedKey],
+}
+
+impl KeyTable {
+    /// In a constant, this does not compile if a key has no rule.
+    const fn new(keys: &'static [SettingKey], rules: &'static [ProtectedKey]) -> Self {
+        let mut unchecked = keys;
+        while let [key, rest @ ..] = unchecked {
+            assert!(has_rule(key.name, rules), "a key has no rule; add it to `protections::keys`");
+            unchecked = rest;
+        }
+        Self { keys, rules }
+    }
+}
+
+const fn has_rule(name: &str, rules: &[ProtectedKey]) -> bool {
+    // Constants cannot compare texts with `==`.
+    matches!(rules, [rule, rest @ ..] if rule.name.eq_ignore_ascii_case(name) || has_rule(name, rest))
+}
+
 impl SettingKind {
     pub(super) const fn keys(self) -> &'static [SettingKey] {
+        self.table().keys
+    }
+
+    /// The rules that say which changes of its keys weaken a protection.
+    pub(super) const fn rules(self) -> &'static [ProtectedKey] {
+        self.table().rules
+    }
+
+    const fn table(self) -> KeyTable {
         match self {
-            Self::Access => ACCESS,
-            Self::Provider => PROVIDER,
-            Self::Robot => ROBOT,
-            Self::Group => GROUP,
-            Self::Role(_) => ROLE,
-            Self::Signer => SIGNER,
-            Self::Upstream => UPSTREAM,
-            Self::Import => IMPORT,
-            Self::Prefix => PREFIX,
-            Self::Gate => GATE,
-            Self::Webhook => WEBHOOK,
+            Self::Access => const { KeyTable::new(ACCESS, rules::ACCESS) },
+            Self::Provider => const { KeyTable::new(PROVIDER, rules::PROVIDER) },
+            Self::Robot => const { KeyTable::new(ROBOT, rules::ACCOUNT) },
+            Self::Group => const { KeyTable::new(GROUP, rules::ACCOUNT) },
+            Self::Role(_) => const { KeyTable::new(ROLE, rules::ROLE) },
+            Self::Signer => const { KeyTable::new(SIGNER, rules::SIGNER) },
+            Self::Upstream => const { KeyTable::new(UPSTREAM, rules::UPSTREAM) },
+            Self::Import => const { KeyTable::new(IMPORT, rules::IMPORT) },
+            Self::Prefix => const { KeyTable::new(PREFIX, rules::PREFIX) },
+            Self::Gate => const { KeyTable::new(GATE, rules::GATE) },
+            Self::Webhook => const { KeyTable::new(WEBHOOK, rules::WEBHOOK) },
         }
     }
 

@@ -1,11 +1,9 @@
 //! Reads the settings of the cluster as entries.
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName, stored};
-use super::spellings::{identity_text, milliseconds, requirement_text};
-use crate::cli::InheritableSetting;
+use super::spellings::requirement_text;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::paged_report::read_all;
-use crate::commands::repo::render_setting;
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::gates::{LIST_GATES, LIST_SIGNERS};
 use portolan_api::endpoints::lifecycle::LIST_LIFECYCLES;
@@ -15,12 +13,12 @@ use portolan_api::endpoints::repos::READ_REPOS;
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_api::endpoints::webhooks::LIST_WEBHOOKS;
-use portolan_meta::policy::Regions;
 use portolan_process::error::CommandError;
-use portolan_registry::gates::{GateReport, RequirementReport, RequirementSettings, SignerReport};
+use portolan_registry::gates::{BoundSigner, GateReport, RequirementReport, RequirementSettings, SignerReport};
+use portolan_registry::protections::duration_text;
 use portolan_registry::{
-    LifecycleSettings, OpenEnum, ProviderReport, ProviderSettings, RepoPrefix, RepoSettings, UpstreamReport,
-    WebhookReport,
+    AccessReport, ImportRequest, OpenEnum, PrincipalReport, ProviderReport, ProviderSettings, RepoPrefix,
+    UpstreamReport, WebhookReport,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -34,8 +32,6 @@ pub(super) struct LiveSettings {
     pub(super) users: BTreeMap<String, Vec<String>>,
     /// They are no entries, because a file would begin a finished one again.
     pub(super) migrations: Vec<RepoPrefix>,
-    /// The public part of the URL of each webhook.
-    pub(super) origins: BTreeMap<SettingName, String>,
 }
 
 impl LiveSettings {
@@ -51,31 +47,29 @@ impl LiveSettings {
             .into());
         }
         for (prefix, settings) in lifecycles?.data.prefixes {
-            live.add(name_of(SettingKind::Prefix, &prefix, "")?, &lifecycle(&settings));
+            live.add(name_of(SettingKind::Prefix, &prefix, "")?, &settings.values());
         }
         live.read_access(client).await?;
         for one in client.call(&READ_REPOS, &[("n", "0")]).strict().await?.data.prefixes {
-            live.add(SettingKind::Prefix.at(&one.prefix, ""), &placement(&one.settings));
+            live.add(SettingKind::Prefix.at(&one.prefix, ""), &one.settings.values());
         }
         for one in client.call(&LIST_SIGNERS, &[]).strict().await?.data.signers {
             live.add(name_of(SettingKind::Signer, &one.prefix, &one.name)?, &signer(&one));
         }
         for one in client.call(&LIST_GATES, &[]).strict().await?.data.gates {
-            live.add(name_of(SettingKind::Gate, &one.prefix, "")?, &gate(&one));
+            live.add(name_of(SettingKind::Gate, &one.prefix, "")?, &gate(&one, |_| true));
         }
         for one in client.call(&LIST_WEBHOOKS, &[]).strict().await?.data.webhooks {
             let name = name_of(SettingKind::Webhook, &one.prefix, &one.name)?;
-            live.add(name.clone(), &webhook(&one));
-            live.origins.insert(name, one.origin);
+            live.add(name, &webhook(&one)).origin = Some(one.origin.clone());
         }
         for one in client.call(&LIST_UPSTREAMS, &[]).strict().await?.data.upstreams {
             let name = name_of(SettingKind::Upstream, &one.prefix, "")?;
             if one.migrate {
                 live.migrations.push(name.prefix);
             } else if !one.ending {
-                if let Some(import) = one.import_settings.as_ref().filter(|import| !import.from.is_empty()) {
-                    let values = json!({ "from": import.from, "every": import.every_ms.map(milliseconds) });
-                    live.add(SettingKind::Import.at(&name.prefix, ""), &values);
+                if let Some(settings) = one.import_settings.as_ref().filter(|settings| !settings.from.is_empty()) {
+                    live.add(SettingKind::Import.at(&name.prefix, ""), &import(settings));
                 }
                 live.add(name, &upstream(&one));
             }
@@ -88,11 +82,7 @@ impl LiveSettings {
         for one in client.call(&LIST_PROVIDERS, &[]).strict().await?.data.providers {
             self.add(SettingKind::Provider.named(&one.name), &provider(&one));
         }
-        let access = client.call(&READ_ACCESS, &[]).strict().await?.data;
-        self.add(
-            SettingKind::Access.named(""),
-            &json!({ "mode": access.mode, "cut_off_limit": access.cut_off_limit_ms.map(milliseconds) }),
-        );
+        self.add(SettingKind::Access.named(""), &access(&client.call(&READ_ACCESS, &[]).strict().await?.data));
         let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for user in read_all(client, &LIST_USERS, &[]).await?.data.principals {
             user.groups.iter().for_each(|group| members.entry(group.clone()).or_default().push(user.name.clone()));
@@ -102,16 +92,16 @@ impl LiveSettings {
             let members = members.remove(&one.name).filter(|_| one.provider.is_none());
             let values =
                 json!({ "members": members, "provider": one.provider, "group": one.group, "disabled": !one.enabled });
-            self.add(SettingKind::Group.named(&one.name), &values);
+            self.add(SettingKind::Group.named(&one.name), &values).is_disabled_by_hand = is_disabled_by_hand(&one);
         }
         for one in read_all(client, &LIST_ROBOTS, &[]).await?.data.principals {
             let values = json!({
                 "home": one.home,
                 "certificate": one.certificate,
-                "identity": Vec::from_iter(one.identities.iter().map(identity_text)),
+                "identity": Vec::from_iter(one.identities.iter().map(ToString::to_string)),
                 "disabled": !one.enabled,
             });
-            self.add(SettingKind::Robot.named(&one.name), &values);
+            self.add(SettingKind::Robot.named(&one.name), &values).is_disabled_by_hand = is_disabled_by_hand(&one);
         }
         for one in read_all(client, &LIST_ROLES, &[]).await?.data.grants {
             let OpenEnum::Known(role) = one.role else {
@@ -127,48 +117,44 @@ impl LiveSettings {
         Ok(())
     }
 
-    fn add(&mut self, name: SettingName, values: &Value) {
-        let keys = name.kind.keys();
-        let entry: &mut SettingEntry = self.entries.entry(name).or_default();
-        for key in keys {
-            // The API accepts a few values that no option does. They stay as they are.
-            let spell = |value: &Value| {
-                value.as_str().and_then(|text| key.spell(text).ok()).map_or_else(|| value.clone(), Value::from)
-            };
-            let value = &values[key.name];
-            key.set(entry, value.as_array().map_or_else(|| spell(value), |items| items.iter().map(spell).collect()));
-        }
+    fn add(&mut self, name: SettingName, values: &Value) -> &mut SettingEntry {
+        let kind = name.kind;
+        let entry = self.entries.entry(name).or_default();
+        add_values(kind, entry, values);
+        entry
     }
+}
+
+/// Puts the values of a report into an entry, in their usual spellings.
+pub(super) fn add_values(kind: SettingKind, entry: &mut SettingEntry, values: &Value) {
+    for key in kind.keys() {
+        // The API accepts a few values that no option does. They stay as they are.
+        let spell = |value: &Value| {
+            value.as_str().and_then(|text| key.spell(text).ok()).map_or_else(|| value.clone(), Value::from)
+        };
+        let value = &values[key.name];
+        key.set(entry, value.as_array().map_or_else(|| spell(value), |items| items.iter().map(spell).collect()));
+    }
+}
+
+/// A cluster that has not recorded who disabled an account gets the safe answer.
+const fn is_disabled_by_hand(account: &PrincipalReport) -> bool {
+    !account.enabled && !account.disabled_by_file
 }
 
 fn name_of(kind: SettingKind, prefix: &str, name: &str) -> io::Result<SettingName> {
     Ok(kind.at(&RepoPrefix::parse(prefix).map_err(io::Error::other)?, name))
 }
 
-fn lifecycle(LifecycleSettings { retention, immutable, quota_bytes, restore_ms }: &LifecycleSettings) -> Value {
-    let quota = quota_bytes.map(|bytes| format!("{bytes}B"));
-    json!({ "retention": retention, "immutable": immutable, "quota": quota, "restore": restore_ms.map(milliseconds) })
+pub(super) fn access(report: &AccessReport) -> Value {
+    json!({ "mode": report.mode, "cut_off_limit": report.cut_off_limit_ms.map(duration_text) })
 }
 
-fn placement(settings: &RepoSettings) -> Value {
-    let mut values = json!({
-        "copies": settings.copies,
-        "ack_regions": settings.ack.map(|ack| ack.regions),
-        "ack_copies": settings.ack.map(|ack| ack.copies),
-        "tag_reads": render_setting(settings, InheritableSetting::TagReads),
-        "without_leader": render_setting(settings, InheritableSetting::WithoutLeader),
-        "blob_checks": render_setting(settings, InheritableSetting::BlobChecks),
-    });
-    match &settings.regions {
-        Some(Regions::All) => values["regions"] = json!("all"),
-        Some(Regions::Only(regions)) => values["regions"] = json!(regions),
-        Some(Regions::NeverOutside(regions)) => values["never_outside"] = json!(regions),
-        None => {}
-    }
-    values
+pub(super) fn import(import: &ImportRequest) -> Value {
+    json!({ "from": import.from, "every": import.every_ms.map(duration_text) })
 }
 
-fn provider(report: &ProviderReport) -> Value {
+pub(super) fn provider(report: &ProviderReport) -> Value {
     match &report.settings {
         ProviderSettings::Oidc(own) => json!({
             "oidc": own.issuer,
@@ -194,7 +180,7 @@ fn provider(report: &ProviderReport) -> Value {
     }
 }
 
-fn signer(report: &SignerReport) -> Value {
+pub(super) fn signer(report: &SignerReport) -> Value {
     json!({
         "key": report.key,
         "issuer": report.issuer,
@@ -207,9 +193,12 @@ fn signer(report: &SignerReport) -> Value {
     })
 }
 
-fn gate(report: &GateReport) -> Value {
+pub(super) fn gate(report: &GateReport, needs_prefix: impl Fn(&BoundSigner) -> bool) -> Value {
+    let name = |signer: &BoundSigner| {
+        if needs_prefix(signer) { format!("{}:{}", signer.prefix, signer.name) } else { signer.name.clone() }
+    };
     let text = |one: &RequirementReport| {
-        let signers = one.signers.iter().map(|signer| format!("{}:{}", signer.prefix, signer.name)).collect();
+        let signers = one.signers.iter().map(name).collect();
         requirement_text(RequirementSettings { predicate_type: one.predicate_type.clone(), signers })
     };
     let (attested, signed_by): (Vec<_>, Vec<_>) =
@@ -222,12 +211,12 @@ fn gate(report: &GateReport) -> Value {
         "attested": attested,
         "deny_severity": Vec::from_iter(denied),
         "include_unfixed": rule.map(|rule| rule.include_unfixed),
-        "max_database_age": rule.and_then(|rule| rule.max_database_age_ms).map(milliseconds),
+        "max_database_age": rule.and_then(|rule| rule.max_database_age_ms).map(duration_text),
         "rehearse": report.rehearse,
     })
 }
 
-fn webhook(report: &WebhookReport) -> Value {
+pub(super) fn webhook(report: &WebhookReport) -> Value {
     json!({
         "url": stored(),
         "secret": stored(),
@@ -241,15 +230,15 @@ fn webhook(report: &WebhookReport) -> Value {
     })
 }
 
-fn upstream(report: &UpstreamReport) -> Value {
+pub(super) fn upstream(report: &UpstreamReport) -> Value {
     json!({
         "url": report.url,
         "credentials": report.has_credentials.then(stored),
         "credential_helper": report.credential_helper,
         "ca": report.ca,
         "allow_host": report.allow_hosts,
-        "check": report.check_ms.map(milliseconds),
-        "keep": report.keep_ms.map(milliseconds),
+        "check": report.check_ms.map(duration_text),
+        "keep": report.keep_ms.map(duration_text),
         "via": report.via,
         "only": report.only,
         "mirror_of": report.mirror_of,

@@ -66,6 +66,11 @@ impl SettingsPlan {
         Self { current, wanted, target }
     }
 
+    /// Whether an account stays disabled although the file does not say so.
+    pub(super) fn stays_disabled(&self, name: &SettingName) -> bool {
+        self.wanted.get(name).is_some_and(|entry| entry.has("disabled") && !entry.lines.contains_key("disabled"))
+    }
+
     pub(super) fn removed(&self) -> impl DoubleEndedIterator<Item = (&SettingName, &SettingEntry)> {
         self.current.iter().filter(|(name, _)| !self.target.contains_key(name))
     }
@@ -88,6 +93,8 @@ fn keep_values(new: &mut SettingEntry, old: &SettingEntry, current: &SettingEntr
     for key in old.values.keys() {
         let is_kept = match *key {
             "registry" => !new.has(key),
+            // Somebody may have disabled the account after a leak, which an unrelated change must not undo.
+            "disabled" => old.is_disabled_by_hand && !new.lines.contains_key(key),
             "group" => provider.is_some_and(|provider| provider.has("ldap")) && groups[0] == groups[1],
             _ => new.values.get(key) == Some(&stored()),
         };

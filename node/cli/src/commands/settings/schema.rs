@@ -18,6 +18,9 @@ pub(super) fn schema() -> Value {
     below["upstream"] = entry(SettingKind::Upstream);
     below["upstream"]["properties"]["import"] = entry(SettingKind::Import);
     let mut reference = table(&json!({ "env": text(), "file": text(), "stored": { "const": true } }));
+    let mut with_origin = reference.clone();
+    with_origin["properties"]["origin"] = text();
+    with_origin["oneOf"] = json!(["env", "file", "stored"].map(|source| json!({ "required": [source] })));
     reference["minProperties"] = json!(1);
     reference["maxProperties"] = json!(1);
     json!({
@@ -35,7 +38,7 @@ pub(super) fn schema() -> Value {
             "groups": named(&entry(SettingKind::Group)),
             "prefixes": named(&prefix),
         },
-        "definitions": { "holder": holder, "reference": reference },
+        "definitions": { "holder": holder, "reference": reference, "url": with_origin },
     })
 }
 
@@ -75,7 +78,8 @@ fn value(key: &SettingKey) -> Value {
         KeyForm::Text(_) => text(),
         KeyForm::Set(_) | KeyForm::Rules => list(&text()),
         KeyForm::Regions => json!({ "anyOf": [{ "const": "all" }, list(&text())] }),
-        KeyForm::Content(_) | KeyForm::SecretUrl => json!({ "anyOf": [text(), reference] }),
+        KeyForm::SecretUrl => json!({ "anyOf": [text(), { "$ref": "#/definitions/url" }] }),
+        KeyForm::Content(_) => json!({ "anyOf": [text(), reference] }),
         KeyForm::Secret => json!({ "allOf": [reference] }),
     };
     let default = if key.default.is_empty() { String::new() } else { format!(" [default: {}]", key.default) };

@@ -83,7 +83,8 @@ impl SettingSender<'_> {
         endpoint: &AdminEndpoint<R, B, S>,
     ) -> EndpointRequest<'_, R::Report, B> {
         let SettingName { kind, prefix, name } = &self.write.name;
-        let mut parameters = vec![("prefix", prefix.as_str()), ("name", name), ("principal", name)];
+        let mut parameters =
+            vec![("prefix", prefix.as_str()), ("name", name), ("principal", name), ("from_file", "true")];
         if let SettingKind::Role(role) = kind {
             parameters.push(("role", role.name()));
         }
@@ -96,13 +97,14 @@ impl SettingSender<'_> {
     }
 
     async fn set(&self, entry: &SettingEntry) -> Result<WriteEffects, ClientError> {
-        let (SettingName { kind, prefix, name }, mut effects) = (self.write.name.clone(), WriteEffects::default());
+        let SettingName { kind, prefix, name } = self.write.name.clone();
+        let mut effects = WriteEffects::default();
         match kind {
             SettingKind::Provider => {
                 effects.secrets = self.call(&SET_PROVIDER).body(&requests::provider(entry)).await?.data.changed;
             }
-            SettingKind::Robot => effects.unconfirmed = self.set_account(PrincipalKind::Robot, entry).await?,
-            SettingKind::Group => effects.unconfirmed = self.set_account(PrincipalKind::Group, entry).await?,
+            SettingKind::Robot => return self.set_account(PrincipalKind::Robot, entry).await,
+            SettingKind::Group => return self.set_account(PrincipalKind::Group, entry).await,
             SettingKind::Role(role) => {
                 let grant =
                     GrantRequest { prefix, principal: name, role, ttl_ms: None, ends_at: entry.text("ends_at") };
@@ -143,12 +145,13 @@ impl SettingSender<'_> {
         Ok(effects)
     }
 
-    /// Returns the nodes that have not confirmed it.
-    async fn set_account(&self, kind: PrincipalKind, new: &SettingEntry) -> Result<Vec<String>, ClientError> {
+    async fn set_account(&self, kind: PrincipalKind, new: &SettingEntry) -> Result<WriteEffects, ClientError> {
+        let mut effects = WriteEffects::default();
         if self.write.before.is_none() {
-            self.create_account(kind, new).await?;
+            effects.warnings = self.create_account(kind, new).await?;
         }
-        let (old, nothing) = (self.write.before.clone().unwrap_or_default(), PrincipalSettings::default);
+        let old = self.write.before.clone().unwrap_or_default();
+        let nothing = PrincipalSettings::default;
         let differs = |key: &str| old.values.get(key) != new.values.get(key);
         let mut changes = vec![PrincipalSettings {
             enabled: differs("disabled").then(|| !new.has("disabled")),
@@ -160,14 +163,14 @@ impl SettingSender<'_> {
             let (add_members, remove_members) = names.iter().cloned().partition(|name| after.contains(name));
             changes.push(PrincipalSettings { add_members, remove_members, ..nothing() });
         }
-        let mut unconfirmed = Vec::new();
         for change in changes.iter().filter(|change| **change != nothing()) {
-            unconfirmed = self.call(&PrincipalEndpoints::of(kind).change).body(change).await?.data.unconfirmed;
+            effects.unconfirmed = self.call(&PrincipalEndpoints::of(kind).change).body(change).await?.data.unconfirmed;
         }
-        Ok(unconfirmed)
+        Ok(effects)
     }
 
-    async fn create_account(&self, kind: PrincipalKind, entry: &SettingEntry) -> Result<(), ClientError> {
+    /// Returns the warnings of the node.
+    async fn create_account(&self, kind: PrincipalKind, entry: &SettingEntry) -> Result<Vec<String>, ClientError> {
         let wanted = PrincipalRequest {
             name: self.write.name.name.clone(),
             home: entry.text("home"),
@@ -181,11 +184,11 @@ impl SettingSender<'_> {
                 .then(|| SecretSettings { ttl_ms: Some(60_000), ..SecretSettings::default() }),
             ..PrincipalRequest::default()
         };
-        self.call(&PrincipalEndpoints::of(kind).create).body(&wanted).await?;
+        let created = self.call(&PrincipalEndpoints::of(kind).create).body(&wanted).await?;
         if wanted.secret.is_some() {
             self.call(&REVOKE_SECRETS).await?;
         }
-        Ok(())
+        Ok(created.data.warnings)
     }
 
     async fn remove(&self) -> Result<Vec<String>, ClientError> {

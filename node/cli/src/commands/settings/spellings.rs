@@ -1,14 +1,12 @@
 //! Each function checks a value with the parser of its option, and returns the one spelling that `export` prints.
 
-use crate::cli::{self, InheritableSetting};
-use crate::commands::repo::render_setting;
+use crate::cli;
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_registry::gates::{RequirementSettings, SignerSettings, certificates_pem};
-use portolan_registry::{
-    RepoPrefix, RepoSettings, UpstreamSettings, WorkloadIdentity, parse_filter, parse_rule, rule_text,
-};
-use portolan_units::time::{parse_moment, rfc3339};
-use portolan_units::{exact, parse};
+use portolan_registry::protections::{duration_text, moment_text, size_text};
+use portolan_registry::{RepoPrefix, UpstreamSettings, parse_filter, parse_rule, rule_text};
+use portolan_units::parse;
+use portolan_units::time::parse_moment;
 use std::collections::BTreeSet;
 use url::Url;
 
@@ -38,12 +36,8 @@ pub(super) fn prefix(text: &str) -> SpelledText {
     cli::repo_prefix(text).map(|prefix| prefix.to_string())
 }
 
-pub(super) fn milliseconds(ms: u64) -> String {
-    if ms == 0 { "0s".to_owned() } else { exact::without_spaces(&exact::milliseconds(ms)) }
-}
-
 pub(super) fn duration(text: &str) -> SpelledText {
-    parse::milliseconds(text).map(milliseconds).map_err(reason)
+    parse::milliseconds(text).map(duration_text).map_err(reason)
 }
 
 pub(super) fn duration_or_none(text: &str) -> SpelledText {
@@ -56,23 +50,15 @@ pub(super) fn restore_window(text: &str) -> SpelledText {
 
 pub(super) fn moment(text: &str) -> SpelledText {
     let at_ms = parse_moment(text).ok_or("expected a time with Z or an offset, such as 2027-06-30T18:00:00Z")?;
-    Ok(rfc3339(at_ms).replace(".000Z", "Z"))
+    Ok(moment_text(at_ms))
 }
 
 pub(super) fn quota(text: &str) -> SpelledText {
-    cli::quota(text).map(size)
+    cli::quota(text).map(size_text)
 }
 
 pub(super) fn fetch_rate(text: &str) -> SpelledText {
-    cli::fetch_rate(text).map(size)
-}
-
-fn size(bytes: u64) -> String {
-    let units = (1..).zip(["kB", "MB", "GB", "TB"]).map(|(power, unit)| (1_000_u64.pow(power), unit));
-    let decimal = units
-        .filter(|(factor, _)| bytes.is_multiple_of(*factor))
-        .map(|(factor, unit)| format!("{}{unit}", bytes / factor));
-    decimal.chain([exact::without_spaces(&exact::size(bytes))]).min_by_key(String::len).unwrap_or_default()
+    cli::fetch_rate(text).map(size_text)
 }
 
 pub(super) fn rule(text: &str) -> SpelledText {
@@ -89,20 +75,15 @@ pub(super) fn gated_tags(text: &str) -> SpelledText {
 }
 
 pub(super) fn tag_reads(text: &str) -> SpelledText {
-    let settings = RepoSettings { tag_reads: Some(cli::tag_reads(text)?), ..RepoSettings::default() };
-    Ok(render_setting(&settings, InheritableSetting::TagReads).unwrap_or_default())
+    cli::tag_reads(text).map(|reads| reads.to_string())
 }
 
 pub(super) fn claim(text: &str) -> SpelledText {
     cli::claim(text).map_err(reason).and_then(|_| line(text))
 }
 
-pub(super) fn identity_text(WorkloadIdentity { provider, claims }: &WorkloadIdentity) -> String {
-    format!("{provider}:{}", claims.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(","))
-}
-
 pub(super) fn identity(text: &str) -> SpelledText {
-    line(&identity_text(&cli::identity(text)?))
+    line(&cli::identity(text)?.to_string())
 }
 
 pub(super) fn requirement_text(RequirementSettings { predicate_type, signers }: RequirementSettings) -> String {
@@ -123,7 +104,7 @@ pub(super) fn attested(text: &str) -> SpelledText {
 
 pub(super) fn severity(text: &str) -> SpelledText {
     let denied = cli::denied(&item(text)?)?;
-    Ok(format!("{}={}", denied.severity, milliseconds(denied.grace_ms)).trim_end_matches("=0s").to_owned())
+    Ok(format!("{}={}", denied.severity, duration_text(denied.grace_ms)).trim_end_matches("=0s").to_owned())
 }
 
 pub(super) fn event(text: &str) -> SpelledText {
@@ -180,4 +161,10 @@ pub(super) fn json(text: &str) -> SpelledText {
 pub(super) fn trusted_root(text: &str) -> SpelledText {
     let [own, public] = [Some(text), None].map(|root| json(&SignerSettings::stored_root(root).map_err(reason)?));
     if own == public { Ok(String::new()) } else { own }
+}
+
+/// The attribute that a filter such as `(sAMAccountName={name})` compares with the name of a person.
+pub(in crate::commands) fn compared_attribute(filter: &str) -> Option<&str> {
+    let (before, _) = filter.split_once("={name}")?;
+    before.rsplit(['(', ' ']).next().filter(|attribute| !attribute.is_empty())
 }

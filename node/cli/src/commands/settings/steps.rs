@@ -7,9 +7,9 @@
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
 use super::plan::{SettingsPlan, upwards};
-use super::spellings::milliseconds;
 use portolan_meta::limits::RESTORE_MS;
 use portolan_meta::policy::Policy;
+use portolan_registry::protections::duration_text;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -37,6 +37,19 @@ impl SettingWrite {
     /// Otherwise only a secret may differ.
     pub(super) fn changes_values(&self) -> bool {
         self.before.as_ref().map(|entry| &entry.values) != self.after.as_ref().map(|entry| &entry.values)
+    }
+
+    /// Whether it gives somebody a role, directly or through a group.
+    pub(super) fn grants(&self) -> bool {
+        let [old, new] =
+            [&self.before, &self.after].map(|entry| entry.as_ref().map_or(0, |one| one.list("members").len()));
+        matches!(self.name.kind, SettingKind::Role(_)) && self.after.is_some() || new > old
+    }
+
+    /// Whether it takes rights away: it removes a role, an account or members, or leaves an account disabled.
+    pub(super) fn revokes(&self) -> bool {
+        matches!(self.name.kind, SettingKind::Role(_) | SettingKind::Robot | SettingKind::Group)
+            && (self.is_second || self.after.as_ref().is_none_or(|entry| entry.has("disabled")))
     }
 
     /// Whether both may be sent at the same time.
@@ -115,7 +128,7 @@ fn default_of(key: &str) -> Option<Value> {
         "regions" => Some(json!("all")),
         "copies" => Some(json!(Policy::default().copies)),
         "retention" => Some(json!([])),
-        "restore" => Some(json!(milliseconds(RESTORE_MS))),
+        "restore" => Some(json!(duration_text(RESTORE_MS))),
         _ => None,
     }
 }

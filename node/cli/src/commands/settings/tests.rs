@@ -146,7 +146,9 @@ fn a_role_follows_the_restrictions_and_ends_with_a_past_date() {
 #[test]
 fn only_the_weaker_direction_of_a_change_has_a_warning() {
     let warnings = |before: &str, after: &str| {
-        PlannedChanges::of(&SettingsPlan::new(&file(after), &cluster(before), false)).warnings().count()
+        let live = cluster(before);
+        let plan = SettingsPlan::new(&file(after), &live, false);
+        PlannedChanges::of(&plan).warnings(&plan, &live).len()
     };
     for (strict, weak) in [
         (SAMPLE.to_owned(), format!("{SAMPLE}gate.rehearse = true")),

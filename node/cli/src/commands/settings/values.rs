@@ -81,19 +81,37 @@ impl ValueReader<'_> {
             KeyForm::Secret if !value.is_table() => {
                 return Err(format!("a secret must not be in the file; write {REFERENCES}"));
             }
-            KeyForm::Secret | KeyForm::SecretUrl => {
+            KeyForm::Secret => {
                 if let Some(text) = self.follow(value, self.secrets)? {
-                    let is_url = matches!(key.form, KeyForm::SecretUrl);
-                    let text = if is_url {
-                        spellings::address(text.trim())?
-                    } else {
-                        text.trim_end_matches(['\r', '\n']).to_owned()
-                    };
-                    entry.secrets.insert(key.name, text);
+                    entry.secrets.insert(key.name, text.trim_end_matches(['\r', '\n']).to_owned());
                 }
                 stored()
             }
+            KeyForm::SecretUrl => {
+                self.read_url(key, value, entry)?;
+                stored()
+            }
         })
+    }
+
+    /// A reference may name the origin of its URL, so that `diff` can compare that without the secret.
+    fn read_url(&self, key: &SettingKey, value: &DeValue<'_>, entry: &mut SettingEntry) -> Result<(), String> {
+        let mut reference = value.clone();
+        if let DeValue::Table(table) = &mut reference
+            && let Some(named) = table.remove("origin")
+        {
+            entry.origin = Some(spellings::origin(&text_of(named.get_ref())?)?);
+        }
+
+        let Some(text) = self.follow(&reference, self.secrets)? else { return Ok(()) };
+        let url = spellings::address(text.trim())?;
+        let origin = spellings::origin(&url)?;
+        if let Some(named) = entry.origin.as_ref().filter(|named| **named != origin) {
+            return Err(format!("the URL has the origin {origin}, and the file names {named}; correct one of them"));
+        }
+        entry.origin = Some(origin);
+        entry.secrets.insert(key.name, url);
+        Ok(())
     }
 
     /// `None` if the cluster keeps its value, or the reference is skipped.

@@ -14,8 +14,9 @@ mod rows;
 mod texts;
 
 use super::tx::{ApplyTransaction, refused, too_many};
+use crate::level::is_outdated;
 use grants::is_lasting_admin;
-use portolan_meta::access::{has_admin, settings};
+use portolan_meta::access::{has_admin, provider_revision, settings};
 use portolan_meta::command::{AccessChange, AccessCommand, Author};
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
@@ -100,12 +101,18 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &AccessCommand) -> Result<Ou
     let by = &command.by;
     match &command.change {
         AccessChange::Create { name, kind, home, password, external, secret } => {
-            let (home, password, external) = (home.clone(), password.clone(), external.clone());
-            let row = PrincipalRow { home, password, external, ..new_principal(tx, name, *kind, by) };
+            let row = PrincipalRow {
+                home: home.clone(),
+                password: password.clone(),
+                external: external.clone(),
+                ..new_principal(tx, name, *kind, by)
+            };
             principals::create(tx, row, secret.as_ref())
         }
         AccessChange::Remove { principal } => principals::remove(tx, *principal),
-        AccessChange::SetEnabled { principal, is_enabled } => principals::set_enabled(tx, *principal, *is_enabled),
+        AccessChange::SetEnabled { principal, is_enabled, is_from_file } => {
+            principals::set_enabled(tx, *principal, *is_enabled, *is_from_file)
+        }
         AccessChange::SetPassword { principal, password } => {
             principals::set_password(tx, *principal, password.as_deref())
         }
@@ -122,7 +129,10 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &AccessCommand) -> Result<Ou
         AccessChange::SetSettings { mode, cut_off_limit_ms } => {
             providers::set_settings(tx, by, *mode, *cut_off_limit_ms)
         }
-        AccessChange::SetProvider { name, row, secret, .. } => {
+        AccessChange::SetProvider { name, row, secret, expected, .. } => {
+            if is_outdated(tx.view(), *expected, provider_revision(tx.view(), name)?)? {
+                return refused(Refusal::RevisionChanged);
+            }
             providers::set_provider(tx, name, row.as_ref(), secret.as_ref())
         }
         AccessChange::StoreProviderKeys { provider, keys } => providers::store_keys(tx, provider, keys),

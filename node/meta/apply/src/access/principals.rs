@@ -3,11 +3,12 @@
 use super::grants;
 use super::rows::{counts, insert_principal, put_confirmation, put_counts, put_principal, refused_access};
 use crate::tx::{ApplyTransaction, refused, too_many};
-use portolan_meta::access::{external, lasts, principal, principal_name, provider};
+use portolan_meta::access::{external, is_disabled_by_file, lasts, principal, principal_name, provider};
 use portolan_meta::command::NewSecret;
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key::access as key;
+use portolan_meta::level::{DISABLED_ACCOUNTS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome};
 use portolan_meta::row::{AccessCountRow, ExternalId, PrincipalKind, PrincipalRow, SecretRow, WorkloadRow};
@@ -72,6 +73,7 @@ pub(super) fn remove(tx: &mut ApplyTransaction<'_>, id: PrincipalId) -> Result<O
     let Some(row) = principal(tx.view(), id)? else { return refused_access(AccessRefusal::UnknownPrincipal) };
     grants::remove_all(tx, id)?;
     crate::hub::remove_sites(tx, id)?;
+    forget_file(tx, id)?;
     tx.delete(Family::Sys, key::principal(id));
     tx.delete(Family::Sys, key::activity(id));
     tx.delete(Family::Sys, key::name(&row.name));
@@ -83,16 +85,37 @@ pub(super) fn remove(tx: &mut ApplyTransaction<'_>, id: PrincipalId) -> Result<O
     Ok(Outcome::Done)
 }
 
+/// A disabled principal loses its tokens, so that a stolen one does not work again when the principal is enabled.
 pub(super) fn set_enabled(
     tx: &mut ApplyTransaction<'_>,
     id: PrincipalId,
     is_enabled: bool,
+    is_from_file: bool,
 ) -> Result<Outcome, ViewError> {
     let Some(row) = principal(tx.view(), id)? else { return refused_access(AccessRefusal::UnknownPrincipal) };
+    let is_upgraded = level(tx.view())? >= DISABLED_ACCOUNTS;
+
+    if is_enabled || !is_from_file {
+        forget_file(tx, id)?;
+    } else if row.is_enabled && is_upgraded {
+        tx.put(Family::Sys, key::disabled_by_file(id), &());
+    }
+
     if row.is_enabled != is_enabled {
-        put_principal(tx, id, &PrincipalRow { is_enabled, ..row });
+        // The epoch rises when the tokens would work again. Until then, their clients learn that the account is
+        // disabled. This also covers the accounts that an earlier version has disabled.
+        let epoch = if is_enabled && is_upgraded { row.epoch + 1 } else { row.epoch };
+        put_principal(tx, id, &PrincipalRow { is_enabled, epoch, ..row });
     }
     Ok(Outcome::Done)
+}
+
+/// Removes the record that a settings file has disabled a principal.
+fn forget_file(tx: &mut ApplyTransaction<'_>, id: PrincipalId) -> Result<(), ViewError> {
+    if is_disabled_by_file(tx.view(), id)? {
+        tx.delete(Family::Sys, key::disabled_by_file(id));
+    }
+    Ok(())
 }
 
 pub(super) fn set_password(

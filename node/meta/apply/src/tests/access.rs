@@ -121,7 +121,7 @@ pub(super) fn oidc(keys: Option<&str>, are_keys_pinned: bool) -> ProviderRow {
 }
 
 pub(super) fn set_provider(name: &str, row: Option<ProviderRow>) -> AccessChange {
-    AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: false, secret: None }
+    AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: false, secret: None, expected: None }
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn an_author_needs_a_grant_that_exists_lasts_and_covers_the_change() {
     let [lead, brief] = [(group, "team"), (mona, "brief")].map(|(holder, on)| by(mona, holder, on, Role::Maintainer));
     let denied = |needed, on: &str| refused(AccessRefusal::NotPermitted { needed, prefix: prefix(on) });
     let team_robot = || robot_of("x", "team");
-    let enable = |principal| AccessChange::SetEnabled { principal, is_enabled: true };
+    let enable = |principal| AccessChange::SetEnabled { principal, is_enabled: true, is_from_file: false };
     let (others, missing) = (by(eve, group, "team", Role::Maintainer), by(mona, mona, "team", Role::Admin));
     let none = signed_in(mona, None);
     let not_there = || denied(Role::Maintainer, "team");
@@ -273,7 +273,7 @@ fn an_author_needs_a_grant_that_exists_lasts_and_covers_the_change() {
     world.now_ms += 10;
     let late = run_as(&mut world, brief, grant(bob, "brief", Role::Writer));
     assert_eq!(late, denied(Role::Maintainer, "brief"));
-    done(&mut world, AccessChange::SetEnabled { principal: group, is_enabled: false });
+    done(&mut world, AccessChange::SetEnabled { principal: group, is_enabled: false, is_from_file: false });
     assert!(!may(&world, mona, Role::Reader, "team"), "a disabled group gives no rights");
     let disabled = run_as(&mut world, lead, grant(bob, "team", Role::Reader));
     assert_eq!(disabled, denied(Role::Maintainer, "team"));
@@ -326,7 +326,7 @@ fn only_changes_that_may_decide_end_cached_decisions() {
         (AccessChange::RecordUses { uses }, false),
         (AccessChange::CommitAuditHead { sequence: 1, hash: [1; 32] }, false),
         (confirm(&[]), true),
-        (AccessChange::SetEnabled { principal: dev, is_enabled: false }, true),
+        (AccessChange::SetEnabled { principal: dev, is_enabled: false, is_from_file: false }, true),
     ] {
         assert_eq!(ends_decisions(&mut world, change.clone()), expected, "{change:?}");
     }
@@ -346,7 +346,7 @@ fn users_change_their_own_credentials_and_robots_do_not() {
     let denied = || refused(AccessRefusal::NotPermitted { needed: Role::Admin, prefix: prefix("") });
     assert_eq!(run_as(&mut world, own(ci), add(ci)), denied(), "a stolen secret must not create others");
     assert_eq!(run_as(&mut world, own(alice), password(ci)), denied());
-    let set_enabled = |is_enabled| AccessChange::SetEnabled { principal: alice, is_enabled };
+    let set_enabled = |is_enabled| AccessChange::SetEnabled { principal: alice, is_enabled, is_from_file: false };
     done(&mut world, set_enabled(false));
     assert_eq!(run_as(&mut world, own(alice), add(alice)), denied());
     done(&mut world, set_enabled(true));

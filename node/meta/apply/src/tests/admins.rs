@@ -16,7 +16,7 @@ const fn set_mode(mode: AccessMode) -> AccessChange {
 }
 
 const fn disable(principal: PrincipalId) -> AccessChange {
-    AccessChange::SetEnabled { principal, is_enabled: false }
+    AccessChange::SetEnabled { principal, is_enabled: false, is_from_file: false }
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn the_mode_enforce_keeps_the_last_admin() {
     assert_eq!(run_as(&mut world, Author::AdminToken, disable(ben)), no_admin);
     // A provider no longer knows ben.
     done(&mut world, disable(ben));
-    done(&mut world, AccessChange::SetEnabled { principal: ben, is_enabled: true });
+    done(&mut world, AccessChange::SetEnabled { principal: ben, is_enabled: true, is_from_file: false });
     done(&mut world, set_mode(AccessMode::Open));
     assert_eq!(run_as(&mut world, Author::AdminToken, disable(ben)), Outcome::Done);
 }
@@ -84,8 +84,13 @@ fn the_mode_enforce_keeps_the_provider_of_the_last_admin() {
     done(&mut world, AccessChange::SetWorkloads { principal: robot, workloads });
     done(&mut world, grant(robot, "", Role::Admin));
     assert_eq!(as_admin(&mut world, set_provider("corp", None)), Outcome::Done, "the robot is left");
-    let remove =
-        |may_lock_out| AccessChange::SetProvider { name: "github".to_owned(), row: None, may_lock_out, secret: None };
+    let remove = |may_lock_out| AccessChange::SetProvider {
+        name: "github".to_owned(),
+        row: None,
+        may_lock_out,
+        secret: None,
+        expected: None,
+    };
     assert_eq!(run_as(&mut world, Author::AdminToken, remove(false)), locked_out("github"));
     assert_eq!(run_as(&mut world, Author::AdminToken, remove(true)), Outcome::Done);
 

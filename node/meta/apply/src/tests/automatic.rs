@@ -84,7 +84,10 @@ fn changes_of_nodes_count_only_if_they_have_an_effect() {
     world.set_intent(3, MemberIntent::Removing);
     world.run(1, Command::Join(JoinCommand::CreateToken { id: "one".to_owned(), row: any_node() }));
     for (command, expected) in [
-        (access(AccessChange::SetEnabled { principal: alice, is_enabled: false }), "user.disable name=alice by=corp"),
+        (
+            access(AccessChange::SetEnabled { principal: alice, is_enabled: false, is_from_file: false }),
+            "user.disable name=alice by=corp",
+        ),
         (access(AccessChange::AnnounceTokenKey { public: [1; 32] }), "token_key.replace by=corp"),
         (
             access(AccessChange::StoreProviderKeys { provider: "corp".to_owned(), keys: "{}".to_owned() }),

@@ -184,7 +184,7 @@ fn each_protective_command_is_listed_and_repeated_once() {
         (access(AccessChange::SetSettings { mode: AccessMode::Enforce, cut_off_limit_ms: None }), "enforce"),
         (access(AccessChange::SetSettings { mode: AccessMode::Open, cut_off_limit_ms: Some(9) }), "limit"),
         (access(AccessChange::Remove { principal: ALICE }), "remove the user alice"),
-        (access(AccessChange::SetEnabled { principal: CI, is_enabled: false }), "disable ci"),
+        (access(AccessChange::SetEnabled { principal: CI, is_enabled: false, is_from_file: false }), "disable ci"),
         (
             access(AccessChange::SetPassword { principal: ALICE, password: Some("new".to_owned()) }),
             "replace the password",

@@ -79,7 +79,13 @@ fn a_plain_secret_is_replaced_and_a_change_by_an_admin_wins() {
 
     done(
         &mut world,
-        AccessChange::SetProvider { name: "id".to_owned(), row, may_lock_out: false, secret: Some(value(2)) },
+        AccessChange::SetProvider {
+            name: "id".to_owned(),
+            row,
+            may_lock_out: false,
+            secret: Some(value(2)),
+            expected: None,
+        },
     );
     let replace = |old| KeyringCommand::ReplaceSealed { name: NAME.to_owned(), nonce: [old; 12], value: value(3) };
     for (command, nonce) in [(seal(), 2), (replace(1), 2), (replace(2), 3)] {

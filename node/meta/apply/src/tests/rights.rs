@@ -130,7 +130,7 @@ impl Run {
                 change
             }
             3 => AccessChange::Remove { principal: id },
-            4 => AccessChange::SetEnabled { principal: id, is_enabled: !c.is_multiple_of(4) },
+            4 => AccessChange::SetEnabled { principal: id, is_enabled: !c.is_multiple_of(4), is_from_file: false },
             5 | 6 => {
                 let is_member = !c.is_multiple_of(4);
                 AccessChange::SetMember { group: id, user: pick(&self.ids, b), is_member }

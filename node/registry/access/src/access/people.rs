@@ -97,14 +97,21 @@ impl People {
     }
 
     /// Spells a group as its directory does. A group that does not exist yet, or cannot be found now, stays as it is.
-    pub(crate) async fn respell(&self, group: &mut ExternalId) {
-        let Ok(ProviderClient::Ldap(directory)) = self.clients.get(&group.provider) else { return };
-        match directory.group_name(group.subject.clone()).await {
-            Ok(Some(name)) => group.subject = name,
-            found => {
-                tracing::warn!(group = group.subject, error = ?found.err(), "cannot find a group in its directory");
+    /// Returns a warning if the group may get no members.
+    pub(crate) async fn look_up_group(&self, group: &mut ExternalId) -> Option<String> {
+        let Ok(ProviderClient::Ldap(directory)) = self.clients.get(&group.provider) else { return None };
+        let typed = group.subject.clone();
+        let problem = match directory.group(typed.clone()).await {
+            Ok(Some(found)) => {
+                group.subject = found.dn;
+                found.problem?
             }
-        }
+            Ok(None) => {
+                "the directory does not find it; give its whole DN, such as cn=staff,ou=groups,dc=corp".to_owned()
+            }
+            Err(error) => format!("the node cannot look it up: {error}"),
+        };
+        Some(format!("the group {typed:?} may lack members, because {problem}"))
     }
 
     /// Checks new settings of a provider, without a connection.

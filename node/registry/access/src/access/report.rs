@@ -81,6 +81,9 @@ pub struct PrincipalReport {
     pub kind: OpenEnum<PrincipalKind>,
     /// Whether its credentials and its roles count.
     pub enabled: bool,
+    /// Whether it is disabled only because a settings file says so. A file without that line then enables it.
+    #[serde(default)]
+    pub disabled_by_file: bool,
     /// Prefix of repositories whose maintainers manage the robot.
     pub home: Option<String>,
     /// Name of the identity provider of the user or group.
@@ -143,6 +146,9 @@ pub struct PrincipalChange {
     pub pending: bool,
     /// The user, robot or group; after a deletion as it was before.
     pub principal: PrincipalReport,
+    /// Protections that the change weakens, and likely mistakes.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// Hides the secret.
@@ -193,6 +199,9 @@ pub struct GrantsChange {
     pub grants: Vec<GrantReport>,
     /// Names of nodes that have not confirmed the change, and may still decide by the previous roles.
     pub unconfirmed: Vec<String>,
+    /// Protections that the change weakens, and likely mistakes.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// Whether somebody may do something, and why.
@@ -239,6 +248,8 @@ pub struct ProviderReport {
     /// Whether it has a client secret or a bind password.
     #[serde(default)]
     pub has_secret: bool,
+    /// Changes with its settings. Give it in `If-Match`, in quotation marks. Version 0.4 omits it.
+    pub revision: Option<u64>,
 }
 
 /// Lines of the audit log of one node.

@@ -1,10 +1,11 @@
 //! Replicated settings: those of repositories, and bandwidth limits between regions.
 //!
 //! `repos`, `bandwidth`: settings in requests and responses. `check`: validates settings of repositories against the
-//! cluster.
+//! cluster. `inheritance`: compares them with those of shorter prefixes.
 
 mod bandwidth;
 mod check;
+mod inheritance;
 mod repos;
 
 use crate::config::LimitSettings;
@@ -16,6 +17,7 @@ pub use check::can_hold;
 use check::{ValidationContext, check};
 use portolan_consensus::Consensus;
 use portolan_meta::command::Command;
+use portolan_meta::level::{GUARDED_RESIDENCY, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::placement::Topology;
 use portolan_meta::policies::Policies;
@@ -136,14 +138,16 @@ impl ReplicatedSettings {
         let row = PolicyRow::from(settings.clone());
         let view = self.reader.at_level(row.level(), "local tag reads and regional blob checks").await?;
         let status = self.consensus.status();
-        let (before, mut warnings) = view.read(|view| {
+        let (policies, mut warnings) = view.read(|view| {
             let topology = Topology::read(view)?;
             let voters: Vec<NodeRow> =
                 query::nodes(view)?.into_iter().filter(|node| status.voters.contains(&node.id)).collect();
             let context = ValidationContext { topology: &topology, policies: topology.policies(), voters: &voters };
             let warnings = check(&context, prefix, &row)?;
-            Ok::<_, RegistryError>((own_settings(topology.policies(), prefix), warnings))
+            Ok::<_, RegistryError>((topology.policies().clone(), warnings))
         })?;
+        warnings.extend(inheritance::weakened(&policies, prefix, &row));
+
         let command = Command::SetPolicy { prefix: prefix.clone(), policy: row };
         match self.writer.propose_or_rehearse(command, is_dry_run).await? {
             Outcome::Done => {
@@ -151,14 +155,32 @@ impl ReplicatedSettings {
                     tracing::info!(%prefix, ?settings, "repository settings changed");
                     warnings.extend(self.unconfirmed_warning().await?);
                 }
-                let before = before.unwrap_or_default();
-                Ok(SettingsChange { prefix: prefix.clone(), before, settings, warnings })
+                let before = own_settings(&policies, prefix).unwrap_or_default();
+                let inherited = inheritance::inherited(&policies, prefix);
+                Ok(SettingsChange { prefix: prefix.clone(), before, settings, inherited, warnings })
             }
             Outcome::Refused(Refusal::Policy(reason)) => Err(PolicyError::Refused(reason).into()),
             Outcome::Refused(Refusal::TooMany { limit, .. }) => Err(PolicyError::Prefixes { limit }.into()),
             Outcome::Refused(refusal) => Err(refused(refusal)),
             _ => Err(RegistryError::Outcome("SetPolicy")),
         }
+    }
+
+    /// The shorter prefix whose `never-outside` these settings would override. The change needs a role there.
+    ///
+    /// # Errors
+    /// `NotConfirmed`.
+    pub async fn overridden_residency(
+        &self,
+        prefix: &RepoPrefix,
+        settings: &RepoSettings,
+    ) -> Result<Option<RepoPrefix>, RegistryError> {
+        let Some(regions) = &settings.regions else { return Ok(None) };
+        let state = self.reader.linearizable().await?;
+        if state.read(level)? < GUARDED_RESIDENCY {
+            return Ok(None);
+        }
+        Ok(inheritance::overridden_residency(&state.read(Policies::read)?, prefix, regions))
     }
 
     /// A warning with the nodes that may still use older settings: those that did not confirm the change in time, and

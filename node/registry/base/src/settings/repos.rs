@@ -8,6 +8,9 @@ use portolan_meta::row::AckPolicy;
 use portolan_oci::RepoName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt;
 
 /// Settings of a prefix, or the effective settings of a repository. Settings of a prefix that are absent or `null` are
 /// inherited.
@@ -39,6 +42,29 @@ pub struct RepoSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<BlobChecksSchema>")]
     pub blob_checks: Option<BlobChecks>,
+}
+
+impl RepoSettings {
+    /// These settings with the keys and spellings of the settings file.
+    #[must_use]
+    pub fn values(&self) -> Value {
+        let Self { regions, copies, ack, tag_reads, partition, blob_checks } = self;
+        let mut values = json!({
+            "copies": copies,
+            "ack_regions": ack.map(|ack| ack.regions),
+            "ack_copies": ack.map(|ack| ack.copies),
+            "tag_reads": tag_reads.map(|reads| reads.to_string()),
+            "without_leader": partition,
+            "blob_checks": blob_checks,
+        });
+        match regions {
+            Some(Regions::All) => values["regions"] = json!("all"),
+            Some(Regions::Only(regions)) => values["regions"] = json!(regions),
+            Some(Regions::NeverOutside(regions)) => values["never_outside"] = json!(regions),
+            None => {}
+        }
+        values
+    }
 }
 
 // The schema of `Regions`, whose crate has no schemas.
@@ -80,6 +106,17 @@ pub enum TagReadsSetting {
     BoundedMs(#[schemars(range(min = 1, max = POLICY_BOUND_MS))] u64),
     /// Linearizable without a round trip. Moving or deleting a tag takes two more.
     Local,
+}
+
+impl fmt::Display for TagReadsSetting {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Linearizable => formatter.write_str("linearizable"),
+            Self::Local => formatter.write_str("local"),
+            Self::BoundedMs(ms) if ms.is_multiple_of(1_000) => write!(formatter, "bounded:{}s", ms / 1_000),
+            Self::BoundedMs(ms) => write!(formatter, "bounded:{ms}ms"),
+        }
+    }
 }
 
 /// The prefix that each setting of a repository comes from; `null` if the default applies. The empty prefix covers all
@@ -157,7 +194,11 @@ pub struct SettingsChange {
     pub before: RepoSettings,
     /// The new settings.
     pub settings: RepoSettings,
-    /// Warnings about the change: a region has fewer nodes than copies, or some nodes have not confirmed the change.
+    /// The own settings of the shorter prefixes, from which this one inherits.
+    #[serde(default)]
+    pub inherited: BTreeMap<String, RepoSettings>,
+    /// Warnings about the change: it weakens a protection, a region has fewer nodes than copies, or some nodes have not
+    /// confirmed the change.
     pub warnings: Vec<String>,
 }
 

@@ -124,6 +124,7 @@ pub fn refused(refusal: Refusal) -> RegistryError {
         Refusal::Webhook(reason) => EventError::Conflict(reason).into(),
         Refusal::Gate(refusal) => RegistryError::Gate(refusal.into()),
         Refusal::Storage(refusal) => RegistryError::Storage(refusal.into()),
+        Refusal::RevisionChanged => RegistryError::SettingsChanged,
         Refusal::EncryptionChanged => CredentialError::SettingsChanged.into(),
         Refusal::Upstream(reason) => UpstreamError::Conflict(reason).into(),
         other => RegistryError::Refused(other),

@@ -94,6 +94,7 @@ fn fault(error: &RegistryError) -> UploadFault {
         | E::TooMany { .. }
         | E::UpgradeFirst { .. }
         | E::ConditionFailed { .. }
+        | E::SettingsChanged
         | E::ImageTooLarge { .. }
         | E::ChildrenUnknown(_)
         | E::RangeUnsatisfiable { .. }

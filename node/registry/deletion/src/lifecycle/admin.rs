@@ -1,12 +1,14 @@
-//! Reads and changes the lifecycle settings of prefixes. `verdicts`: what the rules delete; `freed`: the size of that.
+//! Reads and changes the lifecycle settings of prefixes. `verdicts`: what the rules delete; `freed`: the size of that;
+//! `surprises`: warnings about rules that may not do what their author means.
 
 mod freed;
+mod surprises;
 mod verdicts;
 
 use super::report::{
     LifecycleChange, LifecycleOrigin, LifecyclePrefixes, LifecycleReport, LifecycleSettings, RetentionReport,
 };
-use super::rules::{invalid, may_overlap, parse_immutable, parse_rule, rule_text};
+use super::rules::{invalid, parse_immutable, parse_rule, rule_text};
 use portolan_meta::command::{Command, DeletionCommand};
 use portolan_meta::level::{DELETION, SETTINGS_FILES, level};
 use portolan_meta::lifecycle::{Lifecycle, Lifecycles};
@@ -14,10 +16,11 @@ use portolan_meta::limits::{LIFECYCLE_MS, RETENTION_RULES};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{LifecycleRow, RetentionRule};
-use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{DeletionError, RegistryError};
+use portolan_registry_base::protections::{self, SettingValues, keys};
 use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateServices, StateWriter, refused};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use verdicts::report_where;
 pub(crate) use verdicts::{repo_retention, tags_retention};
@@ -33,6 +36,7 @@ pub struct LifecycleAdmin {
 /// The effect of new settings.
 struct SettingsPreview {
     before: LifecycleRow,
+    inherited: BTreeMap<String, LifecycleSettings>,
     plan: Option<RetentionReport>,
     warnings: Vec<String>,
 }
@@ -67,14 +71,24 @@ impl LifecycleAdmin {
         })
     }
 
-    /// The own settings of a prefix, and of all below it.
+    /// The own settings of a prefix, and of all below it. With `readable`, only those that concern these prefixes.
+    ///
+    /// Without `readable`, the call needs a finished upgrade. Clients learn from that whether all nodes know dry runs.
     ///
     /// # Errors
     /// `LevelTooLow`, `View`, or a missing quorum.
-    pub async fn prefixes(&self, below: &RepoPrefix) -> Result<LifecyclePrefixes, RegistryError> {
-        let state = self.reader.at_level(SETTINGS_FILES, "lists of settings and their dry runs").await?;
+    pub async fn prefixes(
+        &self,
+        below: &RepoPrefix,
+        readable: Option<&[RepoPrefix]>,
+    ) -> Result<LifecyclePrefixes, RegistryError> {
+        let state = match readable {
+            Some(_) => self.reader.linearizable().await?,
+            None => self.reader.at_level(SETTINGS_FILES, "lists of settings and their dry runs").await?,
+        };
         let all = self.long_reads.run(move || state.read(Lifecycles::read)).await??;
-        let listed = all.iter().filter(|(prefix, _)| below.contains(prefix));
+        let is_visible = |prefix| readable.is_none_or(|readable| readable.iter().any(|own| own.overlaps(prefix)));
+        let listed = all.iter().filter(|(prefix, _)| below.contains(prefix) && is_visible(*prefix));
         Ok(LifecyclePrefixes {
             prefixes: listed.map(|(prefix, row)| (prefix.to_string(), shown_settings(row))).collect(),
         })
@@ -118,12 +132,15 @@ impl LifecycleAdmin {
         let row = parsed_settings(&settings)?;
         let view = self.reader.linearizable().await?;
         let read = {
-            let (prefix, row) = (prefix.clone(), row.clone());
+            let prefix = prefix.clone();
+            let row = row.clone();
             move || view.read(|view| preview(view, &prefix, &row, has_all))
         };
-        let SettingsPreview { before: own, plan, mut warnings } = self.long_reads.run(read).await??;
+        let SettingsPreview { before: own, inherited, plan, mut warnings } = self.long_reads.run(read).await??;
         let has_new_quota = own.quota_bytes != row.quota_bytes;
-        let (before, settings) = (shown_settings(&own), shown_settings(&row));
+        let before = shown_settings(&own);
+        warnings.extend(surprises::of_minutes(&before, &settings));
+        let settings = shown_settings(&row);
         if expected.is_some_and(|expected| *expected != before) {
             return Err(DeletionError::SettingsChanged.into());
         }
@@ -135,7 +152,7 @@ impl LifecycleAdmin {
                 warnings.extend(self.unconfirmed_warning().await?);
             }
         }
-        Ok(LifecycleChange { prefix: prefix.clone(), before, settings, plan, dry_run: is_dry_run, warnings })
+        Ok(LifecycleChange { prefix: prefix.clone(), before, settings, inherited, plan, dry_run: is_dry_run, warnings })
     }
 
     async fn propose(
@@ -180,18 +197,16 @@ fn preview(
     let before = own_row(&lifecycles, prefix);
     let after = lifecycles.with(prefix, row);
     let plan = if before.retention == row.retention { None } else { Some(plan(view, prefix, &after, has_all)?) };
-    let new_patterns = patterns(row).filter(|pattern| !patterns(&before).any(|old| old == *pattern));
-    let warnings = new_patterns.flat_map(TagPattern::mistakes).chain(warnings(&after.below(prefix))).collect();
-    Ok(SettingsPreview { before, plan, warnings })
-}
 
-/// The patterns in the settings of a prefix.
-fn patterns(row: &LifecycleRow) -> impl Iterator<Item = &TagPattern> {
-    let of_rules = row.retention.iter().flatten().filter_map(|rule| match rule {
-        RetentionRule::Expire { tags, .. } | RetentionRule::Keep { tags, .. } => Some(tags),
-        RetentionRule::Untagged { .. } | RetentionRule::WholeImages => None,
-    });
-    of_rules.chain(&row.immutable)
+    let values = |all| SettingValues::of_prefix(prefix, |one| Some(shown_settings(&own_row(all, one)).values()));
+    let mut warnings = protections::warnings(keys::PREFIX, &values(&lifecycles), &values(&after));
+    warnings.extend(surprises::of_patterns(&before, row));
+    warnings.extend(surprises::of_rules(&after.below(prefix)));
+    warnings.extend(surprises::of_immutable_tags(prefix, &lifecycles, &after));
+
+    let above = lifecycles.iter().filter(|(other, _)| *other != prefix && other.contains(prefix));
+    let inherited = above.map(|(other, row)| (other.to_string(), shown_settings(row))).collect();
+    Ok(SettingsPreview { before, inherited, plan, warnings })
 }
 
 /// The verdicts for the repositories that the rules of a prefix apply to. Longer prefixes may have their own.
@@ -256,38 +271,12 @@ fn parsed_settings(settings: &LifecycleSettings) -> Result<LifecycleRow, Deletio
     })
 }
 
-/// Consequences that people often do not expect.
-fn warnings(effective: &Lifecycle) -> Vec<String> {
-    let Lifecycle { retention, restore_ms, .. } = effective;
-    let is_expired = |tags| {
-        let mut expired = retention.iter().filter_map(|rule| match rule {
-            RetentionRule::Expire { tags, .. } => Some(tags),
-            _ => None,
-        });
-        expired.any(|expired| may_overlap(expired, tags) || retention.contains(&RetentionRule::WholeImages))
-    };
-    let mut found = Vec::new();
-    for rule in retention {
-        if let RetentionRule::Keep { tags, .. } = rule
-            && !is_expired(tags)
-        {
-            let text = rule_text(rule);
-            found.push(format!("{text:?} has no effect: all these tags stay, because no \"expire\" rule selects them"));
-        }
-    }
-    let deletes = retention.iter().any(|rule| !matches!(rule, RetentionRule::Keep { .. } | RetentionRule::WholeImages));
-    if deletes && *restore_ms == 0 {
-        found.push("the restore window is 0, so images that the rules delete cannot be restored".to_owned());
-    }
-    found
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        LIFECYCLE_MS, Lifecycle, LifecycleOrigin, LifecycleRow, LifecycleSettings, Lifecycles, RETENTION_RULES,
-        RepoPrefix, origin, parsed_settings, shown_settings, warnings,
+        LIFECYCLE_MS, LifecycleOrigin, LifecycleRow, LifecycleSettings, Lifecycles, RETENTION_RULES, RepoPrefix,
+        origin, parsed_settings, shown_settings,
     };
 
     fn texts(rules: &[&str]) -> Vec<String> {
@@ -345,26 +334,6 @@ mod tests {
         ] {
             let error = parsed_settings(&settings).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");
-        }
-    }
-
-    #[test]
-    fn rules_without_effect_and_rules_without_undo_cause_warnings() {
-        for (rules, restore_ms, expected) in [
-            (
-                &["expire pr-* older 14d", "keep main-* newest 10"][..],
-                1,
-                &["\"keep main-* newest 10\" has no effect"][..],
-            ),
-            (&["expire * older 14d", "keep main-* newest 10"][..], 1, &[][..]),
-            (&["keep v* always", "untagged 7d"][..], 0, &["\"keep v* always\" has no", "the restore window is 0"][..]),
-            (&[][..], 0, &[][..]),
-        ] {
-            let settings = LifecycleSettings { retention: Some(texts(rules)), ..LifecycleSettings::default() };
-            let retention = parsed_settings(&settings).unwrap().retention.unwrap();
-            let found = warnings(&Lifecycle { retention, restore_ms, ..Lifecycle::default() });
-            assert_eq!(found.len(), expected.len(), "{found:?}");
-            assert!(found.iter().zip(expected).all(|(found, start)| found.starts_with(start)), "{found:?}");
         }
     }
 }

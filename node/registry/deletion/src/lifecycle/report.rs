@@ -4,8 +4,10 @@ use portolan_meta::codec::encode;
 use portolan_meta::limits::{LIFECYCLE_MS, RETENTION_RULES, TAG_PATTERN_BYTES};
 use portolan_meta::policy::RepoPrefix;
 use portolan_oci::Digest;
+use portolan_registry_base::protections::{duration_text, size_text};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Lifecycle settings of a prefix, or effective ones. Settings of a prefix that are absent or `null` are inherited.
@@ -40,6 +42,18 @@ impl LifecycleSettings {
     #[must_use]
     pub fn digest(&self) -> Digest {
         Digest::sha256_of(&encode(self))
+    }
+
+    /// These settings with the keys and spellings of the settings file.
+    #[must_use]
+    pub fn values(&self) -> Value {
+        let Self { retention, immutable, quota_bytes, restore_ms } = self;
+        json!({
+            "retention": retention,
+            "immutable": immutable,
+            "quota": quota_bytes.map(size_text),
+            "restore": restore_ms.map(duration_text),
+        })
     }
 }
 
@@ -87,6 +101,9 @@ pub struct LifecycleChange {
     pub before: LifecycleSettings,
     /// Its own settings after the change.
     pub settings: LifecycleSettings,
+    /// The own settings of the shorter prefixes, from which this one inherits.
+    #[serde(default)]
+    pub inherited: BTreeMap<String, LifecycleSettings>,
     /// What the new retention rules delete; `null` if the rules stay the same.
     pub plan: Option<RetentionReport>,
     /// Whether nothing was changed.
@@ -138,6 +155,9 @@ pub struct TagRetention {
     pub expires_at: Option<String>,
     /// The rule or the hold that decides.
     pub reason: String,
+    /// Whether the tag is immutable. That does not keep a rule from deleting it.
+    #[serde(default)]
+    pub immutable: bool,
 }
 
 /// Sizes of repositories.

@@ -1,7 +1,7 @@
 //! One user, robot or group, with its secrets, members and roles, and the forms that change them.
 
 use super::credentials::{create_secret, new_secret, secret_fields, secrets_table, state, ways_to_sign_in};
-use super::forms::{FormOutcome, changed, invalid};
+use super::forms::{FormOutcome, changed, invalid, warned};
 use super::grants::grants_table;
 use super::kinds::{REMOVE, REVOKE, access_tabs, address, list_address, name, read_with_roles};
 use super::rights::ManagedAccess;
@@ -45,7 +45,7 @@ pub(crate) async fn change(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
 async fn apply(call: &PageCall, kind: PrincipalKind, name: &str) -> Result<Markup, PageRefusal> {
     let (settings, text) = wanted(call, kind, name)?;
     let change = call.api.call(&PrincipalEndpoints::of(kind).change, &[("name", name)]).body(&settings).await?;
-    Ok(changed(&text, &change.unconfirmed))
+    Ok(html! { (changed(&text, &change.unconfirmed)) (warned(&change.warnings)) })
 }
 
 /// The settings that a form describes, and what to say about them.

@@ -66,6 +66,11 @@ pub(crate) fn changed(text: &Markup, unconfirmed: &[String]) -> Markup {
     }
 }
 
+/// The warnings of the node about a change.
+pub(crate) fn warned(warnings: &[String]) -> Markup {
+    html! { @for warning in warnings { (notice(Tone::Warning, &html! { p { (warning) } })) } }
+}
+
 /// The refusal of a value that is never valid.
 pub(crate) fn invalid(reason: impl Into<String>) -> PageRefusal {
     PageRefusal::new(StatusCode::BAD_REQUEST, reason)

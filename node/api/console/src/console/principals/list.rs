@@ -1,7 +1,7 @@
 //! The lists of users, robots and groups, with a form that adds one.
 
 use super::credentials::{lifetime, lifetime_field, networks, networks_field, new_secret, state, ways_to_sign_in};
-use super::forms::{FormOutcome, changed, invalid};
+use super::forms::{FormOutcome, changed, invalid, warned};
 use super::kinds::{access_tabs, address, list_address, title};
 use super::rights::ManagedAccess;
 use crate::console::address::{ROLES, with_query};
@@ -47,7 +47,7 @@ pub(crate) async fn create(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
                 a href=(with_query(ROLES, &[("principal", name.as_str())])) { "grant a role" } "."
             }
         };
-        changed(&text, &change.unconfirmed)
+        html! { (changed(&text, &change.unconfirmed)) (warned(&change.warnings)) }
     });
     Ok(page(&call, kind, &FormOutcome::of(&call, message)?).await?.into())
 }

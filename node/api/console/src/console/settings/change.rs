@@ -4,11 +4,12 @@ use super::effective::{NAMES, values};
 use super::fields::LifecycleForm;
 use crate::console::address::SETTINGS;
 use crate::console::parts::{
-    Tone, command, digest, facts, form, hidden, notice, prefix_name, section, size, submit, table,
+    Tone, command, digest, facts, form, hidden, mark, notice, prefix_name, section, size, submit, table,
 };
 use crate::console::times::time;
 use maud::{Markup, html};
 use portolan_registry::{LifecycleChange, LifecycleSettings, RetentionReport, TagRetention};
+use std::collections::BTreeMap;
 
 /// Most tags and repositories that a page lists.
 const MAX_LISTED: usize = 40;
@@ -23,7 +24,7 @@ pub(super) fn preview(change: &LifecycleChange, entered: &LifecycleForm, now_ms:
     };
     html! {
         (warnings(change))
-        (section("New settings", &differences(&change.before, &change.settings)))
+        (section("New settings", &differences(&change.before, &change.settings, &change.inherited)))
         @if let Some(plan) = &change.plan { (section("Images that expire now", &expiring(plan, now_ms))) }
         (form(&address, &save))
         (form(&address, &html! { (entered.hidden()) (hidden("step", "edit")) (submit("Edit the settings again")) }))
@@ -40,7 +41,7 @@ pub(super) fn saved(change: &LifecycleChange, has_quota: bool) -> Markup {
     html! {
         (notice(Tone::Good, &html! { p { "The settings of " (prefix_name(change.prefix.as_str())) " are saved." } }))
         (warnings(change))
-        (differences(&change.before, &change.settings))
+        (differences(&change.before, &change.settings, &change.inherited))
         (form(&address, &html! { (before.hidden()) (submit("Undo the change")) }))
         @if has_expiring {
             p { "Images expire now by these rules. This command restores them from the trash:" }
@@ -58,15 +59,30 @@ pub(super) fn outdated(before: Option<&LifecycleSettings>, now: &LifecycleSettin
             p { strong { "Somebody else has changed these settings, so yours are not saved." } }
             p { "The form has your changes, and the new values of the other fields. Preview the change again." }
         }))
-        @if let Some(before) = before { (section("Changes by others", &differences(before, now))) }
+        @if let Some(before) = before { (section("Changes by others", &differences(before, now, &BTreeMap::new()))) }
     }
 }
 
+/// The value of each setting, or else the one that the prefix inherits from those `above`.
+fn shown(own: &LifecycleSettings, above: &BTreeMap<String, LifecycleSettings>) -> impl Iterator<Item = Markup> {
+    let inherited = |position: usize| {
+        above.iter().rev().find_map(|(prefix, settings)| {
+            let value = values(settings).into_iter().nth(position)??;
+            Some(html! { (value) " (from " (prefix_name(prefix)) ")" })
+        })
+    };
+    let own = values(own).into_iter().enumerate();
+    own.map(move |(position, value)| value.or_else(|| inherited(position)).unwrap_or_else(|| html! { "inherited" }))
+}
+
 /// The settings that are different.
-fn differences(before: &LifecycleSettings, after: &LifecycleSettings) -> Markup {
-    let shown = |value: Option<Markup>| value.unwrap_or_else(|| html! { "inherited" });
-    let pairs = values(before).into_iter().zip(values(after));
-    let rows = NAMES.into_iter().zip(pairs).map(|(name, (before, after))| (name, shown(before), shown(after)));
+fn differences(
+    before: &LifecycleSettings,
+    after: &LifecycleSettings,
+    above: &BTreeMap<String, LifecycleSettings>,
+) -> Markup {
+    let pairs = shown(before, above).zip(shown(after, above));
+    let rows = NAMES.into_iter().zip(pairs).map(|(name, (before, after))| (name, before, after));
     let rows: Vec<Vec<Markup>> = rows
         .filter(|(_, before, after)| before.0 != after.0)
         .map(|(name, before, after)| vec![html! { (name) }, before, after])
@@ -99,7 +115,7 @@ fn expiring(plan: &RetentionReport, now_ms: u64) -> Markup {
         let pulled = tag.pulled_at.as_ref().map_or_else(|| html! { "none known" }, |at| time(at, now_ms));
         let name = format!("{}:{}", tag.repository, tag.tag);
         vec![
-            html! { (name) },
+            html! { (name) @if tag.immutable { " " (mark(Tone::Warning, "immutable")) } },
             digest(&tag.digest.to_string()),
             time(&tag.pushed_at, now_ms),
             pulled,

@@ -109,7 +109,7 @@ impl LifecycleForm {
             p { (checkbox("No rules, also no inherited ones", "no_rules", "yes", self.has_no_rules)) }
             (field(
                 "Immutable tags", "immutable", &self.immutable,
-                "These tags never name another image, such as v*,!v*-rc*. Only !* ends an inherited setting.",
+                "These tags never name another image, such as v*,!v*-rc*. A value replaces the inherited one, and !* selects no tag.",
             ))
             @if let Some(quota) = &self.quota {
                 (field("Quota", "quota", quota, "Such as 500GB. Each blob counts once."))

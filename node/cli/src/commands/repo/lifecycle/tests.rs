@@ -95,6 +95,7 @@ fn change(plan: Option<RetentionReport>, dry_run: bool) -> LifecycleChange {
         prefix: "team/app".to_owned().try_into().unwrap(),
         before: settings(json!({"quota_bytes": 1_000_000_000})),
         settings: settings(json!({"retention": ["untagged 7d"], "quota_bytes": 1_000_000_000})),
+        inherited: [("team".to_owned(), settings(json!({"retention": ["untagged 9d"]})))].into(),
         plan,
         dry_run,
         warnings: vec!["beware".to_owned()],
@@ -104,11 +105,11 @@ fn change(plan: Option<RetentionReport>, dry_run: bool) -> LifecycleChange {
 #[test]
 fn a_preview_shows_the_images_that_would_expire() {
     let text = render_preview(&change(Some(report()), true), NOW_MS);
-    let end = "\nwarning: team/old loses all of its images\nwarning: beware\n\n1 tag and 1,204 images would expire \
+    let end = "\nwarning: team/old loses all of its images\n\n1 tag and 1,204 images would expire \
                now. After their time in the trash, this frees 38 GB.";
     assert!(text.starts_with(" TAG ") && text.ends_with(end), "{text}");
     let text = render_preview(&change(Some(RetentionReport::default()), true), NOW_MS);
-    let warnings = "warning: beware\nwarning: the rules of team/app apply to no tag yet; check the prefix";
+    let warnings = "warning: the rules of team/app apply to no tag yet; check the prefix";
     assert_eq!(text, format!("no tags\n{warnings}\n\nNothing would expire now."));
     let text = render_preview(&change(None, true), NOW_MS);
     assert!(text.ends_with("\n\nThe rules stay the same."), "{text}");
@@ -118,9 +119,8 @@ fn a_preview_shows_the_images_that_would_expire() {
 fn a_change_shows_its_values_and_how_to_undo_it() {
     let want = "\
 team/app
-  retention       inherited -> untagged 7d
+  retention       untagged 9d (from team) -> untagged 7d
 
-1 tag and 1,204 images expire now. To restore them, run `portolan gc restore team/app --since 1h --by-rule`.
-warning: beware";
+1 tag and 1,204 images expire now. To restore them, run `portolan gc restore team/app --since 1h --by-rule`.";
     assert_eq!(render_change(&change(Some(report()), false)), want);
 }

@@ -15,7 +15,9 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{BUILT_IN, GrantRow, Role};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
+use portolan_registry_base::protections::{self, SettingValues, keys, moment_text};
 use portolan_units::time::parse_moment;
+use serde_json::json;
 use std::sync::Arc;
 
 /// Largest page of a list.
@@ -70,16 +72,22 @@ impl AccessAdmin {
         let holder = self.holder(principal).await?;
         let until_ms = self.grant_end(wanted)?;
         let read = |view: &dyn View| grant_reports(view, &grants_on(view, holder, prefix, Some(*role))?);
+        let replaced = self.reader.local().read(read)?;
+        let values = |end_ms: Option<u64>| SettingValues::new(&json!({ "ends_at": end_ms.map(moment_text) }));
+        let old_end_ms = replaced.first().and_then(|old| parse_moment(old.ends_at.as_ref()?));
+        let old = values(old_end_ms.filter(|end_ms| *end_ms > self.changes.control.rows().now_ms()));
+        let warnings = protections::warnings(keys::ROLE, &old, &values(until_ms));
+
         if is_dry_run {
             if let Some(reason) = self.reader.local().read(|view| access::grant_refusal(view, holder, prefix, *role))? {
                 return Err(AccessChangeError::Refused(reason).into());
             }
-            return Ok(GrantsChange { grants: self.reader.local().read(read)?, unconfirmed: Vec::new() });
+            return Ok(GrantsChange { grants: replaced, unconfirmed: Vec::new(), warnings });
         }
         let change = AccessChange::Grant { principal: holder, prefix: prefix.clone(), role: *role, until_ms };
         self.changes.propose(by, &right, change).await?;
         let grants = self.reader.local().read(read)?;
-        Ok(GrantsChange { grants, unconfirmed: self.changes.unconfirmed().await? })
+        Ok(GrantsChange { grants, unconfirmed: self.changes.unconfirmed().await?, warnings })
     }
 
     /// The time at which a new role ends.
@@ -116,7 +124,8 @@ impl AccessAdmin {
         let needs_admin = revoked.row.roles.iter().any(|grant| grant.role.is_of_cluster());
         let right = if needs_admin { ChangeRight::admin() } else { manage };
         let change = AccessChange::Revoke { principal: holder, prefix: prefix.clone(), role };
-        Ok(GrantsChange { grants, unconfirmed: self.changes.commit(by, &right, change, is_dry_run).await? })
+        let unconfirmed = self.changes.commit(by, &right, change, is_dry_run).await?;
+        Ok(GrantsChange { grants, unconfirmed, warnings: Vec::new() })
     }
 
     /// Tells whether somebody may do something, and why. Clients may ask about themselves, and maintainers of the

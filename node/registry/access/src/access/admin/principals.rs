@@ -16,6 +16,9 @@ use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{PrincipalKind, ProviderRow, Role, WorkloadRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
+use portolan_registry_base::protections::{self, SettingValues, keys};
+use serde_json::json;
+use std::collections::BTreeSet;
 
 /// Largest page of a list.
 const PAGE: usize = 1_000;
@@ -118,14 +121,15 @@ impl AccessAdmin {
             (None, Some(old)) => Some(self.imported(old).await?),
             (None, None) => None,
         };
+        let mut warnings = Vec::new();
         if let Some(group) = external.as_mut().filter(|_| kind == PrincipalKind::Group) {
-            self.people.respell(group).await;
+            warnings.extend(self.people.look_up_group(group).await);
         }
         let change = AccessChange::Create { name: wanted.name.clone(), kind, home, password, external, secret };
         match self.changes.propose(by, &right, change).await? {
             Outcome::PrincipalChanged { principal, secret } => {
                 let secret = secret.map(|number| SecretText::new(principal, number, &random).to_string());
-                self.changed(&wanted.name, principal, secret).await
+                Ok(PrincipalChange { warnings, ..self.changed(&wanted.name, principal, secret).await? })
             }
             _ => Err(RegistryError::Outcome("CreatePrincipal")),
         }
@@ -142,15 +146,17 @@ impl AccessAdmin {
         kind: PrincipalKind,
         name: &str,
         wanted: &PrincipalSettings,
+        is_from_file: bool,
     ) -> Result<PrincipalChange, RegistryError> {
         let known = self.changes.find_for(by, Some(kind), name).await?;
-        let (principal, manage, credentials) =
-            (known.0, ChangeRight::existing(&known.1), ChangeRight::credentials(&known));
+        let principal = known.0;
+        let manage = ChangeRight::existing(&known.1);
+        let credentials = ChangeRight::credentials(&known);
         // Before a complaint about the settings shows that the principal exists, and before the node hashes a password.
         self.changes.author(by, &credentials).await?;
         let mut changes = Vec::new();
         if let Some(is_enabled) = wanted.enabled {
-            changes.push((manage.clone(), AccessChange::SetEnabled { principal, is_enabled }));
+            changes.push((manage.clone(), AccessChange::SetEnabled { principal, is_enabled, is_from_file }));
         }
         if let Some(identities) = &wanted.identities {
             let workloads = self.reader.local().read(|view| workloads(view, kind, identities))?;
@@ -172,7 +178,11 @@ impl AccessAdmin {
         for (right, change) in changes {
             self.changes.propose(by, &right, change).await?;
         }
-        self.changed(name, principal, None).await
+
+        let before = self.reader.local().read(|view| principal_report(view, (principal, &known.1), None))?;
+        let change = self.changed(name, principal, None).await?;
+        let [old, new] = [&before, &change.principal].map(compared_values);
+        Ok(PrincipalChange { warnings: protections::warnings(keys::ACCOUNT, &old, &new), ..change })
     }
 
     /// Removes a user, robot or group, with all of its roles.
@@ -190,7 +200,14 @@ impl AccessAdmin {
         let report = self.reader.local().read(|view| principal_report(view, (id, &row), None))?;
         let right = ChangeRight::existing(&row);
         let unconfirmed = self.changes.commit(by, &right, AccessChange::Remove { principal: id }, is_dry_run).await?;
-        Ok(PrincipalChange { name: row.name, secret: None, unconfirmed, pending: false, principal: report })
+        Ok(PrincipalChange {
+            name: row.name,
+            secret: None,
+            unconfirmed,
+            pending: false,
+            warnings: Vec::new(),
+            principal: report,
+        })
     }
 
     /// The response to a change, once the other nodes know it.
@@ -206,7 +223,14 @@ impl AccessAdmin {
             None => Ok::<_, ViewError>(None),
         })?;
         let principal = report.ok_or_else(|| unknown(None, name))?;
-        Ok(PrincipalChange { name: principal.name.clone(), secret, unconfirmed, pending: false, principal })
+        Ok(PrincipalChange {
+            name: principal.name.clone(),
+            secret,
+            unconfirmed,
+            pending: false,
+            warnings: Vec::new(),
+            principal,
+        })
     }
 
     async fn hashed(&self, password: &str) -> Result<String, RegistryError> {
@@ -254,6 +278,13 @@ impl AccessAdmin {
         }
         Ok(changes)
     }
+}
+
+/// The values of an account whose change can weaken a protection.
+fn compared_values(account: &PrincipalReport) -> SettingValues {
+    let identities: BTreeSet<String> = account.identities.iter().map(ToString::to_string).collect();
+    let identities = Some(identities).filter(|all| !all.is_empty());
+    SettingValues::new(&json!({ "disabled": !account.enabled, "identity": identities }))
 }
 
 fn page_of(

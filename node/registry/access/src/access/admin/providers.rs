@@ -23,18 +23,20 @@ impl AccessAdmin {
     /// # Errors
     /// `View`.
     pub fn providers(&self) -> Result<ProvidersReport, RegistryError> {
-        let (state, mut providers) = (self.reader.local(), Vec::new());
+        let state = self.reader.local();
+        let mut providers = Vec::new();
         for (name, mut row) in state.read(access::providers)? {
             let has_secret =
                 row.secret_mut().is_some() || state.read(|view| sealed(view, &row.secret_name(&name)))?.is_some();
-            providers.push(provider_report(name, row, has_secret));
+            let revision = state.read(|view| access::provider_revision(view, &name))?;
+            providers.push(provider_report(name, row, has_secret, revision));
         }
         Ok(ProvidersReport { providers, changed: SecretChanges::new() })
     }
 
     /// Creates, replaces or removes an identity provider. Without `unchecked`, the node connects to new settings first,
     /// and in the mode `enforce`, an admin who can sign in has to remain. A secret that the request omits stays,
-    /// unless it would go to another address.
+    /// unless it would go to another address. With `expected`, the provider must still have that revision.
     ///
     /// # Errors
     /// `Denied`; `Access`, also if the settings are invalid, the provider refuses them, or no admin would remain;
@@ -44,6 +46,7 @@ impl AccessAdmin {
         by: &Identity,
         name: &str,
         wanted: Option<&ProviderSettings>,
+        expected: Option<u64>,
         unchecked: bool,
         is_dry_run: bool,
     ) -> Result<ProvidersReport, RegistryError> {
@@ -55,7 +58,13 @@ impl AccessAdmin {
                 if !is_principal_name(name) || RESERVED_NAMES.contains(&name) {
                     return Err(invalid("name", "letters, digits and . _ - @ +; not certificate or callback").into());
                 }
-                let (state, mut row) = (self.reader.linearizable().await?, provider_row(settings, None));
+                let state = self.reader.linearizable().await?;
+                let revision = state.read(|view| access::provider_revision(view, name))?;
+                if expected.is_some_and(|expected| expected != revision) {
+                    return Err(RegistryError::SettingsChanged);
+                }
+
+                let mut row = provider_row(settings, None);
                 // A new secret also replaces one whose key is lost.
                 if row.secret_mut().is_none() {
                     row = provider_row(settings, state.read(|view| with_secret(view, &self.credentials, name))?);
@@ -84,7 +93,8 @@ impl AccessAdmin {
         {
             secret = Some(self.credentials.encrypt(&row.secret_name(name), plain.as_bytes()).await?);
         }
-        let change = AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: unchecked, secret };
+        let change =
+            AccessChange::SetProvider { name: name.to_owned(), row, may_lock_out: unchecked, secret, expected };
         let unconfirmed = self.changes.commit(by, &right, change, is_dry_run).await.map_err(|error| match error {
             RegistryError::Access(AccessChangeError::Refused(AccessRefusal::UnknownProvider(name))) => {
                 AccessChangeError::Unknown { kind: "identity provider", name }.into()
@@ -199,7 +209,7 @@ mod tests {
             assert_eq!(secret(&row(with(&json!({})), Some(first.clone()))), Some("s3cret"), "{key}");
             assert_eq!(secret(&row(with(&moved), Some(first.clone()))), None, "{key}");
             assert_eq!(secret(&row(with(&json!({ secret_key: "new" })), Some(first.clone()))), Some("new"), "{key}");
-            let report = provider_report("corp".to_owned(), first.clone(), true);
+            let report = provider_report("corp".to_owned(), first.clone(), true, 1);
             assert!(!serde_json::to_string(&report).unwrap().contains("s3cret"));
             assert_eq!(provider_row(&report.settings, Some(first.clone())), first, "a report can be sent back");
         }

@@ -41,6 +41,7 @@ pub(crate) fn principal_report(
         name: row.name.clone(),
         kind: row.kind.into(),
         enabled: row.is_enabled,
+        disabled_by_file: !row.is_enabled && access::is_disabled_by_file(view, id)?,
         home: row.home.as_ref().map(ToString::to_string),
         provider,
         group: row.external.as_ref().filter(|_| row.kind == PrincipalKind::Group).map(|id| id.subject.clone()),
@@ -96,7 +97,7 @@ pub(crate) fn provider_summary((name, row): &(String, ProviderRow)) -> Option<Pr
 }
 
 /// The settings of a provider, as a client would send them, without the secrets.
-pub(crate) fn provider_report(name: String, row: ProviderRow, has_secret: bool) -> ProviderReport {
+pub(crate) fn provider_report(name: String, row: ProviderRow, has_secret: bool, revision: u64) -> ProviderReport {
     let settings = match row {
         ProviderRow::Oidc(OidcRow {
             issuer,
@@ -135,7 +136,7 @@ pub(crate) fn provider_report(name: String, row: ProviderRow, has_secret: bool) 
             })
         }
     };
-    ProviderReport { name, settings, has_secret }
+    ProviderReport { name, settings, has_secret, revision: Some(revision) }
 }
 
 fn search_settings(LdapSearch { base, filter }: LdapSearch) -> SearchSettings {

@@ -88,7 +88,14 @@ impl AccessAdmin {
         })?;
         report.secrets.retain(|secret| !self.changes.control.rows().is_blocked(id, secret.number));
         let unconfirmed = nodes.into_iter().filter(|node| node.id != own).map(|node| node.name).collect();
-        Ok(PrincipalChange { name: row.name, secret: None, unconfirmed, pending: true, principal: report })
+        Ok(PrincipalChange {
+            name: row.name,
+            secret: None,
+            unconfirmed,
+            pending: true,
+            warnings: Vec::new(),
+            principal: report,
+        })
     }
 
     /// The user or robot with this name, or the client itself.

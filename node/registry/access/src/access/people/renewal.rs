@@ -203,7 +203,7 @@ impl ProviderRenewal {
     }
 
     async fn disable(&self, provider: &str, user: &DueUser) -> Result<(), RegistryError> {
-        let change = AccessChange::SetEnabled { principal: user.id, is_enabled: false };
+        let change = AccessChange::SetEnabled { principal: user.id, is_enabled: false, is_from_file: false };
         self.records.propose(provider, change).await?;
         tracing::info!(provider, user = user.name, "disabled a user whom the directory no longer knows");
         Ok(())

@@ -128,6 +128,14 @@ pub struct WorkloadIdentity {
     pub claims: BTreeMap<String, String>,
 }
 
+/// As `PROVIDER:CLAIM=VALUE,…`.
+impl fmt::Display for WorkloadIdentity {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let claims: Vec<String> = self.claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        write!(formatter, "{}:{}", self.provider, claims.join(","))
+    }
+}
+
 /// A request for a secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

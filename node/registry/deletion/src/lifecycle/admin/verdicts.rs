@@ -6,10 +6,11 @@ use crate::lifecycle::rules::rule_text;
 use crate::retention::{RetentionClock, RetentionPlan, RetentionReason, RetentionVerdict, TagVerdict, attached_to};
 use portolan_meta::deletion;
 use portolan_meta::id::RepoId;
-use portolan_meta::lifecycle::{self, Lifecycles};
+use portolan_meta::lifecycle::{self, Lifecycle, Lifecycles};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, RepoRow, RetentionRule, TagEntry};
+use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::RepoName;
 use portolan_units::time::rfc3339;
@@ -45,13 +46,13 @@ pub(crate) fn tags_retention(
 ) -> Result<RetentionReport, ViewError> {
     let mut report = RetentionReport::default();
     let Some(repo) = query::repo(view, name)? else { return Ok(report) };
-    let rules = lifecycle::effective(view, name)?.retention;
+    let Lifecycle { retention: rules, immutable, .. } = lifecycle::effective(view, name)?;
     let texts: Vec<String> = rules.iter().map(rule_text).collect();
     let plan = RetentionPlan::read(view, repo.id, &rules, RetentionClock::read(view)?)?;
     for (tag, row) in tags {
         let verdict = plan.judge_tag(view, tag, row)?;
         report.expiring_tags += u64::from(verdict.verdict.is_due);
-        report.tags.push(tag_retention(name, &texts, verdict));
+        report.tags.push(tag_retention(name, &texts, immutable.as_ref(), verdict));
     }
     Ok(report)
 }
@@ -78,7 +79,7 @@ pub(super) fn report_where(
     for repo in deletion::all_repos_below(view, prefix, None) {
         let (name, row) = repo?;
         if is_wanted(&name) {
-            verdicts.add_repo(&name, &row, &lifecycles.of(&name).retention)?;
+            verdicts.add_repo(&name, &row, &lifecycles.of(&name))?;
         }
     }
     verdicts.report.expiring_bytes = verdicts.freed.bytes(view)?;
@@ -98,7 +99,8 @@ struct CollectedVerdicts<'a> {
 }
 
 impl CollectedVerdicts<'_> {
-    fn add_repo(&mut self, name: &RepoName, row: &RepoRow, rules: &[RetentionRule]) -> Result<(), ViewError> {
+    fn add_repo(&mut self, name: &RepoName, row: &RepoRow, settings: &Lifecycle) -> Result<(), ViewError> {
+        let Lifecycle { retention: rules, immutable, .. } = settings;
         if !row.ever_held {
             return Ok(());
         }
@@ -108,7 +110,9 @@ impl CollectedVerdicts<'_> {
             return Ok(());
         }
         let texts: Vec<String> = rules.iter().map(rule_text).collect();
-        let (mut after, mut has_deleted, mut has_remaining) = (None, false, false);
+        let mut after = None;
+        let mut has_deleted = false;
+        let mut has_remaining = false;
         loop {
             let page = plan.tags(self.view, after.as_ref(), PAGE)?;
             let has_more = page.len() >= PAGE;
@@ -120,7 +124,7 @@ impl CollectedVerdicts<'_> {
                 }
                 let is_attached = matches!(tag.verdict.reason, RetentionReason::Attached(_));
                 has_remaining |= !tag.verdict.is_due && !is_attached;
-                self.list(name, &texts, tag);
+                self.list(name, &texts, immutable.as_ref(), tag);
             }
             if !has_more {
                 break;
@@ -173,19 +177,19 @@ impl CollectedVerdicts<'_> {
         }
     }
 
-    fn list(&mut self, name: &RepoName, rules: &[String], tag: TagVerdict) {
+    fn list(&mut self, name: &RepoName, rules: &[String], immutable: Option<&TagPattern>, tag: TagVerdict) {
         let listed = &mut self.listed[kind(&tag.verdict)];
         if *listed >= self.limit {
             self.report.truncated = true;
             return;
         }
         *listed += 1;
-        self.report.tags.push(tag_retention(name, rules, tag));
+        self.report.tags.push(tag_retention(name, rules, immutable, tag));
     }
 }
 
 /// Describes a verdict. `rules`: the texts of the rules.
-fn tag_retention(name: &RepoName, rules: &[String], tag: TagVerdict) -> TagRetention {
+fn tag_retention(name: &RepoName, rules: &[String], immutable: Option<&TagPattern>, tag: TagVerdict) -> TagRetention {
     let TagVerdict { tag, row, ages, verdict } = tag;
     let mut reason = reason(&verdict.reason, rules);
     let is_protected = ages.protected_ms > 0 && verdict.expires_ms == Some(ages.protected_ms);
@@ -201,6 +205,7 @@ fn tag_retention(name: &RepoName, rules: &[String], tag: TagVerdict) -> TagReten
         due: verdict.is_due,
         expires_at: verdict.expires_ms.map(rfc3339),
         reason,
+        immutable: immutable.is_some_and(|tags| tags.matches(&tag)) && deletion::attached_tag(&tag).is_none(),
     }
 }
 

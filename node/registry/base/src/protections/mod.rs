@@ -1,0 +1,68 @@
+//! Decides whether a change of a setting weakens a protection. Pure.
+//!
+//! Commands, the settings file and the console all get their warnings from [`weakenings`]. The node calls it for
+//! prefixes, accounts and roles, and returns the warnings with the change. The command line calls it for the settings
+//! that it replaces as a whole, and for a file, of whose final state the node sees only one step at a time.
+//!
+//! - `values`: a setting as the keys and values of the settings file, with inheritance.
+//! - `rule`: the kinds of weakening. `retention`: the one for retention rules.
+//! - [`keys`]: the rule of each key.
+
+pub mod keys;
+mod retention;
+mod rule;
+mod values;
+
+pub use rule::ProtectedKey;
+pub use values::{SettingValues, duration_text, moment_text, size_text};
+
+use std::fmt;
+
+/// A key whose new value may protect less than the old one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Weakening {
+    pub key: &'static str,
+    /// The part of the warning after the name of the key or its option.
+    pub text: String,
+    /// Whether the key has no value any more.
+    pub is_dropped: bool,
+}
+
+impl fmt::Display for Weakening {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} {}", self.key, self.text)
+    }
+}
+
+/// Compares two versions of a setting with these keys.
+#[must_use]
+pub fn weakenings(keys: &[ProtectedKey], old: &SettingValues, new: &SettingValues) -> Vec<Weakening> {
+    keys.iter().filter_map(|key| weakening(key, old, new)).collect()
+}
+
+/// The [`weakenings`] as texts.
+#[must_use]
+pub fn warnings(keys: &[ProtectedKey], old: &SettingValues, new: &SettingValues) -> Vec<String> {
+    weakenings(keys, old, new).iter().map(ToString::to_string).collect()
+}
+
+fn weakening(key: &ProtectedKey, old: &SettingValues, new: &SettingValues) -> Option<Weakening> {
+    if old.get(key.name) == new.get(key.name) {
+        return None;
+    }
+
+    let origin = old.origin(key.name).map(|prefix| format!(" (from {})", prefix.as_argument()));
+    let before = old.shown(key.name) + &origin.unwrap_or_default();
+    let is_dropped = new.get(key.name).is_null();
+    let text = match key.loss(old, new) {
+        Some(loss) if is_dropped => format!("{before} no longer applies: {loss}"),
+        Some(loss) => format!("{before} -> {}: {loss}", new.shown(key.name)),
+        None if is_dropped && key.is_missed() => format!("{before} no longer applies"),
+        None => return None,
+    };
+    Some(Weakening { key: key.name, text, is_dropped })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests;

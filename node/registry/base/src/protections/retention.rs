@@ -1,0 +1,81 @@
+//! Finds what new retention rules can delete sooner than the old ones, whichever images exist.
+
+use super::values::amount;
+use portolan_meta::tag_pattern::{TagPattern, example_tags};
+
+const WHOLE_IMAGES: &str = "keep whole images";
+const NAMED_TAGS: usize = 3;
+
+/// A rule such as `expire pr-* older 14d` or `keep v* always`.
+#[derive(PartialEq)]
+struct TagRule<'t> {
+    keeps: bool,
+    tags: TagPattern,
+    /// Such as `older` or `newest`.
+    measure: &'t str,
+    amount: u64,
+}
+
+impl<'t> TagRule<'t> {
+    /// Splits a valid rule. Returns `None` for the rules without globs.
+    fn split(text: &'t str) -> Option<Self> {
+        let mut words = text.split(' ');
+        let rule = Self {
+            keeps: words.next()? == "keep",
+            tags: TagPattern::parse(words.next()?).ok()?,
+            measure: words.next()?,
+            amount: words.next().map_or(u64::MAX, amount),
+        };
+        (text != WHOLE_IMAGES).then_some(rule)
+    }
+}
+
+/// Describes what the new rules can delete while the old ones would keep it.
+pub(super) fn deleted_sooner(old: &[&str], new: &[&str]) -> Option<String> {
+    let [old_rules, new_rules] =
+        [old, new].map(|texts| Vec::from_iter(texts.iter().copied().filter_map(TagRule::split)));
+    let mut lost = Vec::new();
+    if new_rules.iter().any(|rule| !rule.keeps) {
+        lost.extend(lost_tags(&old_rules, &new_rules));
+        if old.contains(&WHOLE_IMAGES) && !new.contains(&WHOLE_IMAGES) {
+            lost.push("further tags of kept images".to_owned());
+        }
+    }
+    if untagged_ms(new) < untagged_ms(old) {
+        lost.push("images without a tag".to_owned());
+    }
+    (!lost.is_empty()).then(|| lost.join(" and "))
+}
+
+fn untagged_ms(rules: &[&str]) -> u64 {
+    rules.iter().filter_map(|rule| rule.strip_prefix("untagged ")).map(amount).min().unwrap_or(u64::MAX)
+}
+
+fn lost_tags(old: &[TagRule<'_>], new: &[TagRule<'_>]) -> Option<String> {
+    let Some(examples) = example_tags(old.iter().chain(new).map(|rule| &rule.tags)) else {
+        return (old != new).then(|| "perhaps some tags".to_owned());
+    };
+    let mut lost: Vec<String> = examples.into_iter().filter(|tag| is_deleted_sooner(tag, old, new)).collect();
+    lost.sort_by_key(String::len);
+    lost.truncate(NAMED_TAGS);
+    (!lost.is_empty()).then(|| format!("tags such as {}", lost.join(", ")))
+}
+
+fn is_deleted_sooner(tag: &str, old: &[TagRule<'_>], new: &[TagRule<'_>]) -> bool {
+    let applies = |rule: &&TagRule<'_>| rule.tags.selects(tag);
+    let (old_keeps, old_expiries): (Vec<_>, Vec<_>) = old.iter().filter(applies).partition(|rule| rule.keeps);
+    let (new_keeps, new_expiries): (Vec<_>, Vec<_>) = new.iter().filter(applies).partition(|rule| rule.keeps);
+    if new_expiries.is_empty() || new_keeps.iter().any(|rule| rule.measure == "always") {
+        return false;
+    }
+
+    // A tag that is unused for some time is also older than that.
+    let is_no_earlier = |new: &&TagRule<'_>| {
+        old_expiries.iter().any(|old| old.amount <= new.amount && (old.measure == "older" || new.measure == "unused"))
+    };
+    // With other globs, other images may take the places.
+    let still_applies = |old: &&TagRule<'_>| {
+        new_keeps.iter().any(|new| new.tags == old.tags && new.measure == old.measure && new.amount >= old.amount)
+    };
+    !(new_expiries.iter().all(is_no_earlier) && old_keeps.iter().all(still_applies))
+}
