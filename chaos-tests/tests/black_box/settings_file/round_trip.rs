@@ -42,7 +42,7 @@ pub(crate) async fn add_inputs(managed: &ManagedCluster, other: &str) -> Result<
 
 /// Each secret comes from the file with the name of its key. The providers do not exist.
 pub(crate) fn for_empty_cluster(export: &str) -> String {
-    let lines = export.lines().map(|line| match line.strip_suffix(" = { stored = true }") {
+    let lines = export.lines().map(|line| match line.split_once(" = { stored = true").map(|(key, _)| key) {
         Some(key) => format!("{key} = {{ file = '{key}' }}\n"),
         None if line.starts_with("[providers.") => format!("{line}\nunchecked = true\n"),
         None => format!("{line}\n"),

@@ -145,6 +145,7 @@ async fn start() -> Result<ManagedCluster> {
     let files = TempDir::new()?;
     let mut options = Options { regions: vec!["eu"], ..Options::patient() };
     options.environment.push(("PATH", format!("{}:{}", files.path().display(), std::env::var("PATH")?)));
+    options.environment.push(("PORTOLAN_UPSTREAMS_CREDENTIAL_HELPERS", r#"["own"]"#.to_owned()));
     let managed = ManagedCluster { cluster: Cluster::start(options).await?, files };
 
     let [one, other] = ["one", "other"].map(|name| NotationKey::authority(name).self_signed().certificate().pem());
