@@ -50,7 +50,14 @@ impl StateWriter {
             return self.propose(command).await;
         }
         let trial = TrialState::new(&self.consensus);
-        Ok(outcome(tokio::task::spawn_blocking(move || trial.apply(&[], command))).await??.1)
+        let rehearse = move || match trial.apply(&[], command.clone())? {
+            // A change of leased tags takes two log entries, and only the second one has its outcome.
+            (opened, Outcome::IntentOpened(intent)) => {
+                trial.apply(&[opened], Command::WithIntent { intent, command: Box::new(command) })
+            }
+            applied => Ok(applied),
+        };
+        Ok(outcome(tokio::task::spawn_blocking(rehearse)).await??.1)
     }
 
     /// [`Self::propose`] with a deadline that several proposals share.
