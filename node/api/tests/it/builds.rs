@@ -1,9 +1,10 @@
 //! Retention, purges and promotions with the requests that buildx, oras and cosign send.
 
-use crate::support::{Client, IMAGE, INDEX, Server, descriptor, manifest, until};
+use crate::support::{Client, IMAGE, INDEX, Server, descriptor, manifest, until, until_holds};
 use portolan_oci::Digest;
 use portolan_oci::media_type::BUILD_ATTESTATION;
 use portolan_testing::{Setup, TIMEOUT};
+use portolan_units::time::now_ms;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -116,12 +117,15 @@ impl BuildJob {
     }
 
     /// Sends random requests, and returns the builds in the order of their last writes.
-    async fn work(&self, random: &mut StdRng) -> Vec<Build> {
+    async fn work(&self, admin: &Client, random: &mut StdRng) -> Vec<Build> {
         let mut builds = vec![self.build("build-0", 0).await];
         for step in 1..30 {
+            // Writes within one millisecond have no order.
+            let begun_ms = now_ms();
+            until_holds("the clock stands still", || now_ms() > begun_ms + 1).await;
             let position = random.random_range(0..builds.len());
             let earlier = &builds[position];
-            match random.random_range(0..9) {
+            match random.random_range(0..10) {
                 0 => self.buildx_push(earlier, &[&earlier.tag]).await,
                 1 => self.oras_attach(earlier, &format!("report {step}")).await,
                 2 => self.cosign_sign(earlier, &format!("signature {step}")).await,
@@ -129,6 +133,13 @@ impl BuildJob {
                 4 => assert!(self.is_pullable(earlier).await),
                 5 => {
                     self.buildx_push(earlier, &[&format!("build-{step}")]).await;
+                    builds[position..].rotate_left(1);
+                }
+                6 => {
+                    let [source, destination] =
+                        [&earlier.tag, &format!("build-{step}")].map(|tag| format!("{}:{tag}", self.repo));
+                    let release = json!({ "images": [{ "source": source, "destination": destination }] });
+                    admin.change("POST", "promote", &release).await;
                     builds[position..].rotate_left(1);
                 }
                 _ => builds.push(self.build(&format!("build-{step}"), random.random_range(0..3)).await),
@@ -160,7 +171,7 @@ async fn the_images_that_were_written_last_stay() {
 
     for kept in 1..=3 {
         let job = BuildJob::new(&server, &format!("team/newest-{kept}")).await;
-        let builds = job.work(&mut random).await;
+        let builds = job.work(&admin, &mut random).await;
         wait_for_lookups(&server, &admin).await;
         let rules = ["expire build-* older 1ms", &format!("keep build-* newest {kept}"), "untagged 1ms"];
         admin.change("PUT", &format!("lifecycle?prefix={}", job.repo), &json!({ "retention": rules })).await;
@@ -200,5 +211,28 @@ async fn the_provenance_of_a_build_neither_travels_with_another_nor_outlasts_its
     let purge = admin.change("POST", "purge?image=team/app:v1", &json!({ "reason": "leak" })).await;
     assert!(purge["done"] == true && purge["freed_blobs"] == 1, "{purge}");
     assert!(has("team/app", &clean).await && !has("team/app", &leaked).await && job.is_pullable(&clean).await);
+    server.stop().await;
+}
+
+/// Nodes of version 0.4 apply the same log.
+#[tokio::test]
+async fn level_4_keeps_its_ranks_and_its_attestations() {
+    let server = Server::with_access(Setup { level: 4, ..Setup::default() }).await;
+    let admin = server.as_user(1, "root");
+    let job = BuildJob::new(&server, "team/old").await;
+    let first = job.build("v1", 0).await;
+    job.build("v2", 0).await;
+    job.oras_attach(&first, "report").await;
+
+    let rules = json!({ "retention": ["keep v* newest 1"] });
+    until(async || {
+        let preview = admin.change("PUT", "lifecycle?prefix=team/old&dry_run=true", &rules).await;
+        let tag = &preview["plan"]["tags"][1];
+        if tag["tag"] == "v1" && tag["reason"] == "keep v* newest 1 (1st)" { Ok(()) } else { Err(tag.to_string()) }
+    })
+    .await;
+
+    let purge = admin.change("POST", "purge?image=team/old:v1", &json!({ "reason": "leak" })).await;
+    assert!(purge["shared"].to_string().contains(&first.provenance.to_string()), "{purge}");
     server.stop().await;
 }

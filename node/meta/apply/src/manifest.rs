@@ -126,9 +126,7 @@ fn renew(
         children::add(tx, place, (ManifestState::Active, row), None, &put.children)?;
     }
     if level >= DELETION {
-        let now_ms = tx.now_ms;
-        tx.record_use(place, |uses| uses.pushed_ms = now_ms)?;
-        trash::forget_lookups(tx, place)?;
+        trash::record_write(tx, place)?;
     }
     Ok(())
 }

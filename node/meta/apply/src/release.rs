@@ -1,14 +1,17 @@
 //! Moves the tags of a release, all or none.
 
+use super::deletion::trash::record_write;
 use super::tx::{ApplyTransaction, refused, too_many};
 use super::{gate, tag};
 use portolan_meta::command::ReleasedTag;
 use portolan_meta::events::EventCause;
 use portolan_meta::gate::quarantine_within;
 use portolan_meta::immutable::immutable;
+use portolan_meta::level::{WRITTEN_RANKS, level};
 use portolan_meta::limits::TAGS_PER_RELEASE;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
+use portolan_meta::row::ManifestPlace;
 use portolan_meta::upstream::upstream_of;
 use portolan_meta::view::ViewError;
 
@@ -39,6 +42,10 @@ pub(super) fn move_tags(tx: &mut ApplyTransaction<'_>, moves: &[ReleasedTag], by
             return refused(refusal);
         }
         tag::point(tx, repo.id, &pair.tag, Some(&pair.digest), by)?;
+        // A promotion within a repository puts no manifest, but its release is as new as a pushed one.
+        if now != Some(pair.digest) && level(tx.view())? >= WRITTEN_RANKS {
+            record_write(tx, &ManifestPlace { repo: repo.id, digest: pair.digest })?;
+        }
     }
     Ok(Outcome::Done)
 }

@@ -144,8 +144,15 @@ pub(crate) fn remove_uses(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) 
     Ok(())
 }
 
+/// Records that a client has written an existing manifest again, which makes it the newest image.
+pub(crate) fn record_write(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
+    let now_ms = tx.now_ms;
+    tx.record_use(place, |uses| uses.pushed_ms = now_ms)?;
+    forget_lookups(tx, place)
+}
+
 /// Removes the record that the last push of a manifest was a mere lookup.
-pub(crate) fn forget_lookups(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
+fn forget_lookups(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
     let key = key::deletion::written(place);
     if tx.view().get(Family::Manifests, &key)?.is_some() {
         tx.delete(Family::Manifests, key);
