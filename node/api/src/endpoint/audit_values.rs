@@ -24,7 +24,7 @@ const FILES: [&str; 5] = ["ca", "certificates", "keys", "timestamp_ca", "trusted
 /// Fields with a URL, whose login and query may be secrets.
 const URLS: [&str; 5] = ["endpoint", "issuer", "registry", "target", "url"];
 
-/// Keeps a line below the 8 KiB at which rsyslog cuts it.
+/// rsyslog cuts a line at 8 KiB by default.
 const MAX_BYTES: usize = 6_000;
 const MAX_TEXT_BYTES: usize = 1_100;
 

@@ -122,7 +122,9 @@ async fn restore_images(
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, "true"));
     let fields = [(key, value.as_str())].into_iter().chain(within_ms.as_deref().map(|time| ("within_ms", time)));
     call.detail.set(&fields.chain(flags).collect::<Vec<_>>());
-    Ok(call.registry.gc.restore(&target, &wanted, &call.by()).await?)
+    let report = call.registry.gc.restore(&target, &wanted, &call.by()).await?;
+    call.detail.set_affected(report.restored.iter().map(|one| &one.image));
+    Ok(report)
 }
 
 async fn purge_images(call: AdminCall, target: TrashTarget, mut wanted: PurgeRequest) -> Result<PurgeReport, ApiError> {
@@ -133,6 +135,7 @@ async fn purge_images(call: AdminCall, target: TrashTarget, mut wanted: PurgeReq
         call.detail.add(&[("dry_run", "true")]);
     }
     let mut report = call.registry.gc.purge(&target, &wanted, &call.by()).await?;
+    call.detail.set_affected(report.digest);
     hide_others(&mut report, |repo| {
         let scope = SubjectScope::Repository(repo.parse()?);
         Ok(call.registry.access.has(&call.identity, &AdminRight::READERS_OR_OBSERVERS.need(&scope))?)

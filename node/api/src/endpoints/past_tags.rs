@@ -94,6 +94,8 @@ async fn roll_back(call: AdminCall, image: ImageRef) -> Result<PastTagsReport, A
         (&by, overriding.as_ref(), is_dry_run),
     );
     let report = Box::pin(report).await?;
+    let moved = report.tags.iter().filter(|tag| tag.error.is_none());
+    call.detail.set_affected(moved.filter_map(|one| Some(format!("{}@{}", one.tag, one.digest?))));
     let messages = report.tags.iter().flat_map(|tag| tag.error.iter().chain(&tag.warnings));
     let gates: Vec<&str> = messages.map(String::as_str).filter(|message| message.starts_with("gate ")).collect();
     call.detail.add(&[("gate", &gates.join(". "))]);

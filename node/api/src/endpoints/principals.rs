@@ -271,7 +271,10 @@ async fn create_secret(call: AdminCall, wanted: SecretRequest) -> Result<Princip
     let owner = wanted.principal.as_deref().map(|principal| ("principal", principal));
     let networks = networks.iter().map(|network| ("network", network.as_str()));
     call.detail.set(&owner.into_iter().chain([("label", wanted.label.as_str())]).chain(networks).collect::<Vec<_>>());
-    Ok(call.registry.principals.add_secret(&call.identity, &wanted).await?)
+    let change = call.registry.principals.add_secret(&call.identity, &wanted).await?;
+    let newest = change.principal.secrets.iter().map(|secret| secret.number).max();
+    call.detail.set_affected(newest.map(|number| format!("secret:{number}")));
+    Ok(change)
 }
 
 async fn list(call: AdminCall, kind: PrincipalKind) -> Result<PrincipalsReport, ApiError> {

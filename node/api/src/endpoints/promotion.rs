@@ -73,7 +73,10 @@ async fn promote(call: AdminCall, wanted: PromotionRequest) -> Result<PromotionR
     let release = Promotion { pairs, by: call.by(), overriding, is_dry_run: call.is_dry_run()? };
     let outcome = Box::pin(call.registry.gates.promotions.promote(&release)).await;
     match &outcome {
-        Ok(report) => call.detail.add(&[("warning", &report.warnings.join(". "))]),
+        Ok(report) => {
+            call.detail.add(&[("warning", &report.warnings.join(". "))]);
+            call.detail.set_affected(report.images.iter().map(|image| image.digest));
+        }
         Err(RegistryError::NotPromoted(failures)) => {
             call.detail.add(&[("error", &promotion_failures(failures).join(". "))]);
         }

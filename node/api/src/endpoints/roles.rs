@@ -93,7 +93,9 @@ async fn revoke_role(call: AdminCall) -> Result<GrantsChange, ApiError> {
     let principal = call.required("principal", "give the name of a user, robot or group")?;
     let prefix = RepoPrefix::parse(prefix)?;
     let role = call.query.get("role").map(role).transpose()?;
-    Ok(call.registry.principals.revoke(&call.identity, &prefix, principal, role, call.is_dry_run()?).await?)
+    let change = call.registry.principals.revoke(&call.identity, &prefix, principal, role, call.is_dry_run()?).await?;
+    call.detail.set_affected(change.grants.iter().map(|grant| &grant.role));
+    Ok(change)
 }
 
 async fn explain_role(call: AdminCall) -> Result<Explanation, ApiError> {

@@ -34,6 +34,8 @@ const SUBJECTS: [&str; 18] = [
 ];
 /// Longest text that a client chooses, in bytes.
 const DETAIL_BYTES: usize = 512;
+/// As many as a release has tags.
+const NAMED_AFFECTED: usize = 64;
 /// End of a text that was longer. It shows that a part of a change is missing, such as some members of a group.
 const ELLIPSIS: &str = "…";
 
@@ -46,6 +48,7 @@ struct HandlerFacts {
     subject: OnceLock<String>,
     outcome: OnceLock<String>,
     values: OnceLock<AuditValues>,
+    affected: OnceLock<Vec<String>>,
     is_dry_run: OnceLock<bool>,
     identity: OnceLock<Arc<Identity>>,
 }
@@ -64,6 +67,15 @@ impl AuditDetail {
     /// Records the values that a change sets. They must not contain a secret.
     pub(crate) fn set_values(&self, values: AuditValues) {
         let _ = self.0.values.set(values);
+    }
+
+    /// Records what a change has affected, if its request does not say so, such as the digest behind a tag.
+    pub(crate) fn set_affected(&self, all: impl IntoIterator<Item: ToString>) {
+        let mut all = all.into_iter();
+        let mut named: Vec<String> = all.by_ref().take(NAMED_AFFECTED).map(|one| one.to_string()).collect();
+        let omitted = all.count();
+        named.extend((omitted > 0).then(|| format!("({omitted} more)")));
+        let _ = self.0.affected.set(named);
     }
 
     pub(crate) fn set_dry_run(&self, is_dry_run: bool) {
@@ -142,6 +154,7 @@ impl<R: Fn(AuditEvent)> PendingEvent<R> {
         // A refused request has set nothing, and may have been refused for a secret in the wrong field.
         if !(400..CLIENT_GONE).contains(&status) {
             event.values = self.detail.0.values.get().cloned().unwrap_or_default();
+            event.values.extend(self.detail.0.affected.get().map(|all| ("affected".to_owned(), all.clone().into())));
         }
         if let Some(subject) = self.detail.0.subject.get() {
             event.reference = Some(subject.clone());

@@ -64,7 +64,7 @@ async fn a_line_has_the_values_of_its_change_without_secrets() {
         ("PUT", hook),
         ("PUT", json!({ "prefix": "shop", "copies": 1 })),
         ("PUT", json!({ "prefix": "shop", "principal": "ci", "role": "writer", "ttl_ms": 900_000 })),
-        ("DELETE", json!({ "prefix": "shop", "principal": "ci" })),
+        ("DELETE", json!({ "prefix": "shop", "principal": "ci", "affected": ["writer"] })),
     ] {
         expect_line(&root, "repo=shop/app", &json!({ "method": method, "values": values })).await;
     }

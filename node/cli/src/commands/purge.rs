@@ -51,6 +51,10 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
         }
     };
     print_report(&report, args.query.json, render)?;
+    if !report.data.shared.is_empty() {
+        let blobs = counted(report.data.shared.len() as u64, "blob");
+        eprintln!("warning: other images keep {blobs} readable; if a secret may be there, purge these images too");
+    }
     if report.data.done || args.dry_run { Ok(()) } else { Err(UnfinishedDeletion::Purge.into()) }
 }
 
@@ -104,6 +108,7 @@ mod tests {
             until: None,
         };
         let report = PurgeReport {
+            digest: None,
             sites: 0,
             dry_run: false,
             images: 1,

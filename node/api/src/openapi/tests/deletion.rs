@@ -159,6 +159,7 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
     let shared = vec![SharedBlob { digest: Digest::sha256_of(b"x"), referenced_by: vec![reference(full)] }];
     let pending_metadata = vec![text("ap-2")];
     let purge = PurgeReport {
+        digest: full.then(|| portolan_oci::Digest::sha256_of(b"image")),
         unverified_regions: vec!["eu".to_owned()],
         shared,
         pending_files: pending(),

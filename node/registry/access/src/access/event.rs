@@ -17,7 +17,9 @@ pub fn audit_values_text(values: &AuditValues, reference: Option<&str>) -> Optio
     let shown = format!(" {} ", reference.unwrap_or_default());
     let further = values.iter().filter_map(|(name, value)| {
         let plain = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let is_shown = shown.contains(&format!(" {name}={plain} ")) || reference == Some(&plain);
+        // The reference has its own spelling of lists, and ends with an ellipsis if it is incomplete.
+        let is_listed = value.is_array() && shown.contains(&format!(" {name}=")) && !shown.contains('…');
+        let is_shown = is_listed || shown.contains(&format!(" {name}={plain} ")) || reference == Some(&plain);
         // Quotation marks keep a text with spaces from looking like further values.
         (!is_shown).then(|| if plain.contains(' ') { format!("{name}={value}") } else { format!("{name}={plain}") })
     });

@@ -305,6 +305,9 @@ pub struct PurgeRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Purge")]
 pub struct PurgeReport {
+    /// Digest of the image; `null` for the trash below a prefix.
+    #[schemars(with = "Option<String>")]
+    pub digest: Option<Digest>,
     /// Number of removed images.
     pub images: u64,
     /// Number of sites that follow this prefix. They take the change over at their next contact.

@@ -153,6 +153,7 @@ impl Purges {
             (None, Some(purge)) => purge,
             (None, None) => return Err(RegistryError::manifest_unknown(&image.repo, image.reference.clone())),
         };
+        report.digest = Some(record.image.digest);
         if !is_new {
             let repo = record.image.repo;
             let (images, is_gone) = self.remove_all(move |view| left_by_purges(view, repo)).await?;
