@@ -221,8 +221,9 @@ async fn invalid_settings_are_refused_with_a_message_and_an_exit_code() -> Resul
     let all = at(&cluster, EU, &["repo", "ls", "--json"]).await?.json()?;
     assert_eq!(all["prefixes"], json!([]));
     // A region may get the missing nodes later, so this is only a warning.
-    let output = set(&cluster, EU, &["b", "--copies", "2"]).await?.success_output()?;
-    assert!(output.contains("warning: fewer than 2 full nodes in ap-south, eu-west, us-east"), "{output}");
+    let output = set(&cluster, EU, &["b", "--copies", "2"]).await?;
+    let warning = "warning: fewer than 2 full nodes in ap-south, eu-west, us-east";
+    assert!(output.code == Some(0) && output.stderr.contains(warning), "{}", output.stderr);
     let nothing = set(&cluster, EU, &["a", "--inherit", "copies", "--json"]).await?.json()?;
     assert_eq!((&nothing["prefix"], &nothing["before"]["copies"]), (&json!("a"), &Value::Null), "{nothing}");
     cluster.stop().await?;

@@ -44,6 +44,14 @@ pub enum AccessDenied {
         /// The lowest role that permits the action.
         needed: Role,
     },
+    /// The client would widen the `never-outside` of a shorter prefix.
+    #[error(
+        "{prefix} has --never-outside; only a maintainer of {prefix} or an operator can permit further regions below it"
+    )]
+    GuardedResidency {
+        /// The prefix on which the client lacks the role.
+        prefix: String,
+    },
     /// Somebody guesses passwords or secrets.
     #[error("too many wrong passwords or secrets; wait {retry_after_s} s")]
     Guessing {
@@ -63,7 +71,7 @@ impl AccessDenied {
             Self::SignIn { .. } | Self::AnonymousToken { .. } | Self::NeedsAdminToken => "sign_in",
             Self::InvalidToken { .. } => "invalid_token",
             Self::InsufficientScope { .. } => "insufficient_scope",
-            Self::Forbidden { .. } => "forbidden",
+            Self::Forbidden { .. } | Self::GuardedResidency { .. } => "forbidden",
             Self::Guessing { .. } => "guessing",
             Self::Undecided => "undecided",
         }
@@ -78,7 +86,7 @@ impl AccessDenied {
             | Self::InvalidToken { .. }
             | Self::AnonymousToken { .. }
             | Self::InsufficientScope { .. } => ErrorCode::Unauthorized,
-            Self::Forbidden { .. } => ErrorCode::Denied,
+            Self::Forbidden { .. } | Self::GuardedResidency { .. } => ErrorCode::Denied,
             Self::Guessing { .. } => ErrorCode::TooManyRequests,
             Self::Undecided => ErrorCode::Unavailable,
         }

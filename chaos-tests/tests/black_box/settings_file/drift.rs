@@ -62,3 +62,59 @@ async fn a_failed_write_stops_no_revocation_unless_the_file_also_grants_a_role()
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_write_leaves_a_group_with_its_new_members_or_says_that_it_has_both() -> Result<()> {
+    let managed = ManagedCluster::start().await?;
+    managed.run("user add ann").await?;
+    managed.run("user add ben").await?;
+    let failing = format!(
+        "version = 1\ngroups.ops.members = ['ben']\nprefixes.hub.upstream.url = 'https://{}'\n",
+        managed.address()
+    );
+    for (grant, has_both) in [("prefixes.team.roles.reader = ['ops']", true), ("", false)] {
+        merge(&managed, "groups.ops.members = ['ann']").await?;
+        managed.save("file", &format!("{failing}{grant}"))?;
+        let errors = managed.output("settings apply file").await?.stderr;
+        let export = managed.run("settings export").await?;
+        assert_eq!(
+            [errors.contains("groups.ops is partly changed"), export.contains("ann")],
+            [has_both; 2],
+            "{errors}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_name_the_gaps_that_their_change_leaves() -> Result<()> {
+    let managed = ManagedCluster::start().await?;
+    let hook = format!("webhook set team ci --url http://{}/s3cret", managed.address());
+    for line in [
+        &hook,
+        "webhook pause team ci",
+        "gate set team --deny-severity high",
+        "user add ann",
+        "user add admin",
+        "robot add bot",
+    ] {
+        managed.run(line).await?;
+    }
+    managed.run("repo set team/app --regions all --immutable stable").await?;
+    managed.save("file", "version = 1")?;
+
+    for (line, warning) in [
+        ("settings diff file", "prefixes.team.webhooks.ci is paused"),
+        ("settings apply file --prune --dry-run", "warning: prefixes.team.gate: "),
+        ("repo set team --never-outside eu", "never_outside does not apply to team/app"),
+        ("repo set team --immutable v*", "immutable does not apply to team/app"),
+        ("robot revoke ann", "tokens of a user stay valid"),
+        // The admin token has created these accounts under this name.
+        ("user set admin --disable", "stay enabled: ann, bot"),
+        ("client-config podman --mirror docker.io=hbu --no-fallback", "hbu is no cache"),
+    ] {
+        let errors = managed.output(line).await?.stderr;
+        assert!(errors.contains(warning), "{line}: {errors}");
+    }
+    Ok(())
+}

@@ -203,7 +203,9 @@ async fn each_key_has_the_same_warnings_in_each_way() -> Result<()> {
     let schema: Value = serde_json::from_str(&managed.run("settings schema").await?)?;
     assert_eq!(keys_without_rows(&schema, ""), [""; 0]);
     let rules = "--retention expire~pr-*~older~9d --retention keep~pr-1~always";
-    managed.run(&format!("repo set legal --never-outside eu --immutable v*,stable --restore 9d {rules}")).await?;
+    managed
+        .run(&format!("repo set legal --never-outside eu --immutable v*,stable --restore 9d --quota 1GB {rules}"))
+        .await?;
 
     for text in sections() {
         let text =

@@ -11,9 +11,9 @@ use crate::errors::ApiError;
 use crate::protocol::headers;
 use crate::protocol::query::{Query, encode};
 use http::Method;
-use portolan_auth::Who;
+use portolan_auth::{AccessDenied, Who};
 use portolan_oci::RepoName;
-use portolan_registry::{Readable, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
+use portolan_registry::{Readable, RegistryError, RepoPrefix, RepoSettings, ReposReport, SettingsChange};
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_REPOS, &SET_REPOS, &CLEAR_REPOS];
 
@@ -106,7 +106,13 @@ async fn set(call: AdminCall, prefix: RepoPrefix, wanted: RepoSettings) -> Resul
         && let Some(owner) = call.registry.settings.overridden_residency(&prefix, &wanted).await?
     {
         let scope = owner.scope();
-        call.registry.access.permit_need(&call.identity, AdminRight::MAINTAINERS_OR_OPERATORS.need(&scope)).await?;
+        let need = AdminRight::MAINTAINERS_OR_OPERATORS.need(&scope);
+        call.registry.access.permit_need(&call.identity, need).await.map_err(|error| match error {
+            RegistryError::Denied(AccessDenied::Forbidden { .. }) => {
+                AccessDenied::GuardedResidency { prefix: owner.as_argument().to_owned() }.into()
+            }
+            other => other,
+        })?;
     }
     Ok(call.registry.settings.set_repos(&prefix, wanted, is_dry_run).await?)
 }

@@ -210,7 +210,9 @@ fn refused(denied: &AccessDenied, realm: Option<&str>) -> ErrorResponse {
         | AccessDenied::InsufficientScope { .. } => {
             ErrorResponse::new(StatusCode::UNAUTHORIZED, denied.code()).with(WWW_AUTHENTICATE, challenge(denied, realm))
         }
-        AccessDenied::Forbidden { .. } => ErrorResponse::new(StatusCode::FORBIDDEN, denied.code()),
+        AccessDenied::Forbidden { .. } | AccessDenied::GuardedResidency { .. } => {
+            ErrorResponse::new(StatusCode::FORBIDDEN, denied.code())
+        }
         AccessDenied::Guessing { retry_after_s } => ErrorResponse::new(StatusCode::TOO_MANY_REQUESTS, denied.code())
             .with(RETRY_AFTER, HeaderValue::from(*retry_after_s)),
         AccessDenied::Undecided => ErrorResponse::unavailable(denied.code(), RETRY_SOON),

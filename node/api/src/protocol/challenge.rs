@@ -39,6 +39,7 @@ pub(crate) fn challenge(denied: &AccessDenied, realm: Option<&str>) -> HeaderVal
         }
         AccessDenied::NeedsAdminToken
         | AccessDenied::Forbidden { .. }
+        | AccessDenied::GuardedResidency { .. }
         | AccessDenied::Guessing { .. }
         | AccessDenied::Undecided => (None, None),
     };

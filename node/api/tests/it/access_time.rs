@@ -94,6 +94,10 @@ async fn an_upload_outlives_the_token_that_began_it() {
     assert_error(writer.finish(&session, &digest).await, 401, "UNAUTHORIZED").await;
     assert_error(alice.get(APP).await, 401, "UNAUTHORIZED").await;
     admin.change("PUT", "users/alice", &json!({"enabled": true})).await;
+    // The earlier token stays revoked.
+    assert_error(writer.finish(&session, &digest).await, 401, "UNAUTHORIZED").await;
+    let writer = expired(server.token(1, "alice", SCOPE).await);
+    until_status(StatusCode::UNAUTHORIZED, || writer.get("/v2/")).await;
     assert_eq!(writer.finish(&session, &digest).await.status(), 201);
     assert_eq!(bob.get(&format!("/v2/team/app/blobs/{digest}")).await.status(), 200);
     server.stop().await;

@@ -225,6 +225,6 @@ async fn a_regular_expression_is_accepted_with_a_warning() {
     let server = Server::start().await;
     let settings = json!({"immutable": ".*", "retention": ["expire * older 30d", "keep v.* always"]});
     let changed = server.client(1).with_token(ADMIN_TOKEN).change("PUT", "lifecycle?prefix=team", &settings).await;
-    assert_eq!(changed["warnings"].as_array().unwrap().len(), 2, "{changed}");
+    assert_eq!(changed["warnings"].to_string().matches("not a regular expression").count(), 2, "{changed}");
     server.stop().await;
 }

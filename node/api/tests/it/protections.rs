@@ -40,7 +40,8 @@ async fn from_level_5_an_enabled_account_has_lost_its_earlier_tokens() {
         let server = Server::with_access(Setup { level, ..Setup::default() }).await;
         let stolen = server.client(1).with_token(&server.token(1, "alice", "repository:team/app:pull").await);
         for (enabled, expected) in [(true, 200), (false, 401), (true, status)] {
-            server.as_user(1, "root").change("PUT", "users/alice", &json!({ "enabled": enabled })).await;
+            let change = server.as_user(1, "root").change("PUT", "users/alice", &json!({ "enabled": enabled })).await;
+            assert_eq!(change["warnings"].to_string().contains("earlier tokens back"), level == 4);
             assert_eq!(stolen.get("/v2/team/app/manifests/1").await.status(), expected);
         }
         assert_eq!(server.as_user(1, "alice").get("/v2/team/app/manifests/1").await.status(), 200);

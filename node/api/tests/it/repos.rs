@@ -59,7 +59,7 @@ async fn settings_are_inherited_per_field_at_every_node() {
     let change = set(&first, "team/prod/", json!({"tag_reads": {"bounded_ms": 2000}, "ack": null})).await;
     assert_eq!(change["prefix"], "team/prod");
     assert_eq!(change["settings"], settings(&json!({"tag_reads": {"bounded_ms": 2000}})));
-    assert_eq!(change["warnings"], json!([]));
+    assert_eq!(change["warnings"], json!(["tag_reads linearizable -> bounded:2s: a pull may get an outdated tag"]));
 
     let expected = json!({
         "name": "team/prod/app",
@@ -246,7 +246,7 @@ async fn acks_from_several_regions_require_voters_in_several_regions() {
     assert_eq!(change["warnings"], json!([]));
     let change = set(&client, "a", json!({"copies": 4})).await;
     let warning = "fewer than 4 full nodes in r1: a region has at most one copy per node";
-    assert_eq!(change["warnings"], json!([warning]));
+    assert_eq!(change["warnings"], json!([warning, "ack_copies 3 -> 2: a push waits for fewer copies"]));
     server.stop().await;
 }
 
@@ -317,7 +317,7 @@ async fn a_settings_change_names_the_nodes_that_did_not_confirm_it() {
     for step in 0..20 {
         let reads = if step % 2 == 0 { json!("linearizable") } else { json!({"bounded_ms": 3_600_000}) };
         let change = set(&first, "a", json!({ "tag_reads": reads })).await;
-        assert_eq!(change["warnings"], json!([]), "step {step}");
+        assert!(!change["warnings"].to_string().contains("did not confirm"), "step {step}: {change}");
         let own = get(&third, "?name=a/b").await;
         assert_eq!(own["repositories"][0]["settings"]["tag_reads"], reads, "step {step}");
     }

@@ -35,7 +35,7 @@ pub(crate) struct AuditShowArgs {
     /// Only requests of this user or robot
     #[arg(long, value_name = "NAME")]
     pub(crate) principal: Option<String>,
-    /// Only requests for repositories below this prefix
+    /// Only requests for repositories below this prefix, and changes of their roles and settings
     #[arg(long, value_name = "PREFIX", value_parser = repo_prefix)]
     pub(crate) repo: Option<RepoPrefix>,
     /// Only requests with this decision: allowed, denied, rehearsed or late

@@ -67,7 +67,7 @@ pub struct UserSetArgs {
 /// Whether the credentials and the roles of a user or robot count.
 #[derive(Debug, Args)]
 pub(crate) struct PrincipalStateArgs {
-    /// Accept the password and the secrets again; earlier tokens stay revoked
+    /// Accept the credentials again, except for earlier tokens
     #[arg(long, conflicts_with = "disable")]
     enable: bool,
     /// Refuse the credentials, revoke all tokens, and keep the roles for later

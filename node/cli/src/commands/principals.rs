@@ -156,7 +156,7 @@ async fn rotate(args: &RobotRotateArgs) -> Result<(), CommandError> {
 async fn revoke_secrets(args: &PrincipalArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let change = revoke(client.call(&REVOKE_SECRETS, &[("principal", &args.name)])).await?;
-    if change.data.principal.kind == PrincipalKind::User {
+    if change.data.principal.kind == PrincipalKind::User && change.data.principal.enabled {
         eprintln!("warning: the tokens of a user stay valid; `portolan user set {} --disable` revokes them", args.name);
     }
     print_result(&args.query, &change, |change| revoked(change, &format!("all secrets of {}", args.name)))
@@ -204,6 +204,9 @@ async fn change(
     let request = client.call(&PrincipalEndpoints::of(kind).change, &[("name", name)]).body(wanted);
     let change = if wanted.enabled == Some(false) { revoke(request).await? } else { request.await? };
     print_warnings(&change.data.warnings);
+    if wanted.enabled == Some(false) {
+        warn_about_created_accounts(client, name).await;
+    }
     let verb = match wanted.enabled {
         Some(true) => "enabled",
         Some(false) => "disabled",
@@ -213,6 +216,23 @@ async fn change(
         let unconfirmed = unconfirmed(&change.unconfirmed, "decide by the previous state");
         format!("{verb} {kind} {}{unconfirmed}", paint(name, Colour::Strong))
     })
+}
+
+/// A thief may have created another account with the stolen one. Lists that the caller cannot read are left out.
+async fn warn_about_created_accounts(client: &NodeClient, creator: &str) {
+    let mut names = Vec::new();
+    for kind in [PrincipalKind::User, PrincipalKind::Robot] {
+        let listed = read_all(client, &PrincipalEndpoints::of(kind).list, &[]).await;
+        let accounts = listed.into_iter().flat_map(|all| all.data.principals);
+        names.extend(accounts.filter(|one| one.enabled && one.created_by == creator).map(|one| one.name));
+    }
+    if !names.is_empty() {
+        eprintln!(
+            "warning: the accounts that {creator} has created stay enabled: {}; after a theft, review \
+             `portolan audit --principal {creator}`",
+            names.join(", ")
+        );
+    }
 }
 
 async fn remove(kind: PrincipalKind, args: &PrincipalArgs) -> Result<(), CommandError> {

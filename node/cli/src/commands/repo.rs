@@ -87,7 +87,7 @@ pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
         match set_placement(&client, args, is_dry_run).await? {
             Some(change) => {
                 print_result(query, &change, |change| render_placement(change, is_dry_run))?;
-                print_warnings(&change.data.warnings);
+                warn(&change.json, &change.data.warnings);
             }
             None => print_line(&unchanged(&args.prefix, query.json))?,
         }
@@ -96,10 +96,18 @@ pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
     } else {
         let change = lifecycle::set(&client, args).await?;
         print_result(query, &change, lifecycle::render)?;
-        print_warnings(&change.data.warnings);
+        warn(&change.json, &change.data.warnings);
     }
     warn_if_unused(&client, &args.prefix).await;
     Ok(())
+}
+
+/// Prints the warnings in the response `json`. Earlier versions compare nothing, and their silence must not reassure.
+fn warn(json: &str, warnings: &[String]) {
+    print_warnings(warnings);
+    if serde_json::from_str::<serde_json::Value>(json).is_ok_and(|change| change["inherited"].is_null()) {
+        eprintln!("warning: this node is too old to tell whether the change weakens a protection");
+    }
 }
 
 /// Each half is a request of its own, so the second one is checked before the first one is made.
@@ -115,7 +123,7 @@ async fn set_both(client: &NodeClient, args: &RepoSetArgs) -> Result<(), Command
             .inspect_err(|_| eprintln!("only this has changed: {}", lines[0]))?;
     }
     if let Some(change) = &placed {
-        print_warnings(&change.data.warnings);
+        warn(&change.json, &change.data.warnings);
         lines.push(render_placement(&change.data, is_dry_run));
     }
     let mut json: serde_json::Value =

@@ -66,6 +66,9 @@ async fn diff(args: &SettingsFileArgs) -> Result<(), CommandError> {
     let plan = SettingsPlan::new(&file, &live, false);
     let mut changes = PlannedChanges::of(&plan);
     changes.add_origins(&plan);
+    for name in live.paused.iter().filter(|name| plan.current.contains_key(name)) {
+        eprintln!("warning: {name} is paused; `portolan webhook resume` continues its deliveries");
+    }
     let skipped =
         plan.wanted.values().flat_map(|entry| entry.values.values()).filter(|value| value.is_object()).count();
     let mut summary =

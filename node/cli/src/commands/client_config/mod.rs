@@ -19,6 +19,7 @@ use crate::client::NodeClient;
 use files::{ToolConfig, script, write_changed};
 use kubernetes::{RegionMachines, manifest};
 use mirrors::{ClientRegistry, RegistryAddress, regions, select};
+use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_config::own_address::is_loopback;
 use portolan_config::own_node::authorities_of;
 use portolan_config::text_file::read_text;
@@ -119,6 +120,9 @@ impl<'a> RegistrySource<'a> {
         if args.with_login && login.is_none() {
             return Err(CommandError::Usage(UsageError::LoginMissing));
         }
+        if args.no_fallback {
+            warn_about_missing_caches(&client, args).await;
+        }
         let server = args.server.server.as_str();
         let ca = args.server.ca.as_deref().or_else(|| authorities_of(server));
         // Without a scheme, a CA says that the registry has HTTPS. The command may not need the server at all.
@@ -202,6 +206,23 @@ impl<'a> RegistrySource<'a> {
         let machines: Result<Vec<_>, _> = regions.into_iter().map(machines).collect();
         let text = manifest(&self.registry(Vec::new())?, &machines.map_err(CommandError::Usage)?, &self.args.image);
         Ok(print_line(text.trim_end())?)
+    }
+}
+
+/// Without the fallback, a mistake in `--mirror` stops all pulls. The robot of a machine may not list the upstreams, and
+/// gets no warning.
+async fn warn_about_missing_caches(client: &NodeClient, args: &ClientConfigArgs) {
+    let Ok(listed) = client.call(&LIST_UPSTREAMS, &[]).await else { return };
+    for (host, prefix) in &args.mirror {
+        match listed.data.upstreams.iter().find(|upstream| upstream.prefix == *prefix) {
+            None => {
+                eprintln!("warning: {prefix} is no cache, so pulls from {host} may fail; see `portolan upstream ls`");
+            }
+            Some(cache) if args.tool != ContainerTool::Podman && cache.mirror_of.as_ref() != Some(host) => {
+                eprintln!("warning: containerd needs `portolan upstream set {prefix} --merge --mirror-of {host}`");
+            }
+            Some(_) => {}
+        }
     }
 }
 

@@ -173,22 +173,37 @@ impl SettingsRun {
         let twice: BTreeSet<&SettingName> =
             writes.iter().filter(|write| write.is_second).map(|write| &write.name).collect();
         let progress = ProgressBar::new(writes.len() as u64);
-        // A failure must not keep a leaked account alive. But if the plan moves a role, its old holder has to keep it.
-        let may_revoke = !writes.iter().any(SettingWrite::grants);
+        let mut open_grants = writes.iter().filter(|write| write.grants()).count();
+        let mut half_done = BTreeSet::new();
         let mut has_failed = false;
+
         for some in writes.chunk_by(SettingWrite::is_beside).flat_map(|all| all.chunks(CONCURRENT)) {
-            let some = Vec::from_iter(some.iter().filter(|write| !has_failed || may_revoke && write.revokes()));
-            for (SettingWrite { name, is_second, .. }, answer) in some.iter().zip(self.send(&some, false).await) {
-                has_failed |= answer.is_err();
-                if answer.is_ok() && (*is_second || !twice.contains(name)) {
-                    self.changes.mark_done(name);
+            // A failure must not keep a leaked account alive. But the old holder of a role keeps it until the new one has it.
+            let some = Vec::from_iter(some.iter().filter(|write| !has_failed || open_grants == 0 && write.revokes()));
+            for (write, answer) in some.iter().zip(self.send(&some, false).await) {
+                let name = &write.name;
+                match answer {
+                    Ok(effects) => progress.suspend(|| self.warn(name, &effects)),
+                    Err(error) => {
+                        progress.suspend(|| eprintln!("portolan: {name}: {error}"));
+                        has_failed = true;
+                        continue;
+                    }
                 }
-                progress.suspend(|| match answer {
-                    Ok(effects) => self.warn(name, &effects),
-                    Err(error) => eprintln!("portolan: {name}: {error}"),
-                });
+
+                open_grants -= usize::from(write.grants());
+                if write.is_second || !twice.contains(name) {
+                    self.changes.mark_done(name);
+                    half_done.remove(name);
+                } else {
+                    half_done.insert(name);
+                }
             }
             progress.inc(some.len() as u64);
+        }
+
+        for name in half_done {
+            eprintln!("warning: {name} is partly changed; `portolan settings diff` shows what is left");
         }
         if has_failed { Err(CommandError::NeedsAttention) } else { Ok(()) }
     }

@@ -121,8 +121,7 @@ impl PlannedChanges {
     }
 }
 
-/// The warnings about an entry that the plan changes. The removal of a whole entry needs a confirmation instead, except
-/// that a prefix then inherits other values.
+/// The warnings about an entry that the plan changes. Only prefixes and gates protect less when they are removed.
 fn plan_warnings(plan: &SettingsPlan, live: &SettingEntries, name: &SettingName) -> Vec<String> {
     let [old, new] = match (name.kind, plan.current.get(name), plan.wanted.get(name)) {
         (SettingKind::Prefix, ..) => [live, &plan.target].map(|entries| {
@@ -130,6 +129,9 @@ fn plan_warnings(plan: &SettingsPlan, live: &SettingEntries, name: &SettingName)
             SettingValues::of_prefix(&name.prefix, own)
         }),
         (kind, Some(old), Some(new)) => [old, new].map(|entry| SettingValues::new(&with_defaults(kind, entry))),
+        (SettingKind::Gate, Some(_), None) if !plan.target.contains_key(name) => {
+            return vec!["without the gate, any image can get its tags".to_owned()];
+        }
         _ => return Vec::new(),
     };
     protections::warnings(name.kind.rules(), &old, &new)

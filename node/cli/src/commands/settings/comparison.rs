@@ -20,6 +20,9 @@ pub(super) fn with_defaults(kind: SettingKind, entry: &SettingEntry) -> Value {
             values[key.name] = json!(default);
         }
     }
+    if let Some(origin) = &entry.origin {
+        values["url"] = json!(origin);
+    }
     values
 }
 

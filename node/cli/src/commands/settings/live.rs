@@ -32,6 +32,8 @@ pub(super) struct LiveSettings {
     pub(super) users: BTreeMap<String, Vec<String>>,
     /// They are no entries, because a file would begin a finished one again.
     pub(super) migrations: Vec<RepoPrefix>,
+    /// The webhooks that deliver nothing, which no key of the file says.
+    pub(super) paused: Vec<SettingName>,
 }
 
 impl LiveSettings {
@@ -61,6 +63,7 @@ impl LiveSettings {
         }
         for one in client.call(&LIST_WEBHOOKS, &[]).strict().await?.data.webhooks {
             let name = name_of(SettingKind::Webhook, &one.prefix, &one.name)?;
+            live.paused.extend((json!(one.state) == "paused").then(|| name.clone()));
             live.add(name, &webhook(&one)).origin = Some(one.origin.clone());
         }
         for one in client.call(&LIST_UPSTREAMS, &[]).strict().await?.data.upstreams {

@@ -6,7 +6,6 @@ const OTHER_PEOPLE: &str = "other people may be able to sign in";
 const OTHER_GROUPS: &str = "people may get other groups, and thus other roles";
 const OTHER_SIGNATURES: &str = "other signatures are accepted";
 const NEW_CERTIFICATE: &str = "it has a certificate that was not trusted before";
-const FURTHER_NAMES: &str = "readers of the prefix can pull further repositories of the upstream";
 const FURTHER_REGIONS: &str = "nodes of further regions may connect to the server";
 const FURTHER_IMAGES: &str = "further images may pass the gate";
 const OLD_TAGS: &str = "a pull may get an outdated tag";
@@ -68,7 +67,7 @@ pub const ACCOUNT: &[ProtectedKey] = &[
 pub const ROLE: &[ProtectedKey] = &[neutral("name"), key("ends_at", WeakerIf::Larger, "the role lasts longer")];
 
 pub const SIGNER: &[ProtectedKey] = &[
-    optional("key"),
+    key("key", WeakerIf::Replaced, OTHER_SIGNATURES),
     key("issuer", WeakerIf::Replaced, OTHER_SIGNATURES),
     key("identity", WeakerIf::LimitWidens, OTHER_SIGNATURES),
     key(
@@ -83,7 +82,7 @@ pub const SIGNER: &[ProtectedKey] = &[
 ];
 
 pub const UPSTREAM: &[ProtectedKey] = &[
-    key("url", WeakerIf::PathShortens, FURTHER_NAMES),
+    key("url", WeakerIf::UrlWidens, "the new address covers further repositories, or has no TLS"),
     optional("credentials"),
     optional("credential_helper"),
     optional("ca"),
@@ -91,7 +90,7 @@ pub const UPSTREAM: &[ProtectedKey] = &[
     neutral("check"),
     key("keep", WeakerIf::Smaller, "images are evicted sooner"),
     key("via", WeakerIf::LimitWidens, FURTHER_REGIONS),
-    key("only", WeakerIf::LimitWidens, FURTHER_NAMES),
+    key("only", WeakerIf::LimitWidens, "readers of the prefix can pull further repositories of the upstream"),
     optional("mirror_of"),
     optional("mirror_host"),
     key("follow", WeakerIf::Dropped, "the cache evicts images, and misses the quarantines of the hub"),
@@ -116,8 +115,8 @@ pub const PREFIX: &[ProtectedKey] = &[
         "a check may miss a blob that another region has just received",
     ),
     key("retention", WeakerIf::DeletesSooner, "can be deleted sooner"),
-    key("immutable", WeakerIf::GlobsNarrow, "tags that only the old globs select can be overwritten"),
-    key("quota", WeakerIf::Larger, "the repositories can grow larger"),
+    key("immutable", WeakerIf::GlobsNarrow, "further tags can be overwritten"),
+    key("quota", WeakerIf::SharedLimitRises, "the repositories that shared the old quota can grow larger in total"),
     key("restore", WeakerIf::Smaller, "deleted images can be restored for a shorter time"),
 ];
 
@@ -132,7 +131,7 @@ pub const GATE: &[ProtectedKey] = &[
 ];
 
 pub const WEBHOOK: &[ProtectedKey] = &[
-    neutral("url"),
+    key("url", WeakerIf::LosesTls, "events and headers are sent without TLS"),
     neutral("secret"),
     optional("headers"),
     key("on", WeakerIf::ItemRemoved, "the receiver no longer gets the other events"),

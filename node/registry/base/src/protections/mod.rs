@@ -16,7 +16,14 @@ mod values;
 pub use rule::ProtectedKey;
 pub use values::{SettingValues, duration_text, moment_text, size_text};
 
+use portolan_meta::policy::RepoPrefix;
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fmt;
+
+/// Keys with which people mean to protect everything below a prefix.
+const FOR_WHOLE_PREFIX: [&str; 3] = ["never_outside", "immutable", "retention"];
+const NAMED_PREFIXES: usize = 10;
 
 /// A key whose new value may protect less than the old one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +53,37 @@ pub fn warnings(keys: &[ProtectedKey], old: &SettingValues, new: &SettingValues)
     weakenings(keys, old, new).iter().map(ToString::to_string).collect()
 }
 
+/// The warnings for a change of one prefix: what it weakens, and which longer prefixes a new protection misses. `before`
+/// has the own values of all prefixes above and below it, and `own` its new ones.
+#[must_use]
+pub fn prefix_warnings(prefix: &RepoPrefix, before: &BTreeMap<RepoPrefix, Value>, own: &Value) -> Vec<String> {
+    let after = |one: &RepoPrefix| if one == prefix { Some(own.clone()) } else { before.get(one).cloned() };
+    let old = SettingValues::of_prefix(prefix, |one| before.get(one).cloned());
+    let new = SettingValues::of_prefix(prefix, after);
+    let mut found = warnings(keys::PREFIX, &old, &new);
+
+    let is_changed =
+        |key: &&ProtectedKey| FOR_WHOLE_PREFIX.contains(&key.name) && old.get(key.name) != new.get(key.name);
+    for key in keys::PREFIX.iter().filter(is_changed) {
+        let is_missed = |longer: &&RepoPrefix| {
+            prefix.contains(longer) && weakening(key, &new, &SettingValues::of_prefix(longer, after)).is_some()
+        };
+        let mut missed = before.keys().filter(is_missed).map(RepoPrefix::as_str);
+        let mut names: Vec<&str> = missed.by_ref().take(NAMED_PREFIXES).collect();
+        names.extend(missed.next().map(|_| "and more"));
+        if !names.is_empty() {
+            found.push(format!(
+                "{} does not apply to {}, where a weaker setting overrides it",
+                key.name,
+                names.join(", ")
+            ));
+        }
+    }
+    found
+}
+
 fn weakening(key: &ProtectedKey, old: &SettingValues, new: &SettingValues) -> Option<Weakening> {
-    if old.get(key.name) == new.get(key.name) {
+    if old.get(key.name) == new.get(key.name) && !key.leaves_shared_limit(old, new) {
         return None;
     }
 
@@ -55,6 +91,7 @@ fn weakening(key: &ProtectedKey, old: &SettingValues, new: &SettingValues) -> Op
     let before = old.shown(key.name) + &origin.unwrap_or_default();
     let is_dropped = new.get(key.name).is_null();
     let text = match key.loss(old, new) {
+        Some(loss) if old.get(key.name).is_boolean() => format!("no longer applies: {loss}"),
         Some(loss) if is_dropped => format!("{before} no longer applies: {loss}"),
         Some(loss) => format!("{before} -> {}: {loss}", new.shown(key.name)),
         None if is_dropped && key.is_missed() => format!("{before} no longer applies"),

@@ -28,6 +28,14 @@ impl<'t> TagRule<'t> {
         };
         (text != WHOLE_IMAGES).then_some(rule)
     }
+
+    fn keeps_all_of(&self, old: &Self) -> bool {
+        match self.measure {
+            "always" => self.tags.includes(&old.tags),
+            // With other globs, other images may take the places.
+            _ => self.tags == old.tags && self.measure == old.measure && self.amount >= old.amount,
+        }
+    }
 }
 
 /// Describes what the new rules can delete while the old ones would keep it.
@@ -37,7 +45,9 @@ pub(super) fn deleted_sooner(old: &[&str], new: &[&str]) -> Option<String> {
     let mut lost = Vec::new();
     if new_rules.iter().any(|rule| !rule.keeps) {
         lost.extend(lost_tags(&old_rules, &new_rules));
-        if old.contains(&WHOLE_IMAGES) && !new.contains(&WHOLE_IMAGES) {
+        // With whole images, a `keep` rule also protects tags that it does not select.
+        let keeps_less = || old_rules.iter().any(|old| old.keeps && !new_rules.iter().any(|new| new.keeps_all_of(old)));
+        if old.contains(&WHOLE_IMAGES) && (!new.contains(&WHOLE_IMAGES) || keeps_less()) {
             lost.push("further tags of kept images".to_owned());
         }
     }
@@ -56,6 +66,9 @@ fn lost_tags(old: &[TagRule<'_>], new: &[TagRule<'_>]) -> Option<String> {
         return (old != new).then(|| "perhaps some tags".to_owned());
     };
     let mut lost: Vec<String> = examples.into_iter().filter(|tag| is_deleted_sooner(tag, old, new)).collect();
+    if lost.iter().any(|tag| tag == "*") {
+        return Some("tags".to_owned());
+    }
     lost.sort_by_key(String::len);
     lost.truncate(NAMED_TAGS);
     (!lost.is_empty()).then(|| format!("tags such as {}", lost.join(", ")))
@@ -73,9 +86,6 @@ fn is_deleted_sooner(tag: &str, old: &[TagRule<'_>], new: &[TagRule<'_>]) -> boo
     let is_no_earlier = |new: &&TagRule<'_>| {
         old_expiries.iter().any(|old| old.amount <= new.amount && (old.measure == "older" || new.measure == "unused"))
     };
-    // With other globs, other images may take the places.
-    let still_applies = |old: &&TagRule<'_>| {
-        new_keeps.iter().any(|new| new.tags == old.tags && new.measure == old.measure && new.amount >= old.amount)
-    };
+    let still_applies = |old: &&TagRule<'_>| new_keeps.iter().any(|new| new.keeps_all_of(old));
     !(new_expiries.iter().all(is_no_earlier) && old_keeps.iter().all(still_applies))
 }

@@ -30,9 +30,13 @@ pub(super) enum WeakerIf {
     GlobsNarrow,
     /// A limit in time or size rises, or is dropped.
     Larger,
+    /// The same, or the prefix gets a limit of its own, and so no longer counts for the inherited one.
+    SharedLimitRises,
     Smaller,
-    /// A URL loses the end of its path.
-    PathShortens,
+    /// A URL changes from HTTPS to HTTP.
+    LosesTls,
+    /// The same, or it loses the end of its path.
+    UrlWidens,
     CertificateAdded,
     /// No new `TYPE=A,B` has the type of an old one, and only signers that the old one has.
     RequirementEnds,
@@ -62,6 +66,12 @@ impl ProtectedKey {
         )
     }
 
+    pub(super) fn leaves_shared_limit(&self, old: &SettingValues, new: &SettingValues) -> bool {
+        matches!(self.rule, WeakerIf::SharedLimitRises)
+            && old.origin(self.name).is_some()
+            && new.origin(self.name).is_none()
+    }
+
     /// The consequence of a changed value, if it protects less.
     pub(super) fn loss(&self, old: &SettingValues, new: &SettingValues) -> Option<String> {
         let both = [old, new];
@@ -70,6 +80,7 @@ impl ProtectedKey {
         let [old_items, new_items] = both.map(|values| values.items(self.name));
         let [old_amount, new_amount] = both.map(|values| amount(&values.shown(self.name)));
 
+        let loses_tls = old_text.starts_with("https:") && new_text.starts_with("http:");
         let is_known = |item: &&str| old_items.iter().any(|known| matches_glob(item, known));
         let loses_item =
             |covers: fn(&str, &str) -> bool| !old_items.iter().all(|old| new_items.iter().any(|new| covers(new, old)));
@@ -87,8 +98,10 @@ impl ProtectedKey {
             WeakerIf::GlobsNarrow => TagPattern::parse(old_text)
                 .is_ok_and(|old| !TagPattern::parse(new_text).is_ok_and(|new| new.includes(&old))),
             WeakerIf::Larger => new_amount > old_amount,
+            WeakerIf::SharedLimitRises => new_amount > old_amount || self.leaves_shared_limit(old, new),
             WeakerIf::Smaller => new_amount < old_amount,
-            WeakerIf::PathShortens => old_text.starts_with(&format!("{new_text}/")),
+            WeakerIf::LosesTls => loses_tls,
+            WeakerIf::UrlWidens => loses_tls || old_text.starts_with(&format!("{new_text}/")),
             WeakerIf::CertificateAdded => had_value && !new_text.split("-----").all(|part| old_text.contains(part)),
             WeakerIf::RequirementEnds => loses_item(implies),
             WeakerIf::SeverityEnds => loses_item(refuses_as_much),

@@ -19,7 +19,7 @@ fn a_warning_names_the_inherited_value_and_its_prefix() {
         below(&team, &json!({ "regions": ["eu"], "immutable": "stable" })),
         [
             "never_outside eu (from team) no longer applies: further regions may store the blobs",
-            "immutable v* (from team) -> stable: tags that only the old globs select can be overwritten",
+            "immutable v* (from team) -> stable: further tags can be overwritten",
         ]
     );
     assert_eq!(below(&team, &json!({ "immutable": "!latest", "ack_regions": 2, "ack_copies": 1 })), [""; 0]);
@@ -37,6 +37,11 @@ fn rules_are_weaker_if_they_can_delete_anything_sooner() {
         ("expire * older 9d; keep a* newest 5", "expire * older 9d; keep * newest 5", Some("tags such as a*")),
         ("expire * older 9d; keep a* newest 5", "expire * older 9d; keep a* newest 6", None),
         ("expire * older 9d; keep whole images", "expire * older 9d", Some("further tags of kept images")),
+        (
+            "expire a older 9d; keep whole images; keep v* always",
+            "expire a older 9d; keep whole images",
+            Some("further tags of kept images"),
+        ),
         ("expire * older 9d", "keep * always", None),
         ("", "untagged 9d", Some("images without a tag")),
         ("untagged 9d", "", None),

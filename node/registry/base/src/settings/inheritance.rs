@@ -1,7 +1,7 @@
 //! What a change of one prefix means for the settings that it inherits. Pure.
 
-use super::repos::{RepoSettings, own_settings};
-use crate::protections::{self, SettingValues, keys};
+use super::repos::RepoSettings;
+use crate::protections::prefix_warnings;
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::{PolicyRow, Regions, RepoPrefix};
 use std::collections::BTreeMap;
@@ -17,8 +17,9 @@ pub(super) fn inherited(policies: &Policies, prefix: &RepoPrefix) -> BTreeMap<St
 
 /// Warnings about the protections that new settings of a prefix weaken.
 pub(super) fn weakened(policies: &Policies, prefix: &RepoPrefix, row: &PolicyRow) -> Vec<String> {
-    let values = |all: &Policies| SettingValues::of_prefix(prefix, |one| Some(own_settings(all, one)?.values()));
-    protections::warnings(keys::PREFIX, &values(policies), &values(&policies.with(prefix, row)))
+    let around = policies.iter().filter(|(other, _)| other.overlaps(prefix));
+    let values = |row: &PolicyRow| RepoSettings::from(row.clone()).values();
+    prefix_warnings(prefix, &around.map(|(other, row)| (other.clone(), values(row))).collect(), &values(row))
 }
 
 /// The shortest prefix whose `never-outside` the new regions of a longer prefix would override.
@@ -29,7 +30,7 @@ pub(super) fn overridden_residency(policies: &Policies, prefix: &RepoPrefix, new
         Regions::All | Regions::Only(_) => vec![ANY_OTHER_REGION],
     };
 
-    // Somebody with the role has permitted the regions that the prefix has, or could inherit.
+    // The regions that the prefix has already, or could inherit, need no further permission.
     added.retain(|region| {
         !policies.below(prefix).regions.allow(region) && !policies.below(&parent).regions.allow(region)
     });

@@ -18,7 +18,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{LifecycleRow, RetentionRule};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{DeletionError, RegistryError};
-use portolan_registry_base::protections::{self, SettingValues, keys};
+use portolan_registry_base::protections::prefix_warnings;
 use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateServices, StateWriter, refused};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -198,8 +198,8 @@ fn preview(
     let after = lifecycles.with(prefix, row);
     let plan = if before.retention == row.retention { None } else { Some(plan(view, prefix, &after, has_all)?) };
 
-    let values = |all| SettingValues::of_prefix(prefix, |one| Some(shown_settings(&own_row(all, one)).values()));
-    let mut warnings = protections::warnings(keys::PREFIX, &values(&lifecycles), &values(&after));
+    let around = lifecycles.iter().map(|(other, row)| (other.clone(), shown_settings(row).values()));
+    let mut warnings = prefix_warnings(prefix, &around.collect(), &shown_settings(row).values());
     warnings.extend(surprises::of_patterns(&before, row));
     warnings.extend(surprises::of_rules(&after.below(prefix)));
     warnings.extend(surprises::of_immutable_tags(prefix, &lifecycles, &after));

@@ -12,6 +12,7 @@ use portolan_auth::{AccessDenied, Identity, Need, PasswordHash, SecretRandom, Se
 use portolan_meta::access;
 use portolan_meta::command::{AccessChange, NewSecret};
 use portolan_meta::id::PrincipalId;
+use portolan_meta::level::{DISABLED_ACCOUNTS, level};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{PrincipalKind, ProviderRow, Role, WorkloadRow};
 use portolan_meta::view::{View, ViewError};
@@ -182,7 +183,17 @@ impl AccessAdmin {
         let before = self.reader.local().read(|view| principal_report(view, (principal, &known.1), None))?;
         let change = self.changed(name, principal, None).await?;
         let [old, new] = [&before, &change.principal].map(compared_values);
-        Ok(PrincipalChange { warnings: protections::warnings(keys::ACCOUNT, &old, &new), ..change })
+        let mut warnings = protections::warnings(keys::ACCOUNT, &old, &new);
+        if wanted.enabled.is_some()
+            && kind != PrincipalKind::Group
+            && self.reader.local().read(level)? < DISABLED_ACCOUNTS
+        {
+            warnings.push(
+                "an account that is enabled before `portolan cluster upgrade finish` gets its earlier tokens back"
+                    .to_owned(),
+            );
+        }
+        Ok(PrincipalChange { warnings, ..change })
     }
 
     /// Removes a user, robot or group, with all of its roles.
