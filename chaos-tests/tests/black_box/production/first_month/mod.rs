@@ -203,7 +203,8 @@ impl<'a> FirstMonth<'a> {
         self.team.deploy("v3").await?;
         // The announcement waits for the lost region, until an operator writes it off.
         self.wait_announced(&["v1", "v2"]).await?;
-        self.team.run(ADMIN, "portolan cluster remove ap-south-1 --lost --yes --wait").await?;
+        // The status shows a silent node some seconds before the cluster records it as down.
+        self.team.run(ADMIN, "eventually portolan cluster remove ap-south-1 --lost --yes --wait").await?;
         self.wait_announced(&["v1", "v2", "v3"]).await
     }
 
