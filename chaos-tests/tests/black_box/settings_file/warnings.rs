@@ -277,3 +277,23 @@ async fn accounts_roles_and_imports_have_the_same_warnings_in_each_way() -> Resu
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fewer_acknowledging_regions_and_an_enabled_group_have_a_warning() -> Result<()> {
+    let options = Options { regions: vec!["eu", "us", "ap"], ..Options::patient() };
+    let managed = ManagedCluster { cluster: Cluster::start(options).await?, files: TempDir::new()? };
+
+    for (regions, is_weaker) in [(2, false), (1, true)] {
+        let file = format!("version = 1\n[prefixes.team]\nack_regions = {regions}\nack_copies = 1");
+        let warnings =
+            change(&managed, &file, &format!("repo set team --ack-regions {regions} --ack-copies 1")).await?;
+        assert_eq!(warnings.iter().any(|text| text.starts_with("ack_regions")), is_weaker, "{warnings:?}");
+    }
+
+    managed.run("group add ops").await?;
+    for (is_disabled, count) in [(true, 0), (false, 1)] {
+        managed.save("file", &format!("version = 1\ngroups.ops.disabled = {is_disabled}"))?;
+        assert_eq!(warnings_of(&managed, "settings apply file").await?.len(), count);
+    }
+    Ok(())
+}

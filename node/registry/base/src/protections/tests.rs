@@ -73,3 +73,18 @@ fn a_gate_is_weaker_unless_its_new_requirements_imply_the_old_ones() {
         assert_eq!(warnings(keys::GATE, &old, &new).len(), usize::from(is_weaker), "{old:?} -> {new:?}");
     }
 }
+
+#[test]
+fn keys_that_only_commands_set_are_weaker_in_one_direction() {
+    for (rules, stronger, weaker) in [
+        (keys::UPSTREAM, json!({ "migrate": true }), json!({})),
+        (keys::SCANNING, json!({ "exclude": ["a"] }), json!({ "exclude": ["a", "b"] })),
+        (keys::SCANNING, json!({ "database": "a", "java_database": "java" }), json!({ "database": "b" })),
+    ] {
+        let stronger = SettingValues::new(&stronger);
+        let weaker = SettingValues::new(&weaker);
+
+        assert_eq!(warnings(rules, &stronger, &weaker).len(), 1, "{stronger:?}");
+        assert_eq!(warnings(rules, &weaker, &stronger), [""; 0]);
+    }
+}
