@@ -54,7 +54,7 @@ pub enum BucketError {
     #[error("the container keeps versions of deleted blobs; turn versioning off, and delete them at the provider")]
     KeepsVersions,
     #[error(
-        "versions of deleted objects may remain, because the bucket does not tell ({0}); permit s3:GetBucketVersioning"
+        "versions of deleted objects may remain, because versioning is unknown ({0}); permit s3:GetBucketVersioning"
     )]
     VersionsUnknown(Box<Self>),
 }

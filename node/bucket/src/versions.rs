@@ -45,7 +45,7 @@ impl Bucket {
     /// on.
     ///
     /// # Errors
-    /// [`BucketError::VersionsUnknown`] if S3 refuses to tell.
+    /// [`BucketError::VersionsUnknown`] if S3 denies the requests about versions.
     pub async fn is_versioned(&self) -> Result<bool, BucketError> {
         if self.url.provider == BucketProvider::Google {
             return Ok(false);

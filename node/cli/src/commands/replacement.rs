@@ -69,7 +69,8 @@ impl<T: ReplacedSetting> SettingReplacement<T> {
         if let Err(error) = &self.old {
             print_warnings(&[format!("options that were not given may have ended: {error}")]);
         }
-        let (Ok(Some(old)), Some(new)) = (&self.old, new) else { return Ok(()) };
+        let Ok(Some(old)) = &self.old else { return Ok(()) };
+        let Some(new) = new else { return Ok(()) };
 
         for line in self.changed_options(old, new) {
             if query.json {

@@ -106,7 +106,7 @@ pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
 fn warn(json: &str, warnings: &[String]) {
     print_warnings(warnings);
     if serde_json::from_str::<serde_json::Value>(json).is_ok_and(|change| change["inherited"].is_null()) {
-        eprintln!("warning: this node is too old to tell whether the change weakens a protection");
+        eprintln!("warning: this node is too old to check whether the change weakens a protection");
     }
 }
 

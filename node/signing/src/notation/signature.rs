@@ -82,7 +82,7 @@ impl NotationSignature {
         [&self.certificate].into_iter().chain(&self.issuers)
     }
 
-    /// Checks what Notation demands of each chain, whoever trusts it.
+    /// Checks the requirements of Notation that apply to each chain, regardless of the trusted CAs.
     pub(super) fn check_chain(&self) -> Result<(), SignatureError> {
         for (position, own) in self.chain().enumerate() {
             let is_in_order = self.issuers.get(position).map_or(own.is_self_issued, |issuer| own.follows(issuer));

@@ -178,7 +178,7 @@ impl SettingsRun {
         let mut has_failed = false;
 
         for some in writes.chunk_by(SettingWrite::is_beside).flat_map(|all| all.chunks(CONCURRENT)) {
-            // A failure must not keep a leaked account alive. But the old holder of a role keeps it until the new one has it.
+            // Revocations continue after a failure, unless a grant is missing: they could then lock everybody out.
             let some = Vec::from_iter(some.iter().filter(|write| !has_failed || open_grants == 0 && write.revokes()));
             for (write, answer) in some.iter().zip(self.send(&some, false).await) {
                 let name = &write.name;

@@ -41,7 +41,7 @@ pub struct AuditEvent {
     pub identity: Arc<Identity>,
     /// Name of the action; see [`portolan_auth::Action::name`].
     pub action: &'static str,
-    /// The HTTP method of a change. It tells a grant from its revocation.
+    /// The HTTP method of a change. It distinguishes a grant from its revocation.
     pub method: Option<String>,
     pub values: AuditValues,
     /// Whether the action changes something.
