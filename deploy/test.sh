@@ -288,7 +288,7 @@ run_soak() {
     run_tests model soak --run-ignored only -E 'test(/in_larger_worlds$/)'
     step soak "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" soak --for 1h
     step together "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" \
-        soak --for 1h --only together
+        run together --for 1h
     step steady "$CARGO_TARGET_DIR/debug/portolan-chaos" --report "$CARGO_TARGET_DIR/chaos-reports" run steady
 }
 

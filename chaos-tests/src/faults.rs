@@ -15,6 +15,7 @@ mod end_leases;
 pub mod kind;
 pub mod world;
 
+mod block_port;
 mod bucket_outage;
 pub mod clock;
 mod cut;
@@ -77,7 +78,7 @@ pub use kind::Kind;
 pub use world::{World, sides};
 
 /// All kinds of faults, in the order of the documentation.
-pub static ALL: [Kind; 47] = [
+pub static ALL: [Kind; 48] = [
     Kind::of::<kill::Kill>(),
     Kind::of::<kill_all::KillAll>(),
     Kind::of::<pause::Pause>(),
@@ -93,6 +94,7 @@ pub static ALL: [Kind; 47] = [
     Kind::of::<isolate::Isolate>(),
     Kind::of::<isolate_leader::IsolateLeader>(),
     Kind::of::<isolate_node::IsolateNode>(),
+    Kind::of::<block_port::BlockPort>(),
     Kind::of::<flap::Flap>(),
     Kind::of::<slow::Slow>(),
     Kind::of::<lossy::Lossy>(),

@@ -4,7 +4,7 @@
 //! - [`run`] has the facts about a run that are not evidence, and [`figures`] everything that the report shows;
 //! - [`calls`] classifies calls as pulls, pushes and failures, and describes them;
 //! - [`series`] has the figures over time, and [`impact`] the effect of each kind of fault on clients, from the gaps of
-//!   [`acks`];
+//!   [`acks`]; [`periods`] shows whether a cluster ages;
 //! - [`page`] is the page: `svg` draws its timeline with `curves`, `spacetime` the calls of a violation, `tables` its
 //!   tables, and `colors` has the colors of regions and faults;
 //! - [`json`] writes and reads the files;
@@ -19,6 +19,7 @@ pub mod figures;
 pub mod impact;
 pub mod json;
 pub mod page;
+pub mod periods;
 pub mod run;
 pub mod series;
 mod spacetime;

@@ -2,17 +2,21 @@
  *
  * - No sync returns while the file SICKNESS_DIR/PID.stall exists. If SICKNESS_WRITES is set, writes to files with
  *   that text in their path stall instead.
+ * - Connections to a port are reset at their next write while the file SICKNESS_DIR/PORT.blocked exists.
  * - Each outgoing connection has the process id as its mark, so that a firewall can tell apart the nodes of a network
  *   namespace.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <limits.h>
+#include <netinet/in.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
 static void stall(void) {
@@ -37,6 +41,29 @@ ssize_t write(int fd, const void *bytes, size_t length) {
 	if (!next)
 		next = dlsym(RTLD_NEXT, "write");
 	return next(fd, bytes, length);
+}
+
+static int is_blocked(int fd) {
+	char path[PATH_MAX];
+	struct sockaddr_in peer;
+	socklen_t length = sizeof peer;
+	const char *folder = getenv("SICKNESS_DIR");
+	if (!folder || getpeername(fd, (struct sockaddr *)&peer, &length) || peer.sin_family != AF_INET)
+		return 0;
+	snprintf(path, sizeof path, "%s/%d.blocked", folder, ntohs(peer.sin_port));
+	return !access(path, F_OK);
+}
+
+/* Both TLS and HTTP/2 send with this call. */
+ssize_t writev(int fd, const struct iovec *parts, int count) {
+	static ssize_t (*next)(int, const struct iovec *, int);
+	if (is_blocked(fd)) {
+		errno = ECONNRESET;
+		return -1;
+	}
+	if (!next)
+		next = dlsym(RTLD_NEXT, "writev");
+	return next(fd, parts, count);
 }
 
 static int sync_after_stall(const char *call, int fd) {

@@ -119,6 +119,18 @@ impl Registry {
         self.send(self.http.get(format!("{}{path}", self.base))).await
     }
 
+    /// Deletes a manifest with its tags, unless it is gone already.
+    ///
+    /// # Errors
+    /// When the connection fails, or the registry refuses.
+    pub async fn delete_manifest(&self, repo: &str, digest: &str) -> Result<(), Failure> {
+        let response = self.send(self.http.delete(format!("{}/v2/{repo}/manifests/{digest}", self.base))).await?;
+        if response.status() != StatusCode::NOT_FOUND {
+            response.error_for_status()?;
+        }
+        Ok(())
+    }
+
     /// Pushes the blobs of an image, then its manifest under a tag. `Ok` means that the registry acknowledged the push.
     ///
     /// # Errors

@@ -1,11 +1,12 @@
-//! Faults of a single node that keeps answering its clients: stalled syncs, and a firewall between it and all other
-//! nodes. Both need a preloaded library, which [`environment`] provides.
+//! Faults of a single node that keeps answering its clients: stalled syncs, a blocked peer port, and a firewall
+//! between it and all other nodes. All need a preloaded library, which [`environment`] provides.
 
 use crate::cluster::Cluster;
 use crate::shim::build_library;
 use crate::wan::namespace;
 use crate::{Result, tool};
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -55,6 +56,33 @@ impl StalledSyncs {
     }
 
     /// Lets the waiting syncs continue.
+    ///
+    /// # Errors
+    /// When the folder of the library is gone.
+    pub fn end(self) -> Result<()> {
+        Ok(fs::remove_file(self.marker)?)
+    }
+}
+
+/// A node that no other node can call, while its own calls work. Unlike a [`Firewall`], this also works on loopback.
+pub struct BlockedPort {
+    marker: PathBuf,
+}
+
+impl BlockedPort {
+    /// Resets the current and all later connections to the peer port of a node.
+    ///
+    /// # Errors
+    /// When the nodes lack the library.
+    pub fn begin(cluster: &Cluster, node: usize) -> Result<Self> {
+        let folder = cluster.setting(node, FOLDER).ok_or("the nodes lack the library that blocks ports")?;
+        let address: SocketAddr = cluster.nodes()[node].peer.parse()?;
+        let marker = Path::new(&folder).join(format!("{}.blocked", address.port()));
+        fs::write(&marker, "")?;
+        Ok(Self { marker })
+    }
+
+    /// Lets the other nodes connect again.
     ///
     /// # Errors
     /// When the folder of the library is gone.

@@ -78,13 +78,19 @@ pub struct FinalPull {
 }
 
 /// Resource usage of a node at one point in time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
     pub at: Micros,
     pub node: usize,
     pub resident_bytes: u64,
     pub disk_bytes: u64,
     pub open_files: u64,
+    /// CPU time since the start of the process.
+    #[serde(default)]
+    pub cpu_ms: u64,
+    /// Number of blobs on the disk.
+    #[serde(default)]
+    pub blobs: usize,
 }
 
 /// The feed of events, and what a webhook has delivered.

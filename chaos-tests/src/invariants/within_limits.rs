@@ -105,9 +105,23 @@ mod tests {
         let mut evidence = evidence([put_blob("b", 1_000).at(10, 15)]);
         for (node, at) in [(0, 5), (1, 5), (2, 5), (0, 20), (2, 20)] {
             let at = Micros(at * 1000);
-            evidence.samples.push(Sample { at, node, resident_bytes: 1, disk_bytes: 1, open_files: 1 });
+            evidence.samples.push(Sample {
+                at,
+                node,
+                resident_bytes: 1,
+                disk_bytes: 1,
+                open_files: 1,
+                ..Sample::default()
+            });
         }
-        evidence.samples.push(Sample { at: Micros(20_000), node: 1, resident_bytes, disk_bytes, open_files });
+        evidence.samples.push(Sample {
+            at: Micros(20_000),
+            node: 1,
+            resident_bytes,
+            disk_bytes,
+            open_files,
+            ..Sample::default()
+        });
         evidence.bounds.resident_bytes = 100;
         evidence.bounds.disk_factor = 1.5;
         evidence.bounds.disk_slack_bytes = 10;

@@ -69,7 +69,7 @@ impl Failure {
             Some(500..) => Some(Self::ServerError),
             Some(200..300) if reads && !record.seen.complete => Some(Self::CutShort),
             Some(200..300) if record.seen.correct == Some(false) => Some(Self::WrongBytes),
-            Some(400..500) if kind == Kind::Push => Some(Self::Refused),
+            Some(400..500) if kind == Kind::Push && !is_expected_refusal(record) => Some(Self::Refused),
             Some(_) => None,
         }
     }
@@ -86,6 +86,14 @@ impl Failure {
             Self::WrongBytes => "wrong bytes",
         }
     }
+}
+
+/// Whether a client has provoked the refusal of its push. Clients overwrite immutable tags on purpose, and refer to
+/// content that another client may have deleted. The invariants check whether these refusals are right.
+#[must_use]
+pub fn is_expected_refusal(record: &Record) -> bool {
+    let overwrites = matches!(&record.call, Call::PutTag { repo, .. } if repo.starts_with("fixed/"));
+    (overwrites && record.seen.status == Some(403)) || record.seen.error.as_deref() == Some("MANIFEST_BLOB_UNKNOWN")
 }
 
 /// Whether the client got the requested result with correct bytes.

@@ -1,7 +1,8 @@
 //! Computes all figures of a report.
 
-use super::calls::{Failure, Kind};
+use super::calls::{Failure, Kind, is_expected_refusal};
 use super::impact::{self, Impact};
+use super::periods::Period;
 use super::run::{InvariantCheck, Run};
 use super::series::Series;
 use crate::invariants::{Event, Evidence, NodeInfo};
@@ -41,6 +42,11 @@ pub struct Report {
     /// Number of acknowledged writes that no node has any more. `None`: not checked.
     pub lost: Option<usize>,
     pub series: Series,
+    /// Number of pushes that the clients expect to be refused. They do not count as failed.
+    #[serde(default)]
+    pub expected_refusals: usize,
+    #[serde(default)]
+    pub periods: Vec<Period>,
 }
 
 impl Report {
@@ -68,6 +74,8 @@ impl Report {
         let lost = impact::lost(evidence).map(|lost| lost.len());
         Self {
             held: run.violations.is_empty(),
+            expected_refusals: evidence.history.filter(is_expected_refusal).count(),
+            periods: Period::all(evidence, run.length),
             run,
             nodes: evidence.nodes.clone(),
             counts,

@@ -27,6 +27,10 @@ pub fn draw(report: &Report) -> String {
         (svg::timeline(report))
         h2 { "Effect of each kind of fault" }
         (tables::impacts(report))
+        @if !report.periods.is_empty() {
+            h2 { "Each ten minutes" }
+            (tables::periods(report))
+        }
         h2 { "Invariants" }
         (tables::verdicts(report))
         (violations(report))
@@ -70,6 +74,7 @@ fn facts(report: &Report) -> Markup {
         ("lost", lost),
         ("pulls", failed(counts.failed_pulls, counts.pulls)),
         ("pushes", failed(counts.failed_pushes, counts.pushes)),
+        ("expected refusals", text_format::count(report.expected_refusals)),
         ("topology", nodes),
         ("began", humantime::format_rfc3339_seconds(began).to_string().replace('T', " ").replace('Z', " UTC")),
         ("version", run.version.clone()),

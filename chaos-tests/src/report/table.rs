@@ -1,6 +1,7 @@
 //! The summary of a run for a terminal.
 
 use super::figures::Report;
+use super::periods::{self, Period};
 use anstyle::{AnsiColor, Style};
 use comfy_table::Table;
 use portolan_test_kit::report::table::plain;
@@ -38,6 +39,14 @@ pub fn summary(report: &Report) -> String {
     );
     if !report.impacts.is_empty() {
         let _ = writeln!(text, "{}\n", impacts(report));
+    }
+    if report.expected_refusals > 0 {
+        let _ = writeln!(text, "expected refusals of pushes: {}\n", text_format::count(report.expected_refusals));
+    }
+    if !report.periods.is_empty() {
+        let mut table = plain(periods::HEADER, 1..periods::HEADER.len());
+        table.add_rows(report.periods.iter().map(Period::cells));
+        let _ = writeln!(text, "{}\n", lines(&table, |line| (line == 0).then_some(SOFT)));
     }
     if !report.verdicts().is_empty() {
         let _ = writeln!(text, "{}\n", verdicts(report));

@@ -4,12 +4,28 @@ use super::calls;
 use super::colors::kind_class;
 use super::figures::Report;
 use super::impact::Impact;
+use super::periods;
 use crate::history::Record;
 use maud::{Markup, html};
 use portolan_test_kit::report::text_format;
 
 /// Maximum number of calls in a table.
 const MAX_CALLS: usize = 100;
+
+/// A row for each ten minutes.
+#[must_use]
+pub(super) fn periods(report: &Report) -> Markup {
+    html! {
+        table {
+            thead { tr { @for title in periods::HEADER { th { (title) } } } }
+            tbody {
+                @for period in &report.periods {
+                    tr { @for cell in period.cells() { td { (cell) } } }
+                }
+            }
+        }
+    }
+}
 
 /// A row for each kind of fault, and one for the time between faults.
 #[must_use]

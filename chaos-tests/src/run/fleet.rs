@@ -1,7 +1,7 @@
 //! A site beside the clients of a run. Each round releases two images at the hub, withdraws an earlier one, cuts the
 //! slow link at a random moment, and pulls everything at the offline site.
 
-use super::pipeline::retry;
+use super::pipeline::{KEPT_ROUNDS, retry};
 use crate::Result;
 use crate::invariants::Releases;
 use portolan_test_kit::client::{Failure, Registry};
@@ -122,6 +122,9 @@ impl Fleet {
         if let Some(earlier) = number.checked_sub(2) {
             self.withdraw(earlier).await?;
         }
+        if let Some(oldest) = number.checked_sub(KEPT_ROUNDS) {
+            self.delete_images(oldest).await?;
+        }
         sleep(Duration::from_millis(self.random.random_range(0..4_000))).await;
         self.site.set_offline(true);
         if self.random.random_ratio(1, 3) {
@@ -146,6 +149,16 @@ impl Fleet {
         }
         // Bounds the pulls of a round. It also ends the release, which a quarantine would withhold from the site.
         self.delete_tag(&format!("{}:v{round}", REPOS[1])).await
+    }
+
+    async fn delete_images(&self, round: usize) -> Result<()> {
+        for (repo, image) in REPOS.iter().zip(&self.released[round]) {
+            let digest = image.manifest.digest.to_string();
+            for repo in [repo, BUILDS] {
+                retry("the deletion", || self.next_node().delete_manifest(repo, &digest)).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn delete_tag(&self, image: &str) -> Result<()> {

@@ -11,6 +11,7 @@ use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -27,6 +28,8 @@ const UNSIGNED: &str = "has no signature";
 const VULNERABLE: &str = "CVE-2099-0001";
 const REFUSALS: [Option<&str>; 3] = [None, Some(VULNERABLE), Some(UNSIGNED)];
 
+/// Number of rounds whose images are kept, so that the amount of data stays constant in a long run.
+pub(super) const KEPT_ROUNDS: usize = 30;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for a step with all its attempts. It outlasts several faults, and Trivy has a low priority.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
@@ -67,7 +70,7 @@ impl RunPipeline {
         Ok(Self { stop, task, _upstream: upstream })
     }
 
-    /// Completes the current round, and verifies all rounds at every node.
+    /// Completes the current round, and verifies the kept rounds at every node.
     pub(super) async fn finish(&mut self) -> Result<Releases> {
         self.stop.send_replace(true);
         Ok(self.task.join_next().await.ok_or("the pipeline has ended already")??)
@@ -99,16 +102,15 @@ struct Pipeline {
 
 impl Pipeline {
     async fn run(self, mut releases: Releases, mut stopped: watch::Receiver<bool>) -> Releases {
-        let mut rounds = Vec::new();
+        let mut rounds = VecDeque::new();
         // Even a short run has each kind of image.
-        while releases.failures.is_empty() && (rounds.len() < REFUSALS.len() || !*stopped.borrow()) {
-            match self.release(rounds.len()).await {
-                Ok(round) => rounds.push(round),
-                Err(error) => releases.failures.push(format!("release v{}: {error}", rounds.len())),
+        while releases.failures.is_empty() && (releases.decided < REFUSALS.len() || !*stopped.borrow()) {
+            match self.add_round(releases.decided, &mut rounds).await {
+                Ok(()) => releases.decided += 1,
+                Err(error) => releases.failures.push(format!("release v{}: {error}", releases.decided)),
             }
             let _ = timeout(ROUND_PAUSE, stopped.changed()).await;
         }
-        releases.decided = rounds.len();
         // The verification needs all nodes, so it waits for the end of the faults.
         let _ = stopped.wait_for(|stop| *stop).await;
         for round in &rounds {
@@ -125,6 +127,19 @@ impl Pipeline {
 
     fn next_node(&self) -> &Registry {
         &self.nodes[self.attempts.fetch_add(1, Ordering::Relaxed) % self.nodes.len()]
+    }
+
+    /// Releases the next image, and deletes the images of the oldest round beyond [`KEPT_ROUNDS`].
+    async fn add_round(&self, number: usize, rounds: &mut VecDeque<Round>) -> Result<()> {
+        rounds.push_back(self.release(number).await?);
+
+        for oldest in rounds.drain(..rounds.len().saturating_sub(KEPT_ROUNDS)) {
+            for (repo, image) in [(CACHED, &oldest.cached), (STAGING, &oldest.built), (PROD, &oldest.built)] {
+                let digest = image.manifest.digest.to_string();
+                retry("the deletion", || self.next_node().delete_manifest(repo, &digest)).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn release(&self, number: usize) -> Result<Round> {

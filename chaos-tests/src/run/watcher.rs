@@ -1,5 +1,6 @@
 //! Observes the leader, the status and the resource usage of the nodes during a run.
 
+use super::copies;
 use crate::history::Micros;
 use crate::invariants::{Sample, StatusSample};
 use crate::workload::Clock;
@@ -129,12 +130,17 @@ async fn sample(at: usize, node: &Node, clock: Clock) -> Option<Sample> {
     let metrics = Metrics::of(&node.ops, TIMEOUT).await.ok()?;
     let data = node.data.clone();
     let disk_bytes = spawn_blocking(move || bytes_below(&data, &mut BTreeSet::new())).await.ok()?;
+    let data = node.data.clone();
+    let files = spawn_blocking(move || copies::files(&data)).await.ok()?;
     Some(Sample {
         at: clock.now(),
         node: at,
         resident_bytes: metrics.sum("process_resident_memory_bytes") as u64,
         disk_bytes,
         open_files: metrics.sum("process_open_fds") as u64,
+        cpu_ms: (metrics.sum("process_cpu_seconds_total") * 1_000.0) as u64,
+        // A fault may have removed the folder.
+        blobs: files.map_or(0, |files| files.len()),
     })
 }
 

@@ -7,7 +7,7 @@ use crate::workload::{Mix, Plan};
 use portolan_test_kit::cluster::fast_changes;
 use std::time::Duration;
 
-const FAULTS: [&str; 16] = [
+const FAULTS: [&str; 17] = [
     "kill *",
     "forget *",
     "pause *",
@@ -15,6 +15,7 @@ const FAULTS: [&str; 16] = [
     "kill-all",
     "move-leader",
     "hang-leader",
+    "block-port *",
     "slow-fsync * 100ms",
     // Only the first region has a bucket and caches.
     "rot us-east-1",
@@ -35,6 +36,7 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
     let mut scenario = Scenario {
         nodes_per_region: 2,
         disk: Disk::Forgetting,
+        sickness: true,
         access: true,
         webhook: true,
         bucket: true,
@@ -53,6 +55,7 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
             leased_repos: 1,
             regional_repos: 1,
             clients_per_region: 2,
+            kept_manifests: Some(60),
             pause: Duration::from_millis(250),
             ..Plan::default()
         },

@@ -1,6 +1,6 @@
 //! A single client: its random choices, its memory and its requests.
 
-use super::memory::Memory;
+use super::memory::{Memory, SentManifest};
 use super::plan::Plan;
 use super::recorder::{RecordSender, StartedCall};
 use super::transport::{HttpResponse, Request, Transport};
@@ -10,7 +10,8 @@ use portolan_test_kit::content::{Blob, SIMILAR_SEEDS, mix_bits};
 use portolan_test_kit::study::{Popularity, Sizes};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,8 @@ pub(super) struct Client<D> {
     far: Vec<usize>,
     pub(super) rng: StdRng,
     pub(super) memory: Memory,
+    /// The manifests that this client has sent, the oldest first; see [`Plan::kept_manifests`].
+    pub(super) sent: RefCell<VecDeque<SentManifest>>,
     transport: D,
     records: RecordSender,
     stop: watch::Receiver<bool>,
@@ -86,6 +89,7 @@ impl<D: Transport> Client<D> {
             far,
             rng,
             memory,
+            sent: RefCell::default(),
             transport,
             records,
             stop,

@@ -19,6 +19,12 @@ pub(super) struct Known {
     pub(super) manifest: Arc<Manifest>,
 }
 
+/// A manifest that a client has sent, with any outcome.
+pub(super) struct SentManifest {
+    pub(super) repo: String,
+    pub(super) digest: String,
+}
+
 /// Manifests that existed when the client last saw them.
 #[derive(Default)]
 pub(super) struct Memory(VecDeque<Known>);

@@ -77,6 +77,9 @@ pub struct Plan {
     /// almost a kilobyte each. A run of several hours on loopback therefore needs a pause of at least 100 ms.
     pub pause: Duration,
     pub late_pushes: LatePushes,
+    /// Number of its latest manifests that each client keeps. It deletes the older ones, so that the amount of data
+    /// stays constant. A rule `untagged` cannot do that in a test, because a pulled image counts as used for a day.
+    pub kept_manifests: Option<usize>,
     /// Time limit for a request.
     pub request_timeout: Duration,
     /// `None`: the clients have no credentials.
@@ -105,6 +108,7 @@ impl Default for Plan {
             watchers_per_region: 0,
             pause: Duration::from_millis(10),
             late_pushes: LatePushes::default(),
+            kept_manifests: None,
             request_timeout: Duration::from_secs(15),
             robot: None,
             file: None,

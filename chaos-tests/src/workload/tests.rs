@@ -221,6 +221,20 @@ async fn a_renewed_image_gets_another_tag_and_is_pulled() {
     }
 }
 
+#[tokio::test]
+async fn a_client_deletes_all_but_its_latest_manifests() {
+    let mix = Mix { turns: vec![(Kind::Push, 1)], indexes: 0, ..Mix::deletes() };
+    let plan = Plan { kept_manifests: Some(5), ..plan(seed(), mix) };
+
+    let history = run_clients(&shared(plan, Arc::default()), 20, vec![(0, Arc::new(FakeRegistry::new(1, 0)))]).await;
+
+    let digests = |name: &str| -> Vec<&str> {
+        let calls = history.0.iter().map(|record| &record.call).filter(|call| call_name(call) == name);
+        calls.filter_map(Call::digest).collect()
+    };
+    assert_eq!(digests("delete_manifest"), digests("put_tag")[..15]);
+}
+
 /// Accepts the start of uploads, and ends the run at the first one.
 struct StopAtUpload(watch::Sender<bool>);
 

@@ -34,6 +34,7 @@ pub(super) async fn run<D: Transport>(client: &mut Client<D>, turns: Option<usiz
             Kind::PushLate => late_pusher::turn(client).await,
             Kind::Renew => renewer::turn(client).await,
         }
+        client.delete_oldest().await;
         client.pause().await;
         taken += 1;
     }

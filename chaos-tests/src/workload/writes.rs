@@ -1,7 +1,7 @@
 //! The write calls. Each record is a single attempt; a retry gets its own record.
 
 use super::client::Client;
-use super::memory::Known;
+use super::memory::{Known, SentManifest};
 use super::transport::{HttpResponse, Load, Request, Transport};
 use crate::history::{Call, Response};
 use crate::run_content::Manifest;
@@ -27,6 +27,11 @@ impl<D: Transport> Client<D> {
     }
 
     async fn put(&self, id: u32, node: usize, repo: &str, name: &str, manifest: &Manifest, call: Call) -> Response {
+        if self.shared.plan.kept_manifests.is_some() {
+            let sent = SentManifest { repo: repo.to_owned(), digest: manifest.digest.to_string() };
+            self.sent.borrow_mut().push_back(sent);
+        }
+
         let start = self.now();
         let request = Request::new(node, Method::PUT, format!("/v2/{repo}/manifests/{name}"));
         let request = request.header(CONTENT_TYPE, manifest.media_type()).load(Load::Bytes(manifest.bytes().into()));
@@ -48,6 +53,21 @@ impl<D: Transport> Client<D> {
         // After any response, the manifest may be gone.
         self.memory.forget(known);
         seen
+    }
+
+    /// Deletes the oldest manifests of this client beyond those that it keeps. After a failure, the next turn continues.
+    pub(super) async fn delete_oldest(&mut self) {
+        let Some(kept) = self.shared.plan.kept_manifests else { return };
+        while self.sent.get_mut().len() > kept && !self.is_stopped() {
+            let Some(oldest) = self.sent.get_mut().pop_front() else { return };
+            let node = self.node();
+            let call = Call::DeleteManifest { repo: oldest.repo.clone(), digest: oldest.digest.clone() };
+
+            let seen = self.delete(node, &oldest.repo, &oldest.digest, call).await;
+            if matches!(seen.status, None | Some(429 | 500..)) {
+                return self.sent.get_mut().push_front(oldest);
+            }
+        }
     }
 
     /// Restores a deleted manifest from the trash.
