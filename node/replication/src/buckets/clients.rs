@@ -1,6 +1,7 @@
 //! The connections to the buckets of this node's region, and what this node has observed about them.
 
 use super::faults::BucketFaults;
+use super::suspects::SuspectObjects;
 use crate::config::ReplicationConfig;
 use crate::locality::NodeLocality;
 use parking_lot::Mutex;
@@ -15,7 +16,7 @@ use portolan_meta::row::NodeRole;
 use portolan_meta::storage::{self, BucketRow, BucketStage};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -75,14 +76,12 @@ pub struct BucketClients {
     pub(crate) consensus: Arc<Consensus>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) contacts: Mutex<HashMap<StoreId, BucketContact>>,
-    /// Objects that seemed missing or wrong, until they are verified.
-    accused: Mutex<HashMap<FileId, (StoreId, Digest)>>,
+    pub(crate) suspects: SuspectObjects,
     /// The objects that this node is writing.
     writes: Mutex<Vec<Weak<ObjectKey>>>,
     pub(super) faults: BucketFaults,
     pub(super) reading_marker: tokio::sync::Mutex<()>,
     pub(super) storing_keys: tokio::sync::Mutex<()>,
-    max_accusations: usize,
     pub(super) propose_timeout: Duration,
 }
 
@@ -99,12 +98,11 @@ impl BucketClients {
             consensus: Arc::clone(consensus),
             keyring: Arc::clone(keyring),
             contacts: Mutex::default(),
-            accused: Mutex::default(),
+            suspects: SuspectObjects::new(config.max_accusations, Duration::from_millis(config.accusation_pause_ms)),
             writes: Mutex::default(),
             faults: BucketFaults::default(),
             reading_marker: tokio::sync::Mutex::default(),
             storing_keys: tokio::sync::Mutex::default(),
-            max_accusations: config.max_accusations,
             propose_timeout: config.confirm_timeout(),
         })
     }
@@ -164,35 +162,13 @@ impl BucketClients {
     }
 
     /// Whether a read of an object would probably fail.
-    pub(crate) fn is_suspect(&self, (store, id): (StoreId, FileId)) -> bool {
-        self.contact(store).is_unreadable || self.accused.lock().contains_key(&id)
+    pub(crate) fn is_suspect(&self, digest: Digest, (store, id): (StoreId, FileId)) -> bool {
+        self.contact(store).is_unreadable || self.suspects.seems_damaged(ObjectKey::blob(digest, id))
     }
 
     /// Has an object verified soon. A report alone changes nothing.
     pub fn accuse(&self, store: StoreId, digest: Digest, id: FileId) {
-        let mut accused = self.accused.lock();
-        if accused.len() < self.max_accusations {
-            accused.insert(id, (store, digest));
-        }
-    }
-
-    /// Has an object verified once the server answers. Until then, this node keeps its own copy of the blob, so each
-    /// entry stands for a file.
-    pub(crate) fn verify_later(&self, (store, id): (StoreId, FileId), digest: Digest) {
-        self.faults.unverified.lock().insert(ObjectKey::blob(digest, id), store);
-    }
-
-    /// The blobs of [`Self::verify_later`] whose objects are still in doubt.
-    pub(crate) fn unverified(&self) -> HashSet<Digest> {
-        self.faults.unverified.lock().keys().map(|key| key.digest).collect()
-    }
-
-    pub(crate) fn accused(&self) -> Vec<(StoreId, Digest, FileId)> {
-        self.accused.lock().iter().map(|(id, (store, digest))| (*store, *digest, *id)).collect()
-    }
-
-    pub(crate) fn acquit(&self, id: FileId) {
-        self.accused.lock().remove(&id);
+        self.suspects.accuse(store, ObjectKey::blob(digest, id));
     }
 
     pub(super) fn key_row(&self) -> Result<KeyringRow, ViewError> {

@@ -2,7 +2,7 @@
 //! others, so it ends those that are not confirmed.
 
 use parking_lot::Mutex;
-use portolan_bucket::{BucketError, ObjectKey};
+use portolan_bucket::BucketError;
 use portolan_meta::id::StoreId;
 use portolan_oci::Digest;
 use std::collections::{BTreeMap, HashMap};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Number of blobs with failed writes, and of objects with failed reads, that are remembered.
+/// Number of blobs with failed writes that are remembered.
 const MAX_ENTRIES: usize = 1_024;
 /// A write lasts if it has failed for this time. It is short, because a push waits.
 const WRITE_PATIENCE: Duration = Duration::from_secs(2);
@@ -30,41 +30,25 @@ pub(super) struct RepeatedFailure {
 }
 
 impl RepeatedFailure {
-    fn after(earlier: Option<&Self>, error: Arc<BucketError>, now: Instant) -> Self {
+    pub(super) fn after(earlier: Option<&Self>, error: Arc<BucketError>, now: Instant) -> Self {
         let earlier = earlier.filter(|earlier| now < earlier.last + LIFETIME);
         let (since, attempts) = earlier.map_or((now, 0), |earlier| (earlier.since, earlier.attempts));
         Self { error, since, last: now, attempts: attempts.saturating_add(1) }
     }
 
-    fn lasts(&self, patience: Duration) -> bool {
-        self.attempts >= ATTEMPTS && self.last >= self.since + patience && self.last.elapsed() < LIFETIME
-    }
-}
-
-/// An object whose read has failed.
-#[derive(Clone)]
-pub(super) struct FailedRead {
-    pub(super) store: StoreId,
-    pub(super) offset: u64,
-    pub(super) failure: RepeatedFailure,
-}
-
-impl FailedRead {
-    pub(super) fn is_confirmed(&self) -> bool {
-        self.failure.lasts(Duration::ZERO)
-    }
-
+    /// Whether the next attempt of a read is due. The pause grows with the duration of the failure.
     pub(super) fn is_due(&self) -> bool {
-        self.failure.last.elapsed() >= ((self.failure.last - self.failure.since) / 2).min(MAX_READ_PAUSE)
+        self.last.elapsed() >= ((self.last - self.since) / 2).min(MAX_READ_PAUSE)
+    }
+
+    pub(super) fn lasts(&self, patience: Duration) -> bool {
+        self.attempts >= ATTEMPTS && self.last >= self.since + patience && self.last.elapsed() < LIFETIME
     }
 }
 
 #[derive(Default)]
 pub(super) struct BucketFaults {
     writes: Mutex<HashMap<(StoreId, Digest), RepeatedFailure>>,
-    pub(super) reads: Mutex<HashMap<ObjectKey, FailedRead>>,
-    /// The objects of blobs that were uploaded again while the server did not answer. An outage does not end these.
-    pub(super) unverified: Mutex<HashMap<ObjectKey, StoreId>>,
     /// By the name of the background work.
     tasks: Mutex<BTreeMap<(StoreId, &'static str), RepeatedFailure>>,
 }
@@ -91,27 +75,6 @@ impl BucketFaults {
         self.writes.lock().retain(|(known, _), _| *known != store);
     }
 
-    /// Has an object read again. Only those reads confirm the failure.
-    pub(super) fn note_read(&self, store: StoreId, key: ObjectKey, offset: u64, error: impl Into<Arc<BucketError>>) {
-        let mut reads = self.reads.lock();
-        if reads.len() < MAX_ENTRIES {
-            let failure = RepeatedFailure::after(None, error.into(), Instant::now());
-            reads.entry(key).or_insert(FailedRead { store, offset, failure });
-        }
-    }
-
-    /// Returns whether this failure is the one that confirms the others.
-    pub(super) fn repeat_read(&self, key: ObjectKey, error: &Arc<BucketError>) -> bool {
-        self.reads.lock().get_mut(&key).is_some_and(|read| {
-            read.failure = RepeatedFailure::after(Some(&read.failure), Arc::clone(error), Instant::now());
-            read.failure.attempts == ATTEMPTS
-        })
-    }
-
-    pub(super) fn is_unreadable(&self, key: ObjectKey) -> bool {
-        self.reads.lock().get(&key).is_some_and(FailedRead::is_confirmed)
-    }
-
     pub(super) fn note_task(&self, store: StoreId, task: &'static str, error: Option<Arc<BucketError>>) {
         let mut tasks = self.tasks.lock();
         let earlier = tasks.remove(&(store, task));
@@ -129,7 +92,6 @@ impl BucketFaults {
 
     pub(super) fn note_outage(&self, store: StoreId) {
         self.forget_writes(store);
-        self.reads.lock().retain(|_, read| read.store != store || read.is_confirmed());
         self.tasks.lock().retain(|(known, _), _| *known != store);
     }
 }

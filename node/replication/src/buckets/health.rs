@@ -2,7 +2,6 @@
 //! instead of in pings, because all nodes must agree on the writer of each object.
 
 use super::clients::BucketClients;
-use super::faults::FailedRead;
 use crate::status::BlobFault;
 use futures::future::join_all;
 use portolan_bucket::BucketError;
@@ -90,12 +89,10 @@ impl BucketClients {
     #[must_use]
     pub fn fault(&self) -> Option<BlobFault> {
         self.own().ok()?.into_iter().find_map(|(store, row)| {
-            let reads = self.faults.reads.lock();
-            let is_unreadable = |read: &FailedRead| read.store == store && read.is_confirmed();
-            let unreadable = || reads.iter().filter(|(_, read)| is_unreadable(read));
-            if let Some((_, first)) = unreadable().min_by_key(|(_, read)| read.failure.since) {
-                let text = format!("cannot read objects in {}: {}", row.url, first.failure.error);
-                return Some(BlobFault::new(text, unreadable().map(|(key, _)| key.digest).collect()));
+            let unreadable = self.suspects.unreadable(store);
+            if let Some(first) = unreadable.values().min_by_key(|failure| failure.since) {
+                let text = format!("cannot read objects in {}: {}", row.url, first.error);
+                return Some(BlobFault::new(text, unreadable.into_keys().collect()));
             }
             let (task, error) = self.faults.failing_task(store, self.consensus.down_after())?;
             Some(BlobFault::new(format!("the {task} in {} fails: {error}", row.url), Vec::new()))

@@ -31,7 +31,7 @@ impl BucketClients {
 
     /// Whether the server keeps refusing to send an object.
     pub(crate) fn is_unreadable(&self, digest: Digest, id: FileId) -> bool {
-        self.faults.is_unreadable(ObjectKey::blob(digest, id))
+        self.suspects.is_unreadable(ObjectKey::blob(digest, id))
     }
 
     /// Reads a range of an object. Each failure to open it is [`PeerError::NotFound`], so that a node that reads
@@ -66,7 +66,7 @@ impl BucketClients {
             if clients.is_damage(&error) {
                 clients.accuse(store, digest, id);
             } else if matches!(error, BucketError::Request { .. }) {
-                clients.faults.note_read(store, ObjectKey::blob(digest, id), offset, error);
+                clients.suspects.note_read(store, ObjectKey::blob(digest, id), offset, error);
             }
             PeerError::NotFound
         };
@@ -89,7 +89,10 @@ impl BucketClients {
     pub(crate) async fn redirect(&self, digest: Digest, record: &BlobRecord) -> Option<String> {
         let is_usable = |&(store, id): &(StoreId, FileId)| {
             let is_on = self.row(store).is_some_and(|row| row.redirects && row.stage == BucketStage::Active);
-            is_on && record.size >= MIN_REDIRECT_BYTES && !self.is_failing(store) && !self.is_suspect((store, id))
+            is_on
+                && record.size >= MIN_REDIRECT_BYTES
+                && !self.is_failing(store)
+                && !self.is_suspect(digest, (store, id))
         };
         let (store, id) = self.objects(record).into_iter().find(is_usable)?;
         if self.is_unreadable(digest, id) {

@@ -1,15 +1,16 @@
 //! Keeps the objects of a bucket in line with the state: deletions, listings, the scrub, conversions, purges and the
 //! removal of a bucket that its region has left. One gateway does the periodic work. Two at a time only cost requests.
 
+mod checks;
 mod conversion;
 mod listing;
 mod objects;
 mod scrub;
-mod unreadable;
 mod uploads;
 
 use super::backlog::BucketBacklog;
 use super::clients::BucketClients;
+use super::suspects::{SuspectCheck, SuspectReason};
 use crate::config::ReplicationConfig;
 use crate::disk::confirm::LocationCommitter;
 use crate::disk::parts::FetchParts;
@@ -22,7 +23,7 @@ use listing::BucketLister;
 use objects::{BucketObjects, BucketUpkeepError, CONCURRENT_REQUESTS, change_storage};
 use parking_lot::Mutex;
 use portolan_bucket::ObjectKey;
-use portolan_meta::id::{FileId, StoreId};
+use portolan_meta::id::StoreId;
 use portolan_meta::level::BUCKET_OWNERS;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::placement::Topology;
@@ -60,8 +61,6 @@ pub(crate) struct BucketUpkeep {
     clients: Arc<BucketClients>,
     lister: BucketLister,
     scrub: ObjectScrub,
-    /// When accused objects were last checked. Reads cost money, so further accusations are ignored for a while.
-    checked: Mutex<HashMap<FileId, Instant>>,
     /// Emptied buckets with orphans that had to stay, each with the time of its listing and the pause after it.
     delayed: Mutex<HashMap<StoreId, (Instant, Duration)>>,
     /// Purged blobs whose deletion a bucket has refused.
@@ -83,7 +82,6 @@ impl BucketUpkeep {
             clients: Arc::clone(clients),
             lister: BucketLister { parts: FetchParts::new(blobs), confirm: Arc::clone(confirm) },
             scrub: ObjectScrub::new(config.scrub_bytes_per_second),
-            checked: Mutex::default(),
             delayed: Mutex::default(),
             unerased: Mutex::default(),
             conversions: tokio::sync::Mutex::default(),
@@ -151,38 +149,16 @@ impl BucketUpkeep {
     }
 
     async fn read_again(self: Arc<Self>) -> UpkeepStep {
-        let failed = self.clients.faults.reads.lock().clone();
-        for (key, read) in failed.into_iter().filter(|(_, read)| read.is_due()) {
-            match BucketObjects::open(&self.clients, read.store) {
-                Ok(_) if self.clients.contact(read.store).is_unreadable => {}
-                Ok(objects) => objects.read_again(key, read.offset).await?,
-                Err(_) => drop(self.clients.faults.reads.lock().remove(&key)),
-            }
-        }
-        let unverified = self.clients.faults.unverified.lock().clone();
-        for (key, store) in unverified {
-            let is_settled = match BucketObjects::open(&self.clients, store) {
-                Ok(objects) => !self.clients.is_failing(store) && objects.verify_again(key).await?,
-                Err(_) => self.clients.row(store).is_none(),
-            };
-            if is_settled {
-                self.clients.faults.unverified.lock().remove(&key);
-            }
-        }
-        Ok(POLL)
+        let reads = checks::run_due(&self.clients, SuspectReason::ReadFailed).await;
+        let uploads = checks::run_due(&self.clients, SuspectReason::UploadedAgain).await;
+        reads.and(uploads).map(|()| POLL)
     }
 
-    /// See [`BucketObjects::drop_if_unusable`]. Does nothing in an outage.
-    pub(crate) async fn drop_if_unusable(
-        &self,
-        (store, id): (StoreId, FileId),
-        digest: Digest,
-        size: u64,
-    ) -> Result<bool, BucketUpkeepError> {
-        if self.clients.contact(store).is_unreadable {
-            return Ok(false);
-        }
-        BucketObjects::open(&self.clients, store)?.drop_if_unusable(ObjectKey::blob(digest, id), size).await
+    /// Drops the location of an object that cannot replace an upload of its blob. Returns false if the server has left
+    /// that open.
+    pub(crate) async fn drop_if_unusable(&self, store: StoreId, key: ObjectKey) -> Result<bool, BucketUpkeepError> {
+        let check = SuspectCheck { store, key, reason: SuspectReason::UploadedAgain, offset: 0 };
+        checks::run(&self.clients, check, self.clients.contact(store).is_unreadable).await
     }
 
     /// Returns the buckets whose periodic work this node does now.
@@ -284,21 +260,7 @@ impl BucketUpkeep {
     }
 
     async fn check_accused(self: Arc<Self>) -> UpkeepStep {
-        let pause = Duration::from_millis(self.config.accusation_pause_ms);
-        self.checked.lock().retain(|_, at| at.elapsed() < pause);
-        for (store, digest, id) in self.clients.accused() {
-            if !self.clients.is_failing(store)
-                && !self.checked.lock().contains_key(&id)
-                && let Ok(objects) = BucketObjects::open(&self.clients, store)
-            {
-                match objects.drop_if_damaged(ObjectKey::blob(digest, id)).await {
-                    Ok(_) => self.checked.lock().extend([(id, Instant::now())]),
-                    Err(error) => warn!(%digest, %error, "cannot verify an object; the next read reports it again"),
-                }
-            }
-            self.clients.acquit(id);
-        }
-        Ok(POLL)
+        checks::run_due(&self.clients, SuspectReason::SeemsDamaged).await.map(|()| POLL)
     }
 
     async fn remove_left(self: Arc<Self>) -> UpkeepStep {

@@ -92,8 +92,10 @@ impl Surplus {
         };
         let known = self.copies.get(&digest).filter(|copy| copy.file == file);
         let (since, is_decided) = known.map_or((now, false), |copy| (copy.since, copy.is_decided));
-        if known.is_some() || self.copies.len() < self.limit {
-            let is_barred = status.forbidden_regions.contains(&self.region);
+        let is_barred = status.forbidden_regions.contains(&self.region);
+        // Pulled copies may fill the table for weeks, and a copy in a forbidden region must not wait for them.
+        let limit = self.limit.saturating_mul(if is_barred { 2 } else { 1 });
+        if known.is_some() || self.copies.len() < limit {
             self.copies
                 .insert(digest, SurplusCopy { store, file, keep, since, is_barred, is_decided, size: status.size });
         } else {
@@ -117,15 +119,15 @@ impl Surplus {
         self.copies.get(digest).map_or(self.own, |copy| copy.store)
     }
 
-    /// Returns up to `limit` copies that may be dropped now.
-    pub(crate) fn due(&self, now: Instant, limit: usize) -> Vec<(Digest, FileId)> {
+    /// Returns the copies that may be dropped now.
+    pub(crate) fn due(&self, now: Instant) -> Vec<(Digest, FileId)> {
         let is_due = |digest: &Digest, copy: &SurplusCopy| {
             let is_pulled = self.pulled.get(digest).copied().filter(|_| copy.keep.is_none());
             let is_kept = is_pulled.unwrap_or(now < copy.since + copy.keep.unwrap_or(self.keep));
             !copy.is_decided && (self.is_leaving || copy.is_barred || !is_kept)
         };
         let due = self.copies.iter().filter(|(digest, copy)| is_due(digest, copy));
-        due.map(|(digest, copy)| (*digest, copy.file)).take(limit).collect()
+        due.map(|(digest, copy)| (*digest, copy.file)).collect()
     }
 
     /// Records that a copy was dropped, or must stay for now. It is not due again before [`Self::reconsider`].
@@ -210,18 +212,14 @@ mod tests {
         surplus.note(digest(2), Some(&status(&[1], &[], &["us"])), start);
         surplus.note(digest(3), Some(&status(&[2], &[], &["ap"])), start);
         surplus.note(digest(4), Some(&status(&[1], &[3], &["us"])), start);
-        assert_eq!(
-            surplus.due(start, 10),
-            [(digest(2), FileId(7))],
-            "the copy of blob 4 is needed until store 3 has one"
-        );
+        assert_eq!(surplus.due(start), [(digest(2), FileId(7))], "the copy of blob 4 is needed until store 3 has one");
         let later = start + keep;
         surplus.note(digest(1), Some(&status(&[1], &[], &[])), later);
         surplus.mark_decided(&digest(2));
-        assert_eq!(surplus.due(later, 10), [(digest(1), FileId(7))], "a repeated report must not restart the delay");
+        assert_eq!(surplus.due(later), [(digest(1), FileId(7))], "a repeated report must not restart the delay");
         surplus.note(digest(1), Some(&status(&[], &[], &[])), later);
         surplus.note(digest(2), None, later);
-        assert_eq!(surplus.due(later + keep, 10), [], "copies that are required again or deleted must not be due");
+        assert_eq!(surplus.due(later + keep), [], "copies that are required again or deleted must not be due");
     }
 
     #[test]
@@ -231,19 +229,19 @@ mod tests {
         let hidden = PlacementStatus { is_shown: false, holders: vec![OWN], ..status(&[1], &[], &[]) };
         surplus.note(digest(1), Some(&hidden), now);
         surplus.note(digest(3), Some(&PlacementStatus { is_shown: true, ..hidden.clone() }), now);
-        assert_eq!(surplus.due(now + keep, 10), [], "other nodes keep blobs without a target");
+        assert_eq!(surplus.due(now + keep), [], "other nodes keep blobs without a target");
         surplus.set_leaving(true);
         surplus.note(digest(1), Some(&hidden), now);
         surplus.note(digest(2), Some(&status(&[1], &[3], &[])), now);
-        assert_eq!(surplus.due(now, 10), [(digest(1), FileId(7))], "store 3 still lacks blob 2");
+        assert_eq!(surplus.due(now), [(digest(1), FileId(7))], "store 3 still lacks blob 2");
         surplus.mark_decided(&digest(1));
-        assert_eq!(surplus.due(now, 10), []);
+        assert_eq!(surplus.due(now), []);
     }
 
     #[test]
     fn a_refused_drop_is_repeated_after_a_change_of_the_blob_or_of_a_node() {
         let (mut surplus, now) = (Surplus::new(OWN, "us".to_owned(), Duration::ZERO, 10), Instant::now());
-        let due = |surplus: &Surplus| surplus.due(now, 10).len();
+        let due = |surplus: &Surplus| surplus.due(now).len();
         for seed in 1..4 {
             surplus.note(digest(seed), Some(&status(&[1], &[], &[])), now);
             surplus.mark_decided(&digest(seed));
@@ -261,10 +259,21 @@ mod tests {
         let (mut surplus, now) = (Surplus::new(OWN, "us".to_owned(), Duration::ZERO, 1), Instant::now());
         surplus.note(digest(1), Some(&status(&[1], &[3], &[])), now);
         surplus.note(digest(2), Some(&status(&[1], &[], &[])), now);
-        assert_eq!((surplus.due(now, 10), surplus.needs_scan()), (vec![(digest(2), FileId(7))], false));
+        assert_eq!((surplus.due(now), surplus.needs_scan()), (vec![(digest(2), FileId(7))], false));
         surplus.note(digest(1), Some(&status(&[1], &[], &[])), now);
         assert!(surplus.needs_scan());
         surplus.begin_scan();
         assert!(!surplus.needs_scan());
+    }
+
+    #[test]
+    fn a_forbidden_copy_does_not_wait_for_room_behind_cached_ones() {
+        let mut surplus = Surplus::new(OWN, "us".to_owned(), Duration::from_secs(600), 1);
+        let now = Instant::now();
+
+        surplus.note(digest(1), Some(&status(&[1], &[], &[])), now);
+        surplus.note(digest(2), Some(&status(&[1], &[], &["us"])), now);
+
+        assert_eq!(surplus.due(now), [(digest(2), FileId(7))]);
     }
 }

@@ -3,6 +3,7 @@
 use crate::buckets::upkeep::BucketUpkeep;
 use crate::serving::serve::BlobReadHandler;
 use futures::future::join_all;
+use portolan_bucket::ObjectKey;
 use portolan_meta::id::StoreId;
 use portolan_meta::placement::{Topology, desired_placement};
 use portolan_meta::view::ViewError;
@@ -13,7 +14,7 @@ use portolan_store::StoredFile;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
-use tracing::{debug, info};
+use tracing::{debug, warn};
 
 /// Time for which an upload waits for a bucket.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,12 +40,16 @@ impl DuplicateCheck {
         if let Some(copy) = record.locations.iter().find(|copy| copy.store == own && copy.file != upload.file) {
             local.drop_if_unusable(digest, copy.file).await;
         }
-        for object in buckets.objects(&record) {
-            let check = self.upkeep.drop_if_unusable(object, digest, record.size);
-            if !matches!(timeout(BUCKET_TIMEOUT, check).await, Ok(Ok(true))) {
-                info!(%digest, "cannot verify the object of a blob that was uploaded again; keeping the upload");
-                buckets.verify_later(object, digest);
-            }
+        for (store, id) in buckets.objects(&record) {
+            let key = ObjectKey::blob(digest, id);
+            let reason = match timeout(BUCKET_TIMEOUT, self.upkeep.drop_if_unusable(store, key)).await {
+                Ok(Ok(true)) => continue,
+                Ok(Ok(false)) => "the bucket is unavailable".to_owned(),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("the bucket has not answered within {BUCKET_TIMEOUT:?}"),
+            };
+            warn!(%digest, reason, "cannot verify the object of a blob that was uploaded again; keeping the upload");
+            buckets.suspects.verify_later(store, key);
         }
         let others: Vec<_> = record.locations.iter().map(|copy| copy.store).filter(|store| *store != own).collect();
         if others.is_empty() { Ok(()) } else { self.ask_holders(digest, &others).await }

@@ -140,7 +140,8 @@ impl BlobReadHandler {
     /// Streams a range from the bucket. A transfer into the cache could fall back to the peer, which waits for this node.
     async fn object(&self, digest: Digest, range: Range<u64>) -> Option<OpenedBlob> {
         let record = self.holders.record(&digest).ok()??;
-        let object = self.buckets.objects(&record).into_iter().find(|object| !self.buckets.is_suspect(*object))?;
+        let object =
+            self.buckets.objects(&record).into_iter().find(|object| !self.buckets.is_suspect(digest, *object))?;
         let remote = self.buckets.read(object, (digest, record.size), range.clone()).await.ok()?;
         let stream = remote.stream.map_err(move |_| BlobReadError::SourcesLost { digest });
         Some(OpenedBlob::new(record.size, range, BlobSource::Bucket, stream))

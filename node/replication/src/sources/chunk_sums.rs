@@ -86,7 +86,8 @@ impl ChunkSumsLookup {
     /// Returns the table from a bucket of this region.
     pub(crate) async fn of_object(&self, digest: Digest) -> Option<ChunkSums> {
         let (committed, record) = (self.committed(&digest)?, self.holders.record(&digest).ok()??);
-        let object = self.buckets.objects(&record).into_iter().find(|object| !self.buckets.is_suspect(*object))?;
+        let object =
+            self.buckets.objects(&record).into_iter().find(|object| !self.buckets.is_suspect(digest, *object))?;
         let _reading = self.reading[usize::from(digest.raw()[0]) % self.reading.len()].lock().await;
         if let Some(table) = self.cache.get(&digest) {
             return Some(table);

@@ -529,9 +529,9 @@ impl FailoverReader {
     fn choose(&mut self) -> Result<SourceCandidate, FailoverReadError> {
         let known = self.sources.holders.of_without(&self.digest, &self.failed_relays);
         let mut known = known.map_err(FailoverReadError::View)?.ok_or(FailoverReadError::Gone)?;
-        known
-            .candidates
-            .sort_by_cached_key(|found| found.object.is_some_and(|object| self.sources.buckets.is_suspect(object)));
+        known.candidates.sort_by_cached_key(|found| {
+            found.object.is_some_and(|object| self.sources.buckets.is_suspect(self.digest, object))
+        });
         let is_near = |found: &SourceCandidate| found.object.is_some() || self.sources.holders.is_neighbour(found.node);
         known.candidates.retain(|found| !self.regional || is_near(found));
         let banned = &self.banned;

@@ -136,10 +136,10 @@ impl ReclaimWorker {
 
     /// Drops copies that are due. Returns whether more may be due.
     async fn drop_surplus(&self) -> bool {
-        let mut due = self.inventory.surplus().due(Instant::now(), DROPS_PER_ROUND);
-        let may_have_more = due.len() == DROPS_PER_ROUND;
-        let unverified = self.buckets.unverified();
-        due.retain(|(digest, file)| !self.confirm.needs(digest, *file) && !unverified.contains(digest));
+        let mut due = self.inventory.surplus().due(Instant::now());
+        due.retain(|(digest, file)| !self.confirm.needs(digest, *file) && !self.buckets.suspects.keeps_upload(*digest));
+        let may_have_more = due.len() > DROPS_PER_ROUND;
+        due.truncate(DROPS_PER_ROUND);
         if due.is_empty() {
             return false;
         }

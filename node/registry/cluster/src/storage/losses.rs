@@ -101,3 +101,18 @@ fn refusal(StorageChange { lost_blobs, lost_images, all_lost_named, .. }: &Stora
          images, or give them up with --accept-loss. If a cache still has the blobs, the nodes restore them: try again"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::versions_warning;
+
+    #[test]
+    fn a_bucket_that_does_not_answer_about_versions_may_keep_them() {
+        let warning = |url, is_versioned| versions_warning(url, is_versioned).unwrap_or_default();
+
+        assert!(warning("s3://a", Some(true)).starts_with("s3://a keeps versions"));
+        assert!(warning("s3://a", None).starts_with("s3://a may keep versions"));
+        assert!(warning("gs://a", Some(false)).starts_with("gs://a may keep versions"));
+        assert_eq!(warning("s3://a", Some(false)), "");
+    }
+}

@@ -6,6 +6,7 @@ use crate::disk::parts::FetchParts;
 use bytes::BytesMut;
 use futures::TryStreamExt;
 use portolan_bucket::{ListedObject, ObjectKey};
+use portolan_meta::deletion::protection_time_ms;
 use portolan_meta::id::StoreId;
 use portolan_meta::keyring::keyring;
 use portolan_meta::placement::{Topology, may_store, placement_status};
@@ -165,7 +166,8 @@ fn judge(
     (now_ms, writable): (u64, Option<u64>),
 ) -> Result<Vec<(ListedObject, ObjectVerdict)>, ViewError> {
     let (topology, details, keys) = (Topology::read(view)?, details(view, store)?, keyring(view)?);
-    let is_complete = is_settled(view, now_ms)? && keeps_orphans_until_ms(view, store)? <= now_ms;
+    let keeps_orphans = keeps_orphans_until_ms(view, store)? > protection_time_ms(view, now_ms)?;
+    let is_complete = is_settled(view, now_ms)? && !keeps_orphans;
     let region = topology.region_of(store).unwrap_or_default();
     let mut verdicts = Vec::new();
     for object in page {

@@ -85,7 +85,7 @@ async fn check(objects: &BucketObjects<'_>, key: ObjectKey) -> Result<Option<u64
         {
             objects.check_marker().await?;
             error!(digest = %key.digest, %error, "cannot read an object; check its permissions and storage class");
-            objects.clients.faults.note_read(objects.store, key, 0, error);
+            objects.clients.suspects.note_read(objects.store, key, 0, error);
             Ok(None)
         }
         is_dropped => Ok((!is_dropped?).then_some(size)),
