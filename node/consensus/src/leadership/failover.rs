@@ -60,8 +60,9 @@ pub(crate) async fn run(group: Arc<RaftGroup>) {
     }
 }
 
-/// A leader is lost if both its pings and its appends fail. A closed connection is evidence, so one missed heartbeat
-/// suffices then. Silence may be lost packets or a pause, and has to last much longer.
+/// A leader is lost if it answers no pings for long, even if its appends still arrive: proposals and reads use the
+/// connections that this node opens. A shorter silence may be lost packets or a pause. But a closed connection is
+/// evidence, so one missed heartbeat suffices then.
 async fn own_loss(group: &RaftGroup) -> Option<LeaderLoss> {
     let leader = group.leader().filter(|leader| *leader != group.node)?;
     let (health, timing) = (group.peers.health(), group.config.profile.timing());
@@ -70,9 +71,11 @@ async fn own_loss(group: &RaftGroup) -> Option<LeaderLoss> {
     if health.since_answer(leader) < limit || !group.has_vote() || group.is_stalled() {
         return None;
     }
+
+    let is_silent = health.since_answer(leader) >= timing.leader_silence;
     let lost = group.raft.with_raft_state(move |state| {
         let vote = *state.vote_ref();
-        let is_overdue = state.last_leader_contact().is_some_and(|at| at.elapsed() >= limit);
+        let is_overdue = is_silent || state.last_leader_contact().is_some_and(|at| at.elapsed() >= limit);
         (is_overdue && vote.committed && vote.leader_id.node_id == leader.0).then_some(vote)
     });
     let leader = lost.await.ok()??;
@@ -89,7 +92,9 @@ async fn take_over(group: &RaftGroup, own: LeaderLoss) {
         (loss.leader == own.leader).then_some((node, loss.last_entry))
     };
     let answers = join_all(others.into_iter().map(ask)).await.into_iter().flatten();
-    if successor(&voters, &answers.chain([(group.node, own.last_entry)]).collect()) != Some(group.node) {
+    // The leader may still append. With its earlier position, each voter would find the logs of the others longer.
+    let last_entry = group.raft.data_metrics().borrow_watched().last_log;
+    if successor(&voters, &answers.chain([(group.node, last_entry)]).collect()) != Some(group.node) {
         return;
     }
     let name = group.peers.name(leader);

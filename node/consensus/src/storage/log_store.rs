@@ -45,24 +45,15 @@ impl LogStore {
         rows.iter().map(|(_, bytes)| decode(bytes)).collect()
     }
 
-    /// Reads the entries of `[from, to)` in pages of at most `read_bytes`.
-    fn pages(self, from: u64, to: u64) -> impl Stream<Item = io::Result<Vec<LogEntry>>> + Send {
-        stream::try_unfold((self, from), move |(store, from)| async move {
-            if from >= to {
-                return Ok(None);
+    /// Reads the entries of `[from, to)`, or up to the end of the log. Fails if an entry before the last one is missing.
+    fn read_without_holes(&self, from: u64, to: u64) -> io::Result<Vec<LogEntry>> {
+        let entries = if from < to { self.read(from, to, u64::MAX)? } else { Vec::new() };
+        match (from..).zip(&entries).find(|(index, entry)| entry.index() != *index) {
+            Some((index, _)) => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, format!("entry {index} is missing from the log")))
             }
-            let reader = store.clone();
-            let page = blocking(move || reader.read(from, to, reader.read_bytes)).await?;
-            match (page.first(), page.last()) {
-                (Some(first), Some(last)) if first.index() == from => {
-                    let next = last.index() + 1;
-                    Ok(Some((page, (store, next))))
-                }
-                // The log ends before the range.
-                (None, _) | (_, None) => Ok(None),
-                _ => Err(io::Error::new(io::ErrorKind::InvalidData, format!("entry {from} is missing from the log"))),
-            }
-        })
+            None => Ok(entries),
+        }
     }
 
     /// Converts any range to `[from, to)`.
@@ -94,21 +85,16 @@ impl RaftLogReader<RaftTypes> for LogStore {
         if from >= to { Ok(Vec::new()) } else { self.read(from, to, u64::MAX) }
     }
 
-    /// openraft reads the entries to apply from this stream. It reads them in pages on the blocking thread pool, so
-    /// that a node that catches up does not hold all of them in memory. A missing entry is an error, because the apply
-    /// must not skip it.
+    /// openraft reads the entries to apply from this stream. It collects all of them before it applies the first, so
+    /// pages would save no memory. A missing entry is an error, because the apply must not skip it.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<LogEntry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let bounds = self.bounds(&range);
         let store = self.clone();
-        stream::once(async move { bounds })
-            .map_ok(move |(from, to)| store.clone().pages(from, to))
-            .try_flatten()
-            .map_ok(|page| stream::iter(page.into_iter().map(Ok)))
-            .try_flatten()
-            .boxed()
+        let entries = blocking(move || bounds.and_then(|(from, to)| store.read_without_holes(from, to)));
+        stream::once(entries).map_ok(|entries| stream::iter(entries.into_iter().map(Ok))).try_flatten().boxed()
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
