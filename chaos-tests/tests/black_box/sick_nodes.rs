@@ -5,7 +5,7 @@ use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::{files_of, remove_blob_folder};
 use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::image::{Blob, Image, MANIFEST};
-use portolan_test_kit::sickness::{self, StalledSyncs};
+use portolan_test_kit::sickness::{self, BlockedPort, StalledSyncs};
 use portolan_test_kit::tmpfs::{Tmpfs, limit_inodes};
 use portolan_test_kit::{Result, tool, wait};
 use reqwest::StatusCode;
@@ -290,4 +290,56 @@ async fn a_cut_off_node_is_the_last_mirror_also_in_its_own_list() -> Result<()> 
     geo.wan.heal();
     wait_mirror_position(&geo.cluster, SICK, 0).await?;
     geo.down().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_port_is_blocked_is_replaced_although_it_keeps_writing() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut options = Options::patient();
+    options.environment.extend(sickness::environment(folder.path())?);
+    let cluster = Cluster::start(options).await?;
+    let leader = cluster.leader().await?;
+    let image = Image::seeded(1, &[1_000]);
+    cluster.registry(leader).push(REPO, "before", &image).await?;
+
+    let _blocked = BlockedPort::begin(&cluster, leader)?;
+
+    let writes_at_leader = async {
+        let registry = cluster.registry(leader);
+        loop {
+            // They fail once it has lost the leadership.
+            let _ = registry.push_manifest(REPO, "busy", MANIFEST, &image.manifest).await;
+        }
+    };
+    let push_elsewhere = wait::until("a push in another region", WITHIN, async || {
+        let pushed = cluster.registry((leader + 1) % 3).push(REPO, "after", &Image::seeded(2, &[1_000])).await;
+        pushed.map_err(|error| error.to_string())
+    });
+    tokio::select! {
+        never = writes_at_leader => never,
+        pushed = push_elsewhere => pushed,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_layer_that_cannot_fit_is_not_fetched_until_there_is_room() -> Result<()> {
+    if !tool::root_or_skip("a layer that cannot fit") {
+        return Ok(());
+    }
+    let region = Region::with_free_bytes(RESERVE + 10 * MIB).await?;
+    let cluster = &region.cluster;
+    let fetched = async || Result::Ok(cluster.metrics(SICK).await?.sum("portolan_replication_bytes_total"));
+
+    cluster.registry(HEALTHY).push(REPO, "large", &Image::seeded(1, &[15 * MIB])).await?;
+
+    let status = cluster.registry(HEALTHY).get("/api/v1/cluster").await?.text().await?;
+    assert!(status.contains("disk_full"), "{status}");
+    assert!(fetched().await? < MIB as f64);
+
+    fs::remove_file(region.disk.path().join("ballast"))?;
+    wait::until("the copy", WITHIN, async || match fetched().await {
+        Ok(bytes) if bytes >= (15 * MIB) as f64 => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await
 }

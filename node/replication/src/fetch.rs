@@ -328,6 +328,14 @@ impl Fetches {
                 Ok(part) => part,
                 Err(error) => return self.disk_error(fetch, &error).await,
             };
+            // Otherwise each attempt would use the link until the disk is full, and then delete what it has received.
+            if fetch.is_whole()
+                && let Err(error) = self.parts.admit(fetch.size.saturating_sub(part.bytes())).await
+            {
+                drop(part);
+                return self.disk_error(fetch, &error).await;
+            }
+
             let table = self.filler.table(fetch, &part, trusted).await;
             fetch.begin_attempt(restarts + 1, &part);
             // A delta always begins at the front.

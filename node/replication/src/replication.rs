@@ -6,6 +6,7 @@ use crate::buckets::writer::ObjectWriter;
 use crate::config::ReplicationConfig;
 use crate::copying::batch::BatchFetcher;
 use crate::copying::durability;
+use crate::copying::late::LateCopies;
 use crate::copying::mirrored::MirroredCopies;
 use crate::copying::worker::ReplicationWorker;
 use crate::deltas::{Deltas, NearbyBlobs};
@@ -40,6 +41,7 @@ use crate::upkeep::lost_keys::LostKeys;
 use crate::upkeep::reclaim::ReclaimWorker;
 use crate::upkeep::sweep::SweepWorker;
 use bytes::Bytes;
+use futures::FutureExt;
 use portolan_consensus::Consensus;
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::placement::Topology;
@@ -120,6 +122,7 @@ pub struct Replication {
     scrub: Arc<ScrubWorker>,
     conversion: Arc<DiskConversion>,
     duplicates: DuplicateCheck,
+    late: Arc<LateCopies>,
     lost_keys: Arc<LostKeys>,
     missing_files: Arc<MissingFiles>,
     tasks: TaskTracker,
@@ -165,7 +168,7 @@ impl Replication {
             Arc::clone(&fetches),
             Arc::clone(&confirm),
         );
-        let worker = ReplicationWorker {
+        let worker = Arc::new(ReplicationWorker {
             config,
             inventory: Arc::clone(&inventory),
             local: Arc::clone(&local),
@@ -177,13 +180,14 @@ impl Replication {
             confirm: Arc::clone(&confirm),
             objects: ObjectWriter::start(&buckets, opener.clone(), &holders, &peers, &workers),
             stop: stop.clone(),
-        };
+        });
         workers.spawn("reclaim", reclaim.run(stop.clone()));
         workers.spawn("file_sweep", sweep.run(stop.clone()));
         workers.spawn("scrub", Arc::clone(&scrub).run(stop.clone()));
         workers.spawn("replication_gauges", Arc::clone(&holders).publish_metrics(stop.clone()));
-        workers.spawn("replication", Arc::new(worker).run());
+        workers.spawn("replication", Arc::clone(&worker).run());
         Arc::new(Self {
+            late: Arc::new(LateCopies { worker, peers: Arc::clone(&peers) }),
             duplicates: DuplicateCheck { serve: Arc::clone(&serve), upkeep: Arc::clone(&upkeep), peers },
             lost_keys: LostKeys::start(&local.blobs, &buckets, &workers),
             missing_files: MissingFiles::start(&consensus, &local, &inventory, &workers),
@@ -270,6 +274,7 @@ impl Replication {
         let node = self.consensus.node();
         tokio::select! {
             result = durability::wait_durable(&self.consensus, node, repo, digests, deadline) => result,
+            Err(error) = self.late.request(repo, digests, deadline).boxed() => Err(error.into()),
             () = self.workers.stop().cancelled() => Err(DurabilityError::Stopped),
         }
     }
@@ -351,6 +356,7 @@ impl Replication {
     /// Adds the questions of other nodes.
     pub fn answer(&self, handlers: &mut QuestionHandlers) {
         self.mirrored.answer(handlers);
+        self.late.answer(handlers);
         ObjectWriter::answer(&self.serve.buckets, handlers);
     }
 

@@ -241,7 +241,9 @@ async fn a_push_whose_object_is_late_needs_the_copies_on_disks_and_warns() -> Re
     let Some(minio) = Minio::start_or_skip("a late object").await? else { return Ok(()) };
     let cluster = start(&minio, counting_options(2)).await?;
     let (mirrored, single) = (Image::seeded(1, &[17 << 20]), Image::seeded(2, &[2 << 20]));
-    minio.proxy.pause([mirrored.layers[0].digest, single.layers[0].digest]);
+    // A bucket that does not take even this one is broken, not slow.
+    let small = Image::seeded(3, &[1_000]);
+    minio.proxy.pause([&mirrored, &single, &small].map(|image| image.layers[0].digest));
     let push = async |image: &Image, tag: &str| {
         for blob in image.blobs() {
             cluster.registry(0).push_blob(REPO, blob).await?;
@@ -250,9 +252,9 @@ async fn a_push_whose_object_is_late_needs_the_copies_on_disks_and_warns() -> Re
         let put = http_client().put(url).header("content-type", MANIFEST).body(image.manifest.bytes.clone());
         Result::Ok(put.send().await?)
     };
-    let (accepted, refused) = tokio::try_join!(push(&mirrored, "v1"), push(&single, "v2"))?;
-    assert_eq!((accepted.status().as_u16(), refused.status().as_u16()), (201, 429));
-    assert!(accepted.headers()["warning"].to_str()?.contains("not in the bucket yet"));
+    let responses = try_join_all([push(&mirrored, "v1"), push(&single, "v2"), push(&small, "small")]).await?;
+    assert_eq!(Vec::from_iter(responses.iter().map(|response| response.status().as_u16())), [201, 201, 429]);
+    assert!(responses[0].headers()["warning"].to_str()?.contains("not in the bucket yet"));
     let name = format!("{REPO}:v1");
     assert!(cluster.command(0, &["image", "wait", &name, "--timeout", "1s"]).await.is_err());
     minio.proxy.pause([]);

@@ -1,5 +1,6 @@
 //! The copies that a push waits for.
 
+use super::rendezvous;
 use super::topology::{Topology, can_serve};
 use crate::id::{NodeId, StoreId};
 use crate::level::MEMBERS;
@@ -12,6 +13,9 @@ use std::collections::BTreeMap;
 
 /// The copies that an object in a bucket counts as: it satisfies any policy.
 pub const BUCKET_COPIES: u32 = u32::MAX;
+
+/// A bucket that has not taken a blob of this length during the whole wait of a push is broken, not slow.
+pub const QUICK_OBJECT_BYTES: u64 = 1 << 20;
 
 /// Default ack policy for a push in a region with this number of full nodes that are up: two copies if there are two
 /// nodes, else one. They may be in a single region.
@@ -110,4 +114,39 @@ pub fn durable(
         .filter(|(region, copies)| policy_regions.places_copies_in(region) && **copies >= ack.copies)
         .count();
     Ok(enough >= ack.regions as usize)
+}
+
+/// Returns the nodes that have to store a blob, so that disks satisfy the ack policy where a bucket still lacks it.
+///
+/// # Errors
+/// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
+pub fn late_copies(
+    view: &dyn View,
+    topology: &Topology,
+    digest: &Digest,
+    policy: &Policy,
+    proposer: NodeId,
+) -> Result<Vec<NodeId>, ViewError> {
+    let ack = ack_policy(topology, policy, proposer);
+    let may_be_late = query::blob(view, digest)?.is_some_and(|row| row.size > QUICK_OBJECT_BYTES);
+    let lenient = topology.clone().with_late_objects();
+    if !may_be_late || durable(view, &lenient, digest, &policy.regions, ack)? {
+        return Ok(Vec::new());
+    }
+
+    let holders: Vec<StoreId> = query::locations(view, digest)?.iter().map(|copy| copy.store).collect();
+    let is_late = |region: &&str| {
+        policy.regions.places_copies_in(region)
+            && topology.active_bucket(region).is_some_and(|(bucket, row)| !row.is_down && !holders.contains(&bucket))
+    };
+    let mut nodes = Vec::new();
+    for region in topology.regions().filter(is_late) {
+        let mut ranked = rendezvous::best(digest, topology.stores_in(region), topology.full_nodes(region));
+        ranked.retain(|disk| !topology.is_skipped(*disk));
+        ranked.sort_by_key(|disk| !holders.contains(disk));
+
+        let lacking = ranked.into_iter().take(ack.copies as usize).filter(|disk| !holders.contains(disk));
+        nodes.extend(lacking.filter_map(|disk| topology.owner(disk)).map(|node| node.id));
+    }
+    Ok(nodes)
 }

@@ -5,8 +5,10 @@
 //! - `batch`: fetches many small blobs in one stream.
 //! - `mirrored`: records the copies that arrive during the upload of their blob.
 //! - `durability`: waits until blobs satisfy an ack policy.
+//! - `late`: copies on disks while a bucket is slow.
 
 pub(crate) mod batch;
 pub(crate) mod durability;
+pub(crate) mod late;
 pub(crate) mod mirrored;
 pub(crate) mod worker;

@@ -256,7 +256,7 @@ impl ReplicationWorker {
     }
 
     /// Looks for a cached file, or one of an earlier start. Returns whether one is being recorded.
-    async fn adopt(&self, digest: Digest, generation: u64) -> bool {
+    pub(super) async fn adopt(&self, digest: Digest, generation: u64) -> bool {
         let (local, confirm) = (Arc::clone(&self.local), Arc::clone(&self.confirm));
         let cache = Arc::clone(self.fetches.cache());
         let found = blocking(move || {

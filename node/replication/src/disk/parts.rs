@@ -27,6 +27,12 @@ impl FetchParts {
         }
     }
 
+    /// See [`Parts::admit`].
+    pub(crate) async fn admit(&self, bytes: u64) -> Result<(), StoreError> {
+        let parts = self.parts.clone();
+        blocking(move || parts.admit(bytes)).await
+    }
+
     /// Removes the partial file of a digest, if there is one. Waits while a transfer uses it.
     pub(crate) async fn remove(&self, digest: &Digest) -> Result<(), StoreError> {
         let id = part_id(digest);

@@ -33,7 +33,7 @@ const COUNTED_PAGE: usize = 10_000;
 /// Number of bytes that are read and hashed at a time.
 const PIECE_BYTES: usize = 1 << 20;
 /// Number of bytes that each copy counts at least, because a disk also needs time to find a file.
-const MIN_COPY_BYTES: u64 = 64 << 10;
+pub(crate) const MIN_COPY_BYTES: u64 = 64 << 10;
 /// Ratio of the rate of a requested pass to that of the others.
 const REQUESTED_FACTOR: u64 = 4;
 /// Interval at which the worker looks for requests and for the begin of the next pass.

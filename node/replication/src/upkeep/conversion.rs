@@ -7,7 +7,7 @@
 use crate::config::ReplicationConfig;
 use crate::disk::local::LocalFiles;
 use crate::disk::parts::blocking;
-use crate::disk::scrub::{ScrubPace, requested_rate};
+use crate::disk::scrub::{MIN_COPY_BYTES, ScrubPace, requested_rate};
 use crate::telemetry;
 use crate::upkeep::sweep::folders;
 use futures::{StreamExt, stream};
@@ -155,6 +155,9 @@ impl DiskConversion {
 
     /// Blocks.
     fn convert(&self, file: &OutdatedFile, revision: u64) -> Result<(), StoreError> {
+        // A small file costs two syncs, however few bytes it has.
+        self.pace.lock().count((4 * MIN_COPY_BYTES).saturating_sub(file.bytes), Instant::now());
+
         let converted = self.blobs.convert(file, |bytes| {
             self.update(|backlog| backlog.bytes = backlog.bytes.saturating_sub(bytes));
             let free_at = self.pace.lock().count(bytes, Instant::now());

@@ -49,6 +49,14 @@ pub struct Parts {
 }
 
 impl Parts {
+    /// Checks that the remaining bytes of a part fit on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError::Full`] if they do not. The health of the disk then reports a refused write.
+    pub fn admit(&self, bytes: u64) -> Result<(), StoreError> {
+        self.shared.space.admit(bytes)
+    }
+
     pub(super) fn new(kind: PartKind, shared: Arc<BlobsContext>) -> Self {
         Self { kind, shared }
     }

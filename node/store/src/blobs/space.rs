@@ -49,6 +49,17 @@ impl DiskSpace {
         Ok(())
     }
 
+    /// Like [`Self::check_room`], for a write that would otherwise fail at the reserve. It counts as refused until it fits.
+    pub(super) fn admit(&self, bytes: u64) -> Result<(), StoreError> {
+        self.check_room(bytes).inspect_err(|error| {
+            if error.is_full() {
+                // `has_refused` doubles the bytes, because it usually knows only the beginning of a write.
+                let refused = self.refused_bytes().unwrap_or(0).max(bytes.div_ceil(2));
+                *self.refused.lock() = Some((Instant::now(), refused));
+            }
+        })
+    }
+
     /// Whether the next file of a database may not fit.
     pub(super) fn endangers_metadata(&self) -> bool {
         files::free_space(&self.root).is_ok_and(|free| is_nearly_used_up(&free, self.reserve_bytes))

@@ -3,7 +3,7 @@
 use portolan_meta::id::NodeId;
 use portolan_meta::limits::REFUSAL_DIGESTS;
 use portolan_meta::manifest_tree::ManifestWalk;
-use portolan_meta::placement::{AckCapacity, Topology, ack_policy, counted_copies, durable};
+use portolan_meta::placement::{AckCapacity, QUICK_OBJECT_BYTES, Topology, ack_policy, counted_copies, durable};
 use portolan_meta::query;
 use portolan_meta::row::Child;
 use portolan_meta::view::{View, ViewError};
@@ -19,9 +19,6 @@ use tokio::time::Instant;
 
 /// Number of manifests and blobs per step of a durability check.
 const STEP: usize = 1 << 14;
-
-/// A bucket that has not taken a blob of this length during the whole wait of a push is broken, not slow.
-const QUICK_OBJECT_BYTES: u64 = 1 << 20;
 
 pub(crate) struct DurabilityCheck {
     node: NodeId,
