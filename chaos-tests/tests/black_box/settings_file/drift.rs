@@ -111,7 +111,8 @@ async fn commands_name_the_gaps_that_their_change_leaves() -> Result<()> {
         ("robot revoke ann", "tokens of a user stay valid"),
         // The admin token has created these accounts under this name.
         ("user set admin --disable", "stay enabled: ann, bot"),
-        ("client-config podman --mirror docker.io=hbu --no-fallback", "hbu is no cache"),
+        ("client-config podman --mirror docker.io=hbu --no-fallback --output etc", "hbu is no cache"),
+        ("client-config podman --mirror docker.io=hbu --output etc", "original registry again"),
     ] {
         let errors = managed.output(line).await?.stderr;
         assert!(errors.contains(warning), "{line}: {errors}");

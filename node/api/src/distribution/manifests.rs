@@ -135,6 +135,7 @@ pub(crate) async fn delete(
     reference: Reference,
 ) -> Result<Response<Body>, ApiError> {
     let deleted = call.registry.repositories.delete_manifest(&repo, &reference, &call.identity.to_string()).await?;
+    call.detail.add(&[("digest", &deleted.untagged.map(|digest| digest.to_string()).unwrap_or_default())]);
     Ok(deleted_response(&deleted.silent))
 }
 

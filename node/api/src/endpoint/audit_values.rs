@@ -8,19 +8,10 @@ use portolan_registry::AuditValues;
 use serde_json::{Value, json};
 
 /// Fields of which the log only says whether they are empty. A test demands a decision about each new field.
-const SECRETS: [&str; 9] = [
-    "bind_password",
-    "client_secret",
-    "credentials",
-    "device_code",
-    "headers",
-    "key",
-    "password",
-    "password_hash",
-    "secrets",
-];
+const SECRETS: [&str; 8] =
+    ["bind_password", "client_secret", "credentials", "device_code", "headers", "password", "password_hash", "secrets"];
 /// Fields with the content of a file, which may have a private key by mistake. The log has their digest.
-const FILES: [&str; 5] = ["ca", "certificates", "keys", "timestamp_ca", "trusted_root"];
+const FILES: [&str; 6] = ["ca", "certificates", "key", "keys", "timestamp_ca", "trusted_root"];
 /// Fields with a URL, whose login and query may be secrets.
 const URLS: [&str; 5] = ["endpoint", "issuer", "registry", "target", "url"];
 

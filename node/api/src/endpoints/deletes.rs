@@ -57,5 +57,6 @@ pub const DELETE_IMAGE: AdminEndpoint<DeletedReference, (), ImageRef> =
 async fn delete(call: &AdminCall, image: ImageRef) -> Result<DeletedReference, ApiError> {
     call.detail.set(&[("delete", &image.to_string())]);
     let deleted = call.registry.repositories.delete_manifest(&image.repo, &image.reference, &call.by()).await?;
+    call.detail.add(&[("digest", &deleted.untagged.map(|digest| digest.to_string()).unwrap_or_default())]);
     Ok(DeletedReference { image: image.to_string(), tags: Vec::new(), unconfirmed: deleted.silent })
 }

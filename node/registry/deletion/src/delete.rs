@@ -24,6 +24,8 @@ pub struct DeleteResult {
     /// Names of the nodes that did not confirm the deletion in time. They may serve the content by digest a little
     /// longer.
     pub silent: Vec<String>,
+    /// The manifest to which a deleted tag pointed.
+    pub untagged: Option<Digest>,
 }
 
 /// Deletions through this node.
@@ -90,7 +92,13 @@ impl Deletions {
     async fn delete_tag(&self, repo: &RepoName, tag: &Tag, by: &str) -> Result<DeleteResult, RegistryError> {
         let command = Command::DeleteTag { repo: repo.clone(), tag: tag.clone(), by: by.to_owned() };
         match self.writer.propose(command).await? {
-            Outcome::Done => self.confirmed().await,
+            Outcome::Done => {
+                // A push may have created the tag again since.
+                let history = self.reader.local().read(|view| query::tag_history(view, repo, tag, usize::MAX))?;
+                let untagged =
+                    history.iter().map(|(_, moved)| moved.digest).skip_while(Option::is_some).flatten().next();
+                Ok(DeleteResult { untagged, ..self.confirmed().await? })
+            }
             Outcome::Refused(Refusal::UnknownTag) => Err(RegistryError::tag_unknown(repo, tag)),
             Outcome::Refused(Refusal::UnknownRepo) => Err(RegistryError::RepoUnknown(repo.clone())),
             Outcome::Refused(refusal) => Err(refused(refusal)),
@@ -170,6 +178,6 @@ impl Deletions {
 
     /// The result of a deletion, once the other nodes have applied it.
     async fn confirmed(&self) -> Result<DeleteResult, RegistryError> {
-        Ok(DeleteResult { silent: self.fence.wait().await? })
+        Ok(DeleteResult { silent: self.fence.wait().await?, untagged: None })
     }
 }

@@ -17,8 +17,10 @@ use portolan_oci::{Digest, Reference, RepoName, manifest};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{Staleness, StateServices};
+use portolan_registry_upstreams::Upstreams;
 use portolan_units::time::rfc3339;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 const MAX_REASON_BYTES: usize = 512;
 /// Number of repositories that an error offers for a mistyped one.
@@ -28,11 +30,12 @@ const MAX_LISTED: usize = 1_000;
 
 pub struct Quarantines {
     state: StateServices,
+    upstreams: Arc<Upstreams>,
 }
 
 impl Quarantines {
-    pub(crate) fn new(state: &StateServices) -> Self {
-        Self { state: state.clone() }
+    pub(crate) fn new(state: &StateServices, upstreams: &Arc<Upstreams>) -> Self {
+        Self { state: state.clone(), upstreams: Arc::clone(upstreams) }
     }
 
     /// Returns one page of the quarantines whose prefixes are selected.
@@ -57,6 +60,8 @@ impl Quarantines {
         if reason.trim().is_empty() || reason.len() > MAX_REASON_BYTES {
             return Err(invalid(format_args!("give a reason in one line of up to {MAX_REASON_BYTES} bytes")));
         }
+        self.fetch_uncached_tag(image).await?;
+
         let digest = self.digest_of(image, prefix).await?;
         let state = self.state.reader.local();
         if !state.read(|view| is_stored(view, &image.repo, ChildKind::Manifest, &digest))? {
@@ -116,6 +121,18 @@ impl Quarantines {
             Reference::Digest(digest) => Ok(digest),
             Reference::Tag(_) => state.read(|view| resolve(view, image)),
         }
+    }
+
+    /// An advisory may name a tag that no client has pulled through the cache yet. A dry run needs its digest too, and
+    /// fills the cache only as a lookup of the tag would.
+    async fn fetch_uncached_tag(&self, image: &ImageRef) -> Result<(), RegistryError> {
+        if let Reference::Tag(tag) = &image.reference
+            && let Some(upstream) = self.upstreams.of(&image.repo)?
+            && self.state.reader.linearizable().await?.read(|view| query::tag(view, &image.repo, tag))?.is_none()
+        {
+            Box::pin(upstream.stored_root(&image.repo, &image.reference)).await?;
+        }
+        Ok(())
     }
 
     /// The change comes first, because the search for the images may take long.

@@ -33,7 +33,7 @@ impl GateServices {
         let (pushes, upstreams) = (Arc::clone(pushes), Arc::clone(upstreams));
         Self {
             admin: GateAdmin::new(&state, GateEvaluator::new(&state, &signatures)),
-            quarantines: Quarantines::new(&state),
+            quarantines: Quarantines::new(&state, &upstreams),
             promotions: Promotions { state, admission, pushes, uploads, upstreams },
             signatures,
         }

@@ -75,7 +75,7 @@ async fn without_the_fallback_a_quarantine_stops_containerd_and_podman() -> Resu
     for repo in ["good", "bad"] {
         origin.client.push(repo, "v1", &image).await?;
     }
-    cluster.registry(0).pull_and_compare("hub/bad", "v1", &image).await?;
+    // No client has pulled the tag yet.
     let ordered =
         cluster.portolan(0, &words("image quarantine hub/bad:v1 --prefix hub/bad --reason malware --yes")).await?;
     assert_eq!(ordered["covers_cache"], true);

@@ -1,6 +1,6 @@
 //! `hosts.toml` of containerd, which docker reads as well.
 
-use super::files::{ToolConfig, ToolFile};
+use super::files::{NO_FALLBACK, ToolConfig, ToolFile};
 use super::mirrors::{ClientRegistry, RegistryAddress};
 use std::fmt::Write;
 
@@ -16,7 +16,7 @@ pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
     let mut files = files(registry, "containerd", HOST);
     // Without `server`, containerd turns to the other registry after all nodes have failed or refused a pull.
     let last = registry.sources().last().filter(|_| !registry.falls_back);
-    let server = last.map(|address| last_resort(registry, address)).unwrap_or_default();
+    let server = last.map(|address| NO_FALLBACK.to_owned() + &last_resort(registry, address)).unwrap_or_default();
     for (host, _) in &registry.caches {
         let text = format!("# Written by `portolan client-config`.\n{server}{}", host_entries(registry, MIRROR));
         files.extend(folder_with(registry, &format!("containerd/certs.d/{host}"), text));

@@ -1,6 +1,6 @@
 //! The files of podman, buildah, skopeo and CRI-O.
 
-use super::files::{ToolConfig, ToolFile};
+use super::files::{NO_FALLBACK, ToolConfig, ToolFile};
 use super::mirrors::{ClientRegistry, RegistryAddress};
 use serde_json::{Map, Value, json};
 use std::fmt::Write;
@@ -44,7 +44,7 @@ fn registries(registry: &ClientRegistry) -> String {
         let location = if registry.falls_back {
             format!("location = \"{host}\"\n")
         } else {
-            format!("prefix = \"{host}\"\n{}", caches.next_back().unwrap_or_default())
+            format!("{NO_FALLBACK}prefix = \"{host}\"\n{}", caches.next_back().unwrap_or_default())
         };
         let _ = write!(text, "\n[[registry]]\n{location}");
         for cache in caches {

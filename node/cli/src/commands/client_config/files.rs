@@ -64,10 +64,18 @@ pub(super) fn write_changed(folder: &Path, below: &str, configs: &[ToolConfig]) 
     for file in configs.iter().flat_map(|config| &config.files) {
         let path = folder.join(file.path.strip_prefix(below).unwrap_or(&file.path));
         let mode = std::fs::metadata(&path).map(|metadata| metadata.permissions().mode() & 0o777);
-        let is_current = std::fs::read(&path).is_ok_and(|content| content == file.content.as_bytes());
-        if is_current && mode.is_ok_and(|mode| mode == file.mode) {
+        let old = std::fs::read_to_string(&path).unwrap_or_default();
+        if old == file.content && mode.is_ok_and(|mode| mode == file.mode) {
             continue;
         }
+        if restores_fallback(&old, &file.content) {
+            eprintln!(
+                "warning: with the new {}, clients can pull from the original registry again; \
+                 repeat each --mirror and --no-fallback",
+                path.display()
+            );
+        }
+
         if let Some(parent) = path.parent() {
             std::fs::create_dir_all(parent).map_err(CommandError::file(parent))?;
         }
@@ -75,6 +83,13 @@ pub(super) fn write_changed(folder: &Path, below: &str, configs: &[ToolConfig]) 
         written.push(path);
     }
     Ok(written)
+}
+
+/// The comment before each entry of `--no-fallback`, by which a later run notices that it drops one.
+pub(super) const NO_FALLBACK: &str = "# --no-fallback\n";
+
+fn restores_fallback(old: &str, new: &str) -> bool {
+    new.matches(NO_FALLBACK).count() < old.matches(NO_FALLBACK).count()
 }
 
 #[cfg(test)]

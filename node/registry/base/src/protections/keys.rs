@@ -82,7 +82,7 @@ pub const SIGNER: &[ProtectedKey] = &[
 ];
 
 pub const UPSTREAM: &[ProtectedKey] = &[
-    key("url", WeakerIf::UrlWidens, "the new address covers further repositories, or has no TLS"),
+    key("url", WeakerIf::UrlWidens, "the new address covers further repositories or other ones, or has no TLS"),
     optional("credentials"),
     optional("credential_helper"),
     optional("ca"),
@@ -135,7 +135,7 @@ pub const WEBHOOK: &[ProtectedKey] = &[
     neutral("secret"),
     optional("headers"),
     key("on", WeakerIf::ItemRemoved, "the receiver no longer gets the other events"),
-    key("tags", WeakerIf::Replaced, "the receiver gets the events of other tags"),
+    key("tags", WeakerIf::Changed, "the receiver gets the events of other tags"),
     neutral("format"),
     optional("ca"),
     neutral("registry"),

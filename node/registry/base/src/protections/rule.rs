@@ -35,7 +35,7 @@ pub(super) enum WeakerIf {
     Smaller,
     /// A URL changes from HTTPS to HTTP.
     LosesTls,
-    /// The same, or it loses the end of its path.
+    /// The same, or it leaves its host or its path.
     UrlWidens,
     CertificateAdded,
     /// No new `TYPE=A,B` has the type of an old one, and only signers that the old one has.
@@ -101,7 +101,7 @@ impl ProtectedKey {
             WeakerIf::SharedLimitRises => new_amount > old_amount || self.leaves_shared_limit(old, new),
             WeakerIf::Smaller => new_amount < old_amount,
             WeakerIf::LosesTls => loses_tls,
-            WeakerIf::UrlWidens => loses_tls || old_text.starts_with(&format!("{new_text}/")),
+            WeakerIf::UrlWidens => loses_tls || had_value && !place_of(new_text).starts_with(&place_of(old_text)),
             WeakerIf::CertificateAdded => had_value && !new_text.split("-----").all(|part| old_text.contains(part)),
             WeakerIf::RequirementEnds => loses_item(implies),
             WeakerIf::SeverityEnds => loses_item(refuses_as_much),
@@ -116,6 +116,11 @@ impl ProtectedKey {
         };
         (is_weaker && !self.consequence.is_empty()).then(|| self.consequence.to_owned())
     }
+}
+
+/// The host and the path of a URL, with a slash at the end.
+fn place_of(url: &str) -> String {
+    format!("{}/", url.split_once("://").map_or(url, |(_, place)| place).trim_end_matches('/'))
 }
 
 fn awaited_copies(values: &SettingValues) -> u64 {
