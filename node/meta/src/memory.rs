@@ -3,6 +3,7 @@
 use crate::family::Family;
 use crate::view::{Row, RowWrite, View, ViewError, Writes};
 use bytes::Bytes;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -64,5 +65,51 @@ impl View for MemoryState {
             .take(limit)
             .map(|(key, value)| (Bytes::copy_from_slice(key), value.clone()))
             .collect())
+    }
+}
+
+/// Counts the reads of a state, so that a test can assert a cost.
+pub struct CountingView<'a> {
+    state: &'a MemoryState,
+    rows: RefCell<BTreeMap<Family, usize>>,
+    scans: Cell<usize>,
+}
+
+impl<'a> CountingView<'a> {
+    #[must_use]
+    pub fn new(state: &'a MemoryState) -> Self {
+        Self { state, rows: RefCell::default(), scans: Cell::default() }
+    }
+
+    /// Number of rows that were read. A read that finds nothing counts as one.
+    pub fn rows(&self) -> usize {
+        self.rows.borrow().values().sum()
+    }
+
+    /// The same for one family.
+    pub fn rows_of(&self, family: Family) -> usize {
+        self.rows.borrow().get(&family).copied().unwrap_or(0)
+    }
+
+    pub fn scans(&self) -> usize {
+        self.scans.get()
+    }
+
+    fn count(&self, family: Family, rows: usize) {
+        *self.rows.borrow_mut().entry(family).or_default() += rows.max(1);
+    }
+}
+
+impl View for CountingView<'_> {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        self.count(family, 1);
+        self.state.get(family, key)
+    }
+
+    fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {
+        let rows = self.state.scan(family, prefix, after, limit)?;
+        self.count(family, rows.len());
+        self.scans.set(self.scans.get() + 1);
+        Ok(rows)
     }
 }

@@ -4,6 +4,7 @@
 use crate::command::{Command, Proposal};
 use crate::family::Family;
 use crate::key;
+use crate::policies::Policies;
 use crate::view::{PolicyCache, Row, RowWrite, View, ViewError, Writes};
 use bytes::Bytes;
 use portolan_oci::{Digest, RepoName};
@@ -126,9 +127,10 @@ impl View for Overlay<'_> {
     }
 
     fn policy_cache(&self) -> PolicyCache {
-        let next = self.changes.get(&Family::Repos).and_then(|rows| rows.range(key::policies()..).next());
-        let is_changed = next.is_some_and(|(changed, _)| key::is_policy(changed));
-        if is_changed { PolicyCache::default() } else { self.base.policy_cache() }
+        let later = self.changes.get(&Family::Repos).into_iter().flat_map(|rows| rows.range(key::policies()..));
+        let changed = later.take_while(|(key, _)| key::is_policy(key));
+        changed
+            .fold(self.base.policy_cache(), |cache, (key, value)| Policies::cache_after(&cache, key, value.as_deref()))
     }
 
     fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {
@@ -233,6 +235,8 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         | Command::Stats(_)
         | Command::Site(_)
         | Command::SetUnwritable { .. }
+        | Command::SetTimeLead(_)
+        | Command::ContinueWork
         | Command::Webhook { .. }
         | Command::Gate(_)
         | Command::MoveTags { .. }

@@ -1,17 +1,26 @@
-//! All policies at one moment, and the effective policy of a repository.
+//! Reads all policies, or the effective policy of a repository.
 
 use crate::codec::{corrupt, decode};
 use crate::family::Family;
 use crate::key;
 use crate::limits;
-use crate::policy::{Policy, PolicyRow, RepoPrefix};
-use crate::view::{View, ViewError};
+use crate::policy::{Policy, RepoPrefix};
+pub use crate::policy_table::Policies;
+use crate::policy_table::PolicyEntry;
+use crate::view::{PolicyCache, View, ViewError};
 use portolan_oci::RepoName;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-/// Policies by prefix, in lexical order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Policies(Arc<[(RepoPrefix, PolicyRow)]>);
+impl PolicyEntry {
+    fn decode(key: &[u8], value: &[u8]) -> Result<Self, ViewError> {
+        let prefix = prefix_in(key).ok_or_else(|| corrupt(Family::Repos, key, "the key does not end in a prefix"))?;
+        Ok(Self { prefix, row: decode(Family::Repos, key, value)? })
+    }
+}
+
+fn prefix_in(key: &[u8]) -> Option<RepoPrefix> {
+    RepoPrefix::parse(std::str::from_utf8(&key[key::policies().len()..]).ok()?).ok()
+}
 
 impl Policies {
     /// Reads all policies.
@@ -20,66 +29,26 @@ impl Policies {
     /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
     pub fn read(view: &dyn View) -> Result<Self, ViewError> {
         let cache = view.policy_cache();
-        if let Some(rows) = cache.get() {
-            return Ok(Self(Arc::clone(rows)));
+        if let Some(known) = cache.get() {
+            return Ok(known.clone());
         }
-        let prefix = key::policies();
-        let mut found = Vec::new();
-        for (key, value) in view.scan(Family::Repos, &prefix, None, limits::POLICIES)? {
-            let text = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|text| RepoPrefix::parse(text).ok());
-            let name = text.ok_or_else(|| corrupt(Family::Repos, &key, "the key does not end in a prefix"))?;
-            found.push((name, decode(Family::Repos, &key, &value)?));
+
+        let mut entries = Vec::new();
+        for (key, value) in view.scan(Family::Repos, &key::policies(), None, limits::POLICIES)? {
+            entries.push(Arc::new(PolicyEntry::decode(&key, &value)?));
         }
-        Ok(Self(Arc::clone(cache.get_or_init(|| found.into()))))
+        Ok(cache.get_or_init(|| Self::new(entries)).clone())
     }
 
-    /// Returns the prefixes with their policies, in lexical order.
-    pub fn iter(&self) -> impl Iterator<Item = (&RepoPrefix, &PolicyRow)> {
-        self.0.iter().map(|(prefix, row)| (prefix, row))
-    }
-
-    /// Whether no prefix has a policy.
+    /// Returns the cache for the state after a write of one policy; `None` stands for its removal. The cache is empty
+    /// if the row is invalid, so that the next read reports that.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the effective policy of a repository.
-    #[must_use]
-    pub fn of(&self, name: &RepoName) -> Policy {
-        self.inherit(name.as_str())
-    }
-
-    /// Merges the policies at and above a name. The longest prefix wins.
-    fn inherit(&self, name: &str) -> Policy {
-        let ends = [0].into_iter().chain(name.match_indices('/').map(|(end, _)| end)).chain([name.len()]);
-        let find = |end: usize| self.0.binary_search_by_key(&&name[..end], |(prefix, _)| prefix.as_str()).ok();
-        let mut policy = Policy::default();
-        for (_, row) in ends.filter_map(find).map(|at| &self.0[at]) {
-            policy.regions = row.regions.clone().unwrap_or(policy.regions);
-            policy.copies = row.copies.unwrap_or(policy.copies);
-            policy.ack = row.ack.or(policy.ack);
-            policy.tag_reads = row.tag_reads.unwrap_or(policy.tag_reads);
-            policy.partition = row.partition.or(policy.partition);
-            policy.blob_checks = row.blob_checks.or(policy.blob_checks);
-        }
-        policy
-    }
-
-    /// Returns the effective policy of repositories directly below a prefix.
-    #[must_use]
-    pub fn below(&self, prefix: &RepoPrefix) -> Policy {
-        self.inherit(prefix.as_str())
-    }
-
-    /// Returns all policies after a change of one prefix.
-    #[must_use]
-    pub fn with(&self, prefix: &RepoPrefix, row: &PolicyRow) -> Self {
-        let mut rows = self.0.to_vec();
-        rows.retain(|(known, _)| known != prefix);
-        rows.push((prefix.clone(), row.clone()));
-        rows.sort_by(|(one, _), (other, _)| one.cmp(other));
-        Self(rows.into())
+    pub fn cache_after(before: &PolicyCache, key: &[u8], value: Option<&[u8]>) -> PolicyCache {
+        let changed = before.get().and_then(|policies| {
+            let entry = value.map(|value| PolicyEntry::decode(key, value)).transpose().ok()?;
+            Some(policies.replaced(&prefix_in(key)?, entry))
+        });
+        Arc::new(changed.map_or_else(OnceLock::new, OnceLock::from))
     }
 }
 
@@ -110,18 +79,19 @@ fn of_prefixes(view: &dyn View, prefixes: Vec<RepoPrefix>) -> Result<Policies, V
     let mut found = Vec::new();
     for ((prefix, key), value) in prefixes.into_iter().zip(&keys).zip(view.multi_get(Family::Repos, &keys)?) {
         if let Some(value) = value {
-            found.push((prefix, decode(Family::Repos, key, &value)?));
+            found.push(Arc::new(PolicyEntry { prefix, row: decode(Family::Repos, key, &value)? }));
         }
     }
-    Ok(Policies(found.into()))
+    Ok(Policies::new(found))
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{Family, Policies, Policy, PolicyRow, RepoPrefix, effective, for_all, key};
+    use super::{Family, Policies, Policy, RepoPrefix, effective, for_all, key};
     use crate::codec::encode;
     use crate::memory::MemoryState;
+    use crate::policy::PolicyRow;
     use crate::policy::{PartitionContract, TagReads};
     use crate::row::AckPolicy;
 
@@ -134,7 +104,7 @@ mod tests {
             ("team/prod", PolicyRow { tag_reads: Some(TagReads::Bounded { ms: 5 }), ..PolicyRow::default() }),
         ];
         let rows = rows.map(|(prefix, row)| (RepoPrefix::parse(prefix).unwrap(), row));
-        let policies = Policies(rows.into());
+        let policies = rows.iter().fold(Policies::default(), |all, (prefix, row)| all.with(prefix, row));
         let of = |name: &str| policies.of(&name.parse().unwrap());
         let root = Policy { copies: 3, partition: Some(PartitionContract::Fail), ..Policy::default() };
         assert_eq!(of("other"), root);

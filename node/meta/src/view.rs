@@ -1,7 +1,7 @@
 //! The interface between the state machine and the store that holds the state.
 
 use crate::family::Family;
-use crate::policy::{PolicyRow, RepoPrefix};
+use crate::policy_table::Policies;
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 
@@ -32,7 +32,7 @@ pub enum ViewError {
 pub type Row = (Bytes, Bytes);
 
 /// The decoded policies, once a reader has needed them. Each push reads the topology, which has up to thousands.
-pub type PolicyCache = Arc<OnceLock<Arc<[(RepoPrefix, PolicyRow)]>>>;
+pub type PolicyCache = Arc<OnceLock<Policies>>;
 
 /// A consistent view of the state.
 pub trait View {

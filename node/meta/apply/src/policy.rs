@@ -26,7 +26,7 @@ pub(super) fn set(
     }
     let before = Policies::read(tx.view())?;
     // A node that misses the end of `local` would also miss the moves that follow, because these have no intents.
-    if before.iter().find(|(known, _)| *known == prefix).and_then(|(_, row)| row.tag_reads) != policy.tag_reads
+    if before.own(prefix).and_then(|row| row.tag_reads) != policy.tag_reads
         && before.iter().any(|(_, row)| row.tag_reads == Some(TagReads::Local))
         && !portolan_sabotage::is(Sabotage::SettingWithoutIntent)
     {
@@ -38,7 +38,7 @@ pub(super) fn set(
     } else {
         let known = tx.view().get(Family::Repos, &key)?.is_some();
         let limit = prefix_limit(tx.view())?;
-        if !known && before.iter().count() >= limit {
+        if !known && before.iter().len() >= limit {
             return refused(Refusal::TooMany { what: "prefixes with settings".to_owned(), limit });
         }
         tx.put(Family::Repos, key, policy);

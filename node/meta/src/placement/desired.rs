@@ -1,18 +1,16 @@
 //! Targets of a blob, according to the policies of all repositories that show it.
 
 use super::rendezvous;
+use super::sharing::PolicySearch;
 use super::topology::Topology;
 use super::union::PolicyUnion;
-use crate::family::Family;
-use crate::id::{RepoId, StoreId};
-use crate::key;
-use crate::limits;
+use crate::id::StoreId;
 use crate::policy::Policy;
 use crate::query;
-use crate::row::{ChildKind, Location};
+use crate::row::Location;
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Placement of one blob. If several repositories show the blob, each region gets the copies that one of them requires,
 /// and may store the blob if one of them permits it. So residency binds only blobs that no unrestricted repository
@@ -43,11 +41,11 @@ impl DesiredPlacement {
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn desired_placement(view: &dyn View, topology: &Topology, digest: &Digest) -> Result<DesiredPlacement, ViewError> {
     let mut union = PolicyUnion::default();
-    for_each_policy(view, topology, digest, |policy| {
+    let mut search = PolicySearch::new(view, topology, digest);
+    while let Some(policy) = search.find(&|policy| union.lacks(topology.region_names(), policy))? {
         union.add(topology.region_names(), &policy.regions, policy.copies);
-        // When the union equals that of all policies, further repositories cannot change it.
-        union != *topology.largest_union()
-    })?;
+    }
+
     let copies = if topology.has_outage() { query::locations(view, digest)? } else { Vec::new() };
     Ok(select_targets(union, topology, digest, &copies))
 }
@@ -70,12 +68,7 @@ pub fn may_cache(view: &dyn View, topology: &Topology, digest: &Digest, region: 
     if !topology.has_residency() {
         return Ok(true);
     }
-    let mut allowed = false;
-    for_each_policy(view, topology, digest, |policy| {
-        allowed = policy.regions.allow(region);
-        !allowed
-    })?;
-    Ok(allowed)
+    Ok(PolicySearch::new(view, topology, digest).find(&|policy| policy.regions.allow(region))?.is_some())
 }
 
 /// Returns the targets of a blob whose repositories all have this policy.
@@ -126,85 +119,4 @@ fn best_disks(
     ranked.sort_by_key(|disk| topology.is_skipped(*disk) && !recorded.iter().any(|copy| copy.store == *disk));
     ranked.truncate(copies);
     ranked
-}
-
-/// Calls `each` with the policy of each repository that shows a blob, until it returns false.
-fn for_each_policy(
-    view: &dyn View,
-    topology: &Topology,
-    digest: &Digest,
-    mut each: impl FnMut(&Policy) -> bool,
-) -> Result<(), ViewError> {
-    for_each_repo(view, digest, |repo| Ok(each(&*topology.policy_of(view, repo)?)))
-}
-
-/// Whether a repository shows a blob, if only by an expired pin.
-pub(super) fn has_repository(view: &dyn View, digest: &Digest) -> Result<bool, ViewError> {
-    let mut found = false;
-    for_each_repo(view, digest, |_| {
-        found = true;
-        Ok(false)
-    })?;
-    Ok(found)
-}
-
-/// Number of rows in the first read of a blob's repositories. Most blobs have fewer.
-const FIRST_ROWS: usize = 4;
-/// Number of rows in further reads.
-const MORE_ROWS: usize = 64;
-
-/// Calls `each` for every repository with an edge to the blob or a pin of it, until it returns false, and at most
-/// [`limits::PLACEMENT_REPOS`] times. Expired pins count too: the expiry changes no row, so no node would plan the blob
-/// again.
-fn for_each_repo(
-    view: &dyn View,
-    digest: &Digest,
-    mut each: impl FnMut(RepoId) -> Result<bool, ViewError>,
-) -> Result<(), ViewError> {
-    let mut edges = RepoScan::new(view, Family::Edges, key::edges(ChildKind::Blob, digest));
-    let mut pins = RepoScan::new(view, Family::Pins, key::pins(digest));
-    let mut after = None;
-    for _ in 0..limits::PLACEMENT_REPOS {
-        let Some(repo) = [edges.next(after)?, pins.next(after)?].into_iter().flatten().min() else { return Ok(()) };
-        if !each(repo)? {
-            return Ok(());
-        }
-        after = Some(repo);
-    }
-    Ok(())
-}
-
-/// Iterates in batches over the repositories in rows whose keys are `prefix`, a repository, and possibly more.
-struct RepoScan<'a> {
-    view: &'a dyn View,
-    family: Family,
-    prefix: Vec<u8>,
-    /// Repositories that were read but not returned yet, in ascending order.
-    read: VecDeque<RepoId>,
-    /// Repository of the last row that was read; `None` before the first read.
-    last: Option<RepoId>,
-    is_at_end: bool,
-}
-
-impl<'a> RepoScan<'a> {
-    fn new(view: &'a dyn View, family: Family, prefix: Vec<u8>) -> Self {
-        Self { view, family, prefix, read: VecDeque::new(), last: None, is_at_end: false }
-    }
-
-    /// Returns the first repository after `after`, and discards all before it.
-    fn next(&mut self, after: Option<RepoId>) -> Result<Option<RepoId>, ViewError> {
-        loop {
-            while self.read.front().is_some_and(|repo| Some(*repo) <= after) {
-                self.read.pop_front();
-            }
-            if !self.read.is_empty() || self.is_at_end {
-                return Ok(self.read.front().copied());
-            }
-            let limit = if self.last.is_none() { FIRST_ROWS } else { MORE_ROWS };
-            let rows = query::repos_after(self.view, self.family, &self.prefix, after.max(self.last), limit)?;
-            self.is_at_end = rows.len() < limit;
-            self.last = rows.last().copied().max(self.last);
-            self.read.extend(rows);
-        }
-    }
 }

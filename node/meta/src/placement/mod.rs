@@ -16,6 +16,7 @@ mod desired;
 mod mirrors;
 mod rendezvous;
 mod search;
+mod sharing;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,10 @@ mod topology;
 mod union;
 mod voters;
 
-pub use ack::{BUCKET_COPIES, ack_policy, counted_copies, counts_for_acks, default_ack, durability, durable};
+pub use ack::{
+    BUCKET_COPIES, QUICK_OBJECT_BYTES, ack_policy, counted_copies, counts_for_acks, default_ack, durability, durable,
+    late_copies,
+};
 pub use capacity::{AckCapacity, AckShortfall};
 pub use desired::{DesiredPlacement, desired_placement, may_cache, may_store, targets};
 pub use mirrors::mirror_nodes;

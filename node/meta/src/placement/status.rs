@@ -1,6 +1,7 @@
 //! Compares the copies of a blob with its targets.
 
-use super::desired::{desired_placement, has_repository};
+use super::desired::desired_placement;
+use super::sharing::has_repository;
 use super::topology::{Topology, can_serve};
 use crate::id::{FileId, NodeId, StoreId};
 use crate::query;

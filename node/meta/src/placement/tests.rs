@@ -1,20 +1,19 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod sharing;
+
 use super::{Topology, ack_policy, default_ack, desired_placement, may_cache, may_store, voters};
 use crate::codec::encode;
 use crate::family::Family;
 use crate::id::{NodeId, RepoId, StoreId};
 use crate::key;
-use crate::level::MEMBERS;
-use crate::memory::MemoryState;
+use crate::level::{MEMBERS, NEWEST};
+use crate::memory::{CountingView, MemoryState};
 use crate::policy::{COPIES_PER_REGION, Policy, PolicyRow, Regions, RepoPrefix};
-use crate::row::{AckPolicy, ChildKind, NodeRole, NodeRow, NodeState, StoreRow};
-use crate::view::{Row, View, ViewError};
-use bytes::Bytes;
+use crate::row::{AckPolicy, ChildKind, NodeRole, NodeRow, NodeState, RepoRow, StoreRow};
 use portolan_oci::Digest;
 use proptest::prelude::{Just, Strategy};
 use proptest::{prop_assert_eq, proptest};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 
 fn node(id: u64, region: &str) -> NodeRow {
@@ -277,32 +276,22 @@ fn voters_are_odd_in_number_and_spread_over_regions() {
     }
 }
 
-/// A view that counts its scans.
-struct CountingView {
-    state: MemoryState,
-    scans: Cell<usize>,
-}
-
-impl View for CountingView {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        self.state.get(family, key)
-    }
-
-    fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {
-        self.scans.set(self.scans.get() + 1);
-        self.state.scan(family, prefix, after, limit)
-    }
+fn add_repo(state: &mut MemoryState, name: &str, id: u64) {
+    let row = RepoRow { id: RepoId(id), ever_held: true };
+    state.put(Family::Repos, key::repo(&name.parse().unwrap()), encode(&row));
+    state.put(Family::Repos, key::repo_by_id(row.id), name.as_bytes().to_vec());
 }
 
 /// A blob that all these repositories show: every third by a pin, the others by edges of three manifests each.
-fn view_with_blob(names: &[String], digest: &Digest, policies: &[(&str, Regions)]) -> CountingView {
+fn view_with_blob(names: &[String], digest: &Digest, policies: &[(&str, Regions)]) -> MemoryState {
     let mut state = MemoryState::new();
+    state.put(Family::Sys, key::LEVEL.to_vec(), encode(&NEWEST));
     for node in [node(1, "ap"), node(2, "eu"), node(3, "us")] {
         state.put(Family::Stores, key::store(StoreId(node.id.0)), encode(&disk(node.id.0, 100).1));
         state.put(Family::Nodes, key::node(node.id), encode(&node));
     }
     for (id, name) in (1..).zip(names) {
-        state.put(Family::Repos, key::repo_by_id(RepoId(id)), name.as_bytes().to_vec());
+        add_repo(&mut state, name, id);
         if id % 3 == 0 {
             state.put(Family::Pins, key::pin(digest, RepoId(id)), Vec::new());
         } else {
@@ -315,7 +304,7 @@ fn view_with_blob(names: &[String], digest: &Digest, policies: &[(&str, Regions)
         let row = PolicyRow { regions: Some(regions.clone()), ..PolicyRow::default() };
         state.put(Family::Repos, key::policy(&RepoPrefix::parse(prefix).unwrap()), encode(&row));
     }
-    CountingView { state, scans: Cell::new(0) }
+    state
 }
 
 /// Name, number of the repository with the deviating policy, policies, expected targets, and regions that may store the
@@ -342,15 +331,14 @@ fn placement_combines_the_policies_of_all_repositories_in_few_reads() {
     for (case, deviating, policies, stores, regions) in cases {
         let view = view_with_blob(&names(deviating), &digest, &policies);
         let topology = Topology::read(&view).unwrap();
-        view.scans.set(0);
+        let view = CountingView::new(&view);
         let found = desired_placement(&view, &topology, &digest).unwrap();
         let mut targets: Vec<u64> = found.targets.iter().map(|store| store.0).collect();
         targets.sort_unstable();
         assert_eq!(targets, stores, "{case}");
-        // Each repository has three rows, and a scan reads 64. If the first repositories already give the union of all
-        // policies, no further rows are read.
-        let scans = view.scans.get();
-        assert!(scans <= if policies.len() < 2 || deviating == 0 { 2 } else { 45 }, "{case}: {scans} scans");
+        // If the first repositories already give the union of all policies, no further rows are read.
+        let scans = view.scans();
+        assert!(scans <= if policies.len() < 2 || deviating == 0 { 2 } else { 10 }, "{case}: {scans} scans");
         for region in ["ap", "eu", "us"] {
             let allowed = may_store(&view, &topology, &digest, region).unwrap();
             assert_eq!(allowed, regions.contains(&region), "{case}: {region}");

@@ -1,7 +1,6 @@
 //! The input of placement: nodes, stores and policies.
 
 use super::rendezvous;
-use super::union::PolicyUnion;
 use crate::id::{NodeId, RepoId, StoreId};
 use crate::level::{LARGE_BLOBS, RELEASED, UNWRITABLE, level};
 use crate::membership::{members, unwritable_nodes};
@@ -43,8 +42,6 @@ pub struct Topology {
 /// Derived values, computed on first use.
 #[derive(Debug, Default)]
 struct TopologyCache {
-    /// Union of the policies that any repository may have.
-    largest_union: OnceLock<PolicyUnion>,
     has_outage: OnceLock<bool>,
     /// Effective policies by repository.
     policies: Mutex<HashMap<RepoId, Arc<Policy>>>,
@@ -244,7 +241,8 @@ impl Topology {
     }
 
     /// Returns the committed level.
-    pub(super) fn level(&self) -> u32 {
+    #[must_use]
+    pub fn level(&self) -> u32 {
         self.level
     }
 
@@ -283,15 +281,9 @@ impl Topology {
         Ok(policy)
     }
 
-    /// Returns the union of the policies that any repository may have. No blob has more targets than this.
-    pub(super) fn largest_union(&self) -> &PolicyUnion {
-        self.cache.largest_union.get_or_init(|| PolicyUnion::of_all(&self.policies, &self.all_regions))
-    }
-
     /// Whether a policy forbids copies in some regions.
     pub(super) fn has_residency(&self) -> bool {
-        let has_residency = |regions: &Regions| matches!(regions, Regions::NeverOutside(_));
-        self.policies.iter().any(|(_, row)| row.regions.as_ref().is_some_and(has_residency))
+        self.policies.placements().iter().any(|policy| matches!(policy.regions, Regions::NeverOutside(_)))
     }
 
     /// Returns the stores of a region that may be targets, with their weights.

@@ -3,39 +3,10 @@
 use super::search::{SearchWords, search};
 use super::tag_order::TagOrder;
 use super::tags::TagPage;
-use super::{RepoPrefix, TagsQuery, View, ViewError, query};
-use bytes::Bytes;
-use portolan_meta::family::Family;
-use portolan_meta::memory::MemoryState;
-use portolan_meta::view::Row;
+use super::{RepoPrefix, TagsQuery, View, query};
+use portolan_meta::memory::CountingView;
 use portolan_registry_deletion::lifecycle::fixtures::TestRegistry;
 use portolan_replication::ObservedStates;
-use std::cell::Cell;
-
-/// A view that counts the rows that it returns.
-struct CountingView<'a> {
-    state: &'a MemoryState,
-    rows: Cell<usize>,
-}
-
-impl CountingView<'_> {
-    fn count(&self, rows: usize) {
-        self.rows.set(self.rows.get() + rows);
-    }
-}
-
-impl View for CountingView<'_> {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        self.count(1);
-        self.state.get(family, key)
-    }
-
-    fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {
-        let rows = self.state.scan(family, prefix, after, limit)?;
-        self.count(rows.len());
-        Ok(rows)
-    }
-}
 
 /// How many rows are read of a repository with this many tags: for the first page of all tags, for a filter with a few
 /// results, and for a search that finds them.
@@ -47,9 +18,9 @@ fn rows_read(tags: usize) -> [usize; 3] {
     }
     let repo = query::repo(&registry.state, &"app".parse().unwrap()).unwrap().unwrap().id;
     let counted = |read: &dyn Fn(&dyn View)| {
-        let view = CountingView { state: &registry.state, rows: Cell::new(0) };
+        let view = CountingView::new(&registry.state);
         read(&view);
-        view.rows.get()
+        view.rows()
     };
     let page = |text: &str, expected: usize| {
         counted(&|view| {

@@ -114,6 +114,8 @@ pub(crate) struct ReplicationPlan {
     entries: HashMap<Digest, PlanEntry>,
     /// Number of entries that this node does not lack.
     others: usize,
+    /// Number of entries without a live copy, which no transfer can complete now.
+    sourceless: usize,
     tiny: FetchQueue,
     small: FetchQueue,
     large: FetchQueue,
@@ -133,6 +135,7 @@ impl ReplicationPlan {
             limit,
             entries: HashMap::new(),
             others: 0,
+            sourceless: 0,
             tiny: FetchQueue::default(),
             small: FetchQueue::default(),
             large: FetchQueue::default(),
@@ -149,19 +152,23 @@ impl ReplicationPlan {
         if let Some(entry) = &known {
             self.unqueue(&digest, entry);
             self.others -= usize::from(!was_mine);
+            self.sourceless -= usize::from(entry.missing.live_copies == 0);
         }
         let Some(missing) = missing else { return };
         let mine = self.is_mine(&missing);
         // A move into a bucket fills the plan for hours, and pushes must not wait for it.
         let limit = self.limit.saturating_mul(if missing.is_awaited() { 2 } else { 1 });
+        // After the loss of a region, its blobs may fill the plan for good. New pushes still need their copies.
+        let spare = if missing.live_copies > 0 { self.sourceless.min(self.limit) } else { 0 };
         // Blobs that only other nodes lack are for reports, and must not displace those that this node has to fetch.
-        let is_full = self.entries.len() >= limit || (!mine && self.others >= self.limit / 2);
+        let is_full = self.entries.len() - spare >= limit || (!mine && self.others >= self.limit / 2);
         if known.is_none() && is_full {
             self.omits_own |= mine;
             self.omits_others |= !mine;
             return;
         }
         self.others += usize::from(!mine);
+        self.sourceless += usize::from(missing.live_copies == 0);
         let first = if mine { QueueState::Ready } else { QueueState::None };
         let entry = match known {
             Some(entry) if mine == was_mine => {
@@ -504,5 +511,18 @@ mod tests {
         plan.retry(&failed, now, |_| Duration::ZERO);
         assert_eq!((batch(&mut plan, 9, 1_000), taken(&mut plan, SizeClass::Small, now)), (0, Some(failed)));
         assert_eq!(plan.queued(), (0, 0));
+    }
+
+    #[test]
+    fn blobs_without_a_source_do_not_keep_new_pushes_out_of_a_full_plan() {
+        let mut plan = plan();
+        for seed in 1..=4 {
+            plan.note(digest(seed), missing(10, &[OWN]).map(|lost| MissingCopies { live_copies: 0, ..lost }));
+        }
+        assert_eq!(plan.queued().0, 3);
+
+        plan.note(digest(5), missing(100, &[OWN]));
+
+        assert_eq!(taken(&mut plan, SizeClass::Large, Instant::now()), Some(digest(5)));
     }
 }

@@ -3,14 +3,11 @@
 use portolan_meta::id::{NodeId, StoreId};
 use portolan_meta::placement::{Topology, serving_nodes};
 use portolan_meta::policies::Policies;
-use portolan_meta::policy::{Regions, RepoPrefix};
+use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{NodeRole, NodeState, StoreRow};
 use portolan_meta::view::{View, ViewError};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The regions and the number of copies of each prefix that sets one of them.
-type PlacementRules = BTreeMap<RepoPrefix, (Option<Regions>, Option<u32>)>;
 
 /// What the placement of blobs depends on, apart from their own rows.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -18,7 +15,7 @@ pub(crate) struct PlacementInputs {
     pub(crate) cluster: ClusterInputs,
     /// The states that affect only the blobs of their node, and those that it lacks.
     nodes: BTreeMap<NodeId, NodeAvailability>,
-    rules: PlacementRules,
+    policies: Policies,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -35,6 +32,8 @@ struct NodeAvailability {
 pub(crate) struct ClusterInputs {
     /// Whether an operator drains or removes this node, which then drops more copies.
     pub(crate) is_leaving: bool,
+    /// A new level may require copies that the previous one did not.
+    level: u32,
     /// The buckets, and the disks of full nodes.
     stores: Vec<(StoreId, StoreRow)>,
     /// Region and state of each full node. `Down` counts as `Up`, because such a node stays a target.
@@ -47,7 +46,12 @@ impl PlacementInputs {
     pub(crate) fn read(view: &dyn View, topology: &Topology, own: NodeId) -> Result<Self, ViewError> {
         let (serving, mut stores) = (serving_nodes(topology), query::stores(view)?);
         stores.retain(|(store, _)| topology.owner(*store).is_none_or(|node| node.role == NodeRole::Full));
-        let mut cluster = ClusterInputs { is_leaving: topology.is_leaving(own), stores, ..ClusterInputs::default() };
+        let mut cluster = ClusterInputs {
+            is_leaving: topology.is_leaving(own),
+            level: topology.level(),
+            stores,
+            ..ClusterInputs::default()
+        };
         let mut nodes = BTreeMap::new();
         for node in topology.nodes() {
             let (is_full, serves) = (node.role == NodeRole::Full, serving.contains(&node.id));
@@ -59,7 +63,7 @@ impl PlacementInputs {
             let (region, can_store) = (node.region.clone(), topology.can_store(node));
             nodes.insert(node.id, NodeAvailability { region, state: node.state, serves, can_store });
         }
-        Ok(Self { cluster, nodes, rules: rules_of(topology.policies()) })
+        Ok(Self { cluster, nodes, policies: topology.policies().clone() })
     }
 
     /// Returns the nodes whose copies can be read.
@@ -75,11 +79,6 @@ impl PlacementInputs {
 /// Returns the keys whose values differ between two maps.
 fn changed_keys<K: Ord + Clone, V: PartialEq>(one: &BTreeMap<K, V>, other: &BTreeMap<K, V>) -> BTreeSet<K> {
     one.keys().chain(other.keys()).filter(|key| one.get(*key) != other.get(*key)).cloned().collect()
-}
-
-fn rules_of(policies: &Policies) -> PlacementRules {
-    let placing = policies.iter().filter(|(_, row)| row.regions.is_some() || row.copies.is_some());
-    placing.map(|(prefix, row)| (prefix.clone(), (row.regions.clone(), row.copies))).collect()
 }
 
 /// The blobs that have to be read again.
@@ -102,7 +101,8 @@ impl ScanScope {
             *self = Self::All;
             return true;
         };
-        let (prefixes, nodes) = (changed_keys(&one.rules, &other.rules), changed_keys(&one.nodes, &other.nodes));
+        let prefixes = one.policies.placed_differently(&other.policies);
+        let nodes = changed_keys(&one.nodes, &other.nodes);
         let differs = !prefixes.is_empty() || !nodes.is_empty();
         match self {
             Self::Below(known) if nodes.is_empty() && !prefixes.contains(&RepoPrefix::default()) => {
@@ -120,7 +120,7 @@ impl ScanScope {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-    use super::{ClusterInputs, NodeId, NodeRole, NodeState, PlacementInputs, ScanScope, Topology, rules_of};
+    use super::{ClusterInputs, NodeId, NodeRole, NodeState, PlacementInputs, ScanScope, Topology};
     use crate::planning::node_blobs::NodeBlobSearch;
     use crate::planning::rows::Rows;
     use portolan_meta::command::Command;
@@ -136,7 +136,7 @@ mod tests {
         let add = |policies: Policies, (prefix, row): &(&str, &PolicyRow)| {
             policies.with(&RepoPrefix::parse(prefix).unwrap(), row)
         };
-        PlacementInputs { rules: rules_of(&rows.iter().fold(Policies::default(), add)), ..PlacementInputs::default() }
+        PlacementInputs { policies: rows.iter().fold(Policies::default(), add), ..PlacementInputs::default() }
     }
 
     fn below(prefixes: &[&str]) -> ScanScope {

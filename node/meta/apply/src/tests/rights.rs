@@ -5,26 +5,23 @@ use super::access::{plain, prefix, signed_in};
 use super::invariants::principals_match_their_names_and_roles;
 use super::world::World;
 use crate::apply;
-use bytes::Bytes;
 use portolan_meta::access::{catalog, find_grant, has_admin, principal, readable, subjects};
 use portolan_meta::codec::encode;
 use portolan_meta::command::{AccessChange, AccessCommand, Author, Command, NewSecret, Proposal};
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key;
-use portolan_meta::memory::MemoryState;
+use portolan_meta::memory::{CountingView, MemoryState};
 use portolan_meta::outcome::{AccessRefusal, Outcome, Refusal};
 use portolan_meta::overlay::Overlay;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{AccessMode, GrantPlace, GrantRow, PrincipalKind, PrincipalRow, Role, RoleGrant};
-use portolan_meta::view::{Row, View, ViewError};
 use portolan_oci::RepoName;
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, Strategy, any};
 use proptest::proptest;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use std::cell::Cell;
 
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const PREFIXES: [&str; 6] = ["", "team", "team/app", "team-x", "other", "other/a/b"];
@@ -341,25 +338,6 @@ fn random_authors_have_and_lack_rights() {
     assert!(accepted > 10 && refused > 50, "{accepted} accepted, {refused} refused");
 }
 
-/// Counts the rows that are read.
-struct CountingView<'a> {
-    state: &'a MemoryState,
-    rows: Cell<usize>,
-}
-
-impl View for CountingView<'_> {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        self.rows.set(self.rows.get() + 1);
-        self.state.get(family, key)
-    }
-
-    fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, ViewError> {
-        let rows = self.state.scan(family, prefix, after, limit)?;
-        self.rows.set(self.rows.get() + rows.len().max(1));
-        Ok(rows)
-    }
-}
-
 const ROBOTS: u64 = 10_000;
 const GRANTS_PER_ROBOT: u64 = 10;
 const FIRST_ROBOT: u64 = 1_000;
@@ -391,20 +369,19 @@ fn decisions_and_changes_read_few_rows_among_a_hundred_thousand_grants() {
     let mut world = crowded();
     let (admin, robot) = (PrincipalId(FIRST_ROBOT), PrincipalId(FIRST_ROBOT + ROBOTS / 2));
     let subjects = subjects(robot, &principal(&world.state, robot).unwrap().unwrap());
-    let view = CountingView { state: &world.state, rows: Cell::new(0) };
     for (target, expected) in [("team-3/app/test", true), ("team-3", false)] {
-        view.rows.set(0);
+        let view = CountingView::new(&world.state);
         let found = find_grant(&view, &subjects, &prefix(target), Role::Writer, world.now_ms).unwrap();
         // Three subjects, four prefixes at most, and the row of the holder.
-        assert!(found.is_some() == expected && view.rows.get() <= 3 * 4 + 1, "{target}: {} rows", view.rows.get());
+        assert!(found.is_some() == expected && view.rows() <= 3 * 4 + 1, "{target}: {} rows", view.rows());
     }
     let grant = Some(GrantPlace { holder: admin, prefix: RepoPrefix::default(), role: Role::Admin });
     let change = AccessChange::Grant { principal: robot, prefix: prefix("new"), role: Role::Reader, until_ms: None };
     let author = signed_in(admin, grant);
     let command = Command::Access(Box::new(AccessCommand { author, by: String::new(), change }));
     let proposal = Proposal { key: world.next_key(1, &command), at_ms: world.now_ms, command };
-    let view = CountingView { state: &world.state, rows: Cell::new(0) };
+    let view = CountingView::new(&world.state);
     let (_, outcome) = apply(&view, world.index + 1, &proposal).unwrap();
     // The grants of the robot, and the constant part of each apply.
-    assert!(outcome == Outcome::Done && view.rows.get() <= 50, "{outcome:?}: {} rows", view.rows.get());
+    assert!(outcome == Outcome::Done && view.rows() <= 50, "{outcome:?}: {} rows", view.rows());
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// The cluster that a change is validated against.
 pub(crate) struct ValidationContext<'a> {
     pub(crate) topology: &'a Topology,
-    /// The settings of all prefixes before the change.
+    /// The settings of the prefix, and of those above and below it, before the change.
     pub(crate) policies: &'a Policies,
     pub(crate) voters: &'a [NodeRow],
 }

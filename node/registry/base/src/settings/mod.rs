@@ -142,9 +142,10 @@ impl ReplicatedSettings {
             let topology = Topology::read(view)?;
             let voters: Vec<NodeRow> =
                 query::nodes(view)?.into_iter().filter(|node| status.voters.contains(&node.id)).collect();
-            let context = ValidationContext { topology: &topology, policies: topology.policies(), voters: &voters };
+            let policies = topology.policies().around(prefix);
+            let context = ValidationContext { topology: &topology, policies: &policies, voters: &voters };
             let warnings = check(&context, prefix, &row)?;
-            Ok::<_, RegistryError>((topology.policies().clone(), warnings))
+            Ok::<_, RegistryError>((policies, warnings))
         })?;
         warnings.extend(inheritance::weakened(&policies, prefix, &row));
 
