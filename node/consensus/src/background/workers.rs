@@ -8,6 +8,7 @@ use crate::background::node_state::{next_state, takes_copies};
 use crate::background::pings::{PeerPings, ticks};
 use crate::background::upgrade::{StableVersions, Upgrader};
 use crate::clock::boot_time::millis;
+use crate::clock::current_lead;
 use crate::group::{RaftGroup, RaftStatus};
 use crate::members::member_list::MemberList;
 use crate::metrics;
@@ -16,14 +17,16 @@ use crate::reports::reason::reason;
 use crate::reports::status::{ConsensusStatus, NodeProgress};
 use crate::requests::propose::Proposer;
 use crate::storage::change::AppliedChange;
+use crate::storage::disk::blocking;
 use crate::storage::snapshot::SnapshotTransfers;
 use openraft::async_runtime::WatchReceiver;
 use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
-use portolan_meta::level::{UNWRITABLE, level};
+use portolan_meta::level::{DOWNTIME, UNWRITABLE, level};
 use portolan_meta::membership::{maintenance, unwritable_nodes};
 use portolan_meta::query;
 use portolan_meta::row::{NodeRole, NodeRow, NodeState};
+use portolan_meta::time_lead::time_lead;
 use portolan_meta::view::ViewError;
 use portolan_peer::Member;
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,9 +219,18 @@ impl ConsensusWorkers {
             self.group.state.record_gauges();
             if self.status().is_leader() {
                 self.commit_time().await;
+                self.commit_time_lead().await;
             }
             self.finish_upgrade().await;
             self.compact(&mut history).await;
+            self.compact_deletions().await;
+        }
+    }
+
+    async fn compact_deletions(&self) {
+        let state = Arc::clone(&self.group.state);
+        if let Err(error) = blocking(move || state.compact_deletions().map_err(std::io::Error::other)).await {
+            tracing::warn!(%error, "cannot remove deleted rows from the state; retrying");
         }
     }
 
@@ -234,6 +246,20 @@ impl ConsensusWorkers {
         let deadline = Instant::now() + Duration::from_millis(self.group.config.forwarded_timeout_ms);
         if let Err(error) = self.proposer.propose(command, deadline).await {
             tracing::debug!(%error, "cannot commit the cluster time");
+        }
+    }
+
+    async fn commit_time_lead(&self) {
+        let known = self.group.state.read(|view| Ok::<_, ViewError>((level(view)?, time_lead(view)?)));
+        let Ok((DOWNTIME.., recorded)) = known else { return };
+        let lead = current_lead(self.group.time(), recorded);
+        if lead == recorded {
+            return;
+        }
+
+        let deadline = Instant::now() + Duration::from_millis(self.group.config.forwarded_timeout_ms);
+        if let Err(error) = self.proposer.propose(Command::SetTimeLead(lead), deadline).await {
+            tracing::debug!(%error, "cannot commit the lead of the cluster time");
         }
     }
 
@@ -482,7 +508,7 @@ mod tests {
             learners: vec![],
             nodes: BTreeMap::new(),
             unlisted: Vec::new(),
-            time: crate::clock::ClusterTime { at_ms: 0, held_back_ms: 0 },
+            time: crate::clock::ClusterTime::default(),
             divergence: None,
         }
     }

@@ -7,16 +7,32 @@ use std::collections::BTreeMap;
 /// Clocks that differ by less agree. This covers drift, round trips and slow answers.
 pub(crate) const TOLERANCE_MS: u64 = 5_000;
 
+/// A cluster time that is ahead of the clocks loses one millisecond in this time. If it ran noticeably slower, roles,
+/// secrets and tokens would last longer than granted.
+const SLEW_INTERVAL_MS: u64 = 1_000;
 /// Age up to which the clock reading of a peer is used.
 const FRESH_MS: u64 = 30_000;
 
 /// The cluster time, as this node estimates it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterTime {
     /// Milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Milliseconds by which the median of the clocks is ahead, because most of them jumped; normally 0.
     pub held_back_ms: u64,
+    /// The median of the wall clocks; `None` unless the clocks of a majority agree.
+    pub median_ms: Option<u64>,
+    /// Milliseconds by which the cluster time is ahead of the clocks, because they once were; normally 0.
+    pub lead_ms: u64,
+}
+
+impl ClusterTime {
+    /// The time that the world outside the cluster has, as far as it is known. Use it for certificates, and for the
+    /// time stamps of other systems. Unlike the cluster time, it jumps when the clocks are corrected.
+    #[must_use]
+    pub fn wall_ms(self) -> u64 {
+        self.median_ms.unwrap_or(self.at_ms.saturating_sub(self.lead_ms))
+    }
 }
 
 /// Readings of this machine's clocks at one moment, in milliseconds.
@@ -33,6 +49,8 @@ pub(super) struct TimeEstimator {
     members: usize,
     peers: BTreeMap<NodeId, PeerClockReading>,
     last: Option<TimeEstimate>,
+    /// The lead over the clocks when a majority of them last agreed. Until then, the one in the state.
+    lead_ms: u64,
     /// The last result of [`Self::expiry_time_ms`] with its arguments. Many requests need it within a millisecond.
     expiry: Option<((ClockReading, u64), u64)>,
 }
@@ -54,8 +72,8 @@ struct TimeEstimate {
 }
 
 impl TimeEstimator {
-    pub(super) fn new(members: usize) -> Self {
-        Self { members: members.max(1), peers: BTreeMap::new(), last: None, expiry: None }
+    pub(super) fn new(members: usize, lead_ms: u64) -> Self {
+        Self { members: members.max(1), peers: BTreeMap::new(), last: None, lead_ms, expiry: None }
     }
 
     pub(super) fn set_members(&mut self, members: usize) {
@@ -76,21 +94,31 @@ impl TimeEstimator {
         let confirmed = self.last.filter(|last| last.confirmed);
         let (at_ms, boot_ms) = match confirmed {
             Some(last) if agreed => self.follow(last, median, now),
-            // A node that joins a running cluster adopts the estimate of the others, which may lag behind the median.
-            None if agreed || state_ms == 0 => {
-                let time = self.peers_time(now).filter(|time| ahead(median, *time));
-                (time.unwrap_or(median), now.boot_ms)
-            }
+            None if agreed || state_ms == 0 => (self.first_time(median, state_ms, now), now.boot_ms),
             None if is_majority(walls.len()) => (median.max(self.extrapolate(state_ms, now)), now.boot_ms),
             _ => (self.extrapolate(state_ms, now), now.boot_ms),
         };
-        // If the state is ahead of the clocks, the estimate continues from there at half speed.
+        // If the state is ahead of the clocks, the estimate continues from there.
         let at_ms = at_ms.max(state_ms);
         let estimate = TimeEstimate { at_ms, boot_ms, agreed, confirmed: agreed || confirmed.is_some() };
         // Do not continue from an estimate that only this node's clock supports.
         self.last = (agreed || state_ms > 0).then_some(estimate);
         let held_back_ms = if ahead(median, at_ms) && agreed { median - at_ms } else { 0 };
-        ClusterTime { at_ms, held_back_ms }
+        if agreed {
+            self.lead_ms = if ahead(at_ms, median) { at_ms - median } else { 0 };
+        }
+        ClusterTime { at_ms, held_back_ms, median_ms: agreed.then_some(median), lead_ms: self.lead_ms }
+    }
+
+    /// Returns the first estimate of this process.
+    ///
+    /// A node that joins a running cluster adopts the estimate of the others, which may differ from the median. After a
+    /// stop of all nodes, a cluster time that is ahead keeps its lead, so that the stop counts. But if the clocks have
+    /// passed the state, the lead ends: the clocks may have been behind when it was recorded.
+    fn first_time(&self, median: u64, state_ms: u64, now: ClockReading) -> u64 {
+        let is_ahead = ahead(state_ms, median);
+        let adopted = self.peers_time(now).filter(|time| is_ahead || ahead(median, *time));
+        adopted.unwrap_or(if is_ahead { median.saturating_add(self.lead_ms) } else { median })
     }
 
     /// Returns the time while too few clocks are known, or while they disagree, so that this node's own may be wrong.
@@ -114,10 +142,14 @@ impl TimeEstimator {
         let slowed = last.at_ms + elapsed_ms / 2;
         if ahead(median, expected) {
             (expected.max(median.min(last.at_ms + 2 * elapsed_ms)), now.boot_ms)
+        } else if ahead(expected, median) {
+            let lost_ms = (now.boot_ms / SLEW_INTERVAL_MS).saturating_sub(last.boot_ms / SLEW_INTERVAL_MS);
+            (expected - lost_ms, now.boot_ms)
         } else if median > slowed {
             (median, now.boot_ms)
         } else {
-            // Run at half speed until the clocks have caught up. An odd millisecond counts in the next reading.
+            // Within the tolerance, run at half speed until the clocks have caught up.
+            // An odd millisecond counts in the next reading.
             (slowed, now.boot_ms - elapsed_ms % 2)
         }
     }

@@ -3,8 +3,9 @@
 //! Each node estimates it as the median of the wall clocks of all nodes that answer, so that a single wrong clock has
 //! no effect. Between two readings the estimate follows the boot-time clock. If the median suddenly jumps ahead,
 //! because time synchronization failed on most machines, the estimate follows at most at twice the speed of real time,
-//! so that no grace period is shorter than half. It never goes back. After a stop of the whole cluster it starts at the
-//! median, because that time has really passed.
+//! so that no grace period is shorter than half. After a stop of the whole cluster it starts at the median, because
+//! that time has really passed. It never goes back: if the clocks are corrected backwards, it stays ahead of them and
+//! keeps its speed, so that lifetimes keep their length.
 //!
 //! Time decides when something happens, never whether it is safe.
 //!
@@ -19,15 +20,19 @@ pub(crate) use estimate::ClockReading;
 pub use estimate::ClusterTime;
 
 use boot_time::{BootInstant, millis};
-use estimate::TimeEstimator;
+use estimate::{TOLERANCE_MS, TimeEstimator};
 use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
 use portolan_meta::recovery::recovery;
+use portolan_meta::time_lead::{TimeLead, time_lead};
 use portolan_peer::PeerClock;
 use portolan_store::StateDatabase;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
+
+/// The beginning of 2025. Earlier clocks have not been set, so the cluster time has no lead over them.
+const EARLIEST_WALL_MS: u64 = 1_735_689_600_000;
 
 /// Estimates the cluster time.
 pub(crate) struct ClusterClock {
@@ -37,8 +42,10 @@ pub(crate) struct ClusterClock {
 
 impl ClusterClock {
     /// `members` is the size of the cluster, this node included.
-    pub(crate) fn new(members: usize) -> Self {
-        Self { clocks: Mutex::new(TimeEstimator::new(members)), updated: Notify::new() }
+    pub(crate) fn new(members: usize, state: &StateDatabase) -> Self {
+        // If the row cannot be read, the leader records the lead again.
+        let lead_ms = state.read(time_lead).ok().flatten().map_or(0, |row| row.lead_ms);
+        Self { clocks: Mutex::new(TimeEstimator::new(members, lead_ms)), updated: Notify::new() }
     }
 
     /// Sets the size of the cluster, this node included.
@@ -94,6 +101,16 @@ impl ClusterClock {
     }
 }
 
+/// Returns the record of the lead that the state should have instead of `recorded`.
+pub(crate) fn current_lead(time: ClusterTime, recorded: Option<TimeLead>) -> Option<TimeLead> {
+    let Some(median_ms) = time.median_ms.filter(|median_ms| *median_ms >= EARLIEST_WALL_MS) else { return recorded };
+    match recorded {
+        _ if time.lead_ms == 0 => None,
+        Some(row) if row.lead_ms.abs_diff(time.lead_ms) <= TOLERANCE_MS => recorded,
+        _ => Some(TimeLead { lead_ms: time.lead_ms, since_ms: recorded.map_or(median_ms, |row| row.since_ms) }),
+    }
+}
+
 /// Number of the members whose clocks count for a majority. Those that a recovery awaits may never return.
 pub(crate) fn counted_clocks(state: &StateDatabase, own: NodeId, members: usize) -> usize {
     // If the row cannot be read, all members count, and the status reports the error.
@@ -107,8 +124,8 @@ impl ClockReading {
     }
 }
 
-/// Reads this machine's wall clock, in milliseconds since the Unix epoch. Only the estimate uses it: compare time
-/// stamps in the state with [`crate::Consensus::time`].
-fn wall_ms() -> u64 {
+/// Reads this machine's wall clock, in milliseconds since the Unix epoch. A running node compares time
+/// stamps in the state with [`crate::Consensus::time`] instead.
+pub(crate) fn wall_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis)
 }

@@ -1,7 +1,9 @@
 //! Simulates the clocks of a cluster.
 
+use super::current_lead;
 use super::estimate::{ClockReading, ClusterTime, TOLERANCE_MS, TimeEstimator};
 use portolan_meta::id::NodeId;
+use portolan_meta::time_lead::TimeLead;
 use portolan_peer::PeerClock;
 
 const SECOND: u64 = 1_000;
@@ -11,12 +13,14 @@ const DAY: u64 = 24 * HOUR;
 const WEEKEND: u64 = 64 * HOUR;
 const TEN_YEARS: u64 = 3_650 * DAY;
 /// Correct time at the start of the tests.
-const MONDAY: u64 = 1_700_000_000_000;
+const MONDAY: u64 = 1_800_000_000_000;
 
 /// Nodes that ping each other once a second while real time passes. One of them stamps the time.
 struct Cluster {
     now_ms: u64,
     state_ms: u64,
+    /// The row in the state.
+    lead: Option<TimeLead>,
     nodes: Vec<Node>,
 }
 
@@ -36,9 +40,9 @@ impl Node {
 
 impl Cluster {
     fn new(wall_ahead: [i64; 3]) -> Self {
-        let time = ClusterTime { at_ms: 0, held_back_ms: 0 };
+        let time = ClusterTime::default();
         let node = |wall_ahead| Node { clocks: None, wall_ahead, booted_ms: MONDAY - DAY, time };
-        let mut cluster = Self { now_ms: MONDAY, state_ms: 0, nodes: wall_ahead.map(node).into() };
+        let mut cluster = Self { now_ms: MONDAY, state_ms: 0, lead: None, nodes: wall_ahead.map(node).into() };
         for node in 0..3 {
             cluster.start(node);
         }
@@ -46,7 +50,7 @@ impl Cluster {
     }
 
     fn start(&mut self, node: usize) {
-        self.nodes[node].clocks = Some(TimeEstimator::new(3));
+        self.nodes[node].clocks = Some(TimeEstimator::new(3, self.lead.map_or(0, |row| row.lead_ms)));
     }
 
     /// Lets time pass. Each second all nodes exchange pings, and the leader stamps the time if at least two nodes run.
@@ -60,6 +64,7 @@ impl Cluster {
                 let stamp = self.nodes[leader].time.at_ms;
                 assert!(stamp >= self.state_ms, "a stamp went back from {} to {stamp}", self.state_ms);
                 self.state_ms = stamp;
+                self.lead = current_lead(self.nodes[leader].time, self.lead);
             }
         }
     }
@@ -168,18 +173,21 @@ fn a_jump_of_most_clocks_at_most_doubles_the_speed_of_time() {
     cluster.start(0);
     cluster.run(10 * SECOND, |_| 0);
     assert!(cluster.state_ms - before <= 2 * (cluster.now_ms - began) + TOLERANCE_MS);
-    // After the clocks are corrected, the estimate returns to real time.
+    // After the clocks are corrected, the estimate is ahead until the cluster was off for that long.
     cluster.nodes[0].wall_ahead = 0;
     cluster.nodes[1].wall_ahead = 0;
-    let ahead = cluster.state_ms - cluster.now_ms;
-    cluster.run(2 * ahead + MINUTE, |_| 1);
+    cluster.run(MINUTE, |_| 1);
+    assert_eq!(cluster.nodes[2].time.wall_ms(), cluster.now_ms);
+    cluster.now_ms += cluster.nodes[2].time.lead_ms;
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.run(MINUTE, |_| 1);
     cluster.assert_correct("after the clocks were corrected");
 }
 
 #[test]
 fn with_too_few_clocks_the_time_continues_from_the_state() {
     for wall_ms in [MONDAY + DAY, MONDAY - DAY] {
-        let mut clocks = TimeEstimator::new(3);
+        let mut clocks = TimeEstimator::new(3, 0);
         let mut read_time = |boot_ms: u64, state_ms: u64| {
             let now = ClockReading { boot_ms, wall_ms: wall_ms + boot_ms };
             clocks.time(now, state_ms).at_ms
@@ -215,12 +223,12 @@ fn two_nodes_with_wrong_clocks_keep_the_speed_of_time_in_bounds() {
 }
 
 #[test]
-fn time_runs_at_half_speed_while_the_state_is_ahead_of_all_clocks() {
+fn time_keeps_its_speed_while_the_state_is_ahead_of_all_clocks() {
     let mut cluster = Cluster::new([0, 0, 0]);
     cluster.state_ms = MONDAY + 6 * HOUR;
     cluster.run(HOUR, |now| (now / (3 * SECOND)) as usize % 3);
     let moved = cluster.state_ms - MONDAY - 6 * HOUR;
-    assert!((25 * MINUTE..=31 * MINUTE).contains(&moved), "{moved} ms in an hour");
+    assert!((HOUR - 10 * SECOND..HOUR).contains(&moved), "{moved} ms in an hour");
     // The speed does not depend on the number of readings.
     let (before, reading) = (cluster.state_ms, cluster.nodes[0].reading(cluster.now_ms));
     let clocks = cluster.nodes[0].clocks.as_mut().expect("the node must be running");
@@ -228,13 +236,13 @@ fn time_runs_at_half_speed_while_the_state_is_ahead_of_all_clocks() {
         let now = ClockReading { boot_ms: reading.boot_ms + passed, wall_ms: reading.wall_ms + passed };
         cluster.state_ms = clocks.time(now, cluster.state_ms).at_ms;
     }
-    assert!((499..=501).contains(&(cluster.state_ms - before)), "{} ms in a second", cluster.state_ms - before);
+    assert!((998..=1_000).contains(&(cluster.state_ms - before)), "{} ms in a second", cluster.state_ms - before);
 }
 
 #[test]
 fn a_node_without_a_majority_of_clocks_judges_ends_by_the_later_time() {
     let now = |wall_ms| ClockReading { boot_ms: 0, wall_ms };
-    let mut clocks = TimeEstimator::new(3);
+    let mut clocks = TimeEstimator::new(3, 0);
     assert_eq!(clocks.time(now(MONDAY + HOUR), MONDAY).at_ms, MONDAY);
     assert_eq!(clocks.expiry_time_ms(now(MONDAY + HOUR), MONDAY), MONDAY + HOUR);
     assert_eq!(clocks.expiry_time_ms(now(MONDAY - HOUR), MONDAY), MONDAY);
@@ -242,4 +250,51 @@ fn a_node_without_a_majority_of_clocks_judges_ends_by_the_later_time() {
         clocks.record_peer(NodeId(node), PeerClock { wall_ms: MONDAY, time_ms: Some(MONDAY) }, now(0));
     }
     assert_eq!(clocks.expiry_time_ms(now(MONDAY + TEN_YEARS), MONDAY), MONDAY);
+}
+
+#[test]
+fn a_stop_counts_while_the_state_is_ahead_of_all_clocks() {
+    let mut cluster = Cluster::new([0, 0, 0]);
+    cluster.state_ms = MONDAY + 365 * DAY;
+    cluster.run(MINUTE, |_| 0);
+    let before = cluster.state_ms;
+
+    // A start with unset clocks does not change the lead.
+    for wall_ahead in [-MONDAY.cast_signed(), 0] {
+        cluster.now_ms += 15 * DAY;
+        cluster.nodes.iter_mut().for_each(|node| node.wall_ahead = wall_ahead);
+        (0..3).for_each(|node| cluster.start(node));
+        cluster.run(5 * SECOND, |_| 0);
+    }
+
+    assert!((cluster.state_ms - before).abs_diff(30 * DAY) < MINUTE, "{} ms", cluster.state_ms - before);
+}
+
+#[test]
+fn clocks_that_were_behind_leave_no_lead() {
+    let mut cluster = Cluster::new([0, 0, 0]);
+    cluster.run(MINUTE, |_| 0);
+
+    for wall_ahead in [-DAY.cast_signed(), 0] {
+        cluster.nodes.iter_mut().for_each(|node| node.wall_ahead = wall_ahead);
+        (0..3).for_each(|node| cluster.start(node));
+        cluster.run(MINUTE, |_| 0);
+        assert_eq!(cluster.lead.is_some(), wall_ahead < 0);
+    }
+
+    cluster.assert_correct("after the clocks were set");
+}
+
+#[test]
+fn a_node_that_is_cut_off_remembers_the_lead() {
+    let mut cluster = Cluster::new([0, 0, 0]);
+    cluster.state_ms = MONDAY + 365 * DAY;
+    cluster.run(MINUTE, |_| 0);
+
+    cluster.nodes[1].clocks = None;
+    cluster.nodes[2].clocks = None;
+    cluster.run(HOUR, |_| 0);
+
+    let time = cluster.nodes[0].time;
+    assert!(time.median_ms.is_none() && time.wall_ms().abs_diff(cluster.now_ms) <= TOLERANCE_MS, "{time:?}");
 }

@@ -141,6 +141,7 @@ impl Consensus {
         let raft = start_raft(local.id, settings, network, log_store, machine).await?;
         let group = Arc::new(RaftGroup {
             node: local.id,
+            clock: ClusterClock::new(clocks, &state),
             config,
             raft,
             log,
@@ -153,7 +154,6 @@ impl Consensus {
             synced,
             shared_entry: watch::Sender::default(),
             early_entry: watch::Sender::default(),
-            clock: ClusterClock::new(clocks),
             calls: TaskTracker::new(),
             stopping: CancellationToken::new(),
         });

@@ -17,6 +17,8 @@ pub struct StateHash {
     pub applied: u64,
     /// SHA-256 over all rows that the log determines; see [`portolan_store::DatabaseHash`].
     pub digest: Digest,
+    /// Number of these rows.
+    pub rows: u64,
 }
 
 /// Computes hashes, one at a time.
@@ -39,6 +41,6 @@ impl StateHasher {
         });
         let hash = hashed.await.map_err(io::Error::other)?.map_err(io::Error::other)?.ok_or(StateHashError::Stopped)?;
         let last_applied = markers::of_received(&hash.markers)?;
-        Ok(StateHash { applied: index_of(last_applied), digest: hash.digest })
+        Ok(StateHash { applied: index_of(last_applied), digest: hash.digest, rows: hash.rows })
     }
 }

@@ -15,7 +15,7 @@ use crate::storage::state_machine::{apply_entries, entry_bytes};
 use bytes::Bytes;
 use openraft::vote::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, Membership};
-use portolan_meta::founding::{INDEX_GAP, NODE_FAMILIES, recovered, restored, restored_copies};
+use portolan_meta::founding::{INDEX_GAP, NODE_FAMILIES, recovered, restored, restored_copies, restored_downtime};
 use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::view::{View, Writes};
 use portolan_meta::{Overlay, codec, query};
@@ -152,6 +152,7 @@ pub fn found_restored(
     }
     let mut changes = state.read(|view| restored(view, cluster_id)).map_err(io::Error::other)?;
     changes.rows.extend(store_rows.rows);
+    changes.rows.extend(state.read(|view| restored_downtime(view, crate::clock::wall_ms())).map_err(io::Error::other)?);
     write_founding(&state, &changes, FIRST_NODE, (1, index + INDEX_GAP))?;
     make_durable(&state)?;
     create_log(data_dir, storage, &vote_of_founder(&state, FIRST_NODE)?)

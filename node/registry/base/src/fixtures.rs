@@ -22,7 +22,7 @@ pub fn cluster_status(nodes: u64, voters: u64) -> ConsensusStatus {
         learners: (voters + 1..=nodes).map(NodeId).collect(),
         nodes: (1..=nodes).map(|id| (NodeId(id), progress.clone())).collect(),
         unlisted: Vec::new(),
-        time: ClusterTime { at_ms: 1, held_back_ms: 0 },
+        time: ClusterTime { at_ms: 1, ..ClusterTime::default() },
         divergence: None,
     }
 }

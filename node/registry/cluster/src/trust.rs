@@ -184,7 +184,7 @@ impl TrustAdmin {
     }
 
     fn now(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_millis(self.reader.now_ms())
+        UNIX_EPOCH + Duration::from_millis(self.reader.wall_ms())
     }
 
     /// Gives a cluster its own CA, whose certificates replace those of an operator. Otherwise like [`Self::rotate`].

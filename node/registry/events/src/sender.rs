@@ -235,7 +235,7 @@ impl WebhookSender {
             None => connection.insert(connect(service, row)?),
         };
         let mut request = target
-            .request((&attempt.event, attempt.at_ms / 1_000), media_type, body.to_string())
+            .request((&attempt.event, self.service.state.reader.wall_ms() / 1_000), media_type, body.to_string())
             .map_err(|error| error.to_string())?;
         if matches!(queue, DeliveryQueue::Redelivery(_)) {
             request.headers_mut().insert(REDELIVERY, HeaderValue::from_static("true"));
@@ -248,7 +248,9 @@ impl WebhookSender {
         let _ = timeout(BODY_TIMEOUT, async { while let Some(Ok(_)) = body.next().await {} }).await;
         Ok((
             head.status,
-            head.headers.get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, attempt.at_ms)),
+            head.headers
+                .get(RETRY_AFTER)
+                .and_then(|value| retry_after(value.to_str().ok()?, self.service.state.reader.wall_ms())),
         ))
     }
 }

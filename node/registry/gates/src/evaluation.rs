@@ -120,7 +120,8 @@ impl GateEvaluator {
         let image =
             GatedImage { repo, source, digest: write.digest, manifest: write.manifest.cloned(), verb: write.verb };
         let (state, prefix, now_ms) = (self.reader.local(), gate.prefix.clone(), self.reader.now_ms());
-        let read = move || state.read(|view| judge(view, &image, (&prefix, &rule), now_ms));
+        let wall_ms = self.reader.wall_ms();
+        let read = move || state.read(|view| judge(view, &image, (&prefix, &rule), now_ms, wall_ms));
         Ok(outcome(tokio::task::spawn_blocking(read)).await??)
     }
 }

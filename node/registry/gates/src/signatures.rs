@@ -99,7 +99,7 @@ impl SignatureChecks {
             return Ok(Verdicts::default());
         }
         let key = VerdictCache::key(image, &holders, signers);
-        if let Some(known) = self.cache.lock().get(&key, self.reader.now_ms()) {
+        if let Some(known) = self.cache.lock().get(&key, self.reader.wall_ms()) {
             return Ok(known);
         }
         let unread = holders.iter().map(SignatureVerdict::unread).collect();
@@ -129,7 +129,7 @@ impl SignatureChecks {
         let size = move || state.read(|view| found::signatures(view, &listed)).map(|found| size_mib(&found));
         let memory = Arc::clone(&self.memory).acquire_many_owned(self.slots.run(size).await??).await;
         // Another tag of the same image may have been first.
-        if let Some(known) = self.cache.lock().get(&key, self.reader.now_ms()) {
+        if let Some(known) = self.cache.lock().get(&key, self.reader.wall_ms()) {
             return Ok(known);
         }
         // The task continues if the caller gives up, so that signatures in a far region are known the next time.
@@ -137,7 +137,7 @@ impl SignatureChecks {
             let (_memory, state) = (memory, own.reader.local());
             let found = own.slots.run(move || state.read(|view| found::signatures(view, &holders))).await??;
             let blobs = join_all(found.iter().map(|one| own.read_blob(one))).await;
-            let (state, now_ms) = (own.reader.local(), own.reader.now_ms());
+            let (state, now_ms) = (own.reader.local(), own.reader.wall_ms());
             let verify =
                 move || state.read(|view| verify(view, &image, found.into_iter().zip(blobs), &signers, now_ms));
             let verdicts = own.slots.run(verify).await??;

@@ -5,7 +5,6 @@ use crate::report::ScanState;
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
 use portolan_meta::level::{SCAN_COVERAGE, level};
-use portolan_meta::limits::PLACEMENT_REPOS;
 use portolan_meta::placement::{Topology, rendezvous_rank};
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, NodeRow, NodeState};
@@ -81,7 +80,7 @@ impl ScanContext {
 
     pub(crate) fn places(&self, view: &dyn View, target: &ScanTarget) -> Result<ImagePlaces, ViewError> {
         let mut places = Vec::new();
-        for repo in scan::repos_of(view, target, PLACEMENT_REPOS)? {
+        for repo in scan::repos_of(view, target, usize::MAX)? {
             let name = query::manifest_row(view, repo, &target.image)?.and(query::repo_name(view, repo)?);
             let place = ManifestPlace { repo, digest: target.image };
             places.extend(name.filter(|name| !self.excludes(name)).map(|name| (name, place)));

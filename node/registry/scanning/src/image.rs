@@ -167,7 +167,8 @@ pub(crate) fn is_in_use(view: &dyn View, image: &ManifestPlace, now_ms: u64) -> 
         }
         pending.extend(query::parents(view, ChildKind::Manifest, &digest, place.repo, MAX_MANIFESTS)?);
     }
-    Ok(false)
+    // One of the indexes beyond the limit may be in use.
+    Ok(!pending.is_empty())
 }
 
 pub(crate) fn hold_names(view: &dyn View, place: &ManifestPlace, now_ms: u64) -> Result<Vec<String>, ViewError> {

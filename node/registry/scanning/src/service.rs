@@ -58,7 +58,8 @@ impl Scans {
 
     /// Updates the metrics, and withdraws this node if it no longer scans.
     async fn watch(&self) -> Result<(), RegistryError> {
-        let (state, now_ms) = (self.state.reader.local(), self.state.reader.now_ms());
+        let state = self.state.reader.local();
+        let now_ms = self.state.reader.wall_ms();
         let context = state.read(scan::settings)?.map(|_| state.read(ScanContext::read)).transpose()?;
         let age_ms =
             context.as_ref().and_then(database_in_use).map_or(0, |used| now_ms.saturating_sub(used.updated_ms));
@@ -98,7 +99,7 @@ impl Scans {
     }
 
     fn settings(&self) -> Result<ScanningReport, RegistryError> {
-        Ok(status(&self.state.reader.local().read(ScanContext::read)?, self.state.reader.now_ms()))
+        Ok(status(&self.state.reader.local().read(ScanContext::read)?, self.state.reader.wall_ms()))
     }
 
     /// Enables scanning or replaces its settings, which also retries failed images. `None` disables it.

@@ -55,7 +55,8 @@ impl ScanPass {
     }
 }
 
-/// Returns the evidence that an image passes the rule of the gate with this prefix, or why it does not.
+/// Returns the evidence that an image passes the rule of the gate with this prefix, or why it does not. The dates
+/// of databases and advisories come from outside the cluster, so they are compared with `wall_ms`.
 ///
 /// # Errors
 /// If a read fails.
@@ -64,6 +65,7 @@ pub fn judge(
     image: &GatedImage,
     (gate, rule): (&RepoPrefix, &SeverityRule),
     now_ms: u64,
+    wall_ms: u64,
 ) -> Result<Result<ScanPass, String>, ViewError> {
     let context = ScanContext::read(view)?;
     // No repository has this id.
@@ -81,7 +83,7 @@ pub fn judge(
             lack = lack.or_else(|| Some(missing_report(image, &context, &content, (is_busy, note))));
             continue;
         };
-        lack = lack.or_else(|| old_database(report, rule, now_ms));
+        lack = lack.or_else(|| old_database(report, rule, wall_ms));
         pass.evidence.reports.push((digest, report.revision));
         if content.row().is_some_and(|row| context.lacks_analysis(row)) {
             pass.warnings.insert(
@@ -98,7 +100,7 @@ pub fn judge(
         if !rule.denied.iter().any(|(limit, _)| report.counts[..=*limit as usize].iter().any(|count| *count > 0)) {
             continue;
         }
-        for finding in row_text(view, FINDINGS, &digest)?.findings().filter(|one| is_denied(one, rule, now_ms)) {
+        for finding in row_text(view, FINDINGS, &digest)?.findings().filter(|one| is_denied(one, rule, wall_ms)) {
             match covering(view, (&prefixes, &image.repo), &Vec::from_iter(finding.ids()), now_ms)? {
                 Some(row) => pass.rely_on(row),
                 None => drop(denied.insert((finding.severity, describe(&finding)))),

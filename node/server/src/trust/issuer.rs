@@ -10,6 +10,7 @@ use portolan_meta::row::TrustRow;
 use portolan_meta::trust::trust;
 use portolan_peer::{CertifyCall, CertifyReply, PeerError, Peers};
 use portolan_trust::{Authority, CertifiedNode, KeyFingerprint, TrustFolder};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
@@ -69,9 +70,18 @@ impl CertificateIssuer {
         Ok(CertifyReply { certificate, roots })
     }
 
-    /// The cluster time. With that of this machine, a wrong clock would result in certificates that others refuse.
+    /// The median of the clocks. Clients would refuse a certificate that is dated by the wrong clock of this machine, or
+    /// by a cluster time that a wrong clock has once moved.
     pub(super) fn now(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_millis(self.consensus.time().at_ms)
+        UNIX_EPOCH + Duration::from_millis(self.consensus.time().wall_ms())
+    }
+
+    /// The earliest and the latest time that it may be now. Without the clocks of a majority, either the clock of this
+    /// machine or the cluster time may be wrong.
+    pub(super) fn possible_times(&self) -> RangeInclusive<SystemTime> {
+        let now = self.now();
+        let own = if self.consensus.time().median_ms.is_some() { now } else { SystemTime::now() };
+        now.min(own)..=now.max(own)
     }
 
     /// Gets a certificate from this node, or else from a voter.

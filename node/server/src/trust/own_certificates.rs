@@ -15,6 +15,7 @@ use portolan_trust::{
 use portolan_units::time;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 #[cfg(test)]
@@ -98,7 +99,7 @@ impl OwnCertificates {
         credentials: &NodeCredentials,
     ) -> Result<(), TrustFailure> {
         let facts = CertificateFacts::from_pem(&credentials.certificate)?;
-        if facts.node.is_some() && !self.is_due(&credentials.certificate, &facts, authority, issuer.now()) {
+        if facts.node.is_some() && !self.is_due(&credentials.certificate, &facts, authority, &issuer.possible_times()) {
             return Ok(());
         }
         let chain = obtain(issuer, &credentials.key, authority, Vec::new()).await?;
@@ -120,7 +121,7 @@ impl OwnCertificates {
         let Some(credentials) = credentials else { return Ok(()) };
         let facts = CertificateFacts::from_pem(&credentials.certificate)?;
         let is_for_names = normalized(&facts.hosts) == normalized(&names);
-        if is_for_names && !self.is_due(&credentials.certificate, &facts, authority, issuer.now()) {
+        if is_for_names && !self.is_due(&credentials.certificate, &facts, authority, &issuer.possible_times()) {
             return Ok(());
         }
         let chain = obtain(issuer, &credentials.key, authority, names).await?;
@@ -131,15 +132,21 @@ impl OwnCertificates {
         Ok(())
     }
 
-    /// Whether a certificate is from another CA, old enough, or from the future: such a one was issued while this node
-    /// knew no other clock.
-    fn is_due(&self, chain: &str, facts: &CertificateFacts, authority: &AuthorityRow, now: SystemTime) -> bool {
+    /// Whether a certificate is from another CA, certainly old enough, or certainly from the future, because the
+    /// clocks were wrong when it was issued.
+    fn is_due(
+        &self,
+        chain: &str,
+        facts: &CertificateFacts,
+        authority: &AuthorityRow,
+        now: &RangeInclusive<SystemTime>,
+    ) -> bool {
         // A company may renew its intermediate CA with the same key.
         let lacks_renewed_ca = !is_generated(&authority.certificate) && !chain.ends_with(&authority.chain);
         certified_keys(chain.as_bytes()).get(1) != Some(&KeyFingerprint(authority.key))
             || lacks_renewed_ca
-            || now < facts.not_before
-            || renewal_time(facts, self.spread) <= now
+            || *now.end() < facts.not_before
+            || renewal_time(facts, self.spread) <= *now.start()
     }
 }
 

@@ -46,8 +46,6 @@ const ASK_AGAIN_MS: u64 = 60 * 1_000;
 const WRONG_AFTER: Duration = Duration::from_secs(1);
 /// Time for which a verified identity token counts. It equals the tolerance for the clocks of its issuer.
 const IDENTITY_TOKEN_MS: u64 = 60 * 1_000;
-/// Number of names in a client certificate that are looked up.
-const CERTIFICATE_NAMES: usize = 16;
 
 type PrincipalEntry = (PrincipalId, PrincipalRow);
 
@@ -247,7 +245,7 @@ impl Identifier {
     /// A robot with this client certificate. Others are clients without credentials.
     fn by_certificate(&self, names: &[String], now_ms: u64) -> Result<CheckedCredentials, ViewError> {
         self.rows.read(|view| {
-            for name in names.iter().take(CERTIFICATE_NAMES) {
+            for name in names {
                 let external = ExternalId { provider: ExternalId::CERTIFICATE.to_owned(), subject: name.clone() };
                 if let Some(id) = access::external(view, PrincipalKind::Robot, &external)?
                     && let Some(row) = access::principal(view, id)?

@@ -343,10 +343,11 @@ impl People {
         Ok(signed_in)
     }
 
-    /// The median of the nodes' clocks, without corrections: tokens of issuers contain real times.
+    /// The median of the nodes' clocks, without corrections: tokens of issuers contain real times. A node that has started
+    /// alone does not know how long it was stopped, so its own clock counts too.
     fn wall_ms(&self) -> u64 {
         let time = self.consensus.time();
-        time.at_ms.saturating_add(time.held_back_ms)
+        time.median_ms.unwrap_or_else(|| time.wall_ms().max(portolan_units::time::now_ms()))
     }
 }
 

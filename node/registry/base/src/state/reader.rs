@@ -101,6 +101,18 @@ impl StateReader {
         self.consensus.time().at_ms
     }
 
+    /// See [`portolan_consensus::ClusterTime::wall_ms`].
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.consensus.time().wall_ms()
+    }
+
+    /// The cluster time of a moment that a person names. They differ only while the cluster time is ahead.
+    pub fn stamp_at(&self, moment_ms: u64) -> Result<u64, RegistryError> {
+        let lead = self.local().read(portolan_meta::time_lead::time_lead)?;
+        Ok(lead.map_or(moment_ms, |lead| lead.stamp_at(moment_ms, self.wall_ms())))
+    }
+
     /// The states of nodes that no leader can commit now, for reports about copies.
     pub fn observed_states(&self) -> Result<ObservedStates, RegistryError> {
         Ok(observed_states(&self.consensus)?)

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use portolan_consensus::{Consensus, Freshness};
 use portolan_meta::command::RecoveryCommand;
 use portolan_meta::keyring::{EncryptionScope, keyring};
+use portolan_meta::limits::BACKUP_TARGETS;
 use portolan_meta::recovery::backups;
 use portolan_meta_archive::ArchiveFrame;
 use portolan_registry_base::error::{DeletionError, RegistryError};
@@ -65,6 +66,15 @@ impl BackupSource {
         if !(1..=TARGET_CHARACTERS).contains(&target.chars().count()) {
             let reason = format!("give the folder or the bucket, in up to {TARGET_CHARACTERS} characters");
             return Err(DeletionError::Invalid { what: "target", reason }.into());
+        }
+
+        // A further target would displace a regular one, and with it the warning that its backups are overdue.
+        let known = self.consensus.local().read(backups)?;
+        if known.iter().filter(|row| row.every_ms.is_some() && row.target != target).count() >= BACKUP_TARGETS {
+            return Err(RegistryError::TooMany {
+                what: "targets of regular backups".to_owned(),
+                limit: BACKUP_TARGETS,
+            });
         }
         self.writer.propose(RecoveryCommand::RecordBackup { target, every_ms }).await.map(drop)
     }

@@ -352,7 +352,7 @@ mod tests {
             let mut status = ConsensusStatus {
                 leader: leader.map(NodeId),
                 applied: 7,
-                time: ClusterTime { at_ms: ELECTION_MARGIN_MS + 150, held_back_ms: 0 },
+                time: ClusterTime { at_ms: ELECTION_MARGIN_MS + 150, ..ClusterTime::default() },
                 ..cluster_status(3, 3)
             };
             let progress = NodeProgress { applied: Some(applied), last_seen_ms: Some(50), ..NodeProgress::default() };

@@ -53,8 +53,10 @@ impl PastTags {
         after: Option<&str>,
         n: usize,
     ) -> Result<PastTagsReport, RegistryError> {
+        let at_ms = self.reader.stamp_at(at_ms)?;
         let after = after.map(|after| position(after, prefix)).transpose()?;
-        let (state, prefix) = (self.reader.linearizable().await?, prefix.clone());
+        let state = self.reader.linearizable().await?;
+        let prefix = prefix.clone();
         let read = move |view: &dyn View| page_of(view, &prefix, after, (at_ms, n.clamp(1, PAGE)));
         let (tags, next) = self.long_reads.run(move || state.read(read)).await??;
         Ok(PastTagsReport { at: self.shown(at_ms), tags, newer: Vec::new(), next })
@@ -65,6 +67,7 @@ impl PastTags {
     /// # Errors
     /// `NotConfirmed`.
     pub async fn tag(&self, repo: &RepoName, tag: &Tag, at_ms: u64) -> Result<PastTagsReport, RegistryError> {
+        let at_ms = self.reader.stamp_at(at_ms)?;
         let found = self.reader.linearizable().await?.read(|view| {
             let Some(row) = query::repo(view, repo)? else { return Ok(None) };
             describe(view, (repo, row.id), &past_tag(view, row.id, tag, at_ms)?)
@@ -84,7 +87,10 @@ impl PastTags {
         at_ms: u64,
         (by, overriding, is_dry_run): (&str, Option<&GateOverride>, bool),
     ) -> Result<PastTagsReport, RegistryError> {
-        let (state, name, only) = (self.reader.linearizable().await?, repo.clone(), tag.cloned());
+        let state = self.reader.linearizable().await?;
+        let at_ms = self.reader.stamp_at(at_ms)?;
+        let name = repo.clone();
+        let only = tag.cloned();
         let read = move |view: &dyn View| {
             let Some(row) = query::repo(view, &name)?.filter(|row| row.ever_held) else { return Ok(None) };
             let is_known = match &only {

@@ -156,7 +156,9 @@ impl ClusterFacts<'_> {
             Some(Warning::ClockOff { node: self.named(*id), offset_ms })
         });
         let ahead_ms = self.status.time.held_back_ms;
-        off.chain((ahead_ms > 0).then_some(Warning::ClocksLeapt { ahead_ms })).collect()
+        let leapt = (ahead_ms > 0).then_some(Warning::ClocksLeapt { ahead_ms });
+        let lead_ms = self.status.time.lead_ms;
+        off.chain(leapt).chain((lead_ms > 0).then_some(Warning::TimeAhead(lead_ms))).collect()
     }
 
     fn of_profiles(&self) -> Vec<Warning> {

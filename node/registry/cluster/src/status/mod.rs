@@ -331,8 +331,8 @@ impl StatusReports {
 
     /// The current warnings, the most severe first.
     fn warnings(&self, known: &StatusRows, status: &ConsensusStatus) -> Vec<Warning> {
-        // The cluster time, because the clock of this machine may be wrong.
-        let now = i64::try_from(status.time.at_ms / 1_000).unwrap_or(i64::MAX);
+        // The median of the clocks, because the clock of this machine may be wrong.
+        let now = i64::try_from(status.time.wall_ms() / 1_000).unwrap_or(i64::MAX);
         let StatusRows { nodes: rows, topology, joins, has_manual_certificates, .. } = known;
         let uses_bucket = |region: &&str| topology.active_bucket(region).is_some_and(|(_, row)| !row.is_down);
         let mut warnings = assess(&ClusterFacts {

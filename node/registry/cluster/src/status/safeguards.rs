@@ -2,7 +2,7 @@
 
 use super::warnings::Warning;
 use portolan_meta::decisions::{lacking, undone};
-use portolan_meta::deletion::repos_below;
+use portolan_meta::deletion::{downtime_wait, repos_below};
 use portolan_meta::level::{DECISIONS, level};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::{Regions, RepoPrefix};
@@ -22,6 +22,9 @@ pub(super) fn warnings(view: &dyn View, nodes: &[NodeRow], now_ms: u64) -> Resul
     for BackupRow { target, at_ms, every_ms } in targets {
         let missed = every_ms.filter(|every_ms| now_ms.saturating_sub(at_ms) / 2 > *every_ms);
         found.extend(missed.map(|every_ms| Warning::BackupOverdue { target, last_ms: at_ms, every_ms }));
+    }
+    if let Some(wait) = downtime_wait(view, now_ms)? {
+        found.push(Warning::DeletionWaits { since_ms: wait.since_ms, until_ms: wait.wait_until_ms });
     }
     let rows = undone(view, CHECKED_DECISIONS)?;
     if rows.len() == CHECKED_DECISIONS || !lacking(view, &rows)?.is_empty() {

@@ -243,6 +243,10 @@ pub enum Warning {
         /// Difference to the median of all clocks, in milliseconds; positive if the clock is ahead.
         offset_ms: i64,
     },
+    /// The clocks were once ahead by this many milliseconds, and the cluster time cannot go back.
+    TimeAhead(u64),
+    /// Nothing is deleted by age, because the cluster was off for long.
+    DeletionWaits { since_ms: u64, until_ms: u64 },
     /// Most clocks leapt ahead at the same time, and the cluster time follows slowly.
     ClocksLeapt {
         /// Milliseconds by which the clocks are ahead of the cluster time.
@@ -422,6 +426,8 @@ kinds! {
     OneMoreFailure "one_more_failure" Warning,
     ClockOff "clock_off" Warning,
     ClocksLeapt "clocks_leapt" Warning,
+    TimeAhead "time_ahead" Notice,
+    DeletionWaits "deletion_waits" Warning,
     ProfileDiffers "profile_differs" Warning,
     FewVoters "few_voters" Warning,
     NodeDown "node_down" Warning,
@@ -487,6 +493,8 @@ impl Warning {
             Self::LeaderUnreached(silent) | Self::NodeDown(silent) | Self::NodeOut { silent, .. } => Some(&silent.node),
             Self::StatesDiffer { .. }
             | Self::ClocksLeapt { .. }
+            | Self::TimeAhead(_)
+            | Self::DeletionWaits { .. }
             | Self::NoMajority { .. }
             | Self::NoLeader { .. }
             | Self::LaterEpoch { .. }

@@ -58,7 +58,7 @@ fn check(findings: &[Value], day: u64) -> Result<(), String> {
     let denied = vec![(FindingSeverity::High, 30 * DAY_MS)];
     let rule = SeverityRule { denied, includes_unfixed: false, max_database_age_ms: None };
     let image = GatedImage { repo: repo.clone(), source: repo, digest, manifest: None, verb: "push" };
-    judge(&state, &image, (&RepoPrefix::default(), &rule), day * DAY_MS).unwrap().map(drop)
+    judge(&state, &image, (&RepoPrefix::default(), &rule), day * DAY_MS, day * DAY_MS).unwrap().map(drop)
 }
 
 fn finding(id: u32, severity: &str, date: Option<&str>) -> Value {

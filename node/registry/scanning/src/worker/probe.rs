@@ -51,5 +51,5 @@ impl TrivyProbes {
 }
 
 pub(super) fn describe(error: &TrivyError) -> String {
-    format!("a test scan fails: {error}; check the database, and that Trivy has at least version 0.65")
+    format!("a test scan fails: {error}; check the database, and that Trivy has at least version 0.68")
 }

@@ -98,6 +98,9 @@ impl AccessAdmin {
         }
         match parse_moment(ends_at) {
             Some(until_ms) if until_ms > self.changes.control.rows().now_ms() => Ok(Some(until_ms)),
+            Some(until_ms) if until_ms > self.reader.wall_ms() => {
+                Err(invalid("ends_at", "is before the cluster time, which is ahead of the clocks; give a duration"))
+            }
             Some(_) => Err(invalid("ends_at", "has passed")),
             None => Err(invalid("ends_at", "must be a time with Z or an offset such as 2026-12-24T06:20:00Z")),
         }

@@ -174,8 +174,11 @@ fn groups_to_send(view: &dyn View, provider: &str, groups: &[String]) -> Result<
     if groups.len() <= GROUPS_PER_USER && groups.iter().map(String::len).sum::<usize>() <= GROUP_BYTES {
         return Ok(groups.iter().filter(|group| group.len() <= ACCESS_TEXT_BYTES).cloned().collect());
     }
-    let known = known_groups(view, provider, groups)?.into_iter().take(GROUPS_PER_USER);
-    Ok(known.map(|(_, group)| group.clone()).collect())
+    let known = known_groups(view, provider, groups)?;
+    if known.len() > GROUPS_PER_USER {
+        tracing::warn!(provider, groups = known.len(), "a user gets the roles of only {GROUPS_PER_USER} groups");
+    }
+    Ok(known.into_iter().take(GROUPS_PER_USER).map(|(_, group)| group.clone()).collect())
 }
 
 /// A valid name for a new user that resembles the one at the provider. It leaves room for `@PROVIDER`, which the state

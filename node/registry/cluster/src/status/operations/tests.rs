@@ -63,7 +63,7 @@ fn trust(stage: TrustStage, waiting_for: &[&str]) -> TrustReport {
 
 impl Fixture {
     fn new() -> Self {
-        let time = ClusterTime { at_ms: NOW_MS, held_back_ms: 0 };
+        let time = ClusterTime { at_ms: NOW_MS, ..ClusterTime::default() };
         let status = ConsensusStatus { time, ..cluster_status(3, 3) };
         Self {
             rows: (1..=3).map(row).collect(),

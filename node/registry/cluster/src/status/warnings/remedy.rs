@@ -44,6 +44,7 @@ impl Warning {
             Self::LaterEpoch { .. } | Self::EarlierEpoch { .. } => "portolan cluster recover --rejoin",
             Self::DecisionsUndone => "portolan cluster recover --decisions",
             Self::BackupOverdue { .. } | Self::NoBackup => "portolan backup TARGET",
+            Self::DeletionWaits { .. } => "portolan gc pause --for 0s",
             Self::BlobsLost(_) | Self::BlobsUnreachable(_) => LIST_IMAGES,
             Self::DiskFull { node, stores_blobs: true, .. } => {
                 return Some(format!("portolan cluster drain {}", node.name));
@@ -93,6 +94,7 @@ impl Warning {
             | Self::CriticalRegion { is_avoidable: false, joins: JoinMethod::MemberList, .. }
             | Self::OneFullNode { joins: JoinMethod::MemberList, .. }
             | Self::AckDeferred(_)
+            | Self::TimeAhead(_)
             | Self::OneFullNodeLeft(_) => return None,
         };
         Some(command.to_owned())

@@ -57,6 +57,8 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::OneMoreFailure { answering: 2, voters: 3, missing: vec![silent()], joins },
         Warning::ClockOff { node: node(), offset_ms: -90_000 },
         Warning::ClocksLeapt { ahead_ms: 3_600_000 },
+        Warning::TimeAhead(3_600_000),
+        Warning::DeletionWaits { since_ms: 1, until_ms: 2 },
         Warning::ProfileDiffers { node: node(), profile: "lan".to_owned(), expected: "wan".to_owned() },
         Warning::FewVoters { voters: 1, nodes: 3 },
         Warning::NodeDown(silent()),

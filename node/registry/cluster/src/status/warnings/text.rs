@@ -5,6 +5,7 @@ mod membership;
 mod recovery;
 
 use super::{EndingSecret, NamedNode, NodeCertificate, NodeDeparture, SilentNode, Warning};
+use portolan_registry_base::error::DeletionError;
 use portolan_units::{exact, time};
 use std::fmt::{self, Display};
 use std::time::{Duration, SystemTime};
@@ -42,6 +43,8 @@ fn text(warning: &Warning) -> String {
         Warning::StatesDiffer { nodes, index } => states_differ(nodes, *index, &command),
         Warning::ClockOff { node, offset_ms } => clock_off(node, *offset_ms, &command),
         Warning::ClocksLeapt { ahead_ms } => clocks_leapt(*ahead_ms, &command),
+        Warning::TimeAhead(ahead_ms) => time_ahead(*ahead_ms),
+        Warning::DeletionWaits { since_ms, until_ms } => deletion_waits(*since_ms, *until_ms),
         Warning::ProfileDiffers { node, profile, expected } => profile_differs(node, profile, expected, &command),
         Warning::FewVoters { voters, nodes } => few_voters(*voters, *nodes, &command),
         Warning::NoSpareVoter { voters, .. } => no_spare_voter(*voters, &command),
@@ -273,6 +276,19 @@ fn clocks_leapt(ahead_ms: u64, command: &str) -> String {
          `{command}`",
         exact::duration(Duration::from_secs(ahead_ms / 1_000))
     )
+}
+
+fn time_ahead(ahead_ms: u64) -> String {
+    format!(
+        "the cluster time is {} ahead of the clocks, which are wrong now or were wrong earlier. It never goes back, so \
+         new history has later dates, and roles with an end date expire early. Certificates and durations are not \
+         affected. Check the clocks; if they are right, nothing needs to be done",
+        exact::duration(Duration::from_secs(ahead_ms / 1_000))
+    )
+}
+
+fn deletion_waits(since_ms: u64, until_ms: u64) -> String {
+    DeletionError::AfterDowntime { since: time::rfc3339(since_ms), until: time::rfc3339(until_ms) }.to_string()
 }
 
 fn profile_differs(node: &NamedNode, profile: &str, expected: &str, command: &str) -> String {

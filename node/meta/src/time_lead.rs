@@ -1,0 +1,35 @@
+//! The distance by which the cluster time is ahead of the clocks, after they have been corrected backwards.
+//!
+//! The cluster time never goes back. Without this row, a cluster that is ahead could not tell how long it was stopped, so
+//! its roles and secrets would outlast each stop.
+
+use crate::codec::read;
+use crate::family::Family;
+use crate::key;
+use crate::view::{View, ViewError};
+use serde::{Deserialize, Serialize};
+
+/// See the module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeLead {
+    pub lead_ms: u64,
+    /// The time of the clocks at which the leader first noticed the lead.
+    pub since_ms: u64,
+}
+
+impl TimeLead {
+    /// Returns the cluster time of a moment that a person names. A moment after `wall_ms`, the present time of the
+    /// clocks, is a date from the history, and so a cluster time already.
+    #[must_use]
+    pub fn stamp_at(self, moment_ms: u64, wall_ms: u64) -> u64 {
+        if (self.since_ms..=wall_ms).contains(&moment_ms) { moment_ms.saturating_add(self.lead_ms) } else { moment_ms }
+    }
+}
+
+/// Returns `None` while the cluster time follows the clocks.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn time_lead(view: &dyn View) -> Result<Option<TimeLead>, ViewError> {
+    read(view, Family::Sys, key::TIME_LEAD)
+}
