@@ -757,6 +757,17 @@ groups:
             these backups have ended.
           runbook: docs/backup.md#missing-backups
 
+      - alert: PortolanDeletionWaits
+        expr: max(portolan_warnings{warning="deletion_waits"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The cluster was off for more than a day, so its images look unused.
+          description: >-
+            Retention rules and the trash delete nothing for up to 7 days. Hold the images that you need before then.
+            `portolan gc status` shows the end of the wait.
+          runbook: docs/deletion.md#after-a-long-stop
+
       - alert: PortolanDecisionsUndone
         expr: max(portolan_warnings{warning="decisions_undone"}) > 0
         for: 5m

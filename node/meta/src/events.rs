@@ -122,5 +122,7 @@ pub fn pending_of(view: &dyn View, repo: &RepoName, tag: &Tag) -> Result<Option<
 pub fn needs_trim(view: &dyn View) -> Result<bool, ViewError> {
     let (FeedRange { removed, last }, now_ms) = (range(view)?, query::clock_ms(view)?);
     let is_old = event(view, removed.number + 1)?.is_some_and(|oldest| oldest.at_ms + KEPT_MS + TRIM_DELAY_MS < now_ms);
+    // After a downtime, webhooks have had no chance to deliver the old events.
+    let is_old = is_old && crate::deletion::downtime_wait(view, now_ms)?.is_none();
     Ok(is_old || last.number - removed.number >= KEPT_EVENTS + EVENTS_PER_TRIM as u64)
 }

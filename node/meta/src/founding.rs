@@ -4,19 +4,20 @@
 //! the state, which they load from the first one.
 
 use crate::codec::{corrupt, encode, read};
+use crate::deletion::new_downtime;
 use crate::events::{self, EventRow, EventType};
 use crate::family::Family;
 use crate::id::{FileId, NodeId, StoreId};
 use crate::key;
 use crate::keyring::{KEYRING, KeyringRow, keyring};
-use crate::level::{EVENTS, RECOVERY, level};
+use crate::level::{DOWNTIME, EVENTS, RECOVERY, level};
 use crate::limits;
 use crate::membership::{members, tokens};
 use crate::overlay::Overlay;
 use crate::query;
 use crate::recovery::{is_settled, recovery};
 use crate::row::{ClusterRow, LocationRow, NodeRole, RecoveryRow};
-use crate::view::{View, ViewError, Writes};
+use crate::view::{RowWrite, View, ViewError, Writes};
 use crate::webhook::{self, DeliveryRow, WebhookRow};
 use portolan_oci::Digest;
 
@@ -128,6 +129,19 @@ pub fn restored(view: &dyn View, cluster_id: &str) -> Result<Writes, ViewError> 
         changes.put(Family::Sys, webhook::settings_key(&row.name), encode(&WebhookRow { paused, ..row }));
     }
     Ok(changes.into_writes())
+}
+
+/// Returns the record of the time since an old backup. Below level 5, no apply would write it, and the retention rules
+/// would delete the restored images immediately.
+///
+/// # Errors
+/// See [`recovered`].
+pub fn restored_downtime(view: &dyn View, now_ms: u64) -> Result<Option<RowWrite>, ViewError> {
+    let downtime = new_downtime(view, query::clock_ms(view)?, now_ms)?;
+    let is_needed = level(view)? < DOWNTIME;
+    Ok(downtime
+        .filter(|_| is_needed)
+        .map(|row| RowWrite::Put(Family::Sys, key::deletion::DOWNTIME.to_vec(), encode(&row))))
 }
 
 /// Returns the locations of restored files in a store. Omits files of blobs that the state does not have.

@@ -24,11 +24,12 @@ use portolan_cli::commands::decisions::{describe_loss, render_decisions};
 use portolan_cli::commands::encryption::render_unreadable;
 use portolan_cli::commands::formatting::{bytes, counted};
 use portolan_cli::commands::terminal::{Colour, paint, print_line};
+use portolan_meta::deletion::HARMLESS_GAP_MS;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::AccessMode;
 use portolan_process::error::CommandError;
 use portolan_registry::PrefixReport;
-use portolan_units::time::rfc3339;
+use portolan_units::time::{now_ms, rfc3339};
 pub(super) use trial::{TrialResult, try_restore};
 
 /// Images that are printed if blobs are missing. The JSON has more.
@@ -48,6 +49,12 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
 
     if let Some(warning) = warning_about_clients(&args.node) {
         eprintln!("warning: {warning}");
+    }
+    if now_ms().saturating_sub(restored.data.at_ms) > HARMLESS_GAP_MS {
+        eprintln!(
+            "warning: the restored state is more than a day old, and retention rules count that time. They delete nothing \
+             for as long again, at most for 7 days. Hold the images that you need before then; see `portolan gc status`"
+        );
     }
     let policies = restored.data.policies.iter();
     let prefixes = policies.map(|(prefix, row)| PrefixReport { prefix: prefix.clone(), settings: row.clone().into() });
@@ -88,8 +95,9 @@ fn warning_about_clients(node: &NewNodeArgs) -> Option<&'static str> {
     match node.tls_cert {
         Some(_) => None,
         None if node.https => Some(
-            "the restored cluster has a new CA, so clients and load balancers that trust the old CA refuse its HTTPS \
-             certificate; run `portolan client-config` again for them. If the old cluster had your intermediate CA, \
+            "the restored cluster has a new CA, so clients, load balancers and sites that trust the old CA refuse its \
+             HTTPS certificate; run `portolan client-config` again for clients, and `portolan upstream set PREFIX \
+             --merge --ca-file FILE` at each site. If the old cluster had your intermediate CA, \
              run `portolan cluster trust rotate --yes --ca-cert FILE --ca-key FILE` instead",
         ),
         None => Some(

@@ -7,7 +7,8 @@ use rocksdb::Options;
 use rocksdb::statistics::StatsLevel;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompressionType, Error, ErrorKind, LogLevel, LruCacheOptions, ReadOptions,
+    CompactOptions, DB, DBCompressionType, Error, ErrorKind, FlushOptions, LogLevel, LruCacheOptions, ReadOptions,
+    properties,
 };
 use std::path::Path;
 
@@ -16,6 +17,9 @@ use std::path::Path;
 const MIN_SHARD_BYTES: u64 = 4 << 20;
 /// A block cache has at most 64 shards, as by default.
 const MAX_SHARD_BITS: u32 = 6;
+
+/// Number of deleted rows that cost a list about as much as the rest of its request.
+const MANY_DELETIONS: usize = 512;
 
 /// The settings of a column family.
 pub(crate) struct FamilySpec {
@@ -26,6 +30,8 @@ pub(crate) struct FamilySpec {
     pub(crate) compress: bool,
     /// Whether point reads are frequent enough for a bloom filter.
     pub(crate) bloom: bool,
+    /// Whether a table with many neighbouring deleted rows is compacted immediately.
+    pub(crate) compacts_deletions: bool,
 }
 
 /// The settings of a database.
@@ -115,6 +121,18 @@ pub(crate) fn erase<K: AsRef<[u8]>>(db: &DB, family: &ColumnFamily, first: Optio
     db.compact_range_cf_opt(family, first, last, &options);
 }
 
+/// Begins to write the write buffer of a family to a table, if it has many deleted rows.
+pub(crate) fn flush_deletions(db: &DB, family: &ColumnFamily) -> Result<(), Error> {
+    let deleted = db.property_int_value_cf(family, properties::NUM_DELETES_ACTIVE_MEM_TABLE)?.unwrap_or(0);
+    if size(deleted) < MANY_DELETIONS {
+        return Ok(());
+    }
+
+    let mut options = FlushOptions::default();
+    options.set_wait(false);
+    db.flush_cf_opt(family, &options)
+}
+
 /// Replays the logs of another folder without changing the database. Returns the last sequence number.
 pub(crate) fn replay(path: &Path, logs: &Path, database: &'static str) -> Result<u64, StoreError> {
     let failed = failed(database, "replaying the write-ahead log");
@@ -197,6 +215,9 @@ fn family_options(family: &FamilySpec, cache: &Cache) -> Options {
     options.set_arena_block_size(64 << 10);
     options.set_compression_type(if family.compress { DBCompressionType::Lz4 } else { DBCompressionType::None });
     options.set_target_file_size_base(32 << 20);
+    if family.compacts_deletions {
+        options.add_compact_on_deletion_collector_factory(2 * MANY_DELETIONS, MANY_DELETIONS, 0.0);
+    }
     options
 }
 
@@ -218,7 +239,13 @@ mod tests {
         ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p", "q", "r", "s", "t"];
 
     fn layout() -> DatabaseLayout {
-        let family = |name| FamilySpec { name, write_buffer_bytes: 1 << 20, compress: false, bloom: false };
+        let family = |name| FamilySpec {
+            name,
+            write_buffer_bytes: 1 << 20,
+            compress: false,
+            bloom: false,
+            compacts_deletions: false,
+        };
         let options = options(&StoreConfig::default());
         let families = FAMILIES.map(family).into();
         DatabaseLayout { name: "state", options, cache_bytes: 1 << 20, write_buffers_bytes: None, families }
@@ -228,7 +255,13 @@ mod tests {
     fn a_read_loads_few_bytes_if_the_filter_of_its_table_exceeds_the_cache() {
         const ROWS: u64 = 200_000;
         const READS: u64 = 200;
-        let families = vec![FamilySpec { name: "a", write_buffer_bytes: 32 << 20, compress: false, bloom: true }];
+        let families = vec![FamilySpec {
+            name: "a",
+            write_buffer_bytes: 32 << 20,
+            compress: false,
+            bloom: true,
+            compacts_deletions: false,
+        }];
         let layout = DatabaseLayout { cache_bytes: 128 << 10, families, ..layout() };
         let folder = tempfile::tempdir().unwrap();
         let db = open(folder.path(), &layout).unwrap();

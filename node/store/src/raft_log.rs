@@ -315,7 +315,13 @@ fn make_durable(db: &DB, action: &'static str) -> Result<(), StoreError> {
 }
 
 fn layout(config: &StoreConfig) -> DatabaseLayout {
-    let family = |name, write_buffer_bytes| FamilySpec { name, write_buffer_bytes, compress: false, bloom: false };
+    let family = |name, write_buffer_bytes| FamilySpec {
+        name,
+        write_buffer_bytes,
+        compress: false,
+        bloom: false,
+        compacts_deletions: false,
+    };
     let families = vec![family(LOG, config.raft_write_buffer_bytes), family(META, 64 << 10)];
     let options = engine::options(config);
     DatabaseLayout { name: NAME, options, cache_bytes: config.raft_cache_bytes, write_buffers_bytes: None, families }

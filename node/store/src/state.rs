@@ -33,6 +33,7 @@ use hash::MarkerFilter;
 use parking_lot::{Mutex, RwLock};
 use portolan_meta::family::Family;
 use portolan_meta::key::is_policy;
+use portolan_meta::policies::Policies;
 use portolan_meta::view::{PolicyCache, Row, RowWrite, View, ViewError, Writes};
 use rocksdb::{DB, IteratorMode, WriteBatch, properties};
 use stamps::{RowStamps, StampingView};
@@ -51,6 +52,9 @@ pub const MARKER_PREFIX: &str = "marker.";
 
 /// A key after those of all rows: none of them begins with so large a number or digest.
 const END_OF_FAMILY: [u8; 64] = [u8::MAX; 64];
+
+/// The families that clients list. A list steps over each deleted row until a compaction has removed it.
+const LISTED_FAMILIES: [Family; 3] = [Family::Repos, Family::Tags, Family::Referrers];
 
 /// The applied state of a node.
 pub struct StateDatabase {
@@ -85,13 +89,14 @@ impl LiveDatabase {
         Arc::new(Self { db, folder, hashed: Mutex::default(), policies: RwLock::new(Some(PolicyCache::default())) })
     }
 
-    fn write(&self, batch: WriteBatch, changes_policies: bool) -> Result<(), rocksdb::Error> {
-        if !changes_policies {
+    /// `policies`: the cache for the state after the batch, if it changes policies.
+    fn write(&self, batch: WriteBatch, policies: Option<PolicyCache>) -> Result<(), rocksdb::Error> {
+        if policies.is_none() {
             return self.db.write(batch);
         }
         *self.policies.write() = None;
         self.db.write(batch)?;
-        *self.policies.write() = Some(PolicyCache::default());
+        *self.policies.write() = policies;
         Ok(())
     }
 }
@@ -213,11 +218,15 @@ impl StateDatabase {
     pub fn write(&self, writes: &Writes, markers: &[(&str, Vec<u8>)]) -> Result<(), StoreError> {
         let live = self.live();
         let (mut batch, stamped) = (WriteBatch::default(), self.stamps.begin());
-        let mut changes_policies = false;
+        let mut policies = None;
         for write in &writes.rows {
             let (RowWrite::Put(family, key, _) | RowWrite::Delete(family, key)) = write;
             stamped.mark(*family, key);
-            changes_policies |= *family == Family::Repos && is_policy(key);
+            if *family == Family::Repos && is_policy(key) {
+                let before = policies.or_else(|| live.policies.read().clone()).unwrap_or_default();
+                let value = if let RowWrite::Put(_, _, value) = write { Some(value.as_slice()) } else { None };
+                policies = Some(Policies::cache_after(&before, key, value));
+            }
             match write {
                 RowWrite::Put(family, key, value) => batch.put_cf(column_family(&live.db, *family), key, value),
                 RowWrite::Delete(family, key) => batch.delete_cf(column_family(&live.db, *family), key),
@@ -229,7 +238,7 @@ impl StateDatabase {
             stamped.mark(Family::Sys, &key);
             batch.put_cf(sys, key, value);
         }
-        self.write_timer.time(|| live.write(batch, changes_policies)).map_err(engine::failed(NAME, "writing"))?;
+        self.write_timer.time(|| live.write(batch, policies)).map_err(engine::failed(NAME, "writing"))?;
         stamped.publish();
         Ok(())
     }
@@ -389,6 +398,17 @@ impl StateDatabase {
         Ok(())
     }
 
+    /// Begins to remove deleted tags, referrers and repositories, if there are many. RocksDB compacts the tables with
+    /// such rows, but on a quiet node they would stay in its write buffers for weeks. Call this regularly.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn compact_deletions(&self) -> Result<(), StoreError> {
+        let live = self.live();
+        let flush = |family| engine::flush_deletions(&live.db, column_family(&live.db, family));
+        LISTED_FAMILIES.into_iter().try_for_each(flush).map_err(engine::failed(NAME, "flushing deletions"))
+    }
+
     /// Updates the metrics of the database (`portolan_rocksdb_*`). Call this before metrics are rendered.
     pub fn record_gauges(&self) {
         gauges::record(&self.live().db, &self.layout);
@@ -403,7 +423,8 @@ impl StateDatabase {
         let live = self.live();
         let mut batch = WriteBatch::default();
         batch.delete_range_cf(column_family(&live.db, family), Vec::new(), END_OF_FAMILY.to_vec());
-        live.write(batch, family == Family::Repos).map_err(engine::failed(NAME, "clearing a column family"))
+        let policies = (family == Family::Repos).then(PolicyCache::default);
+        live.write(batch, policies).map_err(engine::failed(NAME, "clearing a column family"))
     }
 
     /// Opens a received database. If the folder has none, it is damaged and must not become a new state.
@@ -495,6 +516,7 @@ fn layout(config: &StoreConfig) -> DatabaseLayout {
         write_buffer_bytes: config.state_write_buffer_bytes,
         compress: true,
         bloom: true,
+        compacts_deletions: LISTED_FAMILIES.contains(&family),
     });
     DatabaseLayout {
         name: NAME,

@@ -78,6 +78,7 @@ fn deletion_detail(error: &DeletionError) -> Option<Value> {
         | E::NotReady
         | E::AwaitsMembers { .. }
         | E::AfterRecovery { .. }
+        | E::AfterDowntime { .. }
         | E::Invalid { .. }
         | E::SettingsChanged => return None,
     })

@@ -490,9 +490,12 @@ fn deletion(error: &DeletionError) -> ErrorResponse {
         E::Immutable { .. } | E::QuotaFull { .. } => ErrorResponse::new(StatusCode::FORBIDDEN, ErrorCode::Denied),
         E::RestoreExpired(_) => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::ManifestUnknown),
         E::Incomplete { .. } => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::ManifestBlobUnknown),
-        E::TagMoved { .. } | E::Paused { .. } | E::NotReady | E::AwaitsMembers { .. } | E::AfterRecovery { .. } => {
-            ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::Unsupported)
-        }
+        E::TagMoved { .. }
+        | E::Paused { .. }
+        | E::NotReady
+        | E::AwaitsMembers { .. }
+        | E::AfterRecovery { .. }
+        | E::AfterDowntime { .. } => ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::Unsupported),
         E::Invalid { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
         E::SettingsChanged => ErrorResponse::new(StatusCode::PRECONDITION_FAILED, ErrorCode::PreconditionFailed),
     }

@@ -72,13 +72,14 @@ async fn ready_to_write(State(api): State<OpsApi>) -> Response<Body> {
 #[derive(Serialize)]
 struct StateHashReport {
     applied: u64,
+    rows: u64,
     sha256: String,
 }
 
 async fn state_hash(State(api): State<OpsApi>) -> Response<Body> {
     let Some(registry) = api.registry.get() else { return starting(&api.start) };
     match registry.state_hash().await {
-        Ok(hash) => json(&StateHashReport { applied: hash.applied, sha256: hash.digest.hex() }, JSON),
+        Ok(hash) => json(&StateHashReport { applied: hash.applied, rows: hash.rows, sha256: hash.digest.hex() }, JSON),
         Err(error) => no_hash(&error),
     }
 }

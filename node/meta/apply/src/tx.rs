@@ -1,10 +1,12 @@
 //! The transaction of one apply: its writes on top of the view, and operations that several commands share.
 
 use portolan_meta::codec::{encode, read};
+use portolan_meta::deletion::new_downtime;
 use portolan_meta::events::EventCause;
 use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, NodeId, RepoId, StoreId};
 use portolan_meta::key;
+use portolan_meta::level::{DOWNTIME, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::overlay::Overlay;
@@ -42,9 +44,16 @@ impl<'a> ApplyTransaction<'a> {
     /// Sets the clock first, so that the apply compares pins with the time of this entry.
     pub(super) fn begin(view: &'a dyn View, index: u64, now_ms: u64, proposer: NodeId) -> Result<Self, ViewError> {
         let mut overlay = Overlay::new(view);
-        if query::clock_ms(view)? < now_ms {
+        let stamped_ms = query::clock_ms(view)?;
+        if stamped_ms < now_ms {
             overlay.put(Family::Sys, key::CLOCK.to_vec(), now_ms.to_be_bytes().to_vec());
         }
+        if let Some(downtime) = new_downtime(view, stamped_ms, now_ms)?
+            && level(view)? >= DOWNTIME
+        {
+            overlay.put(Family::Sys, key::deletion::DOWNTIME.to_vec(), encode(&downtime));
+        }
+
         Ok(Self { overlay, index, now_ms, proposer, moved_tags: BTreeSet::new(), cause: EventCause::Push })
     }
 

@@ -1,5 +1,6 @@
 //! Holds, which protect images from clients and rules.
 
+use super::downtime::protection_time_ms;
 use super::owners::owning_subject;
 use super::trash::stored_manifest;
 use crate::family::Family;
@@ -49,7 +50,7 @@ pub fn held(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result
     if !has_holds(view, place.repo)? || is_purged_by_hub(view, place)? {
         return Ok(None);
     }
-    let now = clock_ms(view)?;
+    let now = protection_time_ms(view, clock_ms(view)?)?;
     let mut images = vec![(place.digest, row.clone())];
     if let Some(digest) = owning_subject(view, row)? {
         let subject = stored_manifest(view, &ManifestPlace { digest, ..*place })?;

@@ -1,5 +1,6 @@
 //! Names with a meaning for deletion: tags that belong to another image, and repositories below a prefix.
 
+use crate::access;
 use crate::codec::{corrupt, decode};
 use crate::family::Family;
 use crate::key;
@@ -56,6 +57,24 @@ pub fn repos_below(
             return Err(corrupt(Family::Repos, &key, "the key does not end in a valid name"));
         };
         found.push((name, decode(Family::Repos, &key, &value)?));
+    }
+    Ok(found)
+}
+
+/// Like [`repos_below`], but only the repositories with a manifest outside the trash. An empty repository costs no read,
+/// which matters to regular work: a cluster may have had a repository for each branch in its history.
+///
+/// # Errors
+/// See [`repos_below`].
+pub fn repos_with_images(
+    view: &dyn View,
+    prefix: &RepoPrefix,
+    after: Option<&RepoName>,
+    limit: usize,
+) -> Result<Vec<(RepoName, RepoRow)>, ViewError> {
+    let mut found = Vec::new();
+    for name in access::catalog(view, std::slice::from_ref(prefix), after, limit)? {
+        found.extend(query::repo(view, &name)?.map(|row| (name, row)));
     }
     Ok(found)
 }

@@ -1,5 +1,6 @@
 //! Unfinished purges. The image is gone by then, so only these rows name its blobs.
 
+use super::downtime::protection_time_ms;
 use super::trashed;
 use crate::codec::read;
 use crate::family::Family;
@@ -19,6 +20,7 @@ pub const PURGED_WITH_IMAGE: &str = "the purge of its image";
 pub fn is_being_purged(view: &dyn View, place: &ManifestPlace, now_ms: u64) -> Result<bool, ViewError> {
     let (RESUMED_PURGES.., Some((trash, manifest))) = (level(view)?, trashed(view, place)?) else { return Ok(false) };
     let purge: Option<PurgeRow> = read(view, Family::Sys, &key::deletion::purge(place))?;
+    let now_ms = protection_time_ms(view, now_ms)?;
     let is_requested =
         purge.is_some_and(|purge| manifest.at_ms <= purge.requested_ms && !is_purge_over(&purge, now_ms));
     Ok(is_requested || trash.by == PURGED_WITH_IMAGE)
@@ -29,6 +31,7 @@ pub fn is_being_purged(view: &dyn View, place: &ManifestPlace, now_ms: u64) -> R
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn unfinished_purges(view: &dyn View, now_ms: u64) -> Result<Vec<(ManifestPlace, PurgeRow)>, ViewError> {
+    let now_ms = protection_time_ms(view, now_ms)?;
     let mut purges = recorded_purges(view)?;
     purges.retain(|(_, row)| !is_purge_over(row, now_ms));
     Ok(purges)

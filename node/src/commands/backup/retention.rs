@@ -9,6 +9,7 @@ use portolan_backup::{
     BackupRecord, BackupTarget, LogRecord, backup_record_path, digest_in, indexes_in, stored_backups,
 };
 use portolan_cli::commands::formatting::{milliseconds, now_ms};
+use portolan_meta::deletion::{DOWNTIME_WAIT_MS, HARMLESS_GAP_MS};
 use portolan_oci::Digest;
 use std::collections::HashSet;
 use std::time::Duration;
@@ -42,7 +43,7 @@ async fn remove(session: &BackupSession, keep: Duration) -> Result<usize, Backup
     if let Some(error) = stored.damaged.into_iter().next() {
         return Err(error.into());
     }
-    let oldest_ms = oldest_ms(stored.complete.first(), keep, now_ms());
+    let oldest_ms = oldest_ms(&stored.complete, keep, now_ms());
     let (kept, old) = divide_backups(stored.complete, oldest_ms);
     let logs: Vec<String> = target.list("logs").await?.into_iter().map(|(path, _)| path).collect();
     let (needed_logs, old_logs) = divide_logs(logs, &kept);
@@ -68,11 +69,23 @@ async fn remove(session: &BackupSession, keep: Duration) -> Result<usize, Backup
     Ok(old.len())
 }
 
-/// Returns the time from which backups stay. The clock of this machine may be years ahead, and that of the cluster is
-/// right, so nothing is older than the latest backup says.
-fn oldest_ms(latest: Option<&BackupRecord>, keep: Duration, now_ms: u64) -> u64 {
-    let latest_ms = latest.map_or(0, |latest| latest.at_ms);
-    now_ms.min(latest_ms.saturating_add(CLOCK_STEP_MS)).saturating_sub(milliseconds(keep))
+/// Returns the time from which backups stay. `backups` begins with the latest.
+///
+/// The clock of this machine may be years off, so the latest backup says what time it is. After a long gap between two
+/// backups, all earlier ones would be too old at once, although an operator may need them now. So the gap counts only
+/// once as much time has passed again, or a week.
+fn oldest_ms(backups: &[BackupRecord], keep: Duration, now_ms: u64) -> u64 {
+    let latest_ms = backups.first().map_or(0, |latest| latest.at_ms);
+    let mut counted_ms = now_ms.clamp(latest_ms, latest_ms.saturating_add(CLOCK_STEP_MS));
+
+    for (later, earlier) in backups.iter().zip(backups.iter().skip(1)) {
+        let gap_ms = later.at_ms.saturating_sub(earlier.at_ms);
+        let is_waiting = latest_ms.saturating_sub(later.at_ms) < gap_ms.min(DOWNTIME_WAIT_MS);
+        if is_waiting && gap_ms > HARMLESS_GAP_MS + CLOCK_STEP_MS {
+            counted_ms = earlier.at_ms;
+        }
+    }
+    counted_ms.saturating_sub(milliseconds(keep))
 }
 
 /// Divides backups, latest first, into those that stay and the others. The latest one stays. So does the latest one
@@ -154,16 +167,31 @@ mod tests {
     #[test]
     fn a_clock_that_is_ahead_makes_no_backup_older() {
         let (keep, day_ms) = (Duration::from_secs(86_400), 86_400_000);
-        let latest = backup(10 * day_ms);
+        let latest = [backup(10 * day_ms)];
         for (now_ms, expected) in [
             (10 * day_ms + 5, 9 * day_ms + 5),
             (400 * day_ms, 9 * day_ms + CLOCK_STEP_MS),
-            // A clock that is behind keeps more.
-            (5 * day_ms, 4 * day_ms),
+            // The cluster time may be ahead of the clocks for years.
+            (5 * day_ms, 9 * day_ms),
         ] {
-            assert_eq!(oldest_ms(Some(&latest), keep, now_ms), expected, "{now_ms}");
+            assert_eq!(oldest_ms(&latest, keep, now_ms), expected, "{now_ms}");
         }
-        assert_eq!(oldest_ms(None, keep, 400 * day_ms), 0);
+        assert_eq!(oldest_ms(&[], keep, 400 * day_ms), 0);
+    }
+
+    #[test]
+    fn backups_from_before_a_long_stop_stay_for_a_week() {
+        let day_ms = 86_400_000;
+        let oldest_day = |days: &[u64]| {
+            let backups: Vec<_> = days.iter().map(|day| backup(day * day_ms)).collect();
+            oldest_ms(&backups, Duration::from_millis(30 * day_ms), backups[0].at_ms) / day_ms
+        };
+
+        assert_eq!(oldest_day(&[100, 99, 98]), 70);
+        assert_eq!(oldest_day(&[500, 100, 99]), 70);
+        assert_eq!(oldest_day(&[506, 505, 504, 503, 502, 501, 500, 100]), 70);
+        assert_eq!(oldest_day(&[507, 506, 505, 504, 503, 502, 501, 500, 100]), 477);
+        assert_eq!(oldest_day(&[114, 107, 100]), 77, "weekly backups must expire too");
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub struct DatabaseHash {
     /// keys, each after a byte 1, then a byte 0. The length (eight bytes, big-endian) precedes each name, key and
     /// value.
     pub digest: Digest,
+    /// Number of rows without the markers.
+    pub rows: u64,
     /// The hashed markers with their values at that moment.
     pub markers: BTreeMap<String, Vec<u8>>,
 }
@@ -66,6 +68,7 @@ pub(super) fn hash(
 ) -> Result<Option<DatabaseHash>, StoreError> {
     let mut hasher = Hasher::new(Algorithm::Sha256);
     let mut markers = BTreeMap::new();
+    let mut count = 0;
     let mut bytes_since_check = 0;
     for family in Family::ALL {
         update_with_length(&mut hasher, family.name().as_bytes());
@@ -77,7 +80,10 @@ pub(super) fn hash(
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
             match filter.classify(family, key) {
-                RowKind::Replicated => row(&mut hasher, key, value),
+                RowKind::Replicated => {
+                    row(&mut hasher, key, value);
+                    count += 1;
+                }
                 RowKind::Marker(name) => {
                     row(&mut hasher, key, value);
                     markers.insert(name, value.to_vec());
@@ -96,7 +102,7 @@ pub(super) fn hash(
         rows.status().map_err(engine::failed(DATABASE, "hashing"))?;
         hasher.update(END);
     }
-    Ok(Some(DatabaseHash { digest: hasher.finish(), markers }))
+    Ok(Some(DatabaseHash { digest: hasher.finish(), rows: count, markers }))
 }
 
 fn row(hasher: &mut Hasher, key: &[u8], value: &[u8]) {

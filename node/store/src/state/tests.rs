@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+mod deletions;
 mod hash;
 mod policies;
 mod stamps;

@@ -24,7 +24,7 @@ fn layout_of(families: Vec<FamilySpec>) -> DatabaseLayout {
 }
 
 fn family(name: &'static str, write_buffer_bytes: u64) -> FamilySpec {
-    FamilySpec { name, write_buffer_bytes, compress: false, bloom: false }
+    FamilySpec { name, write_buffer_bytes, compress: false, bloom: false, compacts_deletions: false }
 }
 
 fn open(folder: &Path) -> Result<DB, StoreError> {

@@ -243,7 +243,7 @@ fn collection_state(report: &GcReport, now_ms: u64, interval_ms: Option<u64>) ->
         @if let Some(pause) = &report.pause {
             (mark(Tone::Warning, "paused")) " by " (pause.by) ", ends " (time(&pause.until, now_ms))
             @if !pause.reason.is_empty() { ": " (pause.reason) }
-        } @else if let Some(wait) = &report.recovery_wait {
+        } @else if let Some(wait) = report.waits().next() {
             (mark(Tone::Warning, "waiting")) " " (wait)
         } @else if !report.ready {
             (mark(Tone::Warning, "not ready")) " "

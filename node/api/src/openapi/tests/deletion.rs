@@ -64,6 +64,7 @@ fn gc(full: bool) -> GcReport {
         UnfinishedPurge { image: text("team/app@sha256:00"), requested_at: time(), waiting_for: vec![text("ap-2")] };
     GcReport {
         recovery_wait: full.then(|| "no files are deleted".to_owned()),
+        downtime_wait: full.then(|| "no files are deleted".to_owned()),
         ready: true,
         pause: full.then(|| GcPauseReport { until: time(), by: text("olga"), reason: text("backup") }),
         since: full.then(time),

@@ -27,7 +27,7 @@ pub(super) fn render_status(report: &GcReport, now_ms: u64) -> String {
         };
         lines.push(line("ready", reason));
     }
-    lines.extend(report.recovery_wait.as_deref().map(|wait| line("waiting", wait)));
+    lines.extend(report.waits().map(|wait| line("waiting", wait)));
     if let Some(since) = &report.since {
         let [last_day, last_month, all] =
             [report.freed_day_bytes, report.freed_month_bytes, report.freed_bytes].map(|size| bytes(size as f64));
@@ -78,7 +78,7 @@ fn due(report: &GcReport, now_ms: u64) -> String {
     match &report.due_since {
         Some(since) if report.due > 0 => {
             // Otherwise the node refuses the command.
-            let can_run = report.ready && report.pause.is_none() && report.recovery_wait.is_none();
+            let can_run = report.ready && report.pause.is_none() && report.waits().next().is_none();
             let remedy = if can_run { "; `portolan gc run` removes them now" } else { "" };
             format!("{} images, tags and blobs since {}{remedy}", grouped(report.due), day_and_minute(since, now_ms))
         }

@@ -11,6 +11,7 @@ use portolan_meta::deletion::{
 };
 use portolan_meta::family::Family;
 use portolan_meta::key;
+use portolan_meta::level::early_limit;
 use portolan_meta::limits;
 use portolan_meta::outcome::Refusal;
 use portolan_meta::query;
@@ -69,7 +70,7 @@ pub(super) fn trash_referrers(
     let prefix = key::referrers(image.repo, &image.digest);
     let mut after: Option<Vec<u8>> = None;
     // Those that something else needs stay in this list, so all are read.
-    for _ in 0..limits::PARENTS_PER_DELETION / REFERRERS_PER_PAGE {
+    for _ in 0..early_limit(tx.view(), limits::PARENTS_PER_DELETION)? / REFERRERS_PER_PAGE {
         let page = tx.view().scan(Family::Referrers, &prefix, after.as_deref(), REFERRERS_PER_PAGE)?;
         let Some((last, _)) = page.last() else { break };
         after = Some(last.to_vec());
@@ -128,7 +129,9 @@ fn attached_tags(view: &dyn View, image: &ManifestPlace) -> Result<Vec<(Tag, Dig
     let Some(stem) = attached_tag_stem(&image.digest) else { return Ok(Vec::new()) };
     let repo = key::tags(image.repo);
     let mut found = Vec::new();
-    for (key, value) in view.scan(Family::Tags, &key::tag(image.repo, &stem), None, limits::TAGS_PER_DELETE)? {
+    for (key, value) in
+        view.scan(Family::Tags, &key::tag(image.repo, &stem), None, early_limit(view, limits::TAGS_PER_DELETE)?)?
+    {
         let tag: Option<Tag> = std::str::from_utf8(&key[repo.len()..]).ok().and_then(|tag| tag.parse().ok());
         let Some(tag) = tag else {
             return Err(corrupt(Family::Tags, &key, "the key does not end in a valid tag"));

@@ -2,10 +2,11 @@
 
 use crate::tx::{ApplyTransaction, refused, too_many};
 use portolan_meta::codec::read;
-use portolan_meta::deletion::{is_purge_over, recorded_purges};
+use portolan_meta::deletion::{is_purge_over, protection_time_ms, recorded_purges};
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
 use portolan_meta::key;
+use portolan_meta::level::early_limit;
 use portolan_meta::limits;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query;
@@ -31,7 +32,10 @@ pub(super) fn begin(
     if part >= limits::PURGE_PARTS {
         return refused(too_many("commands about the blobs of one purge", usize::from(limits::PURGE_PARTS)));
     }
-    make_room(tx, image)?;
+    if !make_room(tx, image)? {
+        return refused(too_many("unfinished purges (`portolan gc status` lists them)", limits::PURGES));
+    }
+
     // Until a node has confirmed that nothing is left, it may have something.
     let nodes = query::nodes(tx.view())?.into_iter().map(|node| node.id).collect();
     let row = PurgeRow { tag: tag.cloned(), requested_ms: tx.now_ms, nodes };
@@ -61,18 +65,22 @@ pub(super) fn update(
     Ok(Outcome::Done)
 }
 
-/// Removes old purges before that of an image is recorded.
-fn make_room(tx: &mut ApplyTransaction<'_>, image: &ManifestPlace) -> Result<(), ViewError> {
+/// Removes old purges before that of an image is recorded. Returns false if there is no room for it.
+fn make_room(tx: &mut ApplyTransaction<'_>, image: &ManifestPlace) -> Result<bool, ViewError> {
     let mut others = recorded_purges(tx.view())?;
     others.retain(|(other, _)| other != image);
     others.sort_by_key(|(_, row)| row.requested_ms);
-    let excess = (others.len() + 1).saturating_sub(limits::PURGES);
+
+    let now_ms = protection_time_ms(tx.view(), tx.now_ms)?;
+    let displaced = (others.len() + 1).saturating_sub(early_limit(tx.view(), limits::EARLY_PURGES)?);
+    let mut remaining = others.len();
     for (position, (other, row)) in others.iter().take(REMOVED_AT_ONCE).enumerate() {
-        if position < excess || is_purge_over(row, tx.now_ms) {
+        if position < displaced || is_purge_over(row, now_ms) {
             remove(tx, other)?;
+            remaining -= 1;
         }
     }
-    Ok(())
+    Ok(remaining < limits::PURGES)
 }
 
 fn remove(tx: &mut ApplyTransaction<'_>, image: &ManifestPlace) -> Result<(), ViewError> {

@@ -5,11 +5,12 @@ use crate::events;
 use crate::tag::point;
 use crate::tx::{ApplyTransaction, refused};
 use portolan_meta::codec::{corrupt, decode, read};
-use portolan_meta::deletion::{held, trashed};
+use portolan_meta::deletion::{DowntimeRow, downtime_wait, held, is_restorable, trashed};
 use portolan_meta::events::{EventCause, EventType};
 use portolan_meta::family::Family;
 use portolan_meta::gate::quarantine_within;
 use portolan_meta::key;
+use portolan_meta::level::{DOWNTIME, level};
 use portolan_meta::lifecycle::effective;
 use portolan_meta::limits;
 use portolan_meta::manifest_tree::for_each_group;
@@ -31,9 +32,10 @@ pub(super) fn restore(
     };
     let place = ManifestPlace { repo: repo.id, digest: *digest };
     let mut progress = DeletionProgress { is_complete: true, ..DeletionProgress::default() };
+    let wait = current_wait(tx)?;
     if let Some((deleted, row)) = trashed(tx.view(), &place)? {
         // A hold and an index in the trash keep the image after its restore window.
-        let is_kept = deleted.until_ms > tx.now_ms
+        let is_kept = is_restorable(&deleted, tx.now_ms, wait)
             || held(tx.view(), &place, &row)?.is_some()
             || !query::parents(tx.view(), ChildKind::Manifest, digest, repo.id, 1)?.is_empty();
         if !is_kept || is_incomplete(tx.view(), &place)? {
@@ -43,7 +45,7 @@ pub(super) fn restore(
         if !lacks.is_empty() {
             return refused(Refusal::Deletion(DeletionRefusal::LacksManifests(lacks)));
         }
-        restore_manifest(tx, name, &place, &row);
+        restore_manifest(tx, name, &place, &row)?;
         progress.images = 1;
     } else if query::manifest_row(tx.view(), place.repo, digest)?.is_none() {
         return refused(Refusal::Deletion(DeletionRefusal::NotInTrash));
@@ -52,7 +54,10 @@ pub(super) fn restore(
     if progress.images == 0 && tags.is_empty() {
         return refused(Refusal::Deletion(DeletionRefusal::NotInTrash));
     }
-    if progress.images == 0 && wanted.is_some() && tags.iter().all(|(_, deleted)| deleted.until_ms <= tx.now_ms) {
+    if progress.images == 0
+        && wanted.is_some()
+        && tags.iter().all(|(_, deleted)| !is_restorable(deleted, tx.now_ms, wait))
+    {
         return refused(Refusal::Deletion(DeletionRefusal::RestoreExpired));
     }
     if tags.len() > limits::TAGS_PER_DELETE {
@@ -79,6 +84,11 @@ pub(super) fn restore(
         })?;
     }
     Ok(Outcome::Deletion(progress))
+}
+
+/// The restore of a backup records a downtime at any level, but nodes of earlier versions do not know the row.
+fn current_wait(tx: &ApplyTransaction<'_>) -> Result<Option<DowntimeRow>, ViewError> {
+    if level(tx.view())? >= DOWNTIME { downtime_wait(tx.view(), tx.now_ms) } else { Ok(None) }
 }
 
 /// Returns the wanted tags of the manifest that are in the trash, or all its tags there, one more than an apply
@@ -118,7 +128,8 @@ fn restore_tag(
 ) -> Result<bool, ViewError> {
     // The time too, because the revisions begin again after the removal of a history.
     let latest = query::tag_moves(tx.view(), place.repo, tag, 1)?.first().map(|(revision, row)| (*revision, row.at_ms));
-    let is_restored = latest == Some((deleted.revision, deleted.at_ms)) && deleted.until_ms > tx.now_ms;
+    let is_restored =
+        latest == Some((deleted.revision, deleted.at_ms)) && is_restorable(deleted, tx.now_ms, current_wait(tx)?);
     if is_restored {
         point(tx, place.repo, tag, Some(&place.digest), by)?;
     }

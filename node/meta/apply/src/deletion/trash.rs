@@ -16,6 +16,7 @@ use portolan_meta::lifecycle;
 use portolan_meta::limits;
 use portolan_meta::outcome::{DeletionRefusal, Refusal};
 use portolan_meta::query;
+use portolan_meta::recent;
 use portolan_meta::row::{ManifestPlace, ManifestRow, ReferrerRow, TrashRow};
 use portolan_meta::upstream::RULE_AUTHOR;
 use portolan_meta::view::{View, ViewError};
@@ -91,15 +92,20 @@ pub(crate) fn restore_manifest(
     name: &RepoName,
     place: &ManifestPlace,
     row: &ManifestRow,
-) {
+) -> Result<(), ViewError> {
     tx.delete(Family::Manifests, ManifestState::Trashed.key(place));
     tx.delete(Family::Sys, key::deletion::trash(place));
-    show(tx, name, place, row);
+    show(tx, name, place, row)
 }
 
 /// Stores the row of an active manifest, and adds the manifest to the referrers of its subject and its repository to
 /// the catalog.
-pub(crate) fn show(tx: &mut ApplyTransaction<'_>, name: &RepoName, place: &ManifestPlace, row: &ManifestRow) {
+pub(crate) fn show(
+    tx: &mut ApplyTransaction<'_>,
+    name: &RepoName,
+    place: &ManifestPlace,
+    row: &ManifestRow,
+) -> Result<(), ViewError> {
     tx.put(Family::Manifests, ManifestState::Active.key(place), row);
     if let Some(subject) = &row.subject {
         let referrer = ReferrerRow {
@@ -111,11 +117,18 @@ pub(crate) fn show(tx: &mut ApplyTransaction<'_>, name: &RepoName, place: &Manif
         tx.put(Family::Referrers, key::referrer(place.repo, subject, &place.digest), &referrer);
     }
     tx.put_raw(Family::Repos, key::repo_listed(name), Vec::new());
+    if let Some(key) = recent::index_key(tx.view(), place, row)? {
+        tx.put_raw(Family::Manifests, key, Vec::new());
+    }
+    Ok(())
 }
 
 /// Removes what [`show`] has stored. The catalog lists the repository until its last manifest is gone.
 pub(crate) fn hide(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace, row: &ManifestRow) -> Result<(), ViewError> {
     tx.delete(Family::Manifests, ManifestState::Active.key(place));
+    if let Some(key) = recent::index_key(tx.view(), place, row)? {
+        tx.delete(Family::Manifests, key);
+    }
     if let Some(subject) = &row.subject {
         tx.delete(Family::Referrers, key::referrer(place.repo, subject, &place.digest));
     }

@@ -117,6 +117,13 @@ pub enum DeletionError {
          end the wait with `portolan cluster recover --finish`"
     )]
     AfterRecovery { until: String },
+    /// Images look unused because nobody could use them.
+    #[error(
+        "the cluster was off, or its clocks jumped, after {since}, so retention rules and the trash delete nothing \
+         until {until}. Check what the rules will delete with `portolan gc explain REPOSITORY`, and hold the images \
+         that you need. To end the wait, run `portolan gc pause --for 0s`"
+    )]
+    AfterDowntime { since: String, until: String },
     /// A value in the request is invalid.
     #[error("invalid {what}: {reason}")]
     Invalid {

@@ -24,7 +24,13 @@ fn deleted_manifest(
     reference: &Reference,
 ) -> Result<Option<DeletionError>, ViewError> {
     let now_ms = query::clock_ms(view)?;
-    let entry = deletion::trashed_reference(view, repo, reference)?.filter(|entry| entry.row.until_ms > now_ms);
+    let wait = deletion::downtime_wait(view, now_ms)?;
+    let mut entry = deletion::trashed_reference(view, repo, reference)?;
+    entry.take_if(|entry| !deletion::is_restorable(&entry.row, now_ms, wait));
+    if let Some((entry, wait)) = entry.as_mut().zip(wait) {
+        entry.row.until_ms = entry.row.until_ms.max(wait.wait_until_ms);
+    }
+
     if let (None, &Reference::Digest(digest)) = (&entry, reference) {
         return Ok(purged_at(view, repo, digest)?.map(|at_ms| DeletionError::Purged {
             repo: repo.clone(),

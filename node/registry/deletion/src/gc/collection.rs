@@ -30,7 +30,7 @@ mod status;
 mod steps;
 pub(super) mod writer;
 
-use super::recovery_wait::recovery_wait;
+use super::recovery_wait::{downtime_wait, recovery_wait};
 use super::report::{
     ExplainReport, ExplainSubject, GcPauseRequest, GcReport, GcRunReport, PurgeReport, PurgeRequest, RestoreReport,
     RestoreRequest, TrashTarget,
@@ -41,6 +41,7 @@ use pending::{answering_nodes, wait_for_deletion};
 use portolan_consensus::Consensus;
 use portolan_meta::command::DeletionCommand;
 use portolan_meta::deletion;
+use portolan_meta::level::DOWNTIME;
 use portolan_meta::limits::GC_PAUSE_MS;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::GcPauseRow;
@@ -166,6 +167,8 @@ impl GarbageCollection {
             );
         }
         match result {
+            // The status and its log report this wait.
+            Err(RegistryError::Deletion(DeletionError::AfterDowntime { .. })) => {}
             Err(RegistryError::Deletion(reason)) => tracing::info!(%reason, "garbage collection has stopped"),
             other => unless_leaderless(other)?,
         }
@@ -240,7 +243,8 @@ impl GarbageCollection {
         Ok(())
     }
 
-    /// Pauses the collection of blobs, or resumes it if the requested time is 0. Rules and the trash continue.
+    /// Pauses the collection of blobs, while rules and the trash continue. A time of 0 resumes it, or else ends the
+    /// wait after a downtime.
     ///
     /// # Errors
     /// `Deletion` (the request is invalid, or the upgrade is not finished), `NoQuorum`.
@@ -250,6 +254,14 @@ impl GarbageCollection {
             let reason = format!("{} ms exceed the maximum of {GC_PAUSE_MS} ms (7 days)", request.for_ms);
             return Err(DeletionError::Invalid { what: "for_ms", reason }.into());
         }
+
+        let state = self.reader.local();
+        let now_ms = self.steps.now_ms();
+        let is_paused = state.read(deletion::gc)?.pause.is_some_and(|pause| pause.until_ms > now_ms);
+        if request.for_ms == 0 && !is_paused && state.read(|view| downtime_wait(view, now_ms))?.is_some() {
+            self.reader.at_level(DOWNTIME, "early ends of the wait after a downtime").await?;
+        }
+
         let until_ms = self.writer.end_ms(request.for_ms, GC_PAUSE_MS);
         let pause = (request.for_ms > 0).then(|| GcPauseRow { until_ms, by: by.to_owned(), reason: request.reason });
         match self.writer.propose(DeletionCommand::Pause(pause)).await? {

@@ -276,6 +276,7 @@ fn add_holds(
     (now_ms, n): (u64, usize),
     holds: &mut Vec<ActiveHold>,
 ) -> Result<(), ViewError> {
+    let now_ms = deletion::protection_time_ms(view, now_ms)?;
     while holds.len() <= n {
         let page = deletion::holds_in(view, id, after.as_ref(), PAGE)?;
         for (digest, name, hold) in &page {

@@ -1,5 +1,6 @@
-//! The wait after a recovery, during which no blobs are collected.
+//! The waits of the garbage collection: after a recovery, and after a downtime.
 
+use portolan_meta::deletion;
 use portolan_meta::membership::members;
 use portolan_meta::recovery::recovery;
 use portolan_meta::view::{View, ViewError};
@@ -14,4 +15,10 @@ pub fn recovery_wait(view: &dyn View, now_ms: u64) -> Result<Option<DeletionErro
     }
     let awaited = members(view)?.into_iter().filter(|(id, _)| row.awaited.contains(id)).map(|(_, member)| member.name);
     Ok(Some(DeletionError::AwaitsMembers { nodes: awaited.collect::<Vec<_>>().join(", ") }))
+}
+
+/// The refusal that names the end of the wait after a downtime; `None` if there is no wait.
+pub(crate) fn downtime_wait(view: &dyn View, now_ms: u64) -> Result<Option<DeletionError>, ViewError> {
+    let wait = deletion::downtime_wait(view, now_ms)?;
+    Ok(wait.map(|row| DeletionError::AfterDowntime { since: rfc3339(row.since_ms), until: rfc3339(row.wait_until_ms) }))
 }

@@ -17,6 +17,9 @@ pub struct GcReport {
     /// Why no blobs are collected after a recovery, until when, and how to end the wait; `null` without such a wait.
     #[serde(default)]
     pub recovery_wait: Option<String>,
+    /// Why nothing is deleted by age after a downtime, until when, and how to end the wait; `null` without such a wait.
+    #[serde(default)]
+    pub downtime_wait: Option<String>,
     /// The current pause; `null` if there is none.
     pub pause: Option<GcPauseReport>,
     /// Time since which collected blobs are counted, and uses of images are recorded; `null` before that.
@@ -51,6 +54,13 @@ pub struct GcReport {
     /// Nodes that have not reported their pulls recently. Until they do, rules with `unused` or `untagged` delete
     /// nothing.
     pub missing_pull_reports: Vec<MissingPullReport>,
+}
+
+impl GcReport {
+    /// The reasons for which the garbage collection waits, apart from a pause.
+    pub fn waits(&self) -> impl Iterator<Item = &str> {
+        self.recovery_wait.iter().chain(&self.downtime_wait).map(String::as_str)
+    }
 }
 
 /// A pause of the garbage collection.

@@ -26,6 +26,7 @@ use portolan_registry_base::tasks::outcome;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
@@ -58,6 +59,9 @@ pub struct PullTimes {
     consensus: Arc<Consensus>,
     writer: StateWriter,
     uses: RecentUses,
+    /// Time until which the reports do not count as complete, because this node has lost uses. Rules about pulls wait
+    /// meanwhile, so that clients can use these images again.
+    incomplete_until_ms: AtomicU64,
     pub counter: Arc<UseCounter>,
 }
 
@@ -190,6 +194,7 @@ impl PullTimes {
             consensus: Arc::clone(consensus),
             writer: state.writer.clone(),
             uses: RecentUses::default(),
+            incomplete_until_ms: AtomicU64::default(),
             counter: Arc::default(),
         })
     }
@@ -301,25 +306,27 @@ impl PullTimes {
         let merged = Arc::make_mut(reported);
         merged.extend(self.uses.take());
         if std::mem::take(&mut merged.is_incomplete) {
+            self.incomplete_until_ms.store(now_ms + deletion::DOWNTIME_WAIT_MS, Ordering::Relaxed);
             tracing::warn!(
-                "clients used more than {MAX_IMAGES} images since the last report; some uses are not recorded"
+                "clients used more than {MAX_IMAGES} images since the last report; rules about pulls wait for 7 days"
             );
         }
         let (state, node, uses) = (self.consensus.local(), self.consensus.node(), Arc::clone(reported));
         let read = tokio::task::spawn_blocking(move || state.read(|view| unknown_uses(view, node, &uses, now_ms)));
         let UnknownUses { images, known_ms } = outcome(read).await??;
+        let complete_ms = if now_ms < self.incomplete_until_ms.load(Ordering::Relaxed) { known_ms } else { now_ms };
         let (mut rest, mut is_first) = (images.as_slice(), true);
         // A report without uses has the time alone.
         while is_first || !rest.is_empty() {
             let (next, others) = rest.split_at(rest.len().min(PULLS_PER_RECORD));
             // Only the last command completes the report.
-            let reported_ms = if others.is_empty() { now_ms } else { known_ms };
+            let reported_ms = if others.is_empty() { complete_ms } else { known_ms };
             self.propose(next, reported_ms, deadline).await?;
             (rest, is_first) = (others, false);
         }
         *reported = Arc::default();
         while self.counter.pending_batches() > 0 {
-            self.propose(&[], now_ms, deadline).await?;
+            self.propose(&[], complete_ms, deadline).await?;
         }
         Ok(())
     }

@@ -12,12 +12,6 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::Digest;
 use std::collections::BTreeSet;
 
-/// Maximum number of indexes that are compared to find the one that a platform counts for.
-const INDEXES: usize = 64;
-
-/// Maximum number of referrers whose tags count for their image.
-const REFERRERS: usize = 64;
-
 /// Returns the last uses of an image. A pull of a platform is one of its index too, because some clients request the
 /// platform by its digest.
 ///
@@ -70,8 +64,8 @@ pub(super) fn last_push_ms(written_ms: u64, manifest: &ManifestRow, tag: &TagRow
 pub(super) fn counted_image(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result<Digest, ViewError> {
     let ManifestPlace { repo, digest } = place;
     let mut newest = None;
-    for index in deletion::active_parents(view, ChildKind::Manifest, digest, *repo, INDEXES)? {
-        // An index that is being pushed has no row yet.
+    for index in query::parents(view, ChildKind::Manifest, digest, *repo, usize::MAX)? {
+        // An index that is being pushed, or that is in the trash, has no such row.
         let pushed = query::manifest_row(view, *repo, &index)?.map(|row| (row.at_ms, index));
         newest = newest.max(pushed);
     }
@@ -94,7 +88,7 @@ pub(super) fn manifests_of_image(
     let repo = place.repo;
     let image = counted_image(view, place, row)?;
     let mut manifests = BTreeSet::from([place.digest, image]);
-    manifests.extend(deletion::active_parents(view, ChildKind::Manifest, &place.digest, repo, INDEXES)?);
+    manifests.extend(query::parents(view, ChildKind::Manifest, &place.digest, repo, usize::MAX)?);
     if let Some(row) = query::manifest_row(view, repo, &image)? {
         for_each_group(view, repo, &image, row, |children| {
             manifests.extend(children.iter().filter(|child| is_platform(child)).map(|child| child.digest));
@@ -102,7 +96,7 @@ pub(super) fn manifests_of_image(
         })?;
     }
     let prefix = key::referrers(repo, &image);
-    for (key, value) in view.scan(Family::Referrers, &prefix, None, REFERRERS)? {
+    for (key, value) in view.scan(Family::Referrers, &prefix, None, usize::MAX)? {
         let referrer: ReferrerRow = decode(Family::Referrers, &key, &value)?;
         if !deletion::belongs_to_indexes(view, referrer.artifact_type.as_deref())? {
             manifests.extend(key::split_digest(&key[prefix.len()..]).map(|(digest, _)| digest));

@@ -16,6 +16,7 @@ mod version;
 
 pub use image::{ages, attached_to};
 use image::{counted_image, last_push_ms, manifests_of_image, pulled_until_ms};
+use parking_lot::Mutex;
 use portolan_meta::deletion::{self, ImageAges};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
@@ -41,11 +42,14 @@ const PAGE: usize = 1_024;
 /// With `keep whole images`, a manifest with more tags keeps its image, because each verdict would read all of them.
 const TAGS_PER_IMAGE: usize = 4_096;
 
+/// Number of results of whole images that a plan remembers.
+const REMEMBERED_IMAGES: usize = 100_000;
+
 /// The result of the rules for a tag, apart from holds: it expires, or stays for a reason.
 type RuleResult = Result<RuleExpiry, RetentionReason>;
 
 /// The verdicts of the rules for one repository. They come in pages, which may read newer states than the plan.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct RetentionPlan {
     repo: RepoId,
     rules: Vec<RetentionRule>,
@@ -54,6 +58,9 @@ pub struct RetentionPlan {
     since_ms: u64,
     /// Ranks of the images that `newest` and `versions` keep, by position of the rule.
     ranks: BTreeMap<usize, HashMap<Digest, u32>>,
+    /// The results of `keep whole images`, by manifest. The tags of an image may be on all pages, and each result needs
+    /// all of them. The apply spares an image that a client has used since the plan was read.
+    whole_images: Mutex<HashMap<Digest, RuleResult>>,
 }
 
 impl RetentionPlan {
@@ -68,7 +75,14 @@ impl RetentionPlan {
         clock: RetentionClock,
     ) -> Result<Self, ViewError> {
         let since_ms = deletion::gc(view)?.since_ms;
-        let mut plan = Self { repo, rules: rules.to_vec(), clock, since_ms, ranks: BTreeMap::new() };
+        let mut plan = Self {
+            repo,
+            rules: rules.to_vec(),
+            clock,
+            since_ms,
+            ranks: BTreeMap::new(),
+            whole_images: Mutex::default(),
+        };
         let mut rankings: Vec<KeepRanking> =
             rules.iter().enumerate().filter_map(|(rule, keep)| KeepRanking::new(rule, keep)).collect();
         let mut after: Option<Tag> = None;
@@ -107,8 +121,7 @@ impl RetentionPlan {
     /// See [`Self::read`].
     pub fn tags(&self, view: &dyn View, after: Option<&Tag>, limit: usize) -> Result<Vec<TagVerdict>, ViewError> {
         let page = tags_in(view, self.repo, after, limit)?;
-        let mut images = HashMap::new();
-        page.into_iter().map(|(tag, row)| self.judge(view, (tag, row), &mut images)).collect()
+        page.into_iter().map(|(tag, row)| self.judge_tag(view, tag, row)).collect()
     }
 
     /// Reads `limit` manifests, and judges those without a tag. Without an `untagged` rule it reads nothing.
@@ -149,16 +162,6 @@ impl RetentionPlan {
     /// # Errors
     /// See [`Self::read`].
     pub fn judge_tag(&self, view: &dyn View, tag: Tag, row: TagRow) -> Result<TagVerdict, ViewError> {
-        self.judge(view, (tag, row), &mut HashMap::new())
-    }
-
-    /// `images` remembers the results of whole images in this view, by manifest.
-    fn judge(
-        &self,
-        view: &dyn View,
-        (tag, row): TagEntry,
-        images: &mut HashMap<Digest, RuleResult>,
-    ) -> Result<TagVerdict, ViewError> {
         let place = ManifestPlace { repo: self.repo, digest: row.digest };
         let Some(manifest) = query::manifest_row(view, self.repo, &row.digest)? else {
             // Every tag has a manifest. If one does not, a rule must not hide that.
@@ -170,6 +173,10 @@ impl RetentionPlan {
         if let Ok(own) = result
             && let Some(rule) = self.rules.iter().position(|rule| *rule == RetentionRule::WholeImages)
         {
+            let mut images = self.whole_images.lock();
+            if images.len() >= REMEMBERED_IMAGES {
+                images.clear();
+            }
             result = match images.entry(row.digest) {
                 Entry::Occupied(known) => known.get().clone(),
                 Entry::Vacant(new) => new.insert(self.apply_to_image(view, (&place, &manifest), own, rule)?).clone(),

@@ -503,3 +503,31 @@ fn untagged_selects_no_referrer_whose_image_is_elsewhere() {
     let due: Vec<_> = verdicts.iter().filter(|(_, verdict)| verdict.is_due).map(|(image, _)| *image).collect();
     assert_eq!((verdicts.len(), due), (5, vec![digest("unused")]));
 }
+
+#[test]
+fn a_platform_stays_with_the_one_kept_index_among_many() {
+    let mut repo = TestRepo::new();
+    repo.tagged(&[("amd64", 90)]);
+    let mut indexes: Vec<String> = (0..100).map(|number| format!("build-{number}")).collect();
+    indexes.sort_by_key(|name| digest(name));
+    indexes.iter().for_each(|name| repo.manifest(name, 80, &["amd64"], None));
+    repo.manifest(&indexes[99], 70, &["amd64"], None);
+    repo.tag("release", &indexes[99], 70);
+
+    let newest = [older("*", 1), keep("*", RetentionKeep::Newest(1))];
+    assert_eq!(repo.due(&newest, CLOCK), BTreeSet::new());
+
+    let whole = [older("*", 1), keep("release", RetentionKeep::Always), RetentionRule::WholeImages];
+    assert_eq!(repo.due(&whole, CLOCK), BTreeSet::new());
+}
+
+#[test]
+fn the_newest_image_is_kept_if_its_tag_is_on_a_later_page() {
+    let mut repo = TestRepo::new();
+    (0..super::PAGE).for_each(|number| repo.tagged(&[(&format!("build-{number}"), 90)]));
+    repo.tagged(&[("release", 80)]);
+
+    let due = repo.due(&[older("*", 1), keep("*", RetentionKeep::Newest(1))], CLOCK);
+
+    assert!(due.len() == super::PAGE && !due.contains("release"));
+}

@@ -28,9 +28,15 @@ fn policies_are_decoded_once_per_change_and_each_view_has_its_own() {
         let mut overlay = Overlay::new(view);
         assert!(overlay.policy_cache().get().is_some(), "other writes keep the cache");
         overlay.absorb(with_copies(5));
+        assert!(overlay.policy_cache().get().is_some(), "a change does not read the other policies again");
         assert_eq!([copies(&overlay), copies(view)], [5, 4]);
     });
     let (_, stamp) = state.read_stamped(copies);
     state.write(&with_copies(6), &[]).unwrap();
     assert!(!state.holds(&stamp));
+    assert!(state.read(|view| view.policy_cache().get().is_some()));
+
+    let removal = RowWrite::Delete(Family::Repos, key::policy(&RepoPrefix::default()));
+    state.write(&Writes { rows: vec![removal], ..Writes::default() }, &[]).unwrap();
+    assert!(state.read(Policies::read).unwrap().is_empty());
 }

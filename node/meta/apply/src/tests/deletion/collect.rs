@@ -287,3 +287,19 @@ fn the_space_that_was_freed_in_the_last_day_and_month_is_known() {
     assert_eq!(freed(&world, 801), (4, 4));
     assert_eq!(world.state.scan(Family::Sys, key::deletion::FREED, None, 100).unwrap().len(), 1);
 }
+
+#[test]
+fn a_lasting_pin_behind_more_expired_ones_than_an_apply_reads_keeps_its_blob() {
+    let mut world = ready_world();
+    world.upload(1, "app", "base");
+    for repo in 0..=4_096 {
+        let until_ms = if repo == 4_096 { u64::MAX } else { 0 };
+        world.state.put(Family::Pins, key::pin(&digest("base"), RepoId(1_000 + repo)), encode(&PinRow { until_ms }));
+    }
+    world.now_ms += PIN_MS;
+
+    collect_all(&mut world, &collect(&["base"]));
+
+    assert!(exists(&world, "base"));
+    assert_eq!(world.count(Family::Pins), 1);
+}

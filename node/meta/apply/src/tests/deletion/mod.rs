@@ -1,5 +1,6 @@
 //! Tests of the trash, of retention, holds and purges, and of the collection of blobs.
 
+mod age;
 mod collect;
 mod forget;
 mod history;

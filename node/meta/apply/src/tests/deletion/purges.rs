@@ -77,7 +77,7 @@ fn the_number_and_the_age_of_recorded_purges_are_limited() {
         let outcome = begin(&mut world, "m", part, blobs);
         assert!(matches!(outcome, Outcome::Refused(Refusal::TooMany { .. })), "{outcome:?}");
     }
-    let names: Vec<String> = (0..=limits::PURGES).map(|number| format!("m{number}")).collect();
+    let names: Vec<String> = (0..=limits::EARLY_PURGES).map(|number| format!("m{number}")).collect();
     for name in &names {
         world.now_ms += 1;
         assert_eq!(begin(&mut world, name, 0, &["x"]), Outcome::Done);
@@ -146,4 +146,19 @@ fn a_collection_continues_no_purge_that_is_over_or_older_than_the_push() {
         assert_ne!(purged_at(&world.state, &repo("app"), digest("all")).unwrap(), Some(world.now_ms), "{case}");
         assert_eq!(world.collect(&["layer"]), 0, "{case}");
     }
+}
+
+#[test]
+fn a_purge_displaces_no_unfinished_one_and_none_ends_in_a_downtime() {
+    let mut world = world::raised(World::ready(), 5);
+    for number in 0..limits::PURGES {
+        assert_eq!(begin(&mut world, &format!("m{number}"), 0, &["x"]), Outcome::Done);
+    }
+
+    world.now_ms += limits::PURGE_MS;
+    assert!(matches!(begin(&mut world, "further", 0, &["x"]), Outcome::Refused(Refusal::TooMany { .. })));
+    assert_eq!(unfinished(&world).len(), limits::PURGES);
+
+    update(&mut world, "m0", &[], true);
+    assert_eq!(begin(&mut world, "further", 0, &["x"]), Outcome::Done);
 }

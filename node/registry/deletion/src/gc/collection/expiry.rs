@@ -7,7 +7,7 @@ use portolan_meta::limits::{IMAGES_PER_EXPIRE, TAGS_PER_EXPIRE};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::RetentionRule;
 use portolan_oci::{Digest, RepoName, Tag};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Number of tags and images after which the found ones are deleted, before the others are looked for.
@@ -18,31 +18,28 @@ const MAX_DUE: usize = 16_384;
 pub(super) struct RuledPrefix {
     pub(super) prefix: RepoPrefix,
     pub(super) rules: Arc<[RetentionRule]>,
-    /// Longer prefixes with their own rules or without any.
-    others: Vec<RepoPrefix>,
+    /// All prefixes that set rules, or an empty list of them.
+    deciding: Arc<BTreeSet<RepoPrefix>>,
 }
 
 impl RuledPrefix {
     pub(super) fn all(lifecycles: &Lifecycles) -> Vec<Self> {
-        let set: Vec<(&RepoPrefix, &Vec<RetentionRule>)> =
-            lifecycles.iter().filter_map(|(prefix, row)| Some((prefix, row.retention.as_ref()?))).collect();
-        let others = |prefix: &RepoPrefix| {
-            let longer = set.iter().map(|(other, _)| *other).filter(|other| *other != prefix && prefix.contains(other));
-            longer.cloned().collect::<Vec<RepoPrefix>>()
-        };
-        let ruled = set.iter().filter(|(_, rules)| !rules.is_empty());
+        let set = || lifecycles.iter().filter_map(|(prefix, row)| Some((prefix, row.retention.as_deref()?)));
+        let deciding = Arc::new(set().map(|(prefix, _)| prefix.clone()).collect());
+
+        let ruled = set().filter(|(_, rules)| !rules.is_empty());
         ruled
-            .map(|&(prefix, rules)| Self {
+            .map(|(prefix, rules)| Self {
                 prefix: prefix.clone(),
-                rules: rules.as_slice().into(),
-                others: others(prefix),
+                rules: rules.into(),
+                deciding: Arc::clone(&deciding),
             })
             .collect()
     }
 
-    /// Whether the rules apply to this repository below the prefix.
+    /// Whether the rules apply to this repository below the prefix, and not those of a longer prefix.
     pub(super) fn applies_to(&self, name: &RepoName) -> bool {
-        !self.others.iter().any(|other| other.covers(name))
+        RepoPrefix::covering(name).iter().rfind(|prefix| self.deciding.contains(prefix)) == Some(&self.prefix)
     }
 }
 

@@ -249,7 +249,10 @@ async fn restored_image(
             }
         }
         let mut deleted_tags = Vec::new();
-        let entries = trash_of_manifest(view, &manifest)?.into_iter().filter(|entry| entry.row.until_ms > now_ms);
+        let wait = deletion::downtime_wait(view, now_ms)?;
+        let entries = trash_of_manifest(view, &manifest)?
+            .into_iter()
+            .filter(|entry| deletion::is_restorable(&entry.row, now_ms, wait));
         for tag in entries.filter_map(|entry| entry.tag) {
             if query::tag(view, &name, &tag)?.is_none() {
                 deleted_tags.push(tag.to_string());

@@ -10,6 +10,7 @@ use super::forget::forget;
 use super::scan::{PAGE, histories_page, pins_page, trash_page, unreferenced_page};
 use super::steps::DeletionSteps;
 use crate::gc::GcRunReport;
+use crate::gc::recovery_wait::downtime_wait;
 use crate::lifecycle::rule_text;
 use crate::retention::{RetentionClock, RetentionPlan, UntaggedPage};
 use futures::future::BoxFuture;
@@ -76,6 +77,7 @@ impl<'a> Round<'a> {
         if !self.read(deletion::is_ready).await? {
             return Ok(());
         }
+
         let expired = self.expire().await;
         let emptied = self.empty_trash().await;
         let collected = self.collect().await;
@@ -88,14 +90,20 @@ impl<'a> Round<'a> {
         &mut self,
         read: impl FnOnce(&dyn View) -> Result<T, ViewError> + Send + 'static,
     ) -> Result<T, RegistryError> {
-        let timed_read = |view: &dyn View| {
+        let now_ms = self.steps.now_ms();
+        let timed_read = move |view: &dyn View| {
             let began = Instant::now();
-            let result = read(view);
+            // Each read checks this, because the time may jump during a round: when a machine wakes up, or when a node
+            // learns the clocks of the others.
+            let result = match downtime_wait(view, now_ms)? {
+                Some(wait) => Err(wait.into()),
+                None => read(view).map_err(RegistryError::View),
+            };
             Ok((result, began.elapsed()))
         };
         let (result, read_time) = self.steps.read(timed_read).await?;
         self.progress.read_time += read_time;
-        Ok(result?)
+        result
     }
 
     /// Moves the tags and images that the retention rules select to the trash.
@@ -105,7 +113,8 @@ impl<'a> Round<'a> {
             let mut after: Option<RepoName> = None;
             loop {
                 let (prefix, from) = (ruled.prefix.clone(), after.take());
-                let page = self.read(move |view| deletion::repos_below(view, &prefix, from.as_ref(), PAGE)).await?;
+                let page =
+                    self.read(move |view| deletion::repos_with_images(view, &prefix, from.as_ref(), PAGE)).await?;
                 let Some((last, _)) = page.last() else { break };
                 after = Some(last.clone());
                 for (name, row) in page {

@@ -4,7 +4,7 @@ use super::clock_view::ClockView;
 use super::explain::hold_in_trash;
 use super::pending::pending_files;
 use super::scan::{pins_page, trash_page};
-use crate::gc::recovery_wait::recovery_wait;
+use crate::gc::recovery_wait::{downtime_wait, recovery_wait};
 use crate::gc::{GcPauseReport, GcReport, MissingPullReport, TrashPull, UnfinishedPurge};
 use portolan_consensus::StateView;
 use portolan_meta::codec;
@@ -83,6 +83,7 @@ pub(super) fn read_status(state: &StateView, now_ms: u64, answering: &BTreeSet<N
     Ok(GcReport {
         ready,
         recovery_wait: state.read(|view| recovery_wait(view, now_ms))?.map(|wait| wait.to_string()),
+        downtime_wait: state.read(|view| downtime_wait(view, now_ms))?.map(|wait| wait.to_string()),
         pause: pause.map(|pause| GcPauseReport { until: rfc3339(pause.until_ms), by: pause.by, reason: pause.reason }),
         since: (since_ms > 0).then(|| rfc3339(since_ms)),
         freed_blobs: blobs,

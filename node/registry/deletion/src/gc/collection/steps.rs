@@ -26,6 +26,9 @@ const MAX_APPLY: Duration = Duration::from_millis(1);
 const MAX_APPLY_FAR: Duration = Duration::from_millis(10);
 /// In between, the apply may take this fraction of a commit, for which each push waits anyway.
 const APPLIES_PER_COMMIT: u32 = 20;
+/// Number of items below which a command is not split, however long its apply takes. On a busy machine each apply seems
+/// slow, and a log entry for each item would make it busier still.
+const MIN_ITEMS: usize = 48;
 /// Number of commands after which the pauses become longer. Small collections end quickly, and clients hardly notice
 /// long ones.
 const QUICK_COMMANDS: usize = 4;
@@ -35,7 +38,7 @@ const LONG_PAUSE: u32 = 3;
 /// that meets a command waits for one more sync of the log, however short the command is. So only a few commands in a
 /// second keep the latency of almost all pushes.
 const PAUSE_FOR_OTHERS: Duration = Duration::from_millis(200);
-/// Time for which a round makes these pauses. They limit it to some dozen blobs per second, so it would never catch up
+/// Time for which a round makes these pauses. They limit it to a few hundred blobs per second, so it would never catch up
 /// with clients that leave more.
 const YIELDS_FOR: Duration = Duration::from_secs(3_600);
 
@@ -282,9 +285,9 @@ impl CommandSize {
 
     /// Learns from the duration of an apply. Returns whether it is short enough; otherwise the next command is shorter.
     fn adapt(&mut self, items: usize, apply_time: Duration, limit: Duration) -> bool {
-        if apply_time > limit && items > 1 {
+        if apply_time > limit && items > MIN_ITEMS {
             let fitting = items as u128 * limit.as_nanos() / apply_time.as_nanos();
-            self.0 = usize::try_from(fitting).unwrap_or(usize::MAX).max(1);
+            self.0 = usize::try_from(fitting).unwrap_or(usize::MAX).max(MIN_ITEMS);
             return false;
         }
         if apply_time < limit / 2 {
@@ -390,9 +393,9 @@ mod tests {
         for (items, item_time, expected) in [
             (0, MAX_APPLY, vec![0]),
             (1, MAX_APPLY * 9, vec![1]),
-            (3, MAX_APPLY * 9, vec![1, 1, 1]),
+            (100, MAX_APPLY * 9, vec![48, 48, 4]),
             (100, MAX_APPLY / 100, vec![100]),
-            (100, MAX_APPLY / 40, vec![40, 40, 20]),
+            (200, MAX_APPLY / 80, vec![80, 80, 40]),
         ] {
             assert_eq!(sizes(items, item_time, 2), expected, "{items} items, {item_time:?} each");
         }
@@ -400,8 +403,8 @@ mod tests {
 
     #[test]
     fn commands_are_longer_where_commits_take_long() {
-        for (commit_ms, expected) in [(0, 4), (20, 4), (100, 20), (200, 40), (5_000, 40)] {
-            assert_eq!(sizes(100, MAX_APPLY / 4, commit_ms)[0], expected, "commits of {commit_ms} ms");
+        for (commit_ms, expected) in [(0, 50), (20, 50), (100, 250), (200, 500), (5_000, 500)] {
+            assert_eq!(sizes(1_000, MAX_APPLY / 50, commit_ms)[0], expected, "commits of {commit_ms} ms");
         }
     }
 
@@ -409,8 +412,8 @@ mod tests {
     fn a_single_slow_apply_does_not_leave_the_commands_short() {
         let mut size = CommandSize::default();
         assert!(!size.adapt(100, MAX_APPLY * 200, MAX_APPLY));
-        assert_eq!(size.0, 1);
-        for expected in [2, 4, 8] {
+        assert_eq!(size.0, 48);
+        for expected in [96, 192, 384] {
             assert!(size.adapt(size.0, MAX_APPLY / 100, MAX_APPLY));
             assert_eq!(size.0, expected);
         }

@@ -1,7 +1,6 @@
 //! The size of what retention rules delete.
 
 use crate::lifecycle::usage::BlobSample;
-use crate::retention::RetentionPlan;
 use bytes::Bytes;
 use portolan_meta::family::Family;
 use portolan_meta::key;
@@ -9,11 +8,8 @@ use portolan_meta::manifest_tree::for_each_group;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::view::{View, ViewError};
-use portolan_oci::{Digest, Tag};
+use portolan_oci::Digest;
 use std::collections::HashMap;
-
-/// Maximum number of tags of an image that are judged together. An image with more counts as one that stays.
-const TAGS_PER_IMAGE: usize = 64;
 
 /// Number of edges per read. A base layer may have a million.
 const EDGES_PER_READ: usize = 1_024;
@@ -25,32 +21,23 @@ pub(super) struct FreedBlobs {
     blobs: BlobSample<usize>,
     /// Number of deleted indexes that list a platform of the current repository.
     platforms: HashMap<Digest, usize>,
-}
-
-/// Whether the rules delete all tags of an image. With `last`, also whether that is the last of them: so a caller that
-/// visits all tags counts the image once.
-pub(super) fn loses_all_tags(
-    view: &dyn View,
-    plan: &RetentionPlan,
-    image: &ManifestPlace,
-    last: Option<&Tag>,
-) -> Result<bool, ViewError> {
-    let tags = query::tags_of(view, image.repo, &image.digest, TAGS_PER_IMAGE + 1)?;
-    let is_last = last.is_none_or(|last| tags.last().is_some_and(|(tag, _)| tag == last));
-    if !is_last || tags.len() > TAGS_PER_IMAGE {
-        return Ok(false);
-    }
-    for (tag, row) in tags {
-        if !plan.judge_tag(view, tag, row)?.verdict.is_due {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    /// For each tagged manifest of the current repository, whether the rules delete all of its tags.
+    loses_all_tags: HashMap<Digest, bool>,
 }
 
 impl FreedBlobs {
+    /// Records the verdict for a tag of the current repository. Add its images only after all of its tags.
+    pub(super) fn note_tag(&mut self, manifest: Digest, is_due: bool) {
+        *self.loses_all_tags.entry(manifest).or_insert(true) &= is_due;
+    }
+
+    /// Returns the tagged manifests of the current repository whose tags are all due.
+    pub(super) fn untagged_manifests(&self) -> Vec<Digest> {
+        self.loses_all_tags.iter().filter(|(_, loses_all)| **loses_all).map(|(digest, _)| *digest).collect()
+    }
+
     /// Adds an image that the rules of its repository delete, with the platforms that no other image needs.
-    pub(super) fn add(&mut self, view: &dyn View, plan: &RetentionPlan, image: ManifestPlace) -> Result<(), ViewError> {
+    pub(super) fn add(&mut self, view: &dyn View, image: ManifestPlace) -> Result<(), ViewError> {
         let mut pending = vec![image];
         while let Some(place) = pending.pop() {
             let Some(row) = query::manifest_row(view, place.repo, &place.digest)? else { continue };
@@ -72,7 +59,7 @@ impl FreedBlobs {
                 let (platform, listed) = (ManifestPlace { digest, ..place }, self.platforms.entry(digest).or_default());
                 *listed += 1;
                 let indexes = key::edges_in(ChildKind::Manifest, &digest, place.repo);
-                if has_edges(view, &indexes, *listed)? && loses_all_tags(view, plan, &platform, None)? {
+                if has_edges(view, &indexes, *listed)? && self.loses_all_tags.get(&digest) != Some(&false) {
                     pending.push(platform);
                 }
             }
@@ -80,9 +67,10 @@ impl FreedBlobs {
         Ok(())
     }
 
-    /// Forgets the platforms before another repository.
+    /// Forgets the manifests before another repository.
     pub(super) fn end_repo(&mut self) {
         self.platforms.clear();
+        self.loses_all_tags.clear();
     }
 
     /// Returns the total size of the blobs.

@@ -1,6 +1,6 @@
 //! What the retention rules decide about the images of many repositories.
 
-use super::freed::{FreedBlobs, loses_all_tags};
+use super::freed::FreedBlobs;
 use crate::lifecycle::report::{RetentionReport, TagRetention};
 use crate::lifecycle::rules::rule_text;
 use crate::retention::{RetentionClock, RetentionPlan, RetentionReason, RetentionVerdict, TagVerdict, attached_to};
@@ -118,10 +118,9 @@ impl CollectedVerdicts<'_> {
             let has_more = page.len() >= PAGE;
             after = page.last().map(|tag| tag.tag.clone());
             for tag in page {
-                if tag.verdict.is_due {
-                    has_deleted = true;
-                    self.delete_tag(&plan, row.id, &tag)?;
-                }
+                has_deleted |= tag.verdict.is_due;
+                self.report.expiring_tags += u64::from(tag.verdict.is_due);
+                self.freed.note_tag(tag.row.digest, tag.verdict.is_due);
                 let is_attached = matches!(tag.verdict.reason, RetentionReason::Attached(_));
                 has_remaining |= !tag.verdict.is_due && !is_attached;
                 self.list(name, &texts, immutable.as_ref(), tag);
@@ -134,10 +133,13 @@ impl CollectedVerdicts<'_> {
                 break;
             }
         }
+        self.delete_tagged(row.id)?;
         self.delete_untagged(&plan, row.id)?;
         self.freed.end_repo();
-        if has_deleted && !has_remaining && self.report.emptied_repositories.len() < MAX_EMPTIED {
-            self.report.emptied_repositories.push(name.to_string());
+        if has_deleted && !has_remaining {
+            let has_room = self.report.emptied_repositories.len() < MAX_EMPTIED;
+            self.report.emptied_repositories.extend(has_room.then(|| name.to_string()));
+            self.report.truncated |= !has_room;
         }
         Ok(())
     }
@@ -147,16 +149,16 @@ impl CollectedVerdicts<'_> {
         rules.is_empty() && self.listed[NO_RULE] >= self.limit
     }
 
-    fn delete_tag(&mut self, plan: &RetentionPlan, repo: RepoId, tag: &TagVerdict) -> Result<(), ViewError> {
-        self.report.expiring_tags += 1;
-        let image = ManifestPlace { repo, digest: tag.row.digest };
-        // Counts an image once, however many tags it has.
-        if loses_all_tags(self.view, plan, &image, Some(&tag.tag))?
-            && let Some(row) = query::manifest_row(self.view, repo, &image.digest)?
-            && attached_to(self.view, &image, &row)?.is_none()
-        {
-            self.report.expiring_images += 1;
-            self.freed.add(self.view, plan, image)?;
+    /// Counts the images that lose all of their tags.
+    fn delete_tagged(&mut self, repo: RepoId) -> Result<(), ViewError> {
+        for digest in self.freed.untagged_manifests() {
+            let image = ManifestPlace { repo, digest };
+            if let Some(row) = query::manifest_row(self.view, repo, &digest)?
+                && attached_to(self.view, &image, &row)?.is_none()
+            {
+                self.report.expiring_images += 1;
+                self.freed.add(self.view, image)?;
+            }
         }
         Ok(())
     }
@@ -168,7 +170,7 @@ impl CollectedVerdicts<'_> {
             for image in page.images.iter().filter(|image| image.verdict.is_due) {
                 self.report.untagged_images += 1;
                 self.report.expiring_images += 1;
-                self.freed.add(self.view, plan, ManifestPlace { repo, digest: image.digest })?;
+                self.freed.add(self.view, ManifestPlace { repo, digest: image.digest })?;
             }
             after = page.next;
             if after.is_none() {
@@ -252,14 +254,20 @@ mod tests {
     use crate::lifecycle::rules::parse_rule;
     use crate::lifecycle::usage::fixtures::{DAY, TestRegistry, digest};
     use portolan_meta::command::{Command, DeletionCommand};
+    use portolan_meta::family::Family;
+    use portolan_meta::memory::CountingView;
     use portolan_meta::row::LifecycleRow;
     use portolan_oci::Tag;
 
     fn report(registry: &TestRegistry, rules: &[&str], has_all: bool) -> RetentionReport {
+        report_of(&registry.state, rules, has_all)
+    }
+
+    fn report_of(view: &dyn super::View, rules: &[&str], has_all: bool) -> RetentionReport {
         let retention = Some(rules.iter().map(|rule| parse_rule(rule).unwrap()).collect());
         let prefix = RepoPrefix::parse("team").unwrap();
         let lifecycles = Lifecycles::default().with(&prefix, &LifecycleRow { retention, ..LifecycleRow::default() });
-        report_where(&registry.state, &prefix, &lifecycles, has_all, |_| true).unwrap()
+        report_where(view, &prefix, &lifecycles, has_all, |_| true).unwrap()
     }
 
     #[test]
@@ -352,5 +360,25 @@ mod tests {
             [1, 2, 3, 4, 11, 12, 13, 21, 102, 111].map(ordinal).join(" "),
             "1st 2nd 3rd 4th 11th 12th 13th 21st 102nd 111th"
         );
+    }
+
+    #[test]
+    fn a_preview_reads_each_tag_at_most_twice_and_counts_images_with_many_tags() {
+        let mut registry = TestRegistry::new();
+        for push in 0..200 {
+            let image = format!("image-{}", push % 10);
+            let tags: Vec<String> = (0..16).map(|number| format!("{number}-{push}")).collect();
+            registry.push("team/app", &image, &[(&image, 1)], &Vec::from_iter(tags.iter().map(String::as_str)));
+        }
+        registry.now_ms += DAY;
+        registry.push("other", "later", &[], &[]);
+
+        for keep in ["keep v* newest 1", "keep whole images"] {
+            let view = CountingView::new(&registry.state);
+            let found = report_of(&view, &["expire * older 1h", keep], false);
+
+            assert_eq!([found.expiring_tags, found.expiring_images, found.expiring_bytes], [3_200, 10, 10]);
+            assert!(view.rows_of(Family::Tags) <= 2 * 3_200, "{keep}: {} rows", view.rows_of(Family::Tags));
+        }
     }
 }
