@@ -13,6 +13,7 @@ use crate::scan::ScanCommand;
 use crate::site::HubCommand;
 use crate::stats::StatsCommand;
 use crate::storage::StorageCommand;
+use crate::time_lead::TimeLead;
 use crate::upstream::UpstreamChange;
 use crate::webhook::{WebhookChange, WebhookName};
 use bytes::Bytes;
@@ -250,6 +251,10 @@ pub enum Command {
     SetUnwritable { nodes: Vec<NodeId> },
     /// Changes the list of the sites of this cluster. Requires level 4.
     Site(HubCommand),
+    /// Records or removes the lead of the cluster time. The leader proposes it. Requires level 5.
+    SetTimeLead(Option<TimeLead>),
+    /// Takes one step of the oldest [`crate::continuation::Continuation`]. Requires level 5.
+    ContinueWork,
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -310,6 +315,8 @@ impl Command {
             Self::Stats(_) => "Stats",
             Self::SetUnwritable { .. } => "SetUnwritable",
             Self::Site(_) => "Site",
+            Self::SetTimeLead(_) => "SetTimeLead",
+            Self::ContinueWork => "ContinueWork",
             Self::WithIntent { command, .. } => command.name(),
             Self::RemoveAbandonedIntents => "RemoveAbandonedIntents",
         }

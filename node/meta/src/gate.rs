@@ -22,7 +22,7 @@ use crate::codec::read;
 use crate::deletion::attached_tag_stem;
 use crate::family::Family;
 use crate::id::RepoId;
-use crate::level::{FURTHER_SIGNATURES, level};
+use crate::level::{FURTHER_SIGNATURES, early_limit, level};
 use crate::limits::{ACK_CLOSURE, GATES, SIGNERS};
 use crate::manifest_tree::for_each_group;
 use crate::policy::RepoPrefix;
@@ -137,11 +137,12 @@ pub fn quarantine_count(view: &dyn View) -> Result<usize, ViewError> {
     Ok(read(view, Family::Sys, QUARANTINE_COUNT)?.unwrap_or(0))
 }
 
-/// Returns the manifests that an index lists, also through other indexes. Beyond [`ACK_CLOSURE`] manifests, it looks
-/// into no further index, which bounds the reads of an apply.
+/// Returns the manifests that an index lists, also through other indexes. Below level 5, it looks into no further index
+/// beyond [`ACK_CLOSURE`] manifests.
 pub fn platforms(view: &dyn View, repo: RepoId, index: &Digest) -> Result<BTreeSet<Digest>, ViewError> {
     let (mut found, mut pending) = (BTreeSet::new(), vec![*index]);
-    while let Some(digest) = pending.pop().filter(|_| found.len() <= ACK_CLOSURE) {
+    let limit = early_limit(view, ACK_CLOSURE)?;
+    while let Some(digest) = pending.pop().filter(|_| found.len() <= limit) {
         let Some(row) = query::manifest_row(view, repo, &digest)? else { continue };
         for_each_group(view, repo, &digest, row, |children| {
             let manifests = children.iter().filter(|child| child.kind == ChildKind::Manifest);

@@ -20,6 +20,8 @@
 //!                   "meta.next_node"                                 NodeId
 //!                   "meta.replacement" node:8                        ReplacementRow
 //!                   "meta.maintenance"                               MaintenanceRow
+//!                   "meta.time_lead"                                 TimeLead
+//!                   "meta.continuation" index:8                      Continuation
 //!                   "meta.unwritable"                                list of NodeId
 //!                   "meta.trust"                                     TrustRow
 //!                   "meta.stolen_authority" SHA-256                  NodeId
@@ -42,6 +44,8 @@
 //!                   "meta.activity" principal:8                      PrincipalActivityRow
 //!                   "meta.audit.head" node:8                         AuditHeadRow
 //!                   "meta.gc"                                        GcRow
+//!                   "meta.downtime"                                  DowntimeRow
+//!                   "meta.lifecycle_count"                           u64, MessagePack
 //!                   "meta.freed" hour:8                              u64, MessagePack
 //!                   "meta.pull_report" node:8                        u64, MessagePack
 //!                   "meta.trash" repo:8 digest [tag]                 TrashRow
@@ -62,6 +66,7 @@
 //!                   repo:8 'd' digest   (in the trash)               ManifestRow
 //!                   repo:8 'u' digest                                ManifestUseRow
 //!                   repo:8 'w' digest                                time of the last repeated write
+//!                   repo:8 't' ~time:8 digest     (newest first)     -
 //!                   repo:8 'h' digest name                           HoldRow
 //! tags              repo:8 tag                                       TagRow
 //! tags_by_manifest  repo:8 digest tag                                -
@@ -99,6 +104,12 @@ pub const CLOCK: &[u8] = b"meta.clock";
 
 /// Key of the cluster's id and epoch, in `sys`.
 pub const CLUSTER: &[u8] = b"meta.cluster";
+
+/// Key of the lead of the cluster time, in `sys`.
+pub const TIME_LEAD: &[u8] = b"meta.time_lead";
+
+/// Prefix of the work that applies have left, in `sys`.
+pub const CONTINUATIONS: &[u8] = b"meta.continuation";
 
 /// Key of the bandwidth limits between regions, in `sys`.
 pub const BANDWIDTH: &[u8] = b"meta.bandwidth";
@@ -181,6 +192,7 @@ const MANIFEST_BYTES: u8 = b'b';
 const MANIFEST_STAGED: u8 = b's';
 const MANIFEST_CHILDREN: u8 = b'c';
 const MANIFEST_AWAITED: u8 = b'a';
+const MANIFEST_RECENT: u8 = b't';
 const AWAITED: u8 = b'a';
 
 /// Key of a node.
@@ -381,6 +393,18 @@ pub fn partial_manifest(repo: RepoId, digest: &Digest) -> Vec<u8> {
 #[must_use]
 pub fn manifest_staged(repo: RepoId, digest: &Digest) -> Vec<u8> {
     KeyBuilder::new().number(repo.0).byte(MANIFEST_STAGED).digest(digest).0
+}
+
+/// Prefix of the recent images of a repository.
+#[must_use]
+pub fn recent_images(repo: RepoId) -> Vec<u8> {
+    KeyBuilder::new().number(repo.0).byte(MANIFEST_RECENT).0
+}
+
+/// Key of a recent image, with the time of its first push.
+#[must_use]
+pub fn recent_image(place: &ManifestPlace, at_ms: u64) -> Vec<u8> {
+    KeyBuilder(recent_images(place.repo)).number(!at_ms).digest(&place.digest).0
 }
 
 /// Prefix of the staged parts of a repository.

@@ -46,6 +46,8 @@
 //! | 5 | only a write [ranks](crate::deletion::written_ms) an image; attestations [belong](crate::deletion::owning_subject) to indexes |
 //! | 5 | a disabled account loses its tokens, and the state records whether a settings file has disabled it |
 //! | 5 | conditional changes of upstreams and providers; a shorter prefix guards its `never-outside` |
+//! | 5 | no limit of a scan changes a result: [`COMPLETE_SCANS`]; the index of [`mod@crate::recent`] images; the count of lifecycle settings |
+//! | 5 | deletions by age wait after a [downtime](crate::deletion::downtime_wait); the [lead](crate::time_lead) of the cluster time |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -121,6 +123,17 @@ pub const DISABLED_ACCOUNTS: u32 = 5;
 pub const CONDITIONAL_SETTINGS: u32 = 5;
 /// Introduces the role that a longer prefix needs to widen an inherited `never-outside`.
 pub const GUARDED_RESIDENCY: u32 = 5;
+
+/// Introduces results that depend on all rows, however many there are: the placement of a blob, the repositories of a
+/// scanned image, the indexes that await a platform, the attachments of a removed image, and quarantined platforms. No
+/// purge displaces an unfinished one.
+pub const COMPLETE_SCANS: u32 = 5;
+
+/// Introduces rows that replace long scans: the index of recent images, and the count of lifecycle settings.
+pub const SUMMARY_ROWS: u32 = 5;
+
+/// Introduces the records of the latest downtime of the cluster, and of the lead of its time.
+pub const DOWNTIME: u32 = 5;
 
 impl StorageCommand {
     /// The committed level that the command requires.
@@ -206,6 +219,14 @@ pub const DELETION: u32 = 2;
 
 /// Introduces recoveries from a lost majority, drills, and the scrub.
 pub const RECOVERY: u32 = 2;
+
+/// Returns the limit at which a scan of the apply ends: this one below [`COMPLETE_SCANS`], and none from then on.
+///
+/// # Errors
+/// See [`level`].
+pub fn early_limit(view: &dyn View, limit: usize) -> Result<usize, ViewError> {
+    Ok(if level(view)? >= COMPLETE_SCANS { usize::MAX } else { limit })
+}
 
 /// Returns the committed level.
 ///

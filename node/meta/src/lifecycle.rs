@@ -50,8 +50,10 @@ impl Lifecycles {
     /// See [`ViewError`].
     pub fn around(view: &dyn View, prefix: &RepoPrefix) -> Result<Self, ViewError> {
         let Self(mut rows) = Self::of_prefixes(view, prefix.with_ancestors())?;
-        let Self(longer) = Self::scan(view, &key::deletion::lifecycle(prefix))?;
-        rows.extend(longer.into_iter().filter(|(other, _)| other != prefix && prefix.contains(other)));
+        let mut start = key::deletion::lifecycle(prefix);
+        start.extend(prefix.parent().map(|_| b'/'));
+        let Self(longer) = Self::scan(view, &start)?;
+        rows.extend(longer.into_iter().filter(|(other, _)| other != prefix));
         Ok(Self(rows))
     }
 
@@ -87,20 +89,20 @@ impl Lifecycles {
     /// Returns the effective settings of a repository.
     #[must_use]
     pub fn of(&self, name: &RepoName) -> Lifecycle {
-        self.inherit(|prefix| prefix.covers(name))
+        self.inherit(&RepoPrefix::covering(name))
     }
 
     /// Returns the effective settings of repositories directly below a prefix.
     #[must_use]
     pub fn below(&self, prefix: &RepoPrefix) -> Lifecycle {
-        self.inherit(|above| above.contains(prefix))
+        self.inherit(&prefix.with_ancestors())
     }
 
-    /// Merges the settings of the prefixes that `applies` accepts. Prefixes of one name sort by length, so the longest
-    /// one wins.
-    fn inherit(&self, applies: impl Fn(&RepoPrefix) -> bool) -> Lifecycle {
+    /// Merges the settings of these prefixes. They are in the order of their length, and the longest one wins.
+    fn inherit(&self, covering: &[RepoPrefix]) -> Lifecycle {
         let mut effective = Lifecycle::default();
-        for (prefix, row) in self.0.iter().filter(|(prefix, _)| applies(prefix)) {
+        let position = |wanted: &RepoPrefix| self.0.binary_search_by(|(prefix, _)| prefix.cmp(wanted)).ok();
+        for (prefix, row) in covering.iter().filter_map(position).map(|at| &self.0[at]) {
             effective.retention = row.retention.clone().unwrap_or(effective.retention);
             effective.immutable = row.immutable.clone().or(effective.immutable);
             effective.restore_ms = row.restore_ms.unwrap_or(effective.restore_ms);

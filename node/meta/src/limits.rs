@@ -117,8 +117,7 @@ pub const POLICY_COPIES: u32 = 16;
 /// Maximum staleness of bounded tag reads, in milliseconds.
 pub const POLICY_BOUND_MS: u64 = 60 * 60 * 1_000;
 
-/// Maximum number of repositories whose policies determine the placement of a blob. More than one matter only if their
-/// policies differ.
+/// Below level 5, the maximum number of repositories that count for the placement of a blob, or for the scan of an image.
 pub const PLACEMENT_REPOS: usize = 1_024;
 
 /// Maximum number of bandwidth limits.
@@ -166,8 +165,11 @@ pub const GC_PAUSE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Number of hours for which the state has the bytes that the garbage collection has freed: 30 days.
 pub const FREED_HOURS: u64 = 30 * 24;
 
-/// Maximum number of recorded purges.
-pub const PURGES: usize = 64;
+/// Maximum number of unfinished purges.
+pub const PURGES: usize = 1_024;
+
+/// Below level 5, the number of recorded purges. A further one replaces the oldest.
+pub const EARLY_PURGES: usize = 64;
 
 /// Maximum number of rows with the blobs of a recorded purge. Each row has at most [`BLOBS_PER_COLLECT`].
 pub const PURGE_PARTS: u16 = 128;

@@ -163,7 +163,14 @@ pub fn abandoned_parts(
     after: RepoId,
     now_ms: u64,
 ) -> Result<(Vec<ManifestPlace>, Option<RepoId>), ViewError> {
-    let repos = repos_after(view, after, REPOS_AT_ONCE)?;
+    // An empty repository has no rows in this family, so it costs no read.
+    let mut repos = Vec::new();
+    while repos.len() < REPOS_AT_ONCE {
+        let last = repos.last().copied().unwrap_or(after);
+        let Some(next) = query::repos_after(view, Family::Manifests, &[], Some(last), 1)?.pop() else { break };
+        repos.push(next);
+    }
+
     let mut found = Vec::new();
     for repo in &repos {
         let prefix = key::manifests_staged(*repo);

@@ -196,6 +196,15 @@ pub fn tags_of(view: &dyn View, repo: RepoId, digest: &Digest, limit: usize) -> 
     Ok(found)
 }
 
+/// Returns all tags that begin with a text, such as those that attach something to one image.
+///
+/// # Errors
+/// See [`clock_ms`].
+pub fn tags_with_stem(view: &dyn View, repo: RepoId, stem: &Tag) -> Result<Vec<TagEntry>, ViewError> {
+    let entry = |rest: &[u8], row| Some((format!("{stem}{}", std::str::from_utf8(rest).ok()?).parse().ok()?, row));
+    list(view, Family::Tags, &key::tag(repo, stem), None, usize::MAX, entry)
+}
+
 /// Returns the stored moves of a tag with their revisions, latest first.
 ///
 /// # Errors

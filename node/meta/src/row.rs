@@ -386,7 +386,7 @@ pub enum ChildKind {
 }
 
 /// Parsed content of a manifest. The manifest's bytes are in separate rows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestRow {
     pub media_type: String,
     /// Size in bytes.

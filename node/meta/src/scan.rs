@@ -27,7 +27,7 @@ use crate::deletion::stored_manifest;
 use crate::family::Family;
 use crate::id::{NodeId, RepoId};
 use crate::key;
-use crate::level::{SCAN_COVERAGE, level};
+use crate::level::{SCAN_COVERAGE, early_limit, level};
 use crate::limits::{NODES, PLACEMENT_REPOS, SCAN_EXCEPTIONS};
 use crate::policy::RepoPrefix;
 use crate::query::{self, list};
@@ -108,13 +108,28 @@ pub fn current_database(view: &dyn View) -> Result<Option<Digest>, ViewError> {
     Ok(usable.or(newest.map(|used| used.digest)))
 }
 
+/// The prefixes of the rows by which manifests refer to the configuration of an image. A cache stores a manifest before
+/// its configuration.
+fn config_edges(target: &ScanTarget) -> [Vec<u8>; 2] {
+    [key::edges(ChildKind::Blob, &target.config), key::all_awaited(&target.config)]
+}
+
+/// Returns the next repository that may have an image, because a manifest there has its configuration.
+pub fn repo_with_config(
+    view: &dyn View,
+    target: &ScanTarget,
+    after: Option<RepoId>,
+) -> Result<Option<RepoId>, ViewError> {
+    let [stored, awaited] = config_edges(target).map(|edges| query::repo_after(view, Family::Edges, &edges, after));
+    Ok(stored?.into_iter().chain(awaited?).min())
+}
+
 /// Returns up to `limit` repositories that have an image, also in their trash.
 pub fn repos_of(view: &dyn View, target: &ScanTarget, limit: usize) -> Result<BTreeSet<RepoId>, ViewError> {
     let mut found = BTreeSet::new();
-    // A cache stores a manifest before its configuration.
-    for edges in [key::edges(ChildKind::Blob, &target.config), key::all_awaited(&target.config)] {
+    for edges in config_edges(target) {
         let mut after = None;
-        for _ in 0..PLACEMENT_REPOS {
+        for _ in 0..early_limit(view, PLACEMENT_REPOS)? {
             after = if found.len() < limit { query::repo_after(view, Family::Edges, &edges, after)? } else { None };
             let Some(repo) = after else { break };
             found.extend(stored_manifest(view, &ManifestPlace { repo, digest: target.image })?.map(|_| repo));

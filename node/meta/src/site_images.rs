@@ -1,6 +1,6 @@
 //! The manifests and tags that a site gets together with an image.
 
-use crate::deletion::{active_parents, attached_tag, attached_tag_stem, owning_subject};
+use crate::deletion::{attached_tag, attached_tag_stem, owning_subject};
 use crate::family::Family;
 use crate::id::RepoId;
 use crate::key;
@@ -12,8 +12,6 @@ use crate::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag, media_type};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of manifests that a walk visits. A site refuses a larger image.
-const MAX_MANIFESTS: usize = 8_192;
 const TAGS_PER_READ: usize = 1_024;
 
 /// The signatures, SBOMs and other referrers of an image, of its platforms, and of these referrers.
@@ -56,13 +54,13 @@ fn walk(view: &dyn View, repo: RepoId, image: Digest, with_attestations: bool) -
     let mut seen = BTreeSet::from([image]);
     let mut open = vec![image];
     let mut blobs = BTreeMap::new();
-    while let Some(digest) = open.pop().filter(|_| seen.len() <= MAX_MANIFESTS) {
+    while let Some(digest) = open.pop() {
         let Some(row) = query::manifest_row(view, repo, &digest)? else { continue };
         found.changed_ms = found.changed_ms.max(row.at_ms);
         let referrer = |rest: &[u8], row: ReferrerRow| Some((key::split_digest(rest)?.0, row.artifact_type));
         let mut next = Vec::new();
         for (referrer, kind) in
-            list(view, Family::Referrers, &key::referrers(repo, &digest), None, MAX_MANIFESTS, referrer)?
+            list(view, Family::Referrers, &key::referrers(repo, &digest), None, usize::MAX, referrer)?
         {
             let is_attestation = kind.as_deref() == Some(media_type::BUILD_ATTESTATION);
             found.has_attestations |= is_attestation;
@@ -90,8 +88,7 @@ fn walk(view: &dyn View, repo: RepoId, image: Digest, with_attestations: bool) -
 
 fn attached_tags(view: &dyn View, repo: RepoId, image: &Digest) -> Result<Vec<TagEntry>, ViewError> {
     let Some(stem) = attached_tag_stem(image) else { return Ok(Vec::new()) };
-    let entry = |rest: &[u8], row| Some((format!("{stem}{}", std::str::from_utf8(rest).ok()?).parse().ok()?, row));
-    let mut tags: Vec<TagEntry> = list(view, Family::Tags, &key::tag(repo, &stem), None, TAGS_PER_READ, entry)?;
+    let mut tags = query::tags_with_stem(view, repo, &stem)?;
     tags.retain(|(tag, row)| subject_of(tag, &row.digest).is_some());
     Ok(tags)
 }
@@ -139,10 +136,10 @@ pub fn is_selected_image(
 ) -> Result<bool, ViewError> {
     let Some(repo) = query::repo(view, repo)? else { return Ok(false) };
     let (mut seen, mut open) = (BTreeSet::from([manifest]), vec![manifest]);
-    while let Some(digest) = open.pop().filter(|_| seen.len() <= MAX_MANIFESTS) {
+    while let Some(digest) = open.pop() {
         let Some(row) = query::manifest_row(view, repo.id, &digest)? else { continue };
-        let mut owners = active_parents(view, ChildKind::Manifest, &digest, repo.id, MAX_MANIFESTS)?;
-        for (tag, _) in query::tags_of(view, repo.id, &digest, TAGS_PER_READ)? {
+        let mut owners = query::parents(view, ChildKind::Manifest, &digest, repo.id, usize::MAX)?;
+        for (tag, _) in query::tags_of(view, repo.id, &digest, usize::MAX)? {
             match subject_of(&tag, &digest) {
                 None if matches(pattern, &tag) => return Ok(true),
                 image => owners.extend(image),

@@ -301,7 +301,8 @@ pub fn awaiting_manifest(
 ) -> Result<Option<query::Manifest>, ViewError> {
     let Some(repo) = query::repo(view, repo)? else { return Ok(None) };
     let prefix = key::awaited_in(child, repo.id);
-    let rows = view.scan(Family::Edges, &prefix, None, 64)?;
+    // Any number of them may be in the trash.
+    let rows = view.scan(Family::Edges, &prefix, None, usize::MAX)?;
     rows.iter()
         .find_map(|(key, _)| query::manifest_in(view, repo.id, &key::split_digest(&key[prefix.len()..])?.0).transpose())
         .transpose()

@@ -12,11 +12,12 @@
 use super::tx::{ApplyTransaction, refused, too_many};
 use super::{awaited, parts};
 use portolan_meta::codec::{corrupt, decode, read};
+use portolan_meta::continuation::{Continuation, continuation_key};
 use portolan_meta::deletion::{ManifestState, stored_manifest};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key;
-use portolan_meta::level::{LARGE_MANIFESTS, level};
+use portolan_meta::level::{COMPLETE_SCANS, LARGE_MANIFESTS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
@@ -326,8 +327,16 @@ pub(super) fn add_awaited_manifest(
     repo: RepoId,
     child: &Child,
 ) -> Result<(), ViewError> {
-    let awaiting =
-        tx.view().scan(Family::Edges, &key::awaited_in(&child.digest, repo), None, limits::AWAITED_AT_ONCE)?;
+    let mut awaiting =
+        tx.view().scan(Family::Edges, &key::awaited_in(&child.digest, repo), None, limits::AWAITED_AT_ONCE + 1)?;
+
+    // An index without the edge would not protect its platform.
+    if awaiting.len() > limits::AWAITED_AT_ONCE && level(tx.view())? >= COMPLETE_SCANS {
+        let rest = Continuation::AwaitedManifest { repo, manifest: child.clone() };
+        tx.put(Family::Sys, continuation_key(tx.index), &rest);
+    }
+
+    awaiting.truncate(limits::AWAITED_AT_ONCE);
     end_waits(tx, repo, child, &awaiting)
 }
 

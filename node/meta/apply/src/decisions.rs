@@ -5,6 +5,7 @@ use super::tx::ApplyTransaction;
 use portolan_meta::codec::{decode, read};
 use portolan_meta::command::Command;
 use portolan_meta::decisions::{Remedy, decisions_of, is_over, lacks};
+use portolan_meta::deletion::protection_time_ms;
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::level::{DECISIONS, level};
@@ -28,10 +29,12 @@ pub(super) fn record(tx: &mut ApplyTransaction<'_>, before: &dyn View, command: 
         return Ok(());
     }
     // Keys are hashes, so each new subject checks other rows, and outdated ones never become the majority.
-    let (from, count) = (first.key(key::DECISIONS), MAX_REMOVED.min(4 * decisions.len()));
+    let from = first.key(key::DECISIONS);
+    let count = MAX_REMOVED.min(4 * decisions.len());
+    let now_ms = protection_time_ms(tx.view(), tx.now_ms)?;
     for (key, value) in before.scan(Family::Sys, key::DECISIONS, Some(&from), count)? {
         let row: DecisionRow = decode(Family::Sys, &key, &value)?;
-        if is_over(&row, tx.now_ms) {
+        if is_over(&row, now_ms) {
             tx.delete(Family::Sys, key.to_vec());
             if let Decision::Purge { repo, digest } = &row.decision {
                 hub::forget_purge(tx, repo, digest)?;

@@ -24,6 +24,7 @@ mod access;
 mod awaited;
 mod blob;
 mod children;
+mod continuation;
 mod decisions;
 mod dedupe;
 mod delete;
@@ -62,7 +63,9 @@ mod webhook;
 
 use dedupe::DedupeResult;
 use portolan_meta::command::{Command, Proposal};
-use portolan_meta::level::{EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, SITES, STATS, UPSTREAMS};
+use portolan_meta::level::{
+    COMPLETE_SCANS, DOWNTIME, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, SITES, STATS, UPSTREAMS,
+};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError, Writes};
@@ -156,6 +159,8 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::SetUnwritable { nodes } => node::set_unwritable(tx, nodes),
         Command::Stats(command) => level::from(tx, STATS, |tx| stats::change(tx, command)),
         Command::Site(command) => level::from(tx, SITES, |tx| hub::change(tx, command)),
+        Command::SetTimeLead(lead) => level::from(tx, DOWNTIME, |tx| node::set_time_lead(tx, lead.as_ref())),
+        Command::ContinueWork => level::from(tx, COMPLETE_SCANS, continuation::take_step),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),
     }

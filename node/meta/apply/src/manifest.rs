@@ -74,7 +74,7 @@ pub(super) fn put(tx: &mut ApplyTransaction<'_>, put: &PutManifest) -> Result<Ou
             let Some(parts) = parts::place(tx, repo.id, put)? else {
                 return refused(Refusal::PartsMissing);
             };
-            insert(tx, (&repo, &place), put, parts);
+            insert(tx, (&repo, &place), put, parts)?;
         }
     }
     awaited::add(tx, &place, None, &put.absent)?;
@@ -110,7 +110,7 @@ fn restore(
     if !missing.is_empty() {
         return Ok(Some(Refusal::ChildrenUnknown(missing)));
     }
-    trash::restore_manifest(tx, &put.repo, place, row);
+    trash::restore_manifest(tx, &put.repo, place, row)?;
     Ok(None)
 }
 
@@ -189,7 +189,12 @@ fn not_yet_durable(tx: &ApplyTransaction<'_>, repo: &RepoRow, put: &PutManifest)
     Ok((!missing.is_empty()).then_some(Refusal::NotYetDurable(missing)))
 }
 
-fn insert(tx: &mut ApplyTransaction<'_>, (repo, place): (&RepoRow, &ManifestPlace), put: &PutManifest, parts: u16) {
+fn insert(
+    tx: &mut ApplyTransaction<'_>,
+    (repo, place): (&RepoRow, &ManifestPlace),
+    put: &PutManifest,
+    parts: u16,
+) -> Result<(), ViewError> {
     let row = ManifestRow {
         media_type: put.media_type.clone(),
         size: put.size,
@@ -200,7 +205,7 @@ fn insert(tx: &mut ApplyTransaction<'_>, (repo, place): (&RepoRow, &ManifestPlac
         annotations: put.annotations.clone(),
         at_ms: tx.now_ms,
     };
-    trash::show(tx, &put.repo, place, &row);
+    trash::show(tx, &put.repo, place, &row)?;
     // Sabotaged: omits the edges of manifests that are pushed with a tag.
     let omits_edges = portolan_sabotage::is(Sabotage::ForgetEdges) && !put.tags.is_empty();
     if !omits_edges {
@@ -212,4 +217,5 @@ fn insert(tx: &mut ApplyTransaction<'_>, (repo, place): (&RepoRow, &ManifestPlac
     if !repo.ever_held {
         tx.put(Family::Repos, key::repo(&put.repo), &RepoRow { ever_held: true, ..repo.clone() });
     }
+    Ok(())
 }

@@ -13,6 +13,7 @@ use portolan_meta::outcome::{NodeConflict, Outcome, Refusal};
 use portolan_meta::placement::DISK_WEIGHT;
 use portolan_meta::query;
 use portolan_meta::row::{ClusterRow, NodeRole, NodeRow, NodeState, StartRow, StoreRow};
+use portolan_meta::time_lead::TimeLead;
 use portolan_meta::view::{View, ViewError};
 
 pub(super) fn init_cluster(
@@ -149,5 +150,12 @@ pub(super) fn set_state(
         tx.put(Family::Nodes, key::node(id), &row);
         tx.topology_changed();
     }
+    Ok(Outcome::Done)
+}
+
+/// See [`portolan_meta::command::Command::SetTimeLead`].
+#[allow(clippy::unnecessary_wraps, reason = "all commands have this result")]
+pub(super) fn set_time_lead(tx: &mut ApplyTransaction<'_>, lead: Option<&TimeLead>) -> Result<Outcome, ViewError> {
+    tx.set(key::TIME_LEAD.to_vec(), lead);
     Ok(Outcome::Done)
 }

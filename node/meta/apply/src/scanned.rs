@@ -2,15 +2,17 @@
 
 use super::events;
 use super::tx::ApplyTransaction;
+use portolan_meta::continuation::{Continuation, continuation_key};
 use portolan_meta::events::{EventRow, EventType};
 use portolan_meta::family::Family;
-use portolan_meta::level::{SCANNING, level};
+use portolan_meta::id::RepoId;
+use portolan_meta::level::{COMPLETE_SCANS, SCANNING, level};
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::scan::{self, DAY_MS, FINDINGS, IMAGE, PACKAGES, REQUEST, ScanEvent, ScanEvidence, ScanTarget};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{key, query};
 
-/// Maximum number of repositories that get the event of one result.
+/// Maximum number of repositories that get the event of a result in one apply. Below level 5, the others get none.
 const ANNOUNCED_REPOS: usize = 1_024;
 
 pub(super) fn announce_all(
@@ -18,8 +20,32 @@ pub(super) fn announce_all(
     target: &ScanTarget,
     result: &ScanEvent,
 ) -> Result<(), ViewError> {
+    if level(tx.view())? >= COMPLETE_SCANS {
+        return announce_after(tx, target, result, None);
+    }
+
     let repos = scan::repos_of(tx.view(), target, ANNOUNCED_REPOS)?;
     repos.into_iter().try_for_each(|repo| announce(tx, &ManifestPlace { repo, digest: target.image }, result))
+}
+
+/// Announces a result in the next repositories, and leaves the others to a later apply.
+pub(super) fn announce_after(
+    tx: &mut ApplyTransaction<'_>,
+    target: &ScanTarget,
+    result: &ScanEvent,
+    mut after: Option<RepoId>,
+) -> Result<(), ViewError> {
+    for _ in 0..ANNOUNCED_REPOS {
+        after = scan::repo_with_config(tx.view(), target, after)?;
+        let Some(repo) = after else { break };
+        announce(tx, &ManifestPlace { repo, digest: target.image }, result)?;
+    }
+
+    if let Some(after) = after {
+        let rest = Continuation::ScanEvents { target: *target, result: result.clone(), after };
+        tx.put(Family::Sys, continuation_key(tx.index), &rest);
+    }
+    Ok(())
 }
 
 pub(super) fn announce(

@@ -108,7 +108,7 @@ pub enum DeletionCommand {
         counts: Option<CountBatch>,
     },
     /// Records a purge before an image leaves the trash, so that every node can continue it. At most
-    /// [`crate::limits::PURGES`] are recorded; a further one replaces the oldest.
+    /// [`crate::limits::PURGES`] may be unfinished.
     BeginPurge {
         /// The purged image.
         image: ManifestPlace,

@@ -87,6 +87,8 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::Stats(_)
         | Command::Site(_)
         | Command::SetUnwritable { .. }
+        | Command::SetTimeLead(_)
+        | Command::ContinueWork
         | Command::PutManifestChildren { .. }
         | Command::SweepManifest { .. }
         | Command::RepairEdges { .. }
@@ -94,6 +96,16 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::DeleteManifest { .. }
         | Command::DeleteBlob { .. } => Ok(Vec::new()),
     }
+}
+
+/// The decision to enable an account replaces the one to disable it. So the revocation of its tokens needs a decision of
+/// its own, or a recovery that has lost both would let a stolen token work again.
+fn of_enabling(id: PrincipalId, is_enabled: bool, before: &dyn View, after: &dyn View) -> Decisions {
+    let mut decisions = changed(before, after, |view| {
+        Ok(Vec::from_iter(principal(view, id)?.map(|row| Decision::TokenEpoch { principal: id, epoch: row.epoch })))
+    })?;
+    decisions.push(Decision::Enabled { principal: id, is_enabled });
+    Ok(decisions)
 }
 
 fn of_access(change: &AccessChange, before: &dyn View, after: &dyn View) -> Decisions {
@@ -107,7 +119,9 @@ fn of_access(change: &AccessChange, before: &dyn View, after: &dyn View) -> Deci
             Decision::RoleEnd { principal, prefix, role, until_ms }
         }
         AccessChange::Remove { principal } => Decision::Removal(principal),
-        AccessChange::SetEnabled { principal, is_enabled, .. } => Decision::Enabled { principal, is_enabled },
+        AccessChange::SetEnabled { principal, is_enabled, .. } => {
+            return of_enabling(principal, is_enabled, before, after);
+        }
         AccessChange::SetPassword { principal, password } => Decision::Password { principal, hash: password },
         AccessChange::SetWorkloads { principal, workloads } => Decision::Workloads { principal, workloads },
         AccessChange::SetMember { group, user, is_member } => Decision::Membership { group, user, is_member },

@@ -37,7 +37,7 @@ pub enum Remedy {
     Command(Box<Command>),
     /// New settings. Unlike their command, they need no admin, who may have been lost too: the admin token creates one.
     Access(AccessRow),
-    /// A principal whose secret ends earlier.
+    /// A principal whose secret ends earlier, or whose tokens are revoked.
     Principal(PrincipalId, Box<PrincipalRow>),
     /// A purge, after the release of these holds, which are older than the decision.
     Purge {
@@ -58,6 +58,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::Mode(_) | Decision::CutOffLimit(_) => of_settings(view, row)?,
         Decision::Removal(principal)
         | Decision::Enabled { principal, .. }
+        | Decision::TokenEpoch { principal, .. }
         | Decision::Password { principal, .. }
         | Decision::SecretEnd { principal, .. }
         | Decision::Workloads { principal, .. }
@@ -175,6 +176,10 @@ fn of_principal(view: &dyn View, id: PrincipalId, decision: &Decision) -> Lack {
         Decision::Removal(_) => (format!("remove the {} {name}", row.kind), AccessChange::Remove { principal }),
         Decision::Enabled { is_enabled: false, .. } if row.is_enabled => {
             (format!("disable {name}"), AccessChange::SetEnabled { principal, is_enabled: false, is_from_file: false })
+        }
+        Decision::TokenEpoch { epoch, .. } if row.epoch < *epoch => {
+            row.epoch = *epoch;
+            return Ok(Some((format!("revoke the tokens of {name}"), Remedy::Principal(id, Box::new(row)))));
         }
         Decision::Password { hash, .. } if row.password.is_some() && row.password != *hash => {
             (format!("replace the password of {name}"), AccessChange::SetPassword { principal, password: hash.clone() })

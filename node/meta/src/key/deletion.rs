@@ -11,6 +11,12 @@ use portolan_oci::Tag;
 /// Key of the state of the garbage collection, in `sys`.
 pub const GC: &[u8] = b"meta.gc";
 
+/// Key of the latest downtime of the cluster, in `sys`.
+pub const DOWNTIME: &[u8] = b"meta.downtime";
+
+/// Key of the number of prefixes with lifecycle settings, in `sys`. Their first change at level 5 writes it.
+pub const LIFECYCLE_COUNT: &[u8] = b"meta.lifecycle_count";
+
 /// Prefix of the bytes that the garbage collection has freed in each hour, in `sys`.
 pub const FREED: &[u8] = b"meta.freed";
 

@@ -125,6 +125,11 @@ pub enum Decision {
         url: Option<String>,
     },
     Encryption(EncryptionRow),
+    /// The tokens of a principal with an earlier epoch are revoked. Level 5.
+    TokenEpoch {
+        principal: PrincipalId,
+        epoch: u64,
+    },
 }
 
 impl Decision {
@@ -136,6 +141,7 @@ impl Decision {
             Self::CutOffLimit(_) => "cut-off".to_owned(),
             Self::Removal(principal) => format!("removal {}", principal.0),
             Self::Enabled { principal, .. } => format!("enabled {}", principal.0),
+            Self::TokenEpoch { principal, .. } => format!("tokens {}", principal.0),
             Self::Password { principal, .. } => format!("password {}", principal.0),
             Self::SecretEnd { hash, .. } => format!("secret {}", Digest::sha256_of(hash)),
             Self::Workloads { principal, .. } => format!("workloads {}", principal.0),

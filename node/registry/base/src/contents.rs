@@ -18,9 +18,6 @@ pub use search::{ImageName, ImageSearch};
 /// Number of referrers per page.
 const PAGE: usize = 256;
 
-/// Maximum number of tags per manifest that are treated as references because their name contains its digest.
-const MAX_REFERRER_TAGS: usize = 64;
-
 /// Number of hex digits of the digest in such a tag. The specification truncates longer digests.
 const TAG_HEX_DIGITS: usize = 64;
 
@@ -109,13 +106,8 @@ fn referrers_by_tag(view: &dyn View, name: &RepoName, digest: &Digest) -> Result
     let hex = digest.hex();
     let stem = format!("{}-{}", digest.algorithm().name(), &hex[..hex.len().min(TAG_HEX_DIGITS)]);
     let Ok(stem) = stem.parse::<Tag>() else { return Ok(Vec::new()) };
-    let after = query::tags(view, name, Some(&stem), MAX_REFERRER_TAGS)?.unwrap_or_default();
-    let tags = after.into_iter().take_while(|tag| tag.as_str().starts_with(stem.as_str()));
-    let mut found = Vec::new();
-    for tag in std::iter::once(stem.clone()).chain(tags) {
-        found.extend(query::tag(view, name, &tag)?.map(|row| row.digest));
-    }
-    Ok(found)
+    let Some(repo) = query::repo(view, name)? else { return Ok(Vec::new()) };
+    Ok(query::tags_with_stem(view, repo.id, &stem)?.into_iter().map(|(_, row)| row.digest).collect())
 }
 
 #[cfg(test)]

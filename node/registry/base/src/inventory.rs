@@ -120,7 +120,7 @@ pub struct InventoryRepository {
     pub name: RepoName,
     /// Includes the tags `sha256-…` of attached manifests.
     pub tags: Vec<InventoryTag>,
-    /// Manifests that were purged and not pushed again: all since `after`, and at least the latest 1,000.
+    /// Manifests that were purged and not pushed again.
     #[schemars(with = "Vec<String>")]
     pub purged: BTreeSet<Digest>,
 }

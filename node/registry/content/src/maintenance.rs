@@ -5,6 +5,7 @@
 use crate::push::{ManifestEntries, accepts_large_manifests};
 use portolan_consensus::Consensus;
 use portolan_meta::command::{Command, MissingEdges};
+use portolan_meta::continuation::next_continuation;
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::limits::{MANIFEST_CHILDREN, REPAIRED_MANIFESTS};
@@ -80,6 +81,9 @@ fn next_step(view: &dyn View) -> Result<Option<Command>, ViewError> {
     {
         // The repository shows the blob already. The command adds edges from the next manifests that await it.
         return Ok(Some(Command::MountBlob { repo: repo.clone(), from: repo, digest, pin_ms: 0 }));
+    }
+    if next_continuation(view)?.is_some() {
+        return Ok(Some(Command::ContinueWork));
     }
     next_repair(view)
 }

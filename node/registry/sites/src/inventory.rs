@@ -10,16 +10,13 @@ use portolan_meta::site_images::{attachments, attachments_with_attestations, tag
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{decisions, gate, query, upstream};
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, Tag};
 use portolan_registry_base::error::{EventError, RegistryError};
 use portolan_registry_base::inventory::{Inventory, InventoryQuarantine, InventoryRepository, InventoryTag};
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of repositories, tags and attached manifests.
 const MAX_ENTRIES: usize = 100_000;
-/// Number of purges of a repository that are listed although they precede the cursor.
-const REPEATED_PURGES: usize = 1_000;
 
 /// The part of a request that decides about its response.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -82,7 +79,7 @@ impl InventorySelection {
         after: Option<Revision>,
     ) -> Result<Vec<InventoryRepository>, RegistryError> {
         // Purges from before level 4 have no revision.
-        let mut decided = if after.is_none() { decisions::purges(view, &self.prefix)? } else { BTreeMap::new() };
+        let mut decided = decisions::purges(view, &self.prefix)?;
         let (mut listed, mut room) = (Vec::new(), EntryBudget(MAX_ENTRIES));
         for entry in all_repos_below(view, &self.prefix, None) {
             let (name, repo) = entry?;
@@ -90,8 +87,9 @@ impl InventorySelection {
                 && Some(site::revisions(view, &(&name).into())?.images) > after
             {
                 room.take(1)?;
-                let mut purged = purges(view, &name, after)?;
-                purged.extend(decided.remove(&name).into_iter().flatten().take(REPEATED_PURGES));
+                // All of them, because a site readmits each image that is missing here.
+                let mut purged: BTreeSet<Digest> = site::purged_in(view, &name)?.iter().map(|row| row.digest).collect();
+                purged.extend(decided.remove(&name).into_iter().flatten());
                 listed.push(InventoryRepository { name, tags: self.tags(view, repo.id, after, &mut room)?, purged });
             }
         }
@@ -160,13 +158,6 @@ fn bare(tag: Tag, row: &TagRow) -> InventoryTag {
         skipped: [].into(),
         bytes: 0,
     }
-}
-
-fn purges(view: &dyn View, repo: &RepoName, after: Option<Revision>) -> Result<BTreeSet<Digest>, ViewError> {
-    let mut rows = site::purged_in(view, repo)?;
-    rows.sort_by_key(|row| Reverse(row.revision));
-    let unknown = after.map_or(0, |after| rows.partition_point(|row| row.revision > after));
-    Ok(rows.iter().take(unknown.max(REPEATED_PURGES)).map(|row| row.digest).collect())
 }
 
 /// The number of entries that an inventory may still get.

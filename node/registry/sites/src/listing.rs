@@ -17,8 +17,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 
-/// Maximum number of examined tags of a digest.
-const MAX_TAGS: usize = 1_024;
 /// Clusters that take turns within this time share a robot. Each reports once a minute.
 const SHARED_MS: u64 = 5 * 60_000;
 
@@ -215,7 +213,7 @@ impl RolledOutImage {
         let named = match reference {
             Reference::Tag(tag) => vec![tag.clone()],
             Reference::Digest(_) => {
-                query::tags_of(view, row.id, &digest, MAX_TAGS)?.into_iter().map(|(tag, _)| tag).collect()
+                query::tags_of(view, row.id, &digest, usize::MAX)?.into_iter().map(|(tag, _)| tag).collect()
             }
         };
         let mut tags = BTreeMap::new();

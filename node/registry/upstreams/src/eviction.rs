@@ -36,9 +36,9 @@ impl Upstream {
         for entry in deletion::all_repos_below(view, &self.row.prefix, None) {
             let (name, repo) = entry?;
             if upstream_of(view, &name)?.is_some_and(|row| row.id == self.row.id) {
-                has_trash |= deletion::trash_of(view, repo.id, None, 1)?
-                    .first()
-                    .is_some_and(|entry| entry.row.until_ms == entry.row.at_ms);
+                has_trash |= deletion::trash_of(view, repo.id, None, usize::MAX)?
+                    .iter()
+                    .any(|entry| entry.row.until_ms == entry.row.at_ms);
                 let mut last = None;
                 while let Some((digest, row)) = manifests_in(view, repo.id, last.as_ref(), 1)?.pop() {
                     last = Some(digest);
@@ -62,7 +62,9 @@ impl Upstream {
         let Some((prefix, quota)) = settings.quota.filter(|_| !settings.retention.is_empty()) else { return Ok(()) };
         let mut excess =
             self.node.usage.used_of_quota(&prefix, quota).await.unwrap_or(0).saturating_sub(quota / 10 * 9);
-        if excess == 0 {
+        // After a downtime, all images look unused.
+        let now_ms = self.node.state.reader.now_ms();
+        if excess == 0 || self.read(|view| deletion::downtime_wait(view, now_ms))?.is_some() {
             return Ok(());
         }
         // A node that has not reported its pulls may have used any image.

@@ -15,8 +15,7 @@ use portolan_registry_base::error::{RegistryError, UpstreamError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Number of stored tags that are searched for a fetched one.
-const SEARCHED_TAGS: usize = 1_000;
+const TAGS_PER_READ: usize = 1_000;
 
 /// What to import of one repository.
 #[derive(Default)]
@@ -200,10 +199,18 @@ impl Upstream {
 }
 
 pub(crate) fn has_fetched_tag(view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
-    for tag in query::tags(view, repo, None, SEARCHED_TAGS)?.unwrap_or_default() {
-        if query::tag(view, repo, &tag)?.is_some_and(|row| row.by == UPSTREAM_AUTHOR) {
-            return Ok(true);
+    let mut after = None;
+    loop {
+        let mut page = query::tags(view, repo, after.as_ref(), TAGS_PER_READ)?.unwrap_or_default();
+        for tag in &page {
+            if query::tag(view, repo, tag)?.is_some_and(|row| row.by == UPSTREAM_AUTHOR) {
+                return Ok(true);
+            }
+        }
+
+        after = page.pop();
+        if after.is_none() {
+            return Ok(false);
         }
     }
-    Ok(false)
 }

@@ -36,7 +36,8 @@ impl Upstream {
         Ok(())
     }
 
-    async fn stored_root(
+    /// Stores only the manifest of an image, and returns its digest.
+    pub async fn stored_root(
         self: &Arc<Self>,
         repo: &RepoName,
         reference: &Reference,
@@ -56,10 +57,15 @@ impl Upstream {
             subject: Some(subject),
             artifact_type: None,
             after: String::new(),
-            limit: MAX_REFERRERS,
+            limit: MAX_REFERRERS + 1,
             is_fresh: true,
         };
         let referrers = if_present(self.foreign_page(question).await)?.unwrap_or_default();
+        if referrers.len() > MAX_REFERRERS {
+            let what = format!("referrers of {repo}@{subject} at the upstream");
+            return Err(RegistryError::TooMany { what, limit: MAX_REFERRERS });
+        }
+
         let mut found: Vec<Digest> = referrers.into_values().flatten().map(|referrer| referrer.digest).collect();
         for tag in ATTACHED.iter().filter_map(|kind| format!("{}.{kind}", referrers_tag(&subject)).parse().ok()) {
             found.extend(self.tagged(repo, &tag).await?);

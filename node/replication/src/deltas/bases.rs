@@ -9,11 +9,12 @@ use crate::telemetry::ReadPurpose;
 use bytes::Bytes;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{StreamExt, TryStreamExt};
-use portolan_meta::id::StoreId;
+use portolan_meta::id::{RepoId, StoreId};
 use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::placement::{self, Topology};
 use portolan_meta::query;
-use portolan_meta::row::{BlobState, Child, ChildKind};
+use portolan_meta::recent;
+use portolan_meta::row::{BlobState, Child, ChildKind, ManifestRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_peer::ConnectionClass;
@@ -22,8 +23,9 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-/// Limits of the search: repositories, manifests of each, and blobs whose copies are looked up.
+/// Limits of the search: repositories, indexed and other manifests of each, and blobs whose copies are looked up.
 const MAX_REPOS: usize = 2;
+const LATEST_IMAGES: usize = 48;
 const MAX_MANIFESTS: usize = 2_000;
 const MAX_EXAMINED: usize = 1_024;
 const MANIFESTS_PER_PAGE: usize = 100;
@@ -59,24 +61,41 @@ impl Deltas {
     }
 }
 
+impl SimilarLayers {
+    /// `None` if the image has no such layer, apart from the blob itself.
+    fn of(image: &ManifestRow, blob: SizedBlob) -> Option<Self> {
+        let sizes = blob.size / 2..=blob.size.saturating_mul(2);
+        let others = image.children.iter().filter(|child| child.kind == ChildKind::Blob && child.digest != blob.digest);
+        let mut similar: Vec<&Child> = others.filter(|child| sizes.contains(&child.size)).collect();
+        similar.sort_by_key(|child| child.size.abs_diff(blob.size));
+
+        let layers = similar.iter().map(|child| SizedBlob { digest: child.digest, size: child.size });
+        (!similar.is_empty()).then(|| Self { at_ms: image.at_ms, layers: layers.take(2 * MAX_CANDIDATES).collect() })
+    }
+}
+
 fn similar_layers(view: &dyn View, blob: SizedBlob, repos: &[RepoName]) -> Result<Vec<SimilarLayers>, ViewError> {
-    let sizes = blob.size / 2..=blob.size.saturating_mul(2);
-    let is_similar = |child: &&Child| child.kind == ChildKind::Blob && sizes.contains(&child.size);
     let mut images = Vec::new();
     for name in repos {
         let Some(repo) = query::repo(view, name)? else { continue };
-        let mut after = None;
-        for _ in 0..MAX_MANIFESTS / MANIFESTS_PER_PAGE {
-            let page = manifests_in(view, repo.id, after.as_ref(), MANIFESTS_PER_PAGE)?;
-            let Some((last, _)) = page.last() else { break };
-            after = Some(*last);
-            for (_, row) in &page {
-                let mut similar: Vec<&Child> = row.children.iter().filter(is_similar).collect();
-                similar.sort_by_key(|child| child.size.abs_diff(blob.size));
-                let layers = similar.iter().map(|child| SizedBlob { digest: child.digest, size: child.size });
-                images.push(SimilarLayers { at_ms: row.at_ms, layers: layers.take(2 * MAX_CANDIDATES).collect() });
-            }
-        }
+        let latest = recent::images(view, repo.id, LATEST_IMAGES)?;
+        let similar: Vec<_> = latest.iter().filter_map(|image| SimilarLayers::of(image, blob)).collect();
+
+        let needs_older = similar.is_empty() && latest.len() < LATEST_IMAGES;
+        images.extend(if needs_older { unindexed_layers(view, blob, repo.id)? } else { similar });
+    }
+    Ok(images)
+}
+
+/// Searches a sample of all manifests, because the index lacks those from before level 5. A miss costs only the delta.
+fn unindexed_layers(view: &dyn View, blob: SizedBlob, repo: RepoId) -> Result<Vec<SimilarLayers>, ViewError> {
+    let mut images = Vec::new();
+    let mut after = None;
+    for _ in 0..MAX_MANIFESTS / MANIFESTS_PER_PAGE {
+        let page = manifests_in(view, repo, after.as_ref(), MANIFESTS_PER_PAGE)?;
+        let Some((last, _)) = page.last() else { break };
+        after = Some(*last);
+        images.extend(page.iter().filter_map(|(_, image)| SimilarLayers::of(image, blob)));
     }
     Ok(images)
 }
@@ -180,7 +199,14 @@ impl NearbyBlobs {
 
 #[cfg(test)]
 mod tests {
-    use super::{Digest, SimilarLayers, SizedBlob, rank};
+    use super::{
+        Child, ChildKind, Digest, ManifestRow, RepoId, RepoName, SimilarLayers, SizedBlob, rank, similar_layers,
+    };
+    use portolan_meta::codec::encode;
+    use portolan_meta::family::Family;
+    use portolan_meta::key;
+    use portolan_meta::memory::{CountingView, MemoryState};
+    use portolan_meta::row::{ManifestPlace, RepoRow};
 
     #[test]
     fn the_candidates_are_the_four_nearest_in_size_of_recent_images_and_then_the_latest() {
@@ -189,5 +215,28 @@ mod tests {
         let ranked = rank(layer(100), images.collect(), |layer| (layer.size != 129).then_some(layer));
         let sizes: Vec<u64> = ranked.iter().map(|layer| layer.size).collect();
         assert_eq!(sizes[..8], [114, 115, 116, 117, 130, 128, 127, 126]);
+    }
+
+    #[test]
+    fn the_last_release_of_20_000_is_found_in_200_rows() -> Result<(), Box<dyn std::error::Error>> {
+        let layer = |number: u64| SizedBlob { digest: Digest::sha256_of(&number.to_le_bytes()), size: 1 << 20 };
+        let name: RepoName = "app".parse()?;
+        let repo = RepoId(1);
+        let mut state = MemoryState::new();
+        state.put(Family::Repos, key::repo(&name), encode(&RepoRow { id: repo, ever_held: true }));
+        for at_ms in 1..=20_000 {
+            let SizedBlob { digest, size } = layer(at_ms);
+            let children = vec![Child { kind: ChildKind::Blob, digest, size }];
+            let row = ManifestRow { children, at_ms, ..ManifestRow::default() };
+            state.put(Family::Manifests, key::manifest(repo, &digest), encode(&row));
+            state.put(Family::Manifests, key::recent_image(&ManifestPlace { repo, digest }, at_ms), Vec::new());
+        }
+        let view = CountingView::new(&state);
+
+        let images = similar_layers(&view, layer(0), &[name.clone(), name])?;
+
+        assert_eq!(rank(layer(0), images, Some)[0], layer(20_000));
+        assert!(view.rows() <= 200, "{} rows", view.rows());
+        Ok(())
     }
 }

@@ -363,3 +363,15 @@ fn quarantines_stricter_gates_and_removed_signers_are_repeated() {
         assert_eq!(is_left, expected.is_some_and(|(_, is_manual)| is_manual), "{changes:?}");
     }
 }
+
+#[test]
+fn tokens_stay_revoked_if_a_recovery_loses_both_the_disabling_and_the_enabling() {
+    let switch = |is_enabled| access(AccessChange::SetEnabled { principal: ALICE, is_enabled, is_from_file: false });
+    let epoch = |history: &History| access::principal(&history.state, ALICE).unwrap().unwrap().epoch;
+    let mut lost = History::new(5);
+    let mut recovered = History { index: INDEX_GAP, ..lost.clone() };
+    lost.run([false, true].map(switch));
+
+    assert_eq!(recovered.repeat(&lost), ["revoke the tokens of alice"]);
+    assert_eq!(epoch(&recovered), epoch(&lost));
+}

@@ -1,12 +1,14 @@
 //! Tests of gates, releases and quarantines.
 
-use super::world::{World, digest, image, index, repo, tag};
+use super::world::{World, digest, image, index, raised, repo, tag};
 use portolan_meta::command::{Command, DeletionCommand, PutManifest, ReleasedTag};
 use portolan_meta::gate::{
     self, GateChange, GateCommand, GateEvidence, GateProof, GateRefusal, GateRequirement, GateRow, QuarantineRow,
-    SignatureEvidence, SignerName, SignerTrust, TagEvidence,
+    SignatureEvidence, SignerName, SignerTrust, TagEvidence, quarantine_within,
 };
-use portolan_meta::limits::{QUARANTINED_DIGESTS, QUARANTINED_PLATFORMS, QUARANTINES_PER_DIGEST, TAGS_PER_RELEASE};
+use portolan_meta::limits::{
+    ACK_CLOSURE, GATES, QUARANTINED_DIGESTS, QUARANTINED_PLATFORMS, QUARANTINES_PER_DIGEST, SIGNERS, TAGS_PER_RELEASE,
+};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::scan::ScanEvidence;
@@ -206,4 +208,34 @@ fn quarantines_have_limits_and_everything_needs_level_3() {
     for command in [signer(release()), Command::MoveTags { moves: Vec::new(), by: String::new() }] {
         assert_eq!(World::ready().run(1, command), Outcome::Refused(Refusal::LevelTooLow { required: 3, now: 2 }));
     }
+}
+
+#[test]
+fn signers_and_gates_beyond_their_limits_are_refused() {
+    let mut world = World::at_level_3();
+    world.run(1, signer(release()));
+    let mut is_accepted = |command: &Command| !matches!(world.run(1, command.clone()), Outcome::Refused(_));
+
+    let signers = (0..SIGNERS).map(|number| signer(SignerName { prefix: prefix(&format!("p{number}")), ..release() }));
+    assert_eq!(signers.filter(&mut is_accepted).count(), SIGNERS - 1);
+
+    let gates = (0..=GATES).map(|number| gate_on(&format!("app/p{number}"), false));
+    assert_eq!(gates.filter(&mut is_accepted).count(), GATES);
+}
+
+#[test]
+fn a_quarantine_is_found_at_the_bottom_of_a_large_tree() {
+    let mut world = World::at_level_3();
+    world.put_ok(image("0", &[], &[]));
+    world.run(1, quarantine("", "0", &[]));
+    let depth = ACK_CLOSURE + 2;
+    for number in 1..=depth {
+        let nested = index(&number.to_string(), &[&(number - 1).to_string()], &[]);
+        world.put(PutManifest { is_durable: true, ..nested });
+    }
+    let is_found =
+        |world: &World| quarantine_within(&world.state, &repo("app"), &digest(&depth.to_string())).unwrap().is_some();
+
+    assert!(!is_found(&world), "the nodes of earlier versions end the search");
+    assert!(is_found(&raised(world, 5)));
 }

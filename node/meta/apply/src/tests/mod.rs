@@ -20,6 +20,7 @@ mod join;
 mod keyring;
 mod lease;
 mod level;
+mod limits;
 mod location;
 mod maintenance;
 mod manifest;

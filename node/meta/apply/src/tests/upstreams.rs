@@ -1,13 +1,13 @@
 //! Tests of the rules that level 4 adds to caches and migrations. Level 3 keeps its own.
 
-use super::world::{World, digest, image, repo, tag};
+use super::world::{World, digest, image, index, raised, repo, tag};
 use portolan_meta::command::{Command, DeletionCommand, TrashedTag};
 use portolan_meta::events::{self, EventCause};
-use portolan_meta::limits::TAG_HISTORY_MS;
+use portolan_meta::limits::{AWAITED_AT_ONCE, TAG_HISTORY_MS};
 use portolan_meta::outcome::Outcome;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
-use portolan_meta::row::ManifestPlace;
+use portolan_meta::row::{ChildKind, ManifestPlace};
 use portolan_meta::upstream::{self, FollowedTag, RULE_AUTHOR, UpstreamChange, UpstreamRow};
 
 fn change(world: &mut World, change: UpstreamChange) {
@@ -117,5 +117,21 @@ fn a_prefix_can_be_a_cache_again_once_it_has_no_images() {
         world
             .run(1, Command::DeleteManifest { repo: repo("app"), digest: digest("a"), grace_ms: 0, by: String::new() });
         assert_eq!(world.run(1, set) == Outcome::Done, level == 4);
+    }
+}
+
+#[test]
+fn a_platform_gets_an_edge_from_each_of_many_indexes_that_await_it() {
+    for (level, expected) in [(4, AWAITED_AT_ONCE), (5, AWAITED_AT_ONCE + 1)] {
+        let mut world = raised(with_upstream(4, false), level);
+        for number in 0..=AWAITED_AT_ONCE {
+            world.run(1, Command::PutFetched(Box::new(index(&format!("index-{number}"), &["platform"], &[]))));
+        }
+
+        world.run(1, Command::PutFetched(Box::new(image("platform", &[], &[]))));
+        world.finish_work();
+
+        let indexes = query::parents(&world.state, ChildKind::Manifest, &digest("platform"), place(&world).repo, 1_000);
+        assert_eq!(indexes.unwrap().len(), expected);
     }
 }

@@ -8,6 +8,7 @@ use portolan_meta::command::{
     Command, DeletionCommand, ListedMember, ManifestBytes, MembershipCommand, NodeBoot, Proposal, ProposalKey,
     PutManifest,
 };
+use portolan_meta::continuation::next_continuation;
 use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::limits;
@@ -186,6 +187,13 @@ impl World {
         world
     }
 
+    /// Takes the steps that the leader would propose.
+    pub(super) fn finish_work(&mut self) {
+        while next_continuation(&self.state).unwrap().is_some() {
+            assert_eq!(self.run(1, Command::ContinueWork), Outcome::Done);
+        }
+    }
+
     pub(super) fn check(&self) {
         invariants::check(&self.state);
     }
@@ -266,4 +274,12 @@ impl World {
     pub(super) fn count(&self, family: Family) -> usize {
         self.state.rows(family).count()
     }
+}
+
+/// Raises the level of a state from 2 or more.
+pub(super) fn raised(mut world: World, to: u32) -> World {
+    for level in 3..=to {
+        assert_eq!(world.run(1, Command::RaiseLevel { level }), Outcome::Done);
+    }
+    world
 }

@@ -220,3 +220,15 @@ fn a_search_without_remaining_steps_reports_that_it_is_incomplete() {
     assert!(search.is_truncated() && search.is_exhausted());
     assert!(search.of(&fixture.state, &digest("config"), BUDGET).unwrap().is_empty());
 }
+
+#[test]
+fn an_image_contains_the_manifests_of_all_its_attached_tags() {
+    let mut fixture = fixture();
+    fixture.put("many", "image", &[], None);
+    for number in 0..80 {
+        fixture.put("many", &format!("note-{number}"), &[], None);
+        fixture.tag("many", &format!("sha256-{}.{number}", digest("image").hex()), &format!("note-{number}"));
+    }
+
+    assert_eq!(fixture.contents("many", "image").unwrap().0.len(), 81);
+}

@@ -22,8 +22,6 @@ use std::collections::BTreeMap;
 
 /// Maximum number of manifests and blobs in a release.
 const MAX_CONTENTS: usize = 4_096;
-/// Maximum number of tags such as `sha256-….sig` of one manifest.
-const MAX_ATTACHED_TAGS: usize = 64;
 
 /// Errors, each with the position of its pair.
 pub(super) type PairFailures = Vec<(usize, RegistryError)>;
@@ -155,12 +153,9 @@ fn listed_manifests(view: &dyn View, repo: RepoId, digest: &Digest) -> Result<(V
 /// Returns the tags `sha256-HEX` and `sha256-HEX.KIND` of an image with their manifests.
 fn attached_tags(view: &dyn View, repo: &RepoName, image: &Digest) -> Result<Vec<(Tag, Digest)>, ViewError> {
     let Ok(stem) = format!("{}-{}", image.algorithm(), image.hex()).parse::<Tag>() else { return Ok(Vec::new()) };
-    let later = query::tags(view, repo, Some(&stem), MAX_ATTACHED_TAGS)?.unwrap_or_default();
-    let mut found = Vec::new();
-    for tag in [stem].into_iter().chain(later).filter(|tag| attached_tag(tag).as_ref() == Some(image)) {
-        found.extend(query::tag(view, repo, &tag)?.map(|row| (tag, row.digest)));
-    }
-    Ok(found)
+    let Some(repo) = query::repo(view, repo)? else { return Ok(Vec::new()) };
+    let tags = query::tags_with_stem(view, repo.id, &stem)?.into_iter().map(|(tag, row)| (tag, row.digest));
+    Ok(tags.filter(|(tag, _)| attached_tag(tag).as_ref() == Some(image)).collect())
 }
 
 /// Returns all reasons besides the gates why a tag cannot move.
