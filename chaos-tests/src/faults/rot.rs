@@ -92,7 +92,10 @@ impl FaultKind for Rot {
         let repaired = wait::until("the damaged files to be repaired", REPAIR_TIMEOUT, async || {
             let present = blob_files(data).map_err(|error| error.to_string())?;
             let exists = |bit: &Bit| present.iter().any(|file| file.digest == bit.file.digest);
-            let missing = detected.iter().filter(|bit| !exists(bit)).count();
+            // A blob that was collected meanwhile is gone on all nodes, and needs no repair.
+            let all = world.cluster.nodes().iter().flat_map(|node| blob_files(&node.data).unwrap_or_default());
+            let stored: BTreeSet<_> = all.map(|file| file.digest).collect();
+            let missing = detected.iter().filter(|bit| !exists(bit) && stored.contains(&bit.file.digest)).count();
             if missing == 0 { Ok(()) } else { Err(format!("{missing} are missing")) }
         })
         .await;

@@ -3,6 +3,7 @@
 mod access_bad_days;
 mod access_cli;
 mod access_dev;
+mod age;
 mod alerts;
 mod allocations;
 mod audit;

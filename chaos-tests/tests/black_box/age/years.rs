@@ -1,0 +1,166 @@
+//! Years pass between the starts of a cluster, and some starts have a wrong clock.
+
+use super::machines::{TimedCluster, eventually};
+use portolan_test_kit::Result;
+use portolan_test_kit::cluster::MasterKeyFile;
+use portolan_test_kit::image::Image;
+use serde_json::Value;
+use std::fs;
+use std::time::{Duration, UNIX_EPOCH};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(86_400);
+const REGIONS: [&str; 3] = ["eu", "us", "ap"];
+/// Each season is longer than the life of a node's certificate.
+const SEASON_DAYS: u32 = 180;
+const SEASONS: u64 = 9;
+const LONG_STOP_DAYS: u32 = 425;
+const BUILDS_PER_SEASON: usize = 6;
+const PROD: &str = "team/prod";
+const BUILDS: &str = "team/builds";
+
+/// The image that production pulls in all years.
+fn release() -> Image {
+    Image::seeded(0, &[20_000])
+}
+
+async fn pull_release(cluster: &TimedCluster) -> Result<()> {
+    for node in 0..REGIONS.len() {
+        cluster.pull(node, PROD, "v1", &release()).await?;
+    }
+    Ok(())
+}
+
+async fn push_builds(cluster: &TimedCluster, season: u64) -> Result<()> {
+    for number in 0..BUILDS_PER_SEASON {
+        let seed = 1 + 100 * season + number as u64;
+        cluster.push(number % REGIONS.len(), BUILDS, &format!("b{seed}"), &Image::seeded(seed, &[5_000])).await?;
+    }
+    Ok(())
+}
+
+/// After a stop, the rules would delete all images. Production pulls its image during the wait.
+async fn resume_after(cluster: &mut TimedCluster, days: u32) -> Result<()> {
+    cluster.restart_at(cluster.skipped + days * DAY).await?;
+    cluster.wait_issue("deletion_waits").await?;
+    let refusal = cluster.run("gc run").await.expect_err("the collection must wait");
+    assert!(refusal.to_string().contains("delete nothing until"), "{refusal}");
+    assert_eq!(cluster.count_tags(BUILDS).await?, BUILDS_PER_SEASON);
+
+    pull_release(cluster).await?;
+    let today = humantime::format_rfc3339(cluster.now() - HOUR).to_string();
+    eventually("the record of the pull", async || {
+        let report = cluster.report(&format!("gc explain {PROD}")).await?;
+        let is_recorded = report["retention"]["tags"][0]["pulled_at"].as_str() > Some(&today);
+        if is_recorded { Ok(()) } else { Err(report.to_string().into()) }
+    })
+    .await
+}
+
+async fn expire_builds(cluster: &TimedCluster) -> Result<()> {
+    eventually("the expiry of the unused builds", async || {
+        cluster.run("gc run --wait").await?;
+        if cluster.count_tags(BUILDS).await? == 0 { Ok(()) } else { Err("tags remain".into()) }
+    })
+    .await
+}
+
+async fn back_up(cluster: &TimedCluster) -> Result<()> {
+    let keys = cluster.master_keys.path();
+    cluster.run(&format!("backup {} --same-disk --key-file {keys}", cluster.path("backup"))).await.map(drop)
+}
+
+/// Replaces the CA, the keys of tokens, the data key and the master key, as the manual says.
+async fn replace_keys(cluster: &mut TimedCluster) -> Result<()> {
+    cluster.run("cluster trust rotate --wait").await?;
+    cluster.run("access rotate-keys").await?;
+    cluster.run("cluster encryption rotate --wait").await?;
+
+    let old = fs::read_to_string(cluster.master_keys.path())?;
+    let new = fs::read_to_string(MasterKeyFile::create()?.path())?;
+    fs::write(cluster.master_keys.path(), format!("{new}{old}"))?;
+    cluster.restart_at(cluster.skipped).await?;
+    eventually("the new master key", async || cluster.run("cluster encryption rotate --master --wait").await).await?;
+    back_up(cluster).await?;
+    Ok(fs::write(cluster.master_keys.path(), new)?)
+}
+
+/// One node starts a year ahead, and another in 1970. Each leads and serves with its wrong clock.
+async fn start_with_wrong_clocks(cluster: &mut TimedCluster) -> Result<()> {
+    for (node, time) in [(1, cluster.now() + 365 * DAY), (2, UNIX_EPOCH + HOUR)] {
+        cluster.start(node, time).await?;
+        cluster.wait_serving().await?;
+        cluster.wait_issue("clock_off").await?;
+        let transfer = format!("cluster transfer-leader {}", REGIONS[node]);
+        eventually("the transfer of the leadership", async || cluster.run(&transfer).await).await?;
+        pull_release(cluster).await?;
+        cluster.run("gc run --wait").await?;
+        assert_eq!(cluster.count_tags(BUILDS).await?, BUILDS_PER_SEASON);
+
+        cluster.start(node, cluster.now()).await?;
+        cluster.wait_serving().await?;
+    }
+    Ok(())
+}
+
+async fn count_rows(cluster: &TimedCluster) -> Result<u64> {
+    let state: Value = serde_json::from_str(&cluster.ops(0, "statehash").await?)?;
+    Ok(state["rows"].as_u64().ok_or("no count of rows")?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn five_years_lose_no_image_in_use_and_no_client() -> Result<()> {
+    let Some(mut cluster) = TimedCluster::create(&REGIONS).await? else { return Ok(()) };
+    eventually("the encryption", async || cluster.run("cluster encryption set all --wait --yes").await).await?;
+    cluster.run("repo set team --retention expire~*~unused~90d").await?;
+    // With such a short rule, the nodes report their pulls each second.
+    cluster.run("repo set scratch --retention untagged~4s").await?;
+    cluster.push(0, PROD, "v1", &release()).await?;
+    push_builds(&cluster, 0).await?;
+    start_with_wrong_clocks(&mut cluster).await?;
+
+    // Nobody ends this wait. Eight days pass in steps that are too short to count as a downtime.
+    resume_after(&mut cluster, LONG_STOP_DAYS).await?;
+    for _ in 0..8 {
+        assert_eq!(cluster.count_tags(BUILDS).await?, BUILDS_PER_SEASON);
+        cluster.restart_at(cluster.skipped + 23 * HOUR).await?;
+    }
+    expire_builds(&cluster).await?;
+
+    let mut rows = Vec::new();
+    for season in 1..=SEASONS {
+        push_builds(&cluster, season).await?;
+        back_up(&cluster).await?;
+        if season % 2 == 0 {
+            replace_keys(&mut cluster).await?;
+        }
+
+        resume_after(&mut cluster, SEASON_DAYS).await?;
+        cluster.run("gc pause --for 0s").await?;
+        expire_builds(&cluster).await?;
+        pull_release(&cluster).await?;
+        eventually("a status without warnings", async || cluster.run("cluster status").await).await?;
+        rows.push(count_rows(&cluster).await?);
+    }
+
+    // A single row that each build left behind would exceed this. Some rows come and go, such as those of proposals.
+    eprintln!("rows after each season: {rows:?}");
+    let least = |seasons: &[u64]| seasons.iter().copied().min().unwrap_or(0);
+    assert!(least(&rows[7..]) < least(&rows[3..5]) + 3 * BUILDS_PER_SEASON as u64, "{rows:?}");
+    assert!(cluster.skipped > 5 * 365 * DAY);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_serves_its_clients_after_one_start_in_the_future() -> Result<()> {
+    let Some(mut cluster) = TimedCluster::create(&REGIONS[..1]).await? else { return Ok(()) };
+    cluster.run("repo set team --retention expire~*~older~90d").await?;
+    cluster.push(0, PROD, "v1", &release()).await?;
+
+    cluster.restart_at(365 * DAY).await?;
+    cluster.restart_at(Duration::ZERO).await?;
+
+    cluster.wait_issue("time_ahead").await?;
+    cluster.wait_issue("deletion_waits").await?;
+    cluster.pull(0, PROD, "v1", &release()).await
+}
