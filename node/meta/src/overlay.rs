@@ -223,25 +223,6 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::Access(_) => keys.push((Family::Sys, key::access::COUNTS.to_vec())),
         Command::Recovery(_) => keys.push((Family::Sys, key::DRILL.to_vec())),
         Command::Deletion(command) => keys.extend(command.blobs().iter().map(|blob| (Family::Blobs, key::blob(blob)))),
-        Command::RaiseLevel { .. }
-        | Command::Scan(_)
-        | Command::Storage(_)
-        | Command::SetBandwidth(_)
-        | Command::Membership(_)
-        | Command::Join(_)
-        | Command::Keyring(_)
-        | Command::Upstream { .. }
-        | Command::Feed(_)
-        | Command::Stats(_)
-        | Command::Site(_)
-        | Command::SetUnwritable { .. }
-        | Command::SetTimeLead(_)
-        | Command::ContinueWork
-        | Command::Webhook { .. }
-        | Command::Gate(_)
-        | Command::MoveTags { .. }
-        | Command::WithIntent { .. }
-        | Command::RemoveAbandonedIntents => {}
         Command::MountBlob { repo, from, digest, .. } => {
             keys.extend([repo, from].map(|name| (Family::Repos, key::repo(name))));
             keys.push((Family::Blobs, key::blob(digest)));
@@ -266,6 +247,8 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
         Command::PutManifestPart { repo, .. }
         | Command::DeleteTag { repo, .. }
         | Command::DeleteManifest { repo, .. } => keys.push((Family::Repos, key::repo(repo))),
+        // The other commands are rare, so their applies read row by row.
+        _ => {}
     }
     keys
 }

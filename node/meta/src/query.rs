@@ -10,6 +10,7 @@ use crate::row::{
     BandwidthRow, BlobRow, BlobState, ChildKind, ClusterRow, Location, LocationRow, ManifestRow, NodeRow, PinRow,
     ReclaimRow, ReferrerRow, RepoRow, StartRow, StoreRow, TagEntry, TagHistoryRow, TagRow,
 };
+use crate::time_lead::TimeLead;
 use crate::view::{Row, View, ViewError};
 use bytes::{Bytes, BytesMut};
 use portolan_oci::{Digest, Reference, RepoName, Tag};
@@ -194,6 +195,14 @@ pub fn tags_of(view: &dyn View, repo: RepoId, digest: &Digest, limit: usize) -> 
         found.push((tag, row));
     }
     Ok(found)
+}
+
+/// Returns `None` while the cluster time follows the clocks.
+///
+/// # Errors
+/// See [`clock_ms`].
+pub fn time_lead(view: &dyn View) -> Result<Option<TimeLead>, ViewError> {
+    read(view, Family::Sys, key::TIME_LEAD)
 }
 
 /// Returns all tags that begin with a text, such as those that attach something to one image.

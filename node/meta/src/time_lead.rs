@@ -3,10 +3,6 @@
 //! The cluster time never goes back. Without this row, a cluster that is ahead could not tell how long it was stopped, so
 //! its roles and secrets would outlast each stop.
 
-use crate::codec::read;
-use crate::family::Family;
-use crate::key;
-use crate::view::{View, ViewError};
 use serde::{Deserialize, Serialize};
 
 /// See the module.
@@ -24,12 +20,4 @@ impl TimeLead {
     pub fn stamp_at(self, moment_ms: u64, wall_ms: u64) -> u64 {
         if (self.since_ms..=wall_ms).contains(&moment_ms) { moment_ms.saturating_add(self.lead_ms) } else { moment_ms }
     }
-}
-
-/// Returns `None` while the cluster time follows the clocks.
-///
-/// # Errors
-/// See [`ViewError`].
-pub fn time_lead(view: &dyn View) -> Result<Option<TimeLead>, ViewError> {
-    read(view, Family::Sys, key::TIME_LEAD)
 }

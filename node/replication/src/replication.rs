@@ -184,8 +184,7 @@ impl Replication {
         workers.spawn("reclaim", reclaim.run(stop.clone()));
         workers.spawn("file_sweep", sweep.run(stop.clone()));
         workers.spawn("scrub", Arc::clone(&scrub).run(stop.clone()));
-        workers.spawn("replication_gauges", Arc::clone(&holders).publish_metrics(stop.clone()));
-        workers.spawn("replication", Arc::clone(&worker).run());
+        worker.start(&workers);
         Arc::new(Self {
             late: Arc::new(LateCopies { worker, peers: Arc::clone(&peers) }),
             duplicates: DuplicateCheck { serve: Arc::clone(&serve), upkeep: Arc::clone(&upkeep), peers },

@@ -26,7 +26,6 @@ use portolan_meta::level::{DOWNTIME, UNWRITABLE, level};
 use portolan_meta::membership::{maintenance, unwritable_nodes};
 use portolan_meta::query;
 use portolan_meta::row::{NodeRole, NodeRow, NodeState};
-use portolan_meta::time_lead::time_lead;
 use portolan_meta::view::ViewError;
 use portolan_peer::Member;
 use std::collections::{BTreeMap, BTreeSet};
@@ -250,7 +249,7 @@ impl ConsensusWorkers {
     }
 
     async fn commit_time_lead(&self) {
-        let known = self.group.state.read(|view| Ok::<_, ViewError>((level(view)?, time_lead(view)?)));
+        let known = self.group.state.read(|view| Ok::<_, ViewError>((level(view)?, query::time_lead(view)?)));
         let Ok((DOWNTIME.., recorded)) = known else { return };
         let lead = current_lead(self.group.time(), recorded);
         if lead == recorded {

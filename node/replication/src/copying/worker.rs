@@ -25,6 +25,7 @@ use portolan_meta::row::{NodeRole, TrafficClass};
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
 use portolan_peer::MAX_BATCH_BLOBS;
+use portolan_workers::WorkerSet;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,8 +62,14 @@ pub(crate) struct ReplicationWorker {
 type FetchResults = Vec<(Digest, TransferOutcome)>;
 
 impl ReplicationWorker {
+    /// Starts the worker, and the metrics of the copies that it has yet to make.
+    pub(crate) fn start(self: &Arc<Self>, workers: &WorkerSet) {
+        workers.spawn("replication_gauges", Arc::clone(&self.holders).publish_metrics(self.stop.clone()));
+        workers.spawn("replication", Arc::clone(self).run());
+    }
+
     /// Runs until the node stops.
-    pub(crate) async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         let mut changes = self.consensus.changes();
         let mut checks = interval(self.config.rescan());
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);

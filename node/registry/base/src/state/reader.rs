@@ -109,7 +109,7 @@ impl StateReader {
 
     /// The cluster time of a moment that a person names. They differ only while the cluster time is ahead.
     pub fn stamp_at(&self, moment_ms: u64) -> Result<u64, RegistryError> {
-        let lead = self.local().read(portolan_meta::time_lead::time_lead)?;
+        let lead = self.local().read(query::time_lead)?;
         Ok(lead.map_or(moment_ms, |lead| lead.stamp_at(moment_ms, self.wall_ms())))
     }
 

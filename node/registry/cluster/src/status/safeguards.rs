@@ -61,11 +61,18 @@ pub fn forbidden_prefixes(view: &dyn View, regions: &[&str]) -> Result<Vec<(Repo
 mod tests {
     use super::{Regions, RepoPrefix, query, warnings};
     use portolan_meta::command::{Command, RecoveryCommand};
+    use portolan_meta::family::Family;
+    use portolan_meta::key;
     use portolan_meta::policy::PolicyRow;
     use portolan_registry_deletion::lifecycle::usage::fixtures::{DAY, TestRegistry};
 
     fn names(registry: &TestRegistry, after_ms: u64) -> Vec<&'static str> {
-        let found = warnings(&registry.state, &query::nodes(&registry.state).unwrap(), registry.now_ms + after_ms);
+        // A running cluster commits its time, so these days are no downtime.
+        let now_ms = registry.now_ms + after_ms;
+        let mut state = registry.state.clone();
+        state.put(Family::Sys, key::CLOCK.to_vec(), now_ms.to_be_bytes().to_vec());
+
+        let found = warnings(&state, &query::nodes(&state).unwrap(), now_ms);
         found.unwrap().iter().map(|warning| warning.kind().0).collect()
     }
 

@@ -44,11 +44,9 @@ impl Warning {
             Self::LaterEpoch { .. } | Self::EarlierEpoch { .. } => "portolan cluster recover --rejoin",
             Self::DecisionsUndone => "portolan cluster recover --decisions",
             Self::BackupOverdue { .. } | Self::NoBackup => "portolan backup TARGET",
-            Self::DeletionWaits { .. } => "portolan gc pause --for 0s",
+            Self::DeletionWaits { .. } => "portolan gc status",
             Self::BlobsLost(_) | Self::BlobsUnreachable(_) => LIST_IMAGES,
-            Self::DiskFull { node, stores_blobs: true, .. } => {
-                return Some(format!("portolan cluster drain {}", node.name));
-            }
+            Self::DiskFull { node, stores_blobs: true, .. } => return Some(about_node("drain", node)),
             Self::CertificateEnded(certificate) | Self::CertificateEnds(certificate) => return renewal(certificate),
             Self::UsersMissing(_) => "portolan provider ls --json",
             Self::BucketDown { .. } | Self::BucketUnreached { .. } | Self::BucketFailing(_) => SHOW_STORAGE,
@@ -76,7 +74,7 @@ impl Warning {
             Self::NodeDown(_) => START,
             Self::NodeOut { silent, joins, .. } => return Some(replacement(silent, *joins)),
             Self::NodeDraining(departure) if departure.is_complete() => {
-                return Some(format!("portolan cluster remove {}", departure.node.name));
+                return Some(about_node("remove", &departure.node));
             }
             Self::RecoveryUnsettled { awaited, .. } => {
                 return awaited.first().map(|node| format!("portolan cluster remove {} --lost", node.name));
@@ -130,6 +128,10 @@ fn replacement(silent: &SilentNode, joins: JoinMethod) -> String {
         JoinMethod::Token => format!("portolan cluster replace {}", silent.node.name),
         JoinMethod::MemberList => format!("portolan cluster remove {} --lost", silent.node.name),
     }
+}
+
+fn about_node(verb: &str, node: &NamedNode) -> String {
+    format!("portolan cluster {verb} {}", node.name)
 }
 
 /// Tests whether the peer port of a node can be reached.

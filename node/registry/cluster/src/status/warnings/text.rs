@@ -4,6 +4,7 @@ mod faults;
 mod membership;
 mod recovery;
 
+use self::recovery::overdue;
 use super::{EndingSecret, NamedNode, NodeCertificate, NodeDeparture, SilentNode, Warning};
 use portolan_registry_base::error::DeletionError;
 use portolan_units::{exact, time};
@@ -32,9 +33,7 @@ fn text(warning: &Warning) -> String {
         Warning::EarlierEpoch { node } => recovery::earlier_epoch(node, &command),
         Warning::DecisionsUndone => recovery::decisions_undone(&command),
         Warning::OutsideRegions { prefix, regions } => recovery::outside_regions(prefix, regions, &command),
-        Warning::BackupOverdue { target, last_ms, every_ms } => {
-            recovery::overdue(target, *last_ms, *every_ms, &command)
-        }
+        Warning::BackupOverdue { target, last_ms, every_ms } => overdue(target, *last_ms, *every_ms, &command),
         Warning::NoBackup => format!("the cluster knows no backup of its images; make one with `{command}`"),
         Warning::RecoveryUnsettled { awaited, until } => recovery::unsettled(awaited, *until, &command),
         Warning::OneMoreFailure { answering, voters, missing, .. } => {
