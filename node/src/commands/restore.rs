@@ -74,6 +74,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         }
         summary["unreadable"] = restored.data.unreadable.as_slice().into();
         summary["paused_webhooks"] = restored.data.webhooks.as_slice().into();
+        summary["sites"] = restored.data.sites.into();
         summary["cancelled_imports"] = restored.data.imports.iter().map(RepoPrefix::as_str).collect();
         summary["access_mode"] = restored.data.mode.name().into();
         summary["decisions"] = serde_json::json!(restored.data.later.decisions);
@@ -142,6 +143,13 @@ fn describe(restored: &RestoredCluster<'_>) -> String {
     if !data.webhooks.is_empty() {
         text.push_str("\n\nall webhooks are paused; unless this is a rehearsal, resume them:");
         text.extend(data.webhooks.iter().map(|name| format!("\n  portolan webhook resume {name}")));
+    }
+    if data.sites > 0 {
+        text.push_str(&format!(
+            "\n\nthe old cluster was the hub of {}; if its address or its CA is new, run this at each site:\n  \
+             portolan upstream set PREFIX --merge --url URL --ca-file FILE",
+            counted(data.sites as u64, "site")
+        ));
     }
     if !data.imports.is_empty() {
         text.push_str(

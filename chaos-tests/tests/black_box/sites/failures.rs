@@ -7,7 +7,7 @@ use portolan_signing_fixtures::{CosignKey, SIGNATURE};
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Machines, Options};
 use portolan_test_kit::image::Image;
-use portolan_test_kit::site::{FLEET, Site, eventually};
+use portolan_test_kit::site::{CAUGHT_UP_WITHIN, FLEET, Site, eventually};
 use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::{Result, tool};
 use reqwest::Method;
@@ -109,6 +109,20 @@ async fn a_site_takes_over_the_tags_of_a_restored_hub_and_keeps_the_newer_images
     assert!(fleet.tags(WEB).await?.is_empty());
     fleet.site.client.pull_and_compare(APP, "v1", &old).await?;
     Ok(fleet.site.client.pull_and_compare(APP, &newer.manifest.digest.to_string(), &newer).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_restore_of_a_hub_says_what_its_sites_need() -> Result<()> {
+    let fleet = Fleet::of(Cluster::start(Site::one_node()).await?, Site::one_node(), &[]).await?;
+    fleet.deliver("v1").await?;
+    let folder = tempfile::tempdir()?;
+    let [backup, data] = ["backup", "data"].map(|name| folder.path().join(name).display().to_string());
+    run(&fleet.hub, &format!("backup {backup} --same-disk")).await?;
+
+    let line = format!("restore {backup} --dir {data} --region site --name new --no-service");
+    let output = tool::run(CAUGHT_UP_WITHIN, &binary().to_string_lossy(), &Vec::from_iter(line.split(' '))).await?;
+    assert!(output.contains("the hub of 1 site;") && output.contains("--ca-file"), "{output}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

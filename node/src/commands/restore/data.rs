@@ -11,6 +11,7 @@ use super::metadata::{
 use super::plan::{RestorePlan, choose};
 use crate::commands::backup::archive::read_archive;
 use crate::commands::backup::error::BackupError;
+use futures::future::OptionFuture;
 use portolan_backup::{BackupTarget, BackupTargetError, FileDefect, StoredBlob, backup_format, backup_record_path};
 use portolan_cli::cli::RestoreArgs;
 use portolan_consensus::{ReplayEnd, found_restored};
@@ -22,6 +23,7 @@ use portolan_meta::policies::Policies;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::AccessMode;
+use portolan_meta::site;
 use portolan_meta::storage::{BucketRow, credentials_name};
 use portolan_meta::webhook::webhooks;
 use portolan_registry::{DecisionReport, forbidden_prefixes};
@@ -52,6 +54,8 @@ pub(super) struct RestoredData {
     pub(super) unreadable: Vec<String>,
     /// The webhooks, which are paused.
     pub(super) webhooks: Vec<String>,
+    /// The number of sites that follow the cluster.
+    pub(super) sites: usize,
     /// The prefixes whose imports are cancelled.
     pub(super) imports: Vec<RepoPrefix>,
     /// URL of the bucket with the blobs, and the number of those that it already had.
@@ -98,11 +102,10 @@ pub(super) async fn restore_data(
         None => None,
     };
     let keys = Arc::new(source.install_keys(&mut offline, folder, found, sample.is_some()).await?);
-    let mut unreadable = unreadable_credentials(&keys, &state)?;
     let old_buckets: Vec<_> = state.read(query::stores)?.iter().filter_map(|(_, row)| row.bucket().cloned()).collect();
-    // The founding drops their credentials.
-    unreadable.retain(|name| old_buckets.iter().all(|old| *name != credentials_name(&old.region, &old.url)));
+    let unreadable = unreadable_credentials(&keys, &state, &old_buckets)?;
     let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
+    let sites = state.read(site::count)?;
     let imports = state.read(active_imports)?;
     let policies = state.read(|view| Policies::read(view))?;
     let evaluated = Arc::clone(&state);
@@ -123,10 +126,7 @@ pub(super) async fn restore_data(
         Ok::<_, BackupError>(named)
     })
     .await??;
-    let bucket = match bucket {
-        Some(bucket) => Some((bucket.finish(cluster_id).await?, restored.reused)),
-        None => None,
-    };
+    let url = OptionFuture::from(bucket.map(|bucket| bucket.finish(cluster_id))).await.transpose()?;
     Ok(RestoredData {
         at_ms: end.at_ms,
         tags,
@@ -140,8 +140,9 @@ pub(super) async fn restore_data(
         later,
         unreadable,
         webhooks,
+        sites,
         imports,
-        bucket,
+        bucket: url.map(|url| (url, restored.reused)),
         old_buckets,
         policies,
     })
@@ -241,10 +242,15 @@ fn evaluate(
     Ok((tags, images, needed))
 }
 
-/// Returns the names of the credentials that these keys do not decrypt.
-fn unreadable_credentials(keys: &Keyring, state: &StateDatabase) -> Result<Vec<String>, BackupError> {
-    let values = state.read(all_sealed)?.into_iter();
-    Ok(values.filter(|(name, value)| keys.decrypt(name, value).is_none()).map(|(name, _)| name).collect())
+/// Returns the names of the credentials that these keys do not decrypt. The founding drops those of the old buckets.
+fn unreadable_credentials(
+    keys: &Keyring,
+    state: &StateDatabase,
+    old_buckets: &[BucketRow],
+) -> Result<Vec<String>, BackupError> {
+    let mut values = state.read(all_sealed)?;
+    values.retain(|(name, _)| old_buckets.iter().all(|old| *name != credentials_name(&old.region, &old.url)));
+    Ok(values.into_iter().filter(|(name, value)| keys.decrypt(name, value).is_none()).map(|(name, _)| name).collect())
 }
 
 /// Opens the blob store, which encrypts if the state requires it. A node with a bucket needs its folders for the cache.
