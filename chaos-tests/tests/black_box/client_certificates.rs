@@ -21,7 +21,10 @@ fn create_client(folder: &Path, name: &str) -> Result<()> {
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority_key = KeyPair::generate()?;
     fs::write(folder.join(format!("{name}-ca.pem")), authority.self_signed(&authority_key)?.pem())?;
-    let mut client = CertificateParams::new(vec![format!("{name}.example.org")])?;
+    // The name of the robot is the 17th, because a node must try all names of a certificate.
+    let mut names: Vec<String> = (0..16).map(|number| format!("alias-{number}.example.org")).collect();
+    names.push(format!("{name}.example.org"));
+    let mut client = CertificateParams::new(names)?;
     client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate()?;
     let certificate = client.signed_by(&key, &Issuer::from_params(&authority, &authority_key))?;

@@ -21,3 +21,18 @@ impl TimeLead {
         if (self.since_ms..=wall_ms).contains(&moment_ms) { moment_ms.saturating_add(self.lead_ms) } else { moment_ms }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::TimeLead;
+
+    #[test]
+    fn only_a_moment_between_the_start_of_the_lead_and_the_present_is_shifted() {
+        let lead = TimeLead { lead_ms: 5_000, since_ms: 100 };
+        let wall_ms = 200;
+
+        for (moment_ms, expected) in [(99, 99), (100, 5_100), (200, 5_200), (201, 201)] {
+            assert_eq!(lead.stamp_at(moment_ms, wall_ms), expected, "{moment_ms}");
+        }
+    }
+}

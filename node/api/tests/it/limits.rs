@@ -5,7 +5,7 @@ use crate::support::{Server, assert_error, header, location, random, until_holds
 use futures::StreamExt;
 use portolan_oci::Digest;
 use portolan_registry::config::{LimitSettings, UploadSettings};
-use portolan_registry::{ChunkHeaders, RegistryConfig, WriteOrigin};
+use portolan_registry::{BackupNote, ChunkHeaders, RegistryConfig, RegistryError, WriteOrigin};
 use portolan_testing::Setup;
 use reqwest::StatusCode;
 use std::time::Duration;
@@ -237,5 +237,25 @@ async fn an_idle_session_expires() {
     let folder = server.cluster.folder(1).join("uploads");
     until_holds("the expired session was never removed", || std::fs::read_dir(&folder).unwrap().count() == 0).await;
     assert_error(client.get(&session).await, 404, "BLOB_UPLOAD_UNKNOWN").await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_backup_target_that_would_displace_a_regular_one_is_refused() {
+    const BACKUP_TARGETS: usize = 32;
+
+    let server = Server::start().await;
+    let registry = server.cluster.registry(1);
+    let note = |number: usize| BackupNote { target: format!("/mnt/backup-{number}"), every_ms: Some(3_600_000) };
+    for number in 0..BACKUP_TARGETS {
+        registry.recovery.backup.record(&note(number)).await.unwrap();
+    }
+
+    let further = registry.recovery.backup.record(&note(BACKUP_TARGETS)).await;
+    assert!(matches!(further, Err(RegistryError::TooMany { limit: BACKUP_TARGETS, .. })), "{further:?}");
+
+    // The known targets still accept their backups.
+    registry.recovery.backup.record(&note(0)).await.unwrap();
+    drop(registry);
     server.stop().await;
 }

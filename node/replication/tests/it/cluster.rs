@@ -329,6 +329,21 @@ impl Cluster {
         std::fs::File::options().write(true).open(path).unwrap().set_len(len).unwrap();
     }
 
+    /// Commits a small blob whose file is written without a sync, so that a test can afford a thousand of them.
+    pub(crate) async fn push_unsynced(&self, index: usize, seed: u64, file: FileId) -> Digest {
+        let bytes = random(seed, 16);
+        let digest = Digest::sha256_of(&bytes);
+        std::fs::write(self.path_of(index, &digest, file), &bytes).unwrap();
+
+        let node = &self.nodes[index];
+        let store = StoreId::from(node.id);
+        let size = bytes.len() as u64;
+        let command = Command::CommitBlob { repo: repo(), digest, size, store, file, pin_ms: 3_600_000, sums: None };
+        let outcome = node.propose(command).await;
+        assert!(matches!(outcome, Outcome::BlobCommitted { .. }), "{outcome:?}");
+        digest
+    }
+
     fn path_of(&self, index: usize, digest: &Digest, file: FileId) -> PathBuf {
         let hex = digest.hex();
         let folder = self.root.join(format!("n{}/blobs/sha256/{}", index + 1, &hex[..2]));

@@ -1,6 +1,7 @@
 //! Files that vanish from the disk of a node.
 
 use crate::cluster::{Cluster, Plan, random, read_all, until};
+use futures::{StreamExt, stream};
 use portolan_meta::id::FileId;
 use portolan_oci::Digest;
 
@@ -53,4 +54,23 @@ async fn an_idle_node_notices_the_loss_of_all_files() {
     let files = lose_files(&cluster, 6).await;
     until("the node reports missing files", || cluster.nodes[ROBBED].replication.missing_files() > 0).await;
     wait_replaced(cluster, &files).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_finds_a_lost_file_behind_a_full_page_of_others() {
+    let mut cluster = Cluster::start(Plan { regions: vec!["a"], ..Plan::default() }).await;
+    // With an id of this start, the sweep does not delete a file before its commit.
+    let file = cluster.nodes[0].store_unrecorded(b"any").file;
+    let pushes = stream::iter(0..1_025).map(|seed| cluster.push_unsynced(0, seed, file));
+    let mut digests: Vec<Digest> = pushes.buffer_unordered(64).collect().await;
+    digests.sort_unstable();
+    let lost = digests.pop().unwrap();
+
+    assert!(cluster.nodes[0].blobs.remove(&lost, file).unwrap());
+    cluster.restart(0, |_| {}).await;
+
+    let node = &cluster.nodes[0];
+    until("the location of the lost file is dropped", || node.recorded(&lost).is_empty()).await;
+    assert!(digests.iter().all(|digest| node.recorded(digest) == [file]));
+    cluster.shutdown().await;
 }

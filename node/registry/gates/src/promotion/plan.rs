@@ -200,3 +200,84 @@ pub(super) fn objections_to_all(view: &dyn View, moves: &[ReleasedTag]) -> Resul
     }
     Ok(failures)
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{ImageRef, MAX_CONTENTS, PromotedPair, RegistryError, ReleasePlan};
+    use portolan_meta::codec::encode;
+    use portolan_meta::family::Family;
+    use portolan_meta::id::RepoId;
+    use portolan_meta::key;
+    use portolan_meta::memory::MemoryState;
+    use portolan_meta::row::{Child, ChildKind, ManifestRow, RepoRow, TagRow};
+    use portolan_oci::{Digest, Reference, RepoName, Tag};
+
+    const SOURCE: RepoId = RepoId(1);
+
+    fn source_name() -> RepoName {
+        "dev".parse().unwrap()
+    }
+
+    /// Stores a manifest with this number of blobs of its own in the source repository.
+    fn put_manifest(state: &mut MemoryState, name: &str, blobs: usize) -> Digest {
+        state.put(Family::Repos, key::repo(&source_name()), encode(&RepoRow { id: SOURCE, ever_held: true }));
+
+        let blob = |number: usize| {
+            let digest = Digest::sha256_of(format!("{name}/{number}").as_bytes());
+            Child { digest, size: 1, kind: ChildKind::Blob }
+        };
+        let row = ManifestRow { children: (0..blobs).map(blob).collect(), ..ManifestRow::default() };
+        let digest = Digest::sha256_of(name.as_bytes());
+        state.put(Family::Manifests, key::manifest(SOURCE, &digest), encode(&row));
+        digest
+    }
+
+    fn to_prod(image: Digest) -> PromotedPair {
+        let source = ImageRef { repo: source_name(), reference: Reference::Digest(image) };
+        PromotedPair { source, repo: "prod".parse().unwrap(), tag: image.hex().parse().unwrap(), only_if: None }
+    }
+
+    #[test]
+    fn a_plan_contains_each_of_many_attached_tags() {
+        let mut state = MemoryState::new();
+        let image = put_manifest(&mut state, "image", 0);
+        for number in 0..65 {
+            let digest = put_manifest(&mut state, &format!("note-{number}"), 0);
+            let tag: Tag = format!("sha256-{}.{number}", image.hex()).parse().unwrap();
+            let row = TagRow { digest, revision: 1, by: String::new(), at_ms: 0 };
+            state.put(Family::Tags, key::tag(SOURCE, &tag), encode(&row));
+        }
+
+        let (plan, failures) = ReleasePlan::read(&state, &[to_prod(image)]).unwrap();
+
+        assert!(failures.is_empty(), "{failures:?}");
+        assert_eq!(plan.manifests.values().filter(|planned| planned.tags.len() == 1).count(), 65);
+    }
+
+    #[test]
+    fn a_release_with_too_many_manifests_and_blobs_is_refused() {
+        let half = MAX_CONTENTS / 2;
+        // The contents of each image, including its manifest.
+        for (sizes, fits) in [
+            (vec![MAX_CONTENTS], true),
+            (vec![MAX_CONTENTS + 1], false),
+            (vec![half, half], true),
+            (vec![half, half + 1], false),
+        ] {
+            let mut state = MemoryState::new();
+            let mut pairs = Vec::new();
+            for (number, size) in sizes.iter().enumerate() {
+                pairs.push(to_prod(put_manifest(&mut state, &format!("image-{number}"), size - 1)));
+            }
+
+            let planned = ReleasePlan::read(&state, &pairs).map(|(plan, _)| plan.manifests.len() + plan.blobs.len());
+
+            if fits {
+                assert_eq!(planned.unwrap(), MAX_CONTENTS, "{sizes:?}");
+            } else {
+                assert!(matches!(planned, Err(RegistryError::TooMany { limit: MAX_CONTENTS, .. })), "{sizes:?}");
+            }
+        }
+    }
+}

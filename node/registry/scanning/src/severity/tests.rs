@@ -98,3 +98,25 @@ fn an_untagged_platform_leaves_the_scope_after_30_days_unless_its_index_is_held(
     state.put(Family::Manifests, key::deletion::hold(&index, "prod"), encode(&hold));
     assert_eq!(in_use(&state), [true, true, false]);
 }
+
+#[test]
+fn a_platform_stays_in_the_scope_if_the_held_index_is_behind_256_others() {
+    for (count, is_last_held) in [(255, false), (257, true)] {
+        let mut state = MemoryState::new();
+        let platform = put_manifest(&mut state, "platform");
+        let mut indexes: Vec<_> =
+            (0..count).map(|number| put_manifest(&mut state, &format!("index-{number}"))).collect();
+        indexes.sort_unstable();
+        for index in &indexes {
+            let edge = key::edge(ChildKind::Manifest, &platform.digest, index.repo, &index.digest);
+            state.put(Family::Edges, edge, Vec::new());
+        }
+
+        if is_last_held {
+            let hold = HoldRow { until_ms: None, by: String::new(), reason: String::new(), at_ms: 0 };
+            state.put(Family::Manifests, key::deletion::hold(indexes.last().unwrap(), "prod"), encode(&hold));
+        }
+
+        assert_eq!(is_in_use(&state, &platform, 30 * DAY_MS).unwrap(), is_last_held, "{count} indexes");
+    }
+}

@@ -2,8 +2,9 @@
 
 use super::{WINDOW_MS, delete, place, progress, purge, ready_world, refused, restore, run};
 use crate::apply;
-use crate::tests::world::{World, digest, image, raised};
+use crate::tests::world::{World, digest, image, raised, repo};
 use portolan_meta::command::{Command, DeletionCommand, Proposal};
+use portolan_meta::decisions::purged_at;
 use portolan_meta::deletion::{downtime_wait, held, repos_with_images};
 use portolan_meta::founding::restored_downtime;
 use portolan_meta::id::RepoId;
@@ -11,7 +12,7 @@ use portolan_meta::manifest_tree::abandoned_parts;
 use portolan_meta::memory::CountingView;
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::row::{BlobRow, GcPauseRow, HoldRow, LifecycleRow};
+use portolan_meta::row::{BlobRow, Decision, GcPauseRow, HoldRow, LifecycleRow};
 use portolan_meta::view::Writes;
 use portolan_meta::{codec, events, family::Family, key, limits, query, recent};
 
@@ -182,4 +183,30 @@ fn a_hold_outlasts_a_downtime_and_the_end_of_an_ordinary_pause() {
 
     run(&mut world, DeletionCommand::Pause(None));
     assert!(!is_held(&world));
+}
+
+#[test]
+fn the_record_of_a_purge_outlasts_a_downtime_until_the_wait_ends() {
+    let mut world = raised(World::ready(), 5);
+    world.put_ok(image("one", &[], &[]));
+    delete(&mut world, "one");
+    assert_eq!(purge(&mut world, &["one"]), progress(0, 1));
+    let is_recorded = |world: &World| purged_at(&world.state, &repo("app"), digest("one")).unwrap().is_some();
+
+    // A new decision removes only the outdated ones that follow its own key.
+    let purge_key = Decision::Purge { repo: repo("app"), digest: digest("one") }.key(key::DECISIONS);
+    let precedes_purge = |name: &String| {
+        let decision = Decision::Hold { repo: repo("app"), digest: digest("other"), name: name.clone(), hold: None };
+        decision.key(key::DECISIONS) < purge_key
+    };
+    let name = (0..1_000).map(|number| format!("hold-{number}")).find(precedes_purge).unwrap();
+    let release = DeletionCommand::Release { repo: repo("app"), digests: vec![digest("other")], name };
+
+    stop_for(&mut world, limits::DECISION_KEPT_MS);
+    assert_eq!(run(&mut world, release.clone()), Outcome::Done);
+    assert!(is_recorded(&world));
+
+    run(&mut world, DeletionCommand::Pause(None));
+    assert_eq!(run(&mut world, release), Outcome::Done);
+    assert!(!is_recorded(&world));
 }

@@ -119,8 +119,8 @@ fn deciding_rule(verdict: &RetentionVerdict) -> Option<usize> {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        Digest, DueImages, IMAGES_PER_EXPIRE, Lifecycles, RepoPrefix, RetentionReason, RetentionRule, RetentionVerdict,
-        RuledPrefix, TAGS_PER_EXPIRE, TagVerdict,
+        Digest, DueImages, IMAGES_PER_EXPIRE, Lifecycles, MAX_DUE, RepoPrefix, RetentionReason, RetentionRule,
+        RetentionVerdict, RuledPrefix, TAGS_PER_EXPIRE, TagVerdict,
     };
     use portolan_meta::deletion::ImageAges;
     use portolan_meta::row::{LifecycleRow, TagRow};
@@ -180,6 +180,20 @@ mod tests {
             })
             .collect();
         assert_eq!(found, [(0, vec!["e 7".to_owned()]), (1, vec!["a 7".to_owned(), "d 7".to_owned()])]);
+    }
+
+    #[test]
+    fn a_page_that_fills_the_list_loses_none_of_its_due_tags() {
+        let tag = |number: usize| verdict(&format!("t{number}"), "one", RetentionReason::Rule(0), true);
+        let mut due = DueImages::default();
+        due.add_tags((1..MAX_DUE).map(tag).collect());
+        assert!(!due.is_full());
+
+        due.add_tags(vec![tag(MAX_DUE), tag(MAX_DUE + 1)]);
+        assert!(due.is_full());
+
+        let images = due.into_batches().into_iter().flat_map(|(_, images)| images);
+        assert_eq!(images.map(|image| image.tags.len()).sum::<usize>(), MAX_DUE + 1);
     }
 
     #[test]
