@@ -7,6 +7,7 @@ use portolan_signing_fixtures::{CosignKey, SIGNATURE};
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Machines, Options};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::ports::Ports;
 use portolan_test_kit::site::{CAUGHT_UP_WITHIN, FLEET, Site, eventually};
 use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::{Result, tool};
@@ -119,7 +120,10 @@ async fn the_restore_of_a_hub_says_what_its_sites_need() -> Result<()> {
     let [backup, data] = ["backup", "data"].map(|name| folder.path().join(name).display().to_string());
     run(&fleet.hub, &format!("backup {backup} --same-disk")).await?;
 
-    let line = format!("restore {backup} --dir {data} --region site --name new --no-service");
+    let ports = Ports::take()?;
+    let [public, peer, ops] = ports.addresses(0)?;
+    let addresses = format!("--public {public} --peer-address {peer} --ops {ops}");
+    let line = format!("restore {backup} --dir {data} --region site --name new --no-service {addresses}");
     let output = tool::run(CAUGHT_UP_WITHIN, &binary().to_string_lossy(), &Vec::from_iter(line.split(' '))).await?;
     assert!(output.contains("the hub of 1 site;") && output.contains("--ca-file"), "{output}");
     Ok(())

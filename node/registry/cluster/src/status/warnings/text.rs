@@ -287,7 +287,8 @@ fn time_ahead(ahead_ms: u64) -> String {
 }
 
 fn deletion_waits(since_ms: u64, until_ms: u64) -> String {
-    DeletionError::AfterDowntime { since: time::rfc3339(since_ms), until: time::rfc3339(until_ms) }.to_string()
+    let wait = DeletionError::AfterDowntime { since: time::rfc3339(since_ms), until: time::rfc3339(until_ms) };
+    format!("{wait}; `portolan gc status` shows it")
 }
 
 fn profile_differs(node: &NamedNode, profile: &str, expected: &str, command: &str) -> String {
