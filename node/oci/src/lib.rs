@@ -9,7 +9,7 @@
 //! - [`name`], [`tag`], [`digest`], [`reference`]: the names in a request;
 //! - [`hasher`]: an incremental digest, which can be saved and resumed;
 //! - [`range`], [`page`]: ranges of blobs, and pages of lists;
-//! - [`media_type`], [`descriptor`], [`manifest`]: the content of manifests;
+//! - [`media_type`], [`descriptor`], [`manifest`], [`platform`]: the content of manifests;
 //! - [`error`]: error codes and the body of error responses.
 
 pub mod descriptor;
@@ -21,6 +21,7 @@ pub mod manifest;
 pub mod media_type;
 pub mod name;
 pub mod page;
+pub mod platform;
 pub mod range;
 pub mod reference;
 pub mod tag;
@@ -34,6 +35,7 @@ pub use invalid::ParseError;
 pub use manifest::{ManifestError, ManifestKind, ParsedManifest};
 pub use name::RepoName;
 pub use page::{PageRequest, PageSize};
+pub use platform::{OtherPlatforms, Platform};
 pub use range::{ByteRange, ByteRanges, ContentRange, UnsatisfiableRange};
 pub use reference::Reference;
 pub use tag::Tag;

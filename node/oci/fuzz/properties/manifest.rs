@@ -3,7 +3,7 @@
 use super::json::{Json, JsonError, read};
 use super::refusal::check_message;
 use portolan_oci::manifest::parse;
-use portolan_oci::{Descriptor, Digest, ErrorCode, ManifestKind, ParsedManifest, media_type};
+use portolan_oci::{Descriptor, Digest, ErrorCode, ManifestKind, OtherPlatforms, ParsedManifest, Platform, media_type};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first line of the input is the `Content-Type`, which may be empty, the rest the body.
@@ -29,6 +29,7 @@ fn check_accepted(content_type: Option<&str>, body: &[u8], manifest: &ParsedMani
     );
     check_kind_and_type(manifest);
     check_unique_digests(manifest);
+    check_platforms(body, manifest);
     // Clients that pull the manifest get the stored type, and must interpret it alike.
     assert_same(parse(Some(&manifest.media_type), body), manifest, "with its stored media type");
     assert_same(parse(content_type, &[b" \r\n\t", body, b"\n"].concat()), manifest, "with surrounding whitespace");
@@ -59,6 +60,22 @@ fn check_kind_and_type(manifest: &ParsedManifest) {
     assert!(manifest.kind == ManifestKind::Index || entries == 0, "{manifest:?}");
     let blobs = manifest.blobs.len() + manifest.optional.len();
     assert!(manifest.kind != ManifestKind::Unknown || blobs == 0, "{manifest:?}");
+}
+
+/// Checks that a wider choice of platforms leaves out no further entries. Each annotation is tried as a platform.
+fn check_platforms(body: &[u8], manifest: &ParsedManifest) {
+    let mut chosen: Vec<Platform> = Vec::new();
+    let mut before: Option<OtherPlatforms> = None;
+    let texts = manifest.annotations.values().map(String::as_str).take(4).chain(["linux/arm64", "linux/amd64"]);
+    for platform in texts.filter_map(|text| text.parse::<Platform>().ok()) {
+        assert_eq!(platform.to_string().parse().as_ref(), Ok(&platform));
+        chosen.push(platform);
+
+        let others = OtherPlatforms::of(body, &chosen);
+        assert!(!others.are_all || !others.entries.is_empty(), "{others:?}");
+        assert!(before.is_none_or(|before| others.entries.is_subset(&before.entries)), "{others:?}");
+        before = Some(others);
+    }
 }
 
 /// Checks that the lists have each digest once.
