@@ -24,12 +24,15 @@ struct RetryTimes {
     max_backoff: Duration,
     /// Time without a successful step after which it counts as failing.
     tolerated: Duration,
+    /// Time for which a panic of watched work counts. Work that panics again within it stays failing.
+    panic_shown: Duration,
 }
 
 const RETRIES: RetryTimes = RetryTimes {
     first_backoff: Duration::from_secs(1),
     max_backoff: Duration::from_secs(5 * 60),
     tolerated: Duration::from_secs(10 * 60),
+    panic_shown: Duration::from_secs(60),
 };
 
 /// Pings carry the reasons.
@@ -42,6 +45,8 @@ pub struct WorkerSet {
     stop: CancellationToken,
     retries: RetryTimes,
     failures: watch::Sender<BTreeMap<&'static str, String>>,
+    /// The number of panics of each kind of watched work.
+    panics: watch::Sender<BTreeMap<&'static str, u64>>,
 }
 
 impl WorkerSet {
@@ -50,7 +55,13 @@ impl WorkerSet {
     pub fn new(stop: &CancellationToken) -> Self {
         describe_counter!(FAILURES, "Number of failed steps and panics of a background worker.");
         describe_gauge!(FAILING, "1 if a background worker has panicked, or has failed for ten minutes; else 0.");
-        Self { tasks: TaskTracker::new(), stop: stop.clone(), retries: RETRIES, failures: watch::Sender::default() }
+        Self {
+            tasks: TaskTracker::new(),
+            stop: stop.clone(),
+            retries: RETRIES,
+            failures: watch::Sender::default(),
+            panics: watch::Sender::default(),
+        }
     }
 
     /// Runs a loop that handles its own errors and its own stop. After a panic it stays failed, because its memory may
@@ -81,7 +92,7 @@ impl WorkerSet {
         F: Future<Output = Result<Duration, E>> + Send,
         E: Display,
     {
-        let RetryTimes { first_backoff, max_backoff, tolerated } = self.retries;
+        let RetryTimes { first_backoff, max_backoff, tolerated, .. } = self.retries;
         let wake = Arc::new(Notify::new());
         let (set, woken) = (self.clone(), Arc::clone(&wake));
         let steps = async move {
@@ -98,10 +109,7 @@ impl WorkerSet {
                     sleep(backoff).await;
                     backoff = max_backoff.min(2 * backoff);
                 };
-                if set.failures.send_if_modified(|failures| failures.remove(name).is_some()) {
-                    gauge!(FAILING, "worker" => name).set(0);
-                    tracing::info!(worker = name, "a background worker has recovered");
-                }
+                set.record_recovery(name);
             }
         };
         self.spawn(name, self.stop.clone().run_until_cancelled_owned(steps).map(|_: Option<()>| ()));
@@ -122,6 +130,49 @@ impl WorkerSet {
     {
         let owner = Arc::clone(owner);
         self.controller(name, Duration::ZERO, move || step(Arc::clone(&owner)))
+    }
+
+    /// Runs work that its owner starts again and again, perhaps several at a time. Counts its error or its panic, and
+    /// returns the text. The owner decides what an error means. After a panic, the name is failing for a minute.
+    pub async fn watch<E: Display>(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), String> {
+        counter!(FAILURES, "worker" => name).increment(0);
+        gauge!(FAILING, "worker" => name).increment(0);
+
+        let (reason, is_panic) = match AssertUnwindSafe(work).catch_unwind().await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => (error.to_string(), false),
+            Err(panic) => (panic_text(&*panic), true),
+        };
+        self.record_failure(name, &reason, is_panic);
+        if is_panic {
+            self.recover_later(name);
+        }
+        Err(reason)
+    }
+
+    fn recover_later(&self, name: &'static str) {
+        self.panics.send_modify(|panics| *panics.entry(name).or_default() += 1);
+        let count = move |set: &Self| set.panics.borrow().get(name).copied();
+
+        let set = self.clone();
+        let before = count(self);
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            sleep(set.retries.panic_shown).await;
+            if count(&set) == before {
+                set.record_recovery(name);
+            }
+        }));
+    }
+
+    fn record_recovery(&self, name: &'static str) {
+        if self.failures.send_if_modified(|failures| failures.remove(name).is_some()) {
+            gauge!(FAILING, "worker" => name).set(0);
+            tracing::info!(worker = name, "a background worker has recovered");
+        }
     }
 
     fn record_failure(&self, name: &'static str, reason: &str, is_failing: bool) {

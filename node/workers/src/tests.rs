@@ -8,7 +8,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const MS: Duration = Duration::from_millis(1);
 
 fn workers() -> WorkerSet {
-    let retries = RetryTimes { first_backoff: MS, max_backoff: 300 * MS, tolerated: 600 * MS };
+    let retries = RetryTimes { first_backoff: MS, max_backoff: 300 * MS, tolerated: 600 * MS, panic_shown: 50 * MS };
     WorkerSet { retries, ..WorkerSet::new(&CancellationToken::new()) }
 }
 
@@ -62,4 +62,17 @@ async fn a_shutdown_cancels_a_step() {
     });
     runs.recv().await.unwrap();
     soon(workers.shutdown()).await;
+}
+
+#[tokio::test]
+async fn watched_work_fails_for_a_while_after_a_panic_and_not_after_an_error() {
+    let workers = workers();
+    assert_eq!(workers.watch("chore", ready(Err("full"))).await, Err("full".to_owned()));
+    assert!(workers.failures().is_empty());
+
+    let result = workers.watch::<String>("chore", async { panic!("bad row") }).await;
+    assert_eq!(result, Err("panic: bad row".to_owned()));
+    assert_eq!(workers.failures(), [("chore", "panic: bad row".to_owned())].into());
+
+    soon(workers.failures.subscribe().wait_for(|failures| failures.is_empty())).await.unwrap();
 }
