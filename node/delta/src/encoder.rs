@@ -25,6 +25,8 @@ pub struct DeltaEncoder {
     context: CCtx<'static>,
     checksum: u32,
     costs: RecentCosts,
+    gives_up: bool,
+    covered_bytes: u64,
 }
 
 impl DeltaEncoder {
@@ -39,7 +41,21 @@ impl DeltaEncoder {
             context: CCtx::create(),
             checksum: 0,
             costs: RecentCosts::default(),
+            gives_up: true,
+            covered_bytes: 0,
         }
+    }
+
+    /// Never fails with [`DeltaError::NotWorthwhile`], because known content may follow any amount of new content.
+    #[must_use]
+    pub fn to_the_end(self) -> Self {
+        Self { gives_up: false, ..self }
+    }
+
+    /// The bytes of the blob that the returned segments cover.
+    #[must_use]
+    pub const fn covered_bytes(&self) -> u64 {
+        self.covered_bytes
     }
 
     /// Returns the segment for up to about 1 MiB of the blob, or `None` at its end. The first call takes longest: it
@@ -55,7 +71,7 @@ impl DeltaEncoder {
         if !piece.is_reproducible {
             return Err(DeltaError::Unreproducible);
         }
-        if self.costs.are_too_high() {
+        if self.gives_up && self.costs.are_too_high() {
             return Err(DeltaError::NotWorthwhile);
         }
         // Only a filled window shows whether the base is long.
@@ -76,6 +92,7 @@ impl DeltaEncoder {
             segment = write(SegmentBody::Verbatim(piece.bytes));
         }
         self.costs.record(SegmentCost { blob_bytes, sent_bytes: segment.len() });
+        self.covered_bytes += blob_bytes as u64;
         Ok(Some(segment))
     }
 }

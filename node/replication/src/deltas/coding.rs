@@ -19,6 +19,13 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 /// The beginning of a blob that a probe needs.
 const PROBED_BYTES: u64 = 9 << 18;
 
+pub(super) struct FramedSegment {
+    /// With their length.
+    pub(super) bytes: Bytes,
+    /// The bytes of the blob that it covers together with the earlier segments.
+    pub(super) covered_bytes: u64,
+}
+
 struct BlockingBlobReader {
     stream: BlobBytes,
     rest: Bytes,
@@ -86,16 +93,20 @@ impl Deltas {
         own.get()?.best_base(&others).map(|index| candidates[index])
     }
 
-    /// Returns the segments with their lengths. They end early where the rest is better sent as it is.
+    pub(super) fn encoder(self: &Arc<Self>, blob: SizedBlob, base: SizedBlob) -> DeltaEncoder {
+        let whole = |blob: SizedBlob| self.reader(blob, blob.size);
+        DeltaEncoder::new(whole(blob), whole(base), whole(base))
+    }
+
+    /// Returns the segments. They end early where the encoder gives up.
     pub(super) fn encode(
         self: &Arc<Self>,
-        blob: SizedBlob,
+        encoder: DeltaEncoder,
         base: SizedBlob,
         job: OwnedSemaphorePermit,
-    ) -> BoxStream<'static, Result<Bytes, DeltaError>> {
+    ) -> BoxStream<'static, Result<FramedSegment, DeltaError>> {
         crate::telemetry::encoded_deltas().increment(1);
-        let whole = |blob: SizedBlob| self.reader(blob, blob.size);
-        let encoder = Box::new(DeltaEncoder::new(whole(blob), whole(base), whole(base)));
+        let encoder = Box::new(encoder);
         let own = Arc::clone(self);
         let segments = try_unfold((encoder, job), move |(mut encoder, job)| {
             let own = Arc::clone(&own);
@@ -104,7 +115,8 @@ impl Deltas {
                 let next = move || match encoder.next_segment() {
                     Ok(Some(segment)) => {
                         let framed = [&(segment.len() as u32).to_le_bytes(), segment.as_slice()].concat();
-                        Ok(Some((Bytes::from(framed), (encoder, job))))
+                        let segment = FramedSegment { bytes: framed.into(), covered_bytes: encoder.covered_bytes() };
+                        Ok(Some((segment, (encoder, job))))
                     }
                     Ok(None) | Err(DeltaError::Unreproducible | DeltaError::NotWorthwhile) => Ok(None),
                     Err(error) => Err(error),

@@ -46,7 +46,8 @@ impl Deltas {
             state.store(true, Ordering::Relaxed);
             let job = Arc::clone(&own.sending).acquire_owned().await.map_err(|_| PeerError::Stopped)?;
             state.store(false, Ordering::Relaxed);
-            let segments = own.encode(blob, base, job).map_err(|error| PeerError::Remote(error.to_string()));
+            let segments = own.encode(own.encoder(blob, base), base, job).map_ok(|segment| segment.bytes);
+            let segments = segments.map_err(|error| PeerError::Remote(error.to_string()));
             Ok::<_, PeerError>(iter([Ok(DeltaFrame::Base(base.digest))]).chain(segments.map_ok(frames).try_flatten()))
         };
         let beat = move || if is_queued.load(Ordering::Relaxed) { DeltaFrame::Queued } else { DeltaFrame::Working };
