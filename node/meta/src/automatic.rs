@@ -115,7 +115,11 @@ fn followed_changes(change: &UpstreamChange, writes: &Writes) -> Vec<AutomaticCh
         }
         FollowChange::DeleteTag { repo, tag } => vec![of("tag.delete", repo.into(), tag)],
         FollowChange::DeleteManifest { repo, digest } => vec![of("manifest.delete", repo.into(), digest)],
-        FollowChange::Record(_) | FollowChange::Readmit { .. } | FollowChange::ConfirmPulls(_) => Vec::new(),
+        FollowChange::Record(_)
+        | FollowChange::Readmit { .. }
+        | FollowChange::ConfirmPulls(_)
+        | FollowChange::BarBlobs(_)
+        | FollowChange::ReadmitBlobs(_) => Vec::new(),
     }
 }
 

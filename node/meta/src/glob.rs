@@ -1,4 +1,4 @@
-//! Globs for the names of nodes and tags.
+//! Globs for the names of nodes, repositories and tags.
 
 /// Whether a name matches a glob, in which `*` stands for any text.
 #[must_use]
@@ -11,6 +11,30 @@ pub fn matches_glob(name: &str, glob: &str) -> bool {
         name = &name[position + part.len()..];
     }
     name.ends_with(end)
+}
+
+/// Whether a list of globs selects a name. A glob after `!` excludes names, wherever it is in the list. A list without
+/// other globs selects all remaining names.
+pub fn selects<'g>(globs: impl IntoIterator<Item = &'g str>, name: &str) -> bool {
+    let mut is_included = false;
+    let mut has_inclusions = false;
+    for glob in globs {
+        if let Some(glob) = excluded(glob) {
+            if matches_glob(name, glob) {
+                return false;
+            }
+        } else {
+            has_inclusions = true;
+            is_included |= matches_glob(name, glob);
+        }
+    }
+    is_included || !has_inclusions
+}
+
+/// Returns the glob of an exclusion.
+#[must_use]
+pub fn excluded(glob: &str) -> Option<&str> {
+    glob.strip_prefix('!')
 }
 
 #[cfg(test)]

@@ -48,12 +48,14 @@
 //! | 5 | conditional changes of upstreams and providers; a shorter prefix guards its `never-outside` |
 //! | 5 | no limit of a scan changes a result: [`COMPLETE_SCANS`]; the index of [`mod@crate::recent`] images; the count of lifecycle settings |
 //! | 5 | deletions by age wait after a [downtime](crate::deletion::downtime_wait); the [lead](crate::time_lead) of the cluster time |
+//! | 5 | sites: [`FLEETS`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
 use crate::key;
 use crate::policy::{PolicyRow, TagReads};
 use crate::row::{LifecycleRow, RetentionRule};
+use crate::site::HubCommand;
 use crate::storage::{BucketOptions, StorageCommand};
 use crate::view::{View, ViewError};
 
@@ -135,6 +137,10 @@ pub const SUMMARY_ROWS: u32 = 5;
 /// Introduces the records of the latest downtime of the cluster, and of the lead of its time.
 pub const DOWNTIME: u32 = 5;
 
+/// Introduces, at a hub, the log of changes, purged blobs, and the followers in reports; a purge of the trash is no order
+/// to sites. At a site, it introduces platforms, former selections, and the ages of its sources.
+pub const FLEETS: u32 = 5;
+
 impl StorageCommand {
     /// The committed level that the command requires.
     #[must_use]
@@ -143,6 +149,17 @@ impl StorageCommand {
             Self::Claim { .. } => BUCKET_OWNERS,
             Self::SetBucket { options, .. } => options.level(),
             _ => BUCKETS,
+        }
+    }
+}
+
+impl HubCommand {
+    /// The committed level that the command requires.
+    #[must_use]
+    pub const fn level(&self) -> u32 {
+        match self {
+            Self::Record(_) | Self::Remove(_) => SITES,
+            Self::PurgeAbsent { .. } | Self::PurgeBlobs { .. } => FLEETS,
         }
     }
 }

@@ -4,11 +4,13 @@
 use crate::codec::{corrupt, decode};
 use crate::family::Family;
 use crate::key;
+use crate::level::{FLEETS, level};
 use crate::limits;
 use crate::policy::RepoPrefix;
+use crate::query::clock_ms;
 use crate::row::{LifecycleRow, RetentionAge, RetentionKeep, RetentionRule};
 use crate::tag_pattern::TagPattern;
-use crate::upstream::{UpstreamRow, upstream_of, upstreams};
+use crate::upstream::{UpstreamRow, selects, upstream_of, upstreams};
 use crate::view::{View, ViewError};
 use portolan_oci::RepoName;
 
@@ -31,9 +33,43 @@ impl Default for Lifecycle {
     }
 }
 
-/// Lifecycle settings by prefix, in lexical order.
+/// Lifecycle settings by prefix, in lexical order, and the upstreams whose rules are among them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lifecycles(Vec<(RepoPrefix, LifecycleRow)>);
+pub struct Lifecycles(Vec<(RepoPrefix, LifecycleRow)>, Vec<KeptTags>);
+
+/// The tags that an upstream never evicts. They depend on the name of the repository, so no prefix can have their rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct KeptTags {
+    prefix: RepoPrefix,
+    /// Globs of `--only`, each list with its tags.
+    selections: Vec<(Vec<String>, Option<TagPattern>)>,
+}
+
+impl KeptTags {
+    /// A site keeps its selection, and its former ones for `--keep`. Below level 5, `--only` does not count.
+    fn of(view: &dyn View, upstream: &UpstreamRow) -> Result<Self, ViewError> {
+        let mut selections = Vec::new();
+        if let Some(follow) = upstream.follow.as_ref().filter(|_| evicts(upstream)) {
+            let only = if level(view)? >= FLEETS { upstream.only.clone() } else { Vec::new() };
+            selections.push((only, follow.tags.clone()));
+
+            let recent = follow.recent_selections(upstream.keep_ms, clock_ms(view)?);
+            selections.extend(recent.map(|former| (former.only.clone(), former.tags.clone())));
+        }
+        Ok(Self { prefix: upstream.prefix.clone(), selections })
+    }
+
+    fn rules(&self, name: &RepoName) -> impl Iterator<Item = RetentionRule> {
+        let selecting = self.selections.iter().filter(|(only, _)| selects(&self.prefix, only, name));
+        let patterns = selecting.filter_map(|(_, tags)| tags.clone().or(TagPattern::parse("*").ok()));
+        patterns.map(|tags| RetentionRule::Keep { tags, what: RetentionKeep::Always })
+    }
+}
+
+/// In a migration, and while the upstream fails, nothing expires.
+const fn evicts(upstream: &UpstreamRow) -> bool {
+    !upstream.migrates && !upstream.is_ending && upstream.trouble.is_none()
+}
 
 impl Lifecycles {
     /// Reads the settings of all prefixes.
@@ -49,12 +85,12 @@ impl Lifecycles {
     /// # Errors
     /// See [`ViewError`].
     pub fn around(view: &dyn View, prefix: &RepoPrefix) -> Result<Self, ViewError> {
-        let Self(mut rows) = Self::of_prefixes(view, prefix.with_ancestors())?;
+        let Self(mut rows, _) = Self::of_prefixes(view, prefix.with_ancestors())?;
         let mut start = key::deletion::lifecycle(prefix);
         start.extend(prefix.parent().map(|_| b'/'));
-        let Self(longer) = Self::scan(view, &start)?;
+        let Self(longer, _) = Self::scan(view, &start)?;
         rows.extend(longer.into_iter().filter(|(other, _)| other != prefix));
-        Ok(Self(rows))
+        Ok(Self(rows, Vec::new()))
     }
 
     /// Reads the settings of some prefixes, which must be in lexical order.
@@ -66,7 +102,7 @@ impl Lifecycles {
                 found.push((prefix, decode(Family::Repos, key, &value)?));
             }
         }
-        Ok(Self(found))
+        Ok(Self(found, Vec::new()))
     }
 
     /// Reads the settings whose keys begin with `start`.
@@ -78,7 +114,7 @@ impl Lifecycles {
             let name = text.ok_or_else(|| corrupt(Family::Repos, &key, "the key does not end in a prefix"))?;
             found.push((name, decode(Family::Repos, &key, &value)?));
         }
-        Ok(Self(found))
+        Ok(Self(found, Vec::new()))
     }
 
     /// Returns the prefixes with their own settings, in lexical order.
@@ -89,7 +125,11 @@ impl Lifecycles {
     /// Returns the effective settings of a repository.
     #[must_use]
     pub fn of(&self, name: &RepoName) -> Lifecycle {
-        self.inherit(&RepoPrefix::covering(name))
+        let mut effective = self.inherit(&RepoPrefix::covering(name));
+        if let Some(kept) = self.1.iter().rfind(|kept| kept.prefix.covers(name)) {
+            effective.retention.extend(kept.rules(name));
+        }
+        effective
     }
 
     /// Returns the effective settings of repositories directly below a prefix.
@@ -120,7 +160,7 @@ impl Lifecycles {
             rows.push((prefix.clone(), row.clone()));
         }
         rows.sort_by(|(one, _), (other, _)| one.cmp(other));
-        Self(rows)
+        Self(rows, self.1.clone())
     }
 
     /// [`Self::read`], with the rules of upstreams in place of those that operators have set.
@@ -128,11 +168,11 @@ impl Lifecycles {
     /// # Errors
     /// See [`ViewError`].
     pub fn with_upstreams(view: &dyn View) -> Result<Self, ViewError> {
-        Ok(upstreams(view)?.iter().fold(Self::read(view)?, Self::with_upstream))
+        upstreams(view)?.iter().try_fold(Self::read(view)?, |all, upstream| all.with_upstream(view, upstream))
     }
 
-    /// Eviction is retention without a restore window. In a migration, and while the upstream fails, nothing expires.
-    fn with_upstream(mut self, upstream: &UpstreamRow) -> Self {
+    /// Eviction is retention without a restore window.
+    fn with_upstream(mut self, view: &dyn View, upstream: &UpstreamRow) -> Result<Self, ViewError> {
         let mut own =
             self.iter().find(|(prefix, _)| **prefix == upstream.prefix).map(|(_, row)| row.clone()).unwrap_or_default();
         self.0
@@ -140,7 +180,7 @@ impl Lifecycles {
             .filter(|(prefix, _)| upstream.prefix.contains(prefix))
             .for_each(|(_, row)| row.retention = None);
         let rules = own.retention.insert(Vec::new());
-        if !upstream.migrates && !upstream.is_ending && upstream.trouble.is_none() {
+        if evicts(upstream) {
             let ms = upstream.keep_ms;
             rules.extend(TagPattern::parse("*").map(|tags| RetentionRule::Expire {
                 tags,
@@ -148,12 +188,10 @@ impl Lifecycles {
                 ms,
             }));
             rules.push(RetentionRule::Untagged { ms });
-            let selected =
-                upstream.follow.as_ref().and_then(|follow| follow.tags.clone().or(TagPattern::parse("*").ok()));
-            rules.extend(selected.map(|tags| RetentionRule::Keep { tags, what: RetentionKeep::Always }));
             own.restore_ms = Some(0);
         }
-        self.with(&upstream.prefix, &own)
+        self.1.push(KeptTags::of(view, upstream)?);
+        Ok(self.with(&upstream.prefix, &own))
     }
 }
 
@@ -163,7 +201,8 @@ impl Lifecycles {
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn effective(view: &dyn View, name: &RepoName) -> Result<Lifecycle, ViewError> {
     let covering = Lifecycles::of_prefixes(view, RepoPrefix::covering(name))?;
-    Ok(upstream_of(view, name)?.iter().fold(covering, Lifecycles::with_upstream).of(name))
+    let all = upstream_of(view, name)?.iter().try_fold(covering, |all, upstream| all.with_upstream(view, upstream))?;
+    Ok(all.of(name))
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //! hub   sys "meta.site.revision" prefix                 PrefixRevisions
 //!           "meta.site.move" repo ':' tag               Revision of the last move of an existing tag
 //!           "meta.site.purged" repo '@' digest          PurgedRow
+//!           "meta.site.change" revision:8               ChangeRow; removed with the events of its time
+//!           "meta.site.blob" digest                     PurgedBlobRow
 //!           "meta.site.report" principal:8 prefix       SiteRow
 //!           "meta.site.count"                           number of these
 //!           "meta.site.lineage"                         after a restore, the id of the first cluster with this data
@@ -16,8 +18,9 @@
 mod rows;
 
 pub use rows::{
-    FollowChange, FollowProgress, FollowedMove, HubCommand, HubIdentity, PrefixRevisions, PulledImage, PurgedRow,
-    Revision, SiteCursor, SiteName, SiteRow, SiteStatement,
+    ChangeRow, ChangedSubjects, FollowChange, FollowProgress, FollowedMove, FollowerRun, HubCommand, HubIdentity,
+    HubState, OriginAge, OriginAges, PrefixRevisions, PulledImage, PurgedBlobRow, PurgedRow, Revision, SiteCursor,
+    SiteName, SiteRow, SiteStatement,
 };
 
 use crate::codec::{encode, read};
@@ -38,7 +41,13 @@ pub const REPORTS_PER_COMMAND: usize = 2_048;
 pub const ITEMS_PER_CHANGE: usize = 256;
 /// Time without a report after which a site is silent.
 pub const SILENT_MS: u64 = 30 * 60_000;
+/// Clusters or followers that take turns within this time share a robot. Each reports once a minute.
+pub const SHARED_MS: u64 = 5 * 60_000;
+/// Number of changes beyond which whole repositories are cheaper to read.
+const MAX_CHANGES: usize = 16_384;
 
+pub const CHANGES: &[u8] = b"meta.site.change";
+pub const PURGED_BLOBS: &[u8] = b"meta.site.blob";
 pub const COUNT: &[u8] = b"meta.site.count";
 pub const LINEAGE: &[u8] = b"meta.site.lineage";
 const REPORTS: &[u8] = b"meta.site.report";
@@ -57,6 +66,14 @@ fn purged_keys(repo: &RepoName) -> String {
 
 pub fn purged_key(repo: &RepoName, digest: &Digest) -> Vec<u8> {
     format!("{}{digest}", purged_keys(repo)).into()
+}
+
+pub fn change_key(revision: Revision) -> Vec<u8> {
+    [CHANGES, &revision.to_key()].concat()
+}
+
+pub fn purged_blob_key(digest: &Digest) -> Vec<u8> {
+    [PURGED_BLOBS, digest.to_string().as_bytes()].concat()
 }
 
 pub fn report_keys(principal: PrincipalId) -> Vec<u8> {
@@ -103,6 +120,26 @@ pub fn cursor(view: &dyn View, prefix: &RepoPrefix) -> Result<SiteCursor, ViewEr
     })
 }
 
+/// The latest changes of the images below a prefix.
+pub struct RecentChanges {
+    /// The latest first.
+    pub rows: Vec<ChangeRow>,
+    /// The rows are all changes after this revision.
+    pub after: Revision,
+}
+
+/// Reads the changes after a revision. It ends early where the log ends, or if they are too many.
+pub fn changes(view: &dyn View, prefix: &RepoPrefix, after: Revision) -> Result<RecentChanges, ViewError> {
+    let depth = prefix.with_ancestors().len() - 1;
+    let mut found = RecentChanges { rows: Vec::new(), after: revisions(view, prefix)?.images };
+    while found.after > after && found.rows.len() < MAX_CHANGES {
+        let Some(row) = read::<ChangeRow>(view, Family::Sys, &change_key(found.after))? else { break };
+        found.after = row.previous.get(depth).copied().unwrap_or_default();
+        found.rows.push(row);
+    }
+    Ok(found)
+}
+
 /// Returns the id by which sites recognize this cluster, also after a restore.
 pub fn lineage(view: &dyn View) -> Result<String, ViewError> {
     let own = query::cluster(view)?.map(|row| row.cluster_id);
@@ -115,6 +152,17 @@ pub fn purged(view: &dyn View, repo: &RepoName, digest: &Digest) -> Result<Optio
 
 pub fn purged_in(view: &dyn View, repo: &RepoName) -> Result<Vec<PurgedRow>, ViewError> {
     list(view, Family::Sys, purged_keys(repo).as_bytes(), None, usize::MAX, |_, row| Some(row))
+}
+
+pub fn purged_blob(view: &dyn View, digest: &Digest) -> Result<Option<PurgedBlobRow>, ViewError> {
+    read(view, Family::Sys, &purged_blob_key(digest))
+}
+
+/// Returns the blobs that purges have removed.
+pub fn purged_blobs(view: &dyn View) -> Result<Vec<PurgedBlobRow>, ViewError> {
+    let mut rows = list(view, Family::Sys, PURGED_BLOBS, None, usize::MAX, |_, row: PurgedBlobRow| Some(row))?;
+    rows.retain(|row| row.is_removed);
+    Ok(rows)
 }
 
 pub fn site(view: &dyn View, name: &SiteName) -> Result<Option<SiteRow>, ViewError> {

@@ -1,6 +1,6 @@
 //! Patterns that select tags by name.
 
-use crate::glob::matches_glob;
+use crate::glob::{excluded, selects};
 use crate::limits::TAG_PATTERN_BYTES;
 use portolan_oci::Tag;
 use serde::{Deserialize, Serialize};
@@ -82,19 +82,7 @@ impl TagPattern {
     /// Whether the pattern selects a tag, or one of the [`example_tags`].
     #[must_use]
     pub fn selects(&self, tag: &str) -> bool {
-        let mut is_included = false;
-        let mut has_inclusions = false;
-        for glob in self.0.split(',') {
-            if let Some(glob) = excluded(glob) {
-                if matches_glob(tag, glob) {
-                    return false;
-                }
-            } else {
-                has_inclusions = true;
-                is_included |= matches_glob(tag, glob);
-            }
-        }
-        is_included || !has_inclusions
+        selects(self.0.split(','), tag)
     }
 }
 
@@ -122,11 +110,6 @@ fn common_tag(one: &str, other: &str) -> Option<String> {
         [*start, *other_start].into_iter().find(|text| text.starts_with(start) && text.starts_with(other_start))?;
     let end = [*end, *other_end].into_iter().find(|text| text.ends_with(end) && text.ends_with(other_end))?;
     Some([&[start], middle, other_middle, &[end]].concat().join("*"))
-}
-
-/// Returns the glob of an exclusion.
-fn excluded(glob: &str) -> Option<&str> {
-    glob.strip_prefix('!')
 }
 
 /// Whether a glob could match a tag.

@@ -18,14 +18,14 @@
 mod rows;
 
 pub use rows::{
-    FinishedMigration, FollowSettings, ImportProgress, ImportRow, PassOmissions, PendingManifest, UpstreamChange,
-    UpstreamRow,
+    FinishedMigration, FollowSettings, FormerSelection, ImportProgress, ImportRow, PassOmissions, PendingManifest,
+    UpstreamChange, UpstreamRow,
 };
 
 use crate::codec::{decode, read};
 use crate::family::Family;
 use crate::gate::GateRow;
-use crate::glob::matches_glob;
+use crate::glob;
 use crate::id::RepoId;
 use crate::key;
 use crate::level::{UPSTREAM_RECORDS, level};
@@ -104,11 +104,17 @@ pub(crate) fn below<'n>(above: &str, name: &'n str) -> Option<&'n str> {
 /// Whether a repository is below a prefix, and the globs of `--only` select the rest of its name.
 #[must_use]
 pub fn selects(prefix: &RepoPrefix, only: &[String], repo: &RepoName) -> bool {
-    below(prefix.as_str(), repo.as_str()).is_some_and(|rest| matches_only(only, rest))
+    selects_name(prefix, only, repo.as_str())
+}
+
+/// [`selects`] for a name that may be invalid.
+#[must_use]
+pub fn selects_name(prefix: &RepoPrefix, only: &[String], name: &str) -> bool {
+    below(prefix.as_str(), name).is_some_and(|rest| matches_only(only, rest))
 }
 
 fn matches_only(only: &[String], rest: &str) -> bool {
-    only.is_empty() || only.iter().any(|glob| matches_glob(rest, glob))
+    glob::selects(only.iter().map(String::as_str), rest)
 }
 
 impl UpstreamRow {
@@ -125,6 +131,14 @@ impl UpstreamRow {
         let rest = joined(if self.is_short(rest) { "library" } else { "" }, rest);
         let is_wanted = matches_only(&self.only, &rest);
         Some(joined(&self.namespace, &rest)).filter(|name| is_wanted && !name.is_empty())
+    }
+
+    /// Whether a repository belongs to this upstream, and not to one with a longer prefix. `--only` may exclude it.
+    ///
+    /// # Errors
+    /// See [`ViewError`].
+    pub fn covers(&self, view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
+        Ok(upstream_of(view, repo)?.is_some_and(|row| row.id == self.id))
     }
 
     /// Whether a name below the prefix is Docker Hub's short form of `library/NAME`.

@@ -124,8 +124,8 @@ pub use portolan_registry_events::{
 };
 pub use portolan_registry_sites::{CompressedInventory, SiteReport, SiteState, SitesReport, SitesSubject};
 pub use portolan_registry_upstreams::{
-    ImportFailure, ImportReport, ImportRequest, Upstream, UpstreamReport, UpstreamSettings, UpstreamState, Upstreams,
-    UpstreamsReport,
+    DeselectedTags, ImportFailure, ImportReport, ImportRequest, Upstream, UpstreamReport, UpstreamSettings,
+    UpstreamState, Upstreams, UpstreamsReport,
 };
 pub use registry::Registry;
 pub use repositories::Repositories;

@@ -384,6 +384,13 @@ impl Replication {
         self.inventory.exposed().unreadable_blobs()
     }
 
+    /// Counts how often a blob has lost its last copy since the start of this node. Unlike the number of such blobs, it
+    /// also shows a loss while another blob is repaired.
+    #[must_use]
+    pub fn lost_blobs(&self) -> u64 {
+        self.inventory.exposed().losses()
+    }
+
     /// Returns some of the blobs that the loss of a region would take, oldest first.
     #[must_use]
     pub fn only_in(&self, region: &str, limit: usize) -> Vec<Digest> {

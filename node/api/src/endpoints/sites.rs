@@ -15,10 +15,10 @@ use axum::body::Body;
 use futures::stream;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderValue, Method, Response};
-use portolan_auth::{Action, AdminAudit, Credentials, Identity, Need, Who};
+use portolan_auth::{Action, AdminAudit, Credentials, Defect, Identity, Need, Who};
 use portolan_oci::RepoName;
 use portolan_registry::inventory::{Inventory, InventoryRequest};
-use portolan_registry::{CompressedInventory, ImageRef, RepoPrefix, Role, SitesReport, SitesSubject};
+use portolan_registry::{CompressedInventory, ImageRef, RegistryError, RepoPrefix, Role, SitesReport, SitesSubject};
 use std::sync::Arc;
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] = &[&READ_INVENTORY, &LIST_SITES, &REMOVE_SITE];
@@ -96,7 +96,14 @@ impl EndpointReply for InventoryReply {
 
 async fn inventory(call: AdminCall, request: InventoryRequest) -> Result<InventoryReply, ApiError> {
     let prefix = request.prefix.clone();
-    permit_prefix(&call, &call.identity, &prefix).await?;
+    if let Err(error) = permit_prefix(&call, &call.identity, &prefix).await {
+        let is_denial = matches!(error, ApiError::Registry(RegistryError::Denied(_)));
+        if let Some((robot, reason)) = refused_site(&call.identity).filter(|_| is_denial && request.report.is_some()) {
+            call.registry.hub.note_refusal(robot, &prefix, reason)?;
+        }
+        return Err(error);
+    }
+
     let sender = call.identity.principal().filter(|_| call.identity.defect.is_none()).map(|principal| principal.id);
     let body = call.registry.hub.inventory(sender, request).await?;
     // The secret or the role may have ended during the wait.
@@ -107,6 +114,18 @@ async fn inventory(call: AdminCall, request: InventoryRequest) -> Result<Invento
     };
     permit_prefix(&call, &identity, &prefix).await?;
     Ok(InventoryReply { body, is_compressed: headers::accepts_gzip(&call.parts.headers) })
+}
+
+/// The account behind a refused request and the reason, unless anybody could have sent the request.
+fn refused_site(identity: &Identity) -> Option<(&str, &'static str)> {
+    let reason = match identity.defect {
+        None => "its robot lacks the role reader; see `portolan role grant`",
+        Some(Defect::Ended { .. }) => "its secret has ended; give it a new one from `portolan robot rotate`",
+        Some(Defect::Disabled | Defect::Lapsed) => "its account is disabled, or its provider no longer confirms it",
+        Some(Defect::WrongNetwork { .. }) => "its secret does not work from the network from which it calls",
+        Some(_) => return None,
+    };
+    Some((&identity.principal()?.name, reason))
 }
 
 /// A list of only the readable repositories would make a site delete the others.
@@ -125,13 +144,14 @@ async fn permit_prefix(call: &AdminCall, identity: &Identity, prefix: &RepoPrefi
 
 async fn list(call: AdminCall, subject: SitesSubject) -> Result<SitesReport, ApiError> {
     let mut report = call.registry.hub.sites(subject).await?;
-    // An error may name any repository of its site.
-    for site in report.sites.iter_mut().filter(|site| site.error.is_some()) {
+    // Errors and withheld tags may name any repository of their site.
+    for site in report.sites.iter_mut().filter(|site| site.error.is_some() || site.withheld > 0) {
         let scope = site.prefix.scope();
         if !matches!(call.identity.who, Who::AdminToken)
             && !call.registry.access.has(&call.identity, &AdminRight::READERS_OR_OBSERVERS.need(&scope))?
         {
-            site.error = Some("only readers of its whole prefix see the cause".to_owned());
+            site.error = site.error.take().map(|_| "only readers of its whole prefix see the cause".to_owned());
+            site.withheld_tags.clear();
         }
     }
     Ok(report)

@@ -3,6 +3,7 @@
 use super::arguments::{MergeArgs, QueryArgs, duration, explicit_prefix, region};
 use clap::{Args, Subcommand};
 use portolan_meta::tag_pattern::TagPattern;
+use portolan_oci::Platform;
 use portolan_registry::RepoPrefix;
 use portolan_units::parse;
 use std::path::PathBuf;
@@ -64,13 +65,19 @@ pub struct UpstreamSetArgs {
     /// Tags that a site fetches ahead, such as 'v*,!v*-rc*' [default: all]
     #[arg(long, value_name = "GLOBS", value_parser = TagPattern::parse)]
     pub(crate) tags: Option<TagPattern>,
-    /// Limit of these fetches per second and node, such as 2MB or 10Mbit [default: none]
+    /// Platforms that a site fetches ahead, such as linux/arm64 [default: all]
+    #[arg(long, value_name = "PLATFORMS", value_delimiter = ',')]
+    pub(crate) platforms: Vec<Platform>,
+    /// Let a site follow a source that is older than what it has, which undoes quarantines and purges
+    #[arg(long)]
+    pub(crate) accept_older: bool,
+    /// Limit of the fetches ahead per second and node, such as 2MB or 10Mbit [default: none]
     #[arg(long, value_name = "RATE", value_parser = fetch_rate)]
     pub(crate) rate: Option<u64>,
     /// Regions whose nodes connect to the registry [default: all]
     #[arg(long, value_name = "REGIONS", value_delimiter = ',', value_parser = region)]
     pub(crate) via: Vec<String>,
-    /// Names below the prefix that are fetched [default: all]
+    /// Names below the prefix that are fetched, such as '*,!models/*' [default: all]
     #[arg(long, value_name = "GLOBS", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
     /// Name of the registry in the mirror requests of containerd

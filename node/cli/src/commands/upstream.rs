@@ -1,7 +1,7 @@
 //! `portolan upstream`: caches of other registries, imports and migrations.
 
 use super::admin_api::{finish, print_result, read_file};
-use super::formatting::{bytes, distance, milliseconds, now_ms, prefix_label};
+use super::formatting::{bytes, counted, distance, milliseconds, now_ms, prefix_label};
 use super::replacement::{SettingReplacement, warn_if_weaker};
 use super::terminal::{render_table, require_confirmation, table};
 use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
@@ -11,9 +11,12 @@ use portolan_api::endpoints::upstreams::{
     CANCEL_IMPORT, COMPARE_UPSTREAM, LIST_UPSTREAMS, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT,
 };
 use portolan_meta::tag_pattern::TagPattern;
+use portolan_oci::Platform;
 use portolan_process::error::CommandError;
+use portolan_registry::protections::duration_text;
 use portolan_registry::{
-    ImportReport, ImportRequest, OpenEnum, UpstreamReport, UpstreamSettings, UpstreamState, UpstreamsReport,
+    DeselectedTags, ImportReport, ImportRequest, OpenEnum, UpstreamReport, UpstreamSettings, UpstreamState,
+    UpstreamsReport,
 };
 use portolan_units::text::printable;
 use std::io;
@@ -25,6 +28,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
 /// A node may wait for the other registry, and for a credential helper.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const INVENTORY_WAIT: Duration = Duration::from_secs(10);
+/// Number of deselected tags that are printed. The JSON has more.
+const NAMED_TAGS: usize = 20;
 const MIGRATION_LIMITS: &str = "\
 Registries cannot list images without a tag: import the digests that are in use with --from first.
 Imported images count as pushed now, and retention rules apply again after the removal.
@@ -76,6 +82,9 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         follow: (args.follow || old.kept().is_some_and(|old| old.follow)).then_some(true),
         tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone()),
         bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
+        platforms: old
+            .list(&Vec::from_iter(args.platforms.iter().map(Platform::to_string)), |old| old.platforms.clone()),
+        accept_older: args.accept_older,
     };
     args.tags.iter().flat_map(TagPattern::mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
     let request = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT);
@@ -85,8 +94,11 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     if site.is_some_and(|site| !site.has_credentials && site.credential_helper.is_none()) {
         eprintln!("warning: without the login of a robot, `portolan site ls` at the hub does not show this site");
     }
-    if site.is_some() && !args.only.is_empty() {
-        eprintln!("note: --only takes names below the prefix; stored images with other names are deleted");
+    if let Some((tags, site)) = report.data.deselected.as_ref().zip(site) {
+        eprintln!("{}", describe_deselected(tags, site));
+    }
+    if site.is_some() && (args.tags.is_some() || !args.only.is_empty()) {
+        warn_about_selection(&client, prefix).await;
     }
     if !wanted.migrate
         && site.is_none_or(|site| site.tags.is_some())
@@ -105,6 +117,41 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
             .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
     }
     finish(&args.query, &report.json, &lines, true)
+}
+
+fn describe_deselected(DeselectedTags { count, names }: &DeselectedTags, site: &UpstreamReport) -> String {
+    let mut text = format!(
+        "warning: the site no longer selects {}; each stays for {} from now or from its last pull:",
+        counted(*count as u64, "stored tag"),
+        duration_text(site.keep_ms.unwrap_or_default())
+    );
+    text.extend(names.iter().take(NAMED_TAGS).map(|name| format!("\n  {name}")));
+    if *count > NAMED_TAGS {
+        text.push_str(&format!("\n  and {} more", count - NAMED_TAGS));
+    }
+    text
+}
+
+/// Waits briefly for the first inventory of a site, which shows the globs that match nothing.
+async fn warn_about_selection(client: &NodeClient, prefix: &str) {
+    let began = Instant::now();
+    while began.elapsed() < INVENTORY_WAIT
+        && let Ok(listed) = client.call(&LIST_UPSTREAMS, &[]).await
+        && let Some(site) = find(&listed.data, prefix)
+    {
+        if site.pending_bytes.is_some() || site.error.is_some() {
+            let warnings =
+                unmatched(site).into_iter().chain(site.error.clone().filter(|_| site.pending_bytes.is_none()));
+            return warnings.for_each(|warning| eprintln!("warning: {warning}"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn unmatched(site: &UpstreamReport) -> Option<String> {
+    let has_names = site.unmatched.iter().any(|option| option.starts_with("--only"));
+    let advice = if has_names { "; --only takes names below the prefix" } else { "" };
+    (!site.unmatched.is_empty()).then(|| format!("nothing at the hub matches {}{advice}", site.unmatched.join(", ")))
 }
 
 async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
@@ -258,6 +305,7 @@ fn following(site: &UpstreamReport) -> String {
     }];
     parts.extend(site.pending_bytes.filter(|left| *left > 0).map(|left| format!("{} to fetch", bytes(left as f64))));
     parts.extend(site.tags.iter().map(|tags| format!("tags {tags}")));
+    parts.extend((!site.platforms.is_empty()).then(|| format!("platforms {}", site.platforms.join(","))));
     parts.extend(site.bytes_per_second.map(|rate| format!("at most {}/s", bytes(rate as f64))));
     if !site.withheld.is_empty() {
         parts.push(format!(
@@ -265,6 +313,10 @@ fn following(site: &UpstreamReport) -> String {
             site.withheld.join(" ")
         ));
     }
+    if !site.without_platform.is_empty() {
+        parts.push(format!("without an image for these platforms: {}", site.without_platform.join(" ")));
+    }
+    parts.extend(unmatched(site));
     if site.delta_saved_bytes > 0 {
         parts.push(format!("deltas have saved {}", bytes(site.delta_saved_bytes as f64)));
     }

@@ -1,7 +1,7 @@
 //! Blobs: uploads and mounts.
 
-use super::children;
 use super::tx::{ApplyTransaction, refused};
+use super::{children, hub};
 use portolan_meta::family::Family;
 use portolan_meta::id::{FileId, NodeId, StoreId};
 use portolan_meta::key;
@@ -56,6 +56,7 @@ pub(super) fn commit(
         }
         None => {
             make_live(tx, upload);
+            hub::forget_purged_blob(tx, digest, None)?;
             (tx.index, upload.file)
         }
     };

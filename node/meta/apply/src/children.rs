@@ -358,6 +358,7 @@ fn end_waits(tx: &mut ApplyTransaction<'_>, repo: RepoId, child: &Child, awaitin
             tx.put(Family::Manifests, list, &remaining);
         }
         add_to_any(tx, &place, group, std::slice::from_ref(child))?;
+        super::hub::note_late_layer(tx, &place)?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use portolan_meta::decisions::{Remedy, decisions_of, is_over, lacks};
 use portolan_meta::deletion::protection_time_ms;
 use portolan_meta::family::Family;
 use portolan_meta::key;
-use portolan_meta::level::{DECISIONS, level};
+use portolan_meta::level::{DECISIONS, FLEETS, level};
 use portolan_meta::limits::DECISIONS_PER_DISMISSAL;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query;
@@ -36,8 +36,12 @@ pub(super) fn record(tx: &mut ApplyTransaction<'_>, before: &dyn View, command: 
         let row: DecisionRow = decode(Family::Sys, &key, &value)?;
         if is_over(&row, now_ms) {
             tx.delete(Family::Sys, key.to_vec());
-            if let Decision::Purge { repo, digest } = &row.decision {
+            if let Decision::Purge { repo, digest, frees_space } = &row.decision {
                 hub::forget_purge(tx, repo, digest)?;
+                // A later push would not show that sites have to readmit it.
+                if !frees_space && level(before)? >= FLEETS {
+                    hub::revise_purge(tx, repo, *digest)?;
+                }
             }
         }
     }
@@ -50,14 +54,16 @@ pub(super) fn record(tx: &mut ApplyTransaction<'_>, before: &dyn View, command: 
 /// Records the purge of a manifest, whichever command has removed it.
 pub(super) fn record_purge(tx: &mut ApplyTransaction<'_>, place: &ManifestPlace) -> Result<(), ViewError> {
     let Some(repo) = query::repo_name(tx.view(), place.repo)? else { return Ok(()) };
-    let decision = Decision::Purge { repo, digest: place.digest };
+    let decision = Decision::Purge { repo, digest: place.digest, frees_space: false };
     put(tx, &DecisionRow { decision, index: tx.index, at_ms: tx.now_ms })
 }
 
 fn put(tx: &mut ApplyTransaction<'_>, row: &DecisionRow) -> Result<(), ViewError> {
-    if let Decision::Purge { repo, digest } = &row.decision {
+    if let Decision::Purge { repo, digest, frees_space } = &row.decision {
         tx.bar_from_upstream(repo, digest, true)?;
-        hub::note_purge(tx, repo, *digest, false)?;
+        if !frees_space {
+            hub::note_purge(tx, repo, *digest, false)?;
+        }
     }
     tx.put(Family::Sys, row.decision.key(key::DECISIONS), row);
     let key = row.decision.key(key::UNDONE);

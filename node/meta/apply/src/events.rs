@@ -94,6 +94,7 @@ fn trim(tx: &mut ApplyTransaction<'_>) -> Result<Outcome, ViewError> {
         tx.delete(Family::Sys, events::event_key(event.id.number));
     }
     tx.put(Family::Sys, events::RANGE.to_vec(), &FeedRange { removed, ..range });
+    super::hub::trim_changes(tx, due.last().map_or(0, |event| event.at_ms))?;
     for row in webhook::webhooks(tx.view())? {
         let mut progress = webhook::progress(tx.view(), &row)?;
         if let Some(kept) = progress.kept.filter(|kept| kept.cursor < removed.number) {

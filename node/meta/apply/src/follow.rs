@@ -7,11 +7,14 @@ use portolan_meta::events::EventCause;
 use portolan_meta::family::Family;
 use portolan_meta::gate::{GateChange, GateCommand, QuarantineRow, quarantines_of};
 use portolan_meta::immutable::immutable;
+use portolan_meta::level::{FLEETS, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::ManifestPlace;
-use portolan_meta::site::{self, FollowChange, FollowProgress, FollowedMove, ITEMS_PER_CHANGE, PulledImage};
+use portolan_meta::site::{
+    self, ChangedSubjects, FollowChange, FollowProgress, FollowedMove, ITEMS_PER_CHANGE, OriginAges, PulledImage,
+};
 use portolan_meta::upstream::{self, UPSTREAM_AUTHOR, UpstreamRow};
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName};
@@ -29,6 +32,16 @@ pub(super) fn begin(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, revision: 
     Ok(Outcome::Revised(tx.index))
 }
 
+/// Forgets how new the images of a site are, and ends its follower.
+pub(super) fn accept_older_source(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow) -> Result<Outcome, ViewError> {
+    let known = site::progress(tx.view(), &row.prefix)?;
+    if row.follow.is_some() {
+        let progress = FollowProgress { run: 0, origins: OriginAges::default(), ..known };
+        tx.put(Family::Sys, site::progress_key(&row.prefix), &progress);
+    }
+    Ok(Outcome::Done)
+}
+
 pub(super) fn change(
     tx: &mut ApplyTransaction<'_>,
     row: &UpstreamRow,
@@ -40,7 +53,10 @@ pub(super) fn change(
     }
     tx.cause = EventCause::Upstream;
     match change {
-        FollowChange::Record(progress) => tx.put(Family::Sys, site::progress_key(&row.prefix), progress),
+        FollowChange::Record(progress) => {
+            let origins = if level(tx.view())? >= FLEETS { progress.origins.clone() } else { OriginAges::default() };
+            tx.put(Family::Sys, site::progress_key(&row.prefix), &FollowProgress { origins, ..progress.clone() });
+        }
         FollowChange::Quarantine(row) => {
             return change_quarantine(tx, &row.prefix, &row.image, GateChange::Quarantine(row.clone()));
         }
@@ -59,6 +75,15 @@ pub(super) fn change(
         FollowChange::ConfirmPulls(images) => {
             for image in images.iter().take(ITEMS_PER_CHANGE) {
                 tx.delete(Family::Sys, site::pulled_key(&row.prefix, image));
+            }
+        }
+        FollowChange::BarBlobs(_) | FollowChange::ReadmitBlobs(_) if level(tx.view())? < FLEETS => {
+            return refused(Refusal::LevelTooLow { required: FLEETS, now: level(tx.view())? });
+        }
+        FollowChange::BarBlobs(blobs) => hub::note_purged_blobs(tx, &row.prefix, blobs, true)?,
+        FollowChange::ReadmitBlobs(blobs) => {
+            for digest in blobs.iter().take(ITEMS_PER_CHANGE) {
+                hub::forget_purged_blob(tx, digest, Some(&row.prefix))?;
             }
         }
     }
@@ -80,11 +105,19 @@ fn change_quarantine(
 
 fn readmit(tx: &mut ApplyTransaction<'_>, name: &RepoName, digests: &[Digest]) -> Result<(), ViewError> {
     let repo = tx.repo_or_new(name)?;
+    let has_log = level(tx.view())? >= FLEETS;
     for digest in digests.iter().take(ITEMS_PER_CHANGE) {
         hub::forget_purge(tx, name, digest)?;
         tx.delete(Family::Sys, upstream::deleted_key(repo.id, digest));
+        if has_log {
+            hub::revise_purge(tx, name, *digest)?;
+        }
     }
-    hub::revise_images(tx, name).map(drop)
+
+    if !has_log {
+        hub::revise_images(tx, name, ChangedSubjects::default())?;
+    }
+    Ok(())
 }
 
 /// A refusal discards the moves before it.

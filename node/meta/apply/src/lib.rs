@@ -63,9 +63,7 @@ mod webhook;
 
 use dedupe::DedupeResult;
 use portolan_meta::command::{Command, Proposal};
-use portolan_meta::level::{
-    COMPLETE_SCANS, DOWNTIME, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, SITES, STATS, UPSTREAMS,
-};
+use portolan_meta::level::{COMPLETE_SCANS, DOWNTIME, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, STATS, UPSTREAMS};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError, Writes};
@@ -158,7 +156,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Storage(command) => level::from(tx, command.level(), |tx| storage::change(tx, command)),
         Command::SetUnwritable { nodes } => node::set_unwritable(tx, nodes),
         Command::Stats(command) => level::from(tx, STATS, |tx| stats::change(tx, command)),
-        Command::Site(command) => level::from(tx, SITES, |tx| hub::change(tx, command)),
+        Command::Site(command) => level::from(tx, command.level(), |tx| hub::change(tx, command)),
         Command::SetTimeLead(lead) => level::from(tx, DOWNTIME, |tx| node::set_time_lead(tx, lead.as_ref())),
         Command::ContinueWork => level::from(tx, COMPLETE_SCANS, continuation::take_step),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),

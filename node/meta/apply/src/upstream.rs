@@ -13,15 +13,15 @@ use portolan_meta::gate::{TagEvidence, gates, quarantine_within};
 use portolan_meta::immutable::immutable;
 use portolan_meta::key;
 use portolan_meta::keyring::Sealed;
-use portolan_meta::level::{UPSTREAM_RECORDS, level};
+use portolan_meta::level::{FLEETS, UPSTREAM_RECORDS, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{Child, ChildKind};
 use portolan_meta::site::{self, FollowProgress};
 use portolan_meta::upstream::{
-    self, FinishedMigration, ImportProgress, ImportRow, MAX_UPSTREAMS, PassOmissions, PendingManifest, UPSTREAM_AUTHOR,
-    UpstreamChange, UpstreamRow,
+    self, FinishedMigration, FormerSelection, ImportProgress, ImportRow, MAX_UPSTREAMS, PassOmissions, PendingManifest,
+    UPSTREAM_AUTHOR, UpstreamChange, UpstreamRow,
 };
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
@@ -30,6 +30,8 @@ use portolan_oci::{Digest, RepoName, Tag};
 const MAX_LISTED: usize = 1_000;
 /// Number of finished migrations on record, and of the conflicts that each lists.
 const MAX_FINISHED: usize = 16;
+/// Number of former selections of a site.
+const MAX_FORMER: usize = 32;
 
 fn conflict(reason: impl Into<String>) -> Result<Outcome, ViewError> {
     refused(Refusal::Upstream(reason.into()))
@@ -75,6 +77,9 @@ pub(super) fn change(
         }
         (UpstreamChange::BeginFollowing { revision }, Some(row)) => return follow::begin(tx, &row, *revision),
         (UpstreamChange::Following { run, change }, Some(row)) => return follow::change(tx, &row, *run, change),
+        (UpstreamChange::AcceptOlderSource, Some(row)) => {
+            return crate::level::from(tx, FLEETS, |tx| follow::accept_older_source(tx, &row));
+        }
         (UpstreamChange::CancelImport, _) => cancel_import(tx, prefix)?,
         (UpstreamChange::SetImportList { part, lines }, Some(row)) => {
             widen_scope(tx, &row, lines)?;
@@ -118,12 +123,43 @@ fn set(
             let progress = FollowProgress { run: 0, hub: None, done: None, ..site::progress(tx.view(), &row.prefix)? };
             tx.put(Family::Sys, site::progress_key(&row.prefix), &progress);
         }
-        Some(old) => forget_progress(tx, old),
+        Some(old) => {
+            let origins = site::progress(tx.view(), &row.prefix)?.origins;
+            forget_progress(tx, old);
+            if row.follow.is_some() && !origins.hubs.is_empty() {
+                tx.put(Family::Sys, site::progress_key(&row.prefix), &FollowProgress { origins, ..Default::default() });
+            }
+        }
+        None => {}
+    }
+
+    let mut row = row.clone();
+    let former = known.as_ref().map(|old| former_selections(old, &row, tx.now_ms)).unwrap_or_default();
+    match &mut row.follow {
+        Some(follow) if level(tx.view())? >= FLEETS => follow.former = former,
+        Some(follow) => (follow.platforms, follow.former) = Default::default(),
         None => {}
     }
     set_sealed(tx, &upstream::credential_name(&row.prefix), credentials);
-    store(tx, &UpstreamRow { id: known.map_or(tx.index, |known| known.id), revision: tx.index, ..row.clone() });
+    store(tx, &UpstreamRow { id: known.map_or(tx.index, |known| known.id), revision: tx.index, ..row });
     Ok(Outcome::Done)
+}
+
+/// The selections whose tags a site still keeps after a change of its settings.
+fn former_selections(old: &UpstreamRow, new: &UpstreamRow, now_ms: u64) -> Vec<FormerSelection> {
+    let (Some(before), Some(after)) = (&old.follow, &new.follow) else { return Vec::new() };
+    let mut all = before.former.clone();
+    all.push(FormerSelection { only: old.only.clone(), tags: before.tags.clone(), ended_ms: now_ms });
+
+    let is_current = |former: &FormerSelection| former.only == new.only && former.tags == after.tags;
+    all.retain(|former| !is_current(former) && former.ended_ms + new.keep_ms > now_ms);
+
+    // Selecting everything in place of the two oldest ones errs toward keeping.
+    if all.len() > MAX_FORMER {
+        all.remove(0);
+        all[0] = FormerSelection { only: Vec::new(), tags: None, ended_ms: all[0].ended_ms };
+    }
+    all
 }
 
 /// Ends the follower of a site. The next one accepts any hub, and compares everything.

@@ -13,12 +13,14 @@ use crate::gate::GateChange;
 use crate::id::PrincipalId;
 use crate::key;
 use crate::keyring::keyring;
+use crate::level::{FLEETS, level};
 use crate::lifecycle::Lifecycles;
 use crate::policies;
 use crate::policy::{Regions, RepoPrefix};
 use crate::query;
 use crate::row::{Decision, GrantRow, HoldRow, MemberIntent, SecretRow};
 use crate::scan::ScanCommand;
+use crate::site::HubCommand;
 use crate::storage::StorageCommand;
 use crate::upstream::is_cached;
 use crate::view::{View, ViewError};
@@ -46,6 +48,9 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         Command::Storage(command) => Ok(of_storage(command).into_iter().collect()),
         Command::Membership(command) => Ok(of_membership(command).into_iter().collect()),
         Command::Authority(command) => Ok(of_authority(command).into_iter().collect()),
+        Command::Site(HubCommand::PurgeAbsent { repo, digest }) => {
+            Ok(vec![Decision::Purge { repo: repo.clone(), digest: *digest, frees_space: false }])
+        }
         // A rotation is none, because each recovery and each restore rotates the key.
         Command::Keyring(_) => {
             changed(before, after, |view| Ok(keyring(view)?.encryption.map(Decision::Encryption).into_iter().collect()))
@@ -85,7 +90,7 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::Upstream { .. }
         | Command::Feed(_)
         | Command::Stats(_)
-        | Command::Site(_)
+        | Command::Site(HubCommand::Record(_) | HubCommand::Remove(_) | HubCommand::PurgeBlobs { .. })
         | Command::SetUnwritable { .. }
         | Command::SetTimeLead(_)
         | Command::ContinueWork
@@ -150,13 +155,14 @@ fn of_deletion(command: &DeletionCommand, before: &dyn View, after: &dyn View) -
         // This step of a purge names each manifest, also the platforms and referrers.
         DeletionCommand::Forget { manifests, is_purge: true, .. } | DeletionCommand::EmptyTrash { manifests, .. } => {
             let (mut purged, is_named) = (Vec::new(), matches!(command, DeletionCommand::Forget { .. }));
+            let frees_space = !is_named && level(before)? >= FLEETS;
             for place in manifests {
                 if stored_manifest(before, place)?.is_some()
                     && stored_manifest(after, place)?.is_none()
                     && let Some(repo) = query::repo_name(before, place.repo)?
                     && (is_named || !is_cached(before, &repo)?)
                 {
-                    purged.push(Decision::Purge { repo, digest: place.digest });
+                    purged.push(Decision::Purge { repo, digest: place.digest, frees_space });
                 }
             }
             Ok(purged)

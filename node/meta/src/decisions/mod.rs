@@ -50,7 +50,7 @@ pub fn unknown(view: &dyn View, other: &dyn View) -> Result<Vec<DecisionRow>, Vi
         for (key, value) in &page {
             let row: DecisionRow = decode(Family::Sys, key, value)?;
             let is_pushed_again = match &row.decision {
-                Decision::Purge { repo, digest } => stored_place(other, repo, digest)?.is_some(),
+                Decision::Purge { repo, digest, .. } => stored_place(other, repo, digest)?.is_some(),
                 _ => false,
             };
             if !is_pushed_again && !is_known(view, &row)? {
@@ -96,11 +96,24 @@ pub fn undone(view: &dyn View, limit: usize) -> Result<Vec<DecisionRow>, ViewErr
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn purged_at(view: &dyn View, repo: &RepoName, digest: Digest) -> Result<Option<u64>, ViewError> {
-    let key = Decision::Purge { repo: repo.clone(), digest }.key(key::DECISIONS);
-    Ok(read(view, Family::Sys, &key)?.map(|row: DecisionRow| row.at_ms))
+    Ok(last_purge(view, repo, digest)?.map(|row| row.at_ms))
 }
 
-/// Returns all recorded purges below a prefix, by repository. Reads every decision.
+/// Whether the last purge of a manifest was an order to sites. The manifest may have been pushed again since.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn is_purged_by_name(view: &dyn View, repo: &RepoName, digest: Digest) -> Result<bool, ViewError> {
+    let row = last_purge(view, repo, digest)?;
+    Ok(row.is_some_and(|row| matches!(row.decision, Decision::Purge { frees_space: false, .. })))
+}
+
+fn last_purge(view: &dyn View, repo: &RepoName, digest: Digest) -> Result<Option<DecisionRow>, ViewError> {
+    let decision = Decision::Purge { repo: repo.clone(), digest, frees_space: false };
+    read(view, Family::Sys, &decision.key(key::DECISIONS))
+}
+
+/// Returns the recorded purges below a prefix that are orders to sites, by repository. Reads every decision.
 ///
 /// # Errors
 /// See [`ViewError`].
@@ -111,7 +124,8 @@ pub fn purges(view: &dyn View, prefix: &RepoPrefix) -> Result<BTreeMap<RepoName,
         let Some((last, _)) = page.last() else { return Ok(found) };
         after = Some(last.clone());
         for (key, value) in &page {
-            if let DecisionRow { decision: Decision::Purge { repo, digest }, .. } = decode(Family::Sys, key, value)?
+            let row: DecisionRow = decode(Family::Sys, key, value)?;
+            if let Decision::Purge { repo, digest, frees_space: false } = row.decision
                 && prefix.covers(&repo)
                 && stored_place(view, &repo, &digest)?.is_none()
             {

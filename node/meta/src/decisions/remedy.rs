@@ -102,7 +102,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
             (!is_paused)
                 .then(|| ("pause the collection".to_owned(), deletion(DeletionCommand::Pause(Some(pause.clone())))))
         }
-        Decision::Purge { repo, digest } => {
+        Decision::Purge { repo, digest, .. } => {
             let Some(place) = stored_place(view, repo, digest)? else { return Ok(None) };
             let older = holds(view, &place)?.into_iter().filter(|(_, hold)| hold.at_ms <= row.at_ms);
             let holds = older.map(|(name, _)| name).collect();

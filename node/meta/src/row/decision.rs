@@ -95,6 +95,9 @@ pub enum Decision {
     Purge {
         repo: RepoName,
         digest: Digest,
+        /// Whether the manifest went with the whole trash, which is no order to sites. Recorded from level 5 on.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        frees_space: bool,
     },
     /// A webhook was set or removed, perhaps because its receiver is no longer trusted.
     Webhook {
@@ -164,7 +167,7 @@ impl Decision {
             Self::RestoreWindow { prefix, .. } => format!("restore {}", prefix.as_str()),
             Self::Hold { repo, digest, name, .. } => format!("hold {repo}@{digest} {name}"),
             Self::Pause(_) => "pause".to_owned(),
-            Self::Purge { repo, digest } => format!("purge {repo}@{digest}"),
+            Self::Purge { repo, digest, .. } => format!("purge {repo}@{digest}"),
         };
         [prefix, &Digest::sha256_of(subject.as_bytes()).hex().as_bytes()[..32]].concat()
     }

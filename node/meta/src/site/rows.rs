@@ -1,13 +1,13 @@
-//! Rows and commands of hubs and sites. All require level 4.
+//! Rows and commands of hubs and sites. All require level 4, and those of [`crate::level::FLEETS`] level 5.
 
 use crate::events::EventId;
 use crate::gate::{QuarantineRow, TagEvidence};
 use crate::id::PrincipalId;
 use crate::policy::RepoPrefix;
 use crate::tag_pattern::TagPattern;
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, Platform, RepoName, Tag};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Orders the changes of a hub. The upper bits are the cluster time, so it can be compared with the move of a tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -24,6 +24,11 @@ impl Revision {
     #[must_use]
     pub const fn at_ms(self) -> u64 {
         self.0 >> Self::COUNTER_BITS
+    }
+
+    #[must_use]
+    pub const fn to_key(self) -> [u8; 8] {
+        self.0.to_be_bytes()
     }
 }
 
@@ -64,9 +69,48 @@ impl From<SiteCursor> for String {
 pub struct PrefixRevisions {
     /// Of tags, attached manifests and purges.
     pub images: Revision,
+    /// Of quarantines and purged blobs, which an inventory lists as a whole.
     pub quarantines_within: Revision,
-    /// Of the quarantines with exactly this prefix.
+    /// Of those with exactly this prefix.
     pub own_quarantines: Revision,
+}
+
+/// What a revision of the images of a repository is about. A site gets only the present state of these subjects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangedSubjects {
+    /// A tag that has moved or was deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tag: Option<Tag>,
+    /// A manifest that has gained or lost an attachment or a layer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<Digest>,
+    /// A manifest that was purged, or is no longer purged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purge: Option<Digest>,
+}
+
+/// An entry in the log of changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeRow {
+    pub revision: Revision,
+    pub repo: RepoName,
+    pub subjects: ChangedSubjects,
+    /// The previous change below each prefix of the repository, the shortest prefix first. So the changes of a prefix
+    /// form a list, and a site costs no read for those of other prefixes.
+    pub previous: Vec<Revision>,
+}
+
+/// A blob of purged images. Its next upload removes the row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PurgedBlobRow {
+    pub digest: Digest,
+    /// The repositories of these images; at a site, its prefix. Only their sites learn about the blob. Otherwise anybody
+    /// could remove an old base layer from the sites of others, by pushing and purging it.
+    pub prefixes: BTreeSet<RepoPrefix>,
+    /// False as long as each purge has left the blob to other images.
+    pub is_removed: bool,
+    pub at_ms: u64,
 }
 
 /// A manifest that was purged, and not pushed again.
@@ -108,6 +152,32 @@ pub struct SiteStatement {
     pub error: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_bytes: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub platforms: Vec<Platform>,
+    /// Number of its tags whose images have none of these platforms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub without_platform: Option<usize>,
+    /// A site of version 0.4 names none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follower: Option<FollowerRun>,
+}
+
+impl SiteStatement {
+    /// Removes the fields that require level 5.
+    #[must_use]
+    pub fn for_level_4(self) -> Self {
+        Self { platforms: Vec::new(), without_platform: None, follower: None, ..self }
+    }
+}
+
+/// The follower that has sent a report. Copies of one disk have the same cluster id, but not the same follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowerRun {
+    /// Random.
+    pub id: u32,
+    /// Its start and its report, by the clock of the hub.
+    pub began_ms: u64,
+    pub reported_ms: u64,
 }
 
 /// A site as its hub knows it.
@@ -119,14 +189,30 @@ pub struct SiteRow {
     pub failing_ms: Option<u64>,
     /// The last two times at which another cluster has reported under this name, the earlier one first.
     pub replaced_ms: [u64; 2],
+    /// When a follower has last reported after one that began later. After a restart, the earlier one stays silent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub returned_ms: Option<u64>,
+    /// Whether followers have taken turns. It lasts, because any of them may be off now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
 }
 
-/// A change of the list of sites.
+/// A change of the list of sites, or an order to them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HubCommand {
     Record(Vec<SiteStatement>),
     /// Removes the sites of a principal, until they report again.
     Remove(PrincipalId),
+    /// Purges a manifest that this cluster no longer has.
+    PurgeAbsent {
+        repo: RepoName,
+        digest: Digest,
+    },
+    /// Records the blobs of a purged image, after their collection.
+    PurgeBlobs {
+        repo: RepoName,
+        blobs: Vec<Digest>,
+    },
 }
 
 /// The origin of the images of a hub.
@@ -135,6 +221,48 @@ pub struct HubIdentity {
     pub cluster: String,
     /// The ids of its own caches in the prefix. The removal of one deletes images that nobody has meant to delete.
     pub caches: BTreeSet<u64>,
+}
+
+/// A state of a hub, with the time at which a site has first heard of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HubState {
+    pub cursor: SiteCursor,
+    pub at_ms: u64,
+}
+
+impl HubState {
+    /// Revisions of different histories say nothing about each other, so the times decide there.
+    #[must_use]
+    pub fn is_before(self, other: Self) -> bool {
+        if self.cursor.history == other.cursor.history {
+            self.cursor.revision < other.cursor.revision
+        } else {
+            self.at_ms < other.at_ms
+        }
+    }
+}
+
+/// How new the images of a site are, in the states of one hub from which they come, directly or through other sites.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginAge {
+    /// The site has nothing newer.
+    pub heard: HubState,
+    /// The site has nothing older. `None` until it was current.
+    pub reached: Option<HubState>,
+}
+
+/// The ages of a site, by the ids of these hubs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginAges {
+    pub hubs: BTreeMap<String, OriginAge>,
+    /// The id of the last source.
+    pub source: String,
+}
+
+impl OriginAges {
+    fn is_empty(&self) -> bool {
+        self.hubs.is_empty()
+    }
 }
 
 /// How far a site has followed its hub since the last `upstream set`.
@@ -150,6 +278,9 @@ pub struct FollowProgress {
     /// Bytes that it did not have to fetch because of deltas.
     #[serde(default)]
     pub saved_bytes: u64,
+    /// These outlast `upstream set`, which is how a site gets to another source.
+    #[serde(default, skip_serializing_if = "OriginAges::is_empty")]
+    pub origins: OriginAges,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,4 +329,8 @@ pub enum FollowChange {
     },
     /// Removes pulls that the hub has received.
     ConfirmPulls(Vec<PulledImage>),
+    /// Records blobs that the hub has purged, for the sites of this cluster.
+    BarBlobs(Vec<Digest>),
+    /// Ends that.
+    ReadmitBlobs(Vec<Digest>),
 }

@@ -6,7 +6,7 @@ use crate::policy::RepoPrefix;
 use crate::row::Child;
 use crate::site::FollowChange;
 use crate::tag_pattern::TagPattern;
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, Platform, RepoName, Tag};
 use serde::{Deserialize, Serialize};
 
 /// The registry behind a prefix.
@@ -54,6 +54,27 @@ pub struct FollowSettings {
     pub tags: Option<TagPattern>,
     /// Limit of each node.
     pub bytes_per_second: Option<u64>,
+    /// Empty for all. Requires level 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub platforms: Vec<Platform>,
+    /// The selections that have ended within `keep_ms`, the oldest first. The apply records them from level 5 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<FormerSelection>,
+}
+
+impl FollowSettings {
+    /// The former selections whose images a site still keeps.
+    pub fn recent_selections(&self, keep_ms: u64, now_ms: u64) -> impl Iterator<Item = &FormerSelection> {
+        self.former.iter().filter(move |former| former.ended_ms + keep_ms > now_ms)
+    }
+}
+
+/// A selection that a site had. Its images may still run without a pull, so their time without use counts from its end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerSelection {
+    pub only: Vec<String>,
+    pub tags: Option<TagPattern>,
+    pub ended_ms: u64,
 }
 
 /// An import, with its current or last pass.
@@ -199,4 +220,6 @@ pub enum UpstreamChange {
         run: u64,
         change: FollowChange,
     },
+    /// Lets a site follow a source that is older than what it has seen. Requires level 5.
+    AcceptOlderSource,
 }

@@ -483,6 +483,19 @@ pub fn promotion_failures(failures: &[(String, RegistryError)]) -> Vec<String> {
     failures.iter().map(describe).collect()
 }
 
+impl RegistryError {
+    /// Whether the disk or a quota is full. The error of a fetch may come from another node, which sends only its text.
+    #[must_use]
+    pub fn is_lack_of_room(&self) -> bool {
+        match self {
+            Self::StorageFull | Self::Deletion(DeletionError::QuotaFull { .. }) => true,
+            Self::Upstream(UpstreamError::Failed(text)) => *text == Self::StorageFull.to_string(),
+            Self::Upstream(UpstreamError::Denied(text)) => text.starts_with("the quota of "),
+            _ => false,
+        }
+    }
+}
+
 impl From<RegistryError> for UpstreamError {
     fn from(error: RegistryError) -> Self {
         match error {
@@ -493,6 +506,23 @@ impl From<RegistryError> for UpstreamError {
             }
             RegistryError::TooMany { .. } | RegistryError::BlobTooLarge { .. } => Self::Denied(error.to_string()),
             other => Self::failed(other),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DeletionError, RegistryError, UpstreamError};
+    use portolan_meta::policy::RepoPrefix;
+
+    #[test]
+    fn a_lack_of_room_is_recognized_in_the_error_of_another_node() {
+        let quota = DeletionError::QuotaFull { prefix: RepoPrefix::default(), used_bytes: 2, quota_bytes: 1 };
+        for (error, expected) in
+            [(quota.into(), true), (RegistryError::StorageFull, true), (RegistryError::NoQuorum, false)]
+        {
+            assert_eq!(error.is_lack_of_room(), expected);
+            assert_eq!(RegistryError::from(UpstreamError::from(error)).is_lack_of_room(), expected);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The request of a site to its hub, and the response. Both ignore unknown fields, because their versions differ.
 
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::SiteCursor;
+use portolan_meta::site::{HubState, OriginAge, SiteCursor};
 use portolan_meta::tag_pattern::TagPattern;
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, Platform, RepoName, Tag};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -22,6 +22,7 @@ pub const MAX_WAIT_S: u64 = 50;
 pub const MAX_PULLED: usize = 1_024;
 pub const MAX_LACKING: usize = 128;
 pub const ERROR_CHARS: usize = 400;
+pub const MAX_PLATFORMS: usize = 16;
 
 /// Asks for the repositories that have changed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -30,11 +31,16 @@ pub struct InventoryRequest {
     /// The client needs the role `reader` on all of it.
     #[schemars(with = "String")]
     pub prefix: RepoPrefix,
-    /// Globs for the names below the prefix; empty for all.
+    /// Globs for the names below the prefix; empty for all. One that begins with `!` excludes names.
     pub only: Vec<String>,
     /// Globs for tags, separated by commas; `null` for all.
     #[schemars(with = "Option<String>")]
     pub tags: Option<TagPattern>,
+    /// Up to 16 platforms, such as `linux/arm64`; empty for all.
+    #[schemars(with = "Vec<String>")]
+    pub platforms: Vec<Platform>,
+    /// Whether the client accepts `partial` repositories. It then also gets purges that `only` excludes.
+    pub partial: bool,
     /// The cursor of an earlier inventory with the same selection.
     #[schemars(with = "Option<String>")]
     pub after: Option<SiteCursor>,
@@ -70,6 +76,12 @@ pub struct SiteProgressReport {
     pub pulled: Vec<String>,
     /// Bytes that it did not have to fetch because of deltas.
     pub delta_saved_bytes: u64,
+    /// Number of its tags whose images have none of its platforms.
+    pub without_platform: usize,
+    /// Chosen at random whenever it begins to follow. It shows sites that were copied from one disk.
+    pub follower: Option<u32>,
+    /// Time since then.
+    pub following_ms: u64,
     #[serde(flatten)]
     #[schemars(skip)]
     pub unknown: BTreeMap<String, Value>,
@@ -89,8 +101,51 @@ pub struct Inventory {
     pub complete: bool,
     /// All quarantines that overlap the prefix; `null` if none has changed.
     pub quarantines: Option<Vec<InventoryQuarantine>>,
+    /// All blobs that purges have removed, and that the prefix has not got again. Present together with `quarantines`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Vec<String>>")]
+    pub purged_blobs: Option<BTreeSet<Digest>>,
     /// In the order of their names.
     pub repositories: Vec<InventoryRepository>,
+    /// If the hub is a site itself: how new its images are, by the ids of the hubs from which they come.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub origins: BTreeMap<String, InventoryOrigin>,
+    /// The data format that the hub has finished its upgrade to. Version 0.4 omits it.
+    #[serde(default)]
+    pub level: u32,
+}
+
+/// The states of another hub between which the images of this one are.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct InventoryOrigin {
+    /// The latest one that it has heard of.
+    pub heard: InventoryState,
+    /// The latest one that it has carried out.
+    pub reached: Option<InventoryState>,
+}
+
+/// A state of a hub.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct InventoryState {
+    /// Its cursor.
+    #[schemars(with = "String")]
+    pub cursor: SiteCursor,
+    /// When a site has first heard of it, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+}
+
+impl From<OriginAge> for InventoryOrigin {
+    fn from(OriginAge { heard, reached }: OriginAge) -> Self {
+        let state = |HubState { cursor, at_ms }| InventoryState { cursor, at_ms };
+        Self { heard: state(heard), reached: reached.map(state) }
+    }
+}
+
+impl From<InventoryOrigin> for OriginAge {
+    fn from(InventoryOrigin { heard, reached }: InventoryOrigin) -> Self {
+        let state = |InventoryState { cursor, at_ms }| HubState { cursor, at_ms };
+        Self { heard: state(heard), reached: reached.map(state) }
+    }
 }
 
 /// A digest that must not be served.
@@ -112,7 +167,7 @@ pub struct InventoryQuarantine {
     pub reason: String,
 }
 
-/// A repository with all its selected tags.
+/// A repository with all its selected tags, or with its changes.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct InventoryRepository {
     /// Its name at the hub.
@@ -123,6 +178,23 @@ pub struct InventoryRepository {
     /// Manifests that were purged and not pushed again.
     #[schemars(with = "Vec<String>")]
     pub purged: BTreeSet<Digest>,
+    /// Present if `tags` and `purged` have only what has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partial: Option<InventoryRemovals>,
+}
+
+/// What a partial repository no longer has.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct InventoryRemovals {
+    /// Selected tags that were deleted.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub deleted: BTreeSet<Tag>,
+    /// Manifests that are no longer purged.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "Vec<String>")]
+    pub readmitted: BTreeSet<Digest>,
 }
 
 /// A tag and its image.
@@ -142,11 +214,10 @@ pub struct InventoryTag {
     /// The referrers of the image and of its platforms, recursively.
     #[schemars(with = "Vec<String>")]
     pub attached: BTreeSet<Digest>,
-    /// Those of `attached` that a site skips: attestations of BuildKit, which belong to the indexes that list them. A
-    /// site of version 0.4 would delete such an index if `attached` lacked its attestation.
+    /// The non-distributable layers of the image that the hub has.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[schemars(with = "Vec<String>")]
-    pub skipped: BTreeSet<Digest>,
-    /// Size of the blobs of the image and of the referrers that are not skipped.
+    pub foreign_layers: BTreeSet<Digest>,
+    /// Size of the blobs of the image and of its referrers.
     pub bytes: u64,
 }

@@ -1,8 +1,8 @@
 //! The requests of sites and of operators, and the health of the sites.
 
-use crate::inventory::InventorySelection;
 use crate::listing::{SiteReport, SiteState, SitesReport, SitesSubject};
 use crate::reports::ReportCollector;
+use crate::selection::InventorySelection;
 use crate::telemetry;
 use crate::waiting::{CompressedInventory, InventoryWaits};
 use parking_lot::Mutex;
@@ -11,9 +11,9 @@ use portolan_meta::command::Command;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::level::SITES;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::HubCommand;
+use portolan_meta::site::{HubCommand, SiteName};
 use portolan_registry_base::error::{EventError, RegistryError};
-use portolan_registry_base::inventory::{InventoryRequest, MAX_WAIT_S};
+use portolan_registry_base::inventory::{InventoryRequest, MAX_PLATFORMS, MAX_WAIT_S};
 use portolan_registry_content::services::ContentServices;
 use portolan_units::time::parse_moment;
 use portolan_workers::WorkerSet;
@@ -53,15 +53,28 @@ impl Hub {
         sender: Option<PrincipalId>,
         request: InventoryRequest,
     ) -> Result<CompressedInventory, RegistryError> {
-        let InventoryRequest { prefix, only, tags, after, wait, report, unknown } = request;
-        drop(unknown);
-        if only.len() > MAX_GLOBS {
+        if request.only.len() > MAX_GLOBS {
             return Err(EventError::invalid("only", format_args!("the limit is {MAX_GLOBS} globs")).into());
         }
-        let selection = InventorySelection { prefix, only, tags, after };
+        if request.platforms.len() > MAX_PLATFORMS {
+            return Err(EventError::invalid("platforms", format_args!("the limit is {MAX_PLATFORMS}")).into());
+        }
+
+        let selection = InventorySelection::from(&request);
+        let InventoryRequest { wait, report, unknown, .. } = request;
+        drop(unknown);
+
         self.node.state.reader.at_level(SITES, FEATURE).await?;
         report.map(|report| self.reports.accept(sender, &selection, report)).transpose()?;
         self.waits.next(&selection, Duration::from_secs(wait.min(MAX_WAIT_S))).await
+    }
+
+    /// Shows a known site as failing. The caller has refused its request, and knows that this robot has sent it.
+    pub fn note_refusal(&self, robot: &str, prefix: &RepoPrefix, reason: &str) -> Result<(), RegistryError> {
+        let Some(principal) = self.node.state.reader.local().read(|view| principal_id(view, robot))? else {
+            return Ok(());
+        };
+        self.reports.note_refusal(&SiteName { principal, prefix: prefix.clone() }, reason)
     }
 
     /// The leader always confirms the list, because rollouts depend on it.

@@ -1,24 +1,30 @@
 //! The list of sites: their states, and whether they have an image.
 
+use crate::selection::InventorySelection;
+use bytes::Bytes;
 use portolan_meta::access::principal_name;
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::gate::quarantine_within;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{self, Revision, SILENT_MS, SiteRow, SiteStatement};
+use portolan_meta::site::{self, RecentChanges, Revision, SHARED_MS, SILENT_MS, SiteRow, SiteStatement};
 use portolan_meta::site_images::{attachments, subject_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, upstream};
-use portolan_oci::{Digest, Reference, RepoName, Tag};
+use portolan_oci::{Digest, OtherPlatforms, Reference, RepoName, Tag};
 use portolan_registry_base::error::{EventError, GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::open_enum::OpenEnum;
+use portolan_units::text::printable;
 use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 
-/// Clusters that take turns within this time share a robot. Each reports once a minute.
-const SHARED_MS: u64 = 5 * 60_000;
+const SHARED_ROBOT: &str = "several clusters use this robot, or copies of one disk; give each site its own robot, and \
+                            then run `portolan site rm` for this one";
+
+/// Number of withheld tags in a remark.
+const NAMED_TAGS: usize = 8;
 
 /// Selects sites.
 #[derive(Clone, Debug)]
@@ -74,6 +80,15 @@ pub struct SiteReport {
     /// Number of tags that it has not moved, because an image of their release is quarantined; 0 while it fetches.
     #[serde(default)]
     pub withheld: usize,
+    /// These tags. Only readers of its whole prefix see them.
+    #[serde(default)]
+    pub withheld_tags: Vec<String>,
+    /// The platforms that it fetches ahead; empty for all.
+    #[serde(default)]
+    pub platforms: Vec<String>,
+    /// Number of its tags whose images have none of these platforms. It does not count as having such an image.
+    #[serde(default)]
+    pub without_platform: usize,
     /// Bytes that it did not have to fetch because of deltas.
     #[serde(default)]
     pub delta_saved_bytes: u64,
@@ -83,8 +98,24 @@ impl SiteReport {
     /// Its error, or why it lacks tags although it is current.
     #[must_use]
     pub fn remark(&self) -> Option<String> {
-        let withheld = || format!("tags that wait because their release has a quarantined image: {}", self.withheld);
-        self.error.clone().or_else(|| (self.withheld > 0).then(withheld))
+        if self.error.is_some() {
+            return self.error.clone();
+        }
+
+        let mut parts = Vec::new();
+        if self.withheld > 0 {
+            let names: Vec<String> = self.withheld_tags.iter().take(NAMED_TAGS).map(|tag| printable(tag)).collect();
+            let rest = if self.withheld > names.len() { " …" } else { "" };
+            let names = if names.is_empty() { String::new() } else { format!(" ({}{rest})", names.join(" ")) };
+            parts.push(format!(
+                "tags that wait because their release has a quarantined image: {}{names}",
+                self.withheld
+            ));
+        }
+        if self.without_platform > 0 {
+            parts.push(format!("tags without an image for {}: {}", self.platforms.join(","), self.without_platform));
+        }
+        (!parts.is_empty()).then(|| parts.join("; "))
     }
 }
 
@@ -137,31 +168,40 @@ impl SitesReport {
             SitesSubject::Prefix(prefix) => (prefix.clone(), None),
             SitesSubject::Image(image) => ((&image.repo).into(), Some(RolledOutImage::read(view, image)?)),
         };
-        let (mut sites, mut revisions) = (Vec::new(), RevisionCache::default());
-        for SiteRow { last, seen_ms, failing_ms, replaced_ms } in site::sites(view, &prefix)? {
-            let (now, is_shared) = (site::cursor(view, &last.name.prefix)?, replaced_ms[0] + SHARED_MS > now_ms);
+        let rows = site::sites(view, &prefix)?;
+        let mut changes = FleetChanges::of(view, &rows)?;
+
+        let mut sites = Vec::new();
+        for SiteRow { last, seen_ms, failing_ms, replaced_ms, is_shared, .. } in rows {
+            let (now, is_shared) =
+                (site::cursor(view, &last.name.prefix)?, is_shared || replaced_ms[0] + SHARED_MS > now_ms);
             let done = last.done.and_then(|done| done.within(now)).filter(|_| !is_shared);
             let state = match done {
                 _ if now_ms > seen_ms + SILENT_MS => SiteState::Silent,
                 _ if is_shared || last.error.is_some() => SiteState::Failing,
-                Some(done) if !last.is_busy && (done == now.revision || revisions.of(view, &last)? <= done) => {
+                Some(done) if !last.is_busy && (done == now.revision || !changes.concern(view, &last, done)?) => {
                     SiteState::Current
                 }
                 _ => SiteState::Behind,
             };
-            let shared = is_shared.then(|| "several clusters use this robot; give each site its own".to_owned());
+
+            let has_image = image.as_ref().and_then(|image| image.is_at(&last, done));
+            let withheld_tags = if last.is_busy { Vec::new() } else { last.lacking };
             sites.push(SiteReport {
                 name: principal_name(view, last.name.principal)?.unwrap_or_default(),
                 state: state.into(),
-                has_image: image.as_ref().and_then(|image| image.is_at(&last, done)),
+                has_image,
                 current_as_of: last.current_ms.map(rfc3339),
                 seen_at: rfc3339(seen_ms),
                 failing_since: failing_ms.map(rfc3339),
                 prefix: last.name.prefix,
                 version: last.version,
-                withheld: if last.is_busy { 0 } else { last.lacking.len() },
+                withheld: withheld_tags.len(),
+                withheld_tags,
+                platforms: last.platforms.into_iter().map(String::from).collect(),
+                without_platform: last.without_platform.unwrap_or(0),
                 delta_saved_bytes: last.saved_bytes.unwrap_or(0),
-                error: shared.or(last.error),
+                error: is_shared.then(|| SHARED_ROBOT.to_owned()).or(last.error),
             });
         }
         sites.sort_by(|one, other| one.name.cmp(&other.name));
@@ -169,33 +209,67 @@ impl SitesReport {
     }
 }
 
-/// The revisions of the repositories below each followed prefix, the latest first.
-#[derive(Default)]
-struct RevisionCache(HashMap<RepoPrefix, Vec<(Revision, RepoName)>>);
+/// What has changed below each followed prefix. It is read once for all sites.
+struct FleetChanges {
+    logs: HashMap<RepoPrefix, RecentChanges>,
+    /// The revisions of the repositories, the latest first. They are read for sites that are behind the log.
+    repos: HashMap<RepoPrefix, Vec<(Revision, RepoName)>>,
+    known: HashMap<InventorySelection, bool>,
+}
 
-impl RevisionCache {
-    /// Returns the last change that concerns a site.
-    fn of(&mut self, view: &dyn View, site: &SiteStatement) -> Result<Revision, ViewError> {
-        let prefix = &site.name.prefix;
-        if site.only.is_empty() {
-            return Ok(site::cursor(view, prefix)?.revision);
+impl FleetChanges {
+    fn of(view: &dyn View, sites: &[SiteRow]) -> Result<Self, ViewError> {
+        let mut oldest = HashMap::<&RepoPrefix, Revision>::new();
+        for (site, done) in sites.iter().filter_map(|row| Some((&row.last, row.last.done?.revision))) {
+            oldest.entry(&site.name.prefix).and_modify(|oldest| *oldest = done.min(*oldest)).or_insert(done);
         }
-        let repos = self.0.entry(prefix.clone()).or_default();
+
+        let logs = oldest.into_iter().map(|(prefix, after)| Ok((prefix.clone(), site::changes(view, prefix, after)?)));
+        Ok(Self { logs: logs.collect::<Result<_, ViewError>>()?, repos: HashMap::new(), known: HashMap::new() })
+    }
+
+    /// Whether the next inventory of a site would list something.
+    fn concern(&mut self, view: &dyn View, site: &SiteStatement, done: Revision) -> Result<bool, ViewError> {
+        let selection = InventorySelection::from(site);
+        if let Some(known) = self.known.get(&selection) {
+            return Ok(*known);
+        }
+
+        let has_orders = site::quarantine_revision(view, &selection.prefix)? > done;
+        let has_changes = has_orders || self.have_images(view, &selection, done)?;
+        self.known.insert(selection, has_changes);
+        Ok(has_changes)
+    }
+
+    fn have_images(&mut self, view: &dyn View, site: &InventorySelection, done: Revision) -> Result<bool, ViewError> {
+        if let Some(log) = self.logs.get(&site.prefix).filter(|log| log.after <= done) {
+            for row in log.rows.iter().take_while(|row| row.revision > done) {
+                if !site.changes_of(view, row)?.is_empty() {
+                    return Ok(true);
+                }
+            }
+            return Ok(false);
+        }
+        if site.only.is_empty() || site.accepts_partial {
+            return Ok(site::revisions(view, &site.prefix)?.images > done);
+        }
+
+        let repos = self.repos.entry(site.prefix.clone()).or_default();
         if repos.is_empty() {
-            for entry in all_repos_below(view, prefix, None) {
+            for entry in all_repos_below(view, &site.prefix, None) {
                 let (name, _) = entry?;
                 repos.push((site::revisions(view, &(&name).into())?.images, name));
             }
             repos.sort_by(|one, other| other.cmp(one));
         }
-        let last = repos.iter().find(|(_, name)| upstream::selects(prefix, &site.only, name));
-        Ok(site::quarantine_revision(view, prefix)?.max(last.map(|(revision, _)| *revision).unwrap_or_default()))
+        Ok(repos.iter().take_while(|(revision, _)| *revision > done).any(|(_, name)| site.has_repo(name)))
     }
 }
 
 struct RolledOutImage {
     repo: RepoName,
     digest: Digest,
+    manifest: Bytes,
     /// The requested tag, or all tags of the requested digest, with their last moves.
     tags: BTreeMap<Tag, Revision>,
     /// The last push of a signature or another part.
@@ -226,14 +300,16 @@ impl RolledOutImage {
         }
         // Pushes from before level 4 have no revision.
         let revised_ms = site::revisions(view, &repo.into())?.images.at_ms();
-        let changed_ms = attachments(view, row.id, digest)?.changed_ms.min(revised_ms);
-        Ok(Self { repo: repo.clone(), digest, tags, changed_ms })
+        let changed_ms = attachments(view, row.id, digest, &[])?.changed_ms.min(revised_ms);
+        Ok(Self { repo: repo.clone(), digest, manifest: manifest.bytes, tags, changed_ms })
     }
 
     fn is_at(&self, site: &SiteStatement, done: Option<Revision>) -> Option<bool> {
         let selected = self.tags.iter().filter(|(tag, _)| site.tags.as_ref().is_none_or(|tags| tags.matches(tag)));
+        let has_platform = !OtherPlatforms::of(&self.manifest, &site.platforms).are_all;
         let has_tag = selected.map(|(tag, moved)| {
-            done.is_some_and(|done| done >= *moved && done.at_ms() >= self.changed_ms)
+            has_platform
+                && done.is_some_and(|done| done >= *moved && done.at_ms() >= self.changed_ms)
                 && !site.lacking.contains(&format!("{}:{tag}", self.repo))
         });
         has_tag.max().filter(|_| upstream::selects(&site.name.prefix, &site.only, &self.repo))

@@ -1,14 +1,15 @@
 //! Collects the reports of the sites at this node, and commits them together.
 
-use crate::inventory::InventorySelection;
+use crate::selection::InventorySelection;
 use parking_lot::Mutex;
 use portolan_meta::codec::encode;
 use portolan_meta::command::Command;
 use portolan_meta::id::PrincipalId;
+use portolan_meta::level::{FLEETS, level};
 use portolan_meta::limits::LOG_ENTRY_BYTES;
 use portolan_meta::row::ChildKind;
 use portolan_meta::site::{
-    self, HubCommand, MAX_SITES, REPORTS_PER_COMMAND, SITES_PER_PRINCIPAL, SiteName, SiteRow, SiteStatement,
+    self, FollowerRun, HubCommand, MAX_SITES, REPORTS_PER_COMMAND, SITES_PER_PRINCIPAL, SiteName, SiteStatement,
 };
 use portolan_meta::upstream::is_stored;
 use portolan_oci::Reference;
@@ -32,7 +33,8 @@ const COMMAND_BYTES: usize = LOG_ENTRY_BYTES - 4_096;
 
 pub(crate) struct ReportCollector {
     node: Arc<ContentServices>,
-    pending: Mutex<BTreeMap<SiteName, SiteStatement>>,
+    /// The last reports of up to two senders, in their order. The state has to see that two use one name.
+    pending: Mutex<BTreeMap<SiteName, Vec<SiteStatement>>>,
     added: Notify,
 }
 
@@ -62,7 +64,8 @@ impl ReportCollector {
             }
         }
         let Some(principal) = sender else { return Ok(()) };
-        self.keep(SiteStatement {
+        let began_ms = now_ms.saturating_sub(report.following_ms);
+        let statement = SiteStatement {
             name: SiteName { principal, prefix: selection.prefix.clone() },
             cluster: format!("{:.64}", report.cluster),
             version: format!("{:.32}", report.version),
@@ -74,7 +77,17 @@ impl ReportCollector {
             is_busy: report.busy,
             saved_bytes: Some(report.delta_saved_bytes).filter(|saved| *saved > 0),
             error: report.error.map(|error| format!("{error:.ERROR_CHARS$}")),
-        })
+            platforms: selection.platforms.clone(),
+            without_platform: Some(report.without_platform).filter(|tags| *tags > 0),
+            follower: report.follower.map(|id| FollowerRun { id, began_ms, reported_ms: now_ms }),
+        };
+        self.keep(if state.read(level)? >= FLEETS { statement } else { statement.for_level_4() })
+    }
+
+    /// Repeats the last report of a site with an error. Nothing in a refused request counts.
+    pub(crate) fn note_refusal(&self, name: &SiteName, reason: &str) -> Result<(), RegistryError> {
+        let Some(known) = self.node.state.reader.local().read(|view| site::site(view, name))? else { return Ok(()) };
+        self.keep(SiteStatement { error: Some(format!("{reason:.ERROR_CHARS$}")), ..known.last })
     }
 
     fn keep(&self, report: SiteStatement) -> Result<(), RegistryError> {
@@ -87,17 +100,14 @@ impl ReportCollector {
             let limits = format!("a hub has up to {MAX_SITES} sites, and a robot {SITES_PER_PRINCIPAL} prefixes");
             return Err(EventError::invalid("report", format_args!("{limits}; see `portolan site rm`")).into());
         }
-        let is_recorded = known.is_some_and(|SiteRow { last, seen_ms, .. }| {
-            SiteStatement { current_ms: report.current_ms, ..last } == report && now_ms < seen_ms + REFRESH_MS
-        });
+        let is_recorded = known.is_some_and(|row| is_repeated(&report, &row.last) && now_ms < row.seen_ms + REFRESH_MS);
+
         let mut pending = self.pending.lock();
-        let is_kept = match pending.get(&report.name) {
-            // The report of another cluster has to reach the state, which then shows that two share a robot.
-            Some(waiting) => !is_recorded || waiting.cluster == report.cluster,
-            None => !is_recorded && pending.len() < MAX_SITES,
-        };
-        if is_kept {
-            pending.insert(report.name.clone(), report);
+        if pending.contains_key(&report.name) || !is_recorded && pending.len() < MAX_SITES {
+            let waiting = pending.entry(report.name.clone()).or_default();
+            waiting.retain(|earlier| sender(earlier) != sender(&report));
+            waiting.truncate(1);
+            waiting.push(report);
             self.added.notify_one();
         }
         Ok(())
@@ -106,7 +116,7 @@ impl ReportCollector {
     /// A step of the controller. A site repeats a report that is lost here within a minute.
     pub(crate) async fn commit(self: Arc<Self>) -> Result<Duration, RegistryError> {
         self.added.notified().await;
-        let mut rest: Vec<SiteStatement> = self.pending.lock().values().cloned().collect();
+        let mut rest: Vec<SiteStatement> = self.pending.lock().values().flatten().cloned().collect();
         while !rest.is_empty() {
             let mut bytes = 0;
             let fits = |report: &&SiteStatement| {
@@ -127,9 +137,21 @@ impl ReportCollector {
     fn forget(&self, committed: &[SiteStatement]) {
         let mut pending = self.pending.lock();
         for report in committed {
-            if pending.get(&report.name) == Some(report) {
+            let Some(waiting) = pending.get_mut(&report.name) else { continue };
+            waiting.retain(|other| other != report);
+            if waiting.is_empty() {
                 pending.remove(&report.name);
             }
         }
     }
+}
+
+fn sender(report: &SiteStatement) -> (&str, Option<u32>) {
+    (&report.cluster, report.follower.map(|follower| follower.id))
+}
+
+/// Whether a report differs from the last one only in its times.
+fn is_repeated(report: &SiteStatement, last: &SiteStatement) -> bool {
+    let with_new_times = SiteStatement { current_ms: report.current_ms, follower: report.follower, ..last.clone() };
+    sender(report) == sender(last) && with_new_times == *report
 }

@@ -1,6 +1,6 @@
 //! Requests that wait for a change. One task wakes them at most once a second, and equal ones share their response.
 
-use crate::inventory::InventorySelection;
+use crate::selection::InventorySelection;
 use crate::telemetry;
 use bytes::Bytes;
 use flate2::Compression;
@@ -9,12 +9,12 @@ use flate2::write::GzEncoder;
 use lru::LruCache;
 use parking_lot::Mutex;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{self, Revision};
+use portolan_meta::site::{self, OriginAge, Revision};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::inventory::Inventory;
 use portolan_registry_content::services::ContentServices;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor, Read, Write};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -58,7 +58,9 @@ impl CompressedInventory {
 struct SharedInventory {
     /// The last revision of the cluster in its snapshot.
     as_of: Revision,
+    /// These change without a revision.
     caches: BTreeSet<u64>,
+    origins: BTreeMap<String, OriginAge>,
     has_changes: bool,
     body: CompressedInventory,
 }
@@ -131,9 +133,12 @@ impl InventoryWaits {
     async fn shared(&self, selection: &InventorySelection, needed: Revision) -> Result<SharedInventory, RegistryError> {
         let state = self.node.state.reader.local();
         let caches = state.read(|view| selection.caches(view))?;
+        let origins = state.read(|view| selection.origins(view))?;
         let slot = Arc::clone(self.shared.lock().get_or_insert_ref(selection, Arc::default));
         let mut slot = slot.lock_owned().await;
-        if let Some(known) = slot.as_ref().filter(|known| known.as_of >= needed && known.caches == caches) {
+        let is_valid =
+            |known: &&SharedInventory| known.as_of >= needed && known.caches == caches && known.origins == origins;
+        if let Some(known) = slot.as_ref().filter(is_valid) {
             return Ok(known.clone());
         }
         let (_permit, selection) = (self.reads.acquire().await, selection.clone());
@@ -143,7 +148,7 @@ impl InventoryWaits {
             let has_changes = inventory.quarantines.is_some() || !inventory.repositories.is_empty();
             telemetry::inventories().increment(has_changes.into());
             let (as_of, body) = (last_revision(view)?, CompressedInventory::of(&inventory));
-            Ok(slot.insert(SharedInventory { as_of, caches: inventory.caches, has_changes, body }).clone())
+            Ok(slot.insert(SharedInventory { as_of, caches: inventory.caches, origins, has_changes, body }).clone())
         };
         self.node.state.long_reads.run(move || state.read(read)).await?
     }

@@ -6,20 +6,20 @@ use crate::import::CATALOG;
 use crate::import_list::ImportLine;
 use crate::questions::{CompareQuestion, HealthQuestion, ResolverHealth, SignInQuestion};
 use crate::report::{
-    ImportFailure, ImportReport, ImportRequest, TagComparison, UpstreamReport, UpstreamSettings, UpstreamState,
-    UpstreamsReport,
+    DeselectedTags, ImportFailure, ImportReport, ImportRequest, TagComparison, UpstreamReport, UpstreamSettings,
+    UpstreamState, UpstreamsReport,
 };
+use crate::site_settings::{checked_following, deselected};
 use crate::table::Upstreams;
 use crate::transport::host_and_port;
 use crate::upstream::{Upstream, within};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use portolan_meta::keyring::sealed;
-use portolan_meta::level::{SITES, UPSTREAM_RECORDS, UPSTREAMS};
+use portolan_meta::level::{FLEETS, SITES, UPSTREAM_RECORDS, UPSTREAMS};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::NodeRow;
 use portolan_meta::site;
-use portolan_meta::tag_pattern::TagPattern;
-use portolan_meta::upstream::{self, FollowSettings, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
+use portolan_meta::upstream::{self, ImportRow, PassOmissions, UpstreamChange, UpstreamRow};
 use portolan_registry_base::credentials::secret_changes;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::open_enum::OpenEnum;
@@ -36,7 +36,6 @@ const HEALTH_WITHIN: Duration = Duration::from_secs(3);
 const FORCED_COMPARISON: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_SETTINGS_BYTES: usize = 64 << 10;
-const MIN_RATE: u64 = 1_000;
 const MAX_LINES: usize = 10_000;
 const MAX_LINE_BYTES: usize = 1_000;
 const LINES_PER_PART: usize = 200;
@@ -74,14 +73,11 @@ impl Upstreams {
             if given.as_ref().is_some_and(|login| !login.is_empty() && !login.contains(':')) {
                 return Err(UpstreamError::invalid("credentials", "expected USER:PASSWORD").into());
             }
+            let accepts_older = wanted.accept_older;
             let mut row = checked_row(prefix, wanted)?;
-            if let Some(helper) = &row.credential_helper {
-                check_helper(helper, given.is_some())?;
-                node.state.reader.at_level(UPSTREAM_RECORDS, "credential helpers").await?;
-            }
-            if row.follow.is_some() {
-                node.state.reader.at_level(SITES, "sites").await?;
-            }
+            row.credential_helper.iter().try_for_each(|helper| check_helper(helper, given.is_some()))?;
+            self.check_levels(&row, accepts_older).await?;
+
             let has_new_login = given.is_some() || row.credential_helper.is_some();
             let state = node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
             node.state.reader.check_regions(&row.via)?;
@@ -89,6 +85,7 @@ impl Upstreams {
             if expected.is_some_and(|expected| expected != known.as_ref().map_or(0, |known| known.revision)) {
                 return Err(RegistryError::SettingsChanged);
             }
+            let deselected = self.deselected(known.clone(), row.clone()).await?;
 
             let kept = state.read(|view| {
                 let Some(known) = known.filter(|known| known.origin == row.origin && !has_new_login) else {
@@ -108,7 +105,7 @@ impl Upstreams {
             let trial = Upstream::new(row.clone(), node);
             if is_dry_run {
                 trial.rehearse(UpstreamChange::Set { row: Box::new(row), credentials: None, expected }).await?;
-                return Ok(UpstreamsReport { changed, ..self.report().await? });
+                return Ok(UpstreamsReport { changed, deselected, ..self.report().await? });
             }
             let are_kept = !has_new_login && (kept.is_some() || row.credential_helper.is_some());
             row.realm =
@@ -118,9 +115,35 @@ impl Upstreams {
                 None => None,
             };
             trial.change(UpstreamChange::Set { row: Box::new(row), credentials, expected }).await?;
+            if accepts_older {
+                trial.change(UpstreamChange::AcceptOlderSource).await?;
+            }
             node.state.fence.wait().await?;
-            Ok(UpstreamsReport { changed, ..self.report().await? })
+            Ok(UpstreamsReport { changed, deselected, ..self.report().await? })
         })
+    }
+
+    async fn check_levels(&self, row: &UpstreamRow, accepts_older: bool) -> Result<(), RegistryError> {
+        let features = [
+            (row.credential_helper.is_some(), UPSTREAM_RECORDS, "credential helpers"),
+            (row.follow.is_some(), SITES, "sites"),
+            (row.follow.as_ref().is_some_and(|follow| !follow.platforms.is_empty()), FLEETS, "the platforms of sites"),
+            (accepts_older, FLEETS, "the ages of the sources of sites"),
+        ];
+        for (_, level, feature) in features.into_iter().filter(|(is_used, ..)| *is_used) {
+            self.node.state.reader.at_level(level, feature).await?;
+        }
+        Ok(())
+    }
+
+    async fn deselected(
+        &self,
+        old: Option<UpstreamRow>,
+        new: UpstreamRow,
+    ) -> Result<Option<DeselectedTags>, RegistryError> {
+        let Some(old) = old.filter(|old| old.follow.is_some()) else { return Ok(None) };
+        let state = self.node.state.reader.local();
+        Ok(self.node.state.long_reads.run(move || state.read(|view| deselected(view, &old, &new))).await??)
     }
 
     async fn current(&self, prefix: &RepoPrefix) -> Result<Arc<Upstream>, RegistryError> {
@@ -178,10 +201,10 @@ impl UpstreamSettings {
         check_import(&checked_row(prefix.clone(), self)?, wanted)
     }
 
-    /// Spells the URL and the allowed hosts as reports do.
+    /// Spells the URL, the allowed hosts and the platforms as reports do.
     pub fn respelled(self) -> Result<Self, UpstreamError> {
         let row = checked_row(RepoPrefix::default(), self.clone())?;
-        Ok(Self { url: url_of(&row), allow_hosts: row.allow_hosts, ..self })
+        Ok(Self { url: url_of(&row), platforms: platforms_of(&row), allow_hosts: row.allow_hosts, ..self })
     }
 }
 
@@ -339,10 +362,13 @@ impl Upstream {
             follow: row.follow.is_some(),
             tags: row.follow.as_ref().and_then(|follow| follow.tags.clone()).map(String::from),
             bytes_per_second: row.follow.as_ref().and_then(|follow| follow.bytes_per_second),
+            platforms: platforms_of(row),
             current: health.following.is_current,
             current_as_of: health.following.current_ms.or(progress.current_ms).map(rfc3339),
             delta_saved_bytes: progress.saved_bytes,
             withheld: health.following.withheld,
+            without_platform: health.following.without_platform,
+            unmatched: health.following.unmatched,
             pending_bytes: health.following.pending_bytes,
             ending: row.is_ending || pass.as_ref().is_some_and(|pass| pass.is_last),
             state: OpenEnum::Known(match health.trouble {
@@ -392,6 +418,10 @@ fn url_of(row: &UpstreamRow) -> String {
     format!("{}{api}/{}", row.origin, row.namespace).trim_end_matches('/').to_owned()
 }
 
+fn platforms_of(row: &UpstreamRow) -> Vec<String> {
+    row.follow.iter().flat_map(|follow| &follow.platforms).map(ToString::to_string).collect()
+}
+
 fn realm_origin(row: &UpstreamRow) -> Option<String> {
     Some(Url::parse(row.realm.as_ref()?).ok()?.origin().ascii_serialization())
 }
@@ -425,23 +455,6 @@ fn check_helper(name: &str, has_credentials: bool) -> Result<(), UpstreamError> 
         return Err(UpstreamError::invalid("credential_helper", "give either a helper or credentials"));
     }
     Ok(())
-}
-
-fn checked_following(wanted: &UpstreamSettings) -> Result<Option<FollowSettings>, UpstreamError> {
-    let tags = wanted.tags.as_deref().map(TagPattern::parse).transpose();
-    let tags = tags.map_err(|error| UpstreamError::invalid("tags", error))?;
-    let (settings, follows) =
-        (FollowSettings { tags, bytes_per_second: wanted.bytes_per_second }, wanted.follow == Some(true));
-    if !follows && settings != FollowSettings::default() {
-        return Err(UpstreamError::invalid("follow", "--tags and --rate need --follow"));
-    }
-    if follows && wanted.migrate {
-        return Err(UpstreamError::invalid("follow", "a site accepts no pushes; give either --follow or --migrate"));
-    }
-    if settings.bytes_per_second.is_some_and(|rate| rate < MIN_RATE) {
-        return Err(UpstreamError::invalid("rate", "the minimum is 1 kB per second; omit it for no limit"));
-    }
-    Ok(follows.then_some(settings))
 }
 
 fn checked_row(prefix: RepoPrefix, wanted: UpstreamSettings) -> Result<UpstreamRow, UpstreamError> {

@@ -28,7 +28,10 @@ const ENCODING_WAIT: Duration = Duration::from_secs(60);
 /// The same if a client needs the blob.
 const CLIENT_WAIT: Duration = Duration::from_secs(10);
 /// Longer than the pause of a site between two attempts.
-const FAILURE_KEPT: Duration = Duration::from_secs(180);
+const ATTEMPT_KEPT: Duration = Duration::from_secs(600);
+/// Number of attempts without a byte after which a proxy is taken to block deltas: before the first byte, and after it.
+const FIRST_ATTEMPTS: u32 = 2;
+const LATER_ATTEMPTS: u32 = 8;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct DeltaLabel {
@@ -59,6 +62,26 @@ enum HubDelivery {
     Blob(Option<Box<UpstreamResponse>>),
 }
 
+enum DeltaFailure {
+    /// The received bytes stay, and a later attempt continues.
+    Resume(RegistryError),
+    /// The delta is of no use, for this reason.
+    FetchWhole(String),
+}
+
+impl<E: Into<RegistryError>> From<E> for DeltaFailure {
+    fn from(error: E) -> Self {
+        match error.into() {
+            error if is_resumable(&error) || error.is_lack_of_room() => Self::Resume(error),
+            error => Self::FetchWhole(error.to_string()),
+        }
+    }
+}
+
+fn unusable(reason: &str) -> DeltaFailure {
+    DeltaFailure::FetchWhole(reason.to_owned())
+}
+
 pub(crate) struct DeltaDownload<'a> {
     pub(crate) upstream: &'a Arc<Upstream>,
     pub(crate) task: &'a DownloadTask,
@@ -76,16 +99,17 @@ impl DeltaDownload<'_> {
             Ok(HubDelivery::Blob(response)) => Ok(response.map(|response| *response)),
             Err(error) => Err(error),
         };
-        match result {
-            Err(error) if is_resumable(&error) => return Err(error),
-            Err(ref error) => {
-                tracing::warn!(%error, digest = %self.task.blob.digest, "a delta failed; fetching the blob itself");
+        let response = match result {
+            Ok(response) => response,
+            Err(DeltaFailure::Resume(error)) => return Err(error),
+            Err(DeltaFailure::FetchWhole(error)) => {
+                tracing::warn!(error, digest = %self.task.blob.digest, "a delta failed; fetching the blob itself");
                 DeltaOutcome::Partial.count();
+                None
             }
-            Ok(_) => {}
-        }
+        };
         self.open_file().await?.discard().await;
-        Ok(result.unwrap_or_default())
+        Ok(response)
     }
 
     fn deltas(&self) -> &Arc<Deltas> {
@@ -101,7 +125,7 @@ impl DeltaDownload<'_> {
         self.upstream.node.layers.replication.arriving().begin(part, size, false)
     }
 
-    async fn download(&self) -> Result<HubDelivery, RegistryError> {
+    async fn download(&self) -> Result<HubDelivery, DeltaFailure> {
         let (blob, part) = (&self.task.blob, self.open_file().await?);
         let label = part.reader().read(0, LABEL_BYTES).await.ok().and_then(|json| serde_json::from_slice(&json).ok());
         let earlier = label.filter(|label: &DeltaLabel| self.deltas().held(label.base).is_some());
@@ -139,31 +163,44 @@ impl DeltaDownload<'_> {
     }
 
     /// Repeats the request while the hub encodes. Returns `None` without a base.
-    async fn request(&self, proposal: &DeltaProposal, offset: u64) -> Result<Option<UpstreamResponse>, RegistryError> {
+    async fn request(&self, proposal: &DeltaProposal, offset: u64) -> Result<Option<UpstreamResponse>, DeltaFailure> {
         if proposal.bases.is_empty() {
             return Ok(None);
         }
         let (blob, client) = (&self.task.blob, self.upstream.client()?);
         let plain = client.in_repo(&self.upstream.remote_name(&blob.repo)?, &format!("blobs/{}", blob.digest))?;
-        let request = UpstreamRequest { offset: Some(offset), delta: Some(proposal.clone()), ..plain };
+        let request = UpstreamRequest {
+            offset: Some(offset),
+            delta: Some(proposal.clone()),
+            patience: self.task.patience(),
+            ..plain
+        };
         let (began, longest) = (Instant::now(), ENCODING_WAIT + Duration::from_secs(blob.size >> 20));
         let may_wait = || began.elapsed() < if self.task.is_ahead() { longest } else { CLIENT_WAIT };
         loop {
             match client.request(&request).await {
                 Ok(response) if response.status() == 202 && may_wait() => sleep(POLL_INTERVAL).await,
-                // The hub works, so the request may fail only because of its header.
-                Err(UpstreamError::Failed(cause)) if self.fails_repeatedly() => return Err(unusable(&cause)),
+                // The hub works, so the request may fail only because of its headers.
+                Err(UpstreamError::Failed(cause)) if self.is_hopeless(offset) => return Err(unusable(&cause)),
+                Err(UpstreamError::Denied(cause)) => return Err(unusable(&cause)),
+                Err(error) if error.is_absent() && offset == 0 => return Err(unusable(&error.to_string())),
                 response => return Ok(Some(response?)),
             }
         }
     }
 
-    /// Notes an attempt without progress, and returns whether there was another one shortly before.
-    fn fails_repeatedly(&self) -> bool {
-        let (failed, name) = (&self.upstream.failed, format!("delta {}", self.task.blob.digest));
-        let is_repeated = failed.get(&name).is_some();
-        failed.put(name, UpstreamError::failed("no progress"), FAILURE_KEPT);
-        is_repeated
+    /// Notes an attempt without progress, and returns whether there were too many in a row.
+    fn is_hopeless(&self, offset: u64) -> bool {
+        let known = self.upstream.site.as_ref().and_then(|site| site.delta_attempts.get(&self.task.blob.digest));
+        let attempts = known.map_or(0, |(attempts, _)| attempts) + 1;
+        self.note_attempts(attempts);
+        attempts >= if offset == 0 { FIRST_ATTEMPTS } else { LATER_ATTEMPTS }
+    }
+
+    fn note_attempts(&self, attempts: u32) {
+        if let Some(site) = &self.upstream.site {
+            site.delta_attempts.put(self.task.blob.digest, attempts, ATTEMPT_KEPT);
+        }
     }
 
     async fn receive(
@@ -172,11 +209,13 @@ impl DeltaDownload<'_> {
         mut file: ArrivingBlob,
         label: DeltaLabel,
         offset: u64,
-    ) -> Result<HubDelivery, RegistryError> {
+    ) -> Result<HubDelivery, DeltaFailure> {
         let (mut body, mut received) = (response.into_body(), offset);
+        let mut limit = STALL_TIMEOUT.max(self.task.patience());
         while received < label.size
-            && let Ok(Some(Ok(bytes))) = timeout(STALL_TIMEOUT, body.next()).await
+            && let Ok(Some(Ok(bytes))) = timeout(limit, body.next()).await
         {
+            limit = STALL_TIMEOUT;
             let length = bytes.len();
             received += length as u64;
             telemetry::bytes().increment(length as u64);
@@ -184,16 +223,20 @@ impl DeltaDownload<'_> {
             self.upstream.pace(self.task, length).await;
         }
         file.sync().await?;
+        if received > offset {
+            self.note_attempts(0);
+        }
+
         if received >= label.size {
             Ok(HubDelivery::Delta(label))
-        } else if received == offset && self.fails_repeatedly() {
+        } else if received == offset && self.is_hopeless(offset) {
             Err(unusable("its bytes do not arrive"))
         } else {
             Err(UpstreamError::failed("a download has stalled or ended early").into())
         }
     }
 
-    async fn rebuild(&self, label: DeltaLabel) -> Result<(), RegistryError> {
+    async fn rebuild(&self, label: DeltaLabel) -> Result<(), DeltaFailure> {
         let (upstream, blob) = (self.upstream, &self.task.blob);
         let base = self.deltas().held(label.base).ok_or_else(|| unusable("its base was deleted"))?;
         let mut rebuilder = self.deltas().rebuilder(base, blob.size).await;
@@ -226,13 +269,11 @@ impl DeltaDownload<'_> {
     }
 }
 
-fn unusable(reason: &str) -> RegistryError {
-    UpstreamError::Denied(format!("cannot use the delta: {reason}")).into()
-}
-
 impl Upstream {
     pub(crate) async fn count_saved_here(self: Arc<Self>, saved: SavedBytesQuestion) -> Result<(), RegistryError> {
-        *self.saved_bytes.lock() += saved.0;
+        if let Some(site) = &self.site {
+            *site.saved_bytes.lock() += saved.0;
+        }
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! The state of one download, and when it ends.
 
 use crate::questions::{DownloadState, ForeignBlob};
+use crate::transport::{AHEAD_TIMEOUT, RESPONSE_TIMEOUT};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,6 +28,11 @@ impl DownloadTask {
         self.is_ahead.load(Ordering::Relaxed)
     }
 
+    /// Time for which its next request waits for a response.
+    pub(crate) fn patience(&self) -> Duration {
+        if self.is_ahead() { AHEAD_TIMEOUT } else { RESPONSE_TIMEOUT }
+    }
+
     /// Returns once no tag needs the blob. Each waiting question has a receiver, and so has the list of downloads.
     pub(crate) async fn abandoned(&self) {
         let mut wanted = Instant::now();
@@ -41,7 +47,8 @@ impl DownloadTask {
     }
 }
 
-/// Whether the source has failed, and the received bytes may be right.
+/// Whether the source has failed, and the received bytes may be right. That includes a refusal, which may be the page of a
+/// proxy. If the blob is really gone, the sweep removes its bytes with its manifest.
 pub(crate) const fn is_resumable(error: &RegistryError) -> bool {
-    matches!(error, RegistryError::Upstream(error) if !error.is_permanent())
+    matches!(error, RegistryError::Upstream(_))
 }

@@ -6,7 +6,7 @@ use crate::download_task::{DEMAND_CHECK, DownloadTask, is_resumable};
 use crate::feed::BlobFeed;
 use crate::questions::{BlobQuestion, DownloadState, ForeignBlob};
 use crate::transport::UpstreamResponse;
-use crate::upstream::{RunningDownload, Upstream};
+use crate::upstream::{FailedObject, RunningDownload, Upstream};
 use futures::future::BoxFuture;
 use http::Method;
 use portolan_meta::id::NodeId;
@@ -109,7 +109,7 @@ impl Upstream {
         is_fetcher: bool,
         is_ahead: bool,
     ) -> Result<RunningDownload, RegistryError> {
-        let (mut running, name) = (self.downloads.lock(), format!("blob {}@{}", blob.repo, blob.digest));
+        let (mut running, name) = (self.downloads.lock(), FailedObject::Blob(blob.repo.clone(), blob.digest));
         if let Some(download) = running.get(&blob.digest).filter(|download| download.state.has_changed().is_ok()) {
             download.is_fetcher.fetch_or(is_fetcher, Ordering::Relaxed);
             download.is_ahead.fetch_and(is_ahead, Ordering::Relaxed);
@@ -176,10 +176,8 @@ impl Upstream {
         // A proxy may have changed the headers of a delta, so that it has passed for the blob.
         let may_start_over = part.offset() > 0 || response.is_some();
         match self.continue_download(task, part, response).await {
-            // The upstream may refuse ranges, or an earlier attempt has got wrong bytes. Both have removed the file.
-            Err(RegistryError::DigestMismatch { .. } | RegistryError::Upstream(UpstreamError::Denied(_)))
-                if may_start_over =>
-            {
+            // An earlier attempt may have got wrong bytes. The mismatch has removed the file.
+            Err(RegistryError::DigestMismatch { .. }) if may_start_over => {
                 self.continue_download(task, self.open_part(blob).await?, None).await
             }
             result => result,
@@ -193,14 +191,22 @@ impl Upstream {
     async fn continue_download(
         self: &Arc<Self>,
         task: &DownloadTask,
-        part: ArrivalPart,
+        mut part: ArrivalPart,
         response: Option<UpstreamResponse>,
     ) -> Result<(), RegistryError> {
         let (blob, limit) = (&task.blob, self.node.config.limits.blob_bytes);
-        let opened = match response {
-            Some(response) => BlobFeed::from_response(self, blob, response).await,
-            None => BlobFeed::open(self, blob, Some(Arc::clone(&task.is_fetcher)), part.offset()).await,
+        let mut opened = match response {
+            Some(response) => BlobFeed::from_response(self, task, response).await,
+            None => BlobFeed::open(self, blob, Some(task), part.offset()).await,
         };
+
+        // Only an accepted request for the whole blob shows that the upstream has refused the range.
+        if part.offset() > 0 && matches!(opened, Err(RegistryError::Upstream(UpstreamError::Denied(_)))) {
+            opened = Ok(BlobFeed::open(self, blob, Some(task), 0).await?);
+            part.discard().await;
+            part = self.open_part(blob).await?;
+        }
+
         let feed = match opened {
             Err(error) if part.offset() > 0 && is_resumable(&error) => return Err(error),
             Ok(feed) if feed.size() > limit => Err(RegistryError::BlobTooLarge { limit }),
@@ -227,9 +233,9 @@ impl Upstream {
     /// Waits until the rate of a site permits these bytes, or a client needs the blob.
     pub(crate) async fn pace(&self, task: &DownloadTask, bytes: usize) {
         let rate = self.row.follow.as_ref().and_then(|follow| follow.bytes_per_second);
-        let Some(rate) = rate.filter(|_| task.is_ahead()) else { return };
+        let Some((rate, site)) = rate.zip(self.site.as_ref()).filter(|_| task.is_ahead()) else { return };
         let until = {
-            let (mut until, now) = (self.paced_until.lock(), Instant::now());
+            let (mut until, now) = (site.paced_until.lock(), Instant::now());
             // The time of reads and writes counts as part of the pause.
             let begin = now.checked_sub(DEMAND_CHECK).unwrap_or(now).max(*until);
             *until = begin + Duration::from_secs_f64(bytes as f64 / rate as f64);

@@ -2,12 +2,13 @@
 
 use crate::upstream::Upstream;
 use portolan_meta::command::{Command, DeletionCommand, ExpiredImage};
-use portolan_meta::id::RepoId;
+use portolan_meta::deletion::TrashEntry;
 use portolan_meta::limits::{PULL_INTERVAL_MS, TAGS_PER_EXPIRE};
 use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow};
-use portolan_meta::upstream::{UPSTREAM_AUTHOR, upstream_of};
+use portolan_meta::site_images::ImageSelection;
+use portolan_meta::upstream::{UPSTREAM_AUTHOR, UpstreamRow, selects};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{deletion, lifecycle, query};
 use portolan_oci::{Digest, RepoName};
@@ -21,39 +22,103 @@ const MAX_IMAGES: usize = 1_000;
 /// Pulls are recorded once in a day, so this spares everything that was used within the last day.
 const MIN_UNUSED_MS: u64 = 2 * PULL_INTERVAL_MS;
 
-/// The last use of an image, and the image.
-type CachedImage = (u64, RepoName, RepoId, Digest);
+/// Why a site keeps an image beyond its use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Protection {
+    None,
+    /// A selection has had it until less than `--keep` ago.
+    Former,
+    Selected,
+}
 
-impl Upstream {
-    /// The least recently used manifests that no index lists and nobody holds, and whether the trash has any.
-    async fn oldest_images(self: &Arc<Self>) -> Result<(Vec<CachedImage>, bool), RegistryError> {
-        let own = Arc::clone(self);
-        self.node.state.long_reads.run(move || own.read(|view| own.find_oldest(view))).await?
+/// In the order of their eviction.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CachedImage {
+    protection: Protection,
+    used_ms: u64,
+    pub(crate) name: RepoName,
+    pub(crate) place: ManifestPlace,
+}
+
+pub(crate) fn protection(
+    view: &dyn View,
+    row: &UpstreamRow,
+    name: &RepoName,
+    digest: Digest,
+) -> Result<Protection, ViewError> {
+    let Some(follow) = row.follow.as_ref().filter(|_| !row.is_ending) else { return Ok(Protection::None) };
+    if selects(&row.prefix, &row.only, name) && follow.selection().has_image(view, name, digest)? {
+        return Ok(Protection::Selected);
     }
 
-    fn find_oldest(&self, view: &dyn View) -> Result<(Vec<CachedImage>, bool), ViewError> {
-        let (mut oldest, mut has_trash) = (BinaryHeap::new(), false);
-        for entry in deletion::all_repos_below(view, &self.row.prefix, None) {
-            let (name, repo) = entry?;
-            if upstream_of(view, &name)?.is_some_and(|row| row.id == self.row.id) {
-                has_trash |= deletion::trash_of(view, repo.id, None, usize::MAX)?
-                    .iter()
-                    .any(|entry| entry.row.until_ms == entry.row.at_ms);
-                let mut last = None;
-                while let Some((digest, row)) = manifests_in(view, repo.id, last.as_ref(), 1)?.pop() {
-                    last = Some(digest);
-                    if !self.row.is_ending && self.follows_image(view, &name, digest)? {
-                        continue;
-                    }
-                    let used_ms = last_use(view, &ManifestPlace { repo: repo.id, digest }, &row)?;
-                    oldest.extend(used_ms.map(|used_ms| (used_ms, name.clone(), repo.id, digest)));
-                    if oldest.len() > MAX_IMAGES {
-                        oldest.pop();
-                    }
-                }
+    for former in follow.recent_selections(row.keep_ms, query::clock_ms(view)?) {
+        let images = ImageSelection { tags: former.tags.as_ref(), platforms: &[] };
+        if selects(&row.prefix, &former.only, name) && images.has_image(view, name, digest)? {
+            return Ok(Protection::Former);
+        }
+    }
+    Ok(Protection::None)
+}
+
+/// The least recently used manifests that no index lists and nobody holds. `rank` returns `None` for further ones that stay.
+pub(crate) fn oldest_images(
+    view: &dyn View,
+    row: &UpstreamRow,
+    rank: impl Fn(&RepoName, &ManifestPlace, &ManifestRow) -> Result<Option<Protection>, ViewError>,
+) -> Result<Vec<CachedImage>, ViewError> {
+    let mut oldest = BinaryHeap::new();
+    for entry in deletion::all_repos_below(view, &row.prefix, None) {
+        let (name, repo) = entry?;
+        if !row.covers(view, &name)? {
+            continue;
+        }
+
+        let mut last = None;
+        while let Some((digest, manifest)) = manifests_in(view, repo.id, last.as_ref(), 1)?.pop() {
+            last = Some(digest);
+            let place = ManifestPlace { repo: repo.id, digest };
+            if let Some(used_ms) = last_use(view, &place, &manifest)?
+                && let Some(protection) = rank(&name, &place, &manifest)?
+            {
+                oldest.push(CachedImage { protection, used_ms, name: name.clone(), place });
+            }
+            if oldest.len() > MAX_IMAGES {
+                oldest.pop();
             }
         }
-        Ok((oldest.into_sorted_vec(), has_trash))
+    }
+    Ok(oldest.into_sorted_vec())
+}
+
+/// Whether the trash of an upstream has such an entry.
+pub(crate) fn has_trash(
+    view: &dyn View,
+    row: &UpstreamRow,
+    is_meant: fn(&TrashEntry) -> bool,
+) -> Result<bool, ViewError> {
+    for entry in deletion::all_repos_below(view, &row.prefix, None) {
+        let (name, repo) = entry?;
+        if deletion::trash_of(view, repo.id, None, usize::MAX)?.iter().any(is_meant) && row.covers(view, &name)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl Upstream {
+    /// The images that may be evicted, and whether evicted ones wait in the trash.
+    async fn evictable_images(self: &Arc<Self>) -> Result<(Vec<CachedImage>, bool), RegistryError> {
+        let own = Arc::clone(self);
+        let read = move || {
+            own.read(|view| {
+                let rank = |name: &RepoName, place: &ManifestPlace, _: &ManifestRow| {
+                    Ok(Some(protection(view, &own.row, name, place.digest)?).filter(|found| *found == Protection::None))
+                };
+                let has_evicted = has_trash(view, &own.row, |entry| entry.row.until_ms == entry.row.at_ms)?;
+                Ok((oldest_images(view, &own.row, rank)?, has_evicted))
+            })
+        };
+        self.node.state.long_reads.run(read).await?
     }
 
     /// Above 90 % of the quota, expires the least recently used images early.
@@ -71,8 +136,9 @@ impl Upstream {
         let reported = self.read(deletion::reported_pulls)?.into_iter().map(|(_, until_ms)| until_ms).min();
         let as_of_ms = reported.unwrap_or(0).saturating_sub(MIN_UNUSED_MS);
         // The effect of the last step shows only after the garbage collection.
-        let (images, false) = self.oldest_images().await? else { return Ok(()) };
-        for (_, name, repo, digest) in images.into_iter().take_while(|(used_ms, ..)| *used_ms < as_of_ms) {
+        let (images, false) = self.evictable_images().await? else { return Ok(()) };
+        for CachedImage { name, place, .. } in images.into_iter().take_while(|image| image.used_ms < as_of_ms) {
+            let ManifestPlace { repo, digest } = place;
             let (bytes, tags) = self.read(|view| {
                 Ok((size(view, &name, &digest)?, query::tags_of(view, repo, &digest, TAGS_PER_EXPIRE)?))
             })?;
@@ -81,7 +147,7 @@ impl Upstream {
             let expire = DeletionCommand::Expire {
                 repo,
                 images,
-                rules: settings.retention.clone(),
+                rules: self.read(|view| lifecycle::effective(view, &name))?.retention,
                 rule: "90 % of the quota".to_owned(),
                 as_of_ms,
             };
@@ -100,7 +166,8 @@ impl Upstream {
     pub(crate) async fn delete_images(self: &Arc<Self>) -> Result<(), RegistryError> {
         let mut has_deleted = true;
         while std::mem::take(&mut has_deleted) {
-            for (_, repo, _, digest) in self.oldest_images().await?.0 {
+            for CachedImage { name: repo, place: ManifestPlace { digest, .. }, .. } in self.evictable_images().await?.0
+            {
                 if !self.is_resolver()? {
                     return Err(RegistryError::Stopping);
                 }

@@ -1,8 +1,9 @@
 //! The bytes of a blob that is not stored yet, as one stream that continues at its offset if its source fails.
 
+use crate::download_task::DownloadTask;
 use crate::questions::{DownloadState, ForeignBlob};
 use crate::telemetry;
-use crate::transport::{UpstreamResponse, header};
+use crate::transport::{RESPONSE_TIMEOUT, UpstreamRequest, UpstreamResponse, header};
 use crate::upstream::Upstream;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -42,22 +43,33 @@ pub(crate) struct BlobFeed {
     is_fetcher: Option<Arc<AtomicBool>>,
     offset: u64,
     pieces: BlobPieces,
+    /// Time for which it waits for a response, and then for the first byte.
+    patience: Duration,
+    /// Whether the present connection has yielded a byte.
+    is_flowing: bool,
 }
 
 impl BlobFeed {
+    /// Without a task, it is for a client.
+    fn new(upstream: &Arc<Upstream>, blob: &ForeignBlob, task: Option<&DownloadTask>, offset: u64) -> Self {
+        Self {
+            upstream: Arc::clone(upstream),
+            blob: blob.clone(),
+            is_fetcher: task.map(|task| Arc::clone(&task.is_fetcher)),
+            offset,
+            pieces: stream::empty().boxed(),
+            patience: task.map_or(RESPONSE_TIMEOUT, DownloadTask::patience),
+            is_flowing: false,
+        }
+    }
+
     pub(crate) async fn open(
         upstream: &Arc<Upstream>,
         blob: &ForeignBlob,
-        is_fetcher: Option<Arc<AtomicBool>>,
+        task: Option<&DownloadTask>,
         offset: u64,
     ) -> Result<Self, RegistryError> {
-        let mut feed = Self {
-            upstream: Arc::clone(upstream),
-            blob: blob.clone(),
-            is_fetcher,
-            offset,
-            pieces: stream::empty().boxed(),
-        };
+        let mut feed = Self::new(upstream, blob, task, offset);
         if offset > 0 && offset == blob.size {
             return Ok(feed);
         }
@@ -76,12 +88,12 @@ impl BlobFeed {
     /// For a fetcher that already has the response with the whole blob.
     pub(crate) async fn from_response(
         upstream: &Arc<Upstream>,
-        blob: &ForeignBlob,
+        task: &DownloadTask,
         response: UpstreamResponse,
     ) -> Result<Self, RegistryError> {
-        let BlobConnection { size, pieces } = read_response(upstream, blob, 0, response).await?;
-        let blob = ForeignBlob { size: size.unwrap_or(blob.size), ..blob.clone() };
-        Ok(Self { upstream: Arc::clone(upstream), blob, is_fetcher: Some(Arc::new(true.into())), offset: 0, pieces })
+        let BlobConnection { size, pieces } = read_response(upstream, &task.blob, 0, response).await?;
+        let blob = ForeignBlob { size: size.unwrap_or(task.blob.size), ..task.blob.clone() };
+        Ok(Self { pieces, ..Self::new(upstream, &blob, Some(task), 0) })
     }
 
     pub(crate) const fn size(&self) -> u64 {
@@ -102,11 +114,12 @@ impl BlobFeed {
                 is_fetcher.store(true, Ordering::Relaxed);
             }
             let connection = if self.reads_upstream() {
-                from_upstream(&self.upstream, &self.blob, self.offset).await?
+                from_upstream(&self.upstream, &self.blob, self.offset, self.patience).await?
             } else {
                 from_node(&self.upstream, &self.blob, self.offset, self.is_fetcher.is_none()).await?
             };
             self.pieces = connection.pieces;
+            self.is_flowing = false;
             Ok(connection.size)
         })
     }
@@ -114,10 +127,12 @@ impl BlobFeed {
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, RegistryError> {
         let mut attempts = 0;
         while self.offset < self.blob.size {
-            let error = match timeout(STALL_TIMEOUT, self.pieces.next()).await {
+            let limit = if self.is_flowing { STALL_TIMEOUT } else { STALL_TIMEOUT.max(self.patience) };
+            let error = match timeout(limit, self.pieces.next()).await {
                 Ok(Some(Ok(bytes))) if bytes.is_empty() => continue,
                 Ok(Some(Ok(bytes))) => {
                     self.offset += bytes.len() as u64;
+                    self.is_flowing = true;
                     return if self.offset > self.blob.size {
                         Err(wrong_size(&self.blob).into())
                     } else {
@@ -169,9 +184,15 @@ fn wrong_size(blob: &ForeignBlob) -> UpstreamError {
     UpstreamError::failed(format_args!("{} does not have the announced {} bytes", blob.digest, blob.size))
 }
 
-async fn from_upstream(upstream: &Upstream, blob: &ForeignBlob, offset: u64) -> Result<BlobConnection, RegistryError> {
-    let (name, path) = (upstream.remote_name(&blob.repo)?, format!("blobs/{}", blob.digest));
-    let response = upstream.client()?.get(&Method::GET, &name, &path, Some(offset)).await?;
+async fn from_upstream(
+    upstream: &Upstream,
+    blob: &ForeignBlob,
+    offset: u64,
+    patience: Duration,
+) -> Result<BlobConnection, RegistryError> {
+    let client = upstream.client()?;
+    let plain = client.in_repo(&upstream.remote_name(&blob.repo)?, &format!("blobs/{}", blob.digest))?;
+    let response = client.request(&UpstreamRequest { offset: Some(offset), patience, ..plain }).await?;
     read_response(upstream, blob, offset, response).await
 }
 

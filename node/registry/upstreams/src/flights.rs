@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::tasks::RequestTasks;
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,15 +59,15 @@ impl<T: Clone + Send + Sync + 'static> Flights<T> {
 }
 
 /// Values with an end of their validity. The least recently used ones make room.
-pub(crate) struct Remembered<T>(Mutex<LruCache<String, (T, Instant)>>);
+pub(crate) struct Remembered<T, K = String>(Mutex<LruCache<K, (T, Instant)>>);
 
-impl<T: Clone> Remembered<T> {
+impl<T: Clone, K: Hash + Eq> Remembered<T, K> {
     pub(crate) fn new(limit: usize) -> Self {
         Self(Mutex::new(LruCache::sparse(NonZeroUsize::new(limit).unwrap_or(NonZeroUsize::MIN))))
     }
 
     /// Returns a valid value, with its remaining time.
-    pub(crate) fn get(&self, name: &str) -> Option<(T, Duration)> {
+    pub(crate) fn get(&self, name: &K) -> Option<(T, Duration)> {
         self.0
             .lock()
             .get(name)
@@ -74,11 +75,11 @@ impl<T: Clone> Remembered<T> {
     }
 
     /// Returns for how long a value has been invalid.
-    pub(crate) fn overdue(&self, name: &str) -> Option<Duration> {
+    pub(crate) fn overdue(&self, name: &K) -> Option<Duration> {
         self.0.lock().peek(name).map(|(_, until)| until.elapsed())
     }
 
-    pub(crate) fn put(&self, name: String, value: T, valid: Duration) {
+    pub(crate) fn put(&self, name: K, value: T, valid: Duration) {
         self.0.lock().put(name, (value, Instant::now() + valid));
     }
 }

@@ -1,23 +1,23 @@
 //! Makes a cache a site: the resolver follows the inventories of a hub.
 //!
 //! ```text
-//!  hub ◄─one open request─► link ──inventories──► follower ──► quarantines and purges
-//!                             ▲                      ├──► downloads ──► one log entry per release
-//!                             └───────report─────────┴──► deletions
+//!  hub ◄─one open request─► link ──inventories──► follower ◄──► plan::decide
+//!                             ▲                      ├──► steps: orders, moves, deletions
+//!                             └───────report─────────┴──► fetches
 //! ```
 //!
-//! The wanted state is in memory, and only for repositories with work left. A new follower asks again from the last
-//! cursor that was carried out in full. Only one task commits changes, and the apply refuses those of an earlier
-//! follower, so a late proposal cannot undo a newer one.
+//! All decisions are in `plan`, which does no IO. The other modules carry them out, and tell it the results.
 //!
-//! Reading order: `link`; `writer`; `orders`; `images`; `plan`; `releases`; `follower`.
+//! The open work is in memory. A new follower asks again from the last cursor that was carried out in full. Only one
+//! task commits changes, and the apply refuses those of an earlier follower, so a late proposal cannot undo a newer one.
+//!
+//! Reading order: `plan`; `writer`; `link`; `steps`; `fetches`; `follower`.
 
+mod fetches;
 mod follower;
-mod images;
 mod link;
-mod orders;
 mod plan;
-mod releases;
+mod steps;
 mod writer;
 
 pub(crate) use follower::run;

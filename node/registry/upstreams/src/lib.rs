@@ -8,12 +8,13 @@
 //! Reading order: `transport`, `logins` and `challenges`; `client` with `backoff`; `upstream` with `flights` and
 //! `questions`; `resolver`; `downloads` with `download_task` and `feed`; `lists`; `barred`; `requests`, which the API
 //! calls; `import_list`, `import_plan`, `import_repo` and `import`; `follow`, which makes a cache a site, and
-//! `delta_download`; `upkeep` with `eviction`; `table`; `admin` with `report`.
+//! `delta_download`; `upkeep` with `chores` and `eviction`; `table`; `admin` with `site_settings` and `report`.
 
 mod admin;
 mod backoff;
 mod barred;
 mod challenges;
+mod chores;
 mod client;
 mod delta_download;
 mod download_task;
@@ -33,6 +34,7 @@ mod questions;
 mod report;
 mod requests;
 mod resolver;
+mod site_settings;
 mod table;
 mod telemetry;
 mod transport;
@@ -41,8 +43,8 @@ mod upstream;
 mod whole;
 
 pub use report::{
-    ImportFailure, ImportReport, ImportRequest, ImportWait, TagComparison, UpstreamReport, UpstreamSettings,
-    UpstreamState, UpstreamsReport,
+    DeselectedTags, ImportFailure, ImportReport, ImportRequest, ImportWait, TagComparison, UpstreamReport,
+    UpstreamSettings, UpstreamState, UpstreamsReport,
 };
 pub use table::Upstreams;
 pub use upstream::Upstream;

@@ -136,7 +136,7 @@ pub(crate) struct ResolverHealth {
 }
 
 /// The state of the follower of a site.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FollowStatus {
     /// Why it gets no inventory. Nothing is evicted meanwhile.
     pub(crate) outage: Option<String>,
@@ -147,6 +147,11 @@ pub(crate) struct FollowStatus {
     pub(crate) current_ms: Option<u64>,
     /// `None` before the first inventory.
     pub(crate) pending_bytes: Option<u64>,
+    #[serde(default)]
+    pub(crate) without_platform: Vec<String>,
+    /// Options whose glob matches nothing at the hub.
+    #[serde(default)]
+    pub(crate) unmatched: Vec<String>,
 }
 
 /// Asks the resolver to begin a comparison of all tags, unless one runs.

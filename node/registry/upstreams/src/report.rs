@@ -33,7 +33,7 @@ pub struct UpstreamSettings {
     /// Regions whose nodes connect to it; empty for all.
     #[serde(default)]
     pub via: Vec<String>,
-    /// Globs for the names below the prefix that are fetched; empty for all.
+    /// Globs for the names below the prefix that are fetched; empty for all. One that begins with `!` excludes names.
     #[serde(default)]
     pub only: Vec<String>,
     /// Its name in the parameter `ns` of containerd, such as `docker.io`.
@@ -50,6 +50,12 @@ pub struct UpstreamSettings {
     /// Limit of these fetches for each node; at least 1,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
+    /// Up to 16 platforms that a site fetches ahead, such as `linux/arm64`; empty for all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub platforms: Vec<String>,
+    /// Lets a site follow a source that is older than what it has. That undoes quarantines and purges. It is not stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_older: bool,
 }
 
 /// What to import.
@@ -70,6 +76,9 @@ pub struct UpstreamsReport {
     /// The secrets that this request changes, by the names of their options.
     #[serde(default)]
     pub changed: SecretChanges,
+    /// The stored tags that a site no longer selects after this request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deselected: Option<DeselectedTags>,
     /// After a forced removal, the first 1,000 images that lack blobs or platforms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
@@ -79,6 +88,15 @@ pub struct UpstreamsReport {
     /// The last passes of the latest 16 finished migrations, by their prefixes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub finished: BTreeMap<String, ImportReport>,
+}
+
+/// Tags that stay for `keep_ms`, and then only while clients pull them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DeselectedTags {
+    /// Their number.
+    pub count: usize,
+    /// The first 1,000 as `REPO:TAG`.
+    pub names: Vec<String>,
 }
 
 /// Whether an upstream answers.
@@ -134,6 +152,9 @@ pub struct UpstreamReport {
     pub tags: Option<String>,
     /// Limit of these fetches for each node.
     pub bytes_per_second: Option<u64>,
+    /// The platforms that it fetches ahead; empty for all.
+    #[serde(default)]
+    pub platforms: Vec<String>,
     /// Whether a site has all changes of its hub.
     #[serde(default)]
     pub current: bool,
@@ -144,6 +165,12 @@ pub struct UpstreamReport {
     /// Up to 128 tags that it has not moved, because the hub has quarantined an image of their release.
     #[serde(default)]
     pub withheld: Vec<String>,
+    /// Up to 128 tags whose images have none of its platforms.
+    #[serde(default)]
+    pub without_platform: Vec<String>,
+    /// Its globs that have matched nothing at the hub since its last full comparison, each after its option.
+    #[serde(default)]
+    pub unmatched: Vec<String>,
     /// Bytes that it did not have to fetch because of deltas.
     #[serde(default)]
     pub delta_saved_bytes: u64,

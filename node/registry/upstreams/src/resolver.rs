@@ -30,8 +30,7 @@ pub(crate) const MAX_MANIFESTS: usize = 4_096;
 /// Time for which a pull at a site waits for a selected tag, and for which that is then fetched first.
 const ARRIVAL_WAIT: Duration = Duration::from_secs(15);
 const DEMAND_VALID: Duration = Duration::from_secs(600);
-/// Name of the last failure of a single image, and the time for which reports show it.
-pub(crate) const LAST_FAILURE: &str = "last failure";
+/// Time for which reports show the last failure of a single image.
 const FAILURE_SHOWN: Duration = Duration::from_secs(3_600);
 
 /// The result of [`Upstream::complete`].
@@ -137,7 +136,7 @@ impl Upstream {
 
     fn note_failure(&self, image: &str, error: &RegistryError) {
         if !matches!(error, RegistryError::Upstream(UpstreamError::Down(_) | UpstreamError::RateLimited { .. })) {
-            self.failed.put(LAST_FAILURE.to_owned(), UpstreamError::Denied(format!("{image}: {error}")), FAILURE_SHOWN);
+            self.last_failure.put((), format!("{image}: {error}"), FAILURE_SHOWN);
         }
     }
 
@@ -154,8 +153,7 @@ impl Upstream {
         if known.digest.is_some() || attached_tag(tag).is_some() {
             return Ok(known.digest.is_some());
         }
-        let outage = self.following.lock().outage.clone();
-        let asked = match outage {
+        let asked = match self.follow_status().outage {
             Some(cause) => Err(UpstreamError::Down(cause).into()),
             None => if_present(self.digest_of(repo, tag).await),
         };
@@ -163,7 +161,9 @@ impl Upstream {
         if asked.or_else(|error| if known.revision > 0 { Ok(None) } else { Err(error) })?.is_none() {
             return Ok(false);
         }
-        self.demanded.put(format!("{repo}:{tag}"), (), DEMAND_VALID);
+        if let Some(site) = &self.site {
+            site.demanded.put((repo.clone(), tag.clone()), (), DEMAND_VALID);
+        }
         let mut applied = self.node.layers.consensus.applied();
         while self.followed(repo, tag)?.digest.is_none() {
             if !matches!(timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
@@ -304,7 +304,7 @@ impl Upstream {
             }
             put_fetched(&own.node.state.writer, &repo, digest, fetched).await
         };
-        Ok(self.chores.join(&self.node.tasks, name, work.boxed()).await?)
+        Ok(self.storing.join(&self.node.tasks, name, work.boxed()).await?)
     }
 
     /// Stores these manifests with all their platforms and blobs, and adds them to `seen`. Skips those that the

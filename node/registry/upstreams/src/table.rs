@@ -5,7 +5,8 @@ use crate::telemetry;
 use crate::upstream::Upstream;
 use parking_lot::{Mutex, RwLock};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::{short_name, upstream};
+use portolan_meta::view::{View, ViewError};
+use portolan_meta::{short_name, site, upstream};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_peer::{PeerQuestion, QuestionHandlers};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
@@ -27,12 +28,18 @@ pub struct Upstreams {
     /// A copy of the rows, so that a pull costs no further read.
     known: RwLock<(Vec<Arc<Upstream>>, Option<Stamp>)>,
     failure: Mutex<Option<String>>,
+    workers: WorkerSet,
 }
 
 impl Upstreams {
     pub fn start(node: ContentServices, workers: &WorkerSet) -> Arc<Self> {
         telemetry::describe();
-        let upstreams = Arc::new(Self { node: Arc::new(node), known: RwLock::default(), failure: Mutex::default() });
+        let upstreams = Arc::new(Self {
+            node: Arc::new(node),
+            known: RwLock::default(),
+            failure: Mutex::default(),
+            workers: workers.clone(),
+        });
         workers.controller_of("upstreams", &upstreams, |own| std::future::ready(own.upkeep()));
         workers.controller_of("broken_downloads", &upstreams, Self::sweep_downloads);
         upstreams
@@ -43,7 +50,9 @@ impl Upstreams {
         let (blobs, state) = (Arc::clone(&self.node.layers.blobs), self.node.state.reader.local());
         if state.read(upstream::revision)?.is_some() {
             let is_needed = move |repo: &RepoName, blob: &Digest| {
+                let is_purged = |view: &dyn View| Ok(site::purged_blob(view, blob)?.is_some_and(|row| row.is_removed));
                 !matches!(state.read(|view| upstream::awaiting_manifest(view, repo, blob)), Ok(None))
+                    && !matches!(state.read(is_purged), Ok::<_, ViewError>(true))
             };
             blocking(move || ArrivalPart::sweep(&blobs, is_needed)).await?;
         }
@@ -161,10 +170,9 @@ impl Upstreams {
                 let failed =
                     own.read(|view| upstream::import(view, &row.prefix))?.map_or(0, |pass| pass.progress.failed.len());
                 let trouble = row.trouble.filter(|_| failing_ms >= WARN_AFTER_MS).map(|(_, error)| error);
-                own.start_chores()
-                    .map(|error| error.to_string())
+                own.start_chores(&self.workers)
                     .or(trouble)
-                    .or_else(|| own.following.lock().failure.clone())
+                    .or_else(|| own.follow_status().failure)
                     .or((failed > 0).then(|| format!("failures in its import: {failed}")))
             } else {
                 own.resolvers()?

@@ -15,6 +15,8 @@ use tokio::time::timeout;
 use url::Url;
 
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The same for a blob that no client waits for. A proxy may scan all of it before it answers.
+pub(crate) const AHEAD_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_REDIRECTS: usize = 5;
 const MAX_ERROR_BYTES: usize = 16 << 10;
 
@@ -30,6 +32,8 @@ pub(crate) struct UpstreamRequest {
     pub(crate) offset: Option<u64>,
     pub(crate) form: Option<String>,
     pub(crate) delta: Option<DeltaProposal>,
+    /// Time for which it waits for a response.
+    pub(crate) patience: Duration,
 }
 
 /// Lets a hub answer the request for a blob with a delta.
@@ -42,7 +46,15 @@ pub(crate) struct DeltaProposal {
 
 impl UpstreamRequest {
     pub(crate) const fn get(url: Url) -> Self {
-        Self { method: Method::GET, url, scope: String::new(), offset: None, form: None, delta: None }
+        Self {
+            method: Method::GET,
+            url,
+            scope: String::new(),
+            offset: None,
+            form: None,
+            delta: None,
+            patience: RESPONSE_TIMEOUT,
+        }
     }
 }
 
@@ -100,7 +112,7 @@ impl UpstreamTransport {
                 (false, false) => &self.to_public,
             };
             telemetry::requests().increment(1);
-            let response = http.open(request, RESPONSE_TIMEOUT).await.map_err(|error| match error.root_cause() {
+            let response = http.open(request, wanted.patience).await.map_err(|error| match error.root_cause() {
                 cause if cause.is::<RefusedAddress>() => Down(format!("{cause} (--allow-host {host})")),
                 cause => Down(format!("{host}: {cause}")),
             })?;

@@ -1,12 +1,12 @@
 //! The background work of a resolver. Each chore reads its work from the state, and runs at most once at a time.
 
+use crate::chores::CHORE_PAUSE;
 use crate::follow;
 use crate::import::ImportPass;
 use crate::questions::{CompareQuestion, HealthQuestion, ResolverHealth};
-use crate::resolver::LAST_FAILURE;
-use crate::upstream::Upstream;
+use crate::upstream::{FailedObject, Upstream};
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::upstream::{self, ImportRow, PendingManifest, UpstreamChange};
@@ -14,58 +14,33 @@ use portolan_meta::view::{View, ViewError};
 use portolan_meta::{deletion, query};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::refused;
-use portolan_registry_base::tasks::unless_leaderless;
+use portolan_workers::WorkerSet;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PENDING_PAGE: usize = 64;
-/// Pause before an image that could not be completed is tried again, and between two checks of the quota.
-const CHORE_PAUSE: Duration = Duration::from_secs(20);
-/// Time for which the error of a chore counts as current.
-const CHORE_FAILED: Duration = Duration::from_secs(600);
-const CHORES: &str = "chores";
 
 impl Upstream {
     /// Starts the chores that do not run. Returns the recent error of one of them.
-    pub(crate) fn start_chores(self: &Arc<Self>) -> Option<UpstreamError> {
+    pub(crate) fn start_chores(self: &Arc<Self>, workers: &WorkerSet) -> Option<String> {
         let own = || Arc::clone(self);
+        let start = |name, work| self.chores.start((workers, &self.node.tasks), (name, self.row.prefix.as_str()), work);
         if self.row.is_ending {
-            let own = own();
-            self.chore(
-                "end",
-                async move {
-                    own.delete_images().await?;
-                    own.remove(false).await
-                }
-                .boxed(),
-            );
+            start("upstream_end", own().end().boxed());
         } else {
-            self.chore("health", own().record_health().boxed());
-            self.chore("pending", own().complete_all_pending().boxed());
-            self.chore("follow", follow::run(own()).boxed());
-            self.chore("import", own().continue_import().boxed());
-            self.chore("quota", own().make_room().then(|result| sleep(CHORE_PAUSE).map(|()| result)).boxed());
+            start("upstream_health", own().record_health().boxed());
+            start("upstream_pending", own().complete_all_pending().boxed());
+            start("upstream_follow", follow::run(own()).boxed());
+            start("upstream_import", own().continue_import().boxed());
+            start("upstream_quota", own().make_room().then(|result| sleep(CHORE_PAUSE).map(|()| result)).boxed());
         }
-        self.failed.get(CHORES).map(|(error, _)| error)
+        self.chores.recent_error()
     }
 
-    fn chore(self: &Arc<Self>, name: &'static str, work: BoxFuture<'static, Result<(), RegistryError>>) {
-        let own = Arc::clone(self);
-        let watched = async move {
-            match unless_leaderless(work.await) {
-                // An operator has changed the upstream meanwhile, or reports occupy the node.
-                Ok(()) | Err(RegistryError::Upstream(UpstreamError::Conflict(_)) | RegistryError::Busy(_)) => {}
-                Err(error) => {
-                    tracing::warn!(%error, prefix = %own.row.prefix, chore = name, "the upkeep of an upstream failed");
-                    own.failed.put(CHORES.to_owned(), error.into(), CHORE_FAILED);
-                    sleep(CHORE_PAUSE).await;
-                }
-            }
-            Ok(())
-        };
-        drop(self.chores.join(&self.node.tasks, name.to_owned(), watched.boxed()));
+    async fn end(self: Arc<Self>) -> Result<(), RegistryError> {
+        self.delete_images().await?;
+        self.remove(false).await
     }
 
     /// A node that has joined after `upstream set` may not permit its helper, and would fail its share of the blobs.
@@ -80,7 +55,7 @@ impl Upstream {
 
     pub(crate) async fn health_here(self: Arc<Self>, _: HealthQuestion) -> Result<ResolverHealth, RegistryError> {
         let client = self.client()?;
-        let following = self.following.lock().clone();
+        let following = self.follow_status();
         // A site learns from its own requests when its hub returns.
         let needs_probe = following.outage.is_none() && client.backoff.lock().needs_probe(Instant::now());
         if needs_probe {
@@ -93,7 +68,7 @@ impl Upstream {
             following,
             pulls_left: backoff.pulls.map(|(left, _)| left),
             last_miss_ms: *self.last_miss_ms.lock(),
-            last_failure: self.failed.get(LAST_FAILURE).map(|(error, _)| error.to_string()),
+            last_failure: self.last_failure.get(&()).map(|(text, _)| text),
             import_wait: self.import_wait.lock().clone(),
             comparison: self.comparison.lock().clone(),
         })
@@ -122,7 +97,7 @@ impl Upstream {
             .await
             .map_or_else(|error| Some(error.into()), |health| health.trouble);
         // Only an inventory shows that the right cluster answers.
-        if trouble.is_none() && self.row.follow.is_some() && self.following.lock().pending_bytes.is_none() {
+        if trouble.is_none() && self.row.follow.is_some() && self.follow_status().pending_bytes.is_none() {
             return Ok(());
         }
         if self.read(|view| self.current_row(view))?.is_some_and(|row| row.trouble.is_some() != trouble.is_some()) {
@@ -155,7 +130,7 @@ impl Upstream {
     }
 
     async fn try_pending<'r>(self: &Arc<Self>, row: &'r PendingManifest) -> Option<&'r PendingManifest> {
-        let name = format!("pending {}@{}", row.repo, row.digest);
+        let name = FailedObject::Pending(row.repo.clone(), row.digest);
         if self.failed.get(&name).is_some() {
             return None;
         }

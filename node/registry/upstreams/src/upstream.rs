@@ -1,5 +1,6 @@
 //! One upstream as this node uses it, and the choice of the nodes that connect to it.
 
+use crate::chores::Chores;
 use crate::client::UpstreamClient;
 use crate::flights::{Flights, Remembered};
 use crate::questions::{AboutUpstream, DownloadState, FollowStatus, ForeignList, Resolution};
@@ -10,7 +11,6 @@ use portolan_meta::id::NodeId;
 use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::placement::{Topology, rendezvous_rank};
 use portolan_meta::row::{Child, ChildKind, NodeRole, NodeRow, NodeState};
-use portolan_meta::site_images::{is_selected_image, is_selected_tag};
 use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, site};
@@ -40,6 +40,42 @@ pub(crate) struct RunningDownload {
     pub(crate) state: watch::Receiver<Result<DownloadState, UpstreamError>>,
 }
 
+/// Something that is not fetched again for a while.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) enum FailedObject {
+    Blob(RepoName, Digest),
+    /// A stored manifest whose children have not arrived.
+    Pending(RepoName, Digest),
+}
+
+/// What only a site needs.
+pub(crate) struct SiteRuntime {
+    pub(crate) status: Mutex<FollowStatus>,
+    /// Selected tags that clients wait for. These are fetched first.
+    pub(crate) demanded: Remembered<(), (RepoName, Tag)>,
+    /// Until when its rate is used up.
+    pub(crate) paced_until: Mutex<Instant>,
+    /// Bytes that deltas have saved, and that the follower has not recorded yet.
+    pub(crate) saved_bytes: Mutex<u64>,
+    /// The number of attempts at the delta of a blob since the last byte has arrived.
+    pub(crate) delta_attempts: Remembered<u32, Digest>,
+    /// The count of lost blobs at the last comparison.
+    pub(crate) seen_losses: Mutex<u64>,
+}
+
+impl SiteRuntime {
+    fn new() -> Self {
+        Self {
+            status: Mutex::default(),
+            demanded: Remembered::new(1_024),
+            paced_until: Mutex::new(Instant::now()),
+            saved_bytes: Mutex::default(),
+            delta_attempts: Remembered::new(1_024),
+            seen_losses: Mutex::default(),
+        }
+    }
+}
+
 /// An upstream with one revision of its settings. So `upstream set` ends all backoffs and remembered answers.
 pub struct Upstream {
     pub(crate) row: UpstreamRow,
@@ -50,9 +86,12 @@ pub struct Upstream {
     pub(crate) listing: Flights<Arc<ForeignList>>,
     /// Many short lists, and a few long ones.
     pub(crate) listed: [Remembered<Arc<ForeignList>>; 2],
-    pub(crate) chores: Flights<()>,
-    /// Objects that are not tried again for a while.
-    pub(crate) failed: Remembered<UpstreamError>,
+    /// Manifests that are being stored.
+    pub(crate) storing: Flights<()>,
+    pub(crate) chores: Arc<Chores>,
+    pub(crate) failed: Remembered<UpstreamError, FailedObject>,
+    /// The last image that could not be fetched for a client, with the reason.
+    pub(crate) last_failure: Remembered<String, ()>,
     pub(crate) downloads: Mutex<HashMap<Digest, RunningDownload>>,
     pub(crate) download_slots: Semaphore,
     /// For the downloads that no client waits for.
@@ -63,20 +102,13 @@ pub struct Upstream {
     /// The dry run of the last pass of a migration.
     pub(crate) comparison: Mutex<Option<ImportRow>>,
     pub(crate) import_wait: Mutex<Option<ImportWait>>,
-    pub(crate) following: Mutex<FollowStatus>,
-    /// Selected tags that clients wait for, as `REPO:TAG`. A site fetches these first.
-    pub(crate) demanded: Remembered<()>,
-    /// Until when the rate of a site is used up.
-    pub(crate) paced_until: Mutex<Instant>,
-    /// Bytes that deltas have saved, and that the follower has not recorded yet.
-    pub(crate) saved_bytes: Mutex<u64>,
-    /// The number of blobs without a copy that the follower has last seen.
-    pub(crate) lost_blobs: Mutex<u64>,
+    pub(crate) site: Option<SiteRuntime>,
 }
 
 impl Upstream {
     pub(crate) fn new(row: UpstreamRow, node: &Arc<ContentServices>) -> Arc<Self> {
         Arc::new(Self {
+            site: row.follow.is_some().then(SiteRuntime::new),
             row,
             node: Arc::clone(node),
             client: OnceLock::new(),
@@ -84,8 +116,10 @@ impl Upstream {
             resolved: Remembered::new(100_000),
             listing: Flights::default(),
             listed: [1_024, 8].map(Remembered::new),
-            chores: Flights::default(),
+            storing: Flights::default(),
+            chores: Arc::default(),
             failed: Remembered::new(10_000),
+            last_failure: Remembered::new(1),
             downloads: Mutex::default(),
             download_slots: Semaphore::new(16),
             background_slots: Semaphore::new(4),
@@ -93,11 +127,6 @@ impl Upstream {
             barred_children: Remembered::new(256),
             comparison: Mutex::default(),
             import_wait: Mutex::default(),
-            following: Mutex::default(),
-            demanded: Remembered::new(1_024),
-            lost_blobs: Mutex::default(),
-            saved_bytes: Mutex::default(),
-            paced_until: Mutex::new(Instant::now()),
         })
     }
 
@@ -105,33 +134,29 @@ impl Upstream {
         Ok(self.node.state.reader.local().read(read)?)
     }
 
-    /// A blob that has lost all its copies does not count, so it is fetched again.
+    /// See [`is_usable`].
     pub(crate) fn has(&self, repo: &RepoName, kind: ChildKind, digest: &Digest) -> Result<bool, RegistryError> {
-        self.read(|view| {
-            Ok(upstream::is_stored(view, repo, kind, digest)?
-                && (kind == ChildKind::Manifest || !query::locations(view, digest)?.is_empty()))
-        })
-    }
-
-    /// Whether a repository is fetched from this upstream, and not from one with a longer prefix.
-    pub(crate) fn owns(&self, view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
-        Ok(self.row.remote_name(repo).is_some() && self.covers(view, repo)?)
-    }
-
-    /// Like [`Self::owns`], also for a repository that `--only` excludes.
-    pub(crate) fn covers(&self, view: &dyn View, repo: &RepoName) -> Result<bool, ViewError> {
-        Ok(upstream::upstream_of(view, repo)?.is_some_and(|row| row.id == self.row.id))
+        self.read(|view| is_usable(view, repo, kind, digest))
     }
 
     /// Whether only the follower of a site writes this tag.
     pub(crate) fn follows_tag(&self, repo: &RepoName, tag: &Tag) -> Result<bool, RegistryError> {
         let Some(follow) = &self.row.follow else { return Ok(false) };
-        self.read(|view| is_selected_tag(view, repo, follow.tags.as_ref(), tag))
+        self.read(|view| follow.selection().has_tag(view, repo, tag))
     }
 
     /// Whether a site keeps this manifest, with all that is attached to it.
     pub(crate) fn follows_image(&self, view: &dyn View, repo: &RepoName, digest: Digest) -> Result<bool, ViewError> {
-        self.row.follow.as_ref().map_or(Ok(false), |follow| is_selected_image(view, repo, follow.tags.as_ref(), digest))
+        self.row.follow.as_ref().map_or(Ok(false), |follow| follow.selection().has_image(view, repo, digest))
+    }
+
+    /// The default for a cache, and at a node that does not follow.
+    pub(crate) fn follow_status(&self) -> FollowStatus {
+        self.site.as_ref().map(|site| site.status.lock().clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn is_demanded(&self, repo: &RepoName, tag: &Tag) -> bool {
+        self.site.as_ref().is_some_and(|site| site.demanded.get(&(repo.clone(), tag.clone())).is_some())
     }
 
     /// Marks the answers of a site while its hub fails.
@@ -249,6 +274,12 @@ impl Upstream {
         }
         Err(UpstreamError::Down("no node that may connect to it answers".to_owned()).into())
     }
+}
+
+/// Whether a repository has a manifest or a blob. A blob that has lost all its copies does not count, so it is fetched again.
+pub(crate) fn is_usable(view: &dyn View, repo: &RepoName, kind: ChildKind, digest: &Digest) -> Result<bool, ViewError> {
+    Ok(upstream::is_stored(view, repo, kind, digest)?
+        && (kind == ChildKind::Manifest || !query::locations(view, digest)?.is_empty()))
 }
 
 /// Limits the wait of a client. The work itself continues in a task.

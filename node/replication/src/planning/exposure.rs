@@ -82,6 +82,8 @@ pub(crate) struct ExposureTracker {
     single_region: ExposureTable,
     unreachable: ExposureTable,
     damaged: BTreeSet<Digest>,
+    /// How often a blob has become one of these.
+    losses: u64,
     /// Whether there was no room for a blob.
     overflowed: bool,
     /// Whether there was no room for an unreachable blob.
@@ -93,19 +95,20 @@ impl ExposureTracker {
     pub(crate) fn new(limit: usize) -> Self {
         let (single_region, unreachable) = (ExposureTable::default(), ExposureTable::default());
         let damaged = BTreeSet::new();
-        Self { limit, single_region, unreachable, damaged, overflowed: false, omits_unreachable: false }
+        Self { limit, single_region, unreachable, damaged, losses: 0, overflowed: false, omits_unreachable: false }
     }
 
     /// Records the copies of a blob; `None` if no Live blob has the digest.
     pub(crate) fn note(&mut self, digest: Digest, status: Option<&PlacementStatus>) {
         self.single_region.remove(&digest);
         self.unreachable.remove(&digest);
-        self.damaged.remove(&digest);
+        let was_damaged = self.damaged.remove(&digest);
         let Some(status) = status.filter(|status| status.is_shown) else { return };
         let blob = |regions| ExposedBlob { regions, size: status.size, at_ms: status.at_ms };
         if status.holders.is_empty() {
             if self.damaged.len() < self.limit {
                 self.damaged.insert(digest);
+                self.losses += u64::from(!was_damaged);
             } else {
                 self.overflowed = true;
             }
@@ -164,6 +167,10 @@ impl ExposureTracker {
     /// Returns some unreachable blobs with copies in a region, oldest first.
     pub(crate) fn unreachable_in(&self, region: &str, limit: usize) -> Vec<Digest> {
         self.unreachable.oldest_of(region, limit)
+    }
+
+    pub(crate) const fn losses(&self) -> u64 {
+        self.losses
     }
 
     /// Returns some blobs without any copy.

@@ -11,10 +11,11 @@ use portolan_meta::deletion::stored_manifest;
 use portolan_meta::family::Family;
 use portolan_meta::id::NodeId;
 use portolan_meta::key;
-use portolan_meta::limits::BLOBS_PER_COLLECT;
+use portolan_meta::level::{FLEETS, level};
 use portolan_meta::manifest_tree::for_each_group;
 use portolan_meta::outcome::{DeletionProgress, Outcome};
-use portolan_meta::row::{DecisionRow, ManifestPlace};
+use portolan_meta::row::{Decision, DecisionRow, ManifestPlace};
+use portolan_meta::site::{HubCommand, ITEMS_PER_CHANGE};
 use portolan_meta::view::{RowWrite, View, ViewError, Writes};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry::{DecisionReport, repeat_order};
@@ -85,7 +86,8 @@ impl OfflineState<'_> {
         let mut repos = BTreeSet::new();
         for LostDecision { row, remedy, .. } in lost {
             if let Remedy::Purge { repo, place, holds } = remedy {
-                self.purge(repo, *place, holds)?;
+                let frees_space = matches!(row.decision, Decision::Purge { frees_space: true, .. });
+                self.purge(repo, *place, holds, frees_space)?;
                 repos.insert(place.repo);
             } else {
                 let row = DecisionRow { index: self.end.index + 1, ..row.clone() };
@@ -99,7 +101,13 @@ impl OfflineState<'_> {
     }
 
     /// Removes a manifest, and the blobs that only it needs. Its platforms and referrers are decisions of their own.
-    fn purge(&mut self, repo: &RepoName, place: ManifestPlace, holds: &[String]) -> Result<(), BackupError> {
+    fn purge(
+        &mut self,
+        repo: &RepoName,
+        place: ManifestPlace,
+        holds: &[String],
+        frees_space: bool,
+    ) -> Result<(), BackupError> {
         let deletion = |command| Command::Deletion(Box::new(command));
         let blobs = self.state.read(|view| children(view, &place))?;
         for name in holds.iter().cloned() {
@@ -111,15 +119,20 @@ impl OfflineState<'_> {
             grace_ms: 0,
             by: "restore".to_owned(),
         })?;
-        self.apply(&deletion(DeletionCommand::Forget {
-            manifests: vec![place],
-            tags: Vec::new(),
-            pin_ms: 0,
-            is_purge: true,
+        let manifests = vec![place];
+        self.apply(&deletion(match frees_space {
+            true => DeletionCommand::EmptyTrash { manifests, tags: Vec::new() },
+            false => DeletionCommand::Forget { manifests, tags: Vec::new(), pin_ms: 0, is_purge: true },
         }))?;
-        blobs
-            .chunks(BLOBS_PER_COLLECT)
-            .try_for_each(|blobs| self.apply(&deletion(DeletionCommand::CollectPurged { blobs: blobs.to_vec() })))
+
+        let orders_sites = !frees_space && self.state.read(level)? >= FLEETS;
+        for blobs in blobs.chunks(ITEMS_PER_CHANGE) {
+            self.apply(&deletion(DeletionCommand::CollectPurged { blobs: blobs.to_vec() }))?;
+            if orders_sites {
+                self.apply(&Command::Site(HubCommand::PurgeBlobs { repo: repo.clone(), blobs: blobs.to_vec() }))?;
+            }
+        }
+        Ok(())
     }
 
     /// Applies a command until it is complete or refused. The caller judges by the resulting state.

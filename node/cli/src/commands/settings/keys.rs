@@ -109,6 +109,7 @@ const UPSTREAM: &[SettingKey] = &[
     key("mirror_host", Text(line), "Second name of the cluster, for registry-mirrors of docker"),
     key("follow", Flag, "Be a site of this hub"),
     key("tags", Text(spellings::globs), "Tags that a site fetches ahead").needs(&["follow"]),
+    key("platforms", Set(spellings::platform), "Platforms that a site fetches ahead").needs(&["follow"]),
     key("rate", Text(spellings::fetch_rate), "Limit of these fetches per second and node").needs(&["follow"]),
 ];
 

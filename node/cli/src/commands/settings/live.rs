@@ -248,6 +248,7 @@ pub(super) fn upstream(report: &UpstreamReport) -> Value {
         "mirror_host": report.mirror_host,
         "follow": report.follow,
         "tags": report.tags,
+        "platforms": report.platforms,
         "rate": report.bytes_per_second.map(|rate| format!("{rate}B")),
     })
 }

@@ -88,6 +88,8 @@ pub(super) fn upstream(entry: &SettingEntry) -> UpstreamSettings {
         follow: entry.has("follow").then_some(true),
         tags: entry.text("tags"),
         bytes_per_second: entry.parsed("rate", crate::cli::fetch_rate),
+        platforms: entry.list("platforms"),
+        accept_older: false,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::cli;
 use portolan_meta::tag_pattern::TagPattern;
+use portolan_oci::Platform;
 use portolan_registry::gates::{RequirementSettings, SignerSettings, certificates_pem};
 use portolan_registry::protections::{duration_text, moment_text, size_text};
 use portolan_registry::{RepoPrefix, UpstreamSettings, parse_filter, parse_rule, rule_text};
@@ -59,6 +60,10 @@ pub(super) fn quota(text: &str) -> SpelledText {
 
 pub(super) fn fetch_rate(text: &str) -> SpelledText {
     cli::fetch_rate(text).map(size_text)
+}
+
+pub(super) fn platform(text: &str) -> SpelledText {
+    text.parse::<Platform>().map(String::from).map_err(reason)
 }
 
 pub(super) fn rule(text: &str) -> SpelledText {

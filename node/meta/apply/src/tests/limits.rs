@@ -27,7 +27,7 @@ use portolan_meta::row::{
     ReferrerRow, Role, StagedRow, WorkloadRow,
 };
 use portolan_meta::scan::{ExceptionName, ExceptionRow, FailureRow, ScanCommand, ScanTarget, exception_key, repos_of};
-use portolan_meta::site_images::{attachments, is_selected_image};
+use portolan_meta::site_images::{ImageSelection, attachments};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::upstream::{MAX_UPSTREAMS, UpstreamChange, UpstreamRow, awaiting_manifest};
 use portolan_meta::{key, query};
@@ -125,7 +125,11 @@ fn a_site_follows_an_image_whose_selected_tag_is_behind_many_others() {
     world.put(image("one", &[], &["stable"]));
 
     let pattern = TagPattern::parse("stable").unwrap();
-    assert!(is_selected_image(&world.state, &repo("app"), Some(&pattern), digest("one")).unwrap());
+    assert!(
+        ImageSelection { tags: Some(&pattern), platforms: &[] }
+            .has_image(&world.state, &repo("app"), digest("one"))
+            .unwrap()
+    );
 }
 
 #[test]
@@ -223,7 +227,7 @@ fn the_attachments_of_an_image_contain_each_of_its_many_referrers() {
         put_referrer(&mut state, &one, &digest(&format!("referrer-{number}")));
     }
 
-    assert_eq!(attachments(&state, one.repo, one.digest).unwrap().manifests.len(), 8_193);
+    assert_eq!(attachments(&state, one.repo, one.digest, &[]).unwrap().manifests.len(), 8_193);
 }
 
 #[test]

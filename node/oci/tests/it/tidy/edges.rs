@@ -132,6 +132,8 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-base",
         "registry-deletion",
         "registry-content",
+        // The model test of the follower gets its inventories from a real hub.
+        "registry-sites",
     ]),
     imports("node/registry/events", "portolan-registry-events", BELOW_REGISTRY).and(&["https", "registry-base"]),
     imports("node/registry/sites", "portolan-registry-sites", BELOW_REGISTRY)

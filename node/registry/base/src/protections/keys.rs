@@ -90,11 +90,12 @@ pub const UPSTREAM: &[ProtectedKey] = &[
     neutral("check"),
     key("keep", WeakerIf::Smaller, "images are evicted sooner"),
     key("via", WeakerIf::LimitWidens, FURTHER_REGIONS),
-    key("only", WeakerIf::LimitWidens, "readers of the prefix can pull further repositories of the upstream"),
+    key("only", WeakerIf::GlobsWiden, "readers of the prefix can pull further repositories of the upstream"),
     optional("mirror_of"),
     optional("mirror_host"),
     key("follow", WeakerIf::Dropped, "the cache evicts images, and misses the quarantines of the hub"),
     key("tags", WeakerIf::Replaced, "the site fetches and keeps other tags"),
+    key("platforms", WeakerIf::LimitNarrows, "the site cannot serve other platforms offline"),
     optional("rate"),
     key("migrate", WeakerIf::Dropped, "the prefix refuses pushes"),
 ];

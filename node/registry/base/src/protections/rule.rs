@@ -2,7 +2,7 @@
 
 use super::retention::deleted_sooner;
 use super::values::{SettingValues, amount};
-use portolan_meta::glob::matches_glob;
+use portolan_meta::glob::{self, matches_glob};
 use portolan_meta::scan::FindingSeverity;
 use portolan_meta::tag_pattern::TagPattern;
 
@@ -26,6 +26,10 @@ pub(super) enum WeakerIf {
     ItemAdded,
     /// The same for a list that permits everything if it is absent.
     LimitWidens,
+    /// The same for a list with exclusions, or it loses one of these.
+    GlobsWiden,
+    /// A list that permits everything if it is absent begins, or loses an item.
+    LimitNarrows,
     ItemRemoved,
     GlobsNarrow,
     /// A limit in time or size rises, or is dropped.
@@ -94,6 +98,8 @@ impl ProtectedKey {
             WeakerIf::MovesDown(words) => texts.is_sorted_by_key(|text| words.iter().position(|word| word == text)),
             WeakerIf::ItemAdded => !new_items.iter().all(is_known),
             WeakerIf::LimitWidens => had_value && !(has_value && new_items.iter().all(is_known)),
+            WeakerIf::GlobsWiden => widens(&old_items, &new_items),
+            WeakerIf::LimitNarrows => has_value && (!had_value || loses_item(str::eq)),
             WeakerIf::ItemRemoved => loses_item(str::eq),
             WeakerIf::GlobsNarrow => TagPattern::parse(old_text)
                 .is_ok_and(|old| !TagPattern::parse(new_text).is_ok_and(|new| new.includes(&old))),
@@ -116,6 +122,19 @@ impl ProtectedKey {
         };
         (is_weaker && !self.consequence.is_empty()).then(|| self.consequence.to_owned())
     }
+}
+
+/// Whether new globs may select a name that the old ones do not.
+fn widens(old: &[&str], new: &[&str]) -> bool {
+    let [(old_included, old_excluded), (included, excluded)] = [old, new].map(|globs| {
+        let included: Vec<&str> = globs.iter().copied().filter(|glob| glob::excluded(glob).is_none()).collect();
+        let excluded: Vec<&str> = globs.iter().copied().filter_map(glob::excluded).collect();
+        (if included.is_empty() { vec!["*"] } else { included }, excluded)
+    });
+
+    let are_within =
+        |inner: &[&str], outer: &[&str]| inner.iter().all(|one| outer.iter().any(|all| matches_glob(one, all)));
+    !are_within(&included, &old_included) || !are_within(&old_excluded, &excluded)
 }
 
 /// The host and the path of a URL, with a slash at the end.

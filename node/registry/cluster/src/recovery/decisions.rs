@@ -145,7 +145,10 @@ impl DecisionAdmin {
                     for name in holds {
                         self.writer.release(&image.repo, place.digest, name).await?;
                     }
-                    gc.purge(&TrashTarget::Image(image), &request, by).await
+                    match lost.row.decision {
+                        Decision::Purge { frees_space: true, .. } => gc.free(&image, by).await,
+                        _ => gc.purge(&TrashTarget::Image(image), &request, by).await,
+                    }
                 };
                 let note = "a node may still have a part; `portolan gc status` lists it";
                 purging.await.map(|purge| (!purge.done).then(|| note.to_owned()))

@@ -48,6 +48,7 @@ use portolan_meta::row::GcPauseRow;
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::error::{DeletionError, RegistryError};
+use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{CachedResult, LongReads, StateReader, StateServices, refused};
 use portolan_registry_base::tasks::unless_leaderless;
@@ -350,6 +351,15 @@ impl GarbageCollection {
         }
         tracing::info!(?target, by, reason = request.reason, "purging");
         self.purges.purge(target, by).await
+    }
+
+    /// Repeats the purge of the trash for one image. Unlike [`Self::purge`], that is no order to sites.
+    ///
+    /// # Errors
+    /// As [`Self::purge`].
+    pub async fn free(&self, image: &ImageRef, by: &str) -> Result<PurgeReport, RegistryError> {
+        self.check_collecting(true).await?;
+        Box::pin(self.purges.free(image, by)).await
     }
 }
 

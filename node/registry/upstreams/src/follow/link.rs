@@ -1,14 +1,16 @@
 //! Keeps one request open at the hub, also during downloads.
 
+use super::plan::backoff_ms;
 use super::writer::FollowWriter;
 use crate::challenges::UpstreamAuthorizer;
 use crate::client::UpstreamClient;
 use crate::transport::{UpstreamResponse, error_message, header};
 use flate2::read::GzDecoder;
+use portolan_meta::glob::excluded;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{self, FollowChange, FollowProgress, HubIdentity, ITEMS_PER_CHANGE, PulledImage, SiteCursor};
+use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE, PulledImage, SiteCursor};
 use portolan_meta::upstream::UpstreamRow;
-use portolan_meta::{deletion, query};
+use portolan_registry_base::config::ms;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::error::UpstreamError::{self, Denied, Down};
 use portolan_registry_base::inventory::{
@@ -17,37 +19,46 @@ use portolan_registry_base::inventory::{
 use portolan_registry_base::tasks::outcome;
 use std::io::{BufReader, Read};
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Of a response, before and after its decompression.
 const MAX_INVENTORY_BYTES: usize = 64 << 20;
 /// Shortest time for which a request stays open before a new report replaces it.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(20);
+const MAX_BACKOFF_MS: u64 = 20_000;
 
-/// An inventory, or the reason why there is none.
-pub(super) type HubNews = Result<Inventory, String>;
-
-/// The pause after a number of failures. The random part keeps a thousand sites from returning together.
-pub(super) fn backoff(failures: u32, limit: Duration) -> Duration {
-    Duration::from_millis(500 << failures.min(10)).min(limit).mul_f64(rand::random_range(1.0..1.5))
+pub(super) enum HubNews {
+    /// The follower replies why it does not accept the inventory.
+    Inventory(Box<Inventory>, oneshot::Sender<Option<String>>),
+    /// The reason why there is none.
+    Outage(String),
 }
 
 /// Refuses an upstream that is no hub, and a login without the role. Other failures may pass.
 pub(crate) async fn check_hub(client: &UpstreamClient, row: &UpstreamRow) -> Result<(), UpstreamError> {
     // No repository has this name.
-    match send(client, &InventoryRequest { only: vec!["-".to_owned()], ..selection(row)? }).await {
+    match send(client, &InventoryRequest { only: vec!["-".to_owned()], partial: false, ..selection(row)? }).await {
         Err(error @ Denied(_)) => Err(error),
         _ => Ok(()),
     }
 }
 
-fn selection(row: &UpstreamRow) -> Result<InventoryRequest, UpstreamError> {
+pub(super) fn selection(row: &UpstreamRow) -> Result<InventoryRequest, UpstreamError> {
+    let follow = row.follow.clone().unwrap_or_default();
+
+    // A hub of version 0.4 takes an exclusion for a glob without a match. The site then skips these names itself.
+    let mut only = row.only.clone();
+    if !only.is_empty() && only.iter().all(|glob| excluded(glob).is_some()) {
+        only.push("*".to_owned());
+    }
+
     Ok(InventoryRequest {
         prefix: RepoPrefix::parse(&row.namespace).map_err(UpstreamError::failed)?,
-        only: row.only.clone(),
-        tags: row.follow.as_ref().and_then(|follow| follow.tags.clone()),
+        only,
+        tags: follow.tags,
+        platforms: follow.platforms,
+        partial: true,
         ..InventoryRequest::default()
     })
 }
@@ -92,31 +103,24 @@ async fn receive(mut response: UpstreamResponse) -> Result<Inventory, UpstreamEr
         false => serde_json::from_slice(&body),
     };
     let parsed = outcome(tokio::task::spawn_blocking(parse)).await?;
-    let mut inventory: Inventory =
-        parsed.map_err(|error| Down(format!("its response is no inventory: {:.200}", error.to_string())))?;
-
-    for tag in inventory.repositories.iter_mut().flat_map(|repo| &mut repo.tags) {
-        tag.attached.retain(|digest| !tag.skipped.contains(digest));
-    }
-    Ok(inventory)
+    parsed.map_err(|error| Down(format!("its response is no inventory: {:.200}", error.to_string())))
 }
 
 pub(super) struct HubLink {
     writer: FollowWriter,
     report: watch::Receiver<SiteProgressReport>,
-    hub: Option<HubIdentity>,
     after: Option<SiteCursor>,
-    /// Why the last inventory was not accepted. The hub gets it as the error of this site.
-    rejection: Option<String>,
+    id: u32,
+    began: Instant,
 }
 
 impl HubLink {
     pub(super) fn new(
         writer: FollowWriter,
         report: watch::Receiver<SiteProgressReport>,
-        from: &FollowProgress,
+        after: Option<SiteCursor>,
     ) -> Self {
-        Self { writer, report, hub: from.hub.clone(), after: from.done, rejection: None }
+        Self { writer, report, after, id: rand::random(), began: Instant::now() }
     }
 
     pub(super) async fn run(mut self, news: mpsc::Sender<HubNews>) -> Result<(), RegistryError> {
@@ -124,17 +128,16 @@ impl HubLink {
         loop {
             let (began, upstream) = (Instant::now(), &self.writer.upstream);
             let pulled = upstream.read(|view| site::unreported_pulls(view, &upstream.row.prefix, MAX_PULLED))?;
-            match self.ask(&pulled, wait).await {
+            match self.ask(&pulled, wait, &news).await {
                 Ok(None) => {}
-                Ok(Some(inventory)) => {
+                Ok(Some(cursor)) => {
                     (failures, wait) = (0, MAX_WAIT_S);
-                    let has_news = self.after.replace(inventory.cursor) != self.after;
-                    news.send(Ok(inventory)).await.map_err(|_| RegistryError::Stopping)?;
                     for images in pulled.chunks(ITEMS_PER_CHANGE) {
                         self.writer.commit(FollowChange::ConfirmPulls(images.to_vec())).await?;
                     }
+
                     // A node that stops ends all waits immediately.
-                    if !has_news {
+                    if self.after.replace(cursor) == Some(cursor) {
                         sleep_until(began + REPORT_INTERVAL).await;
                     }
                 }
@@ -142,24 +145,26 @@ impl HubLink {
                     // A proxy may have closed the silent connection, so only a request without a wait shows an outage.
                     if std::mem::take(&mut wait) == 0 {
                         let cause = if let Down(cause) = error { cause } else { error.to_string() };
-                        news.send(Err(cause)).await.map_err(|_| RegistryError::Stopping)?;
+                        news.send(HubNews::Outage(cause)).await.map_err(|_| RegistryError::Stopping)?;
                     }
-                    sleep(backoff(failures, MAX_BACKOFF)).await;
+                    sleep(ms(backoff_ms(failures, MAX_BACKOFF_MS, rand::random_range(1.0..1.5)))).await;
                     failures += 1;
                 }
             }
         }
     }
 
-    /// Returns `None` if the report has changed during the wait.
-    async fn ask(&mut self, pulled: &[PulledImage], wait: u64) -> Result<Option<Inventory>, UpstreamError> {
-        let (upstream, mut report) = (&self.writer.upstream, self.report.borrow_and_update().clone());
-        let (client, current_ms) = (upstream.client()?, upstream.following.lock().current_ms);
-        report.lag_ms = current_ms.map(|current_ms| upstream.node.state.reader.now_ms().saturating_sub(current_ms));
-        report.error = self.rejection.clone().or(report.error);
-        let remote = |image: &PulledImage| Some(format!("{}@{}", upstream.row.remote_name(&image.repo)?, image.digest));
-        report.pulled = pulled.iter().filter_map(remote).collect();
-        let request = InventoryRequest { after: self.after, wait, report: Some(report), ..selection(&upstream.row)? };
+    /// Gives the next inventory to the follower, and returns its cursor. Returns `None` if the report has changed during
+    /// the wait.
+    async fn ask(
+        &mut self,
+        pulled: &[PulledImage],
+        wait: u64,
+        news: &mpsc::Sender<HubNews>,
+    ) -> Result<Option<SiteCursor>, UpstreamError> {
+        let report = Some(self.next_report(pulled));
+        let (upstream, client) = (&self.writer.upstream, self.writer.upstream.client()?);
+        let request = InventoryRequest { after: self.after, wait, report, ..selection(&upstream.row)? };
         let is_outdated = async {
             sleep(REPORT_INTERVAL).await;
             self.report.changed().await.is_ok()
@@ -169,52 +174,31 @@ impl HubLink {
             response = send(client, &request) => response?,
             true = is_outdated, if wait > 0 => return Ok(None),
         };
+
         let inventory = receive(response).await?;
         client.backoff.lock().record_probe(Ok(()), Instant::now())?;
-        self.rejection = self.objection(&inventory)?;
-        if let Some(reason) = &self.rejection {
-            return Err(Down(format!("{reason}, so this site deletes nothing")));
+
+        let cursor = inventory.cursor;
+        let (reply, rejection) = oneshot::channel();
+        news.send(HubNews::Inventory(Box::new(inventory), reply)).await.map_err(|_| RegistryError::Stopping)?;
+        match rejection.await.map_err(|_| RegistryError::Stopping)? {
+            Some(reason) => Err(Down(format!("{reason}, so this site deletes nothing"))),
+            None => Ok(Some(cursor)),
         }
-        self.hub = Some(identity(&inventory));
-        Ok(Some(inventory))
     }
 
-    /// Says why an inventory may lack images that nobody has deleted.
-    fn objection(&self, inventory: &Inventory) -> Result<Option<String>, RegistryError> {
+    fn next_report(&mut self, pulled: &[PulledImage]) -> SiteProgressReport {
         let upstream = &self.writer.upstream;
-        let advice =
-            format!("to accept that, run `portolan upstream set {} --merge`", upstream.row.prefix.as_argument());
-        Ok(match &self.hub {
-            Some(hub) if hub.cluster != inventory.cluster => {
-                Some(format!("another cluster answers at its URL ({advice})"))
-            }
-            Some(hub) if !hub.caches.is_subset(&inventory.caches) => {
-                Some(format!("the hub has removed its own upstream ({advice})"))
-            }
-            _ if inventory.complete && inventory.repositories.is_empty() && self.has_tags()? => Some(format!(
-                "the hub has no selected repository below {:?} (check --url and --only)",
-                upstream.row.namespace
-            )),
-            _ => None,
-        })
+        let now_ms = upstream.node.state.reader.now_ms();
+        let remote = |image: &PulledImage| Some(format!("{}@{}", upstream.row.remote_name(&image.repo)?, image.digest));
+        SiteProgressReport {
+            cluster: upstream.node.layers.consensus.cluster_id().to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            follower: Some(self.id),
+            following_ms: self.began.elapsed().as_millis() as u64,
+            lag_ms: upstream.follow_status().current_ms.map(|current_ms| now_ms.saturating_sub(current_ms)),
+            pulled: pulled.iter().filter_map(remote).collect(),
+            ..self.report.borrow_and_update().clone()
+        }
     }
-
-    fn has_tags(&self) -> Result<bool, RegistryError> {
-        let upstream = &self.writer.upstream;
-        upstream.read(|view| {
-            for entry in deletion::all_repos_below(view, &upstream.row.prefix, None) {
-                let (name, _) = entry?;
-                if upstream.covers(view, &name)?
-                    && query::tags(view, &name, None, 1)?.is_some_and(|tags| !tags.is_empty())
-                {
-                    return Ok(true);
-                }
-            }
-            Ok(false)
-        })
-    }
-}
-
-pub(super) fn identity(inventory: &Inventory) -> HubIdentity {
-    HubIdentity { cluster: inventory.cluster.clone(), caches: inventory.caches.clone() }
 }

@@ -194,7 +194,8 @@ fn the_record_of_a_purge_outlasts_a_downtime_until_the_wait_ends() {
     let is_recorded = |world: &World| purged_at(&world.state, &repo("app"), digest("one")).unwrap().is_some();
 
     // A new decision removes only the outdated ones that follow its own key.
-    let purge_key = Decision::Purge { repo: repo("app"), digest: digest("one") }.key(key::DECISIONS);
+    let purge_key =
+        Decision::Purge { repo: repo("app"), digest: digest("one"), frees_space: false }.key(key::DECISIONS);
     let precedes_purge = |name: &String| {
         let decision = Decision::Hold { repo: repo("app"), digest: digest("other"), name: name.clone(), hold: None };
         decision.key(key::DECISIONS) < purge_key

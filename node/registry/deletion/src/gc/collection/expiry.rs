@@ -5,7 +5,6 @@ use portolan_meta::command::ExpiredImage;
 use portolan_meta::lifecycle::Lifecycles;
 use portolan_meta::limits::{IMAGES_PER_EXPIRE, TAGS_PER_EXPIRE};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::row::RetentionRule;
 use portolan_oci::{Digest, RepoName, Tag};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +16,6 @@ const MAX_DUE: usize = 16_384;
 #[derive(Debug)]
 pub(super) struct RuledPrefix {
     pub(super) prefix: RepoPrefix,
-    pub(super) rules: Arc<[RetentionRule]>,
     /// All prefixes that set rules, or an empty list of them.
     deciding: Arc<BTreeSet<RepoPrefix>>,
 }
@@ -28,13 +26,7 @@ impl RuledPrefix {
         let deciding = Arc::new(set().map(|(prefix, _)| prefix.clone()).collect());
 
         let ruled = set().filter(|(_, rules)| !rules.is_empty());
-        ruled
-            .map(|(prefix, rules)| Self {
-                prefix: prefix.clone(),
-                rules: rules.into(),
-                deciding: Arc::clone(&deciding),
-            })
-            .collect()
+        ruled.map(|(prefix, _)| Self { prefix: prefix.clone(), deciding: Arc::clone(&deciding) }).collect()
     }
 
     /// Whether the rules apply to this repository below the prefix, and not those of a longer prefix.
@@ -119,11 +111,11 @@ fn deciding_rule(verdict: &RetentionVerdict) -> Option<usize> {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        Digest, DueImages, IMAGES_PER_EXPIRE, Lifecycles, MAX_DUE, RepoPrefix, RetentionReason, RetentionRule,
-        RetentionVerdict, RuledPrefix, TAGS_PER_EXPIRE, TagVerdict,
+        Digest, DueImages, IMAGES_PER_EXPIRE, Lifecycles, MAX_DUE, RepoPrefix, RetentionReason, RetentionVerdict,
+        RuledPrefix, TAGS_PER_EXPIRE, TagVerdict,
     };
     use portolan_meta::deletion::ImageAges;
-    use portolan_meta::row::{LifecycleRow, TagRow};
+    use portolan_meta::row::{LifecycleRow, RetentionRule, TagRow};
 
     #[test]
     fn the_longest_prefix_with_rules_decides_alone() {

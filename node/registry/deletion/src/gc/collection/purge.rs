@@ -13,14 +13,16 @@ use futures::future::BoxFuture;
 use portolan_meta::command::{Command, DeletionCommand};
 use portolan_meta::deletion::{self, PURGED_WITH_IMAGE, TrashEntry};
 use portolan_meta::id::RepoId;
+use portolan_meta::level::{FLEETS, level};
 use portolan_meta::limits::{BLOBS_PER_COLLECT, TRASH_PER_FORGET};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ManifestPlace, NodeRow};
 use portolan_meta::short_name::other_name;
-use portolan_meta::site::sites;
+use portolan_meta::site::{self, HubCommand, ITEMS_PER_CHANGE, sites};
 use portolan_meta::storage;
+use portolan_meta::upstream::UPSTREAM_AUTHOR;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
@@ -79,13 +81,67 @@ impl Purges {
     ) -> BoxFuture<'a, Result<PurgeReport, RegistryError>> {
         Box::pin(async move {
             let (report, prefix) = match target {
-                TrashTarget::Image(image) => (self.purge_all_names(image, by).await?, (&image.repo).into()),
+                TrashTarget::Image(image) => (self.purge_named(image, by).await?, (&image.repo).into()),
                 TrashTarget::Below(prefix) => (self.purge_trash(prefix).await?, prefix.clone()),
             };
-            let sites = self.steps.read(move |view| sites(view, &prefix)).await?.len();
+            let is_order = matches!(target, TrashTarget::Image(_)) || self.reader.local().read(level)? < FLEETS;
+            let sites = if is_order { self.steps.read(move |view| sites(view, &prefix)).await?.len() } else { 0 };
             let unverified_regions = self.steps.read(storage::regions_that_hide_versions).await?;
             Ok(PurgeReport { sites, unverified_regions, ..report })
         })
+    }
+
+    /// Removes one image as a purge of the trash would: without an order to sites.
+    pub(super) async fn free(&self, image: &ImageRef, by: &str) -> Result<PurgeReport, RegistryError> {
+        let mut report = PurgeReport::default();
+        let (Some(found), _) = self.find(image).await? else { return Ok(PurgeReport { done: true, ..report }) };
+        if found.is_active
+            && let Some(refusal) = self.delete(&image.repo, found.digest, by).await?
+        {
+            return Err(refused(refusal));
+        }
+
+        let PurgedImage { repo, manifests, blobs, .. } = found;
+        let (images, is_complete) = self.remove_all(move |view| trashed_among(view, repo, &manifests), false).await?;
+        self.collect(&blobs, true, &mut report).await?;
+
+        let (gone, _) = self.split_shared(&blobs).await?;
+        (report.pending_files, report.pending_metadata) =
+            tokio::try_join!(self.erase(&gone), self.erase_manifests(&image.repo))?;
+        let done = is_complete && report.pending_files.is_empty() && report.pending_metadata.is_empty();
+        Ok(PurgeReport { images, done, ..report })
+    }
+
+    /// Sites keep images longer than their hub. So the purge of a digest that it no longer has is an order to them.
+    async fn purge_named(&self, image: &ImageRef, by: &str) -> Result<PurgeReport, RegistryError> {
+        let result = self.purge_all_names(image, by).await;
+        let (Err(RegistryError::ManifestUnknown { .. }), Reference::Digest(digest)) = (&result, &image.reference)
+        else {
+            return result;
+        };
+
+        let digest = *digest;
+        if !self.reader.local().read(|view| sites_may_have(view, &image.repo, &digest))? {
+            return result;
+        }
+
+        let dry_run = self.steps.is_dry_run();
+        if !dry_run {
+            self.writer.commit(Command::Site(HubCommand::PurgeAbsent { repo: image.repo.clone(), digest })).await?;
+        }
+        Ok(PurgeReport { digest: Some(digest), done: !dry_run, dry_run, ..PurgeReport::default() })
+    }
+
+    /// Sites may have these blobs in earlier images. A site records those of its own hub when it follows.
+    async fn order_blobs(&self, repo: &RepoName, blobs: &PurgedBlobs, by: &str) -> Result<(), RegistryError> {
+        if by == UPSTREAM_AUTHOR || self.reader.local().read(level)? < FLEETS {
+            return Ok(());
+        }
+        for blobs in blobs.digests().chunks(ITEMS_PER_CHANGE) {
+            let order = HubCommand::PurgeBlobs { repo: repo.clone(), blobs: blobs.to_vec() };
+            self.writer.commit(Command::Site(order)).await?;
+        }
+        Ok(())
     }
 
     /// A cache may store an image under two names. The requested one comes last, so that a repetition still finds it.
@@ -146,7 +202,7 @@ impl Purges {
                 }
                 let PurgedImage { repo, manifests, .. } = found;
                 (report.images, is_complete) =
-                    self.remove_all(move |view| trashed_among(view, repo, &manifests)).await?;
+                    self.remove_all(move |view| trashed_among(view, repo, &manifests), true).await?;
                 record
             }
             // An earlier request has removed the image, which may have had no blobs.
@@ -156,7 +212,7 @@ impl Purges {
         report.digest = Some(record.image.digest);
         if !is_new {
             let repo = record.image.repo;
-            let (images, is_gone) = self.remove_all(move |view| left_by_purges(view, repo)).await?;
+            let (images, is_gone) = self.remove_all(move |view| left_by_purges(view, repo), true).await?;
             report.images += images;
             is_complete &= is_gone;
         }
@@ -166,6 +222,7 @@ impl Purges {
         if self.steps.is_dry_run() {
             return Ok(PurgeReport { dry_run: true, ..report });
         }
+        self.order_blobs(&image.repo, &record.blobs, by).await?;
         (report.pending_files, report.pending_metadata) =
             tokio::try_join!(self.erase(&gone), self.erase_manifests(&image.repo))?;
         report.done = is_complete && report.pending_files.is_empty() && report.pending_metadata.is_empty();
@@ -225,12 +282,13 @@ impl Purges {
     async fn remove_all(
         &self,
         find: impl Fn(&dyn View) -> Result<Vec<TrashEntry>, ViewError> + Clone + Send + 'static,
+        is_for_image: bool,
     ) -> Result<(u64, bool), RegistryError> {
         let mut removed = 0;
         loop {
             // What is attached to the image comes to the trash once the image is removed, unless others need it.
             let entries = self.steps.read(find.clone()).await?;
-            let (images, is_useful) = self.forget(&entries, true).await?;
+            let (images, is_useful) = self.forget(&entries, is_for_image).await?;
             removed += images;
             if !is_useful {
                 return Ok((removed, entries.is_empty()));
@@ -401,6 +459,14 @@ impl Purges {
         let pending = nodes.into_iter().filter(|node| !node.left.is_empty());
         Ok(pending.map(|node| pending_of(node, blobs, &recorded)).collect())
     }
+}
+
+/// Whether a repository has sites, and these have no order about a manifest yet.
+fn sites_may_have(view: &dyn View, repo: &RepoName, digest: &Digest) -> Result<bool, ViewError> {
+    Ok(level(view)? >= FLEETS
+        && query::repo(view, repo)?.is_some()
+        && site::purged(view, repo, digest)?.is_none()
+        && !sites(view, &repo.into())?.is_empty())
 }
 
 /// The entries of the trash for those of the manifests that are there, and for their tags.

@@ -121,7 +121,7 @@ impl<'a> Round<'a> {
                     if !ruled.applies_to(&name) {
                         continue;
                     }
-                    match self.expire_in(row.id, &ruled.rules).await {
+                    match self.expire_in(row.id, &lifecycles.of(&name).retention.into()).await {
                         Err(RegistryError::View(error @ ViewError::Corrupt { .. })) => {
                             tracing::error!(%error, repo = %name, "skipping the retention rules of a repository");
                         }

@@ -26,8 +26,12 @@ pub fn digest(name: &str) -> Digest {
 impl TestRegistry {
     #[expect(clippy::new_without_default, reason = "only tests create it")]
     pub fn new() -> Self {
+        Self::named("test")
+    }
+
+    pub fn named(cluster_id: &str) -> Self {
         let mut registry = Self { state: MemoryState::new(), now_ms: 20_000 * DAY, index: 0 };
-        registry.run(Command::InitCluster { cluster_id: "test".to_owned(), epoch: 0, level: level::NEWEST });
+        registry.run(Command::InitCluster { cluster_id: cluster_id.to_owned(), epoch: 0, level: level::NEWEST });
         registry.run(Command::NodeBoot(NodeBoot {
             id: NodeId(1),
             name: "n1".to_owned(),
@@ -46,26 +50,32 @@ impl TestRegistry {
 
     /// Applies a command, which has to succeed.
     pub fn run(&mut self, command: Command) {
+        let name = command.name();
+        let outcome = self.propose(command);
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{name}: {outcome:?}");
+    }
+
+    /// Applies a command, which may be refused.
+    pub fn propose(&mut self, command: Command) -> Outcome {
         self.index += 1;
         let key = ProposalKey { node: NodeId(1), incarnation: 1, sequence: self.index, settled_below: self.index };
         let proposal = Proposal { key, at_ms: self.now_ms, command };
         let (writes, outcome) = portolan_meta_apply::apply(&self.state, self.index, &proposal).unwrap();
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{proposal:?}: {outcome:?}");
         self.state.write(&writes);
+        outcome
+    }
+
+    /// Commits the upload of a blob.
+    pub fn upload(&mut self, repo: &str, digest: Digest, size: u64) {
+        let file = FileId(self.index.into());
+        let repo = repo.parse().unwrap();
+        self.run(Command::CommitBlob { repo, digest, size, store: StoreId(1), file, pin_ms: DAY, sums: None });
     }
 
     /// Pushes an image with layers of these sizes, and tags it.
     pub fn push(&mut self, repo: &str, image: &str, layers: &[(&str, u64)], tags: &[&str]) {
         for (layer, size) in layers {
-            self.run(Command::CommitBlob {
-                repo: repo.parse().unwrap(),
-                digest: digest(layer),
-                size: *size,
-                store: StoreId(1),
-                file: FileId(self.index.into()),
-                pin_ms: DAY,
-                sums: None,
-            });
+            self.upload(repo, digest(layer), *size);
         }
         let layers: Vec<&str> = layers.iter().map(|(layer, _)| *layer).collect();
         self.put(repo, (digest(image), image), ChildKind::Blob, &layers, tags);

@@ -1,0 +1,218 @@
+//! The changes with which a site takes over the quarantines and purges of its hub.
+
+use super::memory::{OpenOrders, PurgeOrders};
+use super::terms::{HubOrder, SiteFacts};
+use portolan_meta::deletion::{holds, owning_subject, stored_manifest, unfinished_purges};
+use portolan_meta::gate::{self, QuarantineRow};
+use portolan_meta::level::{FLEETS, level};
+use portolan_meta::limits::QUARANTINED_DIGESTS;
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::query;
+use portolan_meta::row::{ChildKind, ManifestPlace};
+use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE};
+use portolan_meta::site_images::subject_of;
+use portolan_meta::upstream::{UPSTREAM_AUTHOR, UpstreamRow, upstreams};
+use portolan_meta::view::{View, ViewError};
+use portolan_oci::{Digest, RepoName};
+use portolan_registry_base::contents::contents;
+use portolan_registry_base::inventory::InventoryQuarantine;
+use portolan_units::text::printable;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns what the state lacks of the orders.
+pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<HubOrder>, ViewError> {
+    let mut orders = Vec::new();
+    if let Some(listed) = &open.quarantines {
+        orders.extend(quarantine_changes(site, listed)?.into_iter().map(HubOrder::Change));
+    }
+
+    // The manifests that list a purged blob, by repository.
+    let mut with_blobs = BTreeMap::<RepoName, Vec<Digest>>::new();
+    let mut blob_deletions = Vec::new();
+    for blob in open.blobs.iter().flatten() {
+        for name in query::repos_showing(site.view, blob, usize::MAX)? {
+            if let Some(repo) = query::repo(site.view, &name)?
+                && site.row.covers(site.view, &name)?
+            {
+                let manifests = query::parents(site.view, ChildKind::Blob, blob, repo.id, usize::MAX)?;
+                with_blobs.entry(name.clone()).or_default().extend(manifests);
+                blob_deletions.push(HubOrder::DeleteBlob(name, *blob));
+            }
+        }
+    }
+
+    let unfinished = unfinished_purges(site.view, site.now_ms)?;
+    let interrupted: Vec<ManifestPlace> =
+        unfinished.into_iter().filter(|(_, purge)| purge.nodes.contains(&site.node)).map(|(image, _)| image).collect();
+    for name in BTreeSet::from_iter(open.purges.keys().chain(with_blobs.keys())) {
+        let purges = RepoPurges { view: site.view, name, interrupted: &interrupted };
+        let unnamed = with_blobs.get(name).map_or(&[][..], Vec::as_slice);
+        orders.extend(purges.orders(open.purges.get(name).unwrap_or(&PurgeOrders::default()), unnamed)?);
+    }
+
+    orders.extend(blob_deletions);
+    if let Some(blobs) = open.blobs.as_ref()
+        && level(site.view)? >= FLEETS
+    {
+        orders.extend(blob_records(site, blobs)?.into_iter().map(HubOrder::Change));
+    }
+    Ok(orders)
+}
+
+/// Lifts only quarantines that have come from the hub.
+fn quarantine_changes(site: &SiteFacts<'_>, listed: &[InventoryQuarantine]) -> Result<Vec<FollowChange>, ViewError> {
+    let by_subject = |row: QuarantineRow| ((row.prefix.clone(), row.image), row);
+    let wanted: BTreeMap<_, _> =
+        listed.iter().filter_map(|one| local_quarantine(site.row, one)).map(by_subject).collect();
+    let mut known: BTreeMap<_, _> = taken_over(site.view, site.row)?.into_iter().map(by_subject).collect();
+
+    let mut changes = Vec::new();
+    for (subject, row) in wanted {
+        if known.remove(&subject).is_none_or(|old| QuarantineRow { at_ms: 0, ..old } != row) {
+            changes.push(FollowChange::Quarantine(row));
+        }
+    }
+    changes.extend(known.into_keys().map(|(prefix, image)| FollowChange::Lift { prefix, image }));
+    Ok(changes)
+}
+
+fn taken_over(view: &dyn View, own: &UpstreamRow) -> Result<Vec<QuarantineRow>, ViewError> {
+    let (all, (mut rows, _)) = (upstreams(view)?, gate::quarantines(view, None, QUARANTINED_DIGESTS)?);
+    let owner = |prefix: &RepoPrefix| all.iter().rfind(|row| row.follow.is_some() && row.prefix.contains(prefix));
+    rows.retain(|row| row.by == UPSTREAM_AUTHOR && owner(&row.prefix).is_some_and(|owner| owner.id == own.id));
+    Ok(rows)
+}
+
+fn local_quarantine(own: &UpstreamRow, listed: &InventoryQuarantine) -> Option<QuarantineRow> {
+    let prefix = RepoPrefix::parse(&own.local_name(listed.prefix.as_str())?).ok()?;
+    let named = listed.repository.as_ref().and_then(|repo| own.local_name(repo.as_str()));
+    // The hub names no repository outside the prefix.
+    let repo = named.as_deref().into_iter().chain([prefix.as_str(), "hub"]).find_map(|name| name.parse().ok())?;
+    Some(QuarantineRow {
+        repo,
+        prefix,
+        image: listed.digest,
+        platforms: listed.platforms.clone(),
+        reason: format!("{:.512}", printable(&listed.reason)),
+        by: UPSTREAM_AUTHOR.to_owned(),
+        at_ms: 0,
+    })
+}
+
+/// The record of the purged blobs is for the sites of this site, and for partial downloads.
+fn blob_records(site: &SiteFacts<'_>, listed: &BTreeSet<Digest>) -> Result<Vec<FollowChange>, ViewError> {
+    let mut rows = site::purged_blobs(site.view)?;
+    rows.retain(|row| row.prefixes.contains(&site.row.prefix));
+    let known: BTreeSet<Digest> = rows.into_iter().map(|row| row.digest).collect();
+
+    let barred = in_chunks(listed - &known, FollowChange::BarBlobs);
+    Ok(barred.into_iter().chain(in_chunks(&known - listed, FollowChange::ReadmitBlobs)).collect())
+}
+
+fn in_chunks(digests: BTreeSet<Digest>, change: impl Fn(Vec<Digest>) -> FollowChange) -> Vec<FollowChange> {
+    Vec::from_iter(digests).chunks(ITEMS_PER_CHANGE).map(|chunk| change(chunk.to_vec())).collect()
+}
+
+struct RepoPurges<'a> {
+    view: &'a dyn View,
+    name: &'a RepoName,
+    /// The purges whose bytes this node may still have.
+    interrupted: &'a [ManifestPlace],
+}
+
+impl RepoPurges<'_> {
+    /// `unnamed` has to go too, although the hub does not list it.
+    ///
+    /// Whatever a purge removes is barred before. So no hold protects it, and it does not count as the purge of an
+    /// operator of the site. What the hub has not named is readmitted afterwards, because the hub may get it again.
+    fn orders(&self, open: &PurgeOrders, unnamed: &[Digest]) -> Result<Vec<HubOrder>, ViewError> {
+        let mut purges = self.with_indexes(open.purged.iter().chain(unnamed).copied())?;
+        let mut barred = BTreeSet::new();
+        for digest in self.removed_with(&purges)?.union(&open.purged) {
+            barred.extend(site::purged(self.view, self.name, digest)?.is_none().then_some(*digest));
+        }
+
+        let mut readmitted = &barred - &open.purged;
+        for digest in &open.readmitted {
+            readmitted.extend(self.is_from_hub(digest)?.then_some(*digest));
+        }
+
+        let repo = query::repo(self.view, self.name)?.map(|repo| repo.id);
+        for place in self.interrupted.iter().filter(|place| Some(place.repo) == repo) {
+            if self.is_from_hub(&place.digest)? && stored_manifest(self.view, place)?.is_none() {
+                purges.push(place.digest);
+            }
+        }
+
+        let bars = in_chunks(barred, |digests| FollowChange::Bar { repo: self.name.clone(), digests });
+        let ends = in_chunks(readmitted, |digests| FollowChange::Readmit { repo: self.name.clone(), digests });
+        let purges = purges.into_iter().map(|digest| HubOrder::Purge(self.name.clone(), digest));
+        Ok(bars.into_iter().map(HubOrder::Change).chain(purges).chain(ends.into_iter().map(HubOrder::Change)).collect())
+    }
+
+    fn is_from_hub(&self, digest: &Digest) -> Result<bool, ViewError> {
+        Ok(site::purged(self.view, self.name, digest)?.is_some_and(|row| row.is_from_hub))
+    }
+
+    /// Returns the stored ones of these manifests, each after the indexes that list it. The site may have kept an index
+    /// that the hub has removed long ago.
+    fn with_indexes(&self, manifests: impl Iterator<Item = Digest>) -> Result<Vec<Digest>, ViewError> {
+        let Some(repo) = query::repo(self.view, self.name)? else { return Ok(Vec::new()) };
+        let mut open: Vec<(Digest, bool)> = manifests.map(|digest| (digest, false)).collect();
+        let mut seen = BTreeSet::new();
+        let mut ordered = Vec::new();
+        while let Some((digest, has_indexes)) = open.pop() {
+            if has_indexes {
+                ordered.push(digest);
+            } else if seen.insert(digest)
+                && stored_manifest(self.view, &ManifestPlace { repo: repo.id, digest })?.is_some()
+            {
+                let indexes = query::parents(self.view, ChildKind::Manifest, &digest, repo.id, usize::MAX)?;
+                open.push((digest, true));
+                open.extend(indexes.into_iter().map(|index| (index, false)));
+            }
+        }
+        Ok(ordered)
+    }
+
+    /// Returns these manifests with the platforms and attachments that their purge removes.
+    fn removed_with(&self, purged: &[Digest]) -> Result<BTreeSet<Digest>, ViewError> {
+        let purged = BTreeSet::from_iter(purged.iter().copied());
+        let mut going = purged.clone();
+        for digest in &purged {
+            going.extend(
+                contents(self.view, self.name, digest, usize::MAX)?.ok().flatten().unwrap_or_default().manifests,
+            );
+        }
+
+        loop {
+            let mut staying = BTreeSet::new();
+            for digest in going.difference(&purged) {
+                staying.extend(self.stays(digest, &going)?.then_some(*digest));
+            }
+            if staying.is_empty() {
+                return Ok(going);
+            }
+            going = &going - &staying;
+        }
+    }
+
+    /// Whether a part of a purged image has a hold or a tag of its own, or belongs to something that stays.
+    fn stays(&self, digest: &Digest, going: &BTreeSet<Digest>) -> Result<bool, ViewError> {
+        let Some(repo) = query::repo(self.view, self.name)?.map(|repo| repo.id) else { return Ok(false) };
+        let Some(row) = query::manifest_row(self.view, repo, digest)? else { return Ok(false) };
+        let now_ms = query::clock_ms(self.view)?;
+        let held = holds(self.view, &ManifestPlace { repo, digest: *digest })?;
+        if held.iter().any(|(_, hold)| hold.until_ms.is_none_or(|until_ms| until_ms > now_ms)) {
+            return Ok(true);
+        }
+
+        let mut owners = query::parents(self.view, ChildKind::Manifest, digest, repo, usize::MAX)?;
+        owners.extend(owning_subject(self.view, &row)?);
+        for (tag, _) in query::tags_of(self.view, repo, digest, usize::MAX)? {
+            let Some(subject) = subject_of(&tag, digest) else { return Ok(true) };
+            owners.push(subject);
+        }
+        Ok(owners.iter().any(|owner| !going.contains(owner)))
+    }
+}

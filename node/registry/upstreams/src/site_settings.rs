@@ -1,0 +1,69 @@
+//! The settings that make a cache a site, and what their change deselects.
+
+use crate::report::{DeselectedTags, UpstreamSettings};
+use portolan_meta::deletion::all_repos_below;
+use portolan_meta::site_images::tags_in;
+use portolan_meta::tag_pattern::TagPattern;
+use portolan_meta::upstream::{FollowSettings, UpstreamRow};
+use portolan_meta::view::{View, ViewError};
+use portolan_oci::Platform;
+use portolan_registry_base::error::UpstreamError;
+use portolan_registry_base::inventory::MAX_PLATFORMS;
+
+const MIN_RATE: u64 = 1_000;
+const MAX_NAMED: usize = 1_000;
+
+pub(crate) fn checked_following(wanted: &UpstreamSettings) -> Result<Option<FollowSettings>, UpstreamError> {
+    let tags = wanted.tags.as_deref().map(TagPattern::parse).transpose();
+    let platforms: Result<Vec<Platform>, _> = wanted.platforms.iter().map(|text| text.parse()).collect();
+    let settings = FollowSettings {
+        tags: tags.map_err(|error| UpstreamError::invalid("tags", error))?,
+        bytes_per_second: wanted.bytes_per_second,
+        platforms: platforms.map_err(|error| UpstreamError::invalid("platforms", error))?,
+        former: Vec::new(),
+    };
+
+    let follows = wanted.follow == Some(true);
+    if !follows && (settings != FollowSettings::default() || wanted.accept_older) {
+        return Err(UpstreamError::invalid("follow", "--tags, --platforms, --rate and --accept-older need --follow"));
+    }
+    if follows && wanted.migrate {
+        return Err(UpstreamError::invalid("follow", "a site accepts no pushes; give either --follow or --migrate"));
+    }
+    if settings.bytes_per_second.is_some_and(|rate| rate < MIN_RATE) {
+        return Err(UpstreamError::invalid("rate", "the minimum is 1 kB per second; omit it for no limit"));
+    }
+    if settings.platforms.len() > MAX_PLATFORMS {
+        return Err(UpstreamError::invalid("platforms", format_args!("the limit is {MAX_PLATFORMS}; omit it for all")));
+    }
+    Ok(follows.then_some(settings))
+}
+
+/// Returns the stored tags that a site selects with its old settings, and not with the new ones.
+pub(crate) fn deselected(
+    view: &dyn View,
+    old: &UpstreamRow,
+    new: &UpstreamRow,
+) -> Result<Option<DeselectedTags>, ViewError> {
+    let (Some(before), Some(after)) = (&old.follow, &new.follow) else { return Ok(None) };
+    if old.only == new.only && before.tags == after.tags {
+        return Ok(None);
+    }
+
+    let mut found = DeselectedTags::default();
+    for entry in all_repos_below(view, &old.prefix, None) {
+        let (name, repo) = entry?;
+        if old.remote_name(&name).is_none() || !old.covers(view, &name)? {
+            continue;
+        }
+
+        let is_repo_selected = new.remote_name(&name).is_some();
+        for (tag, _) in tags_in(view, repo.id, before.tags.as_ref(), usize::MAX)? {
+            if !is_repo_selected || !after.selection().matches(&tag) {
+                found.names.extend((found.count < MAX_NAMED).then(|| format!("{name}:{tag}")));
+                found.count += 1;
+            }
+        }
+    }
+    Ok(Some(found).filter(|found| found.count > 0))
+}
