@@ -62,10 +62,11 @@ impl SimulatedSite {
     }
 
     async fn inventory(&self, after: &Value, wait: u64) -> Result<Value> {
-        let report =
-            json!({"cluster": format!("{:0>26}", self.name), "version": "0.0.0", "done": self.done, "lag_ms": 0});
+        let cluster = format!("{:0>26}", self.name);
+        let report = json!({"cluster": cluster, "version": "0.0.0", "done": self.done, "lag_ms": 0, "follower": 1});
+        let body = json!({"prefix": FLEET, "partial": true, "after": after, "wait": wait, "report": report});
         let request = self.http.post(format!("{}/api/v1/inventory", self.origin)).header("accept-encoding", "gzip");
-        let request = request.json(&json!({"prefix": FLEET, "after": after, "wait": wait, "report": report}));
+        let request = request.json(&body);
         let body = self.send(request.basic_auth(&self.name, Some(&self.secret))).await?.bytes().await?;
         Ok(serde_json::from_reader(GzDecoder::new(&body[..]))?)
     }

@@ -3,10 +3,16 @@
 mod deltas;
 mod downloads;
 mod failures;
+mod filter;
 mod following;
+mod orders;
+mod poor_links;
 mod reports;
+mod room;
+mod selection;
 mod versions;
 
+use crate::operator_cli;
 use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
@@ -40,6 +46,18 @@ impl Fleet {
 
     async fn at_site(&self, line: &str) -> Result<String> {
         run(&self.site.cluster, line).await
+    }
+
+    /// Runs a command at the site, and returns its standard error.
+    async fn warnings_at_site(&self, line: &str) -> Result<String> {
+        let node = &self.site.cluster.nodes()[0];
+        let mut command = operator_cli::program(&Vec::from_iter(line.split(' ')));
+        command.env("PORTOLAN_SERVER", &node.registry);
+        command.env("PORTOLAN_ADMIN_TOKEN_FILE", node.data.join("admin.token"));
+
+        let output = operator_cli::run(command).await?;
+        assert_eq!(output.code, Some(0), "{line}: {}", output.stderr);
+        Ok(output.stderr)
     }
 
     async fn push(&self, repo: &str, tag: &str, bytes: usize) -> Result<Image> {
@@ -97,4 +115,20 @@ async fn wait_status(site: &Site, image: &Image, wanted: u16) -> Result<()> {
         if status == wanted { Ok(()) } else { Err(format!("{status} instead of {wanted}").into()) }
     })
     .await
+}
+
+/// Whether the site has stored a manifest of [`APP`]. Unlike a pull, this fetches nothing.
+async fn is_stored(site: &Site, image: &Image) -> Result<bool> {
+    let response = site.client.get(&format!("/api/v1/images?image={}", pinned(image))).await?;
+    Ok(response.status() != 404)
+}
+
+/// The name of an image of [`APP`] with its digest.
+fn pinned(image: &Image) -> String {
+    format!("{APP}@{}", image.manifest.digest)
+}
+
+/// Pulls an image of [`APP`] by its digest.
+async fn pull_pinned(site: &Site, image: &Image) -> Result<()> {
+    Ok(site.client.pull_and_compare(APP, &image.manifest.digest.to_string(), image).await?)
 }

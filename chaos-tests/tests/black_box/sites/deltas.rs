@@ -9,6 +9,8 @@ use portolan_test_kit::image::Image;
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::site::{Site, eventually};
 use portolan_test_kit::wan::proxy::Faults;
+use rand::rngs::StdRng;
+use rand::{RngCore, SeedableRng};
 
 const DELTA: &str = "application/vnd.portolan.delta.v1";
 
@@ -115,5 +117,32 @@ async fn only_a_proposed_base_that_the_repository_shows_gives_a_delta() -> Resul
     assert!(whole.bytes().await?[10..] == rest.bytes().await?);
     run(&hub, "image purge fleet/app:v1 --reason leak --yes").await?;
     assert!(!is_delta(&base).await?, "a purged base");
+    Ok(())
+}
+
+/// A layer with one file of random bytes for each seed and size in MB.
+fn layer_of(files: &[(u64, usize)]) -> Result<Image> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for (seed, megabytes) in files {
+        let mut content = vec![0; megabytes * 1_000_000];
+        StdRng::seed_from_u64(*seed).fill_bytes(&mut content);
+
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header, format!("app/{seed}"), content.as_slice())?;
+    }
+    Ok(Image::of_layers(&[archive.into_inner()?], "amd64"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_beginning_or_a_large_new_file_does_not_end_a_delta() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    fleet.cost_of("v1", &layer_of(&[(1, 3), (2, 18)])?).await?;
+
+    let cost = fleet.cost_of("v2", &layer_of(&[(3, 3), (2, 18)])?).await?;
+    assert!(cost < 0.2, "a new beginning took {cost} of the layer");
+
+    let cost = fleet.cost_of("v3", &layer_of(&[(3, 3), (4, 18), (2, 18)])?).await?;
+    assert!(cost < 0.55, "a new file took {cost} of the layer");
     Ok(())
 }

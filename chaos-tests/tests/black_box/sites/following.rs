@@ -174,21 +174,6 @@ async fn a_site_of_three_nodes_follows_while_any_of_them_is_down() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn excluded_repositories_leave_the_site_unless_nothing_is_selected() -> Result<()> {
-    let fleet = Fleet::start(&[]).await?;
-    let image = fleet.deliver("v1").await?;
-    fleet.push(WEB, "v1", 100).await?;
-    fleet.at_site("upstream set fleet --merge --only fleet/web").await?;
-    fleet.site.wait_report(|report| has_error(report, "--only")).await?;
-    fleet.site.client.pull_and_compare(APP, "v1", &image).await?;
-    fleet.at_site("upstream set fleet --merge --only web").await?;
-    wait_status(&fleet.site, &image, 404).await?;
-    fleet.wait_current().await?;
-    assert!(fleet.at_hub("site ls fleet").await.is_ok() && fleet.at_hub("site ls flete").await.is_err());
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_image_that_is_tagged_with_its_own_digest_is_fetched_ahead() -> Result<()> {
     let (fleet, image) = (Fleet::start(&[]).await?, Image::seeded(1, &[100]));
     let tag = format!("sha256-{}", image.manifest.digest.hex());

@@ -1,11 +1,12 @@
 //! What a hub knows about its sites, and what it shows them.
 
 use super::{APP, Fleet, has_error};
-use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{Cluster, Options};
-use portolan_test_kit::site::{FLEET, Site, eventually};
+use portolan_test_kit::site::{CAUGHT_UP_WITHIN, FLEET, Site, eventually};
+use portolan_test_kit::{Result, tool};
 use reqwest::Method;
 use serde_json::{Value, json};
+use std::path::Path;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pull_at_an_offline_site_counts_at_the_hub_but_a_fetch_does_not() -> Result<()> {
@@ -76,4 +77,67 @@ async fn the_console_lists_the_sites_and_a_node_without_a_leader_lists_nothing()
     fleet.hub.kill(2).await?;
     assert_eq!(fleet.admin.admin(Method::POST, "inventory", Some(&json!({"prefix": FLEET}))).await?.status(), 503);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_of_one_disk_fail_the_rollout_and_restarts_do_not() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [original, copy] = ["original", "copy"].map(|name| folder.path().join(name));
+    let options = |data: &Path| Options { folder: Some(data.to_owned()), ..Site::one_node() };
+    let mut fleet = Fleet::of(Cluster::start(Site::one_node()).await?, options(&original), &[]).await?;
+    for tag in ["v1", "v2", "v3"] {
+        fleet.site.crash().await?;
+        fleet.deliver(tag).await?;
+    }
+    fleet.wait_current().await?;
+
+    fleet.site.cluster.stop().await?;
+    tool::run(CAUGHT_UP_WITHIN, "cp", &["-a", &original.to_string_lossy(), &copy.to_string_lossy()]).await?;
+    fleet.site.cluster.start_again().await?;
+    let mut clone = Cluster::start(options(&copy)).await?;
+    eventually("two followers", async || {
+        fleet.push(APP, "v4", 100).await?;
+        let list: Value = fleet.admin.get("/api/v1/sites").await?.json().await?;
+        if has_error(&list["sites"][0], "copies of one disk") { Ok(()) } else { Err(list.to_string().into()) }
+    })
+    .await?;
+
+    // The copy that is off would miss this release.
+    clone.stop().await?;
+    fleet.push(APP, "v5", 100).await?;
+    fleet.site.wait_equal(&fleet.admin, APP).await?;
+    assert!(fleet.at_hub("site ls --image fleet/app:v5 --wait 3s").await.is_err());
+
+    fleet.at_hub("site rm ship").await?;
+    fleet.deliver("v6").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_fails_at_the_hub_while_its_secret_or_its_role_has_ended() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    fleet.deliver("v1").await?;
+    let wait_failing = async |words: &str| {
+        fleet.push(APP, "v1", 100).await?;
+        fleet.wait_listed("", |site| site["state"] == "failing" && has_error(site, words)).await
+    };
+
+    // Anybody can send a wrong secret.
+    let stranger = fleet.hub.registry(0).with_login("ship", "a guess");
+    let request = json!({"prefix": FLEET, "report": {"cluster": "other"}});
+    assert_eq!(stranger.admin(Method::POST, "inventory", Some(&request)).await?.status(), 401);
+    fleet.deliver("v2").await?;
+    fleet.wait_current().await?;
+
+    let rotated = fleet.hub.portolan(0, &["robot", "rotate", "ship", "--overlap", "1s"]).await?;
+    eventually("the end of the secret", async || {
+        fleet.push(APP, "v1", 100).await?;
+        fleet.at_site("upstream ls").await.err().map(drop).ok_or("it works".into())
+    })
+    .await?;
+    wait_failing("its secret has ended").await?;
+    fleet.site.sign_in("ship", rotated["secret"].as_str().ok_or("no secret")?, &[]).await?;
+    fleet.wait_current().await?;
+
+    fleet.at_hub("role revoke fleet ship reader").await?;
+    wait_failing("lacks the role reader").await
 }

@@ -1,0 +1,147 @@
+//! Quarantines and purges reach what they name, and a fix overtakes them.
+
+use super::{APP, Fleet, WEB, has_error, is_stored, pinned, pull_pinned, run, wait_status};
+use portolan_test_kit::Result;
+use portolan_test_kit::data_folder::files_of;
+use portolan_test_kit::image::{Image, source_tree};
+use portolan_test_kit::site::{FLEET, Site, eventually, served_tags};
+
+impl Fleet {
+    /// Makes the hub forget an image without a tag, as it does a week after the deletion.
+    async fn collect_at_hub(&self, image: &Image) -> Result<()> {
+        self.at_hub("repo set fleet --restore 0s").await?;
+        self.admin.delete_manifest(APP, &image.manifest.digest.to_string()).await?;
+        self.at_hub("gc run --wait").await.map(drop)
+    }
+
+    async fn wait_stable(&self, image: &Image) -> Result<()> {
+        eventually("the image of the tag", async || {
+            let tags = served_tags(&self.site.client, APP).await?;
+            let has_moved = tags.get("stable") == Some(&image.manifest.digest.to_string());
+            if has_moved { Ok(()) } else { Err(format!("{tags:?}").into()) }
+        })
+        .await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hotfix_reaches_a_site_that_never_got_the_quarantined_release() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    fleet.push(WEB, "stable", 100).await?;
+    fleet.deliver("stable").await?;
+    fleet.site.set_offline(true);
+
+    fleet.push("builds/x", "app", 100).await?;
+    let web = fleet.push("builds/x", "web", 100).await?;
+    let fix = fleet.push("builds/x", "fix", 100).await?;
+    let release = "builds/x:app fleet/app:v2 builds/x:app fleet/app:stable builds/x:web fleet/web:stable";
+    fleet.at_hub(&format!("image promote {release}")).await?;
+    fleet.at_hub("image quarantine fleet/app:v2 --reason bad --yes").await?;
+    fleet.at_hub("image promote builds/x:fix fleet/app:v2.1 builds/x:fix fleet/app:stable").await?;
+    fleet.site.set_offline(false);
+
+    fleet.wait_current().await?;
+    fleet.site.set_offline(true);
+    fleet.site.client.pull_and_compare(APP, "stable", &fix).await?;
+    fleet.site.client.pull_and_compare(WEB, "stable", &web).await?;
+    assert!(fleet.at_hub("site ls").await?.contains("(fleet/app:v2)"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollback_waits_for_no_download() -> Result<()> {
+    let fleet = Fleet::start(&["--rate", "20kB"]).await?;
+    let good = fleet.deliver("stable").await?;
+    fleet.deliver("stable").await?;
+    fleet.site.set_offline(true);
+
+    fleet.at_hub("image quarantine fleet/app:stable --reason bad --yes").await?;
+    fleet.admin.push(APP, "stable", &good).await?;
+    for repo in ["fleet/maps", "fleet/films"] {
+        fleet.push(repo, "v1", 8_000_000).await?;
+    }
+
+    fleet.site.set_offline(false);
+    fleet.wait_stable(&good).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hub_that_empties_its_trash_removes_nothing_at_a_site() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let held = fleet.deliver("stable").await?;
+    fleet.at_site(&format!("image hold {} --as tills --for 1d", pinned(&held))).await?;
+    fleet.deliver("stable").await?;
+    fleet.admin.delete_manifest(APP, &held.manifest.digest.to_string()).await?;
+
+    fleet.at_hub("image purge --trash / --reason full --yes").await?;
+    assert!(files_of(&fleet.hub.nodes()[0].data, &held.layers[0].digest)?.is_empty());
+    fleet.deliver("later").await?;
+    fleet.wait_current().await?;
+
+    fleet.site.set_offline(true);
+    pull_pinned(&fleet.site, &held).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_also_removes_the_earlier_images_with_the_layer_that_only_the_site_has() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let unrelated = fleet.deliver("stable").await?;
+    let builds = [1, 2].map(|build| Image::of_layers(&[source_tree(0, 0), vec![build; 1_024]], "amd64"));
+    for image in &builds {
+        fleet.admin.push(APP, "stable", image).await?;
+        fleet.wait_stable(image).await?;
+    }
+    let [earlier, leaked] = &builds;
+    fleet.collect_at_hub(earlier).await?;
+    fleet.deliver("stable").await?;
+
+    fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(leaked))).await?;
+    fleet.wait_current().await?;
+
+    fleet.site.set_offline(true);
+    assert!(!is_stored(&fleet.site, earlier).await?);
+    assert!(files_of(&fleet.site.cluster.nodes()[0].data, &leaked.layers[0].digest)?.is_empty());
+    pull_pinned(&fleet.site, &unrelated).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hub_purges_a_digest_that_only_its_sites_have() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let leaked = fleet.deliver("stable").await?;
+    fleet.deliver("stable").await?;
+    fleet.collect_at_hub(&leaked).await?;
+
+    let output = fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(&leaked))).await?;
+    assert!(output.contains("1 site"), "{output}");
+    fleet.wait_current().await?;
+    assert!(!is_stored(&fleet.site, &leaked).await?);
+
+    let elsewhere = format!("image purge other/app@{} --reason leak --yes", leaked.manifest.digest);
+    assert!(fleet.at_hub(&elsewhere).await.is_err(), "no site follows this name");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plant_refuses_a_laptop_that_has_left_the_hub_earlier_until_its_operator_accepts_that() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let bad = fleet.deliver("stable").await?;
+    let older = Site::start(&fleet.hub, "older", Site::one_node(), &[]).await?;
+    older.wait_equal(&fleet.admin, APP).await?;
+    older.wait_report(|report| report["current"] == true).await?;
+    older.set_offline(true);
+
+    fleet.at_hub("image quarantine fleet/app:stable --reason bad --yes").await?;
+    let fix = fleet.push(APP, "stable", 100).await?;
+    fleet.wait_stable(&fix).await?;
+    let plant = Site::start(&fleet.site.cluster, "plant", Site::one_node(), &[]).await?;
+    plant.wait_equal(&fleet.admin, APP).await?;
+
+    plant.link.redirect(older.cluster.nodes()[0].registry.parse()?);
+    plant.sign_in("plant", &older.cluster.add_robot(0, "plant", FLEET, "reader").await?, &[]).await?;
+    plant.wait_report(|report| has_error(report, "--accept-older")).await?;
+    plant.client.pull_and_compare(APP, "stable", &fix).await?;
+    wait_status(&plant, &bad, 403).await?;
+
+    run(&plant.cluster, "upstream set fleet --merge --accept-older").await?;
+    plant.wait_equal(&older.client, APP).await
+}
