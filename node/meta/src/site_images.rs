@@ -203,6 +203,29 @@ impl ImageSelection<'_> {
         Ok(found)
     }
 
+    /// Whether a stored image has platforms, also in nested indexes, and none of the selected ones.
+    pub fn lacks_platform(&self, view: &dyn View, repo: &RepoName, image: Digest) -> Result<bool, ViewError> {
+        if self.platforms.is_empty() {
+            return Ok(false);
+        }
+
+        let mut seen = BTreeSet::new();
+        let mut open = vec![image];
+        while let Some(digest) = open.pop() {
+            let Some(stored) = query::manifest(view, repo, &digest)? else { return Ok(false) };
+            let others = OtherPlatforms::of(&stored.bytes, self.platforms);
+            if others.are_all {
+                continue;
+            }
+
+            let entries = manifest::parse(Some(&stored.row.media_type), &stored.bytes).map(|parsed| parsed.manifests);
+            let Some(entries) = entries.ok().filter(|entries| !entries.is_empty()) else { return Ok(false) };
+            let digests = entries.iter().map(|entry| entry.digest);
+            open.extend(digests.filter(|entry| !others.entries.contains(entry) && seen.insert(*entry)));
+        }
+        Ok(true)
+    }
+
     /// What it leaves out of a stored manifest.
     pub fn other_platforms(&self, view: &dyn View, repo: RepoId, index: &Digest) -> Result<OtherPlatforms, ViewError> {
         if self.platforms.is_empty() {

@@ -47,6 +47,15 @@ impl Platform {
         Self { os: os.to_ascii_lowercase(), architecture: architecture.to_owned(), variant }
     }
 
+    /// Whether images for it are widespread. Another one may be a typo.
+    #[must_use]
+    pub fn is_common(&self) -> bool {
+        const SYSTEMS: [&str; 5] = ["linux", "windows", "freebsd", "darwin", "wasi"];
+        const ARCHITECTURES: [&str; 10] =
+            ["amd64", "arm64", "arm", "386", "ppc64le", "s390x", "riscv64", "loong64", "mips64le", "wasm"];
+        SYSTEMS.contains(&self.os.as_str()) && ARCHITECTURES.contains(&self.architecture.as_str())
+    }
+
     /// The variant of an image that names none.
     fn usual_variant(&self) -> Option<&'static str> {
         match self.architecture.as_str() {
@@ -108,11 +117,11 @@ impl From<Platform> for String {
 
 #[derive(Deserialize)]
 struct Index {
-    manifests: Vec<PlatformEntry>,
+    manifests: Vec<EntryWithPlatform>,
 }
 
 #[derive(Deserialize)]
-struct PlatformEntry {
+struct EntryWithPlatform {
     digest: Digest,
     #[serde(default)]
     platform: Value,
@@ -120,7 +129,7 @@ struct PlatformEntry {
     annotations: Value,
 }
 
-impl PlatformEntry {
+impl EntryWithPlatform {
     fn platform(&self) -> Option<Platform> {
         let field = |name| self.platform[name].as_str().filter(|text| !text.is_empty());
         let os = field("os").filter(|os| *os != NO_SYSTEM)?;
@@ -162,7 +171,7 @@ impl OtherPlatforms {
 
         // An index may list one manifest for several platforms.
         let mut entries = &others - &selected;
-        let is_for_other = |entry: &&PlatformEntry| {
+        let is_for_other = |entry: &&EntryWithPlatform| {
             entry.platform().is_none() && entry.attested_platform().is_some_and(|image| entries.contains(&image))
         };
         let attestations: Vec<Digest> = manifests.iter().filter(is_for_other).map(|entry| entry.digest).collect();

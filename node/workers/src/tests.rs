@@ -74,5 +74,5 @@ async fn watched_work_fails_for_a_while_after_a_panic_and_not_after_an_error() {
     assert_eq!(result, Err("panic: bad row".to_owned()));
     assert_eq!(workers.failures(), [("chore", "panic: bad row".to_owned())].into());
 
-    soon(workers.failures.subscribe().wait_for(|failures| failures.is_empty())).await.unwrap();
+    soon(workers.failures.subscribe().wait_for(std::collections::BTreeMap::is_empty)).await.unwrap();
 }

@@ -112,7 +112,7 @@ async fn a_hub_purges_a_digest_that_only_its_sites_have() -> Result<()> {
     fleet.collect_at_hub(&leaked).await?;
 
     let output = fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(&leaked))).await?;
-    assert!(output.contains("1 site"), "{output}");
+    assert!(output.contains("1 site") && !output.contains("checked"), "{output}");
     fleet.wait_current().await?;
     assert!(!is_stored(&fleet.site, &leaked).await?);
 
@@ -144,4 +144,24 @@ async fn a_plant_refuses_a_laptop_that_has_left_the_hub_earlier_until_its_operat
 
     run(&plant.cluster, "upstream set fleet --merge --accept-older").await?;
     plant.wait_equal(&older.client, APP).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plant_refuses_a_laptop_that_selects_less_until_its_operator_accepts_that() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let release = fleet.deliver("v1").await?;
+    fleet.deliver("stable").await?;
+    fleet.wait_current().await?;
+    let plant = Site::start(&fleet.site.cluster, "plant", Site::one_node(), &[]).await?;
+    plant.wait_equal(&fleet.admin, APP).await?;
+
+    let narrow = Site::start(&fleet.hub, "narrow", Site::one_node(), &["--tags", "stable"]).await?;
+    narrow.wait_report(|report| report["current"] == true).await?;
+    plant.link.redirect(narrow.cluster.nodes()[0].registry.parse()?);
+    plant.sign_in("plant", &narrow.cluster.add_robot(0, "plant", FLEET, "reader").await?, &[]).await?;
+    plant.wait_report(|report| has_error(report, "does not select fleet/app:v1")).await?;
+    plant.client.pull_and_compare(APP, "v1", &release).await?;
+
+    run(&plant.cluster, "upstream set fleet --merge --accept-older").await?;
+    plant.wait_equal(&narrow.client, APP).await
 }

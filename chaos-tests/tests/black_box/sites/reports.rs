@@ -2,6 +2,7 @@
 
 use super::{APP, Fleet, has_error};
 use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::image::Image;
 use portolan_test_kit::site::{CAUGHT_UP_WITHIN, FLEET, Site, eventually};
 use portolan_test_kit::{Result, tool};
 use reqwest::Method;
@@ -140,4 +141,32 @@ async fn a_site_fails_at_the_hub_while_its_secret_or_its_role_has_ended() -> Res
 
     fleet.at_hub("role revoke fleet ship reader").await?;
     wait_failing("lacks the role reader").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_carries_out_a_change_after_the_start_of_another_one_is_a_copy() -> Result<()> {
+    let hub = Cluster::start(Options { access: true, ..Site::one_node() }).await?;
+    let robot = hub.registry(0).with_login("shop", &hub.add_robot(0, "shop", FLEET, "reader").await?);
+    let report = async |follower: u32, following_ms: u64| -> Result<Value> {
+        let ask = async |body: Value| robot.admin(Method::POST, "inventory", Some(&body)).await;
+        let inventory: Value = ask(json!({"prefix": FLEET})).await?.json().await?;
+        let done = &inventory["cursor"];
+        let report = json!({"cluster": "one", "done": done, "follower": follower, "following_ms": following_ms});
+        ask(json!({"prefix": FLEET, "report": report})).await?.error_for_status()?;
+
+        let list: Value = robot.get("/api/v1/sites?prefix=fleet").await?.json().await?;
+        Ok(list["sites"][0].clone())
+    };
+    let wait_state = async |follower: u32, following_ms: u64, state: &str| {
+        eventually("a state", async || {
+            let site = report(follower, following_ms).await?;
+            if site["state"] == state { Ok(()) } else { Err(site.to_string().into()) }
+        })
+        .await
+    };
+
+    // The later one goes off after its first reports.
+    wait_state(2, 0, "current").await?;
+    hub.admin_registry(0, CAUGHT_UP_WITHIN).push(APP, "v1", &Image::seeded(1, &[100])).await?;
+    wait_state(1, 3_600_000, "failing").await
 }

@@ -4,7 +4,7 @@ use super::{APP, Fleet, WEB, has_error, is_stored, pull_pinned};
 use portolan_chaos_tests::release_content::attach;
 use portolan_signing_fixtures::{CosignKey, SIGNATURE};
 use portolan_test_kit::Result;
-use portolan_test_kit::image::{Blob, INDEX, Image, MANIFEST, index};
+use portolan_test_kit::image::{Blob, INDEX, Image, MANIFEST, descriptor, index};
 use portolan_test_kit::site::{FLEET, eventually};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -52,15 +52,30 @@ async fn a_site_fetches_ahead_only_its_platforms_and_the_others_at_their_pull() 
     let path = format!("/v2/{APP}/referrers/{}", images[0].manifest.digest);
     let referrers: Value = fleet.site.client.get(&path).await?.json().await?;
     assert_eq!(referrers["manifests"].as_array().map(Vec::len), Some(1));
-    Ok(())
+
+    fleet.site.set_offline(false);
+    fleet.site.wait_report(|report| report["current"] == true).await?;
+    let warnings = fleet.warnings_at_site("upstream set fleet --merge --platforms linux/arm46").await?;
+    assert!(warnings.contains("linux/arm46 is no common platform"), "{warnings}");
+
+    fleet.at_site("upstream set fleet --merge --platforms all").await?;
+    eventually("the last platform", async || {
+        if is_stored(&fleet.site, &images[2]).await? { Ok(()) } else { Err("it is missing".into()) }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_image_without_a_selected_platform_is_reported_until_the_settings_file_selects_one() -> Result<()> {
     let fleet = Fleet::start(&["--platforms", "linux/arm64"]).await?;
-    let (_, images) = fleet.push_index("v1", &["amd64"]).await?;
-    fleet.wait_listed("", |site| site["state"] == "current" && site["without_platform"] == 1).await?;
-    assert!(fleet.at_hub("site ls --image fleet/app:v1").await.is_err());
+    let (inner, images) = fleet.push_index("v1", &["amd64"]).await?;
+    let outer = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": [descriptor(INDEX, &inner)]});
+    fleet.admin.push_manifest(APP, "v1-nested", INDEX, &Blob::new(outer.to_string().into())).await?;
+
+    fleet.wait_listed("", |site| site["state"] == "current" && site["without_platform"] == 2).await?;
+    for tag in ["v1", "v1-nested"] {
+        assert!(fleet.at_hub(&format!("site ls --image {APP}:{tag}")).await.is_err(), "{tag}");
+    }
     assert!(fleet.at_site("upstream ls").await?.contains("without an image for these platforms: fleet/app:v1"));
 
     let exported = fleet.at_site("settings export").await?;

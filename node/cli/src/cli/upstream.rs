@@ -3,11 +3,14 @@
 use super::arguments::{MergeArgs, QueryArgs, duration, explicit_prefix, region};
 use clap::{Args, Subcommand};
 use portolan_meta::tag_pattern::TagPattern;
-use portolan_oci::Platform;
+use portolan_oci::{InvalidPlatform, Platform};
 use portolan_registry::RepoPrefix;
 use portolan_units::parse;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// `None` stands for all platforms.
+type PlatformChoice = Option<Platform>;
 
 /// The subcommands of `portolan upstream`.
 #[derive(Debug, Subcommand)]
@@ -65,10 +68,10 @@ pub struct UpstreamSetArgs {
     /// Tags that a site fetches ahead, such as 'v*,!v*-rc*' [default: all]
     #[arg(long, value_name = "GLOBS", value_parser = TagPattern::parse)]
     pub(crate) tags: Option<TagPattern>,
-    /// Platforms that a site fetches ahead, such as linux/arm64 [default: all]
-    #[arg(long, value_name = "PLATFORMS", value_delimiter = ',')]
-    pub(crate) platforms: Vec<Platform>,
-    /// Let a site follow a source that is older than what it has, which undoes quarantines and purges
+    /// Platforms that a site fetches ahead, such as linux/arm64, or all [default: all]
+    #[arg(long, value_name = "PLATFORMS", value_delimiter = ',', value_parser = platform_or_all)]
+    pub(crate) platforms: Vec<PlatformChoice>,
+    /// Let a site follow an older or narrower source, which may undo quarantines and purges, and delete tags
     #[arg(long)]
     pub(crate) accept_older: bool,
     /// Limit of the fetches ahead per second and node, such as 2MB or 10Mbit [default: none]
@@ -131,6 +134,10 @@ pub struct UpstreamRemoveArgs {
     pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
+}
+
+fn platform_or_all(text: &str) -> Result<PlatformChoice, InvalidPlatform> {
+    (text != "all").then(|| text.parse()).transpose()
 }
 
 /// Parses a rate as bytes per second.

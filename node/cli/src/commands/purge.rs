@@ -55,7 +55,24 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
         let blobs = counted(report.data.shared.len() as u64, "blob");
         eprintln!("warning: other images keep {blobs} readable; if a secret may be there, purge these images too");
     }
+    if let Some(warning) = site_warning(&report.data) {
+        eprintln!("warning: {warning}");
+    }
     if report.data.done || args.dry_run { Ok(()) } else { Err(UnfinishedDeletion::Purge.into()) }
+}
+
+/// What the purge of an image does at sites, which keep images longer than their hub.
+fn site_warning(report: &PurgeReport) -> Option<&'static str> {
+    if report.sites_only {
+        return Some(
+            "this cluster does not have the image, so it cannot check the digest. Sites that have the image remove it, \
+             but keep the layers that their other images need; purge each earlier digest with the secret too",
+        );
+    }
+    (report.digest.is_some() && report.sites > 0 && report.freed_blobs > 0).then_some(
+        "sites also remove each of their images that has one of the removed blobs, such as an old base layer, even if \
+         it is held or tagged",
+    )
 }
 
 fn render(report: &PurgeReport) -> String {
@@ -80,7 +97,7 @@ fn render(report: &PurgeReport) -> String {
     if report.dry_run {
         text.push_str("\ndry run  nothing has changed");
     }
-    if report.done {
+    if report.done && !report.sites_only {
         text.push_str("\nchecked  all nodes have deleted their files");
     }
     for region in &report.unverified_regions {
@@ -110,6 +127,7 @@ mod tests {
         let report = PurgeReport {
             digest: None,
             sites: 0,
+            sites_only: false,
             dry_run: false,
             images: 1,
             freed_blobs: 2,

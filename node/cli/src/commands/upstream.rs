@@ -66,6 +66,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     let credentials = read_file(args.credentials_file.as_deref())?.map(|login| login.trim().to_owned());
     let listed = client.call(&LIST_UPSTREAMS, &[]).strict().await;
     let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data, prefix).cloned()))?;
+    let platforms: Option<Vec<_>> = args.platforms.iter().map(|one| one.as_ref().map(Platform::to_string)).collect();
     let wanted = UpstreamSettings {
         url: old.value(args.url.clone(), |old| Some(old.url.clone())).unwrap_or_default(),
         credentials,
@@ -82,13 +83,16 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         follow: (args.follow || old.kept().is_some_and(|old| old.follow)).then_some(true),
         tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone()),
         bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
-        platforms: old
-            .list(&Vec::from_iter(args.platforms.iter().map(Platform::to_string)), |old| old.platforms.clone()),
+        platforms: platforms.map_or(Vec::new(), |given| old.list(&given, |old| old.platforms.clone())),
         accept_older: args.accept_older,
     };
     args.tags.iter().flat_map(TagPattern::mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
+    for platform in args.platforms.iter().flatten().filter(|platform| !platform.is_common()) {
+        eprintln!("warning: {platform} is no common platform, such as linux/amd64 or linux/arm64; check its spelling");
+    }
     let request = client.call(&SET_UPSTREAM, &[("prefix", prefix)]).body(&wanted).within(CHANGE_TIMEOUT);
     let report = request.if_match(old.etag_or_absent(|old| old.revision)).await?;
+    let has_new_source = args.url.is_some() && old.kept().is_some();
     old.with_secrets(&report.data.changed).print(&args.query, find(&report.data, prefix))?;
     let site = find(&report.data, prefix).filter(|upstream| upstream.follow);
     if site.is_some_and(|site| !site.has_credentials && site.credential_helper.is_none()) {
@@ -97,7 +101,7 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     if let Some((tags, site)) = report.data.deselected.as_ref().zip(site) {
         eprintln!("{}", describe_deselected(tags, site));
     }
-    if site.is_some() && (args.tags.is_some() || !args.only.is_empty()) {
+    if site.is_some() && (args.tags.is_some() || !args.only.is_empty() || has_new_source) {
         warn_about_selection(&client, prefix).await;
     }
     if !wanted.migrate
@@ -132,7 +136,7 @@ fn describe_deselected(DeselectedTags { count, names }: &DeselectedTags, site: &
     text
 }
 
-/// Waits briefly for the first inventory of a site, which shows the globs that match nothing.
+/// Waits briefly for the first inventory of a site, which shows a refused source and globs that match nothing.
 async fn warn_about_selection(client: &NodeClient, prefix: &str) {
     let began = Instant::now();
     while began.elapsed() < INVENTORY_WAIT

@@ -22,6 +22,9 @@ use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName, media_type};
 use portolan_sabotage::Sabotage;
 
+/// The delay of a report moves the start of its follower, so starts within this time have no order.
+const REPORT_DELAY_MS: u64 = 2_000;
+
 /// Gives a repository a new revision, if an event changes its inventory.
 pub(super) fn note_event(tx: &mut ApplyTransaction<'_>, event: &EventRow) -> Result<(), ViewError> {
     let (Some(repo), SITES..) = (&event.repo, level(tx.view())?) else { return Ok(()) };
@@ -230,8 +233,15 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &HubCommand) -> Res
 fn record(tx: &mut ApplyTransaction<'_>, report: &SiteStatement) -> Result<(), ViewError> {
     let (owner, now_ms) = (report.name.principal, tx.now_ms);
     let last = if level(tx.view())? >= FLEETS { report.clone() } else { report.clone().for_level_4() };
-    let mut row =
-        SiteRow { last, seen_ms: now_ms, failing_ms: None, replaced_ms: [0; 2], returned_ms: None, is_shared: false };
+    let mut row = SiteRow {
+        newest: last.follower,
+        last,
+        seen_ms: now_ms,
+        failing_ms: None,
+        replaced_ms: [0; 2],
+        returned_ms: None,
+        is_shared: false,
+    };
 
     match site::site(tx.view(), &report.name)? {
         Some(known) if is_overtaken(&row.last, &known) => return Ok(()),
@@ -262,6 +272,15 @@ fn continue_row(row: &mut SiteRow, known: &SiteRow) {
     if followers.is_some_and(|(new, old)| new.id != old.id && new.began_ms < old.began_ms) {
         row.is_shared |= known.returned_ms.is_some_and(|returned_ms| returned_ms + SHARED_MS > now_ms);
         row.returned_ms = Some(now_ms);
+    }
+
+    // A replaced follower cannot write. So one that carries out a later change has a state of its own.
+    if let Some((own, newest)) = row.last.follower.zip(known.newest)
+        && own.id != newest.id
+        && own.began_ms + REPORT_DELAY_MS < newest.began_ms
+    {
+        row.newest = Some(newest);
+        row.is_shared |= !row.last.is_busy && row.last.done.is_some_and(|done| done.revision.at_ms() > newest.began_ms);
     }
 
     let is_same_cluster = known.last.cluster == row.last.cluster;

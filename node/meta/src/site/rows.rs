@@ -192,7 +192,10 @@ pub struct SiteRow {
     /// When a follower has last reported after one that began later. After a restart, the earlier one stays silent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returned_ms: Option<u64>,
-    /// Whether followers have taken turns. It lasts, because any of them may be off now.
+    /// The follower that began last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest: Option<FollowerRun>,
+    /// Whether followers have run at the same time. It lasts, because any of them may be off now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
 }

@@ -110,9 +110,25 @@ pub struct Inventory {
     /// If the hub is a site itself: how new its images are, by the ids of the hubs from which they come.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub origins: BTreeMap<String, InventoryOrigin>,
+    /// If the hub is a site itself: what it selects. Only a complete inventory has this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selections: Vec<InventoryHubSelection>,
     /// The data format that the hub has finished its upgrade to. Version 0.4 omits it.
     #[serde(default)]
     pub level: u32,
+}
+
+/// What a hub fetches from its own hub.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct InventoryHubSelection {
+    /// The followed prefix, or the requested one if that is longer.
+    #[schemars(with = "String")]
+    pub prefix: RepoPrefix,
+    /// Globs for the names below the prefix; empty for all, and if they concern a shorter prefix.
+    pub only: Vec<String>,
+    /// Globs for tags, separated by commas; `null` for all.
+    #[schemars(with = "Option<String>")]
+    pub tags: Option<TagPattern>,
 }
 
 /// The states of another hub between which the images of this one are.

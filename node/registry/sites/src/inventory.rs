@@ -13,7 +13,7 @@ use portolan_meta::{decisions, gate, query, upstream};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::error::{EventError, RegistryError};
 use portolan_registry_base::inventory::{
-    Inventory, InventoryQuarantine, InventoryRemovals, InventoryRepository, InventoryTag,
+    Inventory, InventoryHubSelection, InventoryQuarantine, InventoryRemovals, InventoryRepository, InventoryTag,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,8 +36,23 @@ impl InventorySelection {
             purged_blobs: (has_orders && self.accepts_partial).then(|| self.purged_blobs(view)).transpose()?,
             repositories: if has_images { self.repositories(view, after)? } else { Vec::new() },
             origins: self.origins(view)?.into_iter().map(|(hub, age)| (hub, age.into())).collect(),
+            selections: if after.is_none() { self.own_selections(view)? } else { Vec::new() },
             level: level(view)?,
         })
+    }
+
+    /// What the sites of this cluster select in the prefix. Globs of a shorter prefix might reveal other names.
+    fn own_selections(&self, view: &dyn View) -> Result<Vec<InventoryHubSelection>, ViewError> {
+        let rows = upstream::upstreams(view)?.into_iter().filter(|row| row.prefix.overlaps(&self.prefix));
+        let selections = rows.filter_map(|row| {
+            let tags = row.follow?.tags;
+            Some(if self.prefix.contains(&row.prefix) {
+                InventoryHubSelection { prefix: row.prefix, only: row.only, tags }
+            } else {
+                InventoryHubSelection { prefix: self.prefix.clone(), only: Vec::new(), tags }
+            })
+        });
+        Ok(selections.collect())
     }
 
     /// The ages of the sites of this cluster in the prefix. Of two with the same hub, the older one counts.

@@ -1,16 +1,15 @@
 //! The list of sites: their states, and whether they have an image.
 
 use crate::selection::InventorySelection;
-use bytes::Bytes;
 use portolan_meta::access::principal_name;
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::gate::quarantine_within;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::site::{self, RecentChanges, Revision, SHARED_MS, SILENT_MS, SiteRow, SiteStatement};
-use portolan_meta::site_images::{attachments, subject_of};
+use portolan_meta::site_images::{ImageSelection, attachments, subject_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, upstream};
-use portolan_oci::{Digest, OtherPlatforms, Reference, RepoName, Tag};
+use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::error::{EventError, GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::open_enum::OpenEnum;
@@ -185,7 +184,7 @@ impl SitesReport {
                 _ => SiteState::Behind,
             };
 
-            let has_image = image.as_ref().and_then(|image| image.is_at(&last, done));
+            let has_image = image.as_ref().map(|image| image.is_at(view, &last, done)).transpose()?.flatten();
             let withheld_tags = if last.is_busy { Vec::new() } else { last.lacking };
             sites.push(SiteReport {
                 name: principal_name(view, last.name.principal)?.unwrap_or_default(),
@@ -269,7 +268,6 @@ impl FleetChanges {
 struct RolledOutImage {
     repo: RepoName,
     digest: Digest,
-    manifest: Bytes,
     /// The requested tag, or all tags of the requested digest, with their last moves.
     tags: BTreeMap<Tag, Revision>,
     /// The last push of a signature or another part.
@@ -301,17 +299,18 @@ impl RolledOutImage {
         // Pushes from before level 4 have no revision.
         let revised_ms = site::revisions(view, &repo.into())?.images.at_ms();
         let changed_ms = attachments(view, row.id, digest, &[])?.changed_ms.min(revised_ms);
-        Ok(Self { repo: repo.clone(), digest, manifest: manifest.bytes, tags, changed_ms })
+        Ok(Self { repo: repo.clone(), digest, tags, changed_ms })
     }
 
-    fn is_at(&self, site: &SiteStatement, done: Option<Revision>) -> Option<bool> {
+    fn is_at(&self, view: &dyn View, site: &SiteStatement, done: Option<Revision>) -> Result<Option<bool>, ViewError> {
         let selected = self.tags.iter().filter(|(tag, _)| site.tags.as_ref().is_none_or(|tags| tags.matches(tag)));
-        let has_platform = !OtherPlatforms::of(&self.manifest, &site.platforms).are_all;
+        let selection = ImageSelection { tags: None, platforms: &site.platforms };
+        let has_platform = !selection.lacks_platform(view, &self.repo, self.digest)?;
         let has_tag = selected.map(|(tag, moved)| {
             has_platform
                 && done.is_some_and(|done| done >= *moved && done.at_ms() >= self.changed_ms)
                 && !site.lacking.contains(&format!("{}:{tag}", self.repo))
         });
-        has_tag.max().filter(|_| upstream::selects(&site.name.prefix, &site.only, &self.repo))
+        Ok(has_tag.max().filter(|_| upstream::selects(&site.name.prefix, &site.only, &self.repo)))
     }
 }

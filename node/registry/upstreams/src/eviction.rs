@@ -18,7 +18,7 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 /// Number of images that one step considers.
-const MAX_IMAGES: usize = 1_000;
+pub(crate) const MAX_IMAGES: usize = 1_000;
 /// Pulls are recorded once in a day, so this spares everything that was used within the last day.
 const MIN_UNUSED_MS: u64 = 2 * PULL_INTERVAL_MS;
 

@@ -13,6 +13,7 @@
 //!
 //! Reading order: `plan`; `writer`; `link`; `steps`; `fetches`; `follower`.
 
+mod disk;
 mod fetches;
 mod follower;
 mod link;

@@ -53,7 +53,7 @@ pub struct UpstreamSettings {
     /// Up to 16 platforms that a site fetches ahead, such as `linux/arm64`; empty for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<String>,
-    /// Lets a site follow a source that is older than what it has. That undoes quarantines and purges. It is not stored.
+    /// Lets a site follow an older or narrower source. That may undo quarantines and purges, and delete tags. It is not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_older: bool,
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::stream::try_unfold;
 use parking_lot::Mutex;
 use portolan_oci::{Digest, RepoName};
-use portolan_store::{Blobs, CHUNK_BYTES, Part, PartKind, PartReader, Parts, SealedFile, StoreError};
+use portolan_store::{Blobs, CHUNK_BYTES, Part, PartInfo, PartKind, PartReader, Parts, SealedFile, StoreError};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -74,6 +74,15 @@ impl ArrivalPart {
         remove_part(self.parts, id).await;
     }
 
+    /// Returns the saved bytes of all unfinished downloads. Blocks.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn saved_bytes(blobs: &Blobs) -> Result<HashMap<Digest, u64>, StoreError> {
+        let all = blobs.parts(PartKind::Fetch).list()?;
+        Ok(all.iter().filter_map(|part| Some((blob_of(part)?.1, part.bytes))).collect())
+    }
+
     /// Removes the idle files that are too old or no longer needed. Blocks.
     ///
     /// # Errors
@@ -81,8 +90,7 @@ impl ArrivalPart {
     pub fn sweep(blobs: &Blobs, is_needed: impl Fn(&RepoName, &Digest) -> bool) -> Result<(), StoreError> {
         let parts = blobs.parts(PartKind::Fetch);
         for part in parts.list()?.iter().filter(|part| part.id.starts_with(PART_PREFIX)) {
-            let note = String::from_utf8_lossy(&part.note);
-            let blob = note.split_once('@').and_then(|(repo, digest)| repo.parse().ok().zip(digest.parse().ok()));
+            let blob = blob_of(part);
             let is_old = part.modified.elapsed().is_ok_and(|age| age > PART_KEPT);
             if is_old || !blob.is_some_and(|(repo, digest)| is_needed(&repo, &digest)) {
                 match parts.remove(&part.id) {
@@ -93,6 +101,11 @@ impl ArrivalPart {
         }
         Ok(())
     }
+}
+
+fn blob_of(part: &PartInfo) -> Option<(RepoName, Digest)> {
+    let (repo, digest) = str::from_utf8(&part.note).ok()?.split_once('@')?;
+    repo.parse().ok().zip(digest.parse().ok())
 }
 
 async fn remove_part(parts: Parts, id: String) {

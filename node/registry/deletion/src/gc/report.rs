@@ -323,6 +323,9 @@ pub struct PurgeReport {
     /// Number of sites that follow this prefix. They take the change over at their next contact.
     #[serde(default)]
     pub sites: usize,
+    /// Whether this cluster no longer has the image, so that the purge is only an order to its sites.
+    #[serde(default)]
+    pub sites_only: bool,
     /// Number of removed blobs.
     pub freed_blobs: u64,
     /// Total size of their copies on all nodes in bytes.

@@ -1,15 +1,20 @@
 //! The tasks that fetch releases.
 
-use super::plan::{FetchPlan, FetchResult, FollowEvent, ImageSurvey, Release, StepFailure, WantedTag};
+use super::disk::SiteDisk;
+use super::plan::{
+    FailureKind, FetchPlan, FetchResult, FollowEvent, ImageSurvey, Release, StepFailure, WantedTag, needed_bytes,
+};
 use crate::questions::ForeignBlob;
 use crate::upstream::{Upstream, if_present};
 use futures::{StreamExt, TryStreamExt, stream};
 use portolan_oci::Digest;
 use portolan_registry_base::config::ms;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
+use portolan_registry_base::tasks::outcome;
+use portolan_units::rounded::size;
 use std::collections::HashMap;
 use std::sync::Arc;
-use tokio::task::{AbortHandle, Id, JoinSet};
+use tokio::task::{AbortHandle, Id, JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
 const CONCURRENT_RELEASES: usize = 2;
@@ -81,6 +86,11 @@ async fn fetch(upstream: Arc<Upstream>, release: Release) -> FetchResult {
             return Ok(false);
         }
     }
+
+    if let Some(reason) = lack_of_room(&upstream, &release).await.map_err(|error| blame(&release[0], error))? {
+        let name = release[0].name.clone();
+        return Err((name.clone(), StepFailure { kind: FailureKind::NoRoom, text: format!("{name}: {reason}") }));
+    }
     for tag in &release {
         Box::pin(fetch_blobs(&upstream, tag)).await.map_err(|error| blame(tag, error))?;
     }
@@ -92,6 +102,26 @@ async fn fetch(upstream: Arc<Upstream>, release: Release) -> FetchResult {
         }
     }
     Ok(true)
+}
+
+/// A release that does not fit is not begun, because its first layers would take the room of a later fix.
+async fn lack_of_room(upstream: &Arc<Upstream>, release: &Release) -> Result<Option<String>, RegistryError> {
+    let upstream = Arc::clone(upstream);
+    let release = release.clone();
+    let measuring = spawn_blocking(move || {
+        let disk = SiteDisk::measure(&upstream)?;
+        let images: Vec<ImageSurvey> = release.iter().map(|tag| survey(&upstream, tag)).collect::<Result<_, _>>()?;
+        let needed = upstream.read(|view| needed_bytes(view, &images, &|blob| disk.received(blob)))?;
+
+        Ok(disk.free_bytes.filter(|free| *free < needed).map(|free| {
+            format!(
+                "the disk is full: the release needs {}, and {} are free; enlarge the disk, or narrow the selection",
+                size(needed as f64),
+                size(free as f64)
+            )
+        }))
+    });
+    outcome(measuring).await?
 }
 
 fn survey(upstream: &Upstream, tag: &WantedTag) -> Result<ImageSurvey, RegistryError> {

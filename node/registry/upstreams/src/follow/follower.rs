@@ -1,5 +1,6 @@
 //! Collects what happens, asks for a decision, carries that out, and publishes the result.
 
+use super::disk::SiteDisk;
 use super::fetches::ReleaseFetches;
 use super::link::{HubLink, HubNews};
 use super::plan::{FollowDecision, FollowEvent, FollowMemory, SiteFacts, SiteTag, decide};
@@ -120,9 +121,10 @@ impl Follower<'_> {
 
         let upstream = Arc::clone(&self.writer.upstream);
         let deciding = spawn_blocking(move || {
-            let (node, arriving) = (&upstream.node, upstream.node.layers.replication.arriving());
+            let node = &upstream.node;
+            let disk = SiteDisk::measure(&upstream)?;
             let is_demanded = |name: &SiteTag| upstream.is_demanded(&name.repo, &name.tag);
-            let received = |blob: &Digest| arriving.received(blob);
+            let received = |blob: &Digest| disk.received(blob);
             let decision = upstream.read(|view| {
                 let site = SiteFacts {
                     view,
@@ -132,6 +134,7 @@ impl Follower<'_> {
                     spread: rand::random_range(1.0..1.5),
                     is_demanded: &is_demanded,
                     received: &received,
+                    free_bytes: disk.free_bytes,
                 };
                 decide(&mut memory, events, &site)
             });

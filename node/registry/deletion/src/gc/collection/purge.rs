@@ -129,7 +129,7 @@ impl Purges {
         if !dry_run {
             self.writer.commit(Command::Site(HubCommand::PurgeAbsent { repo: image.repo.clone(), digest })).await?;
         }
-        Ok(PurgeReport { digest: Some(digest), done: !dry_run, dry_run, ..PurgeReport::default() })
+        Ok(PurgeReport { digest: Some(digest), sites_only: true, done: !dry_run, dry_run, ..PurgeReport::default() })
     }
 
     /// Sites may have these blobs in earlier images. A site records those of its own hub when it follows.

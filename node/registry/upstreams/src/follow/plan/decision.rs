@@ -154,7 +154,7 @@ impl FollowMemory {
                 lacking.insert(tag.name());
                 continue;
             }
-            if tag.survey.lacks_platform {
+            if site.selection().lacks_platform(site.view, &tag.name().repo, tag.wanted.listed.digest)? {
                 self.work.without_platform.insert(tag.name().clone(), tag.wanted.listed.digest);
             }
 
@@ -219,19 +219,25 @@ impl FollowMemory {
         Ok(due.take(MAX_DELETIONS).cloned().collect())
     }
 
-    /// Makes room for a tag that has lacked it although the site has had time to measure the last step.
+    /// Makes room for a release that has lacked it although the site has had time to measure the last step.
     fn room_step(&self, site: &SiteFacts<'_>, planned: &PlannedReleases<'_>) -> Result<Option<FollowStep>, ViewError> {
         let measured_ms = self.freed_ms.map_or(0, |freed_ms| freed_ms + MEASURED_AFTER_MS);
-        let arriving: Vec<&ComparedTag> = planned.possible.iter().flat_map(|release| release.0.clone()).collect();
-        let needy = arriving.iter().find(|tag| {
+        let lacks_room = |tag: &&ComparedTag| {
             let failed = self.failures.get(&WorkItem::Tag(tag.name().clone()));
             failed.is_some_and(|failed| failed.kind == FailureKind::NoRoom && failed.at_ms >= measured_ms)
-        });
-
-        match needy.filter(|_| self.failures.is_due(&WorkItem::Room, site.now_ms)) {
-            Some(tag) => Ok(room::unused_content(site, &arriving, tag.pending_bytes(site))?.map(FollowStep::Free)),
-            None => Ok(None),
+        };
+        if !self.failures.is_due(&WorkItem::Room, site.now_ms) {
+            return Ok(None);
         }
+
+        // If the smallest one does not fit, no other one does.
+        let needy = planned.possible.iter().filter(|release| release.0.iter().any(lacks_room));
+        let smallest = needy
+            .min_by_key(|release| release.0.iter().map(|tag| tag.pending_bytes(site)).fold(0, u64::saturating_add));
+        let Some(release) = smallest else { return Ok(None) };
+
+        let arriving: Vec<&ComparedTag> = planned.possible.iter().flat_map(|release| release.0.clone()).collect();
+        Ok(room::unused_content(site, &arriving, release)?.map(FollowStep::Free))
     }
 
     /// Updates the status and the progress, and returns the report.

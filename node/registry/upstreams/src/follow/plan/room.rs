@@ -1,8 +1,9 @@
 //! What a site removes when its disk or its quota is full.
 
-use super::releases::ComparedTag;
+use super::releases::{ComparedTag, PlannedRelease};
+use super::survey::ImageSurvey;
 use super::terms::{SiteFacts, UnusedContent};
-use crate::eviction::{CachedImage, Protection, has_trash, oldest_images, protection};
+use crate::eviction::{CachedImage, MAX_IMAGES, Protection, has_trash, oldest_images, protection};
 use portolan_meta::deletion::{self, owning_subject, stored_manifest};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
@@ -13,16 +14,34 @@ use portolan_meta::site_images::is_image_tag;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::contents::contents;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const PINS_PER_READ: usize = 1_024;
 
-/// Returns content of about this size: first what is deleted already, then the least recently used images without a
-/// selected tag or a hold. Those of former selections go last, and `arriving` stays. Returns `None` if nothing can go.
+/// The least room that the rest of these images takes.
+pub(crate) fn needed_bytes<'a>(
+    view: &dyn View,
+    images: impl IntoIterator<Item = &'a ImageSurvey>,
+    received: &dyn Fn(&Digest) -> u64,
+) -> Result<u64, ViewError> {
+    let missing: BTreeMap<&Digest, &u64> = images.into_iter().flat_map(|image| &image.missing_blobs).collect();
+    let mut bytes = 0_u64;
+    for (blob, size) in missing {
+        // Another repository of the site may have it.
+        if query::blob(view, blob)?.is_none() {
+            bytes = bytes.saturating_add(size.saturating_sub(received(blob)));
+        }
+    }
+    Ok(bytes)
+}
+
+/// Returns the content that makes room for a release: first what is deleted already, then the least recently used images
+/// without a selected tag or a hold. Those of former selections go last, and `arriving` stays. No image goes if the
+/// release would not fit even then. Returns `None` if nothing can go.
 pub(super) fn unused_content(
     site: &SiteFacts<'_>,
     arriving: &[&ComparedTag],
-    needed_bytes: u64,
+    needy: &PlannedRelease<'_>,
 ) -> Result<Option<UnusedContent>, ViewError> {
     if deletion::gc(site.view)?.pause.is_some_and(|pause| pause.until_ms > site.now_ms) {
         return Ok(None);
@@ -47,12 +66,18 @@ pub(super) fn unused_content(
         found.blobs.push((repo, digest));
     }
 
+    // Without a shortfall, a quota is full or the room is unknown.
+    let needed = needed_bytes(site.view, needy.0.iter().map(|tag| &tag.survey), site.received)?;
+    let shortfall = site.free_bytes.map_or(0, |free| needed.saturating_sub(free));
+    let goal = if shortfall > 0 { shortfall } else { needed.max(1) };
+    let may_fit = images.len() == MAX_IMAGES || bytes + joint_bytes(site.view, &images)? >= shortfall;
+
     // The size of the trash shows only after its removal.
-    for image in images.into_iter().filter(|_| !has_trash) {
-        if bytes >= needed_bytes.max(1) {
+    for image in images.into_iter().filter(|_| may_fit && !has_trash) {
+        if bytes >= goal {
             break;
         }
-        bytes += own_bytes(site.view, &image)?;
+        bytes += joint_bytes(site.view, std::slice::from_ref(&image))?;
         found.images.push((image.name, image.place.digest));
     }
     Ok((has_trash || !found.blobs.is_empty() || !found.images.is_empty()).then_some(found))
@@ -69,20 +94,33 @@ fn is_attached(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Res
     Ok(stored_manifest(view, &ManifestPlace { digest, ..*place })?.is_some())
 }
 
-/// The size of the blobs that no other manifest lists.
-fn own_bytes(view: &dyn View, image: &CachedImage) -> Result<u64, ViewError> {
+/// The size of the blobs that only these images list.
+fn joint_bytes(view: &dyn View, images: &[CachedImage]) -> Result<u64, ViewError> {
+    let mut manifests = BTreeSet::new();
+    let mut blobs = BTreeSet::new();
+    for image in images {
+        let found = contents(view, &image.name, &image.place.digest, usize::MAX)?.ok().flatten().unwrap_or_default();
+        manifests.extend(found.manifests.iter().map(|digest| (image.place.repo, *digest)));
+        blobs.extend(found.blobs);
+    }
+
     let mut bytes = 0;
-    for blob in contents(view, &image.name, &image.place.digest, usize::MAX)?.ok().flatten().unwrap_or_default().blobs {
-        if edges(view, &blob)? <= 1 {
+    for blob in blobs {
+        if listing_manifests(view, &blob, manifests.len() + 1)?.iter().all(|manifest| manifests.contains(manifest)) {
             bytes += query::blob(view, &blob)?.map_or(0, |row| row.size);
         }
     }
     Ok(bytes)
 }
 
-/// Counts up to two.
-fn edges(view: &dyn View, blob: &Digest) -> Result<usize, ViewError> {
-    Ok(view.scan(Family::Edges, &key::edges(ChildKind::Blob, blob), None, 2)?.len())
+/// Returns up to `limit` manifests that list a blob.
+fn listing_manifests(view: &dyn View, blob: &Digest, limit: usize) -> Result<Vec<(RepoId, Digest)>, ViewError> {
+    let prefix = key::edges(ChildKind::Blob, blob);
+    let manifest = |key: &[u8]| {
+        let (repo, rest) = key::split_number(key.get(prefix.len()..)?)?;
+        Some((RepoId(repo), key::split_digest(rest)?.0))
+    };
+    Ok(view.scan(Family::Edges, &prefix, None, limit)?.iter().filter_map(|(key, _)| manifest(key)).collect())
 }
 
 /// The blobs of evicted images, which their pins keep for a day.
@@ -100,7 +138,7 @@ fn unlisted_blobs(site: &SiteFacts<'_>) -> Result<Vec<(RepoName, Digest)>, ViewE
         after = Some(key::pin(blob, *repo));
 
         for (blob, repo) in page {
-            if edges(site.view, &blob)? == 0
+            if listing_manifests(site.view, &blob, 1)?.is_empty()
                 && query::visible_blob_in(site.view, repo, &blob)?.is_some()
                 && let Some(name) = query::repo_name(site.view, repo)?
                 && site.row.covers(site.view, &name)?

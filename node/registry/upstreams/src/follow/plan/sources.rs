@@ -1,9 +1,11 @@
-//! Whether a site accepts an inventory: it must come from the same hub, and must not lead back in time.
+//! Whether a site accepts an inventory: it must come from the same hub, and must not lack what the last one had.
 
-use super::terms::SiteFacts;
+use super::terms::{SiteFacts, SiteTag};
 use portolan_meta::site::{FollowProgress, HubState, OriginAge, OriginAges};
+use portolan_meta::site_images::tags_in;
 use portolan_meta::view::ViewError;
-use portolan_meta::{deletion, query};
+use portolan_meta::{deletion, query, upstream};
+use portolan_oci::RepoName;
 use portolan_registry_base::inventory::Inventory;
 use portolan_units::time::rfc3339;
 use std::collections::BTreeMap;
@@ -35,6 +37,14 @@ pub(super) fn objection(
         )));
     }
 
+    let is_new_source = !progress.origins.hubs.is_empty() && progress.origins.source != inventory.cluster;
+    if is_new_source && let Some(tag) = unselected_by_source(site, inventory)? {
+        return Ok(Some(format!(
+            "its new source does not select {tag}, which this site has (widen --only and --tags there; to delete \
+             such tags here, run `{command} --accept-older`)"
+        )));
+    }
+
     let is_selected = |name: &str| {
         let local = site.row.local_name(name).and_then(|local| local.parse().ok());
         local.is_none_or(|local| site.row.remote_name(&local).is_some())
@@ -55,6 +65,30 @@ fn newer_state(known: &OriginAges, inventory: &Inventory) -> Option<HubState> {
         let state = if known.source == inventory.cluster { Some(offered.heard) } else { offered.reached };
         state.is_none_or(|state| state.is_before(heard)).then_some(heard)
     })
+}
+
+/// Returns a selected tag of the site that the selection of its source leaves out.
+fn unselected_by_source(site: &SiteFacts<'_>, inventory: &Inventory) -> Result<Option<SiteTag>, ViewError> {
+    for entry in deletion::all_repos_below(site.view, &site.row.prefix, None) {
+        let (name, repo) = entry?;
+        let Some(remote) = site.row.remote_name(&name).and_then(|remote| remote.parse::<RepoName>().ok()) else {
+            continue;
+        };
+        let selection = inventory.selections.iter().rfind(|selection| selection.prefix.covers(&remote));
+        let Some(selection) = selection else { continue };
+        if !site.row.covers(site.view, &name)? {
+            continue;
+        }
+
+        let has_repo = upstream::selects(&selection.prefix, &selection.only, &remote);
+        let tags = tags_in(site.view, repo.id, site.selection().tags, usize::MAX)?;
+        let mut tags = tags.into_iter().map(|(tag, _)| tag);
+        if let Some(tag) = tags.find(|tag| !has_repo || selection.tags.as_ref().is_some_and(|tags| !tags.matches(tag)))
+        {
+            return Ok(Some(SiteTag { repo: name, tag }));
+        }
+    }
+    Ok(None)
 }
 
 fn has_tags(site: &SiteFacts<'_>) -> Result<bool, ViewError> {

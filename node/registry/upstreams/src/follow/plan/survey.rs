@@ -33,8 +33,6 @@ pub(crate) struct ImageSurvey {
     pub(crate) stored_blobs: BTreeMap<Digest, u64>,
     /// Quarantined attachments. The image arrives without them.
     pub(crate) left_out: BTreeSet<Digest>,
-    /// Whether it has platforms, and none that the site selects.
-    pub(crate) lacks_platform: bool,
     pub(crate) obstacle: Option<ImageObstacle>,
 }
 
@@ -117,7 +115,6 @@ impl ImageWalk<'_> {
 
         let platforms = self.row.follow.as_ref().map_or(&[][..], |follow| &follow.platforms);
         let others = OtherPlatforms::of(&stored.bytes, platforms);
-        self.found.lacks_platform |= others.are_all && digest == self.tag.listed.digest;
 
         // No tag moves to an index with a quarantined platform that a client has pulled.
         others.entries.iter().try_for_each(|other| self.check_quarantine(other))?;

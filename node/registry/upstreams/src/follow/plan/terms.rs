@@ -28,6 +28,8 @@ pub(crate) struct SiteFacts<'a> {
     pub(crate) is_demanded: &'a dyn Fn(&SiteTag) -> bool,
     /// The bytes that have arrived of a blob that is not stored yet.
     pub(crate) received: &'a dyn Fn(&Digest) -> u64,
+    /// The room for blobs, if it is known.
+    pub(crate) free_bytes: Option<u64>,
 }
 
 impl<'a> SiteFacts<'a> {

@@ -2,7 +2,7 @@
 
 use super::super::{
     FailureKind, FetchPlan, FollowEvent, FollowMemory, FollowStep, HubOrder, ImageSurvey, Release, SiteFacts, SiteTag,
-    StepFailure, decide,
+    StepFailure, decide, needed_bytes,
 };
 use super::cluster::{BLOB_BYTES, ModelCluster};
 use crate::follow::link::selection;
@@ -113,6 +113,10 @@ impl ModelSite {
         site::progress(&self.cluster.0.state, &prefix()).unwrap()
     }
 
+    fn free_bytes(&self) -> u64 {
+        (self.room.saturating_sub(self.cluster.blobs().len()) as u64).saturating_mul(BLOB_BYTES)
+    }
+
     /// Begins a new follower, as after a crash.
     pub(super) fn restart(&mut self) {
         let Outcome::Revised(run) = self.propose(UpstreamChange::BeginFollowing { revision: self.row().revision })
@@ -173,6 +177,7 @@ impl ModelSite {
             spread: 1.0,
             is_demanded: &|_| false,
             received: &|_| 0,
+            free_bytes: Some(self.free_bytes()),
         };
         let decision = decide(&mut self.memory, std::mem::take(&mut self.events), &facts).unwrap();
         self.has_heard = cursor.is_some() && decision.rejection.is_none();
@@ -279,11 +284,14 @@ impl ModelSite {
             }
 
             if let Some(blob) = found.missing_blobs.keys().next() {
-                let stored = self.cluster.blobs();
                 if !source.has_blob(repo, blob) {
                     return fail(FailureKind::Link, "no blob");
                 }
-                if stored.len() >= self.room && !stored.contains(blob) {
+
+                let state = &self.cluster.0.state;
+                let images =
+                    Vec::from_iter(release.iter().map(|tag| ImageSurvey::of(state, &self.row(), tag).unwrap()));
+                if needed_bytes(state, &images, &|_| 0).unwrap() > self.free_bytes() {
                     return fail(FailureKind::NoRoom, "full");
                 }
                 self.cluster.0.upload(repo, *blob, BLOB_BYTES);
