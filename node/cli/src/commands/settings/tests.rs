@@ -229,9 +229,7 @@ fn each_field_of_a_request_has_a_key() {
     ] {
         for field in api["components"]["schemas"][schema]["properties"].as_object().unwrap().keys() {
             let name = match field.as_str() {
-                "migrate" => continue,
-                // A confirmation, which is not stored.
-                "accept_older" => continue,
+                "migrate" | "accept_older" => continue,
                 "issuer" | "url" if kind == SettingKind::Provider => continue,
                 "required_claims" => "require",
                 "partition" => "without_leader",
