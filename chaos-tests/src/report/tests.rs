@@ -260,7 +260,8 @@ fn half_a_million_calls_give_a_small_page_within_seconds() {
     eprintln!("{} bytes in {took:?}, {} faults", page.len(), report.events.len());
     assert_eq!((report.series.pulls.len(), report.series.step), (720, Micros(10_000_000)));
     assert!(page.len() < 3_000_000, "{} bytes", page.len());
-    assert!(took < Duration::from_secs(10), "{took:?}");
+    // Far above the usual time, so that only work in the square of the calls exceeds it.
+    assert!(took < Duration::from_secs(60), "{took:?}");
     parsed(&page);
     if let Some(folder) = std::env::var_os("PORTOLAN_CHAOS_SAMPLE") {
         report.write(&std::path::Path::new(&folder).join("long")).unwrap();

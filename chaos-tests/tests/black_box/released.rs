@@ -71,6 +71,10 @@ async fn data_folders_of_released_versions_are_served_completely() -> Result<()>
         cluster.stop().await?;
         // Blobs stay for a day after their image has left the trash.
         let mut cluster = start_at(now + Duration::from_secs(2 * 86_400), folder.path()).await?;
+        wait::until("the end of the wait after this long stop", WITHIN, async || {
+            cluster.command(0, &["gc", "pause", "--for", "0s"]).await.map_err(|error| error.to_string())
+        })
+        .await?;
         check_collection(&cluster, &fixture).await.map_err(|error| format!("{commit}: {error}"))?;
         state_hash::wait_until_equal(&cluster).await?;
         cluster.stop().await?;

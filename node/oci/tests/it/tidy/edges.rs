@@ -127,6 +127,8 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-deletion",
         "registry-content",
     ]),
+    imports("node/registry/sites", "portolan-registry-sites", BELOW_REGISTRY)
+        .and(&["registry-base", "registry-content"]),
     imports("node/registry/upstreams", "portolan-registry-upstreams", BELOW_REGISTRY).and(&[
         "https",
         "registry-base",
@@ -136,8 +138,6 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-sites",
     ]),
     imports("node/registry/events", "portolan-registry-events", BELOW_REGISTRY).and(&["https", "registry-base"]),
-    imports("node/registry/sites", "portolan-registry-sites", BELOW_REGISTRY)
-        .and(&["registry-base", "registry-content"]),
     imports("node/registry/scanning", "portolan-registry-scanning", BELOW_REGISTRY).and(&[
         "scan",
         "registry-base",
