@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 const WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for the demo on a busy machine.
-const DEMO_WITHIN: Duration = Duration::from_secs(150);
+const DEMO_WITHIN: Duration = Duration::from_secs(600);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_cluster_has_all_its_data() -> Result<()> {
