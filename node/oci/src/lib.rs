@@ -35,7 +35,7 @@ pub use invalid::ParseError;
 pub use manifest::{ManifestError, ManifestKind, ParsedManifest};
 pub use name::RepoName;
 pub use page::{PageRequest, PageSize};
-pub use platform::{InvalidPlatform, OtherPlatforms, Platform};
+pub use platform::{EntryWithPlatform, InvalidPlatform, OtherPlatforms, Platform};
 pub use range::{ByteRange, ByteRanges, ContentRange, UnsatisfiableRange};
 pub use reference::Reference;
 pub use tag::Tag;

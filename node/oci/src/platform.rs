@@ -120,9 +120,11 @@ struct Index {
     manifests: Vec<EntryWithPlatform>,
 }
 
-#[derive(Deserialize)]
-struct EntryWithPlatform {
-    digest: Digest,
+/// An entry of an index.
+#[derive(Debug, Deserialize)]
+pub struct EntryWithPlatform {
+    /// The manifest that it names.
+    pub digest: Digest,
     #[serde(default)]
     platform: Value,
     #[serde(default)]
@@ -130,6 +132,18 @@ struct EntryWithPlatform {
 }
 
 impl EntryWithPlatform {
+    /// Returns the entries of a manifest. Only an index has some.
+    #[must_use]
+    pub fn all_of(manifest: &[u8]) -> Vec<Self> {
+        serde_json::from_slice(manifest).map(|index: Index| index.manifests).unwrap_or_default()
+    }
+
+    /// Whether both have the same system and architecture. Versions and variants change between releases.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        ["os", "architecture"].into_iter().all(|field| self.platform[field] == other.platform[field])
+    }
+
     fn platform(&self) -> Option<Platform> {
         let field = |name| self.platform[name].as_str().filter(|text| !text.is_empty());
         let os = field("os").filter(|os| *os != NO_SYSTEM)?;
@@ -157,8 +171,8 @@ impl OtherPlatforms {
         if chosen.is_empty() {
             return Self::default();
         }
-        let Ok(Index { manifests }) = serde_json::from_slice(manifest) else { return Self::default() };
 
+        let manifests = EntryWithPlatform::all_of(manifest);
         let mut selected = BTreeSet::new();
         let mut others = BTreeSet::new();
         for entry in &manifests {

@@ -13,11 +13,10 @@ use portolan_meta::query;
 use portolan_meta::row::ChildKind;
 use portolan_meta::upstream::{FollowedTag, UpstreamChange, followed_tag};
 use portolan_oci::manifest::{self, ParsedManifest};
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, EntryWithPlatform, RepoName, Tag};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_content::admission::{WriteKind, WriteOrigin};
 use portolan_registry_content::push::put_fetched;
-use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,25 +48,6 @@ impl FetchedImages {
         Err(UpstreamError::Denied(format!(
             "the upstream lacks the platform or attachment {first}{others}; the rest is stored"
         )))
-    }
-}
-
-#[derive(Default, Deserialize)]
-struct PlatformIndex {
-    manifests: Vec<PlatformEntry>,
-}
-
-#[derive(Deserialize)]
-struct PlatformEntry {
-    digest: Digest,
-    #[serde(default)]
-    platform: serde_json::Value,
-}
-
-impl PlatformEntry {
-    /// Versions and variants come and go between releases, so they do not count.
-    fn is_like(&self, other: &Self) -> bool {
-        ["os", "architecture"].into_iter().all(|field| self.platform[field] == other.platform[field])
     }
 }
 
@@ -227,14 +207,10 @@ impl Upstream {
     fn successors(&self, repo: &RepoName, old: Digest, new: Digest) -> Result<Vec<Digest>, RegistryError> {
         let entries = |digest| {
             let stored = self.read(|view| query::manifest(view, repo, &digest))?;
-            Ok::<_, RegistryError>(
-                stored
-                    .and_then(|stored| serde_json::from_slice::<PlatformIndex>(&stored.bytes).ok())
-                    .unwrap_or_default()
-                    .manifests,
-            )
+            Ok::<_, RegistryError>(stored.map(|stored| EntryWithPlatform::all_of(&stored.bytes)).unwrap_or_default())
         };
-        let (mut before, after) = (entries(old)?, entries(new)?);
+        let mut before = entries(old)?;
+        let after = entries(new)?;
         if before.is_empty() || after.is_empty() {
             return Ok(vec![new]);
         }
