@@ -53,6 +53,11 @@ pub(crate) struct ApiState {
 }
 
 impl ApiState {
+    /// Whether `/readyz/fresh` fails.
+    pub(crate) fn is_stale(&self) -> bool {
+        !self.api.registry.fresh_readiness().is_ok_and(|readiness| readiness.is_ready())
+    }
+
     pub(crate) fn new(api: PublicApi, waiting: &QueuedRequestLimit) -> Self {
         let limits = &api.registry.config().limits;
         let (transfers, rates) = (ConcurrencyLimits::new(limits, waiting), RateLimits::new(limits));

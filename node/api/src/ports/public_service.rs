@@ -91,6 +91,10 @@ impl PortService for PublicService {
             self.0.router.answer(request)
         }
     }
+
+    fn is_stale(&self) -> bool {
+        self.0.state.is_stale()
+    }
 }
 
 /// Answers a request of the distribution API without the router.

@@ -77,6 +77,10 @@ impl<S: PortService> PortService for StartingService<S> {
         headers::complete(&mut response, request.method() == Method::HEAD);
         Box::pin(ready(response))
     }
+
+    fn is_stale(&self) -> bool {
+        self.api.get().is_some_and(PortService::is_stale)
+    }
 }
 
 fn unavailable(message: String) -> Response<Body> {

@@ -16,7 +16,7 @@ use futures::future::{BoxFuture, Either};
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, Stream, StreamExt};
 use http::header::CONNECTION;
-use http::{HeaderValue, Request, Response, Version};
+use http::{HeaderValue, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -244,7 +244,11 @@ impl HttpServer {
         traffic: &ConnectionTraffic,
     ) -> Response<Body> {
         let mut response = response.await;
-        let leaving = self.stop.leaving.is_cancelled();
+
+        // A load balancer that passes connections through can move a push only at its next connection.
+        let needs_cluster =
+            matches!(response.status(), StatusCode::CREATED | StatusCode::ACCEPTED | StatusCode::SERVICE_UNAVAILABLE);
+        let leaving = self.stop.leaving.is_cancelled() || needs_cluster && self.service.is_stale();
         if version >= Version::HTTP_2 {
             if leaving {
                 activity.dismiss();
@@ -337,7 +341,10 @@ async fn connection(server: Arc<HttpServer>, accepted: AnyConnection, slot: Owne
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{FIRST_REQUEST, ServeLimits, ServerStop, serve};
+    use super::{
+        Body, BoxFuture, FIRST_REQUEST, PortService, Request, Response, ServeLimits, ServerStop, StatusCode, ready,
+        serve,
+    };
     use crate::server::deferred::defer;
     use crate::server::incoming::AcceptedConnection;
     use axum::Router;
@@ -384,6 +391,35 @@ mod tests {
             response = tokio::time::timeout(TIMEOUT, received) => response.unwrap().unwrap(),
         };
         assert!(response.ends_with(b"the body"), "{}", response.escape_ascii());
+    }
+
+    /// Answers each request with this status.
+    struct StaleNode(StatusCode);
+
+    impl PortService for StaleNode {
+        fn answer(&self, _: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+            ready(Response::builder().status(self.0).body(Body::empty()).unwrap()).boxed()
+        }
+
+        fn is_stale(&self) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stale_node_ends_the_connection_of_a_push_but_not_that_of_a_pull() {
+        for (status, is_closed) in [(StatusCode::CREATED, true), (StatusCode::OK, false)] {
+            let (mut client, server) = duplex(1024);
+            client.write_all(b"GET / HTTP/1.1\r\nHost: registry\r\n\r\n").await.unwrap();
+            let incoming = stream::iter([Ok(accepted(server))]).chain(stream::pending());
+
+            let mut response = Vec::with_capacity(1024);
+            tokio::select! {
+                _ = serve(incoming, StaleNode(status), ONE_CONNECTION, ServerStop::default()) => panic!("the server has stopped"),
+                read = client.read_buf(&mut response) => read.unwrap(),
+            };
+            assert_eq!(String::from_utf8_lossy(&response).contains("connection: close"), is_closed, "{status}");
+        }
     }
 
     #[tokio::test]

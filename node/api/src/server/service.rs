@@ -12,6 +12,11 @@ pub trait PortService: Send + Sync + 'static {
     ///
     /// The future has its own memory, because a connection reserves that of its next request, also while it is idle.
     fn answer(&self, request: Request<Body>) -> BoxFuture<'static, Response<Body>>;
+
+    /// Whether load balancers should avoid this node, because it has lost contact with its cluster.
+    fn is_stale(&self) -> bool {
+        false
+    }
 }
 
 impl PortService for Router {
