@@ -4,7 +4,7 @@ use portolan_consensus::Consensus;
 use portolan_meta::id::{FileId, StoreId};
 use portolan_meta::query;
 use portolan_meta::recovery::is_settled;
-use portolan_meta::view::ViewError;
+use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Algorithm, Digest};
 use portolan_store::{Blobs, StoreError};
 use std::collections::HashSet;
@@ -34,20 +34,26 @@ pub(crate) fn recorded(
     store: StoreId,
     files: &[(Digest, FileId)],
 ) -> Result<HashSet<(Digest, FileId)>, ViewError> {
+    consensus.local().read(|view| recorded_in(view, store, files))
+}
+
+fn recorded_in(
+    view: &dyn View,
+    store: StoreId,
+    files: &[(Digest, FileId)],
+) -> Result<HashSet<(Digest, FileId)>, ViewError> {
     let (Some((first, _)), Some((last, _))) = (files.first(), files.last()) else { return Ok(HashSet::new()) };
-    consensus.local().read(|view| {
-        let mut recorded = HashSet::with_capacity(files.len());
-        // No file has this id, so the files of the first digest are included.
-        let mut after = (*first, FileId(0));
-        loop {
-            let page = query::copies_in(view, store, Some((&after.0, after.1)), PAGE)?;
-            recorded.extend(page.iter().map(|copy| (copy.digest, copy.file)));
-            match page.last() {
-                Some(copy) if page.len() == PAGE && copy.digest <= *last => after = (copy.digest, copy.file),
-                _ => return Ok(recorded),
-            }
+    let mut recorded = HashSet::with_capacity(files.len());
+    // No file has this id, so the files of the first digest are included.
+    let mut after = (*first, FileId(0));
+    loop {
+        let page = query::copies_in(view, store, Some((&after.0, after.1)), PAGE)?;
+        recorded.extend(page.iter().map(|copy| (copy.digest, copy.file)));
+        match page.last() {
+            Some(copy) if page.len() == PAGE && copy.digest <= *last => after = (copy.digest, copy.file),
+            _ => return Ok(recorded),
         }
-    })
+    }
 }
 
 /// Whether no blob has this digest, and no proposal of an earlier start of this node can create one from a file here.
@@ -65,4 +71,29 @@ pub(crate) fn is_collected(consensus: &Consensus, digest: &Digest, is_purged: bo
         error!(%digest, %error, "cannot read whether a blob is collected");
         false
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Digest, FileId, HashSet, PAGE, StoreId, ViewError, recorded_in};
+    use portolan_meta::codec::encode;
+    use portolan_meta::family::Family;
+    use portolan_meta::key;
+    use portolan_meta::memory::MemoryState;
+    use portolan_meta::row::LocationRow;
+
+    #[test]
+    fn no_file_after_the_first_page_of_locations_counts_as_unrecorded() -> Result<(), ViewError> {
+        let store = StoreId(1);
+        let mut files = Vec::from_iter((0..=PAGE).map(|number| (Digest::sha256_of(&number.to_be_bytes()), FileId(7))));
+        files.sort_unstable();
+        let mut state = MemoryState::new();
+        for (digest, file) in &files {
+            let row = LocationRow { generation: 1 };
+            state.put(Family::LocByStore, key::location_by_store(store, digest, *file), encode(&row));
+        }
+
+        assert_eq!(recorded_in(&state, store, &files)?, HashSet::from_iter(files));
+        Ok(())
+    }
 }
