@@ -16,6 +16,7 @@ use crate::operator_cli;
 use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::data_folder::files_of;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::site::{CAUGHT_UP_WITHIN, Site, eventually, served_tags};
 use serde_json::Value;
@@ -40,6 +41,30 @@ impl Fleet {
         Ok(Self { admin: hub.admin_registry(0, CAUGHT_UP_WITHIN), hub, site })
     }
 
+    /// A hub that keeps the blobs of a collected image for seconds, instead of a day.
+    async fn with_short_pins(access: bool) -> Result<Self> {
+        let mut options = Options { access, ..Site::one_node() };
+        let times = [("PORTOLAN_UPLOADS_PIN_MS", "10s"), ("PORTOLAN_DELETES_GRACE_MS", "1s")];
+        options.environment.extend(times.map(|(name, time)| (name, time.to_owned())));
+        Self::of(Cluster::start(options).await?, Site::one_node(), &[]).await
+    }
+
+    /// Makes the hub forget images without a tag, as it does a week after their deletion.
+    async fn collect_at_hub(&self, repo: &str, images: &[&Image]) -> Result<()> {
+        self.at_hub("repo set fleet --restore 0s").await?;
+        for image in images {
+            self.admin.delete_manifest(repo, &image.manifest.digest.to_string()).await?;
+        }
+
+        let last = images.last().ok_or("no image")?;
+        eventually("the collection of the blobs", async || {
+            self.at_hub("gc run --wait").await?;
+            let files = files_of(&self.hub.nodes()[0].data, &last.layers.last().ok_or("no layer")?.digest)?;
+            if files.is_empty() { Ok(()) } else { Err(format!("{files:?}").into()) }
+        })
+        .await
+    }
+
     async fn at_hub(&self, line: &str) -> Result<String> {
         run(&self.hub, line).await
     }
@@ -50,12 +75,7 @@ impl Fleet {
 
     /// Runs a command at the site, and returns its standard error.
     async fn warnings_at_site(&self, line: &str) -> Result<String> {
-        let node = &self.site.cluster.nodes()[0];
-        let mut command = operator_cli::program(&Vec::from_iter(line.split(' ')));
-        command.env("PORTOLAN_SERVER", &node.registry);
-        command.env("PORTOLAN_ADMIN_TOKEN_FILE", node.data.join("admin.token"));
-
-        let output = operator_cli::run(command).await?;
+        let output = output_of(&self.site.cluster, line).await?;
         assert_eq!(output.code, Some(0), "{line}: {}", output.stderr);
         Ok(output.stderr)
     }
@@ -102,6 +122,15 @@ impl Fleet {
 
 async fn run(cluster: &Cluster, line: &str) -> Result<String> {
     cluster.command(0, &Vec::from_iter(line.split(' '))).await
+}
+
+/// Runs a command that may fail.
+async fn output_of(cluster: &Cluster, line: &str) -> Result<operator_cli::CommandOutput> {
+    let node = &cluster.nodes()[0];
+    let mut command = operator_cli::program(&Vec::from_iter(line.split(' ')));
+    command.env("PORTOLAN_SERVER", &node.registry);
+    command.env("PORTOLAN_ADMIN_TOKEN_FILE", node.data.join("admin.token"));
+    operator_cli::run(command).await
 }
 
 fn has_error(report: &Value, words: &str) -> bool {

@@ -118,7 +118,7 @@ fn followed_changes(change: &UpstreamChange, writes: &Writes) -> Vec<AutomaticCh
         FollowChange::Record(_)
         | FollowChange::Readmit { .. }
         | FollowChange::ConfirmPulls(_)
-        | FollowChange::BarBlobs(_)
+        | FollowChange::BarBlobs { .. }
         | FollowChange::ReadmitBlobs(_) => Vec::new(),
     }
 }

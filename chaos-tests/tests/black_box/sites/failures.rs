@@ -113,6 +113,28 @@ async fn a_site_takes_over_the_tags_of_a_restored_hub_and_keeps_the_newer_images
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_hub_orders_the_purge_of_a_layer_that_its_site_has_missed() -> Result<()> {
+    let mut fleet = Fleet::with_short_pins(false).await?;
+    let leaked = fleet.deliver("v1").await?;
+    fleet.deliver("v1").await?;
+    fleet.collect_at_hub(APP, &[&leaked]).await?;
+
+    fleet.site.set_offline(true);
+    let purge = format!("image purge {APP}@{} --reason leak --yes", leaked.layers[0].digest);
+    super::output_of(&fleet.hub, &purge).await?;
+    let folder = tempfile::tempdir()?;
+    let backup = folder.path().join("backup").display().to_string();
+    run(&fleet.hub, &format!("backup {backup} --same-disk")).await?;
+    fleet.replace_hub(Cluster::restore(Machines::loopback(&["site"]), Options::patient(), &[&backup]).await?)?;
+    assert!(super::is_stored(&fleet.site, &leaked).await?);
+
+    fleet.site.set_offline(false);
+    fleet.deliver("v2").await?;
+    assert!(!super::is_stored(&fleet.site, &leaked).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_restore_of_a_hub_says_what_its_sites_need() -> Result<()> {
     let fleet = Fleet::of(Cluster::start(Site::one_node()).await?, Site::one_node(), &[]).await?;
     fleet.deliver("v1").await?;

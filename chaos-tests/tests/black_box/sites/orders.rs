@@ -1,17 +1,20 @@
 //! Quarantines and purges reach what they name, and a fix overtakes them.
 
-use super::{APP, Fleet, WEB, has_error, is_stored, pinned, pull_pinned, run, wait_status};
+use super::{APP, Fleet, WEB, has_error, is_stored, output_of, pinned, pull_pinned, run, wait_status};
+use crate::operator_cli::CommandOutput;
 use portolan_test_kit::Result;
 use portolan_test_kit::data_folder::files_of;
 use portolan_test_kit::image::{Image, source_tree};
 use portolan_test_kit::site::{FLEET, Site, eventually, served_tags};
 
+/// All these images have the same first layer.
+fn build_on_base(build: u8) -> Image {
+    Image::of_layers(&[source_tree(0, 0), vec![build; 1_024]], "amd64")
+}
+
 impl Fleet {
-    /// Makes the hub forget an image without a tag, as it does a week after the deletion.
-    async fn collect_at_hub(&self, image: &Image) -> Result<()> {
-        self.at_hub("repo set fleet --restore 0s").await?;
-        self.admin.delete_manifest(APP, &image.manifest.digest.to_string()).await?;
-        self.at_hub("gc run --wait").await.map(drop)
+    async fn purge_at_hub(&self, image: &str) -> Result<CommandOutput> {
+        output_of(&self.hub, &format!("image purge {image} --reason leak --yes")).await
     }
 
     async fn wait_stable(&self, image: &Image) -> Result<()> {
@@ -84,15 +87,15 @@ async fn a_hub_that_empties_its_trash_removes_nothing_at_a_site() -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_also_removes_the_earlier_images_with_the_layer_that_only_the_site_has() -> Result<()> {
-    let fleet = Fleet::start(&[]).await?;
+    let fleet = Fleet::with_short_pins(true).await?;
     let unrelated = fleet.deliver("stable").await?;
-    let builds = [1, 2].map(|build| Image::of_layers(&[source_tree(0, 0), vec![build; 1_024]], "amd64"));
+    let builds = [1, 2].map(build_on_base);
     for image in &builds {
         fleet.admin.push(APP, "stable", image).await?;
         fleet.wait_stable(image).await?;
     }
     let [earlier, leaked] = &builds;
-    fleet.collect_at_hub(earlier).await?;
+    fleet.collect_at_hub(APP, &[earlier]).await?;
     fleet.deliver("stable").await?;
 
     fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(leaked))).await?;
@@ -105,19 +108,56 @@ async fn a_purge_also_removes_the_earlier_images_with_the_layer_that_only_the_si
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hub_purges_a_digest_that_only_its_sites_have() -> Result<()> {
-    let fleet = Fleet::start(&[]).await?;
-    let leaked = fleet.deliver("stable").await?;
-    fleet.deliver("stable").await?;
-    fleet.collect_at_hub(&leaked).await?;
+async fn a_held_image_of_another_repository_outlasts_the_purge_of_its_base_until_a_purge_names_it() -> Result<()> {
+    let fleet = Fleet::with_short_pins(true).await?;
+    let [leaked, held, unused] = [1, 2, 3].map(build_on_base);
+    for (repo, image) in [(WEB, &held), (WEB, &unused), (APP, &leaked)] {
+        fleet.admin.push(repo, "stable", image).await?;
+        fleet.wait_current().await?;
+    }
+    let held_digest = held.manifest.digest.to_string();
+    fleet.at_site(&format!("image hold {WEB}@{held_digest} --as tills --for 1d")).await?;
+    fleet.push(WEB, "stable", 100).await?;
+    fleet.collect_at_hub(WEB, &[&held, &unused]).await?;
 
-    let output = fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(&leaked))).await?;
-    assert!(output.contains("1 site") && !output.contains("checked"), "{output}");
+    let output = fleet.purge_at_hub(&pinned(&leaked)).await?;
+    assert!(output.code == Some(0) && output.stderr.contains("keep the held images"), "{}", output.stderr);
     fleet.wait_current().await?;
-    assert!(!is_stored(&fleet.site, &leaked).await?);
+    fleet.site.client.pull_and_compare(WEB, &held_digest, &held).await?;
+    assert!(files_of(&fleet.site.cluster.nodes()[0].data, &unused.layers[1].digest)?.is_empty());
 
-    let elsewhere = format!("image purge other/app@{} --reason leak --yes", leaked.manifest.digest);
-    assert!(fleet.at_hub(&elsewhere).await.is_err(), "no site follows this name");
+    fleet.purge_at_hub(&format!("{WEB}@{}", held.layers[0].digest)).await?;
+    fleet.wait_current().await?;
+    assert!(files_of(&fleet.site.cluster.nodes()[0].data, &held.layers[0].digest)?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hub_purges_an_image_or_a_layer_that_only_its_sites_have_and_claims_no_success() -> Result<()> {
+    let fleet = Fleet::with_short_pins(true).await?;
+    let [earlier, leaked] = [1, 2].map(build_on_base);
+    for image in [&earlier, &leaked] {
+        fleet.admin.push(APP, "stable", image).await?;
+        fleet.wait_stable(image).await?;
+    }
+    let current = fleet.deliver("stable").await?;
+    fleet.collect_at_hub(APP, &[&earlier, &leaked]).await?;
+
+    for (digest, is_earlier_kept) in [(leaked.manifest.digest, true), (leaked.layers[0].digest, false)] {
+        let output = fleet.purge_at_hub(&format!("{APP}@{digest}")).await?;
+        assert!(output.stdout.contains("1 site") && !output.stdout.contains("checked"), "{}", output.stdout);
+        assert!(output.code == Some(1) && output.stderr.contains("typo"), "{}", output.stderr);
+
+        fleet.wait_current().await?;
+        assert!(!is_stored(&fleet.site, &leaked).await?);
+        assert_eq!(is_stored(&fleet.site, &earlier).await?, is_earlier_kept);
+    }
+
+    let in_use = fleet.purge_at_hub(&format!("{APP}@{}", current.layers[0].digest)).await?;
+    assert!(in_use.code == Some(1) && in_use.stdout.is_empty(), "the hub needs this layer: {}", in_use.stdout);
+
+    let elsewhere = format!("other/app@{}", leaked.manifest.digest);
+    assert!(fleet.purge_at_hub(&elsewhere).await?.stdout.is_empty(), "no site follows this name");
     Ok(())
 }
 

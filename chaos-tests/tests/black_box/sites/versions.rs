@@ -1,6 +1,6 @@
 //! A hub and its site with different versions, because a fleet is never upgraded in one day.
 
-use super::{APP, Fleet, wait_status};
+use super::{APP, Fleet, output_of, wait_status};
 use crate::deltas::version;
 use crate::operator_cli::finish_upgrade;
 use crate::released::fixture::LATEST;
@@ -34,12 +34,11 @@ async fn check_fleet(hub: PathBuf, site: PathBuf) -> Result<Fleet> {
     Ok(fleet)
 }
 
-async fn upgrade(cluster: &mut Cluster) -> Result<()> {
+async fn replace_program(cluster: &mut Cluster) -> Result<()> {
     cluster.terminate(0).await?;
     cluster.replace_program(0, &binary());
     cluster.restart(0)?;
-    cluster.wait_writable(0).await?;
-    finish_upgrade(cluster).await
+    cluster.wait_writable(0).await.map(drop)
 }
 
 /// The site gets a further image, and serves it offline together with the earlier one.
@@ -57,7 +56,13 @@ async fn check_still_follows(fleet: &Fleet) -> Result<()> {
 async fn a_site_of_the_latest_release_follows_a_current_hub_before_and_after_its_own_upgrade() -> Result<()> {
     let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
     let mut fleet = check_fleet(binary(), released).await?;
-    upgrade(&mut fleet.site.cluster).await?;
+    replace_program(&mut fleet.site.cluster).await?;
+    for option in ["--platforms linux/arm64", "--accept-older"] {
+        let output = output_of(&fleet.site.cluster, &format!("upstream set fleet --merge {option}")).await?;
+        assert!(output.code == Some(1) && output.stderr.contains("upgrade finish"), "{option}: {}", output.stderr);
+    }
+
+    finish_upgrade(&fleet.site.cluster).await?;
     check_still_follows(&fleet).await
 }
 
@@ -65,7 +70,8 @@ async fn a_site_of_the_latest_release_follows_a_current_hub_before_and_after_its
 async fn a_current_site_follows_a_hub_of_the_latest_release_through_the_upgrade_of_the_hub() -> Result<()> {
     let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
     let mut fleet = check_fleet(released, binary()).await?;
-    upgrade(&mut fleet.hub).await?;
+    replace_program(&mut fleet.hub).await?;
+    finish_upgrade(&fleet.hub).await?;
     check_still_follows(&fleet).await
 }
 

@@ -16,6 +16,10 @@ use std::time::Duration;
 /// removed the images.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Sites keep images longer than their hub.
+const SITE_WARNING: &str = "sites also remove their earlier images with one of the removed layers, but keep the held images \
+                            of other repositories; to remove those too, purge REPOSITORY@DIGEST-OF-THE-LAYER";
+
 /// Removes an image, or the trash below a prefix. On a terminal, the user confirms that.
 ///
 /// # Errors
@@ -55,24 +59,15 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
         let blobs = counted(report.data.shared.len() as u64, "blob");
         eprintln!("warning: other images keep {blobs} readable; if a secret may be there, purge these images too");
     }
-    if let Some(warning) = site_warning(&report.data) {
-        eprintln!("warning: {warning}");
+    if report.data.sites > 0 && report.data.digest.is_some() && report.data.freed_blobs > 0 {
+        eprintln!("warning: {SITE_WARNING}");
     }
-    if report.data.done || args.dry_run { Ok(()) } else { Err(UnfinishedDeletion::Purge.into()) }
-}
 
-/// What the purge of an image does at sites, which keep images longer than their hub.
-fn site_warning(report: &PurgeReport) -> Option<&'static str> {
-    if report.sites_only {
-        return Some(
-            "this cluster does not have the image, so it cannot check the digest. Sites that have the image remove it, \
-             but keep the layers that their other images need; purge each earlier digest with the secret too",
-        );
+    match &report.data {
+        PurgeReport { done, .. } if *done || args.dry_run => Ok(()),
+        PurgeReport { sites_only: true, .. } => Err(UnfinishedDeletion::UncheckedDigest.into()),
+        _ => Err(UnfinishedDeletion::Purge.into()),
     }
-    (report.digest.is_some() && report.sites > 0 && report.freed_blobs > 0).then_some(
-        "sites also remove each of their images that has one of the removed blobs, such as an old base layer, even if \
-         it is held or tagged",
-    )
 }
 
 fn render(report: &PurgeReport) -> String {
@@ -94,10 +89,13 @@ fn render(report: &PurgeReport) -> String {
         text.push_str(&format!("\npending  manifests in the metadata of {}", report.pending_metadata.join(", ")));
     }
     text.extend(super::site::followers(report.sites).map(|line| format!("\nsites    {line}")));
+    if report.sites_only {
+        text.push_str("\nunknown  this cluster has no image or layer with this digest");
+    }
     if report.dry_run {
         text.push_str("\ndry run  nothing has changed");
     }
-    if report.done && !report.sites_only {
+    if report.done {
         text.push_str("\nchecked  all nodes have deleted their files");
     }
     for region in &report.unverified_regions {

@@ -77,10 +77,10 @@ pub(super) fn change(
                 tx.delete(Family::Sys, site::pulled_key(&row.prefix, image));
             }
         }
-        FollowChange::BarBlobs(_) | FollowChange::ReadmitBlobs(_) if level(tx.view())? < FLEETS => {
+        FollowChange::BarBlobs { .. } | FollowChange::ReadmitBlobs(_) if level(tx.view())? < FLEETS => {
             return refused(Refusal::LevelTooLow { required: FLEETS, now: level(tx.view())? });
         }
-        FollowChange::BarBlobs(blobs) => hub::note_purged_blobs(tx, &row.prefix, blobs, true)?,
+        FollowChange::BarBlobs { repos, blobs } => hub::note_purged_blobs(tx, &row.prefix, repos, blobs, true)?,
         FollowChange::ReadmitBlobs(blobs) => {
             for digest in blobs.iter().take(ITEMS_PER_CHANGE) {
                 hub::forget_purged_blob(tx, digest, Some(&row.prefix))?;

@@ -21,6 +21,7 @@ use portolan_meta::upstream::is_cached;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Digest, RepoName, media_type};
 use portolan_sabotage::Sabotage;
+use std::collections::BTreeSet;
 
 /// The delay of a report moves the start of its follower, so starts within this time have no order.
 const REPORT_DELAY_MS: u64 = 2_000;
@@ -150,11 +151,12 @@ pub(super) fn forget_purge(tx: &mut ApplyTransaction<'_>, repo: &RepoName, diges
     Ok(is_recorded)
 }
 
-/// Records blobs of an image that was purged below a prefix. `is_from_hub`: they count as removed, also if other
-/// repositories of this cluster have them.
+/// Records blobs of images that were purged from `repos`, for the sites of a prefix. `is_from_hub`: they count as removed,
+/// also if other repositories of this cluster have them.
 pub(super) fn note_purged_blobs(
     tx: &mut ApplyTransaction<'_>,
     prefix: &RepoPrefix,
+    repos: &BTreeSet<RepoName>,
     blobs: &[Digest],
     is_from_hub: bool,
 ) -> Result<(), ViewError> {
@@ -164,11 +166,12 @@ pub(super) fn note_purged_blobs(
         let is_removed = is_from_hub
             || known.as_ref().is_some_and(|row| row.is_removed)
             || query::blob(tx.view(), digest)?.is_none();
+        let repos = known.as_ref().map_or_else(|| repos.clone(), |row| &row.repos | repos);
         let mut prefixes = known.map(|row| row.prefixes).unwrap_or_default();
         prefixes.insert(prefix.clone());
 
         concerned.extend(prefixes.iter().filter(|_| is_removed).cloned());
-        let row = PurgedBlobRow { digest: *digest, prefixes, is_removed, at_ms: tx.now_ms };
+        let row = PurgedBlobRow { digest: *digest, prefixes, repos, is_removed, at_ms: tx.now_ms };
         tx.put(Family::Sys, site::purged_blob_key(digest), &row);
     }
     revise_orders_of(tx, &concerned)
@@ -224,7 +227,7 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &HubCommand) -> Res
         }
         HubCommand::PurgeBlobs { repo, blobs } => {
             remove_outdated_blobs(tx, blobs)?;
-            note_purged_blobs(tx, &repo.into(), blobs, false)?;
+            note_purged_blobs(tx, &repo.into(), &[repo.clone()].into(), blobs, false)?;
         }
     }
     Ok(Outcome::Done)

@@ -147,7 +147,9 @@ fn set(
 
 /// The selections whose tags a site still keeps after a change of its settings.
 fn former_selections(old: &UpstreamRow, new: &UpstreamRow, now_ms: u64) -> Vec<FormerSelection> {
-    let (Some(before), Some(after)) = (&old.follow, &new.follow) else { return Vec::new() };
+    let Some(before) = &old.follow else { return Vec::new() };
+    let Some(after) = &new.follow else { return Vec::new() };
+
     let mut all = before.former.clone();
     all.push(FormerSelection { only: old.only.clone(), tags: before.tags.clone(), ended_ms: now_ms });
 

@@ -108,6 +108,8 @@ pub struct PurgedBlobRow {
     /// The repositories of these images; at a site, its prefix. Only their sites learn about the blob. Otherwise anybody
     /// could remove an old base layer from the sites of others, by pushing and purging it.
     pub prefixes: BTreeSet<RepoPrefix>,
+    /// The repositories of these images, also at a site. Only there does the purge override a hold.
+    pub repos: BTreeSet<RepoName>,
     /// False as long as each purge has left the blob to other images.
     pub is_removed: bool,
     pub at_ms: u64,
@@ -332,8 +334,11 @@ pub enum FollowChange {
     },
     /// Removes pulls that the hub has received.
     ConfirmPulls(Vec<PulledImage>),
-    /// Records blobs that the hub has purged, for the sites of this cluster.
-    BarBlobs(Vec<Digest>),
+    /// Records blobs that the hub has purged from these repositories, for the sites of this cluster.
+    BarBlobs {
+        repos: BTreeSet<RepoName>,
+        blobs: Vec<Digest>,
+    },
     /// Ends that.
     ReadmitBlobs(Vec<Digest>),
 }

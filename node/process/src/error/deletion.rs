@@ -9,6 +9,12 @@ pub enum UnfinishedDeletion {
     /// A node may still have bytes of a purged image.
     #[error("a node may still have a part of the image; run the command again")]
     Purge,
+    /// Only sites may have the digest of a purge.
+    #[error(
+        "the sites will remove this digest, but this cluster cannot check it for a typo; if other images of the sites \
+         share the layer with the secret, also purge REPOSITORY@DIGEST-OF-THE-LAYER"
+    )]
+    UncheckedDigest,
     /// Some images were not restored.
     #[error("images that were not restored: {0}")]
     Restore(usize),

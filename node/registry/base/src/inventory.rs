@@ -24,6 +24,9 @@ pub const MAX_LACKING: usize = 128;
 pub const ERROR_CHARS: usize = 400;
 pub const MAX_PLATFORMS: usize = 16;
 
+/// Blobs, each with the repositories from which it was purged.
+pub type InventoryPurgedBlobs = BTreeMap<Digest, BTreeSet<RepoName>>;
+
 /// Asks for the repositories that have changed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -101,10 +104,11 @@ pub struct Inventory {
     pub complete: bool,
     /// All quarantines that overlap the prefix; `null` if none has changed.
     pub quarantines: Option<Vec<InventoryQuarantine>>,
-    /// All blobs that purges have removed, and that the prefix has not got again. Present together with `quarantines`.
+    /// All blobs that purges have removed, and that the prefix has not got again, each with the repositories of the purged
+    /// images. Present together with `quarantines`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<Vec<String>>")]
-    pub purged_blobs: Option<BTreeSet<Digest>>,
+    #[schemars(with = "Option<BTreeMap<String, Vec<String>>>")]
+    pub purged_blobs: Option<InventoryPurgedBlobs>,
     /// In the order of their names.
     pub repositories: Vec<InventoryRepository>,
     /// If the hub is a site itself: how new its images are, by the ids of the hubs from which they come.

@@ -13,7 +13,8 @@ use portolan_meta::{decisions, gate, query, upstream};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::error::{EventError, RegistryError};
 use portolan_registry_base::inventory::{
-    Inventory, InventoryHubSelection, InventoryQuarantine, InventoryRemovals, InventoryRepository, InventoryTag,
+    Inventory, InventoryHubSelection, InventoryPurgedBlobs, InventoryQuarantine, InventoryRemovals,
+    InventoryRepository, InventoryTag,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,13 +100,13 @@ impl InventorySelection {
     }
 
     /// A site keeps the record of a blob that its hub has purged, also if it has the blob in an image of its own.
-    fn purged_blobs(&self, view: &dyn View) -> Result<BTreeSet<Digest>, ViewError> {
-        let mut found = BTreeSet::new();
+    fn purged_blobs(&self, view: &dyn View) -> Result<InventoryPurgedBlobs, ViewError> {
+        let mut found = InventoryPurgedBlobs::new();
         for row in site::purged_blobs(view)? {
             if row.prefixes.iter().any(|prefix| prefix.overlaps(&self.prefix))
                 && !query::repos_showing(view, &row.digest, usize::MAX)?.iter().any(|repo| self.prefix.covers(repo))
             {
-                found.insert(row.digest);
+                found.insert(row.digest, row.repos.into_iter().filter(|repo| self.prefix.covers(repo)).collect());
             }
         }
         Ok(found)
@@ -147,7 +148,8 @@ impl RepositoryReader<'_> {
         &mut self,
         names: impl Iterator<Item = Result<RepoName, ViewError>>,
     ) -> Result<Vec<InventoryRepository>, RegistryError> {
-        let (view, selection) = (self.view, self.selection);
+        let view = self.view;
+        let selection = self.selection;
         let mut decided = None;
         let mut listed = Vec::new();
         for name in names {

@@ -9,7 +9,7 @@ use portolan_meta::site::{self, RecentChanges, Revision, SHARED_MS, SILENT_MS, S
 use portolan_meta::site_images::{ImageSelection, attachments, subject_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, upstream};
-use portolan_oci::{Digest, Reference, RepoName, Tag};
+use portolan_oci::{Digest, Platform, Reference, RepoName, Tag};
 use portolan_registry_base::error::{EventError, GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::open_enum::OpenEnum;
@@ -163,7 +163,7 @@ impl SitesReport {
     }
 
     pub(crate) fn read(view: &dyn View, subject: &SitesSubject, now_ms: u64) -> Result<Self, RegistryError> {
-        let (prefix, image) = match subject {
+        let (prefix, mut image) = match subject {
             SitesSubject::Prefix(prefix) => (prefix.clone(), None),
             SitesSubject::Image(image) => ((&image.repo).into(), Some(RolledOutImage::read(view, image)?)),
         };
@@ -172,8 +172,8 @@ impl SitesReport {
 
         let mut sites = Vec::new();
         for SiteRow { last, seen_ms, failing_ms, replaced_ms, is_shared, .. } in rows {
-            let (now, is_shared) =
-                (site::cursor(view, &last.name.prefix)?, is_shared || replaced_ms[0] + SHARED_MS > now_ms);
+            let now = site::cursor(view, &last.name.prefix)?;
+            let is_shared = is_shared || replaced_ms[0] + SHARED_MS > now_ms;
             let done = last.done.and_then(|done| done.within(now)).filter(|_| !is_shared);
             let state = match done {
                 _ if now_ms > seen_ms + SILENT_MS => SiteState::Silent,
@@ -184,7 +184,7 @@ impl SitesReport {
                 _ => SiteState::Behind,
             };
 
-            let has_image = image.as_ref().map(|image| image.is_at(view, &last, done)).transpose()?.flatten();
+            let has_image = image.as_mut().map(|image| image.is_at(view, &last, done)).transpose()?.flatten();
             let withheld_tags = if last.is_busy { Vec::new() } else { last.lacking };
             sites.push(SiteReport {
                 name: principal_name(view, last.name.principal)?.unwrap_or_default(),
@@ -272,6 +272,8 @@ struct RolledOutImage {
     tags: BTreeMap<Tag, Revision>,
     /// The last push of a signature or another part.
     changed_ms: u64,
+    /// Whether it has one of these platforms. Most sites of a fleet select the same ones.
+    has_platform: HashMap<Vec<Platform>, bool>,
 }
 
 impl RolledOutImage {
@@ -299,13 +301,27 @@ impl RolledOutImage {
         // Pushes from before level 4 have no revision.
         let revised_ms = site::revisions(view, &repo.into())?.images.at_ms();
         let changed_ms = attachments(view, row.id, digest, &[])?.changed_ms.min(revised_ms);
-        Ok(Self { repo: repo.clone(), digest, tags, changed_ms })
+        Ok(Self { repo: repo.clone(), digest, tags, changed_ms, has_platform: HashMap::new() })
     }
 
-    fn is_at(&self, view: &dyn View, site: &SiteStatement, done: Option<Revision>) -> Result<Option<bool>, ViewError> {
+    fn has_platform(&mut self, view: &dyn View, platforms: &[Platform]) -> Result<bool, ViewError> {
+        if let Some(known) = self.has_platform.get(platforms) {
+            return Ok(*known);
+        }
+
+        let has_one = !ImageSelection { tags: None, platforms }.lacks_platform(view, &self.repo, self.digest)?;
+        self.has_platform.insert(platforms.to_vec(), has_one);
+        Ok(has_one)
+    }
+
+    fn is_at(
+        &mut self,
+        view: &dyn View,
+        site: &SiteStatement,
+        done: Option<Revision>,
+    ) -> Result<Option<bool>, ViewError> {
+        let has_platform = self.has_platform(view, &site.platforms)?;
         let selected = self.tags.iter().filter(|(tag, _)| site.tags.as_ref().is_none_or(|tags| tags.matches(tag)));
-        let selection = ImageSelection { tags: None, platforms: &site.platforms };
-        let has_platform = !selection.lacks_platform(view, &self.repo, self.digest)?;
         let has_tag = selected.map(|(tag, moved)| {
             has_platform
                 && done.is_some_and(|done| done >= *moved && done.at_ms() >= self.changed_ms)

@@ -109,7 +109,8 @@ impl Upstream {
         is_fetcher: bool,
         is_ahead: bool,
     ) -> Result<RunningDownload, RegistryError> {
-        let (mut running, name) = (self.downloads.lock(), FailedObject::Blob(blob.repo.clone(), blob.digest));
+        let name = FailedObject::Blob(blob.repo.clone(), blob.digest);
+        let mut running = self.downloads.lock();
         if let Some(download) = running.get(&blob.digest).filter(|download| download.state.has_changed().is_ok()) {
             download.is_fetcher.fetch_or(is_fetcher, Ordering::Relaxed);
             download.is_ahead.fetch_and(is_ahead, Ordering::Relaxed);
@@ -235,7 +236,9 @@ impl Upstream {
         let rate = self.row.follow.as_ref().and_then(|follow| follow.bytes_per_second);
         let Some((rate, site)) = rate.zip(self.site.as_ref()).filter(|_| task.is_ahead()) else { return };
         let until = {
-            let (mut until, now) = (site.paced_until.lock(), Instant::now());
+            let mut until = site.paced_until.lock();
+            let now = Instant::now();
+
             // The time of reads and writes counts as part of the pause.
             let begin = now.checked_sub(DEMAND_CHECK).unwrap_or(now).max(*until);
             *until = begin + Duration::from_secs_f64(bytes as f64 / rate as f64);

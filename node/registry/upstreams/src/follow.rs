@@ -6,7 +6,7 @@
 //!                             └───────report─────────┴──► fetches
 //! ```
 //!
-//! All decisions are in `plan`, which does no IO. The other modules carry them out, and tell it the results.
+//! All decisions are in `plan`, which does no IO. The other modules carry them out, and return the results as events.
 //!
 //! The open work is in memory. A new follower asks again from the last cursor that was carried out in full. Only one
 //! task commits changes, and the apply refuses those of an earlier follower, so a late proposal cannot undo a newer one.

@@ -45,7 +45,8 @@ pub(crate) fn deselected(
     old: &UpstreamRow,
     new: &UpstreamRow,
 ) -> Result<Option<DeselectedTags>, ViewError> {
-    let (Some(before), Some(after)) = (&old.follow, &new.follow) else { return Ok(None) };
+    let Some(before) = &old.follow else { return Ok(None) };
+    let Some(after) = &new.follow else { return Ok(None) };
     if old.only == new.only && before.tags == after.tags {
         return Ok(None);
     }

@@ -323,7 +323,8 @@ pub struct PurgeReport {
     /// Number of sites that follow this prefix. They take the change over at their next contact.
     #[serde(default)]
     pub sites: usize,
-    /// Whether this cluster no longer has the image, so that the purge is only an order to its sites.
+    /// Whether this cluster does not have the digest, so that the purge is only an order to its sites. Then `done` is false,
+    /// because the cluster cannot check the digest, and a repetition gets 404.
     #[serde(default)]
     pub sites_only: bool,
     /// Number of removed blobs.

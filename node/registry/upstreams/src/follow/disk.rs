@@ -6,13 +6,15 @@ use portolan_meta::{query, storage};
 use portolan_oci::Digest;
 use portolan_registry_base::error::RegistryError;
 use portolan_replication::ArrivalPart;
+use std::cell::OnceCell;
 use std::collections::HashMap;
 
 pub(super) struct SiteDisk<'a> {
     upstream: &'a Upstream,
     /// Without the reserve. `None` if other nodes or a bucket store blobs too.
     pub(super) free_bytes: Option<u64>,
-    saved: HashMap<Digest, u64>,
+    /// The sizes of unfinished downloads. An idle site never asks for them.
+    saved: OnceCell<HashMap<Digest, u64>>,
 }
 
 impl<'a> SiteDisk<'a> {
@@ -20,16 +22,15 @@ impl<'a> SiteDisk<'a> {
     pub(super) fn measure(upstream: &'a Upstream) -> Result<Self, RegistryError> {
         let blobs = &upstream.node.layers.blobs;
         let free_bytes = blobs.free_bytes().ok().map(|free| free.saturating_sub(blobs.reserve_bytes()));
-        let saved = ArrivalPart::saved_bytes(blobs).ok();
-
-        let is_known = saved.is_some() && upstream.read(has_one_disk)?;
-        Ok(Self { upstream, free_bytes: free_bytes.filter(|_| is_known), saved: saved.unwrap_or_default() })
+        let is_known = upstream.read(has_one_disk)?;
+        Ok(Self { upstream, free_bytes: free_bytes.filter(|_| is_known), saved: OnceCell::new() })
     }
 
-    /// The bytes that have arrived of a blob that is not stored yet.
+    /// The bytes that have arrived of a blob that is not stored yet. Blocks.
     pub(super) fn received(&self, blob: &Digest) -> u64 {
-        let arriving = self.upstream.node.layers.replication.arriving().received(blob);
-        arriving.max(self.saved.get(blob).copied().unwrap_or(0))
+        let layers = &self.upstream.node.layers;
+        let saved = self.saved.get_or_init(|| ArrivalPart::saved_bytes(&layers.blobs).unwrap_or_default());
+        layers.replication.arriving().received(blob).max(saved.get(blob).copied().unwrap_or(0))
     }
 }
 

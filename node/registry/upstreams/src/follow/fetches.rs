@@ -1,9 +1,7 @@
 //! The tasks that fetch releases.
 
 use super::disk::SiteDisk;
-use super::plan::{
-    FailureKind, FetchPlan, FetchResult, FollowEvent, ImageSurvey, Release, StepFailure, WantedTag, needed_bytes,
-};
+use super::plan::{FetchPlan, FetchResult, FollowEvent, ImageSurvey, Release, StepFailure, WantedTag, lack_of_room};
 use crate::questions::ForeignBlob;
 use crate::upstream::{Upstream, if_present};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -11,7 +9,6 @@ use portolan_oci::Digest;
 use portolan_registry_base::config::ms;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::tasks::outcome;
-use portolan_units::rounded::size;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::task::{AbortHandle, Id, JoinSet, spawn_blocking};
@@ -87,9 +84,8 @@ async fn fetch(upstream: Arc<Upstream>, release: Release) -> FetchResult {
         }
     }
 
-    if let Some(reason) = lack_of_room(&upstream, &release).await.map_err(|error| blame(&release[0], error))? {
-        let name = release[0].name.clone();
-        return Err((name.clone(), StepFailure { kind: FailureKind::NoRoom, text: format!("{name}: {reason}") }));
+    if let Some(failure) = check_room(&upstream, &release).await.map_err(|error| blame(&release[0], error))? {
+        return Err((release[0].name.clone(), failure));
     }
     for tag in &release {
         Box::pin(fetch_blobs(&upstream, tag)).await.map_err(|error| blame(tag, error))?;
@@ -104,22 +100,13 @@ async fn fetch(upstream: Arc<Upstream>, release: Release) -> FetchResult {
     Ok(true)
 }
 
-/// A release that does not fit is not begun, because its first layers would take the room of a later fix.
-async fn lack_of_room(upstream: &Arc<Upstream>, release: &Release) -> Result<Option<String>, RegistryError> {
+async fn check_room(upstream: &Arc<Upstream>, release: &Release) -> Result<Option<StepFailure>, RegistryError> {
     let upstream = Arc::clone(upstream);
     let release = release.clone();
     let measuring = spawn_blocking(move || {
         let disk = SiteDisk::measure(&upstream)?;
-        let images: Vec<ImageSurvey> = release.iter().map(|tag| survey(&upstream, tag)).collect::<Result<_, _>>()?;
-        let needed = upstream.read(|view| needed_bytes(view, &images, &|blob| disk.received(blob)))?;
-
-        Ok(disk.free_bytes.filter(|free| *free < needed).map(|free| {
-            format!(
-                "the disk is full: the release needs {}, and {} are free; enlarge the disk, or narrow the selection",
-                size(needed as f64),
-                size(free as f64)
-            )
-        }))
+        let Some(free_bytes) = disk.free_bytes else { return Ok(None) };
+        upstream.read(|view| lack_of_room(view, &upstream.row, &release, free_bytes, &|blob| disk.received(blob)))
     });
     outcome(measuring).await?
 }

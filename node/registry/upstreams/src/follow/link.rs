@@ -163,7 +163,8 @@ impl HubLink {
         news: &mpsc::Sender<HubNews>,
     ) -> Result<Option<SiteCursor>, UpstreamError> {
         let report = Some(self.next_report(pulled));
-        let (upstream, client) = (&self.writer.upstream, self.writer.upstream.client()?);
+        let upstream = &self.writer.upstream;
+        let client = upstream.client()?;
         let request = InventoryRequest { after: self.after, wait, report, ..selection(&upstream.row)? };
         let is_outdated = async {
             sleep(REPORT_INTERVAL).await;

@@ -23,7 +23,7 @@ mod terms;
 pub(super) use decision::decide;
 pub(super) use failures::backoff_ms;
 pub(super) use memory::FollowMemory;
-pub(super) use room::needed_bytes;
+pub(super) use room::lack_of_room;
 pub(super) use survey::ImageSurvey;
 pub(super) use terms::{
     FailureKind, FetchPlan, FetchResult, FollowDecision, FollowEvent, FollowStep, HubOrder, Release, ReleaseMove,

@@ -114,30 +114,32 @@ impl Purges {
 
     /// Sites keep images longer than their hub. So the purge of a digest that it no longer has is an order to them.
     async fn purge_named(&self, image: &ImageRef, by: &str) -> Result<PurgeReport, RegistryError> {
-        let result = self.purge_all_names(image, by).await;
-        let (Err(RegistryError::ManifestUnknown { .. }), Reference::Digest(digest)) = (&result, &image.reference)
-        else {
-            return result;
+        let unknown = match self.purge_all_names(image, by).await {
+            Err(error @ RegistryError::ManifestUnknown { .. }) => error,
+            result => return result,
         };
-
-        let digest = *digest;
-        if !self.reader.local().read(|view| sites_may_have(view, &image.repo, &digest))? {
-            return result;
+        let Reference::Digest(digest) = image.reference else { return Err(unknown) };
+        if !self.reader.local().read(|view| only_sites_may_have(view, &image.repo, &digest))? {
+            return Err(unknown);
         }
 
         let dry_run = self.steps.is_dry_run();
         if !dry_run {
+            // The digest may be that of a layer or of a manifest. The second order makes a repetition fail, so it is last.
+            self.order_blobs(&image.repo, &[digest], by).await?;
             self.writer.commit(Command::Site(HubCommand::PurgeAbsent { repo: image.repo.clone(), digest })).await?;
         }
-        Ok(PurgeReport { digest: Some(digest), sites_only: true, done: !dry_run, dry_run, ..PurgeReport::default() })
+
+        // It is never done, because a mistyped digest has the same result.
+        Ok(PurgeReport { digest: Some(digest), sites_only: true, dry_run, ..PurgeReport::default() })
     }
 
     /// Sites may have these blobs in earlier images. A site records those of its own hub when it follows.
-    async fn order_blobs(&self, repo: &RepoName, blobs: &PurgedBlobs, by: &str) -> Result<(), RegistryError> {
+    async fn order_blobs(&self, repo: &RepoName, blobs: &[Digest], by: &str) -> Result<(), RegistryError> {
         if by == UPSTREAM_AUTHOR || self.reader.local().read(level)? < FLEETS {
             return Ok(());
         }
-        for blobs in blobs.digests().chunks(ITEMS_PER_CHANGE) {
+        for blobs in blobs.chunks(ITEMS_PER_CHANGE) {
             let order = HubCommand::PurgeBlobs { repo: repo.clone(), blobs: blobs.to_vec() };
             self.writer.commit(Command::Site(order)).await?;
         }
@@ -222,7 +224,7 @@ impl Purges {
         if self.steps.is_dry_run() {
             return Ok(PurgeReport { dry_run: true, ..report });
         }
-        self.order_blobs(&image.repo, &record.blobs, by).await?;
+        self.order_blobs(&image.repo, &record.blobs.digests(), by).await?;
         (report.pending_files, report.pending_metadata) =
             tokio::try_join!(self.erase(&gone), self.erase_manifests(&image.repo))?;
         report.done = is_complete && report.pending_files.is_empty() && report.pending_metadata.is_empty();
@@ -461,10 +463,11 @@ impl Purges {
     }
 }
 
-/// Whether a repository has sites, and these have no order about a manifest yet.
-fn sites_may_have(view: &dyn View, repo: &RepoName, digest: &Digest) -> Result<bool, ViewError> {
+/// Whether a repository has sites that have no order about a digest yet, and this cluster has no such blob.
+fn only_sites_may_have(view: &dyn View, repo: &RepoName, digest: &Digest) -> Result<bool, ViewError> {
     Ok(level(view)? >= FLEETS
         && query::repo(view, repo)?.is_some()
+        && query::blob(view, digest)?.is_none()
         && site::purged(view, repo, digest)?.is_none()
         && !sites(view, &repo.into())?.is_empty())
 }

@@ -15,7 +15,9 @@ use portolan_meta::site_images::{subject_of, tags_in};
 use portolan_meta::view::ViewError;
 use portolan_meta::{query, upstream};
 use portolan_oci::{Digest, RepoName, Tag};
-use portolan_registry_base::inventory::{Inventory, InventoryQuarantine, InventoryRepository, InventoryTag};
+use portolan_registry_base::inventory::{
+    Inventory, InventoryPurgedBlobs, InventoryQuarantine, InventoryRepository, InventoryTag,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -40,7 +42,7 @@ pub(super) struct PurgeOrders {
 pub(super) struct OpenOrders {
     pub(super) quarantines: Option<Vec<InventoryQuarantine>>,
     pub(super) purges: BTreeMap<RepoName, PurgeOrders>,
-    pub(super) blobs: Option<BTreeSet<Digest>>,
+    pub(super) blobs: Option<InventoryPurgedBlobs>,
 }
 
 impl OpenOrders {

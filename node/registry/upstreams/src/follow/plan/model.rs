@@ -5,7 +5,7 @@
 //!    for the tags that it names.
 //! 2. If the link works and the selection fits on its disk, it becomes current.
 //! 3. A quarantined or purged image never returns without a newer decision.
-//! 4. A held image goes only by a purge that names it or its content.
+//! 4. A held image goes only by a purge that names it, or its content in its repository.
 //!
 //! Reading order: `cluster`; `hub`; `site`; `world`.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]

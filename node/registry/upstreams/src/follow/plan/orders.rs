@@ -4,6 +4,7 @@ use super::memory::{OpenOrders, PurgeOrders};
 use super::terms::{HubOrder, SiteFacts};
 use portolan_meta::deletion::{holds, owning_subject, stored_manifest, unfinished_purges};
 use portolan_meta::gate::{self, QuarantineRow};
+use portolan_meta::id::RepoId;
 use portolan_meta::level::{FLEETS, level};
 use portolan_meta::limits::QUARANTINED_DIGESTS;
 use portolan_meta::policy::RepoPrefix;
@@ -15,7 +16,7 @@ use portolan_meta::upstream::{UPSTREAM_AUTHOR, UpstreamRow, upstreams};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::contents::contents;
-use portolan_registry_base::inventory::InventoryQuarantine;
+use portolan_registry_base::inventory::{InventoryPurgedBlobs, InventoryQuarantine};
 use portolan_units::text::printable;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,20 +27,8 @@ pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<Hub
         orders.extend(quarantine_changes(site, listed)?.into_iter().map(HubOrder::Change));
     }
 
-    // The manifests that list a purged blob, by repository.
-    let mut with_blobs = BTreeMap::<RepoName, Vec<Digest>>::new();
-    let mut blob_deletions = Vec::new();
-    for blob in open.blobs.iter().flatten() {
-        for name in query::repos_showing(site.view, blob, usize::MAX)? {
-            if let Some(repo) = query::repo(site.view, &name)?
-                && site.row.covers(site.view, &name)?
-            {
-                let manifests = query::parents(site.view, ChildKind::Blob, blob, repo.id, usize::MAX)?;
-                with_blobs.entry(name.clone()).or_default().extend(manifests);
-                blob_deletions.push(HubOrder::DeleteBlob(name, *blob));
-            }
-        }
-    }
+    let blobs = open.blobs.as_ref().map(|listed| with_local_names(site.row, listed));
+    let BlobRemovals { manifests: with_blobs, deletions: blob_deletions } = BlobRemovals::of(site, blobs.as_ref())?;
 
     let unfinished = unfinished_purges(site.view, site.now_ms)?;
     let interrupted: Vec<ManifestPlace> =
@@ -51,7 +40,7 @@ pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<Hub
     }
 
     orders.extend(blob_deletions);
-    if let Some(blobs) = open.blobs.as_ref()
+    if let Some(blobs) = &blobs
         && level(site.view)? >= FLEETS
     {
         orders.extend(blob_records(site, blobs)?.into_iter().map(HubOrder::Change));
@@ -77,7 +66,8 @@ fn quarantine_changes(site: &SiteFacts<'_>, listed: &[InventoryQuarantine]) -> R
 }
 
 fn taken_over(view: &dyn View, own: &UpstreamRow) -> Result<Vec<QuarantineRow>, ViewError> {
-    let (all, (mut rows, _)) = (upstreams(view)?, gate::quarantines(view, None, QUARANTINED_DIGESTS)?);
+    let all = upstreams(view)?;
+    let (mut rows, _) = gate::quarantines(view, None, QUARANTINED_DIGESTS)?;
     let owner = |prefix: &RepoPrefix| all.iter().rfind(|row| row.follow.is_some() && row.prefix.contains(prefix));
     rows.retain(|row| row.by == UPSTREAM_AUTHOR && owner(&row.prefix).is_some_and(|owner| owner.id == own.id));
     Ok(rows)
@@ -99,18 +89,107 @@ fn local_quarantine(own: &UpstreamRow, listed: &InventoryQuarantine) -> Option<Q
     })
 }
 
+fn with_local_names(own: &UpstreamRow, listed: &InventoryPurgedBlobs) -> InventoryPurgedBlobs {
+    let local = |repo: &RepoName| own.local_name(repo.as_str())?.parse().ok();
+    listed.iter().map(|(blob, repos)| (*blob, repos.iter().filter_map(local).collect())).collect()
+}
+
+/// What a site removes because of the purged blobs of its hub.
+#[derive(Default)]
+struct BlobRemovals {
+    /// The manifests that list one of these blobs, by repository.
+    manifests: BTreeMap<RepoName, Vec<Digest>>,
+    deletions: Vec<HubOrder>,
+}
+
+impl BlobRemovals {
+    /// The hub cannot know which layer of a purged image has the secret, so it also lists an old base layer that only
+    /// this image still used. Therefore a hold protects an image of another repository.
+    fn of(site: &SiteFacts<'_>, blobs: Option<&InventoryPurgedBlobs>) -> Result<Self, ViewError> {
+        let view = site.view;
+        let mut removals = Self::default();
+        for (blob, purged_from) in blobs.into_iter().flatten() {
+            for name in query::repos_showing(view, blob, usize::MAX)? {
+                let Some(repo) = query::repo(view, &name)? else { continue };
+                if !site.row.covers(view, &name)? {
+                    continue;
+                }
+
+                let mut is_needed = false;
+                for manifest in query::parents(view, ChildKind::Blob, blob, repo.id, usize::MAX)? {
+                    if !purged_from.contains(&name) && is_in_held_image(view, &name, repo.id, manifest)? {
+                        is_needed = true;
+                    } else {
+                        removals.manifests.entry(name.clone()).or_default().push(manifest);
+                    }
+                }
+                removals.deletions.extend((!is_needed).then_some(HubOrder::DeleteBlob(name, *blob)));
+            }
+        }
+        Ok(removals)
+    }
+}
+
+fn is_in_held_image(view: &dyn View, name: &RepoName, repo: RepoId, manifest: Digest) -> Result<bool, ViewError> {
+    for digest in with_indexes(view, name, std::iter::once(manifest))? {
+        if is_held(view, &ManifestPlace { repo, digest })? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The record of the purged blobs is for the sites of this site, and for partial downloads.
-fn blob_records(site: &SiteFacts<'_>, listed: &BTreeSet<Digest>) -> Result<Vec<FollowChange>, ViewError> {
+fn blob_records(site: &SiteFacts<'_>, listed: &InventoryPurgedBlobs) -> Result<Vec<FollowChange>, ViewError> {
     let mut rows = site::purged_blobs(site.view)?;
     rows.retain(|row| row.prefixes.contains(&site.row.prefix));
-    let known: BTreeSet<Digest> = rows.into_iter().map(|row| row.digest).collect();
+    let mut known: InventoryPurgedBlobs = rows.into_iter().map(|row| (row.digest, row.repos)).collect();
 
-    let barred = in_chunks(listed - &known, FollowChange::BarBlobs);
-    Ok(barred.into_iter().chain(in_chunks(&known - listed, FollowChange::ReadmitBlobs)).collect())
+    let mut unrecorded = BTreeMap::<&BTreeSet<RepoName>, BTreeSet<Digest>>::new();
+    for (blob, repos) in listed {
+        if known.remove(blob).is_none_or(|recorded| !repos.is_subset(&recorded)) {
+            unrecorded.entry(repos).or_default().insert(*blob);
+        }
+    }
+
+    let mut changes = Vec::new();
+    for (repos, blobs) in unrecorded {
+        changes.extend(in_chunks(blobs, |blobs| FollowChange::BarBlobs { repos: repos.clone(), blobs }));
+    }
+    changes.extend(in_chunks(known.into_keys().collect(), FollowChange::ReadmitBlobs));
+    Ok(changes)
 }
 
 fn in_chunks(digests: BTreeSet<Digest>, change: impl Fn(Vec<Digest>) -> FollowChange) -> Vec<FollowChange> {
     Vec::from_iter(digests).chunks(ITEMS_PER_CHANGE).map(|chunk| change(chunk.to_vec())).collect()
+}
+
+/// Returns the stored ones of these manifests, each after the indexes that list it. The site may have kept an index
+/// that the hub has removed long ago.
+fn with_indexes(
+    view: &dyn View,
+    name: &RepoName,
+    manifests: impl Iterator<Item = Digest>,
+) -> Result<Vec<Digest>, ViewError> {
+    let Some(repo) = query::repo(view, name)? else { return Ok(Vec::new()) };
+    let mut open: Vec<(Digest, bool)> = manifests.map(|digest| (digest, false)).collect();
+    let mut seen = BTreeSet::new();
+    let mut ordered = Vec::new();
+    while let Some((digest, has_indexes)) = open.pop() {
+        if has_indexes {
+            ordered.push(digest);
+        } else if seen.insert(digest) && stored_manifest(view, &ManifestPlace { repo: repo.id, digest })?.is_some() {
+            let indexes = query::parents(view, ChildKind::Manifest, &digest, repo.id, usize::MAX)?;
+            open.push((digest, true));
+            open.extend(indexes.into_iter().map(|index| (index, false)));
+        }
+    }
+    Ok(ordered)
+}
+
+fn is_held(view: &dyn View, place: &ManifestPlace) -> Result<bool, ViewError> {
+    let now_ms = query::clock_ms(view)?;
+    Ok(holds(view, place)?.iter().any(|(_, hold)| hold.until_ms.is_none_or(|until_ms| until_ms > now_ms)))
 }
 
 struct RepoPurges<'a> {
@@ -126,7 +205,7 @@ impl RepoPurges<'_> {
     /// Whatever a purge removes is barred before. So no hold protects it, and it does not count as the purge of an
     /// operator of the site. What the hub has not named is readmitted afterwards, because the hub may get it again.
     fn orders(&self, open: &PurgeOrders, unnamed: &[Digest]) -> Result<Vec<HubOrder>, ViewError> {
-        let mut purges = self.with_indexes(open.purged.iter().chain(unnamed).copied())?;
+        let mut purges = with_indexes(self.view, self.name, open.purged.iter().chain(unnamed).copied())?;
         let mut barred = BTreeSet::new();
         for digest in self.removed_with(&purges)?.union(&open.purged) {
             barred.extend(site::purged(self.view, self.name, digest)?.is_none().then_some(*digest));
@@ -152,27 +231,6 @@ impl RepoPurges<'_> {
 
     fn is_from_hub(&self, digest: &Digest) -> Result<bool, ViewError> {
         Ok(site::purged(self.view, self.name, digest)?.is_some_and(|row| row.is_from_hub))
-    }
-
-    /// Returns the stored ones of these manifests, each after the indexes that list it. The site may have kept an index
-    /// that the hub has removed long ago.
-    fn with_indexes(&self, manifests: impl Iterator<Item = Digest>) -> Result<Vec<Digest>, ViewError> {
-        let Some(repo) = query::repo(self.view, self.name)? else { return Ok(Vec::new()) };
-        let mut open: Vec<(Digest, bool)> = manifests.map(|digest| (digest, false)).collect();
-        let mut seen = BTreeSet::new();
-        let mut ordered = Vec::new();
-        while let Some((digest, has_indexes)) = open.pop() {
-            if has_indexes {
-                ordered.push(digest);
-            } else if seen.insert(digest)
-                && stored_manifest(self.view, &ManifestPlace { repo: repo.id, digest })?.is_some()
-            {
-                let indexes = query::parents(self.view, ChildKind::Manifest, &digest, repo.id, usize::MAX)?;
-                open.push((digest, true));
-                open.extend(indexes.into_iter().map(|index| (index, false)));
-            }
-        }
-        Ok(ordered)
     }
 
     /// Returns these manifests with the platforms and attachments that their purge removes.
@@ -201,9 +259,7 @@ impl RepoPurges<'_> {
     fn stays(&self, digest: &Digest, going: &BTreeSet<Digest>) -> Result<bool, ViewError> {
         let Some(repo) = query::repo(self.view, self.name)?.map(|repo| repo.id) else { return Ok(false) };
         let Some(row) = query::manifest_row(self.view, repo, digest)? else { return Ok(false) };
-        let now_ms = query::clock_ms(self.view)?;
-        let held = holds(self.view, &ManifestPlace { repo, digest: *digest })?;
-        if held.iter().any(|(_, hold)| hold.until_ms.is_none_or(|until_ms| until_ms > now_ms)) {
+        if is_held(self.view, &ManifestPlace { repo, digest: *digest })? {
             return Ok(true);
         }
 

@@ -2,7 +2,7 @@
 
 use super::releases::{ComparedTag, PlannedRelease};
 use super::survey::ImageSurvey;
-use super::terms::{SiteFacts, UnusedContent};
+use super::terms::{FailureKind, Release, SiteFacts, StepFailure, UnusedContent};
 use crate::eviction::{CachedImage, MAX_IMAGES, Protection, has_trash, oldest_images, protection};
 use portolan_meta::deletion::{self, owning_subject, stored_manifest};
 use portolan_meta::family::Family;
@@ -11,15 +11,42 @@ use portolan_meta::key;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow, PinRow};
 use portolan_meta::site_images::is_image_tag;
+use portolan_meta::upstream::UpstreamRow;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::contents::contents;
+use portolan_units::rounded::size;
 use std::collections::{BTreeMap, BTreeSet};
 
 const PINS_PER_READ: usize = 1_024;
 
+/// Returns the failure of a release whose missing blobs do not fit. Its download does not begin, because its first layers
+/// would take the room of a later fix. Only the manifests show the sizes, so a fetch asks once it has stored them.
+pub(crate) fn lack_of_room(
+    view: &dyn View,
+    row: &UpstreamRow,
+    release: &Release,
+    free_bytes: u64,
+    received: &dyn Fn(&Digest) -> u64,
+) -> Result<Option<StepFailure>, ViewError> {
+    let images: Vec<ImageSurvey> =
+        release.iter().map(|tag| ImageSurvey::of(view, row, tag)).collect::<Result<_, _>>()?;
+    let needed = needed_bytes(view, &images, received)?;
+    if needed <= free_bytes {
+        return Ok(None);
+    }
+
+    let text = format!(
+        "{}: the disk is full: the release needs {}, and {} are free; enlarge the disk, or narrow the selection",
+        release[0].name,
+        size(needed as f64),
+        size(free_bytes as f64)
+    );
+    Ok(Some(StepFailure { kind: FailureKind::NoRoom, text }))
+}
+
 /// The least room that the rest of these images takes.
-pub(crate) fn needed_bytes<'a>(
+fn needed_bytes<'a>(
     view: &dyn View,
     images: impl IntoIterator<Item = &'a ImageSurvey>,
     received: &dyn Fn(&Digest) -> u64,

@@ -59,7 +59,7 @@ impl fmt::Display for SiteTag {
     }
 }
 
-/// A selected tag as the hub has it.
+/// A tag that the site selects, with its entry in the last inventory of the hub.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WantedTag {
     pub(crate) name: SiteTag,

@@ -23,6 +23,8 @@ pub(super) struct ModelHub {
     pub(super) built: BTreeMap<Digest, Bytes>,
     /// The manifests and blobs that purges by name have removed.
     pub(super) purged: BTreeSet<Digest>,
+    /// The manifests and blobs of the purged images, by repository.
+    pub(super) named: BTreeSet<(String, Digest)>,
     pub(super) pardons: Pardons,
     /// Whether the next tags move together with the last ones.
     pub(super) is_joint: bool,
@@ -35,7 +37,14 @@ fn descriptor(media_type: &str, digest: Digest) -> Value {
 impl ModelHub {
     pub(super) fn new() -> Self {
         let cluster = ModelCluster(TestRegistry::named("hub"));
-        Self { cluster, built: BTreeMap::new(), purged: BTreeSet::new(), pardons: Pardons::new(), is_joint: false }
+        Self {
+            cluster,
+            built: BTreeMap::new(),
+            purged: BTreeSet::new(),
+            named: BTreeSet::new(),
+            pardons: Pardons::new(),
+            is_joint: false,
+        }
     }
 
     fn keep(&mut self, manifest: &Value) -> Digest {
@@ -45,12 +54,14 @@ impl ModelHub {
         digest
     }
 
-    /// A manifest with new blobs, and with a base layer that it shares with a few others.
+    /// A manifest with new blobs, and with a base layer that it shares with a few others, often across repositories.
     fn manifest(&self, repo: &str, blobs: usize) -> Value {
         let number = self.built.len();
         let blob = |name: String| descriptor("application/octet-stream", digest(&name));
         let own = (1..blobs).map(|layer| blob(format!("layer {layer} of {number}")));
-        let layers: Vec<Value> = own.chain([blob(format!("base {} of {repo}", number / 8))]).collect();
+        let base = number / 8;
+        let users = if base.is_multiple_of(2) && repo != "signatures" { "all" } else { repo };
+        let layers: Vec<Value> = own.chain([blob(format!("base {base} of {users}"))]).collect();
         json!({"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": blob(format!("config {number}")), "layers": layers})
     }
 
@@ -136,17 +147,21 @@ impl ModelHub {
         }
     }
 
-    /// Purges by digest, also an image that the hub no longer has.
+    /// Purges by digest, also an image or a layer that the hub no longer has.
     pub(super) fn purge(&mut self, repo: &str, image: Digest) {
-        if self.cluster.manifest(repo, &image).is_none() {
-            let outcome =
-                self.cluster.0.propose(Command::Site(HubCommand::PurgeAbsent { repo: name(repo), digest: image }));
-            self.purged.extend((outcome == Outcome::Done).then_some(image));
-            return;
-        }
-
-        let Some((manifests, mut blobs)) = self.cluster.purge(repo, image, "root") else { return };
+        let (manifests, mut blobs) = if self.cluster.manifest(repo, &image).is_some() {
+            let Some(removed) = self.cluster.purge(repo, image, "root") else { return };
+            removed
+        } else {
+            let order = HubCommand::PurgeAbsent { repo: name(repo), digest: image };
+            if self.cluster.0.propose(Command::Site(order)) != Outcome::Done {
+                return;
+            }
+            (Vec::new(), vec![image])
+        };
         self.cluster.0.run(Command::Site(HubCommand::PurgeBlobs { repo: name(repo), blobs: blobs.clone() }));
+        self.named.extend(manifests.iter().chain(&blobs).map(|digest| (repo.to_owned(), *digest)));
+
         let left = self.cluster.blobs();
         blobs.retain(|blob| !left.contains(blob));
         self.purged.extend(manifests.into_iter().chain(blobs));

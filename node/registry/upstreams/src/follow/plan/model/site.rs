@@ -2,7 +2,7 @@
 
 use super::super::{
     FailureKind, FetchPlan, FollowEvent, FollowMemory, FollowStep, HubOrder, ImageSurvey, Release, SiteFacts, SiteTag,
-    StepFailure, decide, needed_bytes,
+    StepFailure, decide, lack_of_room,
 };
 use super::cluster::{BLOB_BYTES, ModelCluster};
 use crate::follow::link::selection;
@@ -289,10 +289,8 @@ impl ModelSite {
                 }
 
                 let state = &self.cluster.0.state;
-                let images =
-                    Vec::from_iter(release.iter().map(|tag| ImageSurvey::of(state, &self.row(), tag).unwrap()));
-                if needed_bytes(state, &images, &|_| 0).unwrap() > self.free_bytes() {
-                    return fail(FailureKind::NoRoom, "full");
+                if let Some(failure) = lack_of_room(state, &self.row(), release, self.free_bytes(), &|_| 0).unwrap() {
+                    return Err((tag.name.clone(), failure));
                 }
                 self.cluster.0.upload(repo, *blob, BLOB_BYTES);
                 return Ok(None);

@@ -105,7 +105,8 @@ impl World {
     }
 
     fn release(&mut self, repo: &'static str) {
-        let (blobs, tag) = (self.pick(1..3), self.pick(TAGS));
+        let blobs = self.pick(1..3);
+        let tag = self.pick(TAGS);
         let image = self.hub.build(repo, blobs, self.random.random_bool(0.3));
         let count = self.pick(1..=2);
         self.hub.tag(repo, image, &[tag, "stable"][..count.min(1 + usize::from(tag != "stable"))]);
@@ -264,7 +265,8 @@ impl World {
 
     /// The first promise.
     fn check_content(&self) {
-        let ((served, has_quarantine), site) = (&self.heard, &self.site.cluster);
+        let (served, has_quarantine) = &self.heard;
+        let site = &self.site.cluster;
         assert!(*has_quarantine || self.site.report.lacking.is_empty(), "{:?}", self.site.report);
         assert_eq!(self.site.report.lacking, self.site.status.withheld);
 
@@ -343,11 +345,12 @@ impl World {
         }
 
         if self.site.status.is_current && self.site.has_heard && self.laptops.is_empty() {
-            let removed = site::purged_blobs(&self.hub.cluster.0.state).unwrap();
-            assert!(
-                removed.iter().all(|row| REPOS.iter().all(|repo| !site.has_blob(repo, &row.digest))),
-                "a blob is left"
-            );
+            for row in site::purged_blobs(&self.hub.cluster.0.state).unwrap() {
+                for repo in REPOS.into_iter().filter(|repo| site.has_blob(repo, &row.digest)) {
+                    let is_held = self.held.iter().any(|held| held.0 == repo && held.2.contains(&row.digest));
+                    assert!(is_held && !row.repos.contains(&name(repo)), "a blob of {repo} is left");
+                }
+            }
             for repo in REPOS {
                 let purged = site::purged_in(&self.hub.cluster.0.state, &name(repo)).unwrap();
                 assert!(
@@ -363,7 +366,8 @@ impl World {
         for (repo, image, parts) in
             self.held.extract_if(.., |(repo, image, _)| self.site.cluster.manifest(repo, image).is_none())
         {
-            assert!(parts.iter().any(|part| self.hub.purged.contains(part)), "the held {repo}@{image} has gone");
+            let is_purged = |part| self.hub.purged.contains(&part) && self.hub.named.contains(&(repo.to_owned(), part));
+            assert!(parts.into_iter().any(is_purged), "the held {repo}@{image} has gone");
         }
     }
 }
