@@ -11,9 +11,24 @@ pub struct TimeLead {
     pub lead_ms: u64,
     /// The time of the clocks at which the leader first noticed the lead.
     pub since_ms: u64,
+    /// Set if a start with clocks in the future has caused the lead: the time stamps up to this one precede that start.
+    /// Without such a start, the clocks may be behind now instead.
+    pub jumped_ms: Option<u64>,
 }
 
 impl TimeLead {
+    /// The lead if it is known to be real, else 0.
+    #[must_use]
+    pub fn certain_ms(self) -> u64 {
+        self.jumped_ms.map_or(0, |_| self.lead_ms)
+    }
+
+    /// Returns the time that the cluster has skipped since a time stamp. It does not count as age.
+    #[must_use]
+    pub fn skipped_since(self, stamp_ms: u64) -> u64 {
+        if Some(stamp_ms) <= self.jumped_ms { self.lead_ms } else { 0 }
+    }
+
     /// Returns the cluster time of a moment that a person names. A moment after `wall_ms`, the present time of the
     /// clocks, is a date from the history, and so a cluster time already.
     #[must_use]
@@ -28,7 +43,7 @@ mod tests {
 
     #[test]
     fn only_a_moment_between_the_start_of_the_lead_and_the_present_is_shifted() {
-        let lead = TimeLead { lead_ms: 5_000, since_ms: 100 };
+        let lead = TimeLead { lead_ms: 5_000, since_ms: 100, jumped_ms: None };
         let wall_ms = 200;
 
         for (moment_ms, expected) in [(99, 99), (100, 5_100), (200, 5_200), (201, 201)] {

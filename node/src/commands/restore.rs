@@ -18,6 +18,7 @@ use super::new_node::{NewNode, wait_for_service};
 use crate::commands::backup::keys::CommandKeys;
 use bucket::RestoreBucket;
 use cluster::{RestoredCluster, restore_cluster};
+use data::RestoredData;
 use keys::RestoreSource;
 use portolan_cli::cli::{NewNodeArgs, RestoreArgs};
 use portolan_cli::commands::decisions::{describe_loss, render_decisions};
@@ -50,12 +51,7 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     if let Some(warning) = warning_about_clients(&args.node) {
         eprintln!("warning: {warning}");
     }
-    if now_ms().saturating_sub(restored.data.at_ms) > HARMLESS_GAP_MS {
-        eprintln!(
-            "warning: the restored state is more than a day old, and retention rules count that time. They delete nothing \
-             for as long again, at most for 7 days. Hold the images that you need before then; see `portolan gc status`"
-        );
-    }
+    warn_about_times(&restored.data, args);
     let policies = restored.data.policies.iter();
     let prefixes = policies.map(|(prefix, row)| PrefixReport { prefix: prefix.clone(), settings: row.clone().into() });
     if let Some(warning) = blocked_pushes::warning(&Vec::from_iter(prefixes), &[1]) {
@@ -89,6 +85,22 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         format!("created cluster {id} with the node {name} in {}, as of {at}\n{}", args.region, describe(&restored));
     print_line(&format!("{text}\n{}", restored.cluster.start(node)))?;
     wait_for_service(has_service, false)
+}
+
+fn warn_about_times(data: &RestoredData, args: &RestoreArgs) {
+    if (now_ms() + data.lead_ms).saturating_sub(data.at_ms) > HARMLESS_GAP_MS {
+        eprintln!(
+            "warning: the restored state is more than a day old, and retention rules count that time. They delete nothing \
+             for as long again, at most for 7 days. Hold the images that you need before then; see `portolan gc status`"
+        );
+    }
+    if let Some(at_ms) = args.at.filter(|_| data.lead_ms > 0) {
+        eprintln!(
+            "warning: the time of the old cluster was ahead of the clocks, and --at is a time of its audit log. If you \
+             have read the time from another clock, restore again with --at {}",
+            rfc3339(at_ms + data.lead_ms)
+        );
+    }
 }
 
 /// A backup has neither the configuration of the nodes nor the key of the CA.

@@ -14,7 +14,7 @@ use rcgen::{
     PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use std::fmt::{self, Debug, Formatter};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 mod issuance;
 #[cfg(test)]
@@ -34,6 +34,7 @@ pub struct Authority {
     chain: String,
     key: String,
     fingerprint: KeyFingerprint,
+    extra_validity: Duration,
 }
 
 impl Authority {
@@ -98,7 +99,7 @@ impl Authority {
         let certificate = find_certificate(certificates, fingerprint)?;
         let issuer = Issuer::from_ca_cert_pem(certificate, pair).map_err(TrustError::Sign)?;
         let certificate = format!("{certificate}\n");
-        Ok(Self { issuer, chain: certificate.clone(), certificate, key, fingerprint })
+        Ok(Self { issuer, chain: certificate.clone(), certificate, key, fingerprint, extra_validity: Duration::ZERO })
     }
 
     /// Reads the CA of an operator. `certificates` has its certificate, and may have those of the CAs above it, which
@@ -139,6 +140,12 @@ impl Authority {
     #[must_use]
     pub fn with_chain(self, chain: &str) -> Self {
         Self { chain: chain.to_owned(), ..self }
+    }
+
+    /// Makes the certificates that it issues expire later by the whole days of this time.
+    #[must_use]
+    pub fn with_extra_validity(self, extra_validity: Duration) -> Self {
+        Self { extra_validity, ..self }
     }
 
     /// The certificate in PEM format. Nodes that trust it accept each other.
@@ -199,7 +206,8 @@ impl Authority {
         // By default the number depends only on the key, so that renewed certificates would share it.
         params.serial_number = Some(serial_number());
         params.use_authority_key_identifier_extension = true;
-        set_validity(&mut params, now, NODE_CERTIFICATE_DAYS);
+        let extra_days = u32::try_from(self.extra_validity.as_secs() / 86_400).unwrap_or(u32::MAX);
+        set_validity(&mut params, now, NODE_CERTIFICATE_DAYS.saturating_add(extra_days));
         let certificate = params.signed_by(&key, &self.issuer).map_err(TrustError::Sign)?;
         Ok(self.with_exact_issuer(certificate.pem())? + &self.chain)
     }

@@ -137,6 +137,8 @@ async fn five_years_lose_no_image_in_use_and_no_client() -> Result<()> {
 
         resume_after(&mut cluster, SEASON_DAYS).await?;
         cluster.run("gc pause --for 0s").await?;
+        cluster.wait_issue("deletion_waits").await?;
+        cluster.run("gc run --end-wait").await?;
         expire_builds(&cluster).await?;
         pull_release(&cluster).await?;
         eventually("a status without warnings", async || cluster.run("cluster status").await).await?;
@@ -156,11 +158,50 @@ async fn a_single_node_serves_its_clients_after_one_start_in_the_future() -> Res
     let Some(mut cluster) = TimedCluster::create(&REGIONS[..1]).await? else { return Ok(()) };
     cluster.run("repo set team --retention expire~*~older~90d").await?;
     cluster.push(0, PROD, "v1", &release()).await?;
+    cluster.run("repo set held --retention expire~*~older~1d").await?;
+    cluster.push(0, "held", "v1", &release()).await?;
+    cluster.run("image hold held:v1 --as prod --for 180d").await?;
 
     cluster.restart_at(365 * DAY).await?;
     cluster.restart_at(Duration::ZERO).await?;
 
     cluster.wait_issue("time_ahead").await?;
+    // The date of the wait shows that the leader has recorded the cause.
+    let last_day = humantime::format_rfc3339(cluster.now() + 7 * DAY).to_string();
+    cluster
+        .wait_status("the end of the wait", |status| {
+            status["issues"].to_string().contains(&format!("until {}", &last_day[..4]))
+        })
+        .await?;
     cluster.wait_issue("deletion_waits").await?;
-    cluster.pull(0, PROD, "v1", &release()).await
+    cluster.pull(0, PROD, "v1", &release()).await?;
+
+    // The skipped year does not count after the wait either, but real time does.
+    for (days, tags) in [(2, [1, 1]), (100, [0, 1]), (200, [0, 0])] {
+        cluster.restart_at(days * DAY).await?;
+        cluster.run("gc run --end-wait --wait").await?;
+        assert_eq!([cluster.count_tags(PROD).await?, cluster.count_tags("held").await?], tags, "after {days} days");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_serves_its_clients_while_its_clock_is_in_the_past() -> Result<()> {
+    let Some(mut cluster) = TimedCluster::create(&REGIONS[..1]).await? else { return Ok(()) };
+    let certificate = cluster.path("eu/trust/server.pem");
+
+    for time in [cluster.now() - 200 * DAY, UNIX_EPOCH + HOUR] {
+        let before = fs::read(&certificate)?;
+        cluster.start(0, time).await?;
+        eventually("a new certificate", async || {
+            Ok((fs::read(&certificate)? != before).then_some(()).ok_or("the old one")?)
+        })
+        .await?;
+
+        // The port reloads its certificate with a delay.
+        cluster.start(0, time).await?;
+        cluster.wait_serving().await?;
+        cluster.wait_issue("certificate_ended").await?;
+    }
+    Ok(())
 }

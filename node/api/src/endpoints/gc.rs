@@ -27,12 +27,10 @@ pub const READ_GC: AdminEndpoint<GcReport> = AdminRoute::new(&Method::GET, "gc",
 
 pub const RUN_GC: AdminEndpoint<GcRunReport> = AdminRoute::new(&Method::POST, "gc/run", "runGc", AdminRight::OPERATORS)
     .summary("Remove now what is no longer needed. Otherwise the leader does this at an interval.")
-    .takes(&[WAIT_TIMEOUT, WAIT])
+    .takes(&[WAIT_TIMEOUT, WAIT, END_WAIT])
     .returns(&[(200, "What was removed. `done` is false if the time was not enough.")])
     .refuses(&[BAD_DELETION, DELETION_KEPT])
-    .handled_by(|call, (), ()| {
-        Box::pin(async move { Ok(call.registry.gc.run(Instant::now() + timeout(&call)?, call.flag("wait")?).await?) })
-    });
+    .handled_by(|call, (), ()| Box::pin(run_gc(call)));
 
 pub const PAUSE_GC: AdminEndpoint<GcReport, GcPauseRequest> =
     AdminRoute::new(&Method::POST, "gc/pause", "pauseGc", AdminRight::OPERATORS)
@@ -86,6 +84,8 @@ pub const PURGE_IMAGES: AdminEndpoint<PurgeReport, PurgeRequest, TrashTarget> =
         .handled_by(|call, target, wanted| Box::pin(purge_images(call, target, wanted)));
 
 const WAIT: ApiParameter = ApiParameter::new("wait", Flag, "true: respond once the nodes have deleted the files, too.");
+const END_WAIT: ApiParameter =
+    ApiParameter::new("end_wait", Flag, "true: first end the wait during which nothing is deleted after a long stop.");
 const GC_EXPLANATION_IMAGE: ApiParameter =
     ApiParameter::new("image", TextUpTo(512), "repository:tag or repository@digest.").example("team/app:v1");
 const GC_EXPLANATION_NAME: ApiParameter =
@@ -109,6 +109,17 @@ const PURGE_PREFIX: ApiParameter = ApiParameter::new(
 
 const HELD: ApiRefusal =
     ApiRefusal(405, "Held", "A hold keeps the image, or an index lists it. The code is UNSUPPORTED.");
+
+async fn run_gc(call: AdminCall) -> Result<GcRunReport, ApiError> {
+    let deadline = Instant::now() + timeout(&call)?;
+    let is_waiting = call.flag("wait")?;
+
+    if call.flag("end_wait")? {
+        call.detail.set(&[("end_wait", "true")]);
+        call.registry.gc.end_wait(&call.by()).await?;
+    }
+    Ok(call.registry.gc.run(deadline, is_waiting).await?)
+}
 
 async fn restore_images(
     call: AdminCall,

@@ -33,6 +33,9 @@ pub struct GcRunArgs {
     /// Wait until the nodes have deleted the files, for up to an hour
     #[arg(long)]
     pub(crate) wait: bool,
+    /// End the wait after a long stop, so that retention rules and the trash delete everything that is due
+    #[arg(long)]
+    pub(crate) end_wait: bool,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }
@@ -196,6 +199,7 @@ const PURGE_HELP: &str = "\
 Exit codes:
   0  no node has a byte that only the removed image needed; with --trash, this covers blobs, but not manifests
   1  a node may still have some, or the request failed; run the command again
+     also if only sites may have the digest, because this cluster cannot check it
   2  wrong usage";
 
 /// Parses a retention rule. An empty text stands for no rules.

@@ -44,9 +44,13 @@ async fn status(args: &QueryArgs) -> Result<(), CommandError> {
 
 async fn collect(args: &GcRunArgs) -> Result<(), CommandError> {
     let time = ROUND_TIMES[usize::from(args.wait)];
-    let (timeout, wait) = (format!("{}s", time.as_secs()), args.wait.to_string());
+    let timeout = format!("{}s", time.as_secs());
+    let wait = args.wait.to_string();
+    let mut parameters = vec![("timeout", timeout.as_str()), ("wait", &wait)];
+    parameters.extend(args.end_wait.then_some(("end_wait", "true")));
+
     let client = NodeClient::from_args(&args.query.server)?;
-    let report = client.call(&RUN_GC, &[("timeout", &timeout), ("wait", &wait)]).within(time + REPORT_TIMEOUT).await?;
+    let report = client.call(&RUN_GC, &parameters).within(time + REPORT_TIMEOUT).await?;
     print_result(&args.query, &report, render_run)?;
     if report.data.done { Ok(()) } else { Err(UnfinishedDeletion::Collection.into()) }
 }

@@ -21,12 +21,13 @@ use crate::storage::disk::blocking;
 use crate::storage::snapshot::SnapshotTransfers;
 use openraft::async_runtime::WatchReceiver;
 use portolan_meta::command::Command;
+use portolan_meta::deletion::downtime_wait;
 use portolan_meta::id::NodeId;
 use portolan_meta::level::{DOWNTIME, UNWRITABLE, level};
 use portolan_meta::membership::{maintenance, unwritable_nodes};
 use portolan_meta::query;
 use portolan_meta::row::{NodeRole, NodeRow, NodeState};
-use portolan_meta::view::ViewError;
+use portolan_meta::view::{View, ViewError};
 use portolan_peer::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -249,9 +250,10 @@ impl ConsensusWorkers {
     }
 
     async fn commit_time_lead(&self) {
-        let known = self.group.state.read(|view| Ok::<_, ViewError>((level(view)?, query::time_lead(view)?)));
-        let Ok((DOWNTIME.., recorded)) = known else { return };
-        let lead = current_lead(self.group.time(), recorded);
+        let time = self.group.time();
+        let read = |view: &dyn View| Ok((level(view)?, query::time_lead(view)?, downtime_wait(view, time.at_ms)?));
+        let Ok::<_, ViewError>((DOWNTIME.., recorded, wait)) = self.group.state.read(read) else { return };
+        let lead = current_lead(time, recorded, wait.map(|wait| wait.since_ms));
         if lead == recorded {
             return;
         }

@@ -1,6 +1,7 @@
 //! Estimates the cluster time from given clock readings.
 
 use portolan_meta::id::NodeId;
+use portolan_meta::time_lead::TimeLead;
 use portolan_peer::PeerClock;
 use std::collections::BTreeMap;
 
@@ -51,6 +52,8 @@ pub(super) struct TimeEstimator {
     last: Option<TimeEstimate>,
     /// The lead over the clocks when a majority of them last agreed. Until then, the one in the state.
     lead_ms: u64,
+    /// Whether the lead in the state has certainly been caused by clocks that were ahead.
+    is_lead_certain: bool,
     /// The last result of [`Self::expiry_time_ms`] with its arguments. Many requests need it within a millisecond.
     expiry: Option<((ClockReading, u64), u64)>,
 }
@@ -72,8 +75,15 @@ struct TimeEstimate {
 }
 
 impl TimeEstimator {
-    pub(super) fn new(members: usize, lead_ms: u64) -> Self {
-        Self { members: members.max(1), peers: BTreeMap::new(), last: None, lead_ms, expiry: None }
+    pub(super) fn new(members: usize, lead: Option<TimeLead>) -> Self {
+        Self {
+            members: members.max(1),
+            peers: BTreeMap::new(),
+            last: None,
+            lead_ms: lead.map_or(0, |row| row.lead_ms),
+            is_lead_certain: lead.is_some_and(|row| row.jumped_ms.is_some()),
+            expiry: None,
+        }
     }
 
     pub(super) fn set_members(&mut self, members: usize) {
@@ -114,9 +124,9 @@ impl TimeEstimator {
     ///
     /// A node that joins a running cluster adopts the estimate of the others, which may differ from the median. After a
     /// stop of all nodes, a cluster time that is ahead keeps its lead, so that the stop counts. But if the clocks have
-    /// passed the state, the lead ends: the clocks may have been behind when it was recorded.
+    /// passed the state, an uncertain lead ends: the clocks may have been behind when it was recorded.
     fn first_time(&self, median: u64, state_ms: u64, now: ClockReading) -> u64 {
-        let is_ahead = ahead(state_ms, median);
+        let is_ahead = self.is_lead_certain || ahead(state_ms, median);
         let adopted = self.peers_time(now).filter(|time| is_ahead || ahead(median, *time));
         adopted.unwrap_or(if is_ahead { median.saturating_add(self.lead_ms) } else { median })
     }

@@ -45,8 +45,8 @@ impl ClusterClock {
     /// `members` is the size of the cluster, this node included.
     pub(crate) fn new(members: usize, state: &StateDatabase) -> Self {
         // If the row cannot be read, the leader records the lead again.
-        let lead_ms = state.read(time_lead).ok().flatten().map_or(0, |row| row.lead_ms);
-        Self { clocks: Mutex::new(TimeEstimator::new(members, lead_ms)), updated: Notify::new() }
+        let lead = state.read(time_lead).ok().flatten();
+        Self { clocks: Mutex::new(TimeEstimator::new(members, lead)), updated: Notify::new() }
     }
 
     /// Sets the size of the cluster, this node included.
@@ -103,13 +103,34 @@ impl ClusterClock {
 }
 
 /// Returns the record of the lead that the state should have instead of `recorded`.
-pub(crate) fn current_lead(time: ClusterTime, recorded: Option<TimeLead>) -> Option<TimeLead> {
+///
+/// `gap_since_ms` is the last time stamp before a recent downtime. If the clocks have gone back, but not beyond it, that
+/// downtime was a start with clocks in the future. Only such a start makes a recorded lead longer. Any other growth is
+/// taken for clocks that are behind, because the cluster time would jump by it once they are set.
+pub(crate) fn current_lead(
+    time: ClusterTime,
+    recorded: Option<TimeLead>,
+    gap_since_ms: Option<u64>,
+) -> Option<TimeLead> {
     let Some(median_ms) = time.median_ms.filter(|median_ms| *median_ms >= EARLIEST_WALL_MS) else { return recorded };
-    match recorded {
-        _ if time.lead_ms == 0 => None,
-        Some(row) if row.lead_ms.abs_diff(time.lead_ms) <= TOLERANCE_MS => recorded,
-        _ => Some(TimeLead { lead_ms: time.lead_ms, since_ms: recorded.map_or(median_ms, |row| row.since_ms) }),
+    let lead_ms = time.lead_ms;
+    if lead_ms == 0 {
+        return None;
     }
+
+    let jumped_ms = gap_since_ms.and_then(|since_ms| {
+        let earlier_lead = recorded.filter(|row| row.jumped_ms < Some(since_ms)).map_or(0, |row| row.lead_ms);
+        let has_passed = median_ms + earlier_lead + TOLERANCE_MS >= since_ms;
+        has_passed.then(|| since_ms.max(median_ms + recorded.map_or(0, |row| row.lead_ms)))
+    });
+    Some(match recorded {
+        None => TimeLead { lead_ms, since_ms: median_ms, jumped_ms },
+        Some(row) if lead_ms + TOLERANCE_MS < row.lead_ms => TimeLead { lead_ms, ..row },
+        Some(row) if lead_ms > row.lead_ms + TOLERANCE_MS && jumped_ms.is_some() => {
+            TimeLead { lead_ms, jumped_ms, ..row }
+        }
+        Some(row) => row,
+    })
 }
 
 /// Number of the members whose clocks count for a majority. Those that a recovery awaits may never return.

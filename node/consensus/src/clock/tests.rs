@@ -21,6 +21,8 @@ struct Cluster {
     state_ms: u64,
     /// The row in the state.
     lead: Option<TimeLead>,
+    /// The last stamp before the first gap of over a day.
+    gap_since_ms: Option<u64>,
     nodes: Vec<Node>,
 }
 
@@ -42,7 +44,8 @@ impl Cluster {
     fn new(wall_ahead: [i64; 3]) -> Self {
         let time = ClusterTime::default();
         let node = |wall_ahead| Node { clocks: None, wall_ahead, booted_ms: MONDAY - DAY, time };
-        let mut cluster = Self { now_ms: MONDAY, state_ms: 0, lead: None, nodes: wall_ahead.map(node).into() };
+        let mut cluster =
+            Self { now_ms: MONDAY, state_ms: 0, lead: None, gap_since_ms: None, nodes: wall_ahead.map(node).into() };
         for node in 0..3 {
             cluster.start(node);
         }
@@ -50,7 +53,14 @@ impl Cluster {
     }
 
     fn start(&mut self, node: usize) {
-        self.nodes[node].clocks = Some(TimeEstimator::new(3, self.lead.map_or(0, |row| row.lead_ms)));
+        self.nodes[node].clocks = Some(TimeEstimator::new(3, self.lead));
+    }
+
+    /// Restarts all nodes with clocks that are wrong by this time, and runs them briefly.
+    fn restart_with(&mut self, wall_ahead: i64) {
+        self.nodes.iter_mut().for_each(|node| node.wall_ahead = wall_ahead);
+        (0..3).for_each(|node| self.start(node));
+        self.run(5 * SECOND, |_| 0);
     }
 
     /// Lets time pass. Each second all nodes exchange pings, and the leader stamps the time if at least two nodes run.
@@ -63,8 +73,11 @@ impl Cluster {
             if running > 1 && self.nodes[leader].clocks.is_some() {
                 let stamp = self.nodes[leader].time.at_ms;
                 assert!(stamp >= self.state_ms, "a stamp went back from {} to {stamp}", self.state_ms);
+                if self.state_ms > 0 && stamp > self.state_ms + DAY {
+                    self.gap_since_ms.get_or_insert(self.state_ms);
+                }
                 self.state_ms = stamp;
-                self.lead = current_lead(self.nodes[leader].time, self.lead);
+                self.lead = current_lead(self.nodes[leader].time, self.lead, self.gap_since_ms);
             }
         }
     }
@@ -187,7 +200,7 @@ fn a_jump_of_most_clocks_at_most_doubles_the_speed_of_time() {
 #[test]
 fn with_too_few_clocks_the_time_continues_from_the_state() {
     for wall_ms in [MONDAY + DAY, MONDAY - DAY] {
-        let mut clocks = TimeEstimator::new(3, 0);
+        let mut clocks = TimeEstimator::new(3, None);
         let mut read_time = |boot_ms: u64, state_ms: u64| {
             let now = ClockReading { boot_ms, wall_ms: wall_ms + boot_ms };
             clocks.time(now, state_ms).at_ms
@@ -242,7 +255,7 @@ fn time_keeps_its_speed_while_the_state_is_ahead_of_all_clocks() {
 #[test]
 fn a_node_without_a_majority_of_clocks_judges_ends_by_the_later_time() {
     let now = |wall_ms| ClockReading { boot_ms: 0, wall_ms };
-    let mut clocks = TimeEstimator::new(3, 0);
+    let mut clocks = TimeEstimator::new(3, None);
     assert_eq!(clocks.time(now(MONDAY + HOUR), MONDAY).at_ms, MONDAY);
     assert_eq!(clocks.expiry_time_ms(now(MONDAY + HOUR), MONDAY), MONDAY + HOUR);
     assert_eq!(clocks.expiry_time_ms(now(MONDAY - HOUR), MONDAY), MONDAY);
@@ -262,9 +275,7 @@ fn a_stop_counts_while_the_state_is_ahead_of_all_clocks() {
     // A start with unset clocks does not change the lead.
     for wall_ahead in [-MONDAY.cast_signed(), 0] {
         cluster.now_ms += 15 * DAY;
-        cluster.nodes.iter_mut().for_each(|node| node.wall_ahead = wall_ahead);
-        (0..3).for_each(|node| cluster.start(node));
-        cluster.run(5 * SECOND, |_| 0);
+        cluster.restart_with(wall_ahead);
     }
 
     assert!((cluster.state_ms - before).abs_diff(30 * DAY) < MINUTE, "{} ms", cluster.state_ms - before);
@@ -283,6 +294,36 @@ fn clocks_that_were_behind_leave_no_lead() {
     }
 
     cluster.assert_correct("after the clocks were set");
+}
+
+#[test]
+fn a_start_in_the_past_does_not_lengthen_a_lead() {
+    for (future_ms, past_ms) in [(2 * HOUR, 300 * DAY), (30 * DAY, 10 * DAY), (30 * DAY, 200 * DAY)] {
+        let mut cluster = Cluster::new([0, 0, 0]);
+        for wall_ahead in [0, future_ms.cast_signed(), 0, -past_ms.cast_signed(), 0] {
+            cluster.restart_with(wall_ahead);
+        }
+
+        let lead_ms = cluster.state_ms - cluster.now_ms;
+        assert!(lead_ms.abs_diff(future_ms) < MINUTE, "{lead_ms} ms after {future_ms} ms and {past_ms} ms");
+    }
+}
+
+#[test]
+fn after_starts_in_the_future_a_stop_of_any_length_counts_and_the_skipped_time_is_known() {
+    let mut cluster = Cluster::new([0, 0, 0]);
+    for days in [0, 30, 0, 10, 0] {
+        cluster.restart_with(days * DAY.cast_signed());
+    }
+    let before = cluster.state_ms;
+
+    cluster.now_ms += 100 * DAY;
+    cluster.restart_with(0);
+
+    assert!((cluster.state_ms - before).abs_diff(100 * DAY) < MINUTE, "{} ms", cluster.state_ms - before);
+    let lead = cluster.lead.expect("the lead must outlast the stop");
+    assert!(lead.skipped_since(MONDAY).abs_diff(40 * DAY) < MINUTE, "{lead:?}");
+    assert_eq!(lead.skipped_since(before), 0);
 }
 
 #[test]

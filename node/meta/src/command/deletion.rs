@@ -134,6 +134,8 @@ pub enum DeletionCommand {
     CollectPurged { blobs: Vec<Digest> },
     /// [`Self::Forget`] as a purge that names no image, so a cache may fetch these manifests again. Requires level 4.
     EmptyTrash { manifests: Vec<ManifestPlace>, tags: Vec<TrashedTag> },
+    /// Ends the wait after a downtime. Requires [`crate::level::DOWNTIME`].
+    EndWait,
 }
 
 /// An image that a retention rule selects.
@@ -167,6 +169,7 @@ impl DeletionCommand {
             Self::Hold { .. } => "HoldImages",
             Self::Release { .. } => "ReleaseImages",
             Self::Pause(_) => "PauseCollection",
+            Self::EndWait => "EndDeletionWait",
             Self::RecordPulls { .. } => "RecordPulls",
             Self::BeginPurge { .. } => "BeginPurge",
             Self::UpdatePurge { .. } => "UpdatePurge",

@@ -174,6 +174,7 @@ fn of_deletion(command: &DeletionCommand, before: &dyn View, after: &dyn View) -
         | DeletionCommand::Collect { .. }
         | DeletionCommand::CollectPurged { .. }
         | DeletionCommand::RecordPulls { .. }
+        | DeletionCommand::EndWait
         | DeletionCommand::BeginPurge { .. }
         | DeletionCommand::UpdatePurge { .. } => Ok(Vec::new()),
     }

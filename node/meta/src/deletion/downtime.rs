@@ -8,8 +8,9 @@ use crate::codec::read;
 use crate::family::Family;
 use crate::key;
 use crate::level::{DOWNTIME, level};
-use crate::query::clock_ms;
+use crate::query::{clock_ms, time_lead};
 use crate::row::TrashRow;
+use crate::time_lead::TimeLead;
 use crate::view::{View, ViewError};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,16 @@ pub struct DowntimeRow {
     pub since_ms: u64,
     /// The end of the wait.
     pub wait_until_ms: u64,
+}
+
+impl DowntimeRow {
+    /// The end of the wait by the clocks, which the cluster time may be ahead of.
+    ///
+    /// # Errors
+    /// See [`ViewError`].
+    pub fn wall_end_ms(self, view: &dyn View) -> Result<u64, ViewError> {
+        Ok(self.wait_until_ms.saturating_sub(time_lead(view)?.map_or(0, TimeLead::certain_ms)))
+    }
 }
 
 /// Returns the downtime that a time stamp would end, if it is long after `stamped_ms`, the clock of the state.

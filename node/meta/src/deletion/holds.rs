@@ -8,7 +8,7 @@ use crate::id::RepoId;
 use crate::key;
 use crate::limits::HOLDS_PER_IMAGE;
 use crate::manifest_tree;
-use crate::query::{clock_ms, list};
+use crate::query::{clock_ms, list, time_lead};
 use crate::row::{ChildKind, HoldRow, ManifestPlace, ManifestRow};
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
@@ -18,9 +18,19 @@ use portolan_oci::Digest;
 /// # Errors
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn holds(view: &dyn View, place: &ManifestPlace) -> Result<Vec<(String, HoldRow)>, ViewError> {
-    list(view, Family::Manifests, &key::deletion::holds(place), None, HOLDS_PER_IMAGE, |rest, row| {
+    let mut found = list(view, Family::Manifests, &key::deletion::holds(place), None, HOLDS_PER_IMAGE, |rest, row| {
         Some((std::str::from_utf8(rest).ok()?.to_owned(), row))
-    })
+    })?;
+    found.iter_mut().try_for_each(|(_, hold)| add_skipped_time(view, hold))?;
+    Ok(found)
+}
+
+/// A start with clocks in the future does not shorten a hold.
+fn add_skipped_time(view: &dyn View, hold: &mut HoldRow) -> Result<(), ViewError> {
+    if let Some(until_ms) = &mut hold.until_ms {
+        *until_ms += time_lead(view)?.map_or(0, |lead| lead.skipped_since(hold.at_ms));
+    }
+    Ok(())
 }
 
 /// Returns the holds in a repository with the digest of each image and the name of the hold, also expired ones, in the
@@ -35,10 +45,13 @@ pub fn holds_in(
     limit: usize,
 ) -> Result<Vec<(Digest, String, HoldRow)>, ViewError> {
     let after = after.map(|(digest, name)| key::deletion::hold(&ManifestPlace { repo, digest: *digest }, name));
-    list(view, Family::Manifests, &key::deletion::holds_in(repo), after.as_deref(), limit, |rest, row| {
-        let (digest, name) = key::split_digest(rest)?;
-        Some((digest, std::str::from_utf8(name).ok()?.to_owned(), row))
-    })
+    let mut found =
+        list(view, Family::Manifests, &key::deletion::holds_in(repo), after.as_deref(), limit, |rest, row| {
+            let (digest, name) = key::split_digest(rest)?;
+            Some((digest, std::str::from_utf8(name).ok()?.to_owned(), row))
+        })?;
+    found.iter_mut().try_for_each(|(_, _, hold)| add_skipped_time(view, hold))?;
+    Ok(found)
 }
 
 /// Returns the hold that protects an image now: on the manifest itself, on a platform that it lists, or on the image

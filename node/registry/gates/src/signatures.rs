@@ -137,7 +137,8 @@ impl SignatureChecks {
             let (_memory, state) = (memory, own.reader.local());
             let found = own.slots.run(move || state.read(|view| found::signatures(view, &holders))).await??;
             let blobs = join_all(found.iter().map(|one| own.read_blob(one))).await;
-            let (state, now_ms) = (own.reader.local(), own.reader.wall_ms());
+            let state = own.reader.local();
+            let now_ms = own.reader.wall_ms();
             let verify =
                 move || state.read(|view| verify(view, &image, found.into_iter().zip(blobs), &signers, now_ms));
             let verdicts = own.slots.run(verify).await??;

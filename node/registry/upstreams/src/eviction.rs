@@ -127,9 +127,7 @@ impl Upstream {
         let Some((prefix, quota)) = settings.quota.filter(|_| !settings.retention.is_empty()) else { return Ok(()) };
         let mut excess =
             self.node.usage.used_of_quota(&prefix, quota).await.unwrap_or(0).saturating_sub(quota / 10 * 9);
-        // After a downtime, all images look unused.
-        let now_ms = self.node.state.reader.now_ms();
-        if excess == 0 || self.read(|view| deletion::downtime_wait(view, now_ms))?.is_some() {
+        if excess == 0 {
             return Ok(());
         }
         // A node that has not reported its pulls may have used any image.

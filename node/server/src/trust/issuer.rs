@@ -6,7 +6,9 @@ use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
 use portolan_meta::membership::node_key;
 use portolan_meta::outcome::Outcome;
+use portolan_meta::query::time_lead;
 use portolan_meta::row::TrustRow;
+use portolan_meta::time_lead::TimeLead;
 use portolan_meta::trust::trust;
 use portolan_peer::{CertifyCall, CertifyReply, PeerError, Peers};
 use portolan_trust::{Authority, CertifiedNode, KeyFingerprint, TrustFolder};
@@ -58,7 +60,8 @@ impl CertificateIssuer {
             self.check_key(&call).await?;
         }
         let authority = Authority::from_pem(&known.certificate, key.to_pem()).map_err(TrustFailure::Files)?;
-        let (authority, now) = (authority.with_chain(&known.chain), self.now());
+        let authority = authority.with_chain(&known.chain).with_extra_validity(self.possible_lag());
+        let now = self.now();
         let certificate = if is_for_clients {
             authority.certify_server(&call.public_key, &call.server_names, now)
         } else {
@@ -74,6 +77,13 @@ impl CertificateIssuer {
     /// by a cluster time that a wrong clock has once moved.
     pub(super) fn now(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_millis(self.consensus.time().wall_ms())
+    }
+
+    /// The time by which the clocks may be behind, because they have gone back without a known reason. Clients have the
+    /// real time, so a certificate has to be valid at both.
+    pub(super) fn possible_lag(&self) -> Duration {
+        let recorded = self.consensus.local().read(time_lead).ok().flatten();
+        Duration::from_millis(self.consensus.time().lead_ms.saturating_sub(recorded.map_or(0, TimeLead::certain_ms)))
     }
 
     /// The earliest and the latest time that it may be now. Without the clocks of a majority, either the clock of this

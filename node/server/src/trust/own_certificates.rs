@@ -15,8 +15,10 @@ use portolan_trust::{
 use portolan_units::time;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Remaining validity at which a certificate is renewed, even if clocks that are behind make it look new.
+const LAST_RENEWAL: Duration = Duration::from_secs(10 * 86_400);
 
 #[cfg(test)]
 mod tests;
@@ -99,7 +101,7 @@ impl OwnCertificates {
         credentials: &NodeCredentials,
     ) -> Result<(), TrustFailure> {
         let facts = CertificateFacts::from_pem(&credentials.certificate)?;
-        if facts.node.is_some() && !self.is_due(&credentials.certificate, &facts, authority, &issuer.possible_times()) {
+        if facts.node.is_some() && !self.is_due(&credentials.certificate, &facts, authority, issuer) {
             return Ok(());
         }
         let chain = obtain(issuer, &credentials.key, authority, Vec::new()).await?;
@@ -121,7 +123,7 @@ impl OwnCertificates {
         let Some(credentials) = credentials else { return Ok(()) };
         let facts = CertificateFacts::from_pem(&credentials.certificate)?;
         let is_for_names = normalized(&facts.hosts) == normalized(&names);
-        if is_for_names && !self.is_due(&credentials.certificate, &facts, authority, &issuer.possible_times()) {
+        if is_for_names && !self.is_due(&credentials.certificate, &facts, authority, issuer) {
             return Ok(());
         }
         let chain = obtain(issuer, &credentials.key, authority, names).await?;
@@ -132,21 +134,24 @@ impl OwnCertificates {
         Ok(())
     }
 
-    /// Whether a certificate is from another CA, certainly old enough, or certainly from the future, because the
-    /// clocks were wrong when it was issued.
+    /// Whether a certificate is from another CA, old enough, or certainly from the future, because the clocks were
+    /// wrong when it was issued.
     fn is_due(
         &self,
         chain: &str,
         facts: &CertificateFacts,
         authority: &AuthorityRow,
-        now: &RangeInclusive<SystemTime>,
+        issuer: &CertificateIssuer,
     ) -> bool {
+        let now = issuer.possible_times();
+
         // A company may renew its intermediate CA with the same key.
         let lacks_renewed_ca = !is_generated(&authority.certificate) && !chain.ends_with(&authority.chain);
         certified_keys(chain.as_bytes()).get(1) != Some(&KeyFingerprint(authority.key))
             || lacks_renewed_ca
             || *now.end() < facts.not_before
             || renewal_time(facts, self.spread) <= *now.start()
+            || facts.not_after <= *now.start() + issuer.possible_lag() + LAST_RENEWAL
     }
 }
 

@@ -56,6 +56,8 @@ pub(super) struct RestoredData {
     pub(super) webhooks: Vec<String>,
     /// The number of sites that follow the cluster.
     pub(super) sites: usize,
+    /// The time by which the cluster time was ahead of the clocks.
+    pub(super) lead_ms: u64,
     /// The prefixes whose imports are cancelled.
     pub(super) imports: Vec<RepoPrefix>,
     /// URL of the bucket with the blobs, and the number of those that it already had.
@@ -106,6 +108,7 @@ pub(super) async fn restore_data(
     let unreadable = unreadable_credentials(&keys, &state, &old_buckets)?;
     let webhooks = state.read(webhooks)?.iter().map(|row| row.name.to_string()).collect();
     let sites = state.read(site::count)?;
+    let lead_ms = state.read(query::time_lead)?.map_or(0, |row| row.lead_ms);
     let imports = state.read(active_imports)?;
     let policies = state.read(|view| Policies::read(view))?;
     let evaluated = Arc::clone(&state);
@@ -141,6 +144,7 @@ pub(super) async fn restore_data(
         unreadable,
         webhooks,
         sites,
+        lead_ms,
         imports,
         bucket: url.map(|url| (url, restored.reused)),
         old_buckets,

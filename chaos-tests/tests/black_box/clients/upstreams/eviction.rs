@@ -45,7 +45,8 @@ async fn unused_images_and_those_above_the_quota_go_and_a_gone_tag_stays() -> Re
         cluster.restart(0)?;
         until("the eviction", async || {
             let catalog: serde_json::Value = client.get("/v2/_catalog").await?.json().await?;
-            run(&cluster, "gc run --wait").await?;
+            // Each leap looks like a long stop, after which nothing is deleted by age.
+            run(&cluster, "gc run --end-wait --wait").await?;
             if catalog["repositories"] == serde_json::json!(["hub/gone", "small/b"]) {
                 Ok(true)
             } else {

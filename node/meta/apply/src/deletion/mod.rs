@@ -23,7 +23,9 @@ pub(super) mod trash;
 use super::tx::{ApplyTransaction, refused};
 use portolan_meta::command::DeletionCommand;
 use portolan_meta::deletion::is_ready;
-use portolan_meta::level::{DECISIONS, DELETION, STATS, UPSTREAM_RECORDS, level};
+use portolan_meta::family::Family;
+use portolan_meta::key;
+use portolan_meta::level::{DECISIONS, DELETION, DOWNTIME, STATS, UPSTREAM_RECORDS, level};
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::view::ViewError;
 
@@ -39,6 +41,10 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &DeletionCommand) -
         DeletionCommand::Hold { repo, digests, name, hold } => settings::hold(tx, repo, digests, (name, hold)),
         DeletionCommand::Release { repo, digests, name } => settings::release(tx, repo, digests, name),
         DeletionCommand::Pause(pause) => settings::pause(tx, pause.as_ref()),
+        DeletionCommand::EndWait => super::level::from(tx, DOWNTIME, |tx| {
+            tx.delete(Family::Sys, key::deletion::DOWNTIME.to_vec());
+            Ok(Outcome::Done)
+        }),
         DeletionCommand::RecordPulls { pulled, pushed, reported_ms, counts } => {
             match (settings::record_pulls(tx, pulled, pushed, *reported_ms)?, counts) {
                 (Outcome::Done, Some(batch)) => super::level::from(tx, STATS, |tx| super::stats::count(tx, batch)),

@@ -7,7 +7,7 @@ use portolan_meta::codec::read;
 use portolan_meta::deletion::{self, gc, holds, stored_manifest};
 use portolan_meta::family::Family;
 use portolan_meta::key;
-use portolan_meta::level::{DOWNTIME, SUMMARY_ROWS, WRITTEN_RANKS, level};
+use portolan_meta::level::{SUMMARY_ROWS, WRITTEN_RANKS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
@@ -158,7 +158,7 @@ pub(super) fn release(
     Ok(Outcome::Done)
 }
 
-/// Pauses the garbage collection, or resumes it. If it was not paused, that ends the wait after a downtime.
+/// Pauses the garbage collection, or resumes it.
 pub(super) fn pause(tx: &mut ApplyTransaction<'_>, pause: Option<&GcPauseRow>) -> Result<Outcome, ViewError> {
     let is_too_long = |pause: &GcPauseRow| pause.until_ms > tx.now_ms.saturating_add(limits::GC_PAUSE_MS);
     if pause.is_some_and(is_too_long) {
@@ -167,13 +167,6 @@ pub(super) fn pause(tx: &mut ApplyTransaction<'_>, pause: Option<&GcPauseRow>) -
     if pause.is_some_and(|pause| pause.by.len().max(pause.reason.len()) > TEXT_BYTES) {
         return refused(too_many("bytes in the reason of a pause", TEXT_BYTES));
     }
-
-    // A script that pauses the collection for each backup must not end the wait.
-    let is_paused = gc(tx.view())?.pause.is_some_and(|pause| pause.until_ms > tx.now_ms);
-    if pause.is_none() && !is_paused && level(tx.view())? >= DOWNTIME {
-        tx.delete(Family::Sys, key::deletion::DOWNTIME.to_vec());
-    }
-
     let row = GcRow { pause: pause.cloned(), ..gc(tx.view())? };
     tx.put(Family::Sys, key::deletion::GC.to_vec(), &row);
     Ok(Outcome::Done)

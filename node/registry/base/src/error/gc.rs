@@ -121,7 +121,7 @@ pub enum DeletionError {
     #[error(
         "the cluster was off, or its clocks jumped, after {since}, so retention rules and the trash delete nothing \
          until {until}. Check what the rules will delete with `portolan gc explain REPOSITORY`, and hold the images \
-         that you need. To end the wait, run `portolan gc pause --for 0s`"
+         that you need. To end the wait, run `portolan gc run --end-wait`"
     )]
     AfterDowntime { since: String, until: String },
     /// A value in the request is invalid.

@@ -378,15 +378,17 @@ impl ClusterFacts<'_> {
     fn of_certificates(&self, id: NodeId, progress: &NodeProgress) -> Vec<Warning> {
         let certificates = progress.condition.iter().flat_map(|condition| &condition.certificates);
         let warnings = certificates.filter_map(|dates: &CertificateDates| {
+            let begins = Some(dates.begins).filter(|begins| *begins > self.now);
             let certificate = || NodeCertificate {
                 node: self.named(id),
                 purpose: dates.purpose.clone(),
                 ends: dates.ends,
+                begins,
                 is_of_cluster: self.joins == JoinMethod::Token && dates.purpose != "public",
             };
             let soon = ENDS_SOON.min((dates.ends - dates.begins) / 3);
             match dates.ends - self.now {
-                remaining if remaining <= 0 => Some(Warning::CertificateEnded(certificate())),
+                remaining if remaining <= 0 || begins.is_some() => Some(Warning::CertificateEnded(certificate())),
                 remaining if remaining < soon => Some(Warning::CertificateEnds(certificate())),
                 _ => None,
             }

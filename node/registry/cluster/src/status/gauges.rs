@@ -42,8 +42,10 @@ pub(crate) fn record(status: &ConsensusStatus, critical_regions: &[String], oper
     }
 }
 
-pub(super) fn record_backups(backups: &[BackupRow]) {
+/// Alerts compare the time with their own clock, so it lacks the lead of the cluster time.
+pub(super) fn record_backups(backups: &[BackupRow], lead_ms: u64) {
     let seconds = |ms: Option<u64>| ms.unwrap_or(0) as f64 / 1_000.0;
-    gauge!("portolan_backup_last_success_timestamp_seconds").set(seconds(backups.iter().map(|row| row.at_ms).max()));
+    gauge!("portolan_backup_last_success_timestamp_seconds")
+        .set(seconds(backups.iter().map(|row| row.at_ms.saturating_sub(lead_ms)).max()));
     gauge!("portolan_backup_interval_seconds").set(seconds(backups.iter().filter_map(|row| row.every_ms).min()));
 }

@@ -274,7 +274,7 @@ impl StatusReports {
             let status = self.consensus.status();
             let checked = self.rows(&status).map_err(RegistryError::from).and_then(|rows| {
                 history.report(&self.warnings(&rows, &status));
-                gauges::record_backups(&rows.backups);
+                gauges::record_backups(&rows.backups, status.time.lead_ms);
                 gauges::record(&status, &rows.members.tolerance.regions, &self.operations(&rows, &status)?);
                 Ok(())
             });

@@ -24,7 +24,7 @@ pub(super) fn warnings(view: &dyn View, nodes: &[NodeRow], now_ms: u64) -> Resul
         found.extend(missed.map(|every_ms| Warning::BackupOverdue { target, last_ms: at_ms, every_ms }));
     }
     if let Some(wait) = downtime_wait(view, now_ms)? {
-        found.push(Warning::DeletionWaits { since_ms: wait.since_ms, until_ms: wait.wait_until_ms });
+        found.push(Warning::DeletionWaits { since_ms: wait.since_ms, until_ms: wait.wall_end_ms(view)? });
     }
     let rows = undone(view, CHECKED_DECISIONS)?;
     if rows.len() == CHECKED_DECISIONS || !lacking(view, &rows)?.is_empty() {

@@ -296,7 +296,8 @@ mod tests {
     #[test]
     fn requests_fail_at_a_node_whose_certificate_for_clients_has_expired() {
         let node = NamedNode { name: "eu-1".to_owned(), address: String::new() };
-        let expired = NodeCertificate { node, purpose: "public".to_owned(), ends: 0, is_of_cluster: false };
+        let expired =
+            NodeCertificate { node, purpose: "public".to_owned(), ends: 0, begins: None, is_of_cluster: false };
         assert_eq!(super::effect_on_clients(&[super::Warning::CertificateEnded(expired)]), "requests fail at eu-1");
     }
 }

@@ -117,6 +117,8 @@ pub struct NodeCertificate {
     pub purpose: String,
     /// Time of its expiry, in seconds since 1970.
     pub ends: i64,
+    /// The start of its validity, if that is in the future.
+    pub begins: Option<i64>,
     /// Whether the cluster has created it. Otherwise an operator replaces its file.
     pub is_of_cluster: bool,
 }

@@ -30,7 +30,7 @@ mod status;
 mod steps;
 pub(super) mod writer;
 
-use super::recovery_wait::{downtime_wait, recovery_wait};
+use super::recovery_wait::recovery_wait;
 use super::report::{
     ExplainReport, ExplainSubject, GcPauseRequest, GcReport, GcRunReport, PurgeReport, PurgeRequest, RestoreReport,
     RestoreRequest, TrashTarget,
@@ -214,6 +214,21 @@ impl GarbageCollection {
         self.leaving.run_until_cancelled(run).await.unwrap_or(Err(RegistryError::Stopping))
     }
 
+    /// Ends the wait after a downtime, if there is one.
+    ///
+    /// # Errors
+    /// The upgrade is not finished; `NoQuorum`.
+    pub async fn end_wait(&self, by: &str) -> Result<(), RegistryError> {
+        self.reader.at_level(DOWNTIME, "early ends of the wait after a downtime").await?;
+        match self.writer.propose(DeletionCommand::EndWait).await? {
+            Outcome::Refused(refusal) => Err(refused(refusal)),
+            _ => {
+                tracing::info!(by, "deletions no longer wait after a downtime");
+                Ok(())
+            }
+        }
+    }
+
     async fn run_now(&self, deadline: Instant, is_waiting: bool) -> Result<GcRunReport, RegistryError> {
         self.check_collecting(false).await?;
         let running = timeout_at(deadline, self.running.lock()).await;
@@ -244,8 +259,7 @@ impl GarbageCollection {
         Ok(())
     }
 
-    /// Pauses the collection of blobs, while rules and the trash continue. A time of 0 resumes it, or else ends the
-    /// wait after a downtime.
+    /// Pauses the collection of blobs, while rules and the trash continue. A time of 0 resumes it.
     ///
     /// # Errors
     /// `Deletion` (the request is invalid, or the upgrade is not finished), `NoQuorum`.
@@ -255,14 +269,6 @@ impl GarbageCollection {
             let reason = format!("{} ms exceed the maximum of {GC_PAUSE_MS} ms (7 days)", request.for_ms);
             return Err(DeletionError::Invalid { what: "for_ms", reason }.into());
         }
-
-        let state = self.reader.local();
-        let now_ms = self.steps.now_ms();
-        let is_paused = state.read(deletion::gc)?.pause.is_some_and(|pause| pause.until_ms > now_ms);
-        if request.for_ms == 0 && !is_paused && state.read(|view| downtime_wait(view, now_ms))?.is_some() {
-            self.reader.at_level(DOWNTIME, "early ends of the wait after a downtime").await?;
-        }
-
         let until_ms = self.writer.end_ms(request.for_ms, GC_PAUSE_MS);
         let pause = (request.for_ms > 0).then(|| GcPauseRow { until_ms, by: by.to_owned(), reason: request.reason });
         match self.writer.propose(DeletionCommand::Pause(pause)).await? {

@@ -19,6 +19,6 @@ pub fn recovery_wait(view: &dyn View, now_ms: u64) -> Result<Option<DeletionErro
 
 /// The refusal that names the end of the wait after a downtime; `None` if there is no wait.
 pub(crate) fn downtime_wait(view: &dyn View, now_ms: u64) -> Result<Option<DeletionError>, ViewError> {
-    let wait = deletion::downtime_wait(view, now_ms)?;
-    Ok(wait.map(|row| DeletionError::AfterDowntime { since: rfc3339(row.since_ms), until: rfc3339(row.wait_until_ms) }))
+    let Some(wait) = deletion::downtime_wait(view, now_ms)? else { return Ok(None) };
+    Ok(Some(DeletionError::AfterDowntime { since: rfc3339(wait.since_ms), until: rfc3339(wait.wall_end_ms(view)?) }))
 }

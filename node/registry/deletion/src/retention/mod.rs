@@ -24,6 +24,7 @@ use portolan_meta::key;
 use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::query::{self, list};
 use portolan_meta::row::{ManifestPlace, ManifestRow, RetentionAge, RetentionKeep, RetentionRule, TagEntry, TagRow};
+use portolan_meta::time_lead::TimeLead;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Tag};
 use ranking::KeepRanking;
@@ -54,6 +55,7 @@ pub struct RetentionPlan {
     repo: RepoId,
     rules: Vec<RetentionRule>,
     clock: RetentionClock,
+    lead: Option<TimeLead>,
     /// Time since which uses of images are recorded.
     since_ms: u64,
     /// Ranks of the images that `newest` and `versions` keep, by position of the rule.
@@ -79,6 +81,7 @@ impl RetentionPlan {
             repo,
             rules: rules.to_vec(),
             clock,
+            lead: query::time_lead(view)?,
             since_ms,
             ranks: BTreeMap::new(),
             whole_images: Mutex::default(),
@@ -147,7 +150,7 @@ impl RetentionPlan {
             let verdict = match attached_to(view, &place, &row)?.or(deletion::owning_subject(view, &row)?) {
                 Some(image) => RetentionVerdict::stays(RetentionReason::Attached(image)),
                 None => {
-                    let used_ms = ages.pushed_ms.max(ages.untagged_ms).max(pulled_until_ms(&ages));
+                    let used_ms = self.aged_from(ages.pushed_ms.max(ages.untagged_ms)).max(self.pulled_until_ms(&ages));
                     let expiry = RuleExpiry::new(rule, used_ms.saturating_add(ms), self.clock.reported_ms);
                     self.expires(view, &place, &row, expiry.unless_restored(&ages, self.clock))?
                 }
@@ -190,6 +193,15 @@ impl RetentionPlan {
         Ok(TagVerdict { tag, row, ages, verdict })
     }
 
+    /// The time from which the age of a time stamp counts. A start with clocks in the future makes no image older.
+    fn aged_from(&self, stamp_ms: u64) -> u64 {
+        stamp_ms + self.lead.map_or(0, |lead| lead.skipped_since(stamp_ms))
+    }
+
+    fn pulled_until_ms(&self, ages: &ImageAges) -> u64 {
+        pulled_until_ms(&ImageAges { pulled_ms: self.aged_from(ages.pulled_ms), ..*ages })
+    }
+
     /// Applies the rules to one tag alone.
     fn apply_rules(
         &self,
@@ -206,8 +218,8 @@ impl RetentionPlan {
             return Ok(Err(reason));
         }
         // A restored tag gets the whole time again.
-        let pushed_ms = ages.pushed_ms.max(row.at_ms);
-        let expiry = self.expiry(tag, pushed_ms, pushed_ms.max(pulled_until_ms(ages)));
+        let pushed_ms = self.aged_from(ages.pushed_ms.max(row.at_ms));
+        let expiry = self.expiry(tag, pushed_ms, pushed_ms.max(self.pulled_until_ms(ages)));
         Ok(expiry.map(|expiry| expiry.unless_restored(ages, self.clock)).ok_or(RetentionReason::NoRule))
     }
 

@@ -62,7 +62,7 @@ fn the_trash_and_the_events_outlast_a_downtime_until_an_operator_ends_the_wait()
         assert_eq!(restore(&mut world, "early", None), expired, "its window had closed before the stop");
         assert_eq!(restore(&mut world, "late", None), if level == 5 { progress(1, 1) } else { expired.clone() });
 
-        run(&mut world, DeletionCommand::Pause(None));
+        run(&mut world, DeletionCommand::EndWait);
         assert_eq!(restore(&mut world, "last", None), expired);
     }
 }
@@ -178,10 +178,12 @@ fn a_hold_outlasts_a_downtime_and_the_end_of_an_ordinary_pause() {
     stop_for(&mut world, 10 * DAY_MS);
     let pause = GcPauseRow { until_ms: world.now_ms + DAY_MS, by: String::new(), reason: "backup".to_owned() };
     run(&mut world, DeletionCommand::Pause(Some(pause)));
-    run(&mut world, DeletionCommand::Pause(None));
+    for _ in 0..2 {
+        run(&mut world, DeletionCommand::Pause(None));
+    }
     assert!(is_held(&world));
 
-    run(&mut world, DeletionCommand::Pause(None));
+    run(&mut world, DeletionCommand::EndWait);
     assert!(!is_held(&world));
 }
 
@@ -207,7 +209,7 @@ fn the_record_of_a_purge_outlasts_a_downtime_until_the_wait_ends() {
     assert_eq!(run(&mut world, release.clone()), Outcome::Done);
     assert!(is_recorded(&world));
 
-    run(&mut world, DeletionCommand::Pause(None));
+    run(&mut world, DeletionCommand::EndWait);
     assert_eq!(run(&mut world, release), Outcome::Done);
     assert!(!is_recorded(&world));
 }

@@ -367,6 +367,11 @@ fn certificates_cause_a_warning_before_they_expire() {
     ending("public", 2, 9).check("the last third of a short lifetime", &["certificate_ends"], &["public.tls_cert"]);
     let ended = ["the peer CA certificate of n2 (10.0.2.10:7000) expired on 31 December 2029"];
     ending("peer_ca", -1, 825).check("an expired certificate", &["certificate_ended"], &ended);
+    ending("peer_ca", 827, 825).check(
+        "a CA from the future",
+        &["certificate_ended"],
+        &["not valid before 3 January 2030"],
+    );
     let mut of_cluster = ending("peer_ca", 29, 825);
     of_cluster.joins = JoinMethod::Token;
     of_cluster.check("the CA of the cluster", &["certificate_ends"], &["`portolan cluster trust rotate`"]);

@@ -27,7 +27,8 @@ fn shortfall() -> AckShortfall {
 fn all(joins: JoinMethod) -> Vec<Warning> {
     let silent = || SilentNode { node: node(), since: None, reason: Some("refused".to_owned()), is_out: false };
     let is_of_cluster = joins == JoinMethod::Token;
-    let certificate = || NodeCertificate { node: node(), purpose: "peer".to_owned(), ends: 0, is_of_cluster };
+    let certificate =
+        || NodeCertificate { node: node(), purpose: "peer".to_owned(), ends: 0, begins: None, is_of_cluster };
     let (region, regions) = ("eu".to_owned(), vec!["eu".to_owned()]);
     vec![
         Warning::StatesDiffer { nodes: vec![node()], index: 7 },

@@ -280,8 +280,8 @@ fn clocks_leapt(ahead_ms: u64, command: &str) -> String {
 fn time_ahead(ahead_ms: u64) -> String {
     format!(
         "the cluster time is {} ahead of the clocks, which are wrong now or were wrong earlier. It never goes back, so \
-         new history has later dates, and roles with an end date expire early. Certificates and durations are not \
-         affected. Check the clocks; if they are right, nothing needs to be done",
+         new history has later dates, and roles and secrets from before then expire early. Check the clocks; if they \
+         are right, renew what has expired",
         exact::duration(Duration::from_secs(ahead_ms / 1_000))
     )
 }
@@ -366,6 +366,13 @@ fn certificate_ends(certificate: &NodeCertificate, ends: &str, command: &str) ->
         ),
         (_, false) => ("peer", "Replace peer.cert and peer.key; the node reloads them automatically".to_owned()),
     };
+    if let Some(date) = certificate.begins.map(time::date) {
+        let node = &certificate.node;
+        return format!(
+            "the {which} certificate of {node} is not valid before {date}, so check the clocks first. {remedy}"
+        );
+    }
+
     let date = time::date(certificate.ends);
     format!("the {which} certificate of {} {ends} on {date}. {remedy}", certificate.node)
 }
