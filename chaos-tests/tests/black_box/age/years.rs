@@ -186,6 +186,27 @@ async fn a_single_node_serves_its_clients_after_one_start_in_the_future() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn during_the_wait_the_trash_loses_only_what_nobody_can_restore() -> Result<()> {
+    let Some(mut cluster) = TimedCluster::create(&REGIONS[..1]).await? else { return Ok(()) };
+    cluster.run(&format!("repo set {BUILDS} --restore 0s")).await?;
+    for repo in [PROD, BUILDS] {
+        cluster.push(0, repo, "v1", &release()).await?;
+    }
+    cluster.run(&format!("image rm {PROD}:v1 --yes")).await?;
+
+    cluster.restart_at(30 * DAY).await?;
+    cluster.run(&format!("image rm {BUILDS}:v1 --yes")).await?;
+    eventually("the removal", async || {
+        let report = cluster.report("gc status").await?;
+        if report["trash_images"] == 1 { Ok(()) } else { Err(report.to_string().into()) }
+    })
+    .await?;
+
+    cluster.run(&format!("gc restore {PROD}:v1")).await?;
+    cluster.pull(0, PROD, "v1", &release()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_serves_its_clients_while_its_clock_is_in_the_past() -> Result<()> {
     let Some(mut cluster) = TimedCluster::create(&REGIONS[..1]).await? else { return Ok(()) };
     let certificate = cluster.path("eu/trust/server.pem");

@@ -74,7 +74,7 @@ impl<'a> Round<'a> {
     }
 
     async fn run_parts(mut self) -> Result<(), RegistryError> {
-        if !self.read(deletion::is_ready).await? {
+        if !self.read_also_in_wait(deletion::is_ready).await? {
             return Ok(());
         }
 
@@ -86,24 +86,32 @@ impl<'a> Round<'a> {
         expired.and(emptied).and(collected).and(swept).and(forgotten)
     }
 
+    /// Fails during the wait after a downtime. Each read checks that, because the time may jump during a round: when a
+    /// machine wakes up, or when a node learns the clocks of the others.
     async fn read<T: Send + 'static>(
         &mut self,
         read: impl FnOnce(&dyn View) -> Result<T, ViewError> + Send + 'static,
     ) -> Result<T, RegistryError> {
         let now_ms = self.steps.now_ms();
+        let unless_waiting = move |view: &dyn View| match downtime_wait(view, now_ms)? {
+            Some(wait) => Ok(Err(wait.into())),
+            None => read(view).map(Ok),
+        };
+        self.read_also_in_wait(unless_waiting).await?
+    }
+
+    /// Content that nobody can restore is removed during the wait too. Otherwise a full cache would get no room.
+    async fn read_also_in_wait<T: Send + 'static>(
+        &mut self,
+        read: impl FnOnce(&dyn View) -> Result<T, ViewError> + Send + 'static,
+    ) -> Result<T, RegistryError> {
         let timed_read = move |view: &dyn View| {
             let began = Instant::now();
-            // Each read checks this, because the time may jump during a round: when a machine wakes up, or when a node
-            // learns the clocks of the others.
-            let result = match downtime_wait(view, now_ms)? {
-                Some(wait) => Err(wait.into()),
-                None => read(view).map_err(RegistryError::View),
-            };
-            Ok((result, began.elapsed()))
+            Ok((read(view)?, began.elapsed()))
         };
         let (result, read_time) = self.steps.read(timed_read).await?;
         self.progress.read_time += read_time;
-        result
+        Ok(result)
     }
 
     /// Moves the tags and images that the retention rules select to the trash.
@@ -201,8 +209,13 @@ impl<'a> Round<'a> {
             let (mut after, mut is_useful) = (None, false);
             loop {
                 let now_ms = self.steps.now_ms();
-                let (mut entries, next) = self.read(move |view| trash_page(view, None, after.as_ref())).await?;
-                entries.retain(|entry| entry.row.until_ms <= now_ms);
+                let read = move |view: &dyn View| {
+                    let wait = deletion::downtime_wait(view, now_ms)?;
+                    let (mut entries, next) = trash_page(view, None, after.as_ref())?;
+                    entries.retain(|entry| !deletion::is_restorable(&entry.row, now_ms, wait));
+                    Ok((entries, next))
+                };
+                let (entries, next) = self.read_also_in_wait(read).await?;
                 for due in entries.chunks(TRASH_PER_FORGET) {
                     let removed = self.steps.carry_out(due.to_vec(), |due| forget(due, pin_ms, false)).await?;
                     self.progress.report.removed_images += u64::from(removed.images);
@@ -255,7 +268,8 @@ impl<'a> Round<'a> {
     /// Removes expired pins, and the blobs that nothing else references.
     async fn collect(&mut self) -> Result<(), RegistryError> {
         let now_ms = self.steps.now_ms();
-        let (gc, is_settled) = self.read(move |view| Ok((deletion::gc(view)?, is_settled(view, now_ms)?))).await?;
+        let (gc, is_settled) =
+            self.read_also_in_wait(move |view| Ok((deletion::gc(view)?, is_settled(view, now_ms)?))).await?;
         if !is_settled || gc.pause.is_some_and(|pause| pause.until_ms > now_ms) {
             return Ok(());
         }
@@ -264,7 +278,7 @@ impl<'a> Round<'a> {
         let (mut after, mut due): (Option<(Digest, RepoId)>, Vec<Digest>) = (None, Vec::new());
         loop {
             let read = move |view: &dyn View| pins_page(&ClockView::new(view, clock_ms), after.as_ref());
-            let ExpiredPins { blobs, next } = self.read(read).await?;
+            let ExpiredPins { blobs, next } = self.read_also_in_wait(read).await?;
             due.extend(blobs);
             // A blob may have pins in several repositories.
             due.dedup();
