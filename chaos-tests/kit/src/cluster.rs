@@ -85,11 +85,22 @@ pub struct Options {
 /// causes late responses instead of stale ones.
 pub const PATIENT: (&str, &str) = ("PORTOLAN_READS_LINEARIZABLE_TIMEOUT_MS", "4000");
 
+/// Lets nodes wait twenty seconds instead of two until the others confirm a change. A command fails without that
+/// confirmation, so tests use it if all their nodes run.
+pub const PATIENT_FENCE: (&str, &str) = ("PORTOLAN_DELETES_FENCE_TIMEOUT_MS", "20000");
+
 impl Options {
     /// The defaults with [`PATIENT`] nodes, for tests that do not measure the latency of reads.
     #[must_use]
     pub fn patient() -> Self {
         Self { environment: vec![(PATIENT.0, PATIENT.1.to_owned())], ..Self::default() }
+    }
+
+    /// [`Self::patient`] with [`PATIENT_FENCE`].
+    #[must_use]
+    pub fn patient_with_changes() -> Self {
+        let environment = [PATIENT, PATIENT_FENCE].map(|(name, value)| (name, value.to_owned()));
+        Self { environment: environment.into(), ..Self::default() }
     }
 }
 

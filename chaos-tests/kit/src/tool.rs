@@ -111,7 +111,9 @@ async fn output_of(within: Duration, mut command: Command, line: &str) -> crate:
     if output.status.success() {
         Ok(output.stdout)
     } else {
-        Err(format!("{line}: {}\n{}", output.status, String::from_utf8_lossy(&output.stderr)).into())
+        // A command that has printed a report may have the reason only there.
+        let reason = if output.stderr.is_empty() { output.stdout } else { output.stderr };
+        Err(format!("{line}: {}\n{}", output.status, String::from_utf8_lossy(&reason)).into())
     }
 }
 

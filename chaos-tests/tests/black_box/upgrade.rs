@@ -60,7 +60,8 @@ pub(crate) fn binary_or_skip(commit: &str) -> Option<PathBuf> {
 async fn a_cluster_is_upgraded_and_downgraded_node_by_node_under_load() -> Result<()> {
     use Version::{Current, Released};
     for released in RELEASED.into_iter().filter_map(binary_or_skip) {
-        let mut cluster = Cluster::start(Options { program: Some(released.clone()), ..Options::patient() }).await?;
+        let mut cluster =
+            Cluster::start(Options { program: Some(released.clone()), ..Options::patient_with_changes() }).await?;
         upgrade(&mut cluster, &released, &[(0, Current), (1, Current), (1, Released), (1, Current), (2, Current)])
             .await?;
         cluster.stop().await?;
@@ -75,7 +76,7 @@ async fn a_joined_cluster_returns_to_the_latest_release_until_the_upgrade_is_fin
     let options = || Options {
         program: Some(released.clone()),
         nodes_per_region: 1,
-        environment: [Options::patient().environment, fast_changes()].concat(),
+        environment: [Options::patient_with_changes().environment, fast_changes()].concat(),
         ..Options::default()
     };
     let machines = Machines::loopback(&["eu-west", "us-east", "ap-south"]);

@@ -29,7 +29,7 @@ impl CapabilitiesFixture {
     fn unpack(commit: &str, data: &str) -> Result<(Self, TempDir, Options)> {
         let (recorded, root) = (folder(commit), tempfile::tempdir()?);
         let now = archive::unpack(&recorded.join("capabilities.tar.gz"), root.path(), AGE)?;
-        let mut options = Options { folder: Some(root.path().join(data)), ..Options::patient() };
+        let mut options = Options { folder: Some(root.path().join(data)), ..Options::patient_with_changes() };
         options.arguments = archive::launcher_at(now)?;
         options.environment.extend(archive::clock_at(now)?);
         options.environment.push((KEY_FILE, root.path().join(MASTER_KEY).display().to_string()));

@@ -35,7 +35,7 @@ impl RecordedFleet {
         let files = tempfile::tempdir()?;
         let now = archive::unpack(&folder(commit).join("fleet.tar.gz"), files.path(), AGE)?;
 
-        let mut options = Options { folder: Some(files.path().join("hub")), ..Options::patient() };
+        let mut options = Options { folder: Some(files.path().join("hub")), ..Options::patient_with_changes() };
         options.arguments = archive::launcher_at(now)?;
         let mut cluster = Cluster::reopen(Machines::loopback(&REGIONS), options).await?;
         cluster.sign_in(AdminLogin { name: fixture.admin.clone(), secret: fixture.admin_secret.clone() });

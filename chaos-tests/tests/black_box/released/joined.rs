@@ -50,7 +50,7 @@ impl JoinedFixture {
     fn unpack(commit: &str, data: &str) -> Result<(Self, TempDir, Options)> {
         let (recorded, root) = (folder(commit), tempfile::tempdir()?);
         let arguments = archive::launcher_at(archive::unpack(&recorded.join("joined.tar.gz"), root.path(), AGE)?)?;
-        let options = Options { folder: Some(root.path().join(data)), arguments, ..Options::patient() };
+        let options = Options { folder: Some(root.path().join(data)), arguments, ..Options::patient_with_changes() };
         Ok((serde_json::from_slice(&std::fs::read(recorded.join("joined.json"))?)?, root, options))
     }
 
