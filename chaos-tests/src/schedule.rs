@@ -33,6 +33,8 @@ pub struct Pool {
     pub gaps: Range<Duration>,
     /// Time without faults at the end of the run.
     pub quiet: Duration,
+    /// Time after which the same faults repeat, so that the periods of a long run can be compared.
+    pub period: Option<Duration>,
 }
 
 impl Pool {
@@ -49,6 +51,7 @@ impl Pool {
             durations: Duration::from_secs(3)..Duration::from_secs(10),
             gaps: Duration::from_secs(1)..Duration::from_secs(5),
             quiet: Duration::from_secs(10),
+            period: None,
         })
     }
 }
@@ -85,6 +88,24 @@ impl Schedule {
     /// possible. The same seed, length, pool and nodes give the same schedule.
     #[must_use]
     pub fn draw(seed: u64, length: Duration, pool: &Pool, places: &[Place]) -> Self {
+        let period = pool.period.unwrap_or(length).min(length);
+        let first = Self::draw_period(seed, period, pool, places).0;
+
+        let mut planned = Vec::new();
+        let mut offset = Duration::ZERO;
+        while offset < length {
+            let shifted = first.iter().map(|one| PlannedFault {
+                begin: one.begin + offset,
+                end: one.end + offset,
+                ..one.clone()
+            });
+            planned.extend(shifted.filter(|one| one.end + pool.quiet <= length));
+            offset += period;
+        }
+        Self(planned)
+    }
+
+    fn draw_period(seed: u64, length: Duration, pool: &Pool, places: &[Place]) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let (mut planned, mut deck) = (Vec::<PlannedFault>::new(), Deck { pool, remaining: Vec::new() });
         let last = length.saturating_sub(pool.quiet);

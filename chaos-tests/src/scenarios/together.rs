@@ -33,6 +33,8 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
     pool.max_active = 2;
     pool.durations = Duration::from_secs(3)..Duration::from_secs(12);
     pool.gaps = Duration::from_secs(3)..Duration::from_secs(12);
+    // The report compares each ten minutes, and the number of calls depends on the faults.
+    pool.period = Some(Duration::from_secs(10 * 60));
     let mut scenario = Scenario {
         nodes_per_region: 2,
         disk: Disk::Forgetting,

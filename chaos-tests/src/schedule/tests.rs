@@ -115,6 +115,22 @@ fn every_fault_of_a_pool_occurs_before_one_repeats() {
 }
 
 #[test]
+fn each_period_has_the_same_faults_and_the_run_still_ends_quietly() {
+    let period = Duration::from_secs(100);
+    let pool = Pool { period: Some(period), ..Pool::of(&["kill *", "pause *", "rot *"]).unwrap() };
+    let length = period * 5 / 2;
+    let schedule = Schedule::draw(1, length, &pool, &places(1)).0;
+
+    let count = schedule.iter().filter(|planned| planned.begin < period).count();
+    assert!(count > 3 && schedule.len() > 2 * count, "{schedule:?}");
+    for (earlier, later) in schedule.iter().zip(&schedule[count..]) {
+        assert_eq!(earlier.fault, later.fault);
+        assert_eq!([earlier.begin + period, earlier.end + period], [later.begin, later.end]);
+    }
+    assert!(schedule.iter().all(|planned| planned.end + pool.quiet <= length), "{schedule:?}");
+}
+
+#[test]
 fn different_seeds_give_different_schedules() {
     let (pool, places) = (Pool::of(&["kill *", "pause *"]).unwrap(), places(1));
     let length = Duration::from_secs(300);
