@@ -21,14 +21,37 @@ pub fn holds(view: &dyn View, place: &ManifestPlace) -> Result<Vec<(String, Hold
     let mut found = list(view, Family::Manifests, &key::deletion::holds(place), None, HOLDS_PER_IMAGE, |rest, row| {
         Some((std::str::from_utf8(rest).ok()?.to_owned(), row))
     })?;
-    found.iter_mut().try_for_each(|(_, hold)| add_skipped_time(view, hold))?;
+    add_skipped_time(view, found.iter_mut().map(|(_, hold)| hold))?;
     Ok(found)
 }
 
+/// Returns the names of the holds on a manifest that have not ended.
+///
+/// # Errors
+/// See [`holds`].
+pub fn hold_names(view: &dyn View, place: &ManifestPlace, now_ms: u64) -> Result<Vec<String>, ViewError> {
+    let found = holds(view, place)?;
+    if found.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let now_ms = protection_time_ms(view, now_ms)?;
+    let active = found.into_iter().filter(|(_, hold)| hold.until_ms.is_none_or(|until_ms| until_ms > now_ms));
+    Ok(active.map(|(name, _)| name).collect())
+}
+
 /// A start with clocks in the future does not shorten a hold.
-fn add_skipped_time(view: &dyn View, hold: &mut HoldRow) -> Result<(), ViewError> {
-    if let Some(until_ms) = &mut hold.until_ms {
-        *until_ms += time_lead(view)?.map_or(0, |lead| lead.skipped_since(hold.at_ms));
+fn add_skipped_time<'a>(
+    view: &dyn View,
+    holds: impl ExactSizeIterator<Item = &'a mut HoldRow>,
+) -> Result<(), ViewError> {
+    if holds.len() == 0 {
+        return Ok(());
+    }
+
+    let Some(lead) = time_lead(view)? else { return Ok(()) };
+    for hold in holds {
+        hold.until_ms = hold.until_ms.map(|until_ms| until_ms + lead.skipped_since(hold.at_ms));
     }
     Ok(())
 }
@@ -50,7 +73,7 @@ pub fn holds_in(
             let (digest, name) = key::split_digest(rest)?;
             Some((digest, std::str::from_utf8(name).ok()?.to_owned(), row))
         })?;
-    found.iter_mut().try_for_each(|(_, _, hold)| add_skipped_time(view, hold))?;
+    add_skipped_time(view, found.iter_mut().map(|(_, _, hold)| hold))?;
     Ok(found)
 }
 

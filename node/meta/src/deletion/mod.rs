@@ -28,7 +28,7 @@ pub use freed::freed_hour;
 pub use freed::{FreedSpace, freed_space};
 pub use histories::is_history_over;
 pub use histories::{OldHistories, old_histories};
-pub use holds::{held, holds, holds_in};
+pub use holds::{held, hold_names, holds, holds_in};
 pub use names::attached_tag_stem;
 pub use names::{all_repos_below, attached_tag, repos_below, repos_with_images};
 pub use owners::{belongs_to_indexes, owning_subject};

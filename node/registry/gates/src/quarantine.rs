@@ -3,7 +3,7 @@
 use crate::admin::{GateEdit, commit, invalid};
 use crate::report::{AffectedImage, QuarantineChange, QuarantineReport, QuarantinesReport};
 use crate::signatures::resolve;
-use portolan_meta::deletion::{ages, all_repos_below, holds};
+use portolan_meta::deletion::{ages, all_repos_below, hold_names};
 use portolan_meta::gate::{self, GateChange, QuarantineRow};
 use portolan_meta::level::SIGNING;
 use portolan_meta::limits::QUARANTINED_PLATFORMS;
@@ -252,8 +252,7 @@ fn affected(view: &dyn View, row: &QuarantineRow) -> Result<Vec<AffectedImage>, 
 
 fn describe(view: &dyn View, name: &RepoName, place: &ManifestPlace) -> Result<Option<AffectedImage>, ViewError> {
     let Some(row) = query::manifest_row(view, place.repo, &place.digest)? else { return Ok(None) };
-    let (pulled_ms, now_ms) = (ages(view, place, &row)?.pulled_ms, query::clock_ms(view)?);
-    let active = holds(view, place)?.into_iter().filter(|(_, hold)| hold.until_ms.is_none_or(|until| until > now_ms));
+    let pulled_ms = ages(view, place, &row)?.pulled_ms;
     Ok(Some(AffectedImage {
         repository: name.to_string(),
         digest: place.digest,
@@ -262,6 +261,6 @@ fn describe(view: &dyn View, name: &RepoName, place: &ManifestPlace) -> Result<O
             .map(|(tag, _)| tag.to_string())
             .collect(),
         pulled_at: (pulled_ms > 0).then(|| rfc3339(pulled_ms)),
-        holds: active.map(|(name, _)| name).collect(),
+        holds: hold_names(view, place, query::clock_ms(view)?)?,
     }))
 }

@@ -1,6 +1,6 @@
 //! The platforms of an image, and whether the cluster keeps its report current.
 
-use portolan_meta::deletion::{ages, holds};
+use portolan_meta::deletion::{ages, hold_names};
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::row::{ChildKind, ManifestPlace, ManifestRow};
@@ -169,11 +169,6 @@ pub(crate) fn is_in_use(view: &dyn View, image: &ManifestPlace, now_ms: u64) -> 
     }
     // One of the indexes beyond the limit may be in use.
     Ok(!pending.is_empty())
-}
-
-pub(crate) fn hold_names(view: &dyn View, place: &ManifestPlace, now_ms: u64) -> Result<Vec<String>, ViewError> {
-    let active = holds(view, place)?.into_iter().filter(|(_, hold)| hold.until_ms.is_none_or(|until| until > now_ms));
-    Ok(active.map(|(name, _)| name).collect())
 }
 
 /// Half of all manifests are SBOMs, which a walk skips without reading their bytes.

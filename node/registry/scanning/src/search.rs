@@ -3,10 +3,10 @@
 
 use crate::context::{ScanContext, is_in_scope, present};
 use crate::exceptions::{check_id, invalid};
-use crate::image::{ImagePlatforms, NO_IMAGE, PlatformContent, hold_names, is_sbom, platforms};
+use crate::image::{ImagePlatforms, NO_IMAGE, PlatformContent, is_sbom, platforms};
 use crate::report::{FoundImage, FoundPackage, RegionPull, ScanSearchReport, ScanState, ScanningReport};
 use crate::results::row_text;
-use portolan_meta::deletion::{active_parents, all_repos_below, holds_in};
+use portolan_meta::deletion::{active_parents, all_repos_below, hold_names, holds_in};
 use portolan_meta::glob::matches_glob;
 use portolan_meta::manifest_tree::manifests_in;
 use portolan_meta::policy::RepoPrefix;

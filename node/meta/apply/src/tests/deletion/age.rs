@@ -5,7 +5,7 @@ use crate::apply;
 use crate::tests::world::{World, digest, image, raised, repo};
 use portolan_meta::command::{Command, DeletionCommand, Proposal};
 use portolan_meta::decisions::purged_at;
-use portolan_meta::deletion::{downtime_wait, held, repos_with_images};
+use portolan_meta::deletion::{downtime_wait, held, hold_names, repos_with_images};
 use portolan_meta::founding::restored_downtime;
 use portolan_meta::id::RepoId;
 use portolan_meta::manifest_tree::abandoned_parts;
@@ -172,7 +172,9 @@ fn a_hold_outlasts_a_downtime_and_the_end_of_an_ordinary_pause() {
     world.state.put(Family::Manifests, key::deletion::hold(&one, "pods"), codec::encode(&hold));
     let is_held = |world: &World| {
         let row = query::manifest_row(&world.state, one.repo, &one.digest).unwrap().unwrap();
-        held(&world.state, &one, &row).unwrap().is_some()
+        let is_held = held(&world.state, &one, &row).unwrap().is_some();
+        assert_eq!(hold_names(&world.state, &one, world.now_ms).unwrap().len(), usize::from(is_held));
+        is_held
     };
 
     stop_for(&mut world, 10 * DAY_MS);

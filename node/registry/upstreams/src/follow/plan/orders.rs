@@ -2,7 +2,7 @@
 
 use super::memory::{OpenOrders, PurgeOrders};
 use super::terms::{HubOrder, SiteFacts};
-use portolan_meta::deletion::{holds, owning_subject, stored_manifest, unfinished_purges};
+use portolan_meta::deletion::{hold_names, owning_subject, stored_manifest, unfinished_purges};
 use portolan_meta::gate::{self, QuarantineRow};
 use portolan_meta::id::RepoId;
 use portolan_meta::level::{FLEETS, level};
@@ -188,8 +188,7 @@ fn with_indexes(
 }
 
 fn is_held(view: &dyn View, place: &ManifestPlace) -> Result<bool, ViewError> {
-    let now_ms = query::clock_ms(view)?;
-    Ok(holds(view, place)?.iter().any(|(_, hold)| hold.until_ms.is_none_or(|until_ms| until_ms > now_ms)))
+    Ok(!hold_names(view, place, query::clock_ms(view)?)?.is_empty())
 }
 
 struct RepoPurges<'a> {
