@@ -116,7 +116,12 @@ fn even_voters(voters: usize, command: &str) -> String {
 }
 
 fn node_down(silent: &SilentNode, command: &str) -> String {
-    format!("{} is down: no answer{}. Start it, with systemd by `{command}`", silent.node, silent.details())
+    format!(
+        "{} is down: no answer{}. If it runs, check the network to its peer port. Otherwise start it, with systemd by \
+         `{command}`",
+        silent.node,
+        silent.details()
+    )
 }
 
 fn unbound_certificates(command: &str) -> String {
@@ -347,7 +352,9 @@ fn ending_secret(secret: &EndingSecret) -> String {
 /// `command` is empty if an operator has to replace the file of the certificate.
 fn certificate_ends(certificate: &NodeCertificate, ends: &str, command: &str) -> String {
     let (which, remedy) = match (certificate.purpose.as_str(), certificate.is_of_cluster) {
-        ("peer_ca", true) => ("peer CA", format!("Replace the CA with `{command}`")),
+        ("peer_ca", true) => {
+            ("peer CA", format!("Replace the CA with `{command}`; for a CA of your own, add --ca-cert and --ca-key"))
+        }
         (_, true) => (
             "peer",
             format!(
