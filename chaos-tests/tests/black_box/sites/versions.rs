@@ -57,9 +57,13 @@ async fn a_site_of_the_latest_release_follows_a_current_hub_before_and_after_its
     let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
     let mut fleet = check_fleet(binary(), released).await?;
     replace_program(&mut fleet.site.cluster).await?;
-    for option in ["--platforms linux/arm64", "--accept-older"] {
-        let output = output_of(&fleet.site.cluster, &format!("upstream set fleet --merge {option}")).await?;
-        assert!(output.code == Some(1) && output.stderr.contains("upgrade finish"), "{option}: {}", output.stderr);
+    for line in [
+        "upstream set fleet --merge --platforms linux/arm64",
+        "upstream set fleet --merge --accept-older",
+        "gc run --end-wait",
+    ] {
+        let output = output_of(&fleet.site.cluster, line).await?;
+        assert!(output.code == Some(1) && output.stderr.contains("upgrade finish"), "{line}: {}", output.stderr);
     }
 
     finish_upgrade(&fleet.site.cluster).await?;

@@ -217,9 +217,11 @@ impl GarbageCollection {
     /// Ends the wait after a downtime, if there is one.
     ///
     /// # Errors
-    /// The upgrade is not finished; `NoQuorum`.
+    /// As [`Self::run`]. If that refuses a round, for example during a pause, the wait continues.
     pub async fn end_wait(&self, by: &str) -> Result<(), RegistryError> {
         self.reader.at_level(DOWNTIME, "early ends of the wait after a downtime").await?;
+        self.check_collecting(false).await?;
+
         match self.writer.propose(DeletionCommand::EndWait).await? {
             Outcome::Refused(refusal) => Err(refused(refusal)),
             _ => {
