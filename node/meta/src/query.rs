@@ -205,6 +205,15 @@ pub fn time_lead(view: &dyn View) -> Result<Option<TimeLead>, ViewError> {
     read(view, Family::Sys, key::TIME_LEAD)
 }
 
+/// Returns the lead of the cluster time if a start with clocks in the future has caused it, else 0. Any other lead may
+/// be the lag of clocks that are behind.
+///
+/// # Errors
+/// See [`clock_ms`].
+pub fn certain_lead_ms(view: &dyn View) -> Result<u64, ViewError> {
+    Ok(time_lead(view)?.filter(|lead| lead.jumped_ms.is_some()).map_or(0, |lead| lead.lead_ms))
+}
+
 /// Returns all tags that begin with a text, such as those that attach something to one image.
 ///
 /// # Errors

@@ -17,12 +17,6 @@ pub struct TimeLead {
 }
 
 impl TimeLead {
-    /// The lead if it is known to be real, else 0.
-    #[must_use]
-    pub fn certain_ms(self) -> u64 {
-        self.jumped_ms.map_or(0, |_| self.lead_ms)
-    }
-
     /// Returns the time that the cluster has skipped since a time stamp. It does not count as age.
     #[must_use]
     pub fn skipped_since(self, stamp_ms: u64) -> u64 {

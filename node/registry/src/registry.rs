@@ -5,6 +5,7 @@ use crate::catalog::ImageCatalog;
 use crate::repositories::Repositories;
 use crate::stats::UsageStats;
 use portolan_consensus::{StateHash, StateHashError};
+use portolan_meta::query::certain_lead_ms;
 use portolan_peer::QuestionHandlers;
 use portolan_registry_access::access::{AccessAdmin, AccessControl, AccessSetup, AuditTrail, People};
 use portolan_registry_base::config::RegistryConfig;
@@ -245,6 +246,13 @@ impl Registry {
         self.layers.consensus.time().at_ms
     }
 
+    /// The present on the scale of the reported ends of roles and secrets, which lack a certain lead of the cluster time.
+    #[must_use]
+    pub fn calendar_ms(&self) -> u64 {
+        // Pages only describe distances with it, so a row that cannot be read need not fail them.
+        self.now_ms().saturating_sub(self.layers.consensus.local().read(certain_lead_ms).unwrap_or(0))
+    }
+
     /// The hash of the applied state, and the log index that it belongs to. Nodes of one version have the same hash at
     /// the same index.
     ///
@@ -270,6 +278,12 @@ impl Registry {
     /// `View`.
     pub fn fresh_readiness(&self) -> Result<Readiness, RegistryError> {
         self.reports.readiness.for_current_tags()
+    }
+
+    /// Whether this node has lost contact with its cluster. It reads no state, so each response may ask.
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.reports.readiness.staleness().is_some()
     }
 
     /// Whether this node can accept pushes: it can serve pulls, it can store, and a leader answers or is being elected.

@@ -6,7 +6,7 @@ use portolan_test_kit::cluster::MasterKeyFile;
 use portolan_test_kit::image::Image;
 use serde_json::Value;
 use std::fs;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
@@ -136,7 +136,10 @@ async fn five_years_lose_no_image_in_use_and_no_client() -> Result<()> {
         }
 
         resume_after(&mut cluster, SEASON_DAYS).await?;
+        cluster.run("gc pause --for 1h").await?;
+        cluster.run("gc run --end-wait").await.expect_err("the collection is paused");
         cluster.run("gc pause --for 0s").await?;
+        cluster.run("gc run").await.expect_err("neither command may end the wait");
         cluster.wait_issue("deletion_waits").await?;
         cluster.run("gc run --end-wait").await?;
         expire_builds(&cluster).await?;
@@ -151,6 +154,37 @@ async fn five_years_lose_no_image_in_use_and_no_client() -> Result<()> {
     assert!(least(&rows[7..]) < least(&rows[3..5]) + 3 * BUILDS_PER_SEASON as u64, "{rows:?}");
     assert!(cluster.skipped > 5 * 365 * DAY);
     Ok(())
+}
+
+/// A settings file, a person and an alert all compare dates with their own clocks.
+async fn check_dates_by_the_clocks(cluster: &TimedCluster) -> Result<()> {
+    let is_close = |time: SystemTime, expected: SystemTime| (expected - HOUR..expected + HOUR).contains(&time);
+
+    cluster.run("robot add ci --ttl 1d").await?;
+    let secrets = cluster.report("secret ls ci").await?;
+    let end = secrets["secrets"][0]["ends_at"].as_str().ok_or_else(|| secrets.to_string())?;
+    assert!(is_close(humantime::parse_rfc3339(end)?, cluster.now() + DAY), "{secrets}");
+
+    let file = cluster.path("roles.toml");
+    let end = humantime::format_rfc3339_seconds(cluster.now() + DAY);
+    fs::write(
+        &file,
+        format!("version = 1\n[prefixes.team]\nroles.reader = [{{ name = \"ci\", ends_at = \"{end}\" }}]\n"),
+    )?;
+    cluster.run(&format!("settings apply {file} --yes")).await?;
+    let roles = cluster.report("role ls team").await?;
+    assert_eq!(roles["grants"][0]["ends_at"], end.to_string().replace('Z', ".000Z"), "{roles}");
+    cluster.run(&format!("role explain ci pull {PROD}")).await?;
+
+    back_up(cluster).await?;
+    eventually("the metric of the backup", async || {
+        let metrics = cluster.ops(0, "metrics").await?;
+        let value =
+            metrics.lines().find_map(|line| line.strip_prefix("portolan_backup_last_success_timestamp_seconds "));
+        let time = UNIX_EPOCH + Duration::from_secs_f64(value.ok_or("no metric")?.parse()?);
+        if is_close(time, cluster.now()) { Ok(()) } else { Err(format!("{value:?}").into()) }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,6 +209,7 @@ async fn a_single_node_serves_its_clients_after_one_start_in_the_future() -> Res
         .await?;
     cluster.wait_issue("deletion_waits").await?;
     cluster.pull(0, PROD, "v1", &release()).await?;
+    check_dates_by_the_clocks(&cluster).await?;
 
     // The skipped year does not count after the wait either, but real time does.
     for (days, tags) in [(2, [1, 1]), (100, [0, 1]), (200, [0, 0])] {

@@ -53,9 +53,8 @@ pub(crate) struct ApiState {
 }
 
 impl ApiState {
-    /// Whether `/readyz/fresh` fails.
     pub(crate) fn is_stale(&self) -> bool {
-        !self.api.registry.fresh_readiness().is_ok_and(|readiness| readiness.is_ready())
+        self.api.registry.is_stale()
     }
 
     pub(crate) fn new(api: PublicApi, waiting: &QueuedRequestLimit) -> Self {

@@ -8,9 +8,8 @@ use crate::codec::read;
 use crate::family::Family;
 use crate::key;
 use crate::level::{DOWNTIME, level};
-use crate::query::{clock_ms, time_lead};
+use crate::query::{certain_lead_ms, clock_ms};
 use crate::row::TrashRow;
-use crate::time_lead::TimeLead;
 use crate::view::{View, ViewError};
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +33,7 @@ impl DowntimeRow {
     /// # Errors
     /// See [`ViewError`].
     pub fn wall_end_ms(self, view: &dyn View) -> Result<u64, ViewError> {
-        Ok(self.wait_until_ms.saturating_sub(time_lead(view)?.map_or(0, TimeLead::certain_ms)))
+        Ok(self.wait_until_ms.saturating_sub(certain_lead_ms(view)?))
     }
 }
 

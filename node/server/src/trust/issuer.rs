@@ -6,9 +6,8 @@ use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
 use portolan_meta::membership::node_key;
 use portolan_meta::outcome::Outcome;
-use portolan_meta::query::time_lead;
+use portolan_meta::query::certain_lead_ms;
 use portolan_meta::row::TrustRow;
-use portolan_meta::time_lead::TimeLead;
 use portolan_meta::trust::trust;
 use portolan_peer::{CertifyCall, CertifyReply, PeerError, Peers};
 use portolan_trust::{Authority, CertifiedNode, KeyFingerprint, TrustFolder};
@@ -82,8 +81,9 @@ impl CertificateIssuer {
     /// The time by which the clocks may be behind, because they have gone back without a known reason. Clients have the
     /// real time, so a certificate has to be valid at both.
     pub(super) fn possible_lag(&self) -> Duration {
-        let recorded = self.consensus.local().read(time_lead).ok().flatten();
-        Duration::from_millis(self.consensus.time().lead_ms.saturating_sub(recorded.map_or(0, TimeLead::certain_ms)))
+        // A row that cannot be read only makes the certificate last longer, which is better than none.
+        let certain_ms = self.consensus.local().read(certain_lead_ms).unwrap_or(0);
+        Duration::from_millis(self.consensus.time().lead_ms.saturating_sub(certain_ms))
     }
 
     /// The earliest and the latest time that it may be now. Without the clocks of a majority, either the clock of this

@@ -15,7 +15,8 @@ use portolan_trust::{
 use portolan_units::time;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::ops::RangeInclusive;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Remaining validity at which a certificate is renewed, even if clocks that are behind make it look new.
 const LAST_RENEWAL: Duration = Duration::from_secs(10 * 86_400);
@@ -143,16 +144,19 @@ impl OwnCertificates {
         authority: &AuthorityRow,
         issuer: &CertificateIssuer,
     ) -> bool {
-        let now = issuer.possible_times();
-
         // A company may renew its intermediate CA with the same key.
         let lacks_renewed_ca = !is_generated(&authority.certificate) && !chain.ends_with(&authority.chain);
         certified_keys(chain.as_bytes()).get(1) != Some(&KeyFingerprint(authority.key))
             || lacks_renewed_ca
-            || *now.end() < facts.not_before
-            || renewal_time(facts, self.spread) <= *now.start()
-            || facts.not_after <= *now.start() + issuer.possible_lag() + LAST_RENEWAL
+            || is_due_by_time(facts, self.spread, &issuer.possible_times(), issuer.possible_lag())
     }
+}
+
+/// `lag` is the time by which the clocks may be behind.
+fn is_due_by_time(facts: &CertificateFacts, spread: f64, now: &RangeInclusive<SystemTime>, lag: Duration) -> bool {
+    *now.end() < facts.not_before
+        || renewal_time(facts, spread) <= *now.start()
+        || facts.not_after <= *now.start() + lag + LAST_RENEWAL
 }
 
 /// The key pair of this node, which the cluster knows on return.

@@ -77,7 +77,7 @@ async fn page(call: &PageCall, own: &PrincipalRef, outcome: &FormOutcome) -> Res
     let name = &*own.name;
     let (report, roles) = read_with_roles(call, own.kind, name).await?;
     let managed = ManagedAccess::of(call).await;
-    let now_ms = call.registry.now_ms();
+    let now_ms = call.registry.calendar_ms();
     let providers = call.api.call(&READ_ACCESS, &[]).await?.providers;
     let uses_browser =
         providers.iter().any(|one| one.kind == ProviderKind::Oidc && report.provider.as_ref() == Some(&one.name));

@@ -83,7 +83,7 @@ async fn page(call: &PageCall, outcome: &FormOutcome) -> Result<ConsolePage, Pag
         }))
         @match &report {
             Ok(report) => {
-                (grants_table(&report.grants, &managed, call.registry.now_ms()))
+                (grants_table(&report.grants, &managed, call.registry.calendar_ms()))
                 @if let Some(next) = &report.next {
                     (next_page(&with_query(ROLES, &[&filters[..], &[("after", next.as_str())]].concat())))
                 }

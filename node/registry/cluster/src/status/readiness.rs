@@ -131,7 +131,7 @@ impl ReadinessCheck {
     }
 
     /// Why the tags of this node may be old. With a stalled log, they are as soon as the leader changes.
-    pub(super) fn staleness(&self) -> Option<String> {
+    pub fn staleness(&self) -> Option<String> {
         if self.consensus.is_stalled() {
             return Some(WriteFault::Stalled.to_string());
         }

@@ -1,9 +1,12 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use super::{KeyFingerprint, TrustRow, accepted_roots, certified_keys, normalized};
+use super::{
+    CertificateFacts, KeyFingerprint, LAST_RENEWAL, TrustRow, accepted_roots, certified_keys, is_due_by_time,
+    normalized,
+};
 use portolan_meta::row::{AuthorityRow, TrustPhase};
 use portolan_trust::Authority;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 fn authority() -> AuthorityRow {
     let authority = Authority::create("c", SystemTime::now()).unwrap();
@@ -46,4 +49,14 @@ fn the_ca_of_the_certificate_in_use_stays_until_there_is_another_certificate() {
 fn hosts_are_compared_in_the_form_of_certificates() {
     let hosts = |hosts: [&str; 2]| normalized(&hosts.map(str::to_owned));
     assert_eq!(hosts(["Registry.example.org", "2001:DB8:0::1"]), hosts(["2001:db8::1", "registry.example.org"]));
+}
+
+#[test]
+fn a_certificate_that_looks_new_is_due_if_it_may_end_soon_by_the_real_time() {
+    let facts = CertificateFacts::from_pem(&authority().certificate).unwrap();
+    let now = facts.not_before..=facts.not_before;
+    let critical_lag = facts.not_after.duration_since(facts.not_before).unwrap() - LAST_RENEWAL;
+
+    assert!(is_due_by_time(&facts, 0.0, &now, critical_lag));
+    assert!(!is_due_by_time(&facts, 0.0, &now, critical_lag - Duration::from_secs(1)));
 }

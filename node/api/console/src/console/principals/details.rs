@@ -114,7 +114,7 @@ pub(crate) async fn page(
             (section("Members", &members_of(call, outcome, &report, (members, may_change))))
         }
         @if kind != PrincipalKind::Group {
-            (section("Secrets", &secrets_table(&report.secrets, revocation.as_deref(), now_ms)))
+            (section("Secrets", &secrets_table(&report.secrets, revocation.as_deref(), call.registry.calendar_ms())))
             @if may_change {
                 (section("New secret", &form(&here, &html! {
                     (hidden("change", "secret"))
@@ -124,7 +124,7 @@ pub(crate) async fn page(
             }
         }
         (section("Roles", &html! {
-            (grants_table(&roles.grants, &managed, now_ms))
+            (grants_table(&roles.grants, &managed, call.registry.calendar_ms()))
             p { a href=(all_roles) { @if managed.may_grant() { "Grant a role to " (name) } @else { "All roles" } } }
         }))
         @if may_change { (section("Changes", &changes(kind, &report))) }

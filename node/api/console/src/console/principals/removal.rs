@@ -38,7 +38,7 @@ pub(crate) async fn remove(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
 async fn removal(call: &PageCall, kind: PrincipalKind, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
     let name = name(call, kind, REMOVE);
     let (report, roles) = read_with_roles(call, kind, &name).await?;
-    let (managed, now_ms, here) = (ManagedAccess::of(call).await, call.registry.now_ms(), address(kind, &name));
+    let (managed, now_ms, here) = (ManagedAccess::of(call).await, call.registry.calendar_ms(), address(kind, &name));
     let content = html! {
         p { "This cannot be undone. To keep the roles for later, disable " (name) " instead." }
         @if !report.secrets.is_empty() { (section("Secrets that end", &secrets_table(&report.secrets, None, now_ms))) }
@@ -60,7 +60,7 @@ pub(crate) async fn show_secrets(call: Arc<PageCall>, kind: PrincipalKind) -> Pa
     let (here, managed) = (address(kind, &name), ManagedAccess::of(&call).await);
     let content = html! {
         p { "After a revocation, they are refused immediately, and so are all tokens that they were exchanged for." }
-        (secrets_table(&report.secrets, None, call.registry.now_ms()))
+        (secrets_table(&report.secrets, None, call.registry.calendar_ms()))
         @if !report.secrets.is_empty() && managed.may_revoke_secrets(&call, &report) {
             (form(&format!("{here}{REVOKE}"), &html! {
                 (hidden("number", number))

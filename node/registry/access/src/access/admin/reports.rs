@@ -7,6 +7,7 @@ use crate::access::report::{
 };
 use portolan_meta::access::{self, GrantEntry};
 use portolan_meta::id::PrincipalId;
+use portolan_meta::query::certain_lead_ms;
 use portolan_meta::row::{
     ExternalId, LdapRow, LdapSearch, OidcRow, PrincipalKind, PrincipalRow, ProviderRow, RoleGrant, SecretRow,
     WorkloadRow,
@@ -31,8 +32,11 @@ pub(crate) fn principal_report(
     groups.sort();
     let used_ms = access::activity(view, id)?.used_ms;
     let sign_in_ends_ms = sign_in_ends_ms(view, (id, row))?;
-    let secrets =
-        row.secrets.iter().map(|secret| secret_report(secret, used_ms.get(&secret.number).copied(), sign_in_ends_ms));
+    let lead_ms = certain_lead_ms(view)?;
+    let secrets = row.secrets.iter().map(|secret| {
+        let end_ms = secret.until_ms.into_iter().chain(sign_in_ends_ms).min();
+        secret_report(secret, used_ms.get(&secret.number).copied(), end_date(end_ms, lead_ms))
+    });
     let (certificate, provider) = match &row.external {
         Some(external) if external.provider == ExternalId::CERTIFICATE => (Some(external.subject.clone()), None),
         external => (None, external.as_ref().map(|external| external.provider.clone())),
@@ -56,12 +60,17 @@ pub(crate) fn principal_report(
     })
 }
 
-fn secret_report(secret: &SecretRow, used_ms: Option<u64>, sign_in_ends_ms: Option<u64>) -> SecretReport {
+/// People and settings files compare an end with their own clocks, so it lacks the lead of the cluster time.
+fn end_date(end_ms: Option<u64>, lead_ms: u64) -> Option<String> {
+    end_ms.map(|end_ms| rfc3339(end_ms.saturating_sub(lead_ms)))
+}
+
+fn secret_report(secret: &SecretRow, used_ms: Option<u64>, ends_at: Option<String>) -> SecretReport {
     SecretReport {
         number: secret.number,
         label: secret.label.clone(),
         created_at: rfc3339(secret.created_ms),
-        ends_at: secret.until_ms.into_iter().chain(sign_in_ends_ms).min().map(rfc3339),
+        ends_at,
         networks: secret.networks.iter().map(ToString::to_string).collect(),
         last_used_on: used_ms.map(|used_ms| rfc3339(used_ms).chars().take(DATE_LENGTH).collect()),
     }
@@ -75,11 +84,12 @@ fn workload_identity(workload: &WorkloadRow) -> WorkloadIdentity {
 pub(crate) fn grant_reports(view: &dyn View, entry: &GrantEntry) -> Result<Vec<GrantReport>, ViewError> {
     // A principal is removed together with its grants.
     let principal = access::principal_name(view, entry.holder)?.unwrap_or_default();
+    let lead_ms = certain_lead_ms(view)?;
     let report = |grant: &RoleGrant| GrantReport {
         prefix: entry.prefix.to_string(),
         principal: principal.clone(),
         role: grant.role.into(),
-        ends_at: grant.until_ms.map(rfc3339),
+        ends_at: end_date(grant.until_ms, lead_ms),
         granted_by: grant.by.clone(),
         granted_at: rfc3339(grant.at_ms),
     };
