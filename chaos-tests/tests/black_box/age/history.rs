@@ -8,7 +8,7 @@ use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::plain_http::http_client;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// The latest release that places a blob by its first 1,024 repositories.
 const LIMITED_RELEASE: &str = "2084bf5c";
@@ -65,12 +65,24 @@ async fn four_collected_images_cost_at_most_one_log_entry() -> Result<()> {
     let before = cluster.metrics(0).await?.sum("portolan_raft_applied_index");
 
     cluster.set_lifecycle(0, "ci", &json!({"retention": ["expire * older 1s"], "restore_ms": 0})).await?;
-    eventually("the collection of all blobs", async || {
-        cluster.command(0, &["gc", "run", "--wait"]).await?;
+    eventually("the removal of all images", async || {
+        cluster.command(0, &["gc", "run"]).await?;
+        let tags: Value = registry.get("/v2/ci/app/tags/list").await?.json().await?;
         let status = cluster.portolan(0, &["gc", "status"]).await?;
-        if status["freed_blobs"] == 2 * IMAGES { Ok(()) } else { Err(status.to_string().into()) }
+        let is_removed = tags["tags"][0].is_null() && status["trash_images"] == 0;
+        if is_removed { Ok(()) } else { Err(format!("{tags} {status}").into()) }
     })
     .await?;
+
+    // A round for each poll would collect only the few blobs whose pins have just ended.
+    eventually("the end of all pins", async || {
+        let status = cluster.portolan(0, &["gc", "status"]).await?;
+        let blobs: u64 = ["due", "freed_blobs"].iter().filter_map(|field| status[field].as_u64()).sum();
+        if blobs == u64::from(2 * IMAGES) { Ok(()) } else { Err(status.to_string().into()) }
+    })
+    .await?;
+    cluster.command(0, &["gc", "run", "--wait"]).await?;
+    assert_eq!(cluster.portolan(0, &["gc", "status"]).await?["freed_blobs"], 2 * IMAGES);
 
     let entries = cluster.metrics(0).await?.sum("portolan_raft_applied_index") - before;
     eprintln!("{entries} log entries for {IMAGES} images");
