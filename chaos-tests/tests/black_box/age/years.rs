@@ -175,6 +175,8 @@ async fn check_dates_by_the_clocks(cluster: &TimedCluster) -> Result<()> {
     let roles = cluster.report("role ls team").await?;
     assert_eq!(roles["grants"][0]["ends_at"], end.to_string().replace('Z', ".000Z"), "{roles}");
     cluster.run(&format!("role explain ci pull {PROD}")).await?;
+    let longer = cluster.report("role grant team ci reader --ttl 2d").await?;
+    assert!(longer["warnings"].to_string().contains(&end.to_string()), "{longer}");
 
     back_up(cluster).await?;
     eventually("the metric of the backup", async || {

@@ -80,7 +80,8 @@ impl AccessAdmin {
         let until_ms = self.grant_end(wanted, lead_ms)?;
         let read = |view: &dyn View| grant_reports(view, &grants_on(view, holder, prefix, Some(*role))?);
         let replaced = self.reader.local().read(read)?;
-        let values = |end_ms: Option<u64>| SettingValues::new(&json!({ "ends_at": end_ms.map(moment_text) }));
+        let date = |end_ms: u64| moment_text(end_ms.saturating_sub(lead_ms));
+        let values = |end_ms: Option<u64>| SettingValues::new(&json!({ "ends_at": end_ms.map(date) }));
         let old_end_ms = replaced.first().and_then(|old| parse_end(old.ends_at.as_ref()?, lead_ms));
         let old = values(old_end_ms.filter(|end_ms| *end_ms > self.changes.control.rows().now_ms()));
         let warnings = protections::warnings(keys::ROLE, &old, &values(until_ms));
