@@ -38,7 +38,9 @@ pub(crate) async fn remove(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
 async fn removal(call: &PageCall, kind: PrincipalKind, outcome: &FormOutcome) -> Result<ConsolePage, PageRefusal> {
     let name = name(call, kind, REMOVE);
     let (report, roles) = read_with_roles(call, kind, &name).await?;
-    let (managed, now_ms, here) = (ManagedAccess::of(call).await, call.registry.calendar_ms(), address(kind, &name));
+    let managed = ManagedAccess::of(call).await;
+    let now_ms = call.registry.calendar_ms();
+    let here = address(kind, &name);
     let content = html! {
         p { "This cannot be undone. To keep the roles for later, disable " (name) " instead." }
         @if !report.secrets.is_empty() { (section("Secrets that end", &secrets_table(&report.secrets, None, now_ms))) }
