@@ -246,10 +246,11 @@ impl Registry {
         self.layers.consensus.time().at_ms
     }
 
-    /// The present on the scale of the reported ends of roles and secrets, which lack a certain lead of the cluster time.
+    /// The cluster time without the time that a start in the future has skipped. Compare the reported ends of roles and
+    /// secrets with this.
     #[must_use]
     pub fn calendar_ms(&self) -> u64 {
-        // Pages only describe distances with it, so a row that cannot be read need not fail them.
+        // It only serves texts such as "in 3 days", so a failed read need not fail a page.
         self.now_ms().saturating_sub(self.layers.consensus.local().read(certain_lead_ms).unwrap_or(0))
     }
 

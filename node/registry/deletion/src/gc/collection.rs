@@ -217,7 +217,7 @@ impl GarbageCollection {
     /// Ends the wait after a downtime, if there is one.
     ///
     /// # Errors
-    /// As [`Self::run`]. If that refuses a round, for example during a pause, the wait continues.
+    /// As [`Self::run`], for example during a pause. Then the wait continues.
     pub async fn end_wait(&self, by: &str) -> Result<(), RegistryError> {
         self.reader.at_level(DOWNTIME, "early ends of the wait after a downtime").await?;
         self.check_collecting(false).await?;

@@ -24,13 +24,13 @@ use std::sync::Arc;
 /// Largest page of a list.
 const PAGE: usize = 1_000;
 
+/// An id that no principal has.
+const UNKNOWN: PrincipalId = PrincipalId(u64::MAX);
+
 /// Returns the cluster time of an end that is given by the clocks.
 fn parse_end(ends_at: &str, lead_ms: u64) -> Option<u64> {
     parse_moment(ends_at).map(|end_ms| end_ms.saturating_add(lead_ms))
 }
-
-/// An id that no principal has.
-const UNKNOWN: PrincipalId = PrincipalId(u64::MAX);
 
 /// Place of a page in the list of grants.
 type GrantCursor = (PrincipalId, RepoPrefix);
