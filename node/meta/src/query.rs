@@ -10,7 +10,7 @@ use crate::row::{
     BandwidthRow, BlobRow, BlobState, ChildKind, ClusterRow, Location, LocationRow, ManifestRow, NodeRow, PinRow,
     ReclaimRow, ReferrerRow, RepoRow, StartRow, StoreRow, TagEntry, TagHistoryRow, TagRow,
 };
-use crate::time_lead::TimeLead;
+use crate::time_lead::{Calendar, TimeLead};
 use crate::view::{Row, View, ViewError};
 use bytes::{Bytes, BytesMut};
 use portolan_oci::{Digest, Reference, RepoName, Tag};
@@ -205,13 +205,12 @@ pub fn time_lead(view: &dyn View) -> Result<Option<TimeLead>, ViewError> {
     read(view, Family::Sys, key::TIME_LEAD)
 }
 
-/// Returns the lead of the cluster time if a start with clocks in the future has caused it, else 0. Any other lead may
-/// be the lag of clocks that are behind.
+/// Returns the conversion between the cluster time and the dates of the clocks.
 ///
 /// # Errors
 /// See [`clock_ms`].
-pub fn certain_lead_ms(view: &dyn View) -> Result<u64, ViewError> {
-    Ok(time_lead(view)?.filter(|lead| lead.jumped_ms.is_some()).map_or(0, |lead| lead.lead_ms))
+pub fn calendar(view: &dyn View) -> Result<Calendar, ViewError> {
+    time_lead(view).map(Calendar::new)
 }
 
 /// Returns all tags that begin with a text, such as those that attach something to one image.

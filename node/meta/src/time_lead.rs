@@ -31,9 +31,47 @@ impl TimeLead {
     }
 }
 
+/// Converts the ends of roles, secrets and waits between the cluster time and the clocks, by which people and settings
+/// files read and give them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Calendar {
+    lead_ms: u64,
+}
+
+impl Calendar {
+    /// Only a lead after a start with clocks in the future counts. Any other one may be the lag of clocks that are behind.
+    #[must_use]
+    pub fn new(lead: Option<TimeLead>) -> Self {
+        Self { lead_ms: lead.filter(|lead| lead.jumped_ms.is_some()).map_or(0, |lead| lead.lead_ms) }
+    }
+
+    /// Returns the date that the clocks show when the cluster time reaches `cluster_ms`.
+    #[must_use]
+    pub const fn date_ms(self, cluster_ms: u64) -> u64 {
+        cluster_ms.saturating_sub(self.lead_ms)
+    }
+
+    /// Returns the cluster time at which the clocks show `date_ms`.
+    #[must_use]
+    pub const fn cluster_ms(self, date_ms: u64) -> u64 {
+        date_ms.saturating_add(self.lead_ms)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::TimeLead;
+    use super::{Calendar, TimeLead};
+
+    #[test]
+    fn dates_lack_only_the_lead_after_a_start_in_the_future() {
+        let lead = |jumped_ms| Some(TimeLead { lead_ms: 5_000, since_ms: 100, jumped_ms });
+
+        for (lead, date_ms) in [(None, 7_000), (lead(None), 7_000), (lead(Some(90)), 2_000)] {
+            let calendar = Calendar::new(lead);
+            assert_eq!(calendar.date_ms(7_000), date_ms, "{lead:?}");
+            assert_eq!(calendar.cluster_ms(date_ms), 7_000, "{lead:?}");
+        }
+    }
 
     #[test]
     fn only_a_moment_between_the_start_of_the_lead_and_the_present_is_shifted() {

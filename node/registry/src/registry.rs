@@ -5,7 +5,7 @@ use crate::catalog::ImageCatalog;
 use crate::repositories::Repositories;
 use crate::stats::UsageStats;
 use portolan_consensus::{StateHash, StateHashError};
-use portolan_meta::query::certain_lead_ms;
+use portolan_meta::query::calendar;
 use portolan_peer::QuestionHandlers;
 use portolan_registry_access::access::{AccessAdmin, AccessControl, AccessSetup, AuditTrail, People};
 use portolan_registry_base::config::RegistryConfig;
@@ -251,7 +251,7 @@ impl Registry {
     #[must_use]
     pub fn calendar_ms(&self) -> u64 {
         // It only serves texts such as "in 3 days", so a failed read need not fail a page.
-        self.now_ms().saturating_sub(self.layers.consensus.local().read(certain_lead_ms).unwrap_or(0))
+        self.layers.consensus.local().read(calendar).unwrap_or_default().date_ms(self.now_ms())
     }
 
     /// The hash of the applied state, and the log index that it belongs to. Nodes of one version have the same hash at

@@ -8,7 +8,7 @@ use crate::codec::read;
 use crate::family::Family;
 use crate::key;
 use crate::level::{DOWNTIME, level};
-use crate::query::{certain_lead_ms, clock_ms};
+use crate::query::{calendar, clock_ms};
 use crate::row::TrashRow;
 use crate::view::{View, ViewError};
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ impl DowntimeRow {
     /// # Errors
     /// See [`ViewError`].
     pub fn wall_end_ms(self, view: &dyn View) -> Result<u64, ViewError> {
-        Ok(self.wait_until_ms.saturating_sub(certain_lead_ms(view)?))
+        Ok(calendar(view)?.date_ms(self.wait_until_ms))
     }
 }
 

@@ -6,7 +6,7 @@ use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
 use portolan_meta::membership::node_key;
 use portolan_meta::outcome::Outcome;
-use portolan_meta::query::certain_lead_ms;
+use portolan_meta::query::calendar;
 use portolan_meta::row::TrustRow;
 use portolan_meta::trust::trust;
 use portolan_peer::{CertifyCall, CertifyReply, PeerError, Peers};
@@ -82,8 +82,11 @@ impl CertificateIssuer {
     /// real time, so a certificate has to be valid at both.
     pub(super) fn possible_lag(&self) -> Duration {
         // A row that cannot be read only makes the certificate last longer, which is better than none.
-        let certain_ms = self.consensus.local().read(certain_lead_ms).unwrap_or(0);
-        Duration::from_millis(self.consensus.time().lead_ms.saturating_sub(certain_ms))
+        let calendar = self.consensus.local().read(calendar).unwrap_or_default();
+
+        let time = self.consensus.time();
+        let clocks_ms = time.at_ms.saturating_sub(time.lead_ms);
+        Duration::from_millis(calendar.date_ms(time.at_ms).saturating_sub(clocks_ms))
     }
 
     /// The earliest and the latest time that it may be now. Without the clocks of a majority, either the clock of this

@@ -4,7 +4,7 @@ use super::warnings::EndingSecret;
 use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_meta::access;
-use portolan_meta::query::certain_lead_ms;
+use portolan_meta::query::calendar;
 use portolan_meta::row::{PrincipalActivityRow, PrincipalKind, PrincipalRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
@@ -44,9 +44,9 @@ impl SecretEndWatch {
     /// The secrets that end soon, each with its end by the clocks. At most a minute old.
     pub(crate) fn soon(&self, now_ms: u64) -> Vec<EndingSecret> {
         // A late date is better than no warning.
-        let lead_ms = self.reader.local().read(certain_lead_ms).unwrap_or(0);
+        let calendar = self.reader.local().read(calendar).unwrap_or_default();
         let by_clocks =
-            |secret: &EndingSecret| EndingSecret { ends_ms: secret.ends_ms.saturating_sub(lead_ms), ..secret.clone() };
+            |secret: &EndingSecret| EndingSecret { ends_ms: calendar.date_ms(secret.ends_ms), ..secret.clone() };
 
         let found = self.found.lock();
         let is_soon =

@@ -12,8 +12,9 @@ use portolan_meta::command::AccessChange;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::limits::GRANTS_PER_PRINCIPAL;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::query::certain_lead_ms;
+use portolan_meta::query::calendar;
 use portolan_meta::row::{BUILT_IN, GrantRow, Role};
+use portolan_meta::time_lead::Calendar;
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
 use portolan_registry_base::protections::{self, SettingValues, keys, moment_text};
@@ -28,8 +29,8 @@ const PAGE: usize = 1_000;
 const UNKNOWN: PrincipalId = PrincipalId(u64::MAX);
 
 /// Returns the cluster time of an end that is given by the clocks.
-fn parse_end(ends_at: &str, lead_ms: u64) -> Option<u64> {
-    parse_moment(ends_at).map(|end_ms| end_ms.saturating_add(lead_ms))
+fn parse_end(ends_at: &str, calendar: Calendar) -> Option<u64> {
+    parse_moment(ends_at).map(|end_ms| calendar.cluster_ms(end_ms))
 }
 
 /// Place of a page in the list of grants.
@@ -76,13 +77,13 @@ impl AccessAdmin {
         let right = ChangeRight::role(role.needed_to_grant(), prefix.clone());
         self.changes.author(by, &right).await?;
         let holder = self.holder(principal).await?;
-        let lead_ms = self.reader.local().read(certain_lead_ms)?;
-        let until_ms = self.grant_end(wanted, lead_ms)?;
+        let calendar = self.reader.local().read(calendar)?;
+        let until_ms = self.grant_end(wanted, calendar)?;
         let read = |view: &dyn View| grant_reports(view, &grants_on(view, holder, prefix, Some(*role))?);
         let replaced = self.reader.local().read(read)?;
-        let date = |end_ms: u64| moment_text(end_ms.saturating_sub(lead_ms));
+        let date = |end_ms: u64| moment_text(calendar.date_ms(end_ms));
         let values = |end_ms: Option<u64>| SettingValues::new(&json!({ "ends_at": end_ms.map(date) }));
-        let old_end_ms = replaced.first().and_then(|old| parse_end(old.ends_at.as_ref()?, lead_ms));
+        let old_end_ms = replaced.first().and_then(|old| parse_end(old.ends_at.as_ref()?, calendar));
         let old = values(old_end_ms.filter(|end_ms| *end_ms > self.changes.control.rows().now_ms()));
         let warnings = protections::warnings(keys::ROLE, &old, &values(until_ms));
 
@@ -99,14 +100,14 @@ impl AccessAdmin {
     }
 
     /// The time at which a new role ends.
-    fn grant_end(&self, wanted: &GrantRequest, lead_ms: u64) -> Result<Option<u64>, AccessChangeError> {
+    fn grant_end(&self, wanted: &GrantRequest, calendar: Calendar) -> Result<Option<u64>, AccessChangeError> {
         let Some(ends_at) = &wanted.ends_at else { return self.changes.ends_ms("ttl_ms", wanted.ttl_ms) };
         if wanted.ttl_ms.is_some() {
             return Err(invalid("ends_at", "give either this or ttl_ms"));
         }
-        match parse_end(ends_at, lead_ms) {
+        match parse_end(ends_at, calendar) {
             Some(until_ms) if until_ms > self.changes.control.rows().now_ms() => Ok(Some(until_ms)),
-            Some(until_ms) if until_ms > self.reader.wall_ms() + lead_ms => {
+            Some(until_ms) if until_ms > calendar.cluster_ms(self.reader.wall_ms()) => {
                 Err(invalid("ends_at", "is before the cluster time, which is ahead of the clocks; give a duration"))
             }
             Some(_) => Err(invalid("ends_at", "has passed")),

@@ -7,11 +7,12 @@ use crate::access::report::{
 };
 use portolan_meta::access::{self, GrantEntry};
 use portolan_meta::id::PrincipalId;
-use portolan_meta::query::certain_lead_ms;
+use portolan_meta::query::calendar;
 use portolan_meta::row::{
     ExternalId, LdapRow, LdapSearch, OidcRow, PrincipalKind, PrincipalRow, ProviderRow, RoleGrant, SecretRow,
     WorkloadRow,
 };
+use portolan_meta::time_lead::Calendar;
 use portolan_meta::view::{View, ViewError};
 use portolan_units::time::rfc3339;
 
@@ -32,10 +33,10 @@ pub(crate) fn principal_report(
     groups.sort();
     let used_ms = access::activity(view, id)?.used_ms;
     let sign_in_ends_ms = sign_in_ends_ms(view, (id, row))?;
-    let lead_ms = certain_lead_ms(view)?;
+    let calendar = calendar(view)?;
     let secrets = row.secrets.iter().map(|secret| {
         let end_ms = secret.until_ms.into_iter().chain(sign_in_ends_ms).min();
-        secret_report(secret, used_ms.get(&secret.number).copied(), end_date(end_ms, lead_ms))
+        secret_report(secret, used_ms.get(&secret.number).copied(), end_date(end_ms, calendar))
     });
     let (certificate, provider) = match &row.external {
         Some(external) if external.provider == ExternalId::CERTIFICATE => (Some(external.subject.clone()), None),
@@ -60,9 +61,8 @@ pub(crate) fn principal_report(
     })
 }
 
-/// People and settings files compare an end with their own clocks, so it lacks the lead of the cluster time.
-fn end_date(end_ms: Option<u64>, lead_ms: u64) -> Option<String> {
-    end_ms.map(|end_ms| rfc3339(end_ms.saturating_sub(lead_ms)))
+fn end_date(end_ms: Option<u64>, calendar: Calendar) -> Option<String> {
+    end_ms.map(|end_ms| rfc3339(calendar.date_ms(end_ms)))
 }
 
 fn secret_report(secret: &SecretRow, used_ms: Option<u64>, ends_at: Option<String>) -> SecretReport {
@@ -84,12 +84,12 @@ fn workload_identity(workload: &WorkloadRow) -> WorkloadIdentity {
 pub(crate) fn grant_reports(view: &dyn View, entry: &GrantEntry) -> Result<Vec<GrantReport>, ViewError> {
     // A principal is removed together with its grants.
     let principal = access::principal_name(view, entry.holder)?.unwrap_or_default();
-    let lead_ms = certain_lead_ms(view)?;
+    let calendar = calendar(view)?;
     let report = |grant: &RoleGrant| GrantReport {
         prefix: entry.prefix.to_string(),
         principal: principal.clone(),
         role: grant.role.into(),
-        ends_at: end_date(grant.until_ms, lead_ms),
+        ends_at: end_date(grant.until_ms, calendar),
         granted_by: grant.by.clone(),
         granted_at: rfc3339(grant.at_ms),
     };
