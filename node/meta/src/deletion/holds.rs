@@ -36,7 +36,7 @@ pub fn hold_names(view: &dyn View, place: &ManifestPlace, now_ms: u64) -> Result
     }
 
     let now_ms = protection_time_ms(view, now_ms)?;
-    let active = found.into_iter().filter(|(_, hold)| hold.until_ms.is_none_or(|until_ms| until_ms > now_ms));
+    let active = found.into_iter().filter(|(_, hold)| hold.protects_at(now_ms));
     Ok(active.map(|(name, _)| name).collect())
 }
 
@@ -103,8 +103,7 @@ pub fn held(view: &dyn View, place: &ManifestPlace, row: &ManifestRow) -> Result
     }
     for digest in manifests {
         let found = holds(view, &ManifestPlace { digest, ..*place })?;
-        let lasts = |hold: &HoldRow| hold.until_ms.is_none_or(|until_ms| until_ms > now);
-        if let Some(hold) = found.into_iter().find(|(_, hold)| lasts(hold)) {
+        if let Some(hold) = found.into_iter().find(|(_, hold)| hold.protects_at(now)) {
             return Ok(Some(hold));
         }
     }

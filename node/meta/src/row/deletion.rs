@@ -48,6 +48,14 @@ pub struct HoldRow {
     pub at_ms: u64,
 }
 
+impl HoldRow {
+    /// Whether the hold has not ended at a time of [`crate::deletion::protection_time_ms`].
+    #[must_use]
+    pub fn protects_at(&self, now_ms: u64) -> bool {
+        self.until_ms.is_none_or(|until_ms| until_ms > now_ms)
+    }
+}
+
 /// State of the garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -280,7 +280,7 @@ fn add_holds(
     while holds.len() <= n {
         let page = deletion::holds_in(view, id, after.as_ref(), PAGE)?;
         for (digest, name, hold) in &page {
-            if holds.len() > n || hold.until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
+            if holds.len() > n || !hold.protects_at(now_ms) {
                 continue;
             }
             holds.push(ActiveHold {
