@@ -281,10 +281,11 @@ impl Registry {
         self.reports.readiness.for_current_tags()
     }
 
-    /// Whether this node has lost contact with its cluster. It reads no state, so each response may ask.
+    /// Whether this node has lost contact with its cluster, or is about to lose it for lack of disk space. It reads no
+    /// state, so each response may ask.
     #[must_use]
     pub fn is_stale(&self) -> bool {
-        self.reports.readiness.staleness().is_some()
+        self.reports.readiness.staleness().is_some() || self.layers.consensus.is_short_of_space()
     }
 
     /// Whether this node can accept pushes: it can serve pulls, it can store, and a leader answers or is being elected.

@@ -52,6 +52,21 @@ async fn the_public_port_reports_readiness_without_reasons() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_short_of_space_closes_the_connection_of_a_push() {
+    let server = Server::start().await;
+    let client = server.client(1);
+
+    for is_short in [false, true] {
+        server.cluster.layers(1).consensus.set_short_of_space(is_short);
+
+        let response = client.send("POST", "/v2/app/blobs/uploads/").await;
+        assert_eq!(response.status(), 202);
+        assert_eq!(response.headers().contains_key("connection"), is_short);
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_leaving_node_serves_its_clients_and_closes_their_connections() {
     let mut server = Server::start().await;
     let stop = ServerStop::default();
