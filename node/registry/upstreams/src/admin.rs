@@ -102,7 +102,7 @@ impl Upstreams {
             let old = state.read(|view| node.credentials.decrypt(view, &name)).ok().flatten();
             let old = old.map(|old| old.expose().to_vec()).unwrap_or_default();
             let changed = secret_changes("credentials", old, login.as_deref().unwrap_or_default());
-            let trial = Upstream::new(row.clone(), node);
+            let trial = Upstream::new(row.clone(), node, &self.workers);
             if is_dry_run {
                 trial.rehearse(UpstreamChange::Set { row: Box::new(row), credentials: None, expected }).await?;
                 return Ok(UpstreamsReport { changed, deselected, ..self.report().await? });

@@ -28,7 +28,7 @@ pub struct Upstreams {
     /// A copy of the rows, so that a pull costs no further read.
     known: RwLock<(Vec<Arc<Upstream>>, Option<Stamp>)>,
     failure: Mutex<Option<String>>,
-    workers: WorkerSet,
+    pub(crate) workers: WorkerSet,
 }
 
 impl Upstreams {
@@ -71,7 +71,7 @@ impl Upstreams {
         let all = state.read(upstream::upstreams)?.into_iter().map(|row| {
             let same =
                 known.0.iter().find(|old| (old.row.revision, old.row.is_ending) == (row.revision, row.is_ending));
-            same.cloned().unwrap_or_else(|| Upstream::new(row, &self.node))
+            same.cloned().unwrap_or_else(|| Upstream::new(row, &self.node, &self.workers))
         });
         *known = (all.collect(), Some(stamp));
         Ok(pick(&known.0))
@@ -170,7 +170,7 @@ impl Upstreams {
                 let failed =
                     own.read(|view| upstream::import(view, &row.prefix))?.map_or(0, |pass| pass.progress.failed.len());
                 let trouble = row.trouble.filter(|_| failing_ms >= WARN_AFTER_MS).map(|(_, error)| error);
-                own.start_chores(&self.workers)
+                own.start_chores()
                     .or(trouble)
                     .or_else(|| own.follow_status().failure)
                     .or((failed > 0).then(|| format!("failures in its import: {failed}")))

@@ -14,7 +14,6 @@ use portolan_meta::view::{View, ViewError};
 use portolan_meta::{deletion, query};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::refused;
-use portolan_workers::WorkerSet;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep};
@@ -23,9 +22,10 @@ const PENDING_PAGE: usize = 64;
 
 impl Upstream {
     /// Starts the chores that do not run. Returns the recent error of one of them.
-    pub(crate) fn start_chores(self: &Arc<Self>, workers: &WorkerSet) -> Option<String> {
+    pub(crate) fn start_chores(self: &Arc<Self>) -> Option<String> {
         let own = || Arc::clone(self);
-        let start = |name, work| self.chores.start((workers, &self.node.tasks), (name, self.row.prefix.as_str()), work);
+        let start =
+            |name, work| self.chores.start((&self.workers, &self.node.tasks), (name, self.row.prefix.as_str()), work);
         if self.row.is_ending {
             start("upstream_end", own().end().boxed());
         } else {
@@ -79,16 +79,19 @@ impl Upstream {
         let mut comparison = self.comparison.lock();
         if comparison.as_ref().is_none_or(|pass| pass.ended_ms.is_some()) {
             let row = ImportRow { is_last: true, began_ms: self.node.state.reader.now_ms(), ..ImportRow::default() };
-            let (own, pass) = (Arc::clone(&self), ImportPass::new(Arc::clone(&self), &row, true));
+            let pass = ImportPass::new(Arc::clone(&self), &row, true);
             *comparison = Some(row);
-            self.node.tasks.spawn(async move {
-                if let Err(error) = Box::pin(pass.run()).await {
-                    tracing::warn!(%error, prefix = %own.row.prefix, "the comparison with an upstream has ended early");
-                    *own.comparison.lock() = None;
-                }
-            });
+            self.node.tasks.spawn(Arc::clone(&self).compare(pass).boxed());
         }
         Ok(())
+    }
+
+    /// Runs a comparison under the supervisor. After an error or a panic, the next request starts a new one.
+    async fn compare(self: Arc<Self>, pass: ImportPass) {
+        if let Err(error) = self.workers.watch("upstream_comparison", pass.run().boxed()).await {
+            tracing::warn!(error, prefix = %self.row.prefix, "the comparison with an upstream has ended early");
+            *self.comparison.lock() = None;
+        }
     }
 
     async fn record_health(self: Arc<Self>) -> Result<(), RegistryError> {

@@ -19,6 +19,7 @@ use portolan_peer::PeerQuestion;
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::Staleness;
 use portolan_registry_content::services::ContentServices;
+use portolan_workers::WorkerSet;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -89,6 +90,7 @@ pub struct Upstream {
     /// Manifests that are being stored.
     pub(crate) storing: Flights<()>,
     pub(crate) chores: Arc<Chores>,
+    pub(crate) workers: WorkerSet,
     pub(crate) failed: Remembered<UpstreamError, FailedObject>,
     /// The last image that could not be fetched for a client, with the reason.
     pub(crate) last_failure: Remembered<String, ()>,
@@ -106,7 +108,7 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    pub(crate) fn new(row: UpstreamRow, node: &Arc<ContentServices>) -> Arc<Self> {
+    pub(crate) fn new(row: UpstreamRow, node: &Arc<ContentServices>, workers: &WorkerSet) -> Arc<Self> {
         Arc::new(Self {
             site: row.follow.is_some().then(SiteRuntime::new),
             row,
@@ -118,6 +120,7 @@ impl Upstream {
             listed: [1_024, 8].map(Remembered::new),
             storing: Flights::default(),
             chores: Arc::default(),
+            workers: workers.clone(),
             failed: Remembered::new(10_000),
             last_failure: Remembered::new(1),
             downloads: Mutex::default(),

@@ -35,6 +35,8 @@ async fn an_empty_or_unreadable_source_is_a_failure() -> Result<()> {
     node.run("upstream import old --cancel").await?;
     mock.state().behaviour = |_, _| MockReply::error(503, "down");
     node.expect("upstream rm old --dry-run", 1, &["ended early", "503"]).await?;
+    let metrics = node.cluster.metrics(0).await?;
+    assert!(metrics.sum_with("portolan_worker_failures_total", "worker=\"upstream_comparison\"") > 0.0);
     node.expect("upstream rm old --yes --force", 0, &["more may be missing"]).await?;
 
     let site = MockRegistry::start(|_, _| web_page(200)).await?;
