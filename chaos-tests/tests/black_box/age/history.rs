@@ -62,7 +62,11 @@ async fn four_collected_images_cost_at_most_one_log_entry() -> Result<()> {
     let push =
         async |seed: u32| registry.push("ci/app", &format!("b{seed}"), &Image::seeded(seed.into(), &[100])).await;
     stream::iter(0..IMAGES).map(push).buffer_unordered(8).try_collect::<()>().await?;
-    let before = cluster.metrics(0).await?.sum("portolan_raft_applied_index");
+
+    // The gauge of the applied index is set at an interval, so it would lack the last pushes.
+    let count_entries = async || cluster.metrics(0).await.map(|all| all.sum("portolan_raft_applied_entries_total"));
+    let before = count_entries().await?;
+    assert!(before >= f64::from(3 * IMAGES), "{before} log entries for the pushes");
 
     cluster.set_lifecycle(0, "ci", &json!({"retention": ["expire * older 1s"], "restore_ms": 0})).await?;
     eventually("the removal of all images", async || {
@@ -84,7 +88,7 @@ async fn four_collected_images_cost_at_most_one_log_entry() -> Result<()> {
     cluster.command(0, &["gc", "run", "--wait"]).await?;
     assert_eq!(cluster.portolan(0, &["gc", "status"]).await?["freed_blobs"], 2 * IMAGES);
 
-    let entries = cluster.metrics(0).await?.sum("portolan_raft_applied_index") - before;
+    let entries = count_entries().await? - before;
     eprintln!("{entries} log entries for {IMAGES} images");
     assert!(entries <= f64::from(IMAGES) / 4.0);
     Ok(())
