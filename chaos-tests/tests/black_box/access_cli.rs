@@ -50,9 +50,7 @@ impl Operator<'_> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_closes_an_open_cluster() -> Result<()> {
-    // On a busy machine, a node may need longer to confirm a change.
-    let environment = vec![("PORTOLAN_DELETES_FENCE_TIMEOUT_MS", "20000".to_owned())];
-    let mut cluster = Cluster::start(Options { environment, ..Options::default() }).await?;
+    let mut cluster = Cluster::start(Options::patient_with_changes()).await?;
     let operator = Operator { cluster: &cluster, home: tempfile::tempdir()? };
     // On the machine of a node, its admin token permits the first change.
     let data = cluster.nodes()[0].data.display().to_string();

@@ -141,6 +141,18 @@ fn a_warning_that_needs_attention_names_its_command() {
 }
 
 #[test]
+fn the_advice_covers_a_blocked_port_and_the_ca_of_an_operator() {
+    let silent = SilentNode { node: node(), since: None, reason: None, is_out: false };
+    let text = Warning::NodeDown(silent).to_string();
+    assert!(text.contains("If it runs, check the network to its peer port"), "{text}");
+
+    let ca =
+        NodeCertificate { node: node(), purpose: "peer_ca".to_owned(), ends: 0, begins: None, is_of_cluster: true };
+    let text = Warning::CertificateEnds(ca).to_string();
+    assert!(text.contains("add --ca-cert and --ca-key"), "{text}");
+}
+
+#[test]
 fn secrets_that_end_are_named_with_their_day() {
     let secret = |owner: usize| EndingSecret {
         owner: format!("ci-{owner}"),
