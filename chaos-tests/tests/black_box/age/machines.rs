@@ -182,7 +182,7 @@ impl TimedCluster {
     }
 
     /// The client trusts only the first CA. It is curl, because programs in Go ignore libfaketime.
-    async fn curl(&self, node: usize, path: &str, options: &[&str]) -> Result<Vec<u8>> {
+    pub(super) async fn curl(&self, node: usize, path: &str, options: &[&str]) -> Result<Vec<u8>> {
         let url = format!("https://{}{path}", self.machines[node].public);
         let body = self.path("response");
         let ca = self.path("first-ca.pem");

@@ -156,6 +156,15 @@ async fn five_years_lose_no_image_in_use_and_no_client() -> Result<()> {
     Ok(())
 }
 
+/// Waits until the leader has recorded that a start in the future has caused the lead. The date of the wait shows that.
+async fn wait_for_cause_of_lead(cluster: &TimedCluster) -> Result<()> {
+    cluster.wait_issue("time_ahead").await?;
+
+    let last_day = humantime::format_rfc3339(cluster.now() + 7 * DAY).to_string();
+    let until = format!("until {}", &last_day[..4]);
+    cluster.wait_status("the end of the wait", |status| status["issues"].to_string().contains(&until)).await
+}
+
 /// A settings file, a person and an alert all compare dates with their own clocks.
 async fn check_dates_by_the_clocks(cluster: &TimedCluster) -> Result<()> {
     let is_close = |time: SystemTime, expected: SystemTime| (expected - HOUR..expected + HOUR).contains(&time);
@@ -201,14 +210,7 @@ async fn a_single_node_serves_its_clients_after_one_start_in_the_future() -> Res
     cluster.restart_at(365 * DAY).await?;
     cluster.restart_at(Duration::ZERO).await?;
 
-    cluster.wait_issue("time_ahead").await?;
-    // The date of the wait shows that the leader has recorded the cause.
-    let last_day = humantime::format_rfc3339(cluster.now() + 7 * DAY).to_string();
-    cluster
-        .wait_status("the end of the wait", |status| {
-            status["issues"].to_string().contains(&format!("until {}", &last_day[..4]))
-        })
-        .await?;
+    wait_for_cause_of_lead(&cluster).await?;
     cluster.wait_issue("deletion_waits").await?;
     cluster.pull(0, PROD, "v1", &release()).await?;
     check_dates_by_the_clocks(&cluster).await?;
@@ -220,6 +222,31 @@ async fn a_single_node_serves_its_clients_after_one_start_in_the_future() -> Res
         assert_eq!([cluster.count_tags(PROD).await?, cluster.count_tags("held").await?], tags, "after {days} days");
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_console_and_the_status_give_the_end_of_a_secret_by_the_clocks() -> Result<()> {
+    let Some(mut cluster) = TimedCluster::create(&REGIONS[..1]).await? else { return Ok(()) };
+    cluster.restart_at(365 * DAY).await?;
+    cluster.restart_at(Duration::ZERO).await?;
+    wait_for_cause_of_lead(&cluster).await?;
+
+    let robot = cluster.report("robot add ci --ttl 60h").await?;
+    let login = format!("ci:{}", robot["secret"].as_str().ok_or_else(|| robot.to_string())?);
+    let page = String::from_utf8(cluster.curl(0, "/ui/account", &["--user", &login]).await?)?;
+    assert!(page.contains("in 2 days"), "{page}");
+
+    let secret = eventually("the record of the use", async || {
+        let secret = cluster.report("secret ls ci").await?["secrets"][0].take();
+        if secret["last_used_on"].is_string() { Ok(secret) } else { Err(secret.to_string().into()) }
+    })
+    .await?;
+    let (date, _) = secret["ends_at"].as_str().and_then(|end| end.split_once('T')).ok_or("no end")?;
+
+    // A node searches for such secrets at its start, and otherwise only after minutes.
+    cluster.restart_at(Duration::ZERO).await?;
+    let warning = format!("the secret of ci ({date})");
+    cluster.wait_status(&warning, |status| status["issues"].to_string().contains(&warning)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
