@@ -43,10 +43,14 @@ impl Fleet {
 
     /// A hub that keeps the blobs of a collected image for seconds, instead of a day.
     async fn with_short_pins(access: bool) -> Result<Self> {
+        Self::of(Self::hub_with_short_pins(access).await?, Site::one_node(), &[]).await
+    }
+
+    async fn hub_with_short_pins(access: bool) -> Result<Cluster> {
         let mut options = Options { access, ..Site::one_node() };
         let times = [("PORTOLAN_UPLOADS_PIN_MS", "10s"), ("PORTOLAN_DELETES_GRACE_MS", "1s")];
         options.environment.extend(times.map(|(name, time)| (name, time.to_owned())));
-        Self::of(Cluster::start(options).await?, Site::one_node(), &[]).await
+        Cluster::start(options).await
     }
 
     /// Makes the hub forget images without a tag, as it does a week after their deletion.

@@ -170,6 +170,17 @@ async fn a_gate_or_a_quota_of_the_site_keeps_the_old_tag_and_delays_no_other_rel
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_immutable_tag_of_the_site_stays_and_delays_no_other_release() -> Result<()> {
+    let fleet = Fleet::start(&[]).await?;
+    let old = fleet.deliver("v1").await?;
+    fleet.at_site("repo set fleet --immutable v*").await?;
+
+    fleet.push(APP, "v1", 100).await?;
+    fleet.expect_failure("immutable", &old).await?;
+    fleet.deliver("other").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_keeps_the_old_tag_until_there_is_room() -> Result<()> {
     if !tool::root_or_skip("a site with a full disk") {
         return Ok(());

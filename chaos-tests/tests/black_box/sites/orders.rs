@@ -2,6 +2,8 @@
 
 use super::{APP, Fleet, WEB, has_error, is_stored, output_of, pinned, pull_pinned, run, wait_status};
 use crate::operator_cli::CommandOutput;
+use crate::runbook::operator::set_clock;
+use portolan_chaos_tests::faults::clock;
 use portolan_test_kit::Result;
 use portolan_test_kit::data_folder::files_of;
 use portolan_test_kit::image::{Image, source_tree};
@@ -130,6 +132,41 @@ async fn a_held_image_of_another_repository_outlasts_the_purge_of_its_base_until
     fleet.wait_current().await?;
     assert!(files_of(&fleet.site.cluster.nodes()[0].data, &held.layers[0].digest)?.is_empty());
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hold_that_has_ended_during_a_long_stop_still_outlasts_the_purge_of_its_base() -> Result<()> {
+    let clocks = tempfile::tempdir()?;
+    let environment = clock::environment(clocks.path());
+    if environment.is_empty() {
+        eprintln!("skipped: libfaketime is not installed");
+        return Ok(());
+    }
+    let mut options = Site::one_node();
+    options.environment.extend(environment);
+    let mut fleet = Fleet::of(Fleet::hub_with_short_pins(true).await?, options, &[]).await?;
+
+    let [leaked, held] = [1, 2].map(build_on_base);
+    for (repo, image) in [(WEB, &held), (APP, &leaked)] {
+        fleet.admin.push(repo, "stable", image).await?;
+        fleet.site.wait_equal(&fleet.admin, repo).await?;
+    }
+    let held_digest = held.manifest.digest.to_string();
+    fleet.at_site(&format!("image hold {WEB}@{held_digest} --as tills --for 1d")).await?;
+    fleet.push(WEB, "stable", 100).await?;
+    fleet.site.wait_equal(&fleet.admin, WEB).await?;
+    fleet.collect_at_hub(WEB, &[&held]).await?;
+
+    // The site is off for a month, so its tills cannot renew their hold.
+    fleet.site.cluster.kill(0).await?;
+    set_clock(&fleet.site.cluster, 0, "+30d")?;
+    fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(&leaked))).await?;
+    fleet.site.cluster.restart(0)?;
+    fleet.wait_current().await?;
+
+    fleet.site.set_offline(true);
+    assert!(!is_stored(&fleet.site, &leaked).await?);
+    Ok(fleet.site.client.pull_and_compare(WEB, &held_digest, &held).await?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
