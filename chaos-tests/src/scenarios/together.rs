@@ -3,9 +3,13 @@
 
 use crate::scenario::{Disk, Faults, Scenario, bounds};
 use crate::schedule::Pool;
-use crate::workload::{Mix, Plan};
+use crate::workload::{Kind, Mix, Plan};
 use portolan_test_kit::cluster::fast_changes;
 use std::time::Duration;
+
+/// The report compares the calls of such periods. Their number depends on the faults and on the late pushes, so each
+/// period has the same ones.
+const PERIOD: Duration = Duration::from_secs(10 * 60);
 
 const FAULTS: [&str; 17] = [
     "kill *",
@@ -33,8 +37,11 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
     pool.max_active = 2;
     pool.durations = Duration::from_secs(3)..Duration::from_secs(12);
     pool.gaps = Duration::from_secs(3)..Duration::from_secs(12);
-    // The report compares each ten minutes, and the number of calls depends on the faults.
-    pool.period = Some(Duration::from_secs(10 * 60));
+    pool.period = Some(PERIOD);
+
+    let mut mix = Mix::deletes();
+    mix.turns.retain(|(kind, _)| *kind != Kind::PushLate);
+
     let mut scenario = Scenario {
         nodes_per_region: 2,
         disk: Disk::Forgetting,
@@ -47,7 +54,8 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
         pipeline: true,
         site: true,
         plan: Plan {
-            mix: Mix::deletes(),
+            mix,
+            late_push_period: Some(PERIOD),
             repos: 10,
             tags_per_repo: 24,
             stale_repos: 1,

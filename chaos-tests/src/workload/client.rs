@@ -98,6 +98,11 @@ impl<D: Transport> Client<D> {
         }
     }
 
+    /// The number that [`Self::new`] was given.
+    pub(super) fn number(&self) -> u32 {
+        self.id / 2
+    }
+
     /// Id of the twin.
     pub(super) fn twin(&self) -> u32 {
         self.id + 1

@@ -77,6 +77,9 @@ pub struct Plan {
     /// almost a kilobyte each. A run of several hours on loopback therefore needs a pause of at least 100 ms.
     pub pause: Duration,
     pub late_pushes: LatePushes,
+    /// Each client makes one late push in each such period, in addition to those of the mix. A late push occupies its
+    /// client for long, so a random number of them would make the calls of two periods differ.
+    pub late_push_period: Option<Duration>,
     /// Number of its latest manifests that each client keeps. It deletes the older ones, so that the amount of data
     /// stays constant. A rule `untagged` cannot do that in a test, because a pulled image counts as used for a day.
     pub kept_manifests: Option<usize>,
@@ -108,6 +111,7 @@ impl Default for Plan {
             watchers_per_region: 0,
             pause: Duration::from_millis(10),
             late_pushes: LatePushes::default(),
+            late_push_period: None,
             kept_manifests: None,
             request_timeout: Duration::from_secs(15),
             robot: None,

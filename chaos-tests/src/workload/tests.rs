@@ -235,6 +235,17 @@ async fn a_client_deletes_all_but_its_latest_manifests() {
     assert_eq!(digests("delete_manifest"), digests("put_tag")[..15]);
 }
 
+#[tokio::test]
+async fn a_client_makes_one_late_push_in_a_period() {
+    let mix = Mix { turns: vec![(Kind::List, 1)], indexes: 0, ..Mix::deletes() };
+    let plan = Plan { late_push_period: Some(Duration::from_secs(3_600)), ..plan(seed(), mix) };
+
+    let history = run_clients(&shared(plan, Arc::default()), 20, vec![(0, Arc::new(FakeRegistry::new(1, 0)))]).await;
+
+    let pushes = history.0.iter().filter(|record| call_name(&record.call) == "put_tag");
+    assert_eq!(pushes.count(), 2, "the push of the first turn, and the late one");
+}
+
 /// Accepts the start of uploads, and ends the run at the first one.
 struct StopAtUpload(watch::Sender<bool>);
 

@@ -1,6 +1,7 @@
 //! The main loop of a client.
 
 use super::client::Client;
+use super::late_pusher::LatePushTimer;
 use super::mix::Kind;
 use super::transport::Transport;
 use super::{
@@ -17,10 +18,19 @@ pub(super) async fn run<D: Transport>(client: &mut Client<D>, turns: Option<usiz
         client.get_tag(node, &repo, &tag).await;
         client.wait(WATCH_PAUSE).await;
     }
+
+    let period = client.shared.plan.late_push_period;
+    let mut late_pushes = period.map(|period| LatePushTimer::new(period, client.number()));
     let mut taken = 0;
     while !client.is_stopped() && turns.is_none_or(|turns| taken < turns) {
-        // At the start there is nothing to pull.
-        let kind = if taken == 0 { Kind::Push } else { client.shared.plan.mix.draw(&mut client.rng) };
+        let kind = if taken == 0 {
+            // At the start there is nothing to pull.
+            Kind::Push
+        } else if late_pushes.as_mut().is_some_and(|timer| timer.take_due(client.now().into())) {
+            Kind::PushLate
+        } else {
+            client.shared.plan.mix.draw(&mut client.rng)
+        };
         match kind {
             Kind::Push => pusher::turn(client).await,
             Kind::Tag => tagger::turn(client).await,
