@@ -5,9 +5,13 @@ use crate::invariants::{Evidence, Sample};
 use portolan_test_kit::report::text_format;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const MINUTES: u64 = 10;
 const MICROS: u64 = MINUTES * 60 * 1_000_000;
+
+/// The length of a period.
+pub(crate) const PERIOD: Duration = Duration::from_micros(MICROS);
 
 /// The titles of the cells of [`Period::cells`].
 pub(super) const HEADER: [&str; 5] = ["minutes", "calls", "CPU ms per call", "MiB per node", "live blobs"];

@@ -1,15 +1,12 @@
 //! The long run with all capabilities. It is on loopback, where the nodes reach the bucket, the receiver of the webhook
 //! and the upstream.
 
+use crate::report::periods::PERIOD;
 use crate::scenario::{Disk, Faults, Scenario, bounds};
 use crate::schedule::Pool;
 use crate::workload::{Kind, Mix, Plan};
 use portolan_test_kit::cluster::fast_changes;
 use std::time::Duration;
-
-/// The report compares the calls of such periods. Their number depends on the faults and on the late pushes, so each
-/// period has the same ones.
-const PERIOD: Duration = Duration::from_secs(10 * 60);
 
 const FAULTS: [&str; 17] = [
     "kill *",
@@ -37,8 +34,9 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
     pool.max_active = 2;
     pool.durations = Duration::from_secs(3)..Duration::from_secs(12);
     pool.gaps = Duration::from_secs(3)..Duration::from_secs(12);
-    pool.period = Some(PERIOD);
 
+    // The report compares the calls of its periods, so each period has the same faults and the same late pushes.
+    pool.period = Some(PERIOD);
     let mut mix = Mix::deletes();
     mix.turns.retain(|(kind, _)| *kind != Kind::PushLate);
 
@@ -82,4 +80,18 @@ pub(super) fn scenario(writes_resume: Duration) -> crate::Result<Scenario> {
     scenario.set("PORTOLAN_REPLICATION_BUCKET_LIST_MS", "15000".to_owned());
     scenario.collect_after(Duration::from_secs(60), Duration::from_secs(15));
     Ok(scenario)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Faults, Kind, PERIOD, scenario};
+
+    #[test]
+    fn each_period_of_the_report_has_the_same_faults_and_late_pushes() {
+        let scenario = scenario(Duration::from_secs(10)).unwrap();
+
+        assert!(matches!(&scenario.faults, Faults::Drawn(pool) if pool.period == Some(PERIOD)));
+        assert_eq!(scenario.plan.late_push_period, Some(PERIOD));
+        assert!(scenario.plan.mix.turns.iter().all(|(kind, _)| *kind != Kind::PushLate));
+    }
 }
