@@ -236,17 +236,22 @@ async fn the_console_and_the_status_give_the_end_of_a_secret_by_the_clocks() -> 
     let page = String::from_utf8(cluster.curl(0, "/ui/account", &["--user", &login]).await?)?;
     assert!(page.contains("in 2 days"), "{page}");
 
-    let secret = eventually("the record of the use", async || {
+    eventually("the record of the use", async || {
         let secret = cluster.report("secret ls ci").await?["secrets"][0].take();
-        if secret["last_used_on"].is_string() { Ok(secret) } else { Err(secret.to_string().into()) }
+        if secret["last_used_on"].is_string() { Ok(()) } else { Err(secret.to_string().into()) }
     })
     .await?;
-    let (date, _) = secret["ends_at"].as_str().and_then(|end| end.split_once('T')).ok_or("no end")?;
 
     // A node searches for such secrets at its start, and otherwise only after minutes.
     cluster.restart_at(Duration::ZERO).await?;
-    let warning = format!("the secret of ci ({date})");
-    cluster.wait_status(&warning, |status| status["issues"].to_string().contains(&warning)).await
+    eventually("the same date in the list and in the warning", async || {
+        let secret = cluster.report("secret ls ci").await?["secrets"][0].take();
+        let (date, _) = secret["ends_at"].as_str().and_then(|end| end.split_once('T')).ok_or("no end")?;
+
+        let status = String::from_utf8(cluster.curl(0, "/api/v1/cluster", &[]).await?)?;
+        if status.contains(&format!("the secret of ci ({date})")) { Ok(()) } else { Err(status.into()) }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
