@@ -38,6 +38,16 @@ fn library() -> Option<PathBuf> {
     FOLDERS.iter().map(|folder| Path::new(folder).join(LIBRARY)).find(|path| path.exists())
 }
 
+/// Whether libfaketime is installed. If not, prints that the test is skipped, in the format that the test script counts.
+#[must_use]
+pub fn settable_or_skip(test: &str) -> bool {
+    let found = library().is_some();
+    if !found {
+        eprintln!("skipped: {test} (libfaketime is not installed)");
+    }
+    found
+}
+
 /// Environment variables that let the tests set the clock of each node through files in `folder`. Empty if libfaketime
 /// is not installed.
 #[must_use]

@@ -101,17 +101,14 @@ async fn tokens_outlive_new_keys_and_wrong_clocks_but_not_their_node() -> Result
     let clocks = tempfile::tempdir()?;
     let mut environment = fast_changes();
     environment.extend(clock::environment(clocks.path()));
-    let can_set_clocks = environment.iter().any(|(name, _)| *name == "LD_PRELOAD");
     let options =
         Options { regions: vec!["solo"], nodes_per_region: 4, access: true, environment, ..Options::default() };
     let mut cluster = Cluster::start(options).await?;
     let secret = cluster.add_robot(0, "ci", "team", "writer").await?;
     let registry = cluster.registry(0).with_login("ci", &secret);
     registry.push(REPO, "v1", &Image::seeded(1, &[10_000])).await?;
-    if can_set_clocks {
+    if clock::settable_or_skip("a wrong clock") {
         check_wrong_clock(&mut cluster, &secret).await?;
-    } else {
-        eprintln!("skipped: a wrong clock (libfaketime is not installed)");
     }
     check_new_keys(&cluster, &registry, &secret).await?;
     check_stolen_node(&mut cluster, &secret).await?;

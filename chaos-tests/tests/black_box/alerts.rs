@@ -170,7 +170,7 @@ const IGNORED: [&str; 6] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_fault_triggers_only_its_own_alerts() -> Result<()> {
     const TEST: &str = "each_fault_triggers_only_its_own_alerts";
-    if !tool::installed_or_skip("prometheus", TEST) || !tool::root_or_skip(TEST) {
+    if !tool::installed_or_skip("prometheus", TEST) || !tool::root_or_skip(TEST) || !clock::settable_or_skip(TEST) {
         return Ok(());
     }
     let folder = tempfile::Builder::new().prefix("portolan-chaos").tempdir()?;

@@ -36,12 +36,12 @@ async fn collect_under(cluster: &Cluster, leader: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_that_is_years_ahead_deletes_nothing() -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let mut environment = clock::environment(clocks.path());
-    if environment.is_empty() {
-        eprintln!("skipped: libfaketime is not installed");
+    if !clock::settable_or_skip("a clock that is years ahead") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let mut environment = clock::environment(clocks.path());
     let intervals =
         ["PORTOLAN_DELETES_GC_INTERVAL_MS", "PORTOLAN_REPLICATION_RECLAIM_MS", "PORTOLAN_CLUSTER_STAMP_INTERVAL_MS"];
     environment.extend(intervals.map(|name| (name, "500".to_owned())));

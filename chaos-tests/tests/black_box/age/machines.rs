@@ -49,8 +49,7 @@ pub(super) struct TimedCluster {
 impl TimedCluster {
     /// Creates a cluster with one node in each region. `None` if the test has to be skipped.
     pub(super) async fn create(regions: &[&str]) -> Result<Option<Self>> {
-        if clock::environment_at(SystemTime::now()).is_empty() {
-            eprintln!("skipped: libfaketime is not installed");
+        if !clock::settable_or_skip("a cluster at another date") {
             return Ok(None);
         }
 

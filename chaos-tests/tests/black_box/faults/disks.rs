@@ -80,12 +80,12 @@ async fn slow_failing_and_ignored_syncs_end_with_their_fault() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forgetting_disk_and_a_clock_jump_can_be_combined() -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let environment = clock::environment(clocks.path());
-    if environment.is_empty() {
-        eprintln!("skipped: libfaketime is not installed");
+    if !clock::settable_or_skip("a forgetting disk and a clock jump") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let environment = clock::environment(clocks.path());
     let forgetting = Some(Forgetting::default());
     let mut cluster = start(Options { forgetting, environment, ..Options::default() }).await?;
     let mut world = world(&mut cluster).await?;

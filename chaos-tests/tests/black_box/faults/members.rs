@@ -57,12 +57,12 @@ async fn a_new_node_takes_the_place_of_a_removed_or_lost_one() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_starts_although_its_clock_is_a_year_off() -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let environment = clock::environment(clocks.path());
-    if environment.is_empty() {
-        eprintln!("skipped: libfaketime is not installed");
+    if !clock::settable_or_skip("a clock that is a year off") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let environment = clock::environment(clocks.path());
     let mut cluster = create_cluster(environment).await?;
     let mut world = world(&mut cluster).await?;
     // Certificates are valid for less than a year.
@@ -79,12 +79,12 @@ async fn a_node_starts_although_its_clock_is_a_year_off() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_was_off_for_a_hundred_days_starts_without_help() -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let environment = clock::environment(clocks.path());
-    if environment.is_empty() {
-        eprintln!("skipped: libfaketime is not installed");
+    if !clock::settable_or_skip("a stop of a hundred days") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let environment = clock::environment(clocks.path());
     let mut cluster = create_cluster(environment).await?;
     cluster.stop().await?;
     // Certificates are valid for 90 days.

@@ -87,12 +87,12 @@ pub(super) async fn wait_logged_at(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_jump_changes_only_the_times_in_the_log() -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let environment = clock::environment(clocks.path());
-    if environment.is_empty() {
-        eprintln!("skipped: libfaketime is not installed");
+    if !clock::settable_or_skip("a clock jump") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let environment = clock::environment(clocks.path());
     let mut cluster = start(Options { environment, ..Options::default() }).await?;
     let mut world = world(&mut cluster).await?;
     let (hour, day) = (Duration::from_secs(3_600), Duration::from_secs(86_400));
@@ -120,14 +120,14 @@ async fn a_clock_jump_changes_only_the_times_in_the_log() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_jump_without_effect_is_reported() -> Result<()> {
+    if !clock::settable_or_skip("a clock jump without effect") {
+        return Ok(());
+    }
+
     let clocks = tempfile::tempdir()?;
     let mut environment = clock::environment(clocks.path());
     // The file is written, but no library reads it.
     environment.retain(|(key, _)| *key != "LD_PRELOAD");
-    if environment.is_empty() {
-        eprintln!("skipped: libfaketime is not installed");
-        return Ok(());
-    }
     let mut cluster = start(Options { environment, ..Options::default() }).await?;
     let mut world = world(&mut cluster).await?;
     let injected = "clock us-east-1 -1h".parse::<Fault>()?.inject(&mut world).await?;

@@ -142,12 +142,12 @@ pub(super) async fn expire_certificates(section: &str) -> Result<()> {
 }
 
 pub(super) async fn set_clock_ahead(section: &str) -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let environment = clock::environment(clocks.path());
-    if environment.is_empty() {
-        eprintln!("skipped: a_corrected_clock_ends_the_warning (libfaketime is not installed)");
+    if !clock::settable_or_skip("a_corrected_clock_ends_the_warning") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let environment = clock::environment(clocks.path());
     let mut operator = Operator::prepare(RECOVERY, section, Options { environment, ..Options::default() }).await?;
     set_clock(&operator.cluster, US, "+86400.000")?;
     operator.see_symptom().await?;

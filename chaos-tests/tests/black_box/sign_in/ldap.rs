@@ -202,7 +202,8 @@ async fn people_push_with_the_password_of_their_directory() -> Result<()> {
 
 #[tokio::test]
 async fn ended_accounts_are_disabled_and_many_missing_ones_are_reported() -> Result<()> {
-    if !tool::installed_or_skip("slapd", "people who leave a directory") {
+    const TEST: &str = "people who leave a directory";
+    if !tool::installed_or_skip("slapd", TEST) || !clock::settable_or_skip(TEST) {
         return Ok(());
     }
     let (directory, clocks) = (Directory::start().await?, tempfile::tempdir()?);

@@ -136,12 +136,12 @@ async fn a_held_image_of_another_repository_outlasts_the_purge_of_its_base_until
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_that_has_ended_during_a_long_stop_still_outlasts_the_purge_of_its_base() -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let environment = clock::environment(clocks.path());
-    if environment.is_empty() {
-        eprintln!("skipped: libfaketime is not installed");
+    if !clock::settable_or_skip("a hold that ends during a stop") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let environment = clock::environment(clocks.path());
     let mut options = Site::one_node();
     options.environment.extend(environment);
     let mut fleet = Fleet::of(Fleet::hub_with_short_pins(true).await?, options, &[]).await?;
@@ -163,6 +163,11 @@ async fn a_hold_that_has_ended_during_a_long_stop_still_outlasts_the_purge_of_it
     fleet.at_hub(&format!("image purge {} --reason leak --yes", pinned(&leaked))).await?;
     fleet.site.cluster.restart(0)?;
     fleet.wait_current().await?;
+    eventually("the wait after the stop", async || {
+        let status = output_of(&fleet.site.cluster, "cluster status --json").await?.stdout;
+        if status.contains("deletion_waits") { Ok(()) } else { Err(status.into()) }
+    })
+    .await?;
 
     fleet.site.set_offline(true);
     assert!(!is_stored(&fleet.site, &leaked).await?);

@@ -9,12 +9,12 @@ use portolan_test_kit::{Result, data_folder, tool};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unused_images_and_those_above_the_quota_go_and_a_gone_tag_stays() -> Result<()> {
-    let clocks = tempfile::tempdir()?;
-    let mut environment = clock::environment(clocks.path());
-    if environment.is_empty() || !tool::is_installed("docker-registry") {
-        eprintln!("skipped: eviction (libfaketime or docker-registry is not installed)");
+    if !clock::settable_or_skip("eviction") || !tool::installed_or_skip("docker-registry", "eviction") {
         return Ok(());
     }
+
+    let clocks = tempfile::tempdir()?;
+    let mut environment = clock::environment(clocks.path());
     environment.extend(
         ["PORTOLAN_DELETES_GC_INTERVAL_MS", "PORTOLAN_REPLICATION_RECLAIM_MS"].map(|name| (name, "500".to_owned())),
     );
