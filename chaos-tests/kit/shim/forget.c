@@ -414,14 +414,16 @@ ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t offset) { re
 
 int ftruncate64(int fd, off64_t length) {
 	struct file *file = tracked(fd);
-	if (file) {
-		char link[64];
-		snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-		pthread_mutex_lock(&lock);
-		before_truncate(file, link, length);
-		pthread_mutex_unlock(&lock);
-	}
-	return syscall(SYS_ftruncate, fd, length);
+	if (!file)
+		return syscall(SYS_ftruncate, fd, length);
+	char link[64];
+	snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+	/* Under the lock, or a sync that ends in between would record the removed bytes as durable. */
+	pthread_mutex_lock(&lock);
+	before_truncate(file, link, length);
+	int result = syscall(SYS_ftruncate, fd, length);
+	pthread_mutex_unlock(&lock);
+	return result;
 }
 int ftruncate(int fd, off_t length) { return ftruncate64(fd, length); }
 int truncate64(const char *path, off64_t length) {
