@@ -265,10 +265,21 @@ impl Cluster {
         if self.stopped.contains(&node) {
             return Ok(());
         }
+        if !self.is_running(node) {
+            self.print_last_lines(node);
+        }
         match kill_process(self.pid(node)?, signal) {
             Err(Errno::SRCH) => Ok(()),
             other => Ok(other?),
         }
+    }
+
+    /// Shows why a node has exited by itself. After its restart, a failed test would only report refused connections.
+    fn print_last_lines(&self, node: usize) {
+        let logs = self.logs(node).unwrap_or_default();
+        let lines: Vec<&str> = logs.lines().collect();
+        let last = lines[lines.len().saturating_sub(20)..].join("\n");
+        eprintln!("{} had exited before its signal; the end of its log:\n{last}", self.nodes[node].name);
     }
 
     /// Kills all nodes at the same time, like a power failure.
