@@ -17,6 +17,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::state::StateReader;
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,8 +26,10 @@ use tokio::time::timeout;
 
 /// Number of cached questions for grants.
 const GRANT_ENTRIES: NonZeroUsize = NonZeroUsize::new(10_000).expect("not zero");
-/// Longest time for which a node waits for the newest state after its start.
+/// Time for which a node waits for the newest state after its start. It waits again while it reaches a majority, up to
+/// this many times in all: then it is only slow, or an election is running.
 const CATCH_UP: Duration = Duration::from_secs(3);
+const CATCH_UP_ROUNDS: usize = 5;
 /// The mode and the revision that it belongs to share an atomic number. The mode has this many bits.
 const MODE_BITS: u32 = 2;
 
@@ -116,7 +119,7 @@ impl AccessRows {
 
     async fn wait_for_newest(&self) {
         let confirmed = async { while matches!(self.reader.barrier().await, Err(RegistryError::NotConfirmed)) {} };
-        if timeout(CATCH_UP, confirmed).await.is_err() {
+        if !is_confirmed_in_time(confirmed, CATCH_UP, || self.consensus.reaches_majority()).await {
             tracing::info!(
                 "no leader confirms the state of this node; it decides by the users and roles that it knows"
             );
@@ -206,14 +209,32 @@ const fn unpacked(packed: u64) -> AccessMode {
     }
 }
 
+async fn is_confirmed_in_time(
+    confirmed: impl Future<Output = ()>,
+    round: Duration,
+    reaches_majority: impl Fn() -> bool,
+) -> bool {
+    let mut confirmed = pin!(confirmed);
+    for _ in 0..CATCH_UP_ROUNDS {
+        if timeout(round, &mut confirmed).await.is_ok() {
+            return true;
+        }
+        if !reaches_majority() {
+            break;
+        }
+    }
+    false
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{KnownGrant, MODE_BITS, packed, unpacked};
+    use super::{Duration, KnownGrant, MODE_BITS, is_confirmed_in_time, packed, unpacked};
     use portolan_meta::access::FoundGrant;
     use portolan_meta::id::PrincipalId;
     use portolan_meta::policy::RepoPrefix;
     use portolan_meta::row::{AccessMode, GrantPlace, Role};
     use std::sync::Arc;
+    use tokio::sync::watch;
 
     #[test]
     fn the_mode_is_stored_with_its_revision() {
@@ -240,6 +261,24 @@ mod tests {
         ] {
             let known = KnownGrant { revision: 5, subjects: subjects(&[9, 1, 0]), found };
             assert_eq!(known.counts(revision, &subjects(own), || now_ms), counts, "{revision} {now_ms} {own:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_node_that_reaches_a_majority_waits_longer_for_the_newest_state() {
+        for (needed_rounds, reaches_majority, expected) in
+            [(0, false, (true, 0)), (3, false, (false, 1)), (3, true, (true, 3)), (9, true, (false, 5))]
+        {
+            let (rounds, mut ended) = watch::channel(0);
+            let confirmed = async { drop(ended.wait_for(|rounds| *rounds >= needed_rounds).await) };
+            let end_round = || {
+                rounds.send_modify(|rounds| *rounds += 1);
+                reaches_majority
+            };
+
+            let is_confirmed = is_confirmed_in_time(confirmed, Duration::from_millis(1), end_round).await;
+
+            assert_eq!((is_confirmed, *rounds.borrow()), expected, "{needed_rounds} rounds, {reaches_majority}");
         }
     }
 }
