@@ -8,7 +8,7 @@ current_debian="$tools/debian-forky"
 
 current_packages=(
     ca-certificates curl iproute2 jq openssl procps
-    haproxy nginx docker-registry
+    haproxy nginx gdnsd docker-registry
     docker.io docker-cli docker-buildx containerd podman skopeo notation oras cosign
     samba-ad-dc samba-ad-provision default-jre-headless
 )

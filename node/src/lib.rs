@@ -144,6 +144,7 @@ fn manage_cluster(command: &ClusterCommand) -> CommandFuture<'_> {
         ClusterCommand::Replace(args) => clients::token::replace(args).boxed_local(),
         ClusterCommand::Status(args) => clients::cluster::status(args).boxed_local(),
         ClusterCommand::TransferLeader(args) => clients::leader::transfer(args).boxed_local(),
+        ClusterCommand::Routing(args) => clients::routing::run(args).boxed_local(),
         ClusterCommand::Drain(args) => clients::members::drain(args).boxed_local(),
         ClusterCommand::Remove(args) => clients::members::remove(args).boxed_local(),
         ClusterCommand::Promote(args) => clients::members::promote(args).boxed_local(),

@@ -110,6 +110,16 @@ impl Production {
         Ok(machine)
     }
 
+    /// Boots a further machine in the network of the nodes.
+    ///
+    /// # Errors
+    /// When it does not boot.
+    pub async fn add_machine_beside_nodes(&self, name: &str, address: &str) -> Result<Machine> {
+        let machine = Machine::boot(name, self.folder.path(), &self.system).await?;
+        machine.plug_into(&self.balancer, "nodes", &format!("{address}/16")).await?;
+        Ok(machine)
+    }
+
     /// Follows the manual from `cluster create` to the first login. Each node also gets these options.
     ///
     /// # Errors

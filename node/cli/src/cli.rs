@@ -43,7 +43,8 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 pub use client_config::ClientConfigArgs;
 pub(crate) use client_config::ContainerTool;
 pub use cluster::{
-    ClusterCommand, DrainArgs, RemoveArgs, StatusArgs, TransferLeaderArgs, UpgradeCommand, VoteArgs, VotersArgs,
+    ClusterCommand, DrainArgs, RemoveArgs, RoutingArgs, StatusArgs, TransferLeaderArgs, UpgradeCommand, VoteArgs,
+    VotersArgs,
 };
 pub use deletion::{
     GcCommand, GcExplainArgs, GcPauseArgs, GcRestoreArgs, GcRunArgs, HoldArgs, HoldListArgs, PurgeArgs, ReleaseArgs,

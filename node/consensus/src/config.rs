@@ -13,7 +13,7 @@ const MAX_WAITING_READS: NonZeroUsize = NonZeroUsize::new(65_536).expect("not ze
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TimingProfile {
-    /// One site: round trips of a few milliseconds.
+    /// Round trips up to 40 ms.
     #[default]
     Lan,
     /// Round trips up to 100 ms.
@@ -37,6 +37,19 @@ pub struct Timing {
 }
 
 impl TimingProfile {
+    /// All profiles, for growing distances.
+    pub const ALL: [Self; 3] = [Self::Lan, Self::Wan, Self::Global];
+
+    /// Returns the longest round trip between voters that the profile is meant for.
+    #[must_use]
+    pub const fn round_trip_limit(self) -> Duration {
+        Duration::from_millis(match self {
+            Self::Lan => 40,
+            Self::Wan => 100,
+            Self::Global => 250,
+        })
+    }
+
     /// Returns the name of the profile in the configuration.
     #[must_use]
     pub const fn name(self) -> &'static str {

@@ -255,6 +255,8 @@ pub enum Command {
     SetTimeLead(Option<TimeLead>),
     /// Takes one step of the oldest [`crate::continuation::Continuation`]. Requires level 5.
     ContinueWork,
+    /// Takes a region out of the [`mod@crate::routing`], or returns it. Requires level 5.
+    SetRouting { region: String, is_on: bool },
 }
 
 /// Omits a level of 0 from the encoding, because the first release does not know the field.
@@ -315,6 +317,7 @@ impl Command {
             Self::Stats(_) => "Stats",
             Self::SetUnwritable { .. } => "SetUnwritable",
             Self::Site(_) => "Site",
+            Self::SetRouting { .. } => "SetRouting",
             Self::SetTimeLead(_) => "SetTimeLead",
             Self::ContinueWork => "ContinueWork",
             Self::WithIntent { command, .. } => command.name(),

@@ -23,6 +23,7 @@
 //!                   "meta.time_lead"                                 TimeLead
 //!                   "meta.continuation" index:8                      Continuation
 //!                   "meta.unwritable"                                list of NodeId
+//!                   "meta.unrouted"                                  list of regions
 //!                   "meta.trust"                                     TrustRow
 //!                   "meta.stolen_authority" SHA-256                  NodeId
 //!                   "meta.recovery"                                  RecoveryRow
@@ -161,6 +162,9 @@ pub const MAINTENANCE: &[u8] = b"meta.maintenance";
 
 /// Key of the full nodes that cannot store blobs.
 pub const UNWRITABLE: &[u8] = b"meta.unwritable";
+
+/// Key of the regions that are out of the routing, in `sys`.
+pub const UNROUTED: &[u8] = b"meta.unrouted";
 
 /// Key of the CAs of the cluster, in `sys`.
 pub const TRUST: &[u8] = b"meta.trust";

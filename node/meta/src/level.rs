@@ -49,6 +49,8 @@
 //! | 5 | no limit of a scan changes a result: [`COMPLETE_SCANS`]; the index of [`mod@crate::recent`] images; the count of lifecycle settings |
 //! | 5 | deletions by age wait after a [downtime](crate::deletion::downtime_wait); the [lead](crate::time_lead) of the cluster time |
 //! | 5 | sites: [`FLEETS`] |
+//! | 5 | mirrors of all blobs, with one round trip for each call: [`QUICK_MIRRORS`] |
+//! | 5 | regions that are out of the [`mod@crate::routing`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -140,6 +142,12 @@ pub const DOWNTIME: u32 = 5;
 /// Introduces, at a hub, the log of changes, purged blobs, and the followers in reports; a purge of the trash is no order
 /// to sites. At a site, it introduces platforms, former selections, and the ages of its sources.
 pub const FLEETS: u32 = 5;
+
+/// Introduces calls to mirrors that take one round trip, and mirrors of small blobs if a push waits for several regions.
+pub const QUICK_MIRRORS: u32 = 5;
+
+/// Introduces the list of the regions that are out of the routing.
+pub const ROUTING: u32 = 5;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -23,7 +23,7 @@
 //! - signers, gates and quarantines: [`mod@gate`]; vulnerabilities: [`mod@scan`];
 //! - deletion: [`mod@deletion`], [`lifecycle`], [`mod@immutable`], [`tag_pattern`];
 //! - what older data must not undo: [`decisions`];
-//! - members and their admission: [`membership`]; the CAs of the cluster: [`mod@trust`];
+//! - members and their admission: [`membership`]; the CAs of the cluster: [`mod@trust`]; regions without clients: [`mod@routing`];
 //! - recoveries, drills, and the scrub: [`mod@recovery`]; clusters that begin with a state: [`founding`];
 //! - users, robots, groups and their roles: [`access`], [`source_network`]; credentials: [`mod@keyring`];
 //! - changes without a client, for the audit log: [`automatic`].
@@ -62,6 +62,7 @@ mod policy_table;
 pub mod query;
 pub mod recent;
 pub mod recovery;
+pub mod routing;
 pub mod row;
 pub mod scan;
 pub mod short_name;

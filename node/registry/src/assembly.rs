@@ -16,6 +16,7 @@ use portolan_registry_cluster::deferred_ack::DeferredAck;
 use portolan_registry_cluster::members::{DepartureTracker, Members};
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
+use portolan_registry_cluster::routing::RoutingAdmin;
 use portolan_registry_cluster::status::{
     FailureProbe, LoadMeter, OWN_ACCESS, ReadinessCheck, StatusReports, StatusSources, TrafficCounters,
 };
@@ -193,6 +194,7 @@ pub(crate) struct ClusterLayer {
     pub(crate) storage: StorageAdmin,
     pub(crate) recovery: RecoveryServices,
     pub(crate) admin: ClusterAdmin,
+    pub(crate) routing: RoutingAdmin,
 }
 
 impl ClusterLayer {
@@ -240,6 +242,7 @@ impl ClusterLayer {
             storage: StorageAdmin::new(layers, state, credentials),
             recovery: RecoveryServices::new(layers, state, workers, stop),
             admin: ClusterAdmin::new(Arc::clone(&layers.consensus), state),
+            routing: RoutingAdmin::new(state),
         }
     }
 }

@@ -86,6 +86,9 @@ pub use portolan_registry_cluster::recovery::{
     RecoveryServices, RecoveryStarted, RestartRequests, ScrubAdmin, ScrubReport, SilentVoterReport, SurvivorReport,
     repeat_order,
 };
+pub use portolan_registry_cluster::routing::{
+    RegionRouting, RoutingAdmin, RoutingChange, RoutingReport, RoutingRequest,
+};
 pub use portolan_registry_cluster::status::{
     CertificateReport, ClusterHealth, ClusterReport, DamagedImage, HealthReport, HealthState, IssueReport, LagReport,
     LinkReport, LoadReport, NodeChecks, NodeReport, OperationKind, OperationReport, OrderReport, PullStatus,

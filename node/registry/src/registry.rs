@@ -21,6 +21,7 @@ use portolan_registry_cluster::deferred_ack::DeferredAck;
 use portolan_registry_cluster::members::Members;
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
+use portolan_registry_cluster::routing::RoutingAdmin;
 use portolan_registry_cluster::status::{Readiness, StatusReports, TrafficCounters};
 use portolan_registry_cluster::storage::StorageAdmin;
 use portolan_registry_cluster::tokens::JoinTokens;
@@ -111,6 +112,8 @@ pub struct Registry {
     pub reports: Arc<StatusReports>,
     /// Leadership transfer, and the end of an upgrade.
     pub admin: ClusterAdmin,
+    /// The regions to which DNS and load balancers should lead clients.
+    pub routing: RoutingAdmin,
     /// Backups, drills, and other use cases for disasters.
     pub recovery: RecoveryServices,
     /// The planned stop of this node.
@@ -177,6 +180,7 @@ impl Registry {
             audit: access.audit,
             reports: cluster.reports,
             admin: cluster.admin,
+            routing: cluster.routing,
             recovery: cluster.recovery,
             maintenance: cluster.maintenance,
             layers: base.layers,
@@ -234,6 +238,12 @@ impl Registry {
         &self.config
     }
 
+    /// The region of this node.
+    #[must_use]
+    pub fn region(&self) -> &str {
+        self.layers.replication.region()
+    }
+
     /// Counters of client traffic, which `api` increments.
     #[must_use]
     pub fn traffic(&self) -> &Arc<TrafficCounters> {
@@ -273,7 +283,8 @@ impl Registry {
         self.reports.readiness.for_pulls()
     }
 
-    /// Whether this node can serve pulls, and is not cut off from the majority. Makes no call.
+    /// Whether this node can serve pulls, is not cut off from the majority, and its region is in the routing. Makes no
+    /// call.
     ///
     /// # Errors
     /// `View`.

@@ -340,6 +340,12 @@ impl Replication {
         self.lost_keys.fault()
     }
 
+    /// The region of this node.
+    #[must_use]
+    pub fn region(&self) -> &str {
+        &self.serve.buckets.me.region
+    }
+
     /// The buckets of this node's region.
     #[must_use]
     pub fn buckets(&self) -> &BucketClients {

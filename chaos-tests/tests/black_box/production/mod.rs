@@ -10,4 +10,5 @@ mod ingress;
 mod manual;
 mod people;
 mod restarts;
+mod routing;
 mod shared;

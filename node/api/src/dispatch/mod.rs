@@ -89,7 +89,13 @@ fn answer_unrouted(request: &Request, id: &Arc<str>, path: Option<&str>, error: 
 /// Serves the distribution API.
 pub(crate) async fn serve_registry(state: &ApiState, request: Request, context: RequestContext) -> Response<Body> {
     let route = |method: &Method, rest: &str, query: &Query| Ok((registry_route(method, rest, query)?, None));
+    let is_base = request.uri().path().trim_end_matches('/') == REGISTRY;
     let mut response = serve(state, request, context, REGISTRY, route).await;
+
+    // Also without a login, so that anybody can see where DNS has led a client.
+    if is_base {
+        response.headers_mut().insert(headers::REGION, headers::text(state.api.registry.region()));
+    }
     response.headers_mut().insert(headers::API_VERSION, http::HeaderValue::from_static("registry/2.0"));
     response
 }

@@ -70,6 +70,7 @@ fn report(full: bool) -> ClusterReport {
         registry: full.then(|| "http://10.0.1.10:5000".to_owned()),
     };
     let lag = LagReport { from: "eu".to_owned(), to: "us".to_owned(), blobs: 1, bytes: 2, age_ms: 3 };
+    let region_link = RegionLinkReport { from: "eu".to_owned(), to: "us".to_owned(), rtt_ms: full.then_some(0.5) };
     ClusterReport {
         cluster_id: "c".to_owned(),
         epoch: 0,
@@ -79,11 +80,7 @@ fn report(full: bool) -> ClusterReport {
         nodes: vec![node],
         lags: vec![lag],
         links: vec![LinkReport { from: 1, to: 2, rtt_ms: full.then_some(0.5) }],
-        region_links: vec![RegionLinkReport {
-            from: "eu".to_owned(),
-            to: "us".to_owned(),
-            rtt_ms: full.then_some(0.5),
-        }],
+        region_links: vec![region_link],
         orders: vec![OrderReport { region: "eu".to_owned(), nodes: vec![1] }],
         warnings: vec!["beware".to_owned()],
         health: ClusterHealth::Warning.into(),
@@ -93,6 +90,7 @@ fn report(full: bool) -> ClusterReport {
         voters: 3,
         voters_answering: 3,
         failures_tolerated: 1,
+        unrouted_regions: vec!["us".to_owned()],
         issues: vec![IssueReport {
             name: "node_down".to_owned(),
             severity: Severity::Warning.into(),

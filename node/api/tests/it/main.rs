@@ -65,6 +65,7 @@ mod ranges;
 mod raw;
 mod repos;
 mod retention;
+mod routing;
 mod sick_nodes;
 mod stats;
 mod storm;

@@ -54,6 +54,8 @@ pub enum ClusterCommand {
     Status(StatusArgs),
     /// Transfer leadership to another voter
     TransferLeader(TransferLeaderArgs),
+    /// Take a region out of the routing of DNS and load balancers, or return it; show the routing
+    Routing(RoutingArgs),
     /// Move the copies and the vote of a node to other nodes; the node continues to serve
     Drain(DrainArgs),
     /// Drain a node, then remove it from the cluster
@@ -176,6 +178,28 @@ pub struct TransferLeaderArgs {
     pub(crate) node: Option<String>,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
+}
+
+/// Arguments of `portolan cluster routing`.
+#[derive(Debug, Args)]
+#[command(after_help = ADMIN_TOKEN_HELP)]
+pub struct RoutingArgs {
+    /// Name of the region [default: show all regions]
+    #[arg(value_name = "REGION", value_parser = region, requires = "is_on")]
+    pub(crate) region: Option<String>,
+    /// With off, the nodes of the region fail /readyz/fresh; they still serve, store and vote
+    #[arg(value_name = "off|on", value_parser = routing_switch)]
+    pub(crate) is_on: Option<bool>,
+    #[command(flatten)]
+    pub(crate) query: QueryArgs,
+}
+
+fn routing_switch(text: &str) -> Result<bool, String> {
+    match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err("expected off or on".to_owned()),
+    }
 }
 
 fn voter_mode(text: &str) -> Result<VoterMode, String> {

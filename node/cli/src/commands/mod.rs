@@ -37,6 +37,7 @@ pub mod repo;
 mod retention;
 mod revocation;
 pub mod roles;
+pub mod routing;
 pub mod rpo;
 pub mod scan;
 pub mod scrub;

@@ -49,6 +49,7 @@ mod release;
 mod removal;
 mod repair;
 mod replica;
+mod routing;
 mod scan;
 mod scanned;
 mod stats;
@@ -63,7 +64,9 @@ mod webhook;
 
 use dedupe::DedupeResult;
 use portolan_meta::command::{Command, Proposal};
-use portolan_meta::level::{COMPLETE_SCANS, DOWNTIME, EVENTS, GEO_READS, KEYRING, SCANNING, SIGNING, STATS, UPSTREAMS};
+use portolan_meta::level::{
+    COMPLETE_SCANS, DOWNTIME, EVENTS, GEO_READS, KEYRING, ROUTING, SCANNING, SIGNING, STATS, UPSTREAMS,
+};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::view::{View, ViewError, Writes};
@@ -158,6 +161,7 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::Stats(command) => level::from(tx, STATS, |tx| stats::change(tx, command)),
         Command::Site(command) => level::from(tx, command.level(), |tx| hub::change(tx, command)),
         Command::SetTimeLead(lead) => level::from(tx, DOWNTIME, |tx| node::set_time_lead(tx, lead.as_ref())),
+        Command::SetRouting { region, is_on } => level::from(tx, ROUTING, |tx| routing::set(tx, region, *is_on)),
         Command::ContinueWork => level::from(tx, COMPLETE_SCANS, continuation::take_step),
         Command::RemoveAbandonedIntents => level::from(tx, GEO_READS, lease::remove_abandoned),
         Command::Keyring(command) => level::from(tx, KEYRING, |tx| keyring::change(tx, command)),

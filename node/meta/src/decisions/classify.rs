@@ -78,6 +78,7 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::NodeBoot(_)
         | Command::SetNodeState { .. }
         | Command::SetBandwidth(_)
+        | Command::SetRouting { .. }
         | Command::CommitBlob { .. }
         | Command::MountBlob { .. }
         | Command::AddLocations { .. }

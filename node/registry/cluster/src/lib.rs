@@ -6,6 +6,7 @@
 //! - [`storage`]: the disks or the bucket of each region.
 //! - [`status`]: the status of the cluster, warnings, readiness, and the data that the loss of a region would destroy.
 //! - [`admin`]: leadership transfer, and the end of an upgrade.
+//! - [`routing`]: the regions to which DNS and load balancers should lead clients.
 //! - [`deferred_ack`]: the ack policy of a cluster whose regions are still joining.
 //! - [`recovery`]: backups, tags of the past, the scrub, drills, and recoveries from a lost majority.
 
@@ -14,6 +15,7 @@ pub mod deferred_ack;
 pub mod members;
 pub mod node_maintenance;
 pub mod recovery;
+pub mod routing;
 pub mod status;
 pub mod storage;
 pub mod tokens;

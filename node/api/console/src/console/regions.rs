@@ -37,6 +37,8 @@ pub(crate) const SECTION: ConsoleSection =
 const LISTED_NODES: usize = 12;
 const LISTED_PAIRS: usize = 60;
 
+const UNROUTED: &str = "out of the routing";
+
 pub(crate) fn routes() -> Router<ConsoleState> {
     Router::new().route(REGIONS, get_page(show))
 }
@@ -87,7 +89,10 @@ pub(crate) fn summary(report: &ClusterReport) -> Markup {
         ul.places {
             @for region in &report.tolerance.regions {
                 @let (tone, nodes) = answering(&nodes_of(report, &region.region));
-                li { strong { (region.region) } " " (mark(tone, &nodes)) }
+                li {
+                    strong { (region.region) } " " (mark(tone, &nodes))
+                    @if report.unrouted_regions.contains(&region.region) { " " (mark(Tone::Warning, UNROUTED)) }
+                }
             }
         }
     }
@@ -177,6 +182,7 @@ fn region_card(
     html! {
         h3 { (region.region) }
         p { (mark(tone, &answering)) }
+        @if report.unrouted_regions.contains(&region.region) { p { (mark(Tone::Warning, UNROUTED)) } }
         ul {
             @for node in nodes.iter().take(LISTED_NODES) { li { (node_line(node, report.leader == Some(node.id))) } }
             @if let Some(more) = nodes.len().checked_sub(LISTED_NODES).filter(|more| *more > 0) {

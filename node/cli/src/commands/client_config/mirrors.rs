@@ -72,6 +72,8 @@ impl ClientRegistry {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum MirrorHealth {
     Fresh,
+    /// It works, but an operator has taken its region out of the routing.
+    Unrouted,
     /// It does not answer a node that is itself cut off.
     Unknown,
     /// Clients ignore the mark on an old tag, and would run the old image.
@@ -118,9 +120,11 @@ pub(super) fn select(
     let mut nodes: Vec<(&NodeReport, RegistryAddress)> = report.nodes.iter().filter_map(address).collect();
     let asked = report.nodes.iter().find(|node| node.id == report.asked);
     let is_asked_stale = asked.and_then(|node| node.checks).is_some_and(|checks| !checks.fresh);
-    nodes.sort_by_key(|(node, _)| {
-        (MirrorHealth::of(node, is_asked_stale), distance(node), node.role != NodeRole::Full, rank(node))
-    });
+    let health = |node: &NodeReport| match MirrorHealth::of(node, is_asked_stale) {
+        MirrorHealth::Fresh if report.unrouted_regions.contains(&node.region) => MirrorHealth::Unrouted,
+        health => health,
+    };
+    nodes.sort_by_key(|(node, _)| (health(node), distance(node), node.role != NodeRole::Full, rank(node)));
     let elsewhere = nodes.iter().position(|(node, _)| node.region != nodes[0].0.region);
     if let Some(elsewhere) = elsewhere.filter(|position| *position >= MAX_MIRRORS) {
         nodes.swap(MAX_MIRRORS - 1, elsewhere);
@@ -219,6 +223,17 @@ mod tests {
         ] {
             assert_eq!(mirrors(&changed(unusable.clone()), &[1, 2, 3], "e").unwrap(), "23", "{unusable}");
         }
+    }
+
+    #[test]
+    fn a_region_that_is_out_of_the_routing_follows_the_healthy_ones() {
+        let nodes = [node(1, "e", &json!({})), node(2, "u", &json!({})), node(3, "a", &json!({"answers": false}))];
+        let report = json!({"epoch": 0, "term": 1, "leader": 1, "asked": 1, "nodes": nodes, "unrouted_regions": ["e"]});
+
+        let mirrors = select(&serde_json::from_value(report).unwrap(), "e", None).unwrap();
+
+        let hosts: Vec<&str> = mirrors.iter().map(|mirror| mirror.host.as_str()).collect();
+        assert_eq!(hosts, ["10.0.0.2:5000", "10.0.0.1:5000", "10.0.0.3:5000"]);
     }
 
     #[test]

@@ -2,13 +2,14 @@
 //!
 //! - `report`, `summary`: the status of the cluster. `tolerance`: the failures that it survives. `operations`: the
 //!   changes that are in progress. `gauges`: metrics with the same facts.
-//! - `warnings`: warnings for operators. `assessment`, `losses` and `secret_ends` detect them; `warning_log` logs and
-//!   counts them.
+//! - `warnings`: warnings for operators. `assessment`, `distance`, `losses` and `secret_ends` detect them;
+//!   `warning_log` logs and counts them.
 //! - `own_faults`: the faults of this node that its clients feel. `prefixes`: those that accept no pushes.
 //! - `rpo_report`: the data that the loss of a region would destroy.
 //! - `readiness`: readiness for pulls and pushes. `traffic`: counters of client traffic. `load`: the load of this node.
 
 mod assessment;
+mod distance;
 mod gauges;
 mod load;
 mod losses;
@@ -32,6 +33,7 @@ use crate::node_maintenance::{NodeMaintenance, OngoingMaintenance};
 use crate::storage::bucket_failure;
 use crate::trust::{TrustReport, trust_report};
 use assessment::{AUDIT_FAILING, ClusterFacts, WORKER_FAILING, assess, sort};
+use distance::is_loopback;
 pub use load::LoadMeter;
 use operations::{OperationFacts, UpgradeProgress, current_operations};
 use own_faults::{CERTIFICATE_REFUSED, COPIES_MISSING, OwnFaults};
@@ -42,6 +44,7 @@ use portolan_meta::level::{NEWEST, TRUST, level};
 use portolan_meta::membership::{replacements, tokens};
 use portolan_meta::placement::Topology;
 use portolan_meta::recovery::{backups, drill, recovery};
+use portolan_meta::routing::unrouted_regions;
 use portolan_meta::row::{AccessMode, BackupRow, DrillRow, NodeRole, NodeRow, RecoveryRow, ReplacementRow, TokenRow};
 use portolan_meta::trust::trust;
 use portolan_meta::view::ViewError;
@@ -65,7 +68,6 @@ pub use rpo_report::{DamagedImage, RegionRpo, RpoReport};
 pub use safeguards::forbidden_prefixes;
 use secret_ends::SecretEndWatch;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use summary::{ClusterSummary, health_of, issue, lag_report, links, node_report, region_links};
@@ -117,6 +119,7 @@ struct StatusRows {
     /// The latest recovery from a lost majority.
     recovery: Option<RecoveryRow>,
     backups: Vec<BackupRow>,
+    unrouted_regions: Vec<String>,
     safeguard_warnings: Vec<Warning>,
     replacements: Vec<(NodeId, ReplacementRow)>,
     tokens: Vec<(String, TokenRow)>,
@@ -169,7 +172,7 @@ impl StatusReports {
         let status = self.consensus.status();
         let known = self.rows(&status)?;
         let (warnings, operations) = (self.warnings(&known, &status), self.operations(&known, &status)?);
-        let StatusRows { nodes: rows, departures, members, topology, .. } = known;
+        let StatusRows { nodes: rows, departures, members, topology, unrouted_regions, .. } = known;
         let exposed = self.replication.exposure().regions;
         let dependent = prefixes::by_critical_region(&topology);
         let tolerance = tolerance_report(&status, &rows, &members.tolerance.regions, &dependent, &exposed);
@@ -208,11 +211,12 @@ impl StatusReports {
             // For scripts of released versions, a healthy open cluster has an empty list.
             warnings: warnings
                 .iter()
-                .filter(|one| !matches!(one, Warning::OpenAccess(_)))
+                .filter(|one| !matches!(one, Warning::OpenAccess(_) | Warning::ProfileTooTight(_)))
                 .map(ToString::to_string)
                 .collect(),
             tolerance,
             operations,
+            unrouted_regions,
         })
     }
 
@@ -289,7 +293,9 @@ impl StatusReports {
             let has_authority = trust(view)?.is_some_and(|row| row.authority.is_some());
             let topology = Topology::read(view)?;
             let nodes: Vec<NodeRow> = topology.nodes().cloned().collect();
+            let has_nodes = |region: &String| nodes.iter().any(|node| node.region == *region);
             Ok(StatusRows {
+                unrouted_regions: unrouted_regions(view)?.into_iter().filter(has_nodes).collect(),
                 safeguard_warnings: safeguards::warnings(view, &nodes, status.time.at_ms)?,
                 nodes,
                 topology,
@@ -362,6 +368,8 @@ impl StatusReports {
         let is_reachable = status.nodes.values().any(|node| !is_loopback(&node.address));
         warnings.extend((*has_manual_certificates && is_reachable).then_some(Warning::UnboundCertificates));
         warnings.extend(known.safeguard_warnings.iter().cloned());
+        warnings.extend(known.unrouted_regions.iter().cloned().map(Warning::RegionUnrouted));
+        warnings.extend(distance::warning(status));
         let ending = self.secret_ends.soon(status.time.at_ms);
         warnings.extend((!ending.is_empty()).then_some(Warning::SecretsEnd(ending)));
         if status.leader.is_some() {
@@ -416,11 +424,6 @@ impl StatusReports {
             }
         }
     }
-}
-
-/// Whether only nodes on the same machine can use this peer address.
-fn is_loopback(address: &str) -> bool {
-    address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
 }
 
 fn enforces_roles(node: NodeId, status: &ConsensusStatus, own: &BTreeMap<String, String>) -> Option<bool> {

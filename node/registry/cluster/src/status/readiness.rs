@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_meta::query;
+use portolan_meta::routing::unrouted_regions;
 use portolan_meta::row::{NodeRole, NodeRow};
 use portolan_registry_base::config::{ReadSettings, ms};
 use portolan_registry_base::error::RegistryError;
@@ -37,6 +38,7 @@ impl Readiness {
 /// Checks whether this node can serve clients.
 pub struct ReadinessCheck {
     consensus: Arc<Consensus>,
+    region: String,
     blobs: Arc<Blobs>,
     reader: Arc<StateReader>,
     settings: ReadSettings,
@@ -56,6 +58,7 @@ impl ReadinessCheck {
     ) -> Self {
         Self {
             consensus: Arc::clone(&layers.consensus),
+            region: layers.replication.region().to_owned(),
             blobs: Arc::clone(&layers.blobs),
             reader: Arc::clone(&state.reader),
             settings,
@@ -203,7 +206,7 @@ impl ReadinessCheck {
         Ok(readiness)
     }
 
-    /// Whether the node serves pulls, and its tags are current.
+    /// Whether the node serves pulls, its tags are current, and its region is in the routing.
     pub fn for_current_tags(&self) -> Result<Readiness, RegistryError> {
         let mut readiness = self.for_pulls()?;
         readiness.reasons.extend(self.staleness());
@@ -212,6 +215,10 @@ impl ReadinessCheck {
         // do not repeat a `HEAD`.
         if self.consensus.is_short_of_space() {
             readiness.reasons.push("the disk has almost no space or inodes left for the metadata".to_owned());
+        }
+
+        if self.reader.local().read(unrouted_regions)?.contains(&self.region) {
+            readiness.reasons.push(format!("an operator has taken the region {} out of the routing", self.region));
         }
         Ok(readiness)
     }

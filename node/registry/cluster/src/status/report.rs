@@ -78,6 +78,9 @@ pub struct ClusterReport {
     /// Changes of the cluster that are in progress.
     #[serde(default)]
     pub operations: Vec<OperationReport>,
+    /// Regions that an operator has taken out of the routing, in lexical order.
+    #[serde(default)]
+    pub unrouted_regions: Vec<String>,
 }
 
 /// Failures that the cluster survives now.

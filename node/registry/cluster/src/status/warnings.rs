@@ -7,11 +7,22 @@
 mod remedy;
 pub(crate) mod text;
 
+use portolan_consensus::TimingProfile;
 use portolan_meta::placement::AckShortfall;
 use portolan_units::time;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+
+/// The two voters with the longest round trip.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DistantVoters {
+    pub names: [String; 2],
+    pub round_trip: Duration,
+    pub profile: TimingProfile,
+    /// The fastest profile that suits them.
+    pub fitting: Option<TimingProfile>,
+}
 
 /// Severity of a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -261,6 +272,10 @@ pub enum Warning {
         /// Profile of the leader.
         expected: String,
     },
+    /// Two voters are too far apart for the timing profile.
+    ProfileTooTight(DistantVoters),
+    /// An operator has taken this region out of the routing.
+    RegionUnrouted(String),
     /// The cluster has enough nodes to survive a failure, but too few of them are voters.
     FewVoters {
         /// Number of voters.
@@ -431,6 +446,8 @@ kinds! {
     TimeAhead "time_ahead" Notice,
     DeletionWaits "deletion_waits" Warning,
     ProfileDiffers "profile_differs" Warning,
+    ProfileTooTight "profile_too_tight" Notice,
+    RegionUnrouted "region_unrouted" Notice,
     FewVoters "few_voters" Warning,
     NodeDown "node_down" Warning,
     NodeOut "node_out" Warning,
@@ -514,6 +531,8 @@ impl Warning {
             | Self::CredentialsUnreadable(_)
             | Self::EncryptionFailing(_)
             | Self::OneMoreFailure { .. }
+            | Self::ProfileTooTight(_)
+            | Self::RegionUnrouted(_)
             | Self::FewVoters { .. }
             | Self::RecoveryUnsettled { .. }
             | Self::NoSpareVoter { .. }
@@ -541,6 +560,7 @@ impl Warning {
                 (self.kind().0, format!("{node} {}", certificate.purpose))
             }
             Self::BackupOverdue { target: name, .. }
+            | Self::RegionUnrouted(name)
             | Self::OutsideRegions { prefix: name, .. }
             | Self::PushesBlocked { prefix: name, .. } => (self.kind().0, name.clone()),
             Self::BucketDown { url, .. } | Self::BucketUnreached { url, .. } => (self.kind().0, url.clone()),

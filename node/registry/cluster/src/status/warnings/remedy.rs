@@ -71,11 +71,11 @@ impl Warning {
             | Self::EvenVoters(_)
             | Self::NotInGroup { joins: JoinMethod::Token, .. }
             | Self::CriticalRegion { is_avoidable: true, .. } => SHOW_VOTERS,
+            Self::ProfileTooTight(voters) => voters.fitting.map_or(SHOW_VOTERS, |_| RESTART),
+            Self::RegionUnrouted(region) => return Some(format!("portolan cluster routing {region} on")),
             Self::NodeDown(_) => START,
             Self::NodeOut { silent, joins, .. } => return Some(replacement(silent, *joins)),
-            Self::NodeDraining(departure) if departure.is_complete() => {
-                return Some(about_node("remove", &departure.node));
-            }
+            Self::NodeDraining(drain) => return drain.is_complete().then(|| about_node("remove", &drain.node)),
             Self::RecoveryUnsettled { awaited, .. } => {
                 return awaited.first().map(|node| format!("portolan cluster remove {} --lost", node.name));
             }
@@ -85,7 +85,6 @@ impl Warning {
                 return regions.first().map(|region| format!("portolan cluster token --region {region}"));
             }
             Self::DiskFull { stores_blobs: false, .. }
-            | Self::NodeDraining(_)
             | Self::NodeLeaving(_)
             | Self::NodeInMaintenance { .. }
             | Self::NoSpareVoter { joins: JoinMethod::MemberList, .. }

@@ -1,6 +1,6 @@
 use super::{
-    EndingSecret, JoinMethod, KINDS, NamedNode, NodeCertificate, NodeDeparture, NodeFault, Severity, SilentNode,
-    Warning,
+    DistantVoters, Duration, EndingSecret, JoinMethod, KINDS, NamedNode, NodeCertificate, NodeDeparture, NodeFault,
+    Severity, SilentNode, TimingProfile, Warning,
 };
 use portolan_meta::placement::AckShortfall;
 use portolan_meta::row::AckPolicy;
@@ -24,11 +24,25 @@ fn shortfall() -> AckShortfall {
     AckShortfall { needed, capable: 1, possible, causes: vec!["us-1 is down".to_owned()] }
 }
 
+fn silent() -> SilentNode {
+    SilentNode { node: node(), since: None, reason: Some("refused".to_owned()), is_out: false }
+}
+
+fn peer_certificate(is_of_cluster: bool) -> NodeCertificate {
+    NodeCertificate { node: node(), purpose: "peer".to_owned(), ends: 0, begins: None, is_of_cluster }
+}
+
+fn distant_voters() -> DistantVoters {
+    DistantVoters {
+        names: ["eu-1".to_owned(), "us-1".to_owned()],
+        round_trip: Duration::from_millis(200),
+        profile: TimingProfile::Wan,
+        fitting: Some(TimingProfile::Global),
+    }
+}
+
 fn all(joins: JoinMethod) -> Vec<Warning> {
-    let silent = || SilentNode { node: node(), since: None, reason: Some("refused".to_owned()), is_out: false };
-    let is_of_cluster = joins == JoinMethod::Token;
-    let certificate =
-        || NodeCertificate { node: node(), purpose: "peer".to_owned(), ends: 0, begins: None, is_of_cluster };
+    let certificate = || peer_certificate(joins == JoinMethod::Token);
     let (region, regions) = ("eu".to_owned(), vec!["eu".to_owned()]);
     vec![
         Warning::StatesDiffer { nodes: vec![node()], index: 7 },
@@ -61,6 +75,8 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::TimeAhead(3_600_000),
         Warning::DeletionWaits { since_ms: 1, until_ms: 2 },
         Warning::ProfileDiffers { node: node(), profile: "lan".to_owned(), expected: "wan".to_owned() },
+        Warning::ProfileTooTight(distant_voters()),
+        Warning::RegionUnrouted("eu".to_owned()),
         Warning::FewVoters { voters: 1, nodes: 3 },
         Warning::NodeDown(silent()),
         Warning::NodeOut { silent: silent(), stores_blobs: true, joins },

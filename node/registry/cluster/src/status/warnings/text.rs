@@ -5,7 +5,7 @@ mod membership;
 mod recovery;
 
 use self::recovery::overdue;
-use super::{EndingSecret, NamedNode, NodeCertificate, NodeDeparture, SilentNode, Warning};
+use super::{DistantVoters, EndingSecret, NamedNode, NodeCertificate, NodeDeparture, SilentNode, Warning};
 use portolan_registry_base::error::DeletionError;
 use portolan_units::{exact, time};
 use std::fmt::{self, Display};
@@ -36,15 +36,15 @@ fn text(warning: &Warning) -> String {
         Warning::BackupOverdue { target, last_ms, every_ms } => overdue(target, *last_ms, *every_ms, &command),
         Warning::NoBackup => format!("the cluster knows no backup of its images; make one with `{command}`"),
         Warning::RecoveryUnsettled { awaited, until } => recovery::unsettled(awaited, *until, &command),
-        Warning::OneMoreFailure { answering, voters, missing, .. } => {
-            one_more_failure(*answering, *voters, missing, &command)
-        }
+        Warning::OneMoreFailure { answering, voters, missing, .. } => no_margin(*answering, *voters, missing, &command),
         Warning::StatesDiffer { nodes, index } => states_differ(nodes, *index, &command),
         Warning::ClockOff { node, offset_ms } => clock_off(node, *offset_ms, &command),
         Warning::ClocksLeapt { ahead_ms } => clocks_leapt(*ahead_ms, &command),
         Warning::TimeAhead(ahead_ms) => time_ahead(*ahead_ms),
         Warning::DeletionWaits { since_ms, until_ms } => deletion_waits(*since_ms, *until_ms),
         Warning::ProfileDiffers { node, profile, expected } => profile_differs(node, profile, expected, &command),
+        Warning::ProfileTooTight(voters) => profile_too_tight(voters, &command),
+        Warning::RegionUnrouted(region) => region_unrouted(region, &command),
         Warning::FewVoters { voters, nodes } => few_voters(*voters, *nodes, &command),
         Warning::NoSpareVoter { voters, .. } => no_spare_voter(*voters, &command),
         Warning::EvenVoters(voters) => even_voters(*voters, &command),
@@ -160,7 +160,7 @@ fn leader_unreached(leader: &SilentNode, command: &str) -> String {
     )
 }
 
-fn one_more_failure(answering: usize, voters: usize, missing: &[SilentNode], command: &str) -> String {
+fn no_margin(answering: usize, voters: usize, missing: &[SilentNode], command: &str) -> String {
     let remedy = if missing.iter().any(|silent| silent.is_out) {
         format!(". If the data folder of a voter is lost, run `{command}`")
     } else {
@@ -301,6 +301,27 @@ fn profile_differs(node: &NamedNode, profile: &str, expected: &str, command: &st
         "{node} has the timing profile {profile:?}, and the leader has {expected:?}, which causes needless or late \
          elections. Set the same cluster.profile on all nodes, then run `{command}` where it has changed"
     )
+}
+
+fn profile_too_tight(voters: &DistantVoters, command: &str) -> String {
+    let DistantVoters { names: [first, second], round_trip, profile, fitting } = voters;
+    let remedy = match fitting {
+        Some(fitting) => {
+            format!("Set cluster.profile = {:?} on each node in turn, and run `{command}`", fitting.name())
+        }
+        None => format!("No profile fits: give the votes to nearer regions with `{command}`"),
+    };
+    format!(
+        "a round trip between the voters {first} and {second} takes {} ms, but the timing profile {:?} is meant for up \
+         to {} ms, which can cause needless elections. {remedy}",
+        round_trip.as_millis(),
+        profile.name(),
+        profile.round_trip_limit().as_millis()
+    )
+}
+
+fn region_unrouted(region: &str, command: &str) -> String {
+    format!("{region} is out of the routing, so its clients go to other regions; to return it, run `{command}`")
 }
 
 fn no_spare_voter(voters: usize, command: &str) -> String {
