@@ -49,6 +49,7 @@ pub use holders::BlobRecord;
 pub use locality::NodeLocality;
 pub use planning::observed::{ObservedStates, observed_states};
 pub use replication::Replication;
+pub use serving::prefetch::LayerPrefetcher;
 pub use status::{
     BlobFault, Exposure, FetchStatus, RegionExposure, RegionLag, RegionMissing, ReplicationStatus, UnreadableBlobs,
 };

@@ -27,6 +27,7 @@ use crate::planning::observed::{ObservedStates, observed_states};
 use crate::serving::duplicate::DuplicateCheck;
 use crate::serving::open::Opener;
 use crate::serving::passthrough::PassthroughReads;
+use crate::serving::prefetch::LayerPrefetcher;
 use crate::serving::ranged::RangeReads;
 use crate::serving::read_ahead::ReadAheadBudget;
 use crate::serving::serve::BlobReadHandler;
@@ -128,6 +129,8 @@ pub struct Replication {
     tasks: TaskTracker,
     /// Takes the files of mirrors.
     pub mirrored: Arc<MirroredCopies>,
+    /// Fetches layers ahead of a cold pull.
+    pub prefetcher: LayerPrefetcher,
     /// The background work.
     pub workers: WorkerSet,
 }
@@ -190,6 +193,7 @@ impl Replication {
             duplicates: DuplicateCheck { serve: Arc::clone(&serve), upkeep: Arc::clone(&upkeep), peers },
             lost_keys: LostKeys::start(&local.blobs, &buckets, &workers),
             missing_files: MissingFiles::start(&consensus, &local, &inventory, &workers),
+            prefetcher: LayerPrefetcher::new(&holders, &fetches, &tasks),
             consensus,
             holders,
             opener,

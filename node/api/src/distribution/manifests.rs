@@ -32,6 +32,10 @@ pub(crate) async fn read(
         call.registry.pull_times.record(repo, digest, is_part_of_push(call, repo));
     }
     let manifest = found?;
+    if !call.is_head() {
+        call.registry.pulls.note_manifest(repo, manifest.digest);
+    }
+
     let is_unchanged = headers::is_not_modified(&call.parts.headers, &manifest.digest);
     if let Some(counter) = call.counter() {
         let bytes = if is_unchanged { 0 } else { manifest.bytes.len() as u64 };

@@ -5,6 +5,7 @@
 //! - `follow`, `steer`: read a running transfer, from its beginning or in a range.
 //! - `passthrough`, `direct`, `read_ahead`: forward bytes that this node cannot or must not store, with bounded memory.
 //! - `ranged`: reads a range from any of these.
+//! - `prefetch`: fetches the later layers of an image before a client requests them.
 //! - `serve`: answers the reads of other nodes.
 //! - `duplicate`: verifies the copies of a blob that a client uploads again.
 
@@ -13,6 +14,7 @@ pub(crate) mod duplicate;
 mod follow;
 pub(crate) mod open;
 pub(crate) mod passthrough;
+pub(crate) mod prefetch;
 pub(crate) mod ranged;
 pub(crate) mod read_ahead;
 pub(crate) mod serve;

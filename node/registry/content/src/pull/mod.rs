@@ -27,6 +27,7 @@ use portolan_replication::{
 use portolan_sabotage::Sabotage;
 use promise::is_promised;
 use read_cache::{ReadCache, StoredManifest};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -186,7 +187,19 @@ impl Pulls {
         {
             return Ok(BlobDownload::Redirect(url));
         }
+
+        // containerd requests a whole layer as a range from 0.
+        let is_whole = |parts: Vec<Range<u64>>| parts.first() == Some(&(0..record.size));
+        if ranges.is_none_or(|ranges| ranges.resolve(record.size).is_ok_and(is_whole)) {
+            self.replication.prefetcher.start_after(repo, digest, &record);
+        }
         self.open_found(repo, digest, record, ranges).await.map(BlobDownload::Opened)
+    }
+
+    /// Records that a client has received a manifest, so that the request for one of its layers can start the transfers
+    /// of the later ones.
+    pub fn note_manifest(&self, repo: &RepoName, digest: Digest) {
+        self.replication.prefetcher.note_manifest(repo, digest);
     }
 
     /// Returns a blob as its difference from one of the bases that the same repository shows.
