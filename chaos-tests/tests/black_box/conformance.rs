@@ -173,6 +173,8 @@ async fn run_balanced(suite: Suite, test: &str) -> Result<()> {
     }
     let Some(program) = suite.program(test) else { return Ok(()) };
     let mut cluster = Cluster::start(Options::patient()).await?;
+    // As after `cluster create`.
+    cluster.command(0, &["repo", "set", "/", "--ack-regions", "2", "--ack-copies", "1"]).await?;
     let KilledRuns { folder, runs, tally, kills } = run_with_kills(suite, &program, &mut cluster).await?;
     run_with_all_nodes(suite, &program, &cluster, ("balanced", "behind a balancer")).await?;
     write_summary(&folder, "while followers are killed", suite, runs, &tally, Some(kills))?;

@@ -71,6 +71,7 @@ mod sick_nodes;
 mod sign_in;
 mod signed;
 mod sites;
+mod small_mirrors;
 mod snapshot;
 mod start;
 mod streaming;

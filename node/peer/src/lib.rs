@@ -81,6 +81,6 @@ pub use trust::{
     SharedAuthority, TrustCaller,
 };
 pub use upload::{
-    ChunkHeaders, ForwardResult, ForwardedBody, IncompleteBody, UploadAction, UploadBodySender, UploadCall,
-    UploadFault, UploadReply, WaitingBody,
+    ChunkHeaders, ForwardResult, ForwardedBody, IncompleteBody, MirrorEnd, MirrorWrite, UploadAction, UploadBodySender,
+    UploadCall, UploadFault, UploadReply, WaitingBody,
 };

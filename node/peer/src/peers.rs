@@ -30,7 +30,7 @@ use crate::snapshot::SnapshotSender;
 use crate::status::from_status;
 use crate::stub::{CallContext, CallTarget, Stub};
 use crate::telemetry;
-use crate::upload::{ForwardResult, OutgoingUpload, UploadCall};
+use crate::upload::{ForwardResult, ForwardedBody, OutgoingUpload, UploadCall, UploadReply, final_answer};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -517,14 +517,38 @@ impl Peers {
         open: Duration,
     ) -> Result<ForwardResult, PeerError> {
         let config = &self.shared.config;
-        let limit = config.max_message_bytes;
-        let client = UploadsClient::new(self.stub(target, ConnectionClass::Bulk)?);
-        let mut client = client.max_decoding_message_size(limit).max_encoding_message_size(limit);
+        let mut client = self.uploads(target)?;
         let (outgoing, frames) = OutgoingUpload::of(call, config.chunk_bytes);
         let answers = bounded("forward_upload", open, client.forward(frames)).await?;
         let ms = Duration::from_millis;
         let (turn, finish) = (ms(config.upload_turn_timeout_ms), ms(config.upload_finish_timeout_ms));
         outgoing.first(answers.boxed(), turn, finish).await
+    }
+
+    /// Sends a [`crate::MirrorWrite`] together with its body, and returns the answer.
+    ///
+    /// # Errors
+    /// See [`PeerError`]. The node may have stored a part of the body.
+    pub async fn write_mirror(
+        &self,
+        target: NodeId,
+        call: &UploadCall,
+        body: ForwardedBody,
+        open: Duration,
+    ) -> Result<UploadReply, PeerError> {
+        let config = &self.shared.config;
+        let mut client = self.uploads(target)?;
+        let (outgoing, frames) = OutgoingUpload::of(call, config.chunk_bytes);
+        let sent = outgoing.send_now(body);
+
+        let answers = bounded("write_mirror", open, client.forward(frames)).await?;
+        final_answer(answers.boxed(), sent, Duration::from_millis(config.upload_finish_timeout_ms)).await
+    }
+
+    fn uploads(&self, target: NodeId) -> Result<UploadsClient<Stub>, PeerError> {
+        let limit = self.shared.config.max_message_bytes;
+        let client = UploadsClient::new(self.stub(target, ConnectionClass::Bulk)?);
+        Ok(client.max_decoding_message_size(limit).max_encoding_message_size(limit))
     }
 
     /// Tells a holder that its bytes did not match, so that it hashes its file again.

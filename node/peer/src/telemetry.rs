@@ -10,7 +10,7 @@ use std::time::Duration;
 use strum::VariantArray;
 
 /// Values of the label `call`.
-const CALLS: [&str; 25] = [
+const CALLS: [&str; 26] = [
     "accuse",
     "append",
     "blob_sums",
@@ -36,6 +36,7 @@ const CALLS: [&str; 25] = [
     "transfer_leader",
     "transfers",
     "vote",
+    "write_mirror",
 ];
 
 /// Registers the help texts, and creates the metrics whose labels are known. Repeated calls are harmless.

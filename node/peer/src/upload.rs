@@ -1,7 +1,8 @@
 //! Requests for an upload session that a node forwards to the owner of the session.
 //!
 //! The body is sent only after the owner requests it. So a request whose owner cannot be reached has lost nothing and
-//! may be retried, and a client that waits for `100 Continue` does not send data in vain.
+//! may be retried, and a client that waits for `100 Continue` does not send data in vain. Only the body of a
+//! [`MirrorWrite`] follows its request immediately, because the caller keeps these bytes.
 
 use crate::convert::digest_from_wire;
 use crate::error::PeerError;
@@ -52,6 +53,28 @@ pub enum UploadAction {
     Begin(Algorithm),
     /// Create a session that copies an upload of the calling node.
     Mirror(Algorithm),
+    /// Append the body to such a session. Requires level 5.
+    WriteMirror(MirrorWrite),
+}
+
+/// A step of a mirror that takes one round trip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MirrorWrite {
+    /// The hash for the bytes of the session.
+    pub algorithm: Algorithm,
+    /// Length of the session before the body. 0 creates the session.
+    pub offset: u64,
+    /// Present if the body completes the blob. The node answers when its file is verified and durable.
+    pub end: Option<MirrorEnd>,
+}
+
+/// The blob that a mirror becomes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MirrorEnd {
+    /// Digest of the blob.
+    pub digest: Digest,
+    /// Length of the blob in bytes.
+    pub size: u64,
 }
 
 /// What a request announces about its body.
@@ -70,6 +93,8 @@ pub enum UploadReply {
     Progress(u64),
     /// The session is finished or cancelled.
     Done,
+    /// The session is finished, and the owner has waited for the copies that the ack policy requires.
+    CopiesAwaited,
     /// The request was refused or failed.
     Fault(UploadFault),
 }
@@ -117,6 +142,8 @@ pub enum UploadFault {
     Busy,
     /// The owner is stopping.
     Stopping,
+    /// The node does not want this mirror, because it gets the blob in another way.
+    Declined,
     /// The owner failed; its log shows the cause.
     Failed,
 }
@@ -139,17 +166,28 @@ impl WaitingBody {
     /// Requests the body. `length` is the length of the session, which the body will extend.
     #[must_use]
     pub fn accept(self, length: u64) -> ForwardedBody {
-        let _ = self.go.send(length);
-        unfold(Some(self.frames), |frames| async move {
-            let mut frames = frames?;
-            match frames.next().await {
-                Some(Ok(v1::UploadFrame { frame: Some(Frame::Bytes(bytes)) })) => Some((Ok(bytes), Some(frames))),
-                Some(Ok(v1::UploadFrame { frame: Some(Frame::End(_)) })) => None,
-                Some(Ok(_) | Err(_)) | None => Some((Err(IncompleteBody), None)),
-            }
-        })
-        .boxed()
+        let Self { frames, go } = self;
+        let _ = go.send(length);
+        body_of(frames)
     }
+
+    /// Returns the body of a [`MirrorWrite`], which arrives without a request.
+    #[must_use]
+    pub fn unrequested(self) -> ForwardedBody {
+        body_of(self.frames)
+    }
+}
+
+fn body_of(frames: BoxStream<'static, Result<v1::UploadFrame, Status>>) -> ForwardedBody {
+    unfold(Some(frames), |frames| async move {
+        let mut frames = frames?;
+        match frames.next().await {
+            Some(Ok(v1::UploadFrame { frame: Some(Frame::Bytes(bytes)) })) => Some((Ok(bytes), Some(frames))),
+            Some(Ok(v1::UploadFrame { frame: Some(Frame::End(_)) })) => None,
+            Some(Ok(_) | Err(_)) | None => Some((Err(IncompleteBody), None)),
+        }
+    })
+    .boxed()
 }
 
 /// First answer of the owner.
@@ -199,6 +237,12 @@ impl OutgoingUpload {
         (Self { body: body_sender, sent }, frames)
     }
 
+    /// Lets the body follow the request without a wait. The result resolves after the last frame.
+    pub(crate) fn send_now(self, body: ForwardedBody) -> oneshot::Receiver<()> {
+        let _ = self.body.send(body);
+        self.sent
+    }
+
     /// Waits for the owner's first answer, for at most `turn`. After the end of the body the owner will have `finish`.
     pub(crate) async fn first(
         self,
@@ -230,21 +274,30 @@ impl UploadBodySender {
     /// # Errors
     /// The owner was lost, or did not answer in time. It keeps the part of the body that it has received.
     pub async fn send(self, body: ForwardedBody) -> Result<UploadReply, PeerError> {
-        let Self { length: _, body: body_sender, sent, mut answers, finish } = self;
+        let Self { length: _, body: body_sender, sent, answers, finish } = self;
         let _ = body_sender.send(body);
-        let timed_out = async move {
-            // If the frames were dropped together with the call, the answers end too.
-            let _ = sent.await;
-            sleep(finish).await;
-        };
-        tokio::select! {
-            biased;
-            answer = next(&mut answers) => match answer? {
-                OwnerMessage::Last(reply) => Ok(reply),
-                OwnerMessage::Go { .. } => Err(PeerError::Malformed("the owner requested the upload body twice".to_owned())),
-            },
-            () = timed_out => Err(PeerError::Deadline),
-        }
+        final_answer(answers, sent, finish).await
+    }
+}
+
+/// Waits for the last answer of a call, for at most `finish` after its frames are `sent`.
+pub(crate) async fn final_answer(
+    mut answers: UploadReplyStream,
+    sent: oneshot::Receiver<()>,
+    finish: Duration,
+) -> Result<UploadReply, PeerError> {
+    let timed_out = async move {
+        // If the frames were dropped together with the call, the answers end too.
+        let _ = sent.await;
+        sleep(finish).await;
+    };
+    tokio::select! {
+        biased;
+        answer = next(&mut answers) => match answer? {
+            OwnerMessage::Last(reply) => Ok(reply),
+            OwnerMessage::Go { .. } => Err(PeerError::Malformed("the owner requested the upload body twice".to_owned())),
+        },
+        () = timed_out => Err(PeerError::Deadline),
     }
 }
 
@@ -325,6 +378,12 @@ fn call_to_wire(call: &UploadCall) -> v1::UploadRequest {
         UploadAction::Cancel => Action::Cancel(v1::UploadCancel {}),
         UploadAction::Begin(algorithm) => Action::Begin(v1::UploadBegin { algorithm: algorithm.name().to_owned() }),
         UploadAction::Mirror(algorithm) => Action::Mirror(v1::UploadBegin { algorithm: algorithm.name().to_owned() }),
+        UploadAction::WriteMirror(write) => Action::WriteMirror(v1::UploadMirrorWrite {
+            algorithm: write.algorithm.name().to_owned(),
+            offset: write.offset,
+            digest: write.end.map(|end| end.digest.to_string()).unwrap_or_default(),
+            size: write.end.map_or(0, |end| end.size),
+        }),
     };
     v1::UploadRequest { repo: call.repo.to_string(), session: call.session.clone(), action: Some(action) }
 }
@@ -347,9 +406,19 @@ fn call_from_wire(request: v1::UploadRequest) -> Result<UploadCall, PeerError> {
         Some(Action::Mirror(begin)) => {
             UploadAction::Mirror(Algorithm::by_name(&begin.algorithm).unwrap_or(Algorithm::Sha256))
         }
+        Some(Action::WriteMirror(write)) => UploadAction::WriteMirror(mirror_write_from_wire(&write)?),
         None => return Err(PeerError::Malformed("the forwarded upload has no action".to_owned())),
     };
     Ok(UploadCall { repo, session: request.session, action })
+}
+
+fn mirror_write_from_wire(write: &v1::UploadMirrorWrite) -> Result<MirrorWrite, PeerError> {
+    let algorithm = Algorithm::by_name(&write.algorithm).unwrap_or(Algorithm::Sha256);
+    let end = match write.digest.as_str() {
+        "" => None,
+        digest => Some(MirrorEnd { digest: digest_from_wire(digest)?, size: write.size }),
+    };
+    Ok(MirrorWrite { algorithm, offset: write.offset, end })
 }
 
 fn chunk_to_wire(chunk: ChunkHeaders) -> v1::UploadChunk {
@@ -367,7 +436,8 @@ fn reply_to_wire(reply: &UploadReply) -> v1::UploadReply {
     v1::UploadReply {
         reply: Some(match reply {
             UploadReply::Progress(length) => Reply::Progress(v1::UploadProgress { length: *length }),
-            UploadReply::Done => Reply::Done(v1::UploadDone {}),
+            UploadReply::Done => Reply::Done(v1::UploadDone { has_awaited_copies: false }),
+            UploadReply::CopiesAwaited => Reply::Done(v1::UploadDone { has_awaited_copies: true }),
             UploadReply::Fault(fault) => Reply::Fault(fault_to_wire(*fault)),
         }),
     }
@@ -377,6 +447,7 @@ fn owner_message_from_wire(reply: &v1::UploadReply) -> Result<OwnerMessage, Peer
     Ok(match &reply.reply {
         Some(Reply::Go(go)) => OwnerMessage::Go { length: go.length },
         Some(Reply::Progress(progress)) => OwnerMessage::Last(UploadReply::Progress(progress.length)),
+        Some(Reply::Done(done)) if done.has_awaited_copies => OwnerMessage::Last(UploadReply::CopiesAwaited),
         Some(Reply::Done(_)) => OwnerMessage::Last(UploadReply::Done),
         Some(Reply::Fault(fault)) => OwnerMessage::Last(UploadReply::Fault(fault_from_wire(fault))),
         None => return Err(PeerError::Malformed("the response to the forwarded upload is empty".to_owned())),
@@ -397,6 +468,7 @@ fn fault_to_wire(fault: UploadFault) -> v1::UploadFault {
         UploadFault::NoQuorum => (Kind::NoQuorum, 0, 0),
         UploadFault::Busy => (Kind::Busy, 0, 0),
         UploadFault::Stopping => (Kind::Stopping, 0, 0),
+        UploadFault::Declined => (Kind::Declined, 0, 0),
         UploadFault::Failed => (Kind::Failed, 0, 0),
     };
     v1::UploadFault { kind: kind.into(), expected, found }
@@ -418,6 +490,7 @@ fn fault_from_wire(fault: &v1::UploadFault) -> UploadFault {
         Kind::NoQuorum => UploadFault::NoQuorum,
         Kind::Busy => UploadFault::Busy,
         Kind::Stopping => UploadFault::Stopping,
+        Kind::Declined => UploadFault::Declined,
         Kind::Failed => UploadFault::Failed,
     }
 }

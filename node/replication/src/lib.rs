@@ -40,7 +40,7 @@ mod upkeep;
 
 pub use buckets::clients::BucketClients;
 pub use config::{DeltaMode, ReplicationConfig};
-pub use copying::mirrored::{ExpectedCopy, MIRRORED_BYTES, MirroredCopies};
+pub use copying::mirrored::{ExpectedCopy, MIRRORED_BYTES, MirrorArrival, MirroredCopies};
 pub use disk::arrival::{ArrivalPart, ArrivingBlob, ArrivingBlobs};
 pub use disk::body::{BlobSource, DirectContent, OpenedBlob};
 pub use disk::sendable_file::SendableFile;

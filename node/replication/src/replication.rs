@@ -159,18 +159,11 @@ impl Replication {
         let BlobReadHandler { opener, holders, local, fetches, inventory, .. } = BlobReadHandler::clone(&serve);
         keep_finished_files(&config, &confirm, fetches.cache(), &workers);
         let reclaim = ReclaimWorker::new(&config, store, (&inventory, &confirm, fetches.cache()), (&blobs, &buckets));
-        let mirrored = MirroredCopies::new(&consensus, &peers, &sources.bandwidth, &confirm);
+        let mirrored = MirroredCopies::new(&consensus, &peers, &sources.bandwidth, &confirm, &fetches);
         let sweep = SweepWorker::new(&config, me, (&blobs, &consensus), (&fetches, &confirm));
         let scrub = ScrubWorker::new(&config, store, (&blobs, &consensus), &local);
         let conversion = DiskConversion::start(&config, (&blobs, &consensus), &local, (&workers, &stop));
-        let batches = BatchFetcher::new(
-            blobs,
-            Arc::clone(&local.unrecorded),
-            Arc::clone(&holders),
-            sources,
-            Arc::clone(&fetches),
-            Arc::clone(&confirm),
-        );
+        let batches = BatchFetcher::new(blobs, &local.unrecorded, &holders, sources, &fetches, &confirm);
         let worker = Arc::new(ReplicationWorker {
             config,
             inventory: Arc::clone(&inventory),

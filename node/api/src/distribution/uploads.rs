@@ -27,8 +27,9 @@ pub(crate) async fn start(call: AuthorizedRequest, repo: RepoName) -> Result<Res
         return Ok(accepted(&repo, &progress, call.external_url().as_deref()));
     };
     let chunk = ChunkHeaders { range: None, length: content_length(&call) };
-    call.registry.uploads.store_blob(WriteOrigin::Client, &repo, digest, chunk, upload_body(call.body)).await?;
-    call.registry.uploads.wait_for_copies(&repo, &digest).await;
+    let uploads = &call.registry.uploads;
+    let wait = uploads.store_blob(WriteOrigin::Client, &repo, digest, chunk, upload_body(call.body)).await?;
+    uploads.wait_for_copies(&repo, &digest, wait).await;
     Ok(headers::blob_created(&repo, &digest))
 }
 
@@ -93,8 +94,8 @@ pub(crate) async fn finish(call: AuthorizedRequest, repo: RepoName, session: &st
     let digest: Digest = call.query.get("digest").ok_or(RouteError::Missing("digest"))?.parse()?;
     let id = id(session)?;
     let chunk = chunk(&call)?;
-    call.registry.uploads.finish(&repo, id, digest, chunk, upload_body(call.body)).await?;
-    call.registry.uploads.wait_for_copies(&repo, &digest).await;
+    let wait = call.registry.uploads.finish(&repo, id, digest, chunk, upload_body(call.body)).await?;
+    call.registry.uploads.wait_for_copies(&repo, &digest, wait).await;
     Ok(headers::blob_created(&repo, &digest))
 }
 

@@ -78,7 +78,7 @@ fn describe_mirrors() {
         "portolan_upload_mirrors_total",
         "Number of copies that began during an upload, by their outcome."
     );
-    for outcome in ["stored", "cancelled", "failed"] {
+    for outcome in ["stored", "declined", "cancelled", "failed"] {
         upload_mirrors(outcome).increment(0);
     }
 }

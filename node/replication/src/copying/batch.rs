@@ -110,14 +110,23 @@ impl Drop for BatchClaim<'_> {
 impl BatchFetcher {
     pub(crate) fn new(
         blobs: Arc<Blobs>,
-        unrecorded: Arc<UnrecordedFiles>,
-        holders: Arc<Holders>,
+        unrecorded: &Arc<UnrecordedFiles>,
+        holders: &Arc<Holders>,
         sources: Arc<SourceClient>,
-        fetches: Arc<Fetches>,
-        confirm: Arc<LocationCommitter>,
+        fetches: &Arc<Fetches>,
+        confirm: &Arc<LocationCommitter>,
     ) -> Arc<Self> {
-        let (disk, claimed, relay_waits) = (BatchWriter::new(Arc::clone(&blobs)), Mutex::default(), Mutex::default());
-        Arc::new(Self { blobs, unrecorded, holders, sources, fetches, confirm, disk, claimed, relay_waits })
+        Arc::new(Self {
+            disk: BatchWriter::new(Arc::clone(&blobs)),
+            blobs,
+            unrecorded: Arc::clone(unrecorded),
+            holders: Arc::clone(holders),
+            sources,
+            fetches: Arc::clone(fetches),
+            confirm: Arc::clone(confirm),
+            claimed: Mutex::default(),
+            relay_waits: Mutex::default(),
+        })
     }
 
     /// Fetches small blobs of at most [`portolan_peer::MAX_BATCH_BLOB_BYTES`] each, and returns the outcome for each.

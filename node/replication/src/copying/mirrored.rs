@@ -1,6 +1,8 @@
 //! Copies that this node receives during the upload of their blob to another node.
 
+use crate::deltas::{LinkMeasurement, SizedBlob};
 use crate::disk::confirm::{FinishedFile, LocationCommitter};
+use crate::fetch::Fetches;
 use crate::sources::bandwidth::BandwidthLimiter;
 use crate::telemetry::{self, ReadPurpose};
 use bytes::Bytes;
@@ -18,7 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Length in bytes above which an upload has mirrors.
+/// Length in bytes above which an upload has mirrors while it arrives.
 pub const MIRRORED_BYTES: u64 = 16 << 20;
 /// Time in which the owner of an upload syncs it, waits for its other mirrors, and commits it.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,11 +41,18 @@ pub struct MirroredCopies {
     peers: Arc<Peers>,
     bandwidth: Arc<BandwidthLimiter>,
     confirm: Arc<LocationCommitter>,
+    fetches: Arc<Fetches>,
     expected: Mutex<Vec<Weak<Digest>>>,
 }
 
 /// While this exists, no node of the region fetches the blob for a policy.
 pub struct ExpectedCopy(Arc<Digest>);
+
+/// The arrival of a whole blob, which shows the rate of its link.
+pub struct MirrorArrival {
+    from: NodeId,
+    measurement: Option<LinkMeasurement>,
+}
 
 impl MirroredCopies {
     pub(crate) fn new(
@@ -51,9 +60,37 @@ impl MirroredCopies {
         peers: &Arc<Peers>,
         bandwidth: &Arc<BandwidthLimiter>,
         confirm: &Arc<LocationCommitter>,
+        fetches: &Arc<Fetches>,
     ) -> Arc<Self> {
-        let (consensus, bandwidth, confirm) = (Arc::clone(consensus), Arc::clone(bandwidth), Arc::clone(confirm));
-        Arc::new(Self { consensus, peers: Arc::clone(peers), bandwidth, confirm, expected: Mutex::default() })
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            peers: Arc::clone(peers),
+            bandwidth: Arc::clone(bandwidth),
+            confirm: Arc::clone(confirm),
+            fetches: Arc::clone(fetches),
+            expected: Mutex::default(),
+        })
+    }
+
+    /// Decides about a whole blob that another node sends. Returns `None` if this node has the blob, receives it already,
+    /// or would rather fetch a delta over a slow link.
+    #[must_use]
+    pub fn admit(&self, from: NodeId, blob: SizedBlob) -> Option<MirrorArrival> {
+        let digest = &blob.digest;
+        let is_present = self.has_location(self.consensus.node(), digest) || self.confirm.file(digest).is_some();
+        let is_arriving = self.is_expected(digest) || self.fetches.is_running(digest);
+        if is_present || is_arriving || self.fetches.deltas.is_worth_trying(from, blob.size) {
+            return None;
+        }
+        Some(MirrorArrival { from, measurement: self.fetches.deltas.measure_mirror(from, blob.size) })
+    }
+
+    /// Records the rate at which an admitted blob has arrived. Otherwise a node that gets all blobs from mirrors would
+    /// never notice a slow link.
+    pub fn arrived(&self, arrival: &MirrorArrival) {
+        if let Some(measurement) = &arrival.measurement {
+            self.fetches.deltas.end_mirror_measurement(arrival.from, measurement);
+        }
     }
 
     /// Counts bytes from the owner, and returns them once the bandwidth limits allow it.
@@ -63,7 +100,7 @@ impl MirroredCopies {
         bytes
     }
 
-    /// Announces that a mirror has all bytes of a blob.
+    /// Announces that a mirror has all bytes of a blob, or receives the last ones.
     #[must_use]
     pub fn expect(&self, digest: Digest) -> ExpectedCopy {
         let (copy, mut expected) = (Arc::new(digest), self.expected.lock());

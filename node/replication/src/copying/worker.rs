@@ -177,8 +177,7 @@ impl ReplicationWorker {
             let Some((_, first)) = batch.first() else { break };
             let purpose = if is_recent(first) { ReadPurpose::Ack } else { ReadPurpose::Repair };
             let digests: Vec<Digest> = batch.into_iter().map(|(digest, _)| digest).collect();
-            let (batches, wanted) = (Arc::clone(&self.batches), digests.clone());
-            let task = running.spawn(async move { batches.fetch(wanted, purpose).await });
+            let task = running.spawn(Arc::clone(self).fetch_batch(digests.clone(), purpose));
             busy.began(task.id(), SizeClass::Tiny, digests);
         }
     }
@@ -228,6 +227,15 @@ impl ReplicationWorker {
         }
     }
 
+    /// Fetches small blobs together, except those that a mirror brings.
+    async fn fetch_batch(self: Arc<Self>, digests: Vec<Digest>, purpose: ReadPurpose) -> FetchResults {
+        let (mirrored, wanted): (Vec<_>, _) = digests.into_iter().partition(|digest| self.mirrored.is_expected(digest));
+
+        let mut results = self.batches.fetch(wanted, purpose).await;
+        results.extend(mirrored.into_iter().map(|digest| (digest, TransferOutcome::Awaited(MIRROR_INTERVAL))));
+        results
+    }
+
     /// Fetches a blob in a separate transfer.
     async fn fetch(&self, digest: Digest, traffic: TrafficClass) -> TransferOutcome {
         if self.mirrored.is_expected(&digest) {
@@ -248,7 +256,9 @@ impl ReplicationWorker {
         {
             return TransferOutcome::Redundant;
         }
-        if known.size > MIRRORED_BYTES && self.mirrored.is_expected_nearby(digest).await {
+        let may_have_mirror =
+            known.size > MIRRORED_BYTES || traffic == TrafficClass::Ack && self.fetches.deltas.delays_push(&digest);
+        if may_have_mirror && self.mirrored.is_expected_nearby(digest).await {
             return TransferOutcome::Awaited(MIRROR_INTERVAL);
         }
         let mut progress = match self.fetches.join(digest, known.size, known.generation, FetchReason::Policy(traffic)) {

@@ -6,6 +6,7 @@ use crate::sources::bandwidth::IncomingLink;
 use crate::transfers::transfer::Fetch;
 use portolan_meta::id::NodeId;
 use portolan_meta::row::TrafficClass;
+use portolan_oci::Digest;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -42,9 +43,8 @@ impl Deltas {
         source: NodeId,
         class: TrafficClass,
     ) -> Result<DeltaPlan, DeltaOutcome> {
-        let (link, below) =
-            (self.region.sources.bandwidth.link(source, class), self.config.delta_below_bytes_per_second);
-        let slow_rate = link.and_then(|link| self.links.lock().rate(&link)).filter(|rate| *rate < below);
+        let below = self.config.delta_below_bytes_per_second;
+        let slow_rate = self.slow_rate(source, class);
         if slow_rate.is_none() && self.config.deltas != DeltaMode::Always {
             return Err(DeltaOutcome::FastLink);
         }
@@ -58,6 +58,40 @@ impl Deltas {
         let candidates = self.candidates(blob, repos).await;
         let ordinary_time = Duration::from_secs(blob.size / slow_rate.unwrap_or(below).max(1));
         (!candidates.is_empty()).then_some(DeltaPlan { source, candidates, ordinary_time }).ok_or(DeltaOutcome::NoBase)
+    }
+
+    /// The rate of the link from a node in bytes per second, if it is known to be slow enough for deltas.
+    fn slow_rate(&self, source: NodeId, class: TrafficClass) -> Option<u64> {
+        let link = self.region.sources.bandwidth.link(source, class)?;
+        self.links.lock().rate(&link).filter(|rate| *rate < self.config.delta_below_bytes_per_second)
+    }
+
+    fn may_apply(&self, source: NodeId, size: u64) -> bool {
+        self.applies_to(size) && !self.region.holders.is_neighbour(source)
+    }
+
+    /// Whether a push should wait for an attempt at a delta from this node, instead of for the blob itself.
+    pub(crate) fn is_worth_trying(&self, source: NodeId, size: u64) -> bool {
+        self.may_apply(source, size) && self.slow_rate(source, TrafficClass::Ack).is_some()
+    }
+
+    /// Whether a push waits for a copy of this blob in a further region.
+    pub(crate) fn delays_push(&self, digest: &Digest) -> bool {
+        self.region.delays_push(digest, &self.region.repos_showing(digest))
+    }
+
+    pub(crate) fn measure_mirror(&self, source: NodeId, size: u64) -> Option<LinkMeasurement> {
+        if !self.may_apply(source, size) {
+            return None;
+        }
+        let link = self.region.sources.bandwidth.link(source, TrafficClass::Ack)?;
+        Some(LinkMeasurement { link, began: Instant::now() })
+    }
+
+    pub(crate) fn end_mirror_measurement(&self, source: NodeId, begun: &LinkMeasurement) {
+        if let Some(link) = self.region.sources.bandwidth.link(source, TrafficClass::Ack) {
+            self.note_rate(link, begun);
+        }
     }
 
     /// Whether a pull of the whole blob would try a delta, at this node or at its relay.
@@ -85,7 +119,12 @@ impl Deltas {
             |node: &NodeId| self.unhindered_link(fetch, *node).filter(|now| now.region == begun.link.region);
         let links: Option<Vec<IncomingLink>> = senders.iter().map(same_link).collect();
         if let Some(link) = links.and_then(|mut links| links.pop()) {
-            self.links.lock().note(link.region, link.received_bytes - begun.link.received_bytes, begun.began.elapsed());
+            self.note_rate(link, begun);
         }
+    }
+
+    fn note_rate(&self, link: IncomingLink, begun: &LinkMeasurement) {
+        let bytes = link.received_bytes.saturating_sub(begun.link.received_bytes);
+        self.links.lock().note(link.region, bytes, begun.began.elapsed());
     }
 }

@@ -22,6 +22,7 @@ mod sender;
 
 pub use cache::{DeltaOffer, EncodedDelta};
 pub use coding::DeltaRebuilder;
+pub(crate) use links::LinkMeasurement;
 pub(crate) use node::NearbyBlobs;
 pub use node::{DeltaOutcome, Deltas, MAX_CANDIDATES, SizedBlob};
 pub(crate) use sender::with_heartbeat;

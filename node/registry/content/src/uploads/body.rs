@@ -97,7 +97,7 @@ pub(crate) struct BodyWriteResult {
 pub(crate) struct BodyWriter {
     idle_timeout_ms: u64,
     blob_bytes: u64,
-    mirrors: MirrorStarter,
+    pub(crate) mirrors: MirrorStarter,
     stop: CancellationToken,
 }
 
@@ -136,8 +136,19 @@ impl BodyWriter {
     ) -> (Bytes, Result<(), RegistryError>) {
         let length = announced_length(chunk).and_then(|length| usize::try_from(length).ok());
         let mut bytes = BytesMut::with_capacity(length.unwrap_or(0));
-        let end = self.unless_stopped(taken_over, self.copy_to_memory(&mut bytes, chunk, body)).await;
+        let copy = async { copy_to_memory(&mut bytes, self.limit(chunk, body, 0)?).await };
+        let end = self.unless_stopped(taken_over, copy).await;
         (bytes.freeze(), end)
+    }
+
+    /// Receives a small blob of a mirror in memory.
+    pub(crate) async fn receive_mirrored(&self, length: u64, body: UploadBody) -> Result<Bytes, RegistryError> {
+        let chunk = ChunkHeaders { range: None, length: Some(length) };
+        let body = LimitedBody { is_mirror: true, ..self.limit(chunk, body, 0)? };
+
+        let mut bytes = BytesMut::with_capacity(usize::try_from(length).unwrap_or(0));
+        self.unless_stopped(&CancellationToken::new(), copy_to_memory(&mut bytes, body)).await?;
+        Ok(bytes.freeze())
     }
 
     /// Appends received bytes to the part of their session.
@@ -180,20 +191,6 @@ impl BodyWriter {
         Ok(())
     }
 
-    /// Copies the pieces, so that none of them keeps a large buffer alive.
-    async fn copy_to_memory(
-        &self,
-        bytes: &mut BytesMut,
-        chunk: ChunkHeaders,
-        body: UploadBody,
-    ) -> Result<(), RegistryError> {
-        let mut body = self.limit(chunk, body, 0)?;
-        while let Some(piece) = body.next().await? {
-            bytes.extend_from_slice(&piece);
-        }
-        Ok(())
-    }
-
     /// Limits a body that continues a session of `length` bytes.
     fn limit(&self, chunk: ChunkHeaders, body: UploadBody, length: u64) -> Result<LimitedBody, RegistryError> {
         let (idle_ms, blob_bytes, announced) = (self.idle_timeout_ms, self.blob_bytes, announced_length(chunk));
@@ -227,6 +224,14 @@ impl BodyWriter {
             end = work => end,
         }
     }
+}
+
+/// Copies the pieces, so that none of them keeps a large buffer alive.
+async fn copy_to_memory(bytes: &mut BytesMut, mut body: LimitedBody) -> Result<(), RegistryError> {
+    while let Some(piece) = body.next().await? {
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(())
 }
 
 /// Returns the next bytes, or `None` after the last ones. If the client pauses, writes the received ones.

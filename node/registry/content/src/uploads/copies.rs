@@ -6,9 +6,12 @@
 //! in parallel, and a layer succeeds even if its copies are late. The copies then usually exist before the client puts
 //! the manifest, the only request that fails without them.
 //!
+//! The answers of the mirrors end the wait too. Their locations are committed while the client sends its next request.
+//!
 //! Within a region, an upload does not wait for its own copy. But many layers that are each too small for a mirror
 //! could outrun a slow link together, so it waits for those of earlier ones.
 
+use super::mirrors::UploadMirrors;
 use lru::LruCache;
 use parking_lot::Mutex;
 use portolan_meta::placement::{AckCapacity, Topology};
@@ -31,6 +34,15 @@ const BACKLOG_BYTES: u64 = 2 * MIRRORED_BYTES;
 const NEGLIGIBLE_BYTES: u64 = 1 << 20;
 /// Number of repositories whose latest uploads are remembered.
 const TRACKED_REPOS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
+
+/// Whether a committed upload has waited for its copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyWait {
+    /// [`Uploads::wait_for_copies`](super::Uploads::wait_for_copies) waits for them.
+    Pending,
+    /// The owner of the upload has waited, because only it gets the answers of the mirrors.
+    Over,
+}
 
 struct RecentUpload {
     digest: Digest,
@@ -74,6 +86,19 @@ impl CopyWaits {
         if let Err(error) = result {
             tracing::info!(%repo, %digest, %error, "acknowledging an upload although copies are missing");
         }
+    }
+
+    /// Waits at the owner of an upload until its mirrors have stored the blob, or fetched copies replace them.
+    pub(crate) async fn wait_with(&self, repo: &RepoName, digest: &Digest, mirrors: &UploadMirrors) -> CopyWait {
+        if !mirrors.completes_ack {
+            return CopyWait::Pending;
+        }
+        tokio::select! {
+            biased;
+            () = mirrors.wait_stored() => {}
+            () = self.wait(repo, digest) => {}
+        }
+        CopyWait::Over
     }
 
     /// The blobs for whose copies an upload waits; none if too few nodes can store them now.

@@ -1,12 +1,15 @@
 //! Requests for upload sessions of this node that other nodes forward. This node never forwards them again.
 
 use super::body::UploadBody;
+use super::copies::CopyWait;
 use super::local::LocalUploads;
+use super::mirror_receiver::MirrorReceiver;
 use super::session::{SessionMetadata, UploadId, UploadProgress};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use portolan_meta::id::NodeId;
 use portolan_peer::{
-    HandlerFuture, PeerIdentity, UploadAction, UploadCall, UploadFault, UploadHandler, UploadReply, WaitingBody,
+    ForwardedBody, HandlerFuture, PeerIdentity, UploadAction, UploadCall, UploadFault, UploadHandler, UploadReply,
+    WaitingBody,
 };
 use portolan_registry_base::error::{BodyError, RegistryError};
 use std::sync::Arc;
@@ -44,25 +47,39 @@ impl ForwardedUploadHandler {
             let is_mirror = matches!(action, UploadAction::Mirror(_));
             return uploads.begin(id, SessionMetadata { repo, is_mirror }, algorithm).await.map(progress);
         }
+        if let UploadAction::WriteMirror(write) = action {
+            let body = self.mirrored_body(from, body.unrequested());
+            let receiver = MirrorReceiver { uploads: Arc::clone(uploads), from, repo, id, write };
+            return uploads.tasks.run(receiver.receive(body)).await;
+        }
+
         let session = uploads.session(&repo, id)?;
-        let mirrored = session.is_mirror.then(|| Arc::clone(&uploads.mirrored));
+        let is_mirror = session.is_mirror;
         // The other node sends the body only when it is first polled: after the previous writer has ended and the
         // request was found valid.
-        let body = async move { body.accept(session.length()) }.into_stream().flatten();
-        let mut body: UploadBody = body.map(|piece| piece.map_err(|error| BodyError(Box::new(error)))).boxed();
-        if let Some(mirrored) = mirrored {
-            body = body.and_then(move |piece| Arc::clone(&mirrored).receive(from, piece).map(Ok)).boxed();
-        }
+        let body = async move { body.accept(session.length()) }.into_stream().flatten().boxed();
+        let body = if is_mirror { self.mirrored_body(from, body) } else { upload_body(body) };
         match action {
             UploadAction::Status => uploads.status(&repo, id).await.map(progress),
             UploadAction::Append(chunk) => uploads.append(&repo, id, chunk, body).await.map(progress),
-            UploadAction::Finish { digest, chunk } => {
-                uploads.finish(&repo, id, digest, chunk, body).await.map(|()| UploadReply::Done)
-            }
+            UploadAction::Finish { digest, chunk } => match uploads.finish(&repo, id, digest, chunk, body).await? {
+                CopyWait::Pending => Ok(UploadReply::Done),
+                CopyWait::Over => Ok(UploadReply::CopiesAwaited),
+            },
             UploadAction::Cancel => uploads.cancel(&repo, id).await.map(|()| UploadReply::Done),
-            UploadAction::Begin(_) | UploadAction::Mirror(_) => Err(unknown()),
+            UploadAction::Begin(_) | UploadAction::Mirror(_) | UploadAction::WriteMirror(_) => Err(unknown()),
         }
     }
+
+    /// The bytes of a mirror, within the bandwidth limits.
+    fn mirrored_body(&self, from: NodeId, body: ForwardedBody) -> UploadBody {
+        let mirrored = Arc::clone(&self.0.mirrored);
+        upload_body(body).and_then(move |piece| Arc::clone(&mirrored).receive(from, piece).map(Ok)).boxed()
+    }
+}
+
+fn upload_body(body: ForwardedBody) -> UploadBody {
+    body.map_err(|error| BodyError(Box::new(error))).boxed()
 }
 
 fn progress(progress: UploadProgress) -> UploadReply {

@@ -5,6 +5,7 @@
 
 use super::body::{BodyWriteResult, BodyWriter, ChunkHeaders, UploadBody, announced_length, check};
 use super::commit::BlobCommitter;
+use super::copies::{CopyWait, CopyWaits};
 use super::files::{UploadFiles, discard_empty};
 use super::session::{SessionFile, SessionLock, SessionMetadata, UploadId, UploadProgress, UploadSession};
 use super::small::SmallUploads;
@@ -37,6 +38,7 @@ pub(crate) struct LocalUploads {
     pub(crate) sessions: Arc<UploadSessions>,
     pub(crate) files: UploadFiles,
     pub(crate) commits: BlobCommitter,
+    pub(crate) copies: CopyWaits,
     pub(crate) mirrored: Arc<MirroredCopies>,
     pub(crate) bodies: BodyWriter,
     pub(crate) small: SmallUploads,
@@ -167,11 +169,12 @@ impl LocalUploads {
         digest: Digest,
         chunk: ChunkHeaders,
         body: UploadBody,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
         let session = self.session(repo, id)?;
         let me = Arc::clone(self);
         if session.is_mirror {
-            return self.tasks.run(async move { me.complete_mirror(&session, digest).await }).await;
+            self.tasks.run(async move { me.complete_mirror(&session, digest).await }).await?;
+            return Ok(CopyWait::Pending);
         }
         self.tasks.run(async move { me.complete(&session, digest, chunk, body).await }).await
     }
@@ -184,7 +187,7 @@ impl LocalUploads {
         digest: Digest,
         chunk: ChunkHeaders,
         body: UploadBody,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
         let slot = self.sessions.reserve()?;
         if let Some(memory) = announced_length(chunk).and_then(|length| self.small.reserve(length)) {
             let (_, stored) = self.store_in_memory(&CancellationToken::new(), digest, chunk, body).await;
@@ -239,9 +242,25 @@ impl LocalUploads {
         Ok(part)
     }
 
+    /// Takes the part out of a session, if it has this length.
+    pub(super) async fn open_part_at(
+        &self,
+        session: &UploadSession,
+        lock: &mut SessionLock,
+        offset: u64,
+    ) -> Result<Part, RegistryError> {
+        let part = self.open_part(session, lock, ChunkHeaders::default()).await?;
+        let length = part.len();
+        if length != offset {
+            *lock.slot = self.put_aside(part).await;
+            return Err(RegistryError::OutOfOrder { start: offset, length });
+        }
+        Ok(part)
+    }
+
     /// Appends the body to the part of a session, and returns the part, which may not be durable yet. After an error,
     /// the session keeps the received bytes.
-    async fn write(
+    pub(super) async fn write(
         &self,
         session: &UploadSession,
         lock: &mut SessionLock,
@@ -260,7 +279,12 @@ impl LocalUploads {
     }
 
     /// Keeps a part for the next request. Its bytes survive the end of the process.
-    async fn keep(&self, session: &UploadSession, lock: &mut SessionLock, part: Part) -> Result<(), RegistryError> {
+    pub(super) async fn keep(
+        &self,
+        session: &UploadSession,
+        lock: &mut SessionLock,
+        part: Part,
+    ) -> Result<(), RegistryError> {
         match part.preserve_async().await {
             Ok(part) => {
                 *lock.slot = self.put_aside(part).await;
@@ -286,7 +310,7 @@ impl LocalUploads {
     }
 
     /// Ends a session. The caller removes its bytes, unless they belong to a blob.
-    fn end(&self, session: &UploadSession, slot: &mut SessionFile) {
+    pub(super) fn end(&self, session: &UploadSession, slot: &mut SessionFile) {
         *slot = SessionFile::Ended;
         self.sessions.remove(session.id);
     }
@@ -297,7 +321,7 @@ impl LocalUploads {
         digest: Digest,
         chunk: ChunkHeaders,
         body: UploadBody,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
         let mut lock = session.take_over().await?;
         let mut unused = None;
         let stored = match &*lock.slot {
@@ -326,7 +350,7 @@ impl LocalUploads {
         result
     }
 
-    /// Turns a mirror, which has all bytes, into a copy of the blob that its owner commits.
+    /// Turns a mirror, which has all bytes, into a copy of the blob that its owner commits. For owners below level 5.
     async fn complete_mirror(&self, session: &UploadSession, digest: Digest) -> Result<(), RegistryError> {
         let expected = self.mirrored.expect(digest);
         let mut lock = session.take_over().await?;
@@ -396,7 +420,12 @@ impl LocalUploads {
 
     /// Commits a blob that was stored without a session. It gets one now, so that the sweep repeats the commit if the
     /// outcome remains unknown.
-    async fn commit_new(&self, slot: SessionSlot, repo: &RepoName, sealed: SealedFile) -> Result<(), RegistryError> {
+    async fn commit_new(
+        &self,
+        slot: SessionSlot,
+        repo: &RepoName,
+        sealed: SealedFile,
+    ) -> Result<CopyWait, RegistryError> {
         let stored = sealed.stored;
         let file = SessionFile::Sealed(sealed);
         let session = UploadSession::new(self.fresh_id(), repo.clone(), file, stored.size, Instant::now());
@@ -405,23 +434,32 @@ impl LocalUploads {
         self.commit(&session, &mut lock, &stored).await
     }
 
-    /// Commits the blob file of a session. Ends the session, unless the outcome is unknown.
+    /// Commits the blob file of a session while its mirrors store it. Ends the session, unless the outcome is unknown.
     async fn commit(
         &self,
         session: &UploadSession,
         lock: &mut SessionLock,
         stored: &StoredFile,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
+        let whole_mirrors = match session.mirrors.get() {
+            Some(_) => None,
+            None => self.bodies.mirrors.start_whole(&session.repo, stored).await,
+        };
+
         match self.commits.commit(&session.repo, stored).await {
             Err(error @ (RegistryError::NoQuorum | RegistryError::Stopping)) => {
                 session.touch();
-                Err(error)
+                return Err(error);
             }
             result => {
                 self.end(session, &mut lock.slot);
-                result
+                result?;
             }
         }
+
+        let Some(mirrors) = session.mirrors.get().or(whole_mirrors.as_ref()) else { return Ok(CopyWait::Pending) };
+        let waited = self.copies.wait_with(&session.repo, &stored.digest, mirrors);
+        Ok(self.tasks.stop().run_until_cancelled(waited).await.unwrap_or(CopyWait::Over))
     }
 
     /// Checks that a sealed file still exists before its commit is repeated. An earlier commit may have been applied,
@@ -441,7 +479,7 @@ impl LocalUploads {
     }
 
     /// Turns the part of a session into a blob file. After an error, the session keeps the bytes.
-    async fn seal(
+    pub(super) async fn seal(
         &self,
         session: &UploadSession,
         lock: &mut SessionLock,

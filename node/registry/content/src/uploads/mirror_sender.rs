@@ -1,17 +1,21 @@
 //! Feeds one mirror from the file of an upload, across the requests and pauses of its client.
 
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use portolan_meta::id::NodeId;
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{policies, query};
 use portolan_oci::{Algorithm, Digest, RepoName};
 use portolan_peer::{
-    ChunkHeaders, ForwardResult, ForwardedBody, IncompleteBody, PeerError, UploadAction, UploadCall, UploadFault,
-    UploadReply,
+    ChunkHeaders, ForwardResult, ForwardedBody, IncompleteBody, MirrorEnd, MirrorWrite, PeerError, UploadAction,
+    UploadCall, UploadFault, UploadReply,
 };
+use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::tasks::blocking;
 use portolan_registry_base::telemetry;
-use portolan_store::PartReader;
+use portolan_replication::MIRRORED_BYTES;
+use portolan_store::{BlobReader, PartReader};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +29,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const MIRROR_TTL: Duration = Duration::from_secs(45);
 /// Time for which a mirror may take none of the bytes that wait for it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for which a call waits for the next request of the client. A new call would cost two round trips.
+/// Time for which a call waits for the next request of the client. A new call would cost a round trip.
 const LINGER: Duration = Duration::from_secs(20);
 /// Number of calls in a row that may break without adding a byte, and the pause after each.
 const ATTEMPTS: u32 = 3;
@@ -42,18 +46,44 @@ const RESIDENCY_INTERVAL: Duration = Duration::from_millis(500);
 /// The state of an upload, for its mirrors.
 #[derive(Clone, Default)]
 pub(crate) struct MirrorFeed {
-    pub(crate) file: Option<PartReader>,
+    pub(crate) file: Option<MirroredFile>,
     pub(crate) length: u64,
     /// Present once the client has sent all bytes.
     pub(crate) digest: Option<Digest>,
+}
+
+/// The bytes that mirrors copy.
+#[derive(Clone)]
+pub(crate) enum MirroredFile {
+    Growing(PartReader),
+    Sealed(BlobReader),
+}
+
+impl MirroredFile {
+    async fn read(self, offset: u64, length: usize) -> Result<Bytes, RegistryError> {
+        match self {
+            Self::Growing(part) => Ok(part.read(offset, length).await?),
+            Self::Sealed(blob) => blocking(move || blob.read_at(offset, length)).await,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct MirrorProgress {
     /// Number of bytes that the mirror has, or that are on their way.
     pub(crate) sent: u64,
-    /// Whether it needs no more: it has all, or has failed.
-    pub(crate) is_over: bool,
+    pub(crate) stage: MirrorStage,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum MirrorStage {
+    #[default]
+    Copying,
+    /// The call with the digest is on its way, so the node will not fetch the blob after its commit.
+    Ending,
+    /// The node has a verified and durable file.
+    Stored,
+    Failed,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -78,28 +108,34 @@ pub(crate) struct MirrorSender {
     pub(crate) node: NodeId,
     /// Id of the session on that node. No client learns it.
     pub(crate) session: Ulid,
+    pub(crate) algorithm: Algorithm,
+    /// Whether the node knows the calls that take one round trip. Otherwise each body waits until the node requests it.
+    pub(crate) is_quick: bool,
     pub(crate) feed: watch::Receiver<MirrorFeed>,
     pub(crate) progress: watch::Sender<MirrorProgress>,
     pub(crate) _slot: Arc<OwnedSemaphorePermit>,
 }
 
 impl MirrorSender {
-    pub(crate) async fn run(self, algorithm: Algorithm) {
-        let sent = tokio::select! {
-            sent = self.send_all(algorithm) => sent,
+    pub(crate) async fn run(self) {
+        let result = tokio::select! {
+            result = self.send_all() => result,
             () = self.wait_for_stall() => Err(MirrorError::Stalled),
             read = self.wait_until_forbidden() => Err(read.map_or_else(MirrorError::Policy, |()| MirrorError::Forbidden)),
         };
-        self.progress.send_modify(|progress| progress.is_over = true);
-        let finish = async { self.call(UploadAction::Finish { digest: sent?, chunk: ChunkHeaders::default() }).await };
-        let outcome = match finish.await {
-            Ok(_) => return telemetry::upload_mirrors("stored").increment(1),
+        self.enter(if result.is_ok() { MirrorStage::Stored } else { MirrorStage::Failed });
+
+        let outcome = match result {
+            Ok(()) => return telemetry::upload_mirrors("stored").increment(1),
+            Err(MirrorError::Refused(UploadFault::Declined)) => {
+                return telemetry::upload_mirrors("declined").increment(1);
+            }
             Err(
                 MirrorError::Abandoned | MirrorError::Forbidden | MirrorError::Refused(UploadFault::DigestMismatch),
             ) => "cancelled",
             Err(error) => {
-                let (repo, name) = (&self.repo, self.layers.peers.name(self.node));
-                tracing::warn!(%repo, name, %error, "a mirror has failed; its copy follows after the upload");
+                let name = self.layers.peers.name(self.node);
+                tracing::warn!(repo = %self.repo, name, %error, "a mirror has failed; its copy follows after the upload");
                 "failed"
             }
         };
@@ -109,23 +145,38 @@ impl MirrorSender {
         }
     }
 
-    /// Returns the digest once the mirror has all bytes.
-    async fn send_all(&self, algorithm: Algorithm) -> Result<Digest, MirrorError> {
-        let (mut stored, mut failures) = (self.call(UploadAction::Mirror(algorithm)).await?, 0);
-        let mut call_bytes = 2 * PIECE_BYTES;
+    fn enter(&self, stage: MirrorStage) {
+        self.progress.send_modify(|progress| progress.stage = stage);
+    }
+
+    /// Returns once the node of the mirror has stored the blob.
+    async fn send_all(&self) -> Result<(), MirrorError> {
+        let mut stored = if self.is_quick { 0 } else { self.call(UploadAction::Mirror(self.algorithm)).await? };
+        let mut failures = 0;
+        let is_whole = self.feed.borrow().digest.is_some() && self.feed.borrow().length <= MIRRORED_BYTES;
+        let mut call_bytes = if is_whole { MIRRORED_BYTES } else { 2 * PIECE_BYTES };
+
         loop {
             let feed = self.wait_for_client(stored).await?;
-            if let Some(digest) = feed.digest.filter(|_| stored >= feed.length) {
-                return Ok(digest);
+            let last_call_bytes = if self.is_quick { call_bytes.min(MIRRORED_BYTES) } else { 0 };
+            let last_digest = feed.digest.filter(|_| feed.length.saturating_sub(stored) <= last_call_bytes);
+            let end = last_digest.map(|digest| MirrorEnd { digest, size: feed.length });
+            if end.is_some() {
+                self.enter(MirrorStage::Ending);
             }
+
             let began = Instant::now();
-            match self.call_with(UploadAction::Append(ChunkHeaders::default()), call_bytes).await {
+            match self.write(MirrorWrite { algorithm: self.algorithm, offset: stored, end }, call_bytes).await {
+                Ok(_) if end.is_some() => return Ok(()),
                 Ok(length) => {
                     call_bytes = next_call_bytes(length.saturating_sub(stored), began.elapsed());
                     stored = length;
                     failures = 0;
                 }
-                Err(MirrorError::Call(_) | MirrorError::Refused(UploadFault::Idle { .. })) if failures < ATTEMPTS => {
+                Err(
+                    MirrorError::Call(_)
+                    | MirrorError::Refused(UploadFault::Idle { .. } | UploadFault::OutOfOrder { .. }),
+                ) if failures < ATTEMPTS => {
                     sleep(RETRY_PAUSE).await;
                     let length = self.call(UploadAction::Status).await.unwrap_or(stored);
                     failures = if length > stored { 0 } else { failures + 1 };
@@ -133,6 +184,22 @@ impl MirrorSender {
                 }
                 Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// Sends the last bytes, or else up to `max_bytes`. Returns the length of the mirror while it exists.
+    async fn write(&self, write: MirrorWrite, max_bytes: u64) -> Result<u64, MirrorError> {
+        if self.is_quick {
+            let until = write.end.map_or(write.offset.saturating_add(max_bytes), |end| end.size);
+            let body = self.bytes_in(write.offset..until);
+            let call = self.call_for(UploadAction::WriteMirror(write));
+            return length_in(self.layers.peers.write_mirror(self.node, &call, body, STALL_TIMEOUT).await?);
+        }
+
+        let chunk = ChunkHeaders::default();
+        match write.end {
+            Some(MirrorEnd { digest, .. }) => self.call(UploadAction::Finish { digest, chunk }).await,
+            None => self.call_with(UploadAction::Append(chunk), max_bytes).await,
         }
     }
 
@@ -146,7 +213,10 @@ impl MirrorSender {
             if self.feed.has_changed().is_err() || began.elapsed() >= IDLE_TIMEOUT {
                 return Err(MirrorError::Abandoned);
             }
-            self.call(UploadAction::Status).await?;
+            // The first quick call creates the session.
+            if offset > 0 || !self.is_quick {
+                self.call(UploadAction::Status).await?;
+            }
         }
     }
 
@@ -181,7 +251,7 @@ impl MirrorSender {
 
     /// Makes a call with up to `max_bytes` that the mirror lacks.
     async fn call_with(&self, action: UploadAction, max_bytes: u64) -> Result<u64, MirrorError> {
-        let call = UploadCall { repo: self.repo.clone(), session: format!("{}.{}", self.node, self.session), action };
+        let call = self.call_for(action);
         let reply = match self.layers.peers.forward_upload(self.node, &call, STALL_TIMEOUT).await? {
             ForwardResult::Answer(reply) => reply,
             ForwardResult::Go(sender) => {
@@ -189,11 +259,11 @@ impl MirrorSender {
                 sender.send(body).await?
             }
         };
-        match reply {
-            UploadReply::Progress(length) => Ok(length),
-            UploadReply::Done => Ok(0),
-            UploadReply::Fault(fault) => Err(MirrorError::Refused(fault)),
-        }
+        length_in(reply)
+    }
+
+    fn call_for(&self, action: UploadAction) -> UploadCall {
+        UploadCall { repo: self.repo.clone(), session: format!("{}.{}", self.node, self.session), action }
     }
 
     /// Follows the file through a range, until its end or a pause of the client.
@@ -203,7 +273,7 @@ impl MirrorSender {
             let (feed, progress) = (feed.clone(), progress.clone());
             async move {
                 let feed = if offset < end { next_feed(feed, offset, LINGER).await } else { None };
-                let feed = feed.filter(|feed| feed.length > offset && !progress.borrow().is_over);
+                let feed = feed.filter(|feed| feed.length > offset && progress.borrow().stage != MirrorStage::Failed);
                 let Some(MirrorFeed { file: Some(file), length, .. }) = feed else { return Ok(None) };
                 let read = file.read(offset, PIECE_BYTES.min(length.min(end) - offset) as usize).await;
                 let bytes = read.ok().filter(|bytes| !bytes.is_empty()).ok_or(IncompleteBody)?;
@@ -213,6 +283,14 @@ impl MirrorSender {
             }
         });
         pieces.boxed()
+    }
+}
+
+const fn length_in(reply: UploadReply) -> Result<u64, MirrorError> {
+    match reply {
+        UploadReply::Progress(length) => Ok(length),
+        UploadReply::Done | UploadReply::CopiesAwaited => Ok(0),
+        UploadReply::Fault(fault) => Err(MirrorError::Refused(fault)),
     }
 }
 

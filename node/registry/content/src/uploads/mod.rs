@@ -14,7 +14,7 @@
 //! - `local`: the sessions of this node. `sweep`: resumes them after a restart, and removes expired ones.
 //! - `session`, `table`: one session, and all of them. `body`: writes the body of a request to a session.
 //! - `small`: stores small blobs together, without a part for each.
-//! - `mirrors`, `mirror_sender`: copy a large upload to other nodes while it arrives.
+//! - `mirrors`, `mirror_sender`, `mirror_receiver`: copy an upload to other nodes before its commit is complete.
 //! - `files`, `commit`: files on the disk, and their commit as blobs.
 //! - `residency`: the nodes that may store the bytes of a repository. `copies`: waits for copies.
 
@@ -24,6 +24,7 @@ mod copies;
 mod files;
 mod handler;
 mod local;
+mod mirror_receiver;
 mod mirror_sender;
 mod mirrors;
 mod owners;
@@ -39,6 +40,7 @@ use crate::pull::Pulls;
 use body::BodyWriter;
 pub use body::{ChunkHeaders, UploadBody};
 use commit::BlobCommitter;
+pub use copies::CopyWait;
 use copies::CopyWaits;
 use files::UploadFiles;
 use handler::ForwardedUploadHandler;
@@ -75,13 +77,20 @@ pub struct Uploads {
     local: Arc<LocalUploads>,
     owners: SessionOwners,
     sweep: SessionSweep,
-    copies: CopyWaits,
     pulls: Arc<Pulls>,
     writer: StateWriter,
     tasks: RequestTasks,
     pin_ms: u64,
     mount_sources: usize,
     replay_bytes: usize,
+}
+
+/// The result of the last request of a session at another node.
+enum ForwardedFinish {
+    Committed(CopyWait),
+    /// The owner has lost the session, because it stopped between the rename of the file and the commit of the blob. The
+    /// request carried the whole blob, so it can be uploaded again.
+    Lost(UploadBody),
 }
 
 impl Uploads {
@@ -102,6 +111,7 @@ impl Uploads {
             sessions: UploadSessions::new(settings.sessions, config.limits.uploads),
             commits: BlobCommitter::new(layers, files.clone(), writer.clone(), settings.pin_ms),
             files,
+            copies: CopyWaits::new(config, layers.clone()),
             mirrored: Arc::clone(&layers.replication.mirrored),
             bodies: BodyWriter::new(config, MirrorStarter::new(config, layers, tasks), tasks.stop().clone()),
             small: SmallUploads::new(Arc::clone(&layers.blobs)),
@@ -116,7 +126,6 @@ impl Uploads {
             local,
             owners: SessionOwners::new(Arc::clone(&layers.peers), settings, tasks.stop().clone()),
             sweep,
-            copies: CopyWaits::new(config, layers.clone()),
             pulls: Arc::clone(pulls),
             writer: writer.clone(),
             tasks: tasks.clone(),
@@ -190,14 +199,14 @@ impl Uploads {
         digest: Digest,
         chunk: ChunkHeaders,
         body: UploadBody,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
         if id.node == self.node {
             let result = self.local.finish(repo, id, digest, chunk, body).await;
             return self.unless_shown(repo, digest, result).await;
         }
         match self.finish_at_owner(repo, id, digest, chunk, body).await? {
-            None => Ok(()),
-            Some(body) => self.store_admitted(repo, digest, ChunkHeaders::default(), body).await,
+            ForwardedFinish::Committed(wait) => Ok(wait),
+            ForwardedFinish::Lost(body) => self.store_admitted(repo, digest, ChunkHeaders::default(), body).await,
         }
     }
 
@@ -212,7 +221,7 @@ impl Uploads {
         digest: Digest,
         chunk: ChunkHeaders,
         body: UploadBody,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
         self.admission.admit(origin, WriteKind::Upload, repo).await?;
         self.store_admitted(repo, digest, chunk, body).await
     }
@@ -223,7 +232,7 @@ impl Uploads {
         digest: Digest,
         chunk: ChunkHeaders,
         body: UploadBody,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
         let (me, repo) = (Arc::clone(self), repo.clone());
         self.tasks.run(async move { me.store_where_permitted(&repo, digest, chunk, body).await }).await
     }
@@ -290,9 +299,11 @@ impl Uploads {
     /// Waits until an uploaded blob has the copies that the push of a manifest will require, for at most
     /// `uploads.ack_timeout_ms`. If one region suffices, waits only for earlier uploads whose copies are far behind.
     /// Does not wait if too few regions can store a copy now, or if many uploads wait already: uploads to other
-    /// repositories need the remaining slots.
-    pub async fn wait_for_copies(&self, repo: &RepoName, digest: &Digest) {
-        self.copies.wait(repo, digest).await;
+    /// repositories need the remaining slots. `wait` is the result of the upload.
+    pub async fn wait_for_copies(&self, repo: &RepoName, digest: &Digest, wait: CopyWait) {
+        if wait == CopyWait::Pending {
+            self.local.copies.wait(repo, digest).await;
+        }
     }
 
     /// The handler for forwarded requests on the peer port.
@@ -332,15 +343,15 @@ impl Uploads {
         digest: Digest,
         mut chunk: ChunkHeaders,
         mut body: UploadBody,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<CopyWait, RegistryError> {
         loop {
             let Some(nodes) = residency::nodes_elsewhere(&self.layers, repo)? else {
                 return self.local.store_blob(repo, digest, chunk, body).await;
             };
             let id = self.owners.begin(repo, &nodes, digest.algorithm()).await?.id;
             match self.finish_at_owner(repo, id, digest, chunk, body).await {
-                Ok(None) => return Ok(()),
-                Ok(Some(kept)) => (chunk, body) = (ChunkHeaders::default(), kept),
+                Ok(ForwardedFinish::Committed(wait)) => return Ok(wait),
+                Ok(ForwardedFinish::Lost(kept)) => (chunk, body) = (ChunkHeaders::default(), kept),
                 Err(error) => {
                     self.discard_at_owner(repo, id, &error).await;
                     return Err(error);
@@ -349,9 +360,7 @@ impl Uploads {
         }
     }
 
-    /// Finishes a session of another node. Returns the body if the owner has lost the session, because it stopped
-    /// between the rename of the file and the commit of the blob, and if this request carried the whole blob, so that
-    /// it can be uploaded again.
+    /// Finishes a session of another node.
     async fn finish_at_owner(
         &self,
         repo: &RepoName,
@@ -359,13 +368,15 @@ impl Uploads {
         digest: Digest,
         chunk: ChunkHeaders,
         body: UploadBody,
-    ) -> Result<Option<UploadBody>, RegistryError> {
+    ) -> Result<ForwardedFinish, RegistryError> {
         let body = ReplayableBody::new(body, self.replay_bytes);
-        let result = self.owners.forward(repo, id, UploadAction::Finish { digest, chunk }, &body).await.map(|_| ());
+        let result = self.owners.finish(repo, id, digest, chunk, &body).await;
         self.pulls.regional.note_forwarded(id.node);
         match self.unless_shown(repo, digest, result).await {
-            Err(error @ RegistryError::UploadUnknown(_)) => body.whole_blob().await.map(Some).ok_or(error),
-            other => other.map(|()| None),
+            Err(error @ RegistryError::UploadUnknown(_)) => {
+                body.whole_blob().await.map(ForwardedFinish::Lost).ok_or(error)
+            }
+            other => other.map(ForwardedFinish::Committed),
         }
     }
 
@@ -389,13 +400,13 @@ impl Uploads {
         &self,
         repo: &RepoName,
         digest: Digest,
-        result: Result<(), RegistryError>,
-    ) -> Result<(), RegistryError> {
+        result: Result<CopyWait, RegistryError>,
+    ) -> Result<CopyWait, RegistryError> {
         let Err(error @ (RegistryError::UploadUnknown(_) | RegistryError::OwnerUnreachable(_))) = result else {
             return result;
         };
         match self.pulls.blob_stat(repo, &digest).await {
-            Ok(_) => Ok(()),
+            Ok(_) => Ok(CopyWait::Pending),
             Err(unsure @ RegistryError::NotConfirmed) if matches!(error, RegistryError::UploadUnknown(_)) => {
                 Err(unsure)
             }

@@ -1,10 +1,11 @@
 //! Forwards requests to the owners of their sessions: the nodes that began them.
 
 use super::body::ChunkHeaders;
+use super::copies::CopyWait;
 use super::replay::ReplayableBody;
 use super::session::{UploadId, UploadProgress};
 use portolan_meta::id::NodeId;
-use portolan_oci::{Algorithm, RepoName};
+use portolan_oci::{Algorithm, Digest, RepoName};
 use portolan_peer::{
     ForwardResult, IncompleteBody, PeerError, Peers, UploadAction, UploadBodySender, UploadCall, UploadFault,
     UploadReply,
@@ -128,6 +129,32 @@ impl SessionOwners {
         action: UploadAction,
         body: &ReplayableBody,
     ) -> Result<UploadProgress, RegistryError> {
+        convert_reply(self.exchange(repo, id, action, body).await?, id, action)
+    }
+
+    /// [`Self::forward`] for the last request of a session.
+    pub(crate) async fn finish(
+        &self,
+        repo: &RepoName,
+        id: UploadId,
+        digest: Digest,
+        chunk: ChunkHeaders,
+        body: &ReplayableBody,
+    ) -> Result<CopyWait, RegistryError> {
+        let action = UploadAction::Finish { digest, chunk };
+        match self.exchange(repo, id, action, body).await? {
+            UploadReply::CopiesAwaited => Ok(CopyWait::Over),
+            reply => convert_reply(reply, id, action).map(|_| CopyWait::Pending),
+        }
+    }
+
+    async fn exchange(
+        &self,
+        repo: &RepoName,
+        id: UploadId,
+        action: UploadAction,
+        body: &ReplayableBody,
+    ) -> Result<UploadReply, RegistryError> {
         let mut call = UploadCall { repo: repo.clone(), session: id.to_string(), action };
         let forwarding = async {
             loop {
@@ -145,7 +172,7 @@ impl SessionOwners {
                         }
                     }
                 };
-                return convert_reply(reply, id, action);
+                return Ok(reply);
             }
         };
         tokio::select! {
@@ -219,14 +246,18 @@ const fn for_remaining_body(action: UploadAction) -> UploadAction {
     match action {
         UploadAction::Append(_) => UploadAction::Append(chunk),
         UploadAction::Finish { digest, .. } => UploadAction::Finish { digest, chunk },
-        UploadAction::Status | UploadAction::Cancel | UploadAction::Begin(_) | UploadAction::Mirror(_) => action,
+        UploadAction::Status
+        | UploadAction::Cancel
+        | UploadAction::Begin(_)
+        | UploadAction::Mirror(_)
+        | UploadAction::WriteMirror(_) => action,
     }
 }
 
 fn convert_reply(reply: UploadReply, id: UploadId, action: UploadAction) -> Result<UploadProgress, RegistryError> {
     let fault = match reply {
         UploadReply::Progress(length) => return Ok(UploadProgress { id, length }),
-        UploadReply::Done => return Ok(UploadProgress { id, length: 0 }),
+        UploadReply::Done | UploadReply::CopiesAwaited => return Ok(UploadProgress { id, length: 0 }),
         UploadReply::Fault(fault) => fault,
     };
     Err(match fault {
@@ -239,7 +270,8 @@ fn convert_reply(reply: UploadReply, id: UploadId, action: UploadAction) -> Resu
             | UploadAction::Append(_)
             | UploadAction::Cancel
             | UploadAction::Begin(_)
-            | UploadAction::Mirror(_) => RegistryError::OwnerFailed(id.node),
+            | UploadAction::Mirror(_)
+            | UploadAction::WriteMirror(_) => RegistryError::OwnerFailed(id.node),
         },
         UploadFault::TooLarge { limit } => RegistryError::BlobTooLarge { limit },
         UploadFault::BrokenOff => RegistryError::Body(BodyError(Box::new(IncompleteBody))),
@@ -249,6 +281,6 @@ fn convert_reply(reply: UploadReply, id: UploadId, action: UploadAction) -> Resu
         UploadFault::NoQuorum => RegistryError::NoQuorum,
         UploadFault::Busy => RegistryError::Busy("uploads on the node that stores them"),
         UploadFault::Stopping => RegistryError::OwnerUnreachable(id.node),
-        UploadFault::Failed => RegistryError::OwnerFailed(id.node),
+        UploadFault::Declined | UploadFault::Failed => RegistryError::OwnerFailed(id.node),
     })
 }

@@ -246,7 +246,8 @@ impl ScanJob<'_> {
 
     async fn store(&self, repo: &RepoName, bytes: Bytes) -> Result<(), RegistryError> {
         let (digest, body) = (Digest::sha256_of(&bytes), stream::iter([Ok(bytes)]).boxed());
-        self.node.setup.uploads.store_blob(WriteOrigin::Scanner, repo, digest, ChunkHeaders::default(), body).await
+        self.node.setup.uploads.store_blob(WriteOrigin::Scanner, repo, digest, ChunkHeaders::default(), body).await?;
+        Ok(())
     }
 }
 
