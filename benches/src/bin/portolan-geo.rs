@@ -7,6 +7,7 @@ use portolan_benches::compare::{options, program};
 use portolan_benches::geo::plan::GeoPlan;
 use portolan_benches::geo::{scenarios, site};
 use portolan_test_kit::Result;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 const INTRODUCTION: &str = "The cluster runs on one machine. Each region has its own network namespace, and an \
@@ -36,6 +37,9 @@ struct Arguments {
     /// Size of the blobs on the lost node, in MiB; needs four times the disk space [default: 4096]
     #[arg(long)]
     repair_mib: Option<u64>,
+    /// Also measure this binary of Portolan in wan-trips, such as the previous version
+    #[arg(long, value_name = "BIN")]
+    baseline: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -50,6 +54,7 @@ async fn run(arguments: Arguments) -> Result<bool> {
     plan.crowd_mib = arguments.crowd_mib.unwrap_or(plan.crowd_mib).max(1);
     plan.large_mib = arguments.large_mib.unwrap_or(plan.large_mib).max(1);
     plan.repair_mib = arguments.repair_mib.unwrap_or(plan.repair_mib).max(1);
+    plan.baseline = arguments.baseline;
     let nodes = format!("{} in each region", plan.nodes_per_region);
     let notes = [
         "The CPU usage of the machine includes all processes and the kernel.",

@@ -2,6 +2,7 @@
 
 use crate::compare::options::Scenarios;
 use crate::compare::topic::TopicPlan;
+use std::path::PathBuf;
 
 /// Size of the load.
 #[derive(Clone, Debug)]
@@ -26,6 +27,8 @@ pub struct GeoPlan {
     pub kill_blobs: usize,
     /// Duration of the pulls before and after the failure in `wan-kill`, in seconds.
     pub kill_seconds: u64,
+    /// Another binary of Portolan that `wan-trips` measures too.
+    pub baseline: Option<PathBuf>,
     /// Maximum duration of all scenarios, in seconds.
     pub seconds: u64,
 }
@@ -34,7 +37,7 @@ impl TopicPlan for GeoPlan {
     const SCENARIOS: &'static Scenarios = &[
         ("wan-crowd", "concurrent pulls of one image in a remote region, first without a copy there, then with one"),
         ("wan-acks", "push that waits for one or two regions, and time from its 201 until all regions have copies"),
-        ("wan-trips", "round trips of tag reads, and of pushes with skopeo, crane and oras"),
+        ("wan-trips", "round trips of tag reads, pushes and cold pulls, with docker, skopeo, crane and oras"),
         ("wan-costs", "CPU time of a leased read, idle connections, and calls and bytes of copies"),
         ("wan-fill", "link utilization of background copies to a remote region: one large blob, and many small ones"),
         ("wan-kill", "pulls through the other nodes while a node hangs, and while it is killed"),
@@ -53,6 +56,7 @@ impl TopicPlan for GeoPlan {
             repair_mib: 4_096,
             kill_blobs: 1_000,
             kill_seconds: 25,
+            baseline: None,
             seconds: 75 * 60,
         }
     }

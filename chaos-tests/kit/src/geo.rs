@@ -68,6 +68,8 @@ pub struct Plan {
     pub forgetting: Option<Forgetting>,
     /// Whether the nodes join with tokens; see [`Cluster::create`].
     pub joins: bool,
+    /// Program of the nodes. `None`: the one under test.
+    pub program: Option<PathBuf>,
 }
 
 impl Geo {
@@ -104,6 +106,7 @@ impl Geo {
             nodes_per_region: plan.nodes_per_region,
             folder: plan.folder,
             forgetting: plan.forgetting,
+            program: plan.program,
             ..Options::default()
         };
         let cluster = if plan.joins {

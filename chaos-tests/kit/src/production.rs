@@ -8,9 +8,11 @@
 //!
 //! The workstation reaches only the balancer, and no machine reaches the host. All machines share the folder `/mnt`.
 
+mod docker;
 mod machine;
 mod manual;
 
+pub use docker::CurrentDocker;
 pub use machine::Machine;
 pub use manual::example;
 

@@ -103,7 +103,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Lets the machine reach a server on the loopback interface of the test, at the same address.
+    /// Lets the machine reach a server of the test, at the same address. Its loopback interface must have that address.
     ///
     /// # Errors
     /// When the machine uses this port itself.
@@ -121,9 +121,12 @@ impl Machine {
         // The tasks end with the runtime of the test.
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
-                tokio::spawn(
-                    async move { copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await },
-                );
+                tokio::spawn(async move {
+                    let mut onward = TcpStream::connect(server).await?;
+                    client.set_nodelay(true)?;
+                    onward.set_nodelay(true)?;
+                    copy_bidirectional(&mut client, &mut onward).await
+                });
             }
         });
         Ok(())
