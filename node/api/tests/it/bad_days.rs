@@ -223,7 +223,8 @@ async fn a_pending_push_lists_only_copies_that_count() {
 async fn an_upload_waits_for_copies_in_other_regions_until_a_timeout() {
     let uploads = UploadSettings { ack_timeout_ms: 8_000, ..UploadSettings::default() };
     let registry = RegistryConfig { uploads, ..portolan_testing::config() };
-    let server = Server::with(Setup { nodes: 2, registry, ..Setup::default() }).await;
+    // At this level, no mirror replaces the fetched copy of such a blob.
+    let server = Server::with(Setup { nodes: 2, registry, level: 4, ..Setup::default() }).await;
     let client = server.client(1);
     let ack = json!({"ack": {"regions": 2, "copies": 1}}).to_string();
     let set = client.request("PUT", "/api/v1/repos?prefix=a").bearer_auth("s3cret").body(ack);

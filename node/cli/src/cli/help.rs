@@ -16,7 +16,7 @@ const MAIN_GROUPS: &[HelpGroup] = &[
 ];
 
 const CLUSTER_GROUPS: &[HelpGroup] = &[
-    ("Operate the cluster", &["status", "upgrade", "trust", "encryption", "recover"]),
+    ("Operate the cluster", &["status", "routing", "upgrade", "trust", "encryption", "recover"]),
     ("Add and remove nodes", &["create", "join", "token", "secret", "replace", "drain", "remove"]),
     ("Manage votes", &["voters", "promote", "demote", "transfer-leader"]),
 ];
