@@ -2,10 +2,10 @@
 
 use crate::access_audit::expect_line;
 use crate::console_cluster::{page_with, three_regions};
-use crate::support::{Client, Server, assert_error, header, until};
+use crate::support::{Client, Server, assert_error, header, until, until_status};
 use futures::future::join_all;
 use portolan_testing::Setup;
-use reqwest::Response;
+use reqwest::{Response, StatusCode};
 use serde_json::{Value, json};
 
 async fn put(client: &Client, region: &str, on: bool) -> Response {
@@ -85,6 +85,25 @@ async fn the_last_region_and_an_unknown_one_are_refused() {
     let unknown = put(&operator, "mars", false).await.text().await.unwrap();
     assert!(unknown.contains("known regions: r1, r2, r3"), "{unknown}");
     assert_error(put(&server.as_user(1, "alice"), "r1", true).await, 403, "DENIED").await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn regions_that_are_off_take_clients_while_the_last_one_is_down() {
+    let mut setup = Setup { nodes: 3, ..Setup::default() };
+    setup.consensus.down_after_ms = 1_000;
+    let server = Server::with(setup).await;
+    let operator = server.client(1).with_token("s3cret");
+    for region in ["r1", "r2"] {
+        until_status(StatusCode::OK, || put(&operator, region, false)).await;
+    }
+    until_checks(&operator, [200, 503, 200]).await;
+
+    server.cluster.cut(3);
+    until_checks(&operator, [200, 200, 200]).await;
+
+    server.cluster.heal(3);
+    until_checks(&operator, [200, 503, 200]).await;
     server.stop().await;
 }
 

@@ -4,8 +4,7 @@ use super::tx::{ApplyTransaction, refused};
 use portolan_meta::key;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
-use portolan_meta::routing::unrouted_regions;
-use portolan_meta::row::{NodeRole, NodeRow, NodeState};
+use portolan_meta::routing::{has_routed_node, unrouted_regions};
 use portolan_meta::view::ViewError;
 
 /// Changes the routing of one region. The apply decides whether another region is left for the clients, because two
@@ -16,17 +15,11 @@ pub(super) fn set(tx: &mut ApplyTransaction<'_>, region: &str, is_on: bool) -> R
 
     if is_on {
         unrouted.remove(region);
-    } else if unrouted.insert(region.to_owned()) {
-        let takes_clients = |node: &NodeRow| {
-            let answers = matches!(node.state, NodeState::Up | NodeState::Draining);
-            answers && node.role != NodeRole::Witness && !unrouted.contains(&node.region)
-        };
-        if !nodes.iter().any(takes_clients) {
-            return refused(Refusal::Policy(format!(
-                "cannot take {region} out of the routing: no other region in the routing has a full node or an edge \
-                 node that is up; turn another region on, or start its nodes"
-            )));
-        }
+    } else if unrouted.insert(region.to_owned()) && !has_routed_node(&nodes, &unrouted) {
+        return refused(Refusal::Policy(format!(
+            "cannot take {region} out of the routing: no other region in the routing has a full node or an edge node \
+             that is up; turn another region on, or start its nodes"
+        )));
     }
 
     // The row stays bounded, although regions come and go.

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_meta::query;
-use portolan_meta::routing::unrouted_regions;
+use portolan_meta::routing::is_avoided;
 use portolan_meta::row::{NodeRole, NodeRow};
 use portolan_registry_base::config::{ReadSettings, ms};
 use portolan_registry_base::error::RegistryError;
@@ -217,7 +217,7 @@ impl ReadinessCheck {
             readiness.reasons.push("the disk has almost no space or inodes left for the metadata".to_owned());
         }
 
-        if self.reader.local().read(unrouted_regions)?.contains(&self.region) {
+        if self.reader.local().read(|view| is_avoided(view, &self.region))? {
             readiness.reasons.push(format!("an operator has taken the region {} out of the routing", self.region));
         }
         Ok(readiness)

@@ -321,7 +321,10 @@ fn profile_too_tight(voters: &DistantVoters, command: &str) -> String {
 }
 
 fn region_unrouted(region: &str, command: &str) -> String {
-    format!("{region} is out of the routing, so its clients go to other regions; to return it, run `{command}`")
+    format!(
+        "{region} is out of the routing, and takes clients only if all regions in the routing are down; to return it, \
+         run `{command}`"
+    )
 }
 
 fn no_spare_voter(voters: usize, command: &str) -> String {
