@@ -33,7 +33,7 @@ use crate::node_maintenance::{NodeMaintenance, OngoingMaintenance};
 use crate::storage::bucket_failure;
 use crate::trust::{TrustReport, trust_report};
 use assessment::{AUDIT_FAILING, ClusterFacts, WORKER_FAILING, assess, sort};
-use distance::is_loopback;
+use distance::{DistanceWatch, is_loopback};
 pub use load::LoadMeter;
 use operations::{OperationFacts, UpgradeProgress, current_operations};
 use own_faults::{CERTIFICATE_REFUSED, COPIES_MISSING, OwnFaults};
@@ -69,7 +69,7 @@ pub use safeguards::forbidden_prefixes;
 use secret_ends::SecretEndWatch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use summary::{ClusterSummary, health_of, issue, lag_report, links, node_report, region_links};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -101,6 +101,7 @@ pub struct StatusReports {
     refused_certificates: OnceLock<fn() -> Option<String>>,
     workers: WorkerSet,
     secret_ends: SecretEndWatch,
+    distances: DistanceWatch,
     /// The latest report about losses, shared by concurrent requests.
     losses: CachedResult<Arc<RpoReport>>,
 }
@@ -160,6 +161,7 @@ impl StatusReports {
             refused_certificates: OnceLock::new(),
             workers: workers.clone(),
             secret_ends: SecretEndWatch::new(&layers.consensus, reader, long_reads),
+            distances: DistanceWatch::default(),
             losses: CachedResult::default(),
         }
     }
@@ -369,7 +371,7 @@ impl StatusReports {
         warnings.extend((*has_manual_certificates && is_reachable).then_some(Warning::UnboundCertificates));
         warnings.extend(known.safeguard_warnings.iter().cloned());
         warnings.extend(known.unrouted_regions.iter().cloned().map(Warning::RegionUnrouted));
-        warnings.extend(distance::warning(status));
+        warnings.extend(self.distances.warning(status, Instant::now()));
         let ending = self.secret_ends.soon(status.time.at_ms);
         warnings.extend((!ending.is_empty()).then_some(Warning::SecretsEnd(ending)));
         if status.leader.is_some() {
