@@ -108,3 +108,15 @@ async fn a_link_with_a_limit_for_pulls_carries_only_requested_layers() -> Result
 
     pull.wait_fetched([&pull.image.layers[0]]).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_that_may_be_slow_carries_no_large_layer_ahead() -> Result<()> {
+    let pull = ColdPull::start("--regions", &[]).await?;
+    let image = Image::seeded(2, &[1_000, 3_000_000, 2_000]);
+    pull.cluster.registry(HOLDER).push(REPO, "v2", &image).await?;
+    pull.client.manifest(REPO, "v2").await?;
+
+    pull.get(&image.layers[0]).await?;
+
+    pull.wait_fetched([&image.config, &image.layers[0], &image.layers[2]]).await
+}

@@ -60,10 +60,15 @@ impl Deltas {
         (!candidates.is_empty()).then_some(DeltaPlan { source, candidates, ordinary_time }).ok_or(DeltaOutcome::NoBase)
     }
 
+    /// The rate of a link in bytes per second, if it is known.
+    pub(crate) fn rate(&self, link: &IncomingLink) -> Option<u64> {
+        self.links.lock().rate(link)
+    }
+
     /// The rate of the link from a node in bytes per second, if it is known to be slow enough for deltas.
     fn slow_rate(&self, source: NodeId, class: TrafficClass) -> Option<u64> {
         let link = self.region.sources.bandwidth.link(source, class)?;
-        self.links.lock().rate(&link).filter(|rate| *rate < self.config.delta_below_bytes_per_second)
+        self.rate(&link).filter(|rate| *rate < self.config.delta_below_bytes_per_second)
     }
 
     fn may_apply(&self, source: NodeId, size: u64) -> bool {

@@ -2,6 +2,9 @@
 //!
 //! Clients request only a few layers at a time, so each group would cost a round trip. A container runtime lacks the
 //! *last* layers of an image: the first layer that it requests names all others that it needs.
+//!
+//! These transfers share the link with those that clients wait for. So they hold only the bytes that it delivers in a
+//! second: a slower link has no round trip to save.
 
 use crate::fetch::{FetchReason, Fetches};
 use crate::holders::{BlobRecord, Holders};
@@ -15,7 +18,6 @@ use portolan_oci::{Digest, RepoName};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::TaskTracker;
 use tracing::error;
@@ -30,6 +32,8 @@ const MAX_BYTES: u64 = 64 << 20;
 
 /// Number of such transfers on a node.
 const MAX_RUNNING: usize = 64;
+/// Assumed bytes per second of a link that has carried no long transfer yet.
+const UNKNOWN_RATE: u64 = 2 << 20;
 /// Time after which a transfer ends if no client has joined it.
 const HELD_FOR: Duration = Duration::from_secs(30);
 
@@ -38,13 +42,37 @@ struct PulledManifest {
     at: Instant,
 }
 
+/// The transfers that run ahead of clients.
+#[derive(Default)]
+struct RunningTransfers {
+    count: usize,
+    bytes: u64,
+}
+
+impl RunningTransfers {
+    /// Counts another transfer, if a link with this rate delivers all of them within a second.
+    fn try_add(&mut self, size: u64, bytes_per_second: u64) -> bool {
+        let fits = self.count < MAX_RUNNING && self.bytes + size <= bytes_per_second;
+        if fits {
+            self.count += 1;
+            self.bytes += size;
+        }
+        fits
+    }
+
+    const fn remove(&mut self, size: u64) {
+        self.count -= 1;
+        self.bytes -= size;
+    }
+}
+
 /// See the module.
 pub struct LayerPrefetcher {
     holders: Arc<Holders>,
     fetches: Arc<Fetches>,
     tasks: TaskTracker,
     manifests: Mutex<LruCache<Digest, PulledManifest>>,
-    slots: Arc<Semaphore>,
+    running: Arc<Mutex<RunningTransfers>>,
 }
 
 impl LayerPrefetcher {
@@ -54,7 +82,7 @@ impl LayerPrefetcher {
             fetches: Arc::clone(fetches),
             tasks: tasks.clone(),
             manifests: Mutex::new(LruCache::new(REMEMBERED_MANIFESTS)),
-            slots: Arc::new(Semaphore::new(MAX_RUNNING)),
+            running: Arc::default(),
         }
     }
 
@@ -137,21 +165,29 @@ impl LayerPrefetcher {
             return Ok(());
         };
 
+        let size = known.size;
         let cache = self.fetches.cache();
-        let source = known.candidates.iter().find(|candidate| !candidate.relay);
-        let link = source.and_then(|source| region.sources.bandwidth.link(source.node, TrafficClass::Pull));
-        if link.is_none_or(|link| link.limit.is_some()) || cache.is_on() && !cache.accepts(known.size) {
+        if cache.is_on() && !cache.accepts(size) {
             return Ok(());
         }
 
-        let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else { return Ok(()) };
-        if let Ok(Some(handle)) = self.fetches.join(*digest, known.size, known.generation, FetchReason::Pull) {
-            self.tasks.spawn(async move {
-                // A failure needs no report: the client requests the blob anyway.
-                let _ = timeout(HELD_FOR, handle.progress().wait_for(|progress| progress.end.is_some())).await;
-                drop(slot);
-            });
+        let source = known.candidates.iter().find(|candidate| !candidate.relay);
+        let link = source.and_then(|source| region.sources.bandwidth.link(source.node, TrafficClass::Pull));
+        let Some(link) = link.filter(|link| link.limit.is_none()) else { return Ok(()) };
+        let rate = self.fetches.deltas.rate(&link).unwrap_or(UNKNOWN_RATE);
+        if !self.running.lock().try_add(size, rate) {
+            return Ok(());
         }
+
+        let joined = self.fetches.join(*digest, size, known.generation, FetchReason::Pull);
+        let running = Arc::clone(&self.running);
+        self.tasks.spawn(async move {
+            // A failure needs no report: the client requests the blob anyway.
+            if let Ok(Some(handle)) = joined {
+                let _ = timeout(HELD_FOR, handle.progress().wait_for(|progress| progress.end.is_some())).await;
+            }
+            running.lock().remove(size);
+        });
         Ok(())
     }
 }
@@ -175,7 +211,7 @@ fn blobs_after(children: &[Child], layer: &Digest) -> Option<Vec<Digest>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Child, ChildKind, Digest, blobs_after};
+    use super::{Child, ChildKind, Digest, RunningTransfers, blobs_after};
 
     fn digest(position: usize) -> Digest {
         Digest::sha256_of(&position.to_le_bytes())
@@ -208,5 +244,14 @@ mod tests {
     fn blobs_beyond_the_limits_are_skipped() {
         check(&[0, 1, 40, 65, 30, 24, 1], 1, Some(&[0, 2, 5]));
         check(&[0; 30], 1, Some(&[0, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]));
+    }
+
+    #[test]
+    fn running_transfers_are_limited_by_their_number_and_by_the_rate_of_the_link() {
+        let mut running = RunningTransfers::default();
+        assert_eq!([600, 600, 400, 1].map(|size| running.try_add(size, 1_000)), [true, false, true, false]);
+
+        running.remove(600);
+        assert_eq!((0..100).filter(|_| running.try_add(1, 1_000)).count(), 63);
     }
 }
