@@ -63,7 +63,7 @@ fn configuration(address: &str, nodes: &[Node]) -> Result<String> {
     let mut config = String::new();
     for line in replace_required(&page, ":5000 ssl crt /etc/haproxy/registry.pem", address)?.lines() {
         let adapted = match line.split_whitespace().collect::<Vec<_>>()[..] {
-            ["default-server", "ssl", ..] => None,
+            ["default-server", "ssl", ..] | ["monitor", ..] => None,
             ["server", name, shown, ..] => {
                 nodes.iter().find(|node| node.name == name).map(|node| line.replace(shown, &node.registry))
             }

@@ -19,15 +19,26 @@ async fn move_clients_away_and_back(certificates: Certificates) -> Result<()> {
     let workstation = &production.workstation;
     wait_region(workstation, "eu-west").await?;
 
+    // What DNS sees if it checks the balancer. One that passes TLS through cannot answer for its region.
+    let wait_check = async |status: u16| match certificates {
+        Certificates::Company => {
+            let check = "curl -s -o /dev/null -w '%{http_code}' https://$REGISTRY/readyz/fresh";
+            workstation.run(&format!("eventually prints {status} {check}")).await.map(drop)
+        }
+        Certificates::Cluster | Certificates::Intermediate => Ok(()),
+    };
+
     let maintenance = async {
         workstation.run(&example(PAGE, "sh", "routing eu-west off")?).await?;
         wait_region(workstation, "us-east").await?;
+        wait_check(503).await?;
         workstation
             .run("push moved/app:v1; eventually prints 'eu-west is out of the routing' portolan cluster status")
             .await?;
 
         workstation.run(&example(PAGE, "sh", "routing eu-west on")?).await?;
         wait_region(workstation, "eu-west").await?;
+        wait_check(200).await?;
         workstation.run("pull moved/app:v1").await.map(drop)
     };
     under_load(&production, "5000", maintenance).await
