@@ -58,12 +58,13 @@ const DELETABLE: [&str; 3] = ["/api/v1/tags", "/api/v1/images", "/api/v1/sites/{
 const REPOS: &str = "/api/v1/repos";
 const BANDWIDTH: &str = "/api/v1/bandwidth";
 const LEADER: &str = "/api/v1/cluster/leader";
+const ROUTING: &str = "/api/v1/cluster/routing";
 const UPGRADE: &str = "/api/v1/cluster/upgrade";
 const TOKENS: &str = "/api/v1/tokens";
 const TOKEN: &str = "/api/v1/tokens/{id}";
 /// Paths that also support changes: `TOKENS` supports POST, `TOKEN` supports DELETE, and the others support PUT.
 /// `REPOS` also supports DELETE.
-const CHANGEABLE: [&str; 7] = [REPOS, BANDWIDTH, LEADER, UPGRADE, "/api/v1/voters", TOKENS, TOKEN];
+const CHANGEABLE: [&str; 8] = [REPOS, BANDWIDTH, LEADER, ROUTING, UPGRADE, "/api/v1/voters", TOKENS, TOKEN];
 const REMOVE: &str = "/api/v1/nodes/{name}/remove";
 /// Paths that only support POST.
 const ACTIONS: [&str; 10] = [

@@ -2,7 +2,7 @@
 //! failure of that call fails the push.
 
 use crate::buckets::shared as buckets;
-use crate::upload_mirrors::{FETCHED, wait_metric, wait_outcomes};
+use crate::upload_mirrors::{FETCHED, MIRRORS, wait_metric, wait_outcomes};
 use futures::future::try_join_all;
 use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::cluster::{Cluster, Options};
@@ -20,7 +20,6 @@ const OWNER: usize = 0;
 const MIRROR: usize = 1;
 const THIRD: usize = 2;
 const CALLS: &str = "portolan_peer_calls_total";
-const MIRRORS: &str = "portolan_upload_mirrors_total";
 
 /// Only [`MIRROR`] can complete the policy of [`REPO`].
 async fn start(settings: &[(&'static str, &str)]) -> Result<Cluster> {

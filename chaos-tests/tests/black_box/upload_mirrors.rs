@@ -15,6 +15,7 @@ const MIB: u64 = 1 << 20;
 const WITHIN: Duration = Duration::from_secs(90);
 const OWNER: usize = 0;
 const MIRROR: usize = 1;
+pub(crate) const MIRRORS: &str = "portolan_upload_mirrors_total";
 pub(crate) const FETCHED: &str = "portolan_replication_fetched_bytes_total";
 
 /// Three nodes, so that one may fail. Only [`MIRROR`] can complete the policy of [`REPO`].
@@ -80,7 +81,7 @@ pub(crate) async fn wait_metric(
 }
 
 pub(crate) async fn wait_outcomes(cluster: &Cluster, outcome: &str, count: u32) -> Result<()> {
-    wait_metric(cluster, OWNER, ("portolan_upload_mirrors_total", outcome), count.into()).await
+    wait_metric(cluster, OWNER, (MIRRORS, outcome), count.into()).await
 }
 
 async fn wait_no_mirror(cluster: &Cluster) -> Result<()> {

@@ -3,7 +3,7 @@
 use super::daemon::Daemon;
 use super::docker::start_engine;
 use crate::buckets::shared as buckets;
-use crate::upload_mirrors::{FETCHED, wait_outcomes};
+use crate::upload_mirrors::{FETCHED, MIRRORS, wait_metric, wait_outcomes};
 use portolan_test_kit::bucket::Minio;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
@@ -34,12 +34,15 @@ async fn push(engine: &Daemon, client: &str, image: &Image, cluster: &Cluster) -
     }
 }
 
-/// Pushes one new layer with each client at the first node, and checks that the second one got it once.
-async fn push_with_all(cluster: &Cluster, layer_bytes: usize) -> Result<()> {
+/// Pushes one new layer with each client at the first node, and checks that the second one got it once. Each push has this
+/// number of `mirrors`.
+async fn push_with_all(cluster: &Cluster, layer_bytes: usize, mirrors: u32) -> Result<()> {
     let engine = start_engine("{}").await?;
-    for (pushes, client) in (1..).zip(CLIENTS) {
+    for (pushes, client) in (1_u32..).zip(CLIENTS) {
         push(&engine, client, &Image::seeded(pushes.into(), &[layer_bytes]), cluster).await?;
-        wait_outcomes(cluster, "stored", pushes).await?;
+        wait_metric(cluster, 0, (MIRRORS, ""), (pushes * mirrors).into()).await?;
+        wait_outcomes(cluster, "failed", 0).await?;
+        wait_outcomes(cluster, "cancelled", 0).await?;
     }
     let per_byte = cluster.metrics(1).await?.sum(FETCHED) / (CLIENTS.len() * layer_bytes) as f64;
     eprintln!("copied bytes per byte of the layers: {per_byte:.3}");
@@ -55,7 +58,7 @@ async fn in_a_region_with_a_slow_link_between_its_nodes() -> Result<()> {
     let cluster = Cluster::start(Options { regions: vec!["eu"], nodes_per_region: 2, ..Options::patient() }).await?;
     // Each of the two nodes gets half of it.
     cluster.command(1, &["bandwidth", "set", "8MB", "--from", "eu", "--to", "eu"]).await?;
-    push_with_all(&cluster, LAYER_BYTES).await
+    push_with_all(&cluster, LAYER_BYTES, 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,7 +71,8 @@ async fn with_an_ack_in_two_regions() -> Result<()> {
         .command(0, &["repo", "set", "team", "--regions", "eu,us", "--ack-regions", "2", "--ack-copies", "1"])
         .await?;
     cluster.command(1, &["bandwidth", "set", "3MB"]).await?;
-    push_with_all(&cluster, LAYER_BYTES).await
+    // The config has a mirror too.
+    push_with_all(&cluster, LAYER_BYTES, 2).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,6 +81,6 @@ async fn in_a_region_with_a_slow_bucket() -> Result<()> {
     let Some(minio) = Minio::start_or_skip(NAME).await?.filter(|_| !is_skipped(NAME)) else { return Ok(()) };
     let cluster = buckets::start(&minio, buckets::options(2, &[])).await?;
     minio.proxy.limit(800_000, std::time::Duration::ZERO);
-    push_with_all(&cluster, 20 << 20).await?;
+    push_with_all(&cluster, 20 << 20, 1).await?;
     buckets::wait_in_bucket(&cluster).await.map(drop)
 }
