@@ -63,7 +63,8 @@ fn configuration(address: &str, nodes: &[Node]) -> Result<String> {
     let mut config = String::new();
     for line in replace_required(&page, ":5000 ssl crt /etc/haproxy/registry.pem", address)?.lines() {
         let adapted = match line.split_whitespace().collect::<Vec<_>>()[..] {
-            ["default-server", "ssl", ..] | ["monitor", ..] => None,
+            // The monitor names a node that a smaller cluster lacks.
+            ["default-server", "ssl", ..] | ["monitor" | "monitor-uri", ..] => None,
             ["server", name, shown, ..] => {
                 nodes.iter().find(|node| node.name == name).map(|node| line.replace(shown, &node.registry))
             }
