@@ -33,6 +33,8 @@ const PULLS: [(&str, &str); 2] = [
 ];
 /// Each has a repository that no other region stores.
 const HOLDING_REGIONS: [&str; 2] = ["one", "two"];
+/// The region of the edge node.
+const EDGE: &str = "edge";
 
 /// Measures three clusters in turn, and the first of them also with the baseline.
 ///
@@ -77,8 +79,9 @@ async fn measure(bench: &mut Bench<GeoPlan>, chart: ChartId, shape: ClusterShape
         _ => vec![("one of five voters", distant(true)?)],
     };
 
-    for (name, at) in places.iter().copied().cycle().take(places.len() * bench.plan.repetitions) {
-        let mut place = MeasuredNode { bench, chart, geo: &geo, name: &format!("{name}{suffix}"), at };
+    for (turn, (name, at)) in places.iter().copied().cycle().take(places.len() * bench.plan.repetitions).enumerate() {
+        let is_first = turn < places.len();
+        let mut place = MeasuredNode { bench, chart, geo: &geo, name: &format!("{name}{suffix}"), at, is_first };
         place.tags().await?;
         place.pushes().await?;
         place.large_layer().await?;
@@ -86,7 +89,9 @@ async fn measure(bench: &mut Bench<GeoPlan>, chart: ChartId, shape: ClusterShape
         place.docker().await?;
     }
     if voters == 5 {
-        MeasuredNode { bench, chart, geo: &geo, name: "cut-off node", at: distant(true)? }.cut_off().await?;
+        MeasuredNode { bench, chart, geo: &geo, name: "cut-off node", at: distant(true)?, is_first: true }
+            .cut_off()
+            .await?;
     }
     geo.down().await.map(drop)
 }
@@ -96,7 +101,7 @@ async fn start(shape: ClusterShape) -> Result<(Geo, Vec<String>)> {
     let ClusterShape { voters, nodes_per_region, baseline: program } = shape;
     let names = &["one", "two", "three", "four", "five"][..voters];
     let regions: Vec<String> =
-        names.iter().chain(&["edge"]).map(|name| format!("{{ name = {name:?}, nodes = 3 }}")).collect();
+        names.iter().chain(&[EDGE]).map(|name| format!("{{ name = {name:?}, nodes = 3 }}")).collect();
     let topology = format!(
         "name = 'far'\nseed = 1\ndefaults = {{ rtt = '{RTT:?}', rate = '1gbit' }}\nregions = [{}]",
         regions.join(",")
@@ -105,7 +110,7 @@ async fn start(shape: ClusterShape) -> Result<(Geo, Vec<String>)> {
         ("PORTOLAN_CLUSTER_PROFILE", "global".to_owned()),
         ("PORTOLAN_CLUSTER_PROMOTE_AFTER_MS", "1000".to_owned()),
     ];
-    let arguments = vec!["--edge".to_owned(), "edge".to_owned()];
+    let arguments = vec!["--edge".to_owned(), EDGE.to_owned()];
     let geo =
         Geo::start(&topology, Plan { nodes_per_region, arguments, environment, program, ..Plan::default() }).await?;
     geo.cluster.command(0, &["cluster", "voters", "auto", "--count", &voters.to_string()]).await?;
@@ -128,6 +133,8 @@ struct MeasuredNode<'a> {
     geo: &'a Geo,
     name: &'a str,
     at: usize,
+    /// Whether this is the first repetition at the node.
+    is_first: bool,
 }
 
 impl MeasuredNode<'_> {
@@ -174,12 +181,21 @@ impl MeasuredNode<'_> {
         Ok(())
     }
 
-    /// The first upload opens the congestion windows of the links, which the second one does not count.
+    /// The first uploads open the congestion window of the link, which the last one does not count. They go to two regions
+    /// only, because a mirror would choose any of the equally distant ones.
     async fn large_layer(&mut self) -> Result<()> {
-        for case in ["layer of 20 MiB, idle links", "layer of 20 MiB, used links"] {
-            let blob = LargeBlob::new(next_seed(), 20);
-            self.time(case, blob.push(self.geo.node(self.at), "plain")).await?;
+        let node = self.geo.node(self.at);
+        let other = HOLDING_REGIONS.into_iter().find(|region| *region != node.region).ok_or("no other region")?;
+        let own = if node.region == EDGE { HOLDING_REGIONS[1] } else { &node.region };
+        let repo = format!("pair-{own}");
+        self.geo.set_repos(self.at, &repo, &json!({"regions": {"only": [own, other]}})).await?;
+
+        let [first, second, third] = [(); 3].map(|()| LargeBlob::new(next_seed(), 20));
+        if self.is_first {
+            self.time("layer of 20 MiB, idle link", first.push(node, &repo)).await?;
+            second.push(node, &repo).await?;
         }
+        self.time("layer of 20 MiB, used link", third.push(node, &repo)).await?;
         self.geo.wait_settled(self.geo.all(), WITHIN).await
     }
 

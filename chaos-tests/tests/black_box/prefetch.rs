@@ -1,13 +1,14 @@
 //! The request for a layer from another region starts the transfers of the later layers, and of nothing else.
 
 use crate::upload_mirrors::{FETCHED, wait_metric};
-use portolan_test_kit::Result;
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::cluster::{Cluster, Options};
-use portolan_test_kit::data_folder::blob_files;
+use portolan_test_kit::data_folder::{blob_files, files_of};
 use portolan_test_kit::image::{Blob, Image};
 use portolan_test_kit::plain_http::http_client;
+use portolan_test_kit::{Result, wait};
 use reqwest::header::RANGE;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const REPO: &str = "team/app";
@@ -119,4 +120,27 @@ async fn a_link_that_may_be_slow_carries_no_large_layer_ahead() -> Result<()> {
     pull.get(&image.layers[0]).await?;
 
     pull.wait_fetched([&image.config, &image.layers[0], &image.layers[2]]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_that_has_proved_fast_carries_a_large_layer_ahead() -> Result<()> {
+    let pull = ColdPull::start("--regions", &[]).await?;
+    let seeds = AtomicU64::new(2);
+
+    // The first layer is long enough to measure the link, for the next image.
+    let has_last_layer_ahead = async || -> Result<bool> {
+        let image = Image::seeded(seeds.fetch_add(1, Ordering::Relaxed), &[5_000_000, 2_200_000]);
+        pull.cluster.registry(HOLDER).push(REPO, "v2", &image).await?;
+        pull.client.manifest(REPO, "v2").await?;
+
+        pull.get(&image.layers[0]).await?;
+
+        pull.cluster.wait_settled([READER], WITHIN).await?;
+        Ok(!files_of(&pull.cluster.nodes()[READER].data, &image.layers[1].digest)?.is_empty())
+    };
+    wait::until("a large layer ahead", WITHIN, async || match has_last_layer_ahead().await {
+        Ok(true) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await
 }

@@ -2,13 +2,12 @@
 
 use crate::error::PeerError;
 use crate::message::{ReadBlobCall, RemoteBlob};
+use crate::response_timeout::ResponseTimeout;
 use crate::status::{from_status, to_status};
 use bytes::Bytes;
 use futures::stream::{BoxStream, once, unfold};
 use futures::{Stream, StreamExt};
 use portolan_proto::v1::{BlobChunk, BlobFrame, BlobHeader, Waiting, blob_frame::Frame};
-use std::time::Duration;
-use tokio::time::timeout;
 use tonic::Status;
 
 /// Maximum length in bytes of the first chunk. It fits into the initial congestion window of TCP, so the receiver knows
@@ -81,7 +80,7 @@ struct BlobFrameReader<S> {
     frames: S,
     next: u64,
     end: u64,
-    limit: Duration,
+    limit: ResponseTimeout,
 }
 
 /// Reads the header, and returns the verified data. `open` is the timeout of the header, `progress` that between
@@ -92,8 +91,8 @@ struct BlobFrameReader<S> {
 pub(crate) async fn receive<S>(
     frames: S,
     read: &ReadBlobCall,
-    open: Duration,
-    progress: Duration,
+    open: impl Into<ResponseTimeout>,
+    progress: impl Into<ResponseTimeout>,
 ) -> Result<RemoteBlob, PeerError>
 where
     S: Stream<Item = Result<BlobFrame, Status>> + Send + Unpin + 'static,
@@ -109,13 +108,13 @@ pub(crate) async fn receive_range<S>(
     mut frames: S,
     offset: u64,
     limit: Option<u64>,
-    open: Duration,
-    progress: Duration,
+    open: impl Into<ResponseTimeout>,
+    progress: impl Into<ResponseTimeout>,
 ) -> Result<RemoteBlob, PeerError>
 where
     S: Stream<Item = Result<BlobFrame, Status>> + Send + Unpin + 'static,
 {
-    let first = timeout(open, frames.next()).await.map_err(|_| PeerError::Deadline)?;
+    let first = open.into().wait_for(frames.next()).await?;
     let size = match first.transpose().map_err(|status| from_status(&status))? {
         Some(BlobFrame { frame: Some(Frame::Header(header)) }) => header.size,
         Some(_) => return Err(PeerError::Malformed("the blob does not begin with a header".to_owned())),
@@ -125,7 +124,7 @@ where
         return Err(PeerError::Malformed(format!("offset {offset} is beyond the {size} bytes of the blob")));
     }
     let end = limit.map_or(size, |limit| size.min(offset.saturating_add(limit)));
-    let reader = BlobFrameReader { frames, next: offset, end, limit: progress };
+    let reader = BlobFrameReader { frames, next: offset, end, limit: progress.into() };
     let stream = unfold(Some(reader), |state| async move {
         let mut reader = state?;
         let item = reader.next().await?;
@@ -137,7 +136,7 @@ where
 
 impl<S: Stream<Item = Result<BlobFrame, Status>> + Unpin> BlobFrameReader<S> {
     async fn next(&mut self) -> Option<Result<Bytes, PeerError>> {
-        let Ok(frame) = timeout(self.limit, self.frames.next()).await else {
+        let Ok(frame) = self.limit.wait_for(self.frames.next()).await else {
             return Some(Err(PeerError::Deadline));
         };
         match frame {

@@ -3,6 +3,7 @@
 use crate::convert::digest_from_wire;
 use crate::error::PeerError;
 use crate::message::{BlobBatchStream, MAX_BATCH_BLOB_BYTES, MAX_BATCH_BLOBS, TransferState};
+use crate::response_timeout::ResponseTimeout;
 use crate::status::{from_status, to_status};
 use bytes::Bytes;
 use futures::stream::{BoxStream, unfold};
@@ -10,8 +11,6 @@ use futures::{Stream, StreamExt};
 use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
 use portolan_proto::v1::{ManyFrame, SmallBlob, SumsReply, Transfer, TransfersReply};
-use std::time::Duration;
-use tokio::time::timeout;
 use tonic::Status;
 
 pub(crate) fn sums_to_wire(sums: Vec<u32>) -> SumsReply {
@@ -110,21 +109,25 @@ fn too_long(bytes: usize) -> PeerError {
 }
 
 /// Receives the `count` requested blobs. `open` is the timeout of the first frame, `progress` that between frames.
-pub(crate) fn receive<S>(frames: S, count: usize, open: Duration, progress: Duration) -> BlobBatchStream
+pub(crate) fn receive<S>(
+    frames: S,
+    count: usize,
+    open: impl Into<ResponseTimeout>,
+    progress: impl Into<ResponseTimeout>,
+) -> BlobBatchStream
 where
     S: Stream<Item = Result<ManyFrame, Status>> + Send + Unpin + 'static,
 {
-    unfold(Some((frames, 0)), move |state| async move {
-        let (mut frames, next) = state?;
-        let limit = if next == 0 { open } else { progress };
-        let item = match timeout(limit, frames.next()).await {
-            Err(_) => Err(PeerError::Deadline),
+    unfold(Some((frames, 0, open.into(), progress.into())), move |state| async move {
+        let (mut frames, next, limit, progress) = state?;
+        let item = match limit.wait_for(frames.next()).await {
+            Err(error) => Err(error),
             Ok(None) if next == count => return None,
             Ok(None) => Err(PeerError::Unreachable(format!("the stream ended after {next} of {count} blobs"))),
             Ok(Some(Err(status))) => Err(from_status(&status)),
             Ok(Some(Ok(frame))) => verify(frame, next, count),
         };
-        let state = item.is_ok().then_some((frames, next + 1));
+        let state = item.is_ok().then(|| (frames, next + 1, progress.clone(), progress));
         Some((item, state))
     })
     .boxed()

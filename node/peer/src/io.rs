@@ -1,6 +1,7 @@
 //! Byte streams between nodes, over any transport.
 
 use crate::certificate::ConnectedPeer;
+use crate::response_timeout::ReceivedBytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, MaybeDone, maybe_done, select};
 use portolan_trust::CertifiedNode;
@@ -38,13 +39,14 @@ pub struct PeerConnection {
     guard: Option<Box<dyn Send>>,
     /// Unlike other futures, this one may be polled again after its end.
     cut: Option<MaybeDone<BoxFuture<'static, ()>>>,
+    received: Option<ReceivedBytes>,
 }
 
 impl PeerConnection {
     /// Wraps a byte stream; `remote` is for the log. The remote side may speak for any node.
     pub fn new(io: impl IoStream, remote: impl Into<Arc<str>>) -> Self {
         let info = PeerConnectInfo { remote: remote.into(), peer: Arc::new(ConnectedPeer::Member(None)) };
-        Self { io: Box::new(io), info, guard: None, cut: None }
+        Self { io: Box::new(io), info, guard: None, cut: None, received: None }
     }
 
     /// Sets the remote side, as its certificate names it.
@@ -57,6 +59,11 @@ impl PeerConnection {
     pub(crate) fn with_guard(mut self, guard: impl Send + 'static) -> Self {
         self.guard = Some(Box::new(guard));
         self
+    }
+
+    /// Adds the received bytes to a counter.
+    pub(crate) fn counted_in(self, received: Option<ReceivedBytes>) -> Self {
+        Self { received, ..self }
     }
 
     /// Breaks the connection when the token is cancelled.
@@ -106,7 +113,13 @@ impl AsyncRead for PeerConnection {
         {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
-        Pin::new(&mut self.io).poll_read(cx, buf)
+
+        let filled = buf.filled().len();
+        let result = Pin::new(&mut self.io).poll_read(cx, buf);
+        if let Some(received) = &self.received {
+            received.add(buf.filled().len() - filled);
+        }
+        result
     }
 }
 

@@ -33,6 +33,7 @@ pub mod peers;
 mod question;
 pub mod rejection;
 mod rejection_log;
+mod response_timeout;
 pub mod server;
 mod service;
 mod snapshot;
@@ -72,6 +73,7 @@ pub use message::{
 pub use peers::Peers;
 pub use question::{PeerQuestion, QuestionHandlers};
 pub use rejection::{CallSide, Rejection, RejectionKind};
+pub use response_timeout::ResponseTimeout;
 pub use server::PeerServer;
 pub use state::{DescribeStateCall, ReadCheckpointCall, RemoteCheckpoint, StateDescription};
 pub use throughput::ThroughputMeter;

@@ -6,6 +6,7 @@ use crate::identity::LocalIdentity;
 use crate::io::{Connector, PeerConnection};
 use crate::message::ConnectionClass;
 use crate::rejection_log::Throttle;
+use crate::response_timeout::ReceivedBytes;
 use crate::stub::{CallContext, CallTarget, Stub};
 use crate::telemetry;
 use futures::FutureExt;
@@ -38,6 +39,7 @@ pub(crate) struct PeerLink {
     blobs: Mutex<Arc<BlobConnections>>,
     next_bulk: AtomicUsize,
     next_paced: AtomicUsize,
+    pub(crate) blob_bytes: ReceivedBytes,
 }
 
 /// The connections for new calls that carry blobs.
@@ -141,6 +143,7 @@ impl PeerLink {
             blobs,
             next_bulk: AtomicUsize::new(0),
             next_paced: AtomicUsize::new(0),
+            blob_bytes: ReceivedBytes::default(),
         }
     }
 
@@ -163,8 +166,9 @@ impl PeerLink {
             let dialer = Dialer::new(&self.shared.config, class, &self.target.address, &self.connector);
             let expected = Some((Arc::clone(&self.shared.local), self.target.node));
             let state = Arc::default();
-            let channel =
-                channel(&self.shared.config, class, Dialer { expected, state: Some(Arc::clone(&state)), ..dialer });
+            let received = class.carries_blobs().then(|| self.blob_bytes.clone());
+            let dialer = Dialer { expected, state: Some(Arc::clone(&state)), received, ..dialer };
+            let channel = channel(&self.shared.config, class, dialer);
             UsedChannel { channel, state, used: Instant::now() }
         };
         let mut current = connection.current.lock();
@@ -234,10 +238,7 @@ pub(crate) fn lazy_channel(
 }
 
 fn channel(config: &PeerConfig, class: ConnectionClass, dialer: Dialer) -> Channel {
-    let keepalive = match class {
-        ConnectionClass::Bulk | ConnectionClass::Pinned(_) | ConnectionClass::Paced => config.bulk_keepalive_timeout_ms,
-        ConnectionClass::Raft | ConnectionClass::Heartbeat | ConnectionClass::Control => config.keepalive_timeout_ms,
-    };
+    let keepalive = if class.carries_blobs() { config.bulk_keepalive_timeout_ms } else { config.keepalive_timeout_ms };
     // The crate above limits the number of slow readers, and each of them can only fill the window of its stream. So
     // the window of the connection is as large as possible: slow readers must not use up the window of others.
     let window = if class == ConnectionClass::Paced { LARGEST_WINDOW } else { config.connection_window_bytes };
@@ -269,6 +270,7 @@ struct Dialer {
     timeout: Duration,
     backoff: Mutex<ConnectBackoff>,
     state: Option<Arc<ConnectionState>>,
+    received: Option<ReceivedBytes>,
     /// Only the connection for pings logs failed handshakes, on behalf of all connections.
     log: Option<Throttle<String>>,
 }
@@ -282,6 +284,7 @@ impl Dialer {
             timeout: config.connect_timeout(),
             backoff: Mutex::new(ConnectBackoff::new(config)),
             state: None,
+            received: None,
             log: (class == ConnectionClass::Control).then(|| Throttle::new(TLS_LOG_INTERVAL)),
         }
     }
@@ -312,7 +315,8 @@ impl Dialer {
             }
             Ok(TokioIo::new(match (result?, &self.state) {
                 (io, Some(state)) => {
-                    Box::new(PeerConnection::new(io, self.address.as_str()).with_guard(ConnectedGuard::new(state)))
+                    let connection = PeerConnection::new(io, self.address.as_str()).counted_in(self.received.clone());
+                    Box::new(connection.with_guard(ConnectedGuard::new(state)))
                 }
                 (io, None) => io,
             }))

@@ -43,6 +43,12 @@ pub enum ConnectionClass {
     Control,
 }
 
+impl ConnectionClass {
+    pub(crate) const fn carries_blobs(self) -> bool {
+        matches!(self, Self::Bulk | Self::Pinned(_) | Self::Paced)
+    }
+}
+
 /// A request of an append stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendCall {

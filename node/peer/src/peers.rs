@@ -26,6 +26,7 @@ use crate::message::{
 };
 use crate::rejection::{Rejection, RejectionKind};
 use crate::rejection_log::RejectionLog;
+use crate::response_timeout::ResponseTimeout;
 use crate::snapshot::SnapshotSender;
 use crate::status::from_status;
 use crate::stub::{CallContext, CallTarget, Stub};
@@ -49,7 +50,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// Time for which the report of a split counts. Pings repeat it.
@@ -196,6 +197,13 @@ impl Peers {
     pub fn close(&self) {
         let mut members = self.members.write();
         *members = MemberLinks { closed: true, known: BTreeMap::new() };
+    }
+
+    /// Returns a time limit for a response that may wait behind other blobs from the same node.
+    #[must_use]
+    pub fn blob_timeout(&self, node: NodeId, limit: Duration) -> ResponseTimeout {
+        let received = self.members.read().known.get(&node).map(|(_, link)| link.blob_bytes.clone());
+        ResponseTimeout::new(limit, received)
     }
 
     fn stub(&self, node: NodeId, class: ConnectionClass) -> Result<Stub, PeerError> {
@@ -438,8 +446,9 @@ impl Peers {
     ) -> Result<RemoteBlob, PeerError> {
         let mut client = self.blobs(target, class)?;
         let config = &self.shared.config;
-        let (open, progress) = (config.open_timeout(), config.progress_timeout() * read.relay.timeout_factor());
-        let frames = bounded("read_blob", open, client.read(read_to_wire(&read))).await?;
+        let open = self.blob_timeout(target, config.open_timeout());
+        let progress = self.blob_timeout(target, config.progress_timeout() * read.relay.timeout_factor());
+        let frames = bounded("read_blob", open.clone(), client.read(read_to_wire(&read))).await?;
         blob::receive(frames, &read, open, progress).await
     }
 
@@ -464,9 +473,10 @@ impl Peers {
     pub async fn read_many(&self, target: NodeId, digests: Vec<Digest>) -> Result<BlobBatchStream, PeerError> {
         let (request, count) = (blob_batch::digests_to_wire(&digests)?, digests.len());
         let mut client = self.blobs(target, ConnectionClass::Bulk)?;
-        let (open, progress) = (self.shared.config.open_timeout(), self.shared.config.progress_timeout());
+        let open = self.blob_timeout(target, self.shared.config.open_timeout());
+        let progress = self.blob_timeout(target, self.shared.config.progress_timeout());
         let call = client.read_many(v1::ReadManyRequest { digests: request });
-        let frames = bounded("read_many", open, call).await?;
+        let frames = bounded("read_many", open.clone(), call).await?;
         Ok(blob_batch::receive(frames, count, open, progress))
     }
 
@@ -517,7 +527,7 @@ impl Peers {
         open: Duration,
     ) -> Result<ForwardResult, PeerError> {
         let config = &self.shared.config;
-        let mut client = self.uploads(target)?;
+        let mut client = self.uploads(target, ConnectionClass::Bulk)?;
         let (outgoing, frames) = OutgoingUpload::of(call, config.chunk_bytes);
         let answers = bounded("forward_upload", open, client.forward(frames)).await?;
         let ms = Duration::from_millis;
@@ -532,12 +542,13 @@ impl Peers {
     pub async fn write_mirror(
         &self,
         target: NodeId,
+        class: ConnectionClass,
         call: &UploadCall,
         body: ForwardedBody,
         open: Duration,
     ) -> Result<UploadReply, PeerError> {
         let config = &self.shared.config;
-        let mut client = self.uploads(target)?;
+        let mut client = self.uploads(target, class)?;
         let (outgoing, frames) = OutgoingUpload::of(call, config.chunk_bytes);
         let sent = outgoing.send_now(body);
 
@@ -545,9 +556,9 @@ impl Peers {
         final_answer(answers.boxed(), sent, Duration::from_millis(config.upload_finish_timeout_ms)).await
     }
 
-    fn uploads(&self, target: NodeId) -> Result<UploadsClient<Stub>, PeerError> {
+    fn uploads(&self, target: NodeId, class: ConnectionClass) -> Result<UploadsClient<Stub>, PeerError> {
         let limit = self.shared.config.max_message_bytes;
-        let client = UploadsClient::new(self.stub(target, ConnectionClass::Bulk)?);
+        let client = UploadsClient::new(self.stub(target, class)?);
         Ok(client.max_decoding_message_size(limit).max_encoding_message_size(limit))
     }
 
@@ -572,11 +583,11 @@ fn with_deadline<T>(message: T, timeout: Duration) -> Request<T> {
 
 async fn bounded<T>(
     name: &'static str,
-    limit: Duration,
+    limit: impl Into<ResponseTimeout>,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, PeerError> {
-    let result = match timeout(limit, Box::pin(call)).await {
-        Err(_) => Err(PeerError::Deadline),
+    let result = match limit.into().wait_for(Box::pin(call)).await {
+        Err(error) => Err(error),
         Ok(Err(status)) => Err(from_status(&status)),
         Ok(Ok(response)) => Ok(response.into_inner()),
     };

@@ -39,8 +39,11 @@ async fn push(engine: &Daemon, client: &str, image: &Image, cluster: &Cluster) -
 async fn push_with_all(cluster: &Cluster, layer_bytes: usize, mirrors: u32) -> Result<()> {
     let engine = start_engine("{}").await?;
     for (pushes, client) in (1_u32..).zip(CLIENTS) {
+        let stored_before = cluster.metrics(0).await?.sum_with(MIRRORS, "stored");
         push(&engine, client, &Image::seeded(pushes.into(), &[layer_bytes]), cluster).await?;
         wait_metric(cluster, 0, (MIRRORS, ""), (pushes * mirrors).into()).await?;
+        // A node may decline the config, if its commit has come first, but never the layer.
+        assert!(cluster.metrics(0).await?.sum_with(MIRRORS, "stored") > stored_before, "{client}");
         wait_outcomes(cluster, "failed", 0).await?;
         wait_outcomes(cluster, "cancelled", 0).await?;
     }

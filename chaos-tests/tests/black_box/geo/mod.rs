@@ -16,6 +16,7 @@ mod reads;
 mod repair;
 mod residency;
 mod roles;
+mod slow_links;
 mod sources;
 mod stampede;
 

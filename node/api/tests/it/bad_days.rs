@@ -243,6 +243,26 @@ async fn an_upload_waits_for_copies_in_other_regions_until_a_timeout() {
 }
 
 #[tokio::test]
+async fn an_upload_whose_mirror_fails_waits_for_a_copy_until_a_timeout() {
+    let uploads = UploadSettings { ack_timeout_ms: 8_000, sessions: 1, ..UploadSettings::default() };
+    let registry = RegistryConfig { uploads, ..portolan_testing::config() };
+    let server = Server::with(Setup { nodes: 2, registry, ..Setup::default() }).await;
+    let client = server.client(1);
+    let ack = json!({"ack": {"regions": 2, "copies": 1}}).to_string();
+    let set = client.request("PUT", "/api/v1/repos?prefix=a").bearer_auth("s3cret").body(ack);
+    assert_eq!(set.send().await.unwrap().status(), 200);
+
+    // The other region has no session left for a mirror, and fetches no copies.
+    server.client(2).begin("b").await;
+    server.cluster.layers(2).replication.shutdown().await;
+
+    let began = Instant::now();
+    client.push_blob("a", &random(3, 2 << 20)).await;
+    assert!(began.elapsed() >= Duration::from_secs(8), "the upload waited only {:?}", began.elapsed());
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn more_sessions_than_allowed_get_429() {
     let uploads = UploadSettings { sessions: 2, ..UploadSettings::default() };
     let registry = RegistryConfig { uploads, ..portolan_testing::config() };

@@ -15,8 +15,8 @@ impl Peers {
     /// [`PeerError::Malformed`] if the peer sends no deltas of this format; see [`PeerError`].
     pub async fn read_delta(&self, target: NodeId, call: &ReadDeltaCall) -> Result<DeltaFrames, PeerError> {
         let mut client = self.blobs(target, ConnectionClass::Bulk)?;
-        let frames =
-            bounded("read_delta", self.shared.config.open_timeout(), client.read_delta(call.to_wire()?)).await?;
+        let open = self.blob_timeout(target, self.shared.config.open_timeout());
+        let frames = bounded("read_delta", open, client.read_delta(call.to_wire()?)).await?;
         Ok(frames.map(|frame| DeltaFrame::from_wire(frame.map_err(|status| from_status(&status))?)).boxed())
     }
 }

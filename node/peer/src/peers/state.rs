@@ -54,8 +54,9 @@ impl Peers {
     /// [`PeerError::NotFound`] if the node does not have the checkpoint any more; see [`PeerError`].
     pub async fn read_checkpoint(&self, target: NodeId, read: &ReadCheckpointCall) -> Result<RemoteBlob, PeerError> {
         let mut client = self.state(target, ConnectionClass::Bulk)?;
-        let (open, progress) = (self.shared.config.open_timeout(), self.shared.config.progress_timeout());
-        let frames = bounded("read_checkpoint", open, client.read_checkpoint(read_to_wire(read))).await?;
+        let open = self.blob_timeout(target, self.shared.config.open_timeout());
+        let progress = self.blob_timeout(target, self.shared.config.progress_timeout());
+        let frames = bounded("read_checkpoint", open.clone(), client.read_checkpoint(read_to_wire(read))).await?;
         blob::receive_range(frames, read.offset, None, open, progress).await
     }
 

@@ -52,7 +52,7 @@ impl Deltas {
         if slow_rate.is_none() && self.region.delays_push(&blob.digest, &repos) {
             return Err(DeltaOutcome::FastLink);
         }
-        if self.links.lock().refused_at.get(&source).is_some_and(|at| at.elapsed() < UNSUPPORTED_PAUSE) {
+        if self.refused_at.lock().get(&source).is_some_and(|at| at.elapsed() < UNSUPPORTED_PAUSE) {
             return Err(DeltaOutcome::Unsupported);
         }
         let candidates = self.candidates(blob, repos).await;
@@ -60,15 +60,10 @@ impl Deltas {
         (!candidates.is_empty()).then_some(DeltaPlan { source, candidates, ordinary_time }).ok_or(DeltaOutcome::NoBase)
     }
 
-    /// The rate of a link in bytes per second, if it is known.
-    pub(crate) fn rate(&self, link: &IncomingLink) -> Option<u64> {
-        self.links.lock().rate(link)
-    }
-
     /// The rate of the link from a node in bytes per second, if it is known to be slow enough for deltas.
     fn slow_rate(&self, source: NodeId, class: TrafficClass) -> Option<u64> {
         let link = self.region.sources.bandwidth.link(source, class)?;
-        self.rate(&link).filter(|rate| *rate < self.config.delta_below_bytes_per_second)
+        self.region.sources.rates.of(&link).filter(|rate| *rate < self.config.delta_below_bytes_per_second)
     }
 
     fn may_apply(&self, source: NodeId, size: u64) -> bool {
@@ -130,6 +125,6 @@ impl Deltas {
 
     fn note_rate(&self, link: IncomingLink, begun: &LinkMeasurement) {
         let bytes = link.received_bytes.saturating_sub(begun.link.received_bytes);
-        self.links.lock().note(link.region, bytes, begun.began.elapsed());
+        self.region.sources.rates.note(link.region, bytes, begun.began.elapsed());
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! So each failure only ends the delta. Both sides read their base within their own region.
 //!
-//! Reading order: `node`, `bases`, `coding`; for regions `rates`, `links`, `sender`, `receiver`; for sites `cache`, `offers`.
+//! Reading order: `node`, `bases`, `coding`; for regions `links`, `sender`, `receiver`; for sites `cache`, `offers`.
 
 mod bases;
 mod cache;
@@ -16,7 +16,6 @@ mod coding;
 mod links;
 mod node;
 mod offers;
-mod rates;
 mod receiver;
 mod sender;
 

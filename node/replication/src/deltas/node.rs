@@ -1,7 +1,6 @@
 //! The limits and counters that all deltas of a node share.
 
 use super::cache::DeltaCache;
-use super::rates::LinkHistory;
 use crate::config::{DeltaMode, ReplicationConfig};
 use crate::disk::cache::BlobCache;
 use crate::disk::local::LocalFiles;
@@ -12,12 +11,15 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use portolan_consensus::Consensus;
 use portolan_delta::BlobProbe;
+use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
+use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -79,7 +81,8 @@ pub struct Deltas {
     pub(super) cores: Arc<Semaphore>,
     /// All regions and sites propose the same few bases.
     pub(super) probes: Mutex<LruCache<Digest, Arc<OnceCell<BlobProbe>>>>,
-    pub(super) links: Mutex<LinkHistory>,
+    /// When each node has last refused to send deltas.
+    pub(super) refused_at: Mutex<HashMap<NodeId, Instant>>,
     pub(super) encoded: DeltaCache,
     saved_bytes: AtomicU64,
     pub(super) tasks: TaskTracker,
@@ -100,7 +103,7 @@ impl Deltas {
             receiving: permits(config.delta_jobs),
             cores: permits(std::thread::available_parallelism().map_or(1, |cores| cores.get() / 2)),
             probes: Mutex::new(LruCache::new(CACHED_PROBES)),
-            links: Mutex::default(),
+            refused_at: Mutex::default(),
             encoded: DeltaCache::new(config.delta_cache_bytes),
             saved_bytes: AtomicU64::new(0),
             tasks,

@@ -157,15 +157,16 @@ impl DeltaReception<'_> {
         limit: Duration,
         response: impl Future<Output = Result<T, PeerError>>,
     ) -> Result<T, DeltaOutcome> {
+        let limit = self.deltas.region.sources.peers.blob_timeout(self.plan.source, limit);
         let result = tokio::select! {
-            result = self.unless_overtaken(timeout(limit, response)) => result?.unwrap_or(Err(PeerError::Deadline)),
+            result = self.unless_overtaken(limit.wait_for(response)) => result?.flatten(),
             () = self.deltas.region.holders.wait_silent(self.plan.source) => Err(PeerError::Deadline),
         };
         result.map_err(|error| match error {
             PeerError::NotFound => DeltaOutcome::NoBase,
             PeerError::Busy => DeltaOutcome::Busy,
             PeerError::Malformed(_) => {
-                self.deltas.links.lock().refused_at.insert(self.plan.source, Instant::now());
+                self.deltas.refused_at.lock().insert(self.plan.source, Instant::now());
                 DeltaOutcome::Unsupported
             }
             _ => DeltaOutcome::Partial,

@@ -15,6 +15,7 @@ use portolan_meta::query;
 use portolan_meta::row::{Child, ChildKind, Location, TrafficClass};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
+use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,23 +47,27 @@ struct PulledManifest {
 #[derive(Default)]
 struct RunningTransfers {
     count: usize,
-    bytes: u64,
+    /// By the region that sends them.
+    bytes: HashMap<String, u64>,
 }
 
 impl RunningTransfers {
-    /// Counts another transfer, if a link with this rate delivers all of them within a second.
-    fn try_add(&mut self, size: u64, bytes_per_second: u64) -> bool {
-        let fits = self.count < MAX_RUNNING && self.bytes + size <= bytes_per_second;
+    /// Counts another transfer, if the link from its region delivers all of that region's within a second.
+    fn try_add(&mut self, region: &str, size: u64, bytes_per_second: u64) -> bool {
+        let bytes = self.bytes.entry(region.to_owned()).or_default();
+        let fits = self.count < MAX_RUNNING && *bytes + size <= bytes_per_second;
         if fits {
             self.count += 1;
-            self.bytes += size;
+            *bytes += size;
         }
         fits
     }
 
-    const fn remove(&mut self, size: u64) {
+    fn remove(&mut self, region: &str, size: u64) {
         self.count -= 1;
-        self.bytes -= size;
+        if let Some(bytes) = self.bytes.get_mut(region) {
+            *bytes -= size;
+        }
     }
 }
 
@@ -174,8 +179,8 @@ impl LayerPrefetcher {
         let source = known.candidates.iter().find(|candidate| !candidate.relay);
         let link = source.and_then(|source| region.sources.bandwidth.link(source.node, TrafficClass::Pull));
         let Some(link) = link.filter(|link| link.limit.is_none()) else { return Ok(()) };
-        let rate = self.fetches.deltas.rate(&link).unwrap_or(UNKNOWN_RATE);
-        if !self.running.lock().try_add(size, rate) {
+        let rate = region.sources.rates.of(&link).unwrap_or(UNKNOWN_RATE);
+        if !self.running.lock().try_add(&link.region, size, rate) {
             return Ok(());
         }
 
@@ -186,7 +191,7 @@ impl LayerPrefetcher {
             if let Ok(Some(handle)) = joined {
                 let _ = timeout(HELD_FOR, handle.progress().wait_for(|progress| progress.end.is_some())).await;
             }
-            running.lock().remove(size);
+            running.lock().remove(&link.region, size);
         });
         Ok(())
     }
@@ -249,9 +254,10 @@ mod tests {
     #[test]
     fn running_transfers_are_limited_by_their_number_and_by_the_rate_of_the_link() {
         let mut running = RunningTransfers::default();
-        assert_eq!([600, 600, 400, 1].map(|size| running.try_add(size, 1_000)), [true, false, true, false]);
+        assert_eq!([600, 600, 400, 1].map(|size| running.try_add("eu", size, 1_000)), [true, false, true, false]);
+        assert!(running.try_add("us", 1_000, 1_000), "each link has its own limit");
 
-        running.remove(600);
-        assert_eq!((0..100).filter(|_| running.try_add(1, 1_000)).count(), 63);
+        running.remove("eu", 600);
+        assert_eq!((0..100).filter(|_| running.try_add("eu", 1, 1_000)).count(), 62);
     }
 }

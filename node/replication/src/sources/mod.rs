@@ -4,7 +4,9 @@
 //! - `source`: one read over as many sources as it needs.
 //! - `chunk_sums`: loads the checksums that verify each chunk on arrival.
 //! - `bandwidth`: limits the bytes from other regions.
+//! - `rates`: the measured speed of the links from there.
 
 pub(crate) mod bandwidth;
 pub(crate) mod chunk_sums;
+pub(crate) mod rates;
 pub(crate) mod source;

@@ -8,6 +8,7 @@ use crate::error::{BlobOpenError, BlobReadError};
 use crate::holders::reads::ActiveRead;
 use crate::holders::{Holders, SourceCandidate};
 use crate::sources::bandwidth::BandwidthLimiter;
+use crate::sources::rates::LinkRates;
 use crate::telemetry::{self, ReadPurpose};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -22,7 +23,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
 /// Retries at a relay that is busy. It may be about to notice that its own source is gone.
@@ -32,6 +33,9 @@ const UNREADY_RELAY_RETRIES: u32 = 2;
 /// Maximum pause before such a retry. The pause is random, and at least half of this, so that two nodes that ask each
 /// other do not collide forever.
 const BUSY_PAUSE: Duration = Duration::from_millis(300);
+/// Rounds without bytes for a read whose connections break while their node sends other blobs. On a full link, the ping
+/// of a connection may wait behind its data for too long.
+const BROKEN_CONNECTION_ROUNDS: u32 = 3;
 /// Seconds without bytes for which a relay may report that it receives a delta: for a job, and for its first segment.
 const MAX_RELAY_WAITS: u32 = 120;
 
@@ -110,6 +114,7 @@ impl FailoverReadError {
 pub(crate) struct SourceClient {
     /// Limits the bandwidth from other regions.
     pub(crate) bandwidth: Arc<BandwidthLimiter>,
+    pub(crate) rates: LinkRates,
     holders: Arc<Holders>,
     pub(crate) peers: Arc<Peers>,
     buckets: Arc<BucketClients>,
@@ -130,6 +135,7 @@ impl SourceClient {
     ) -> Self {
         Self {
             bandwidth,
+            rates: LinkRates::default(),
             holders,
             peers,
             buckets,
@@ -177,9 +183,13 @@ impl SourceClient {
     fn is_busy(&self, node: NodeId, error: &PeerError, asked_at: Instant) -> bool {
         match error {
             PeerError::Busy => true,
-            PeerError::Deadline => self.delivered_at.lock().get(&node).is_some_and(|at| *at > asked_at),
+            PeerError::Deadline => self.has_delivered_since(node, asked_at),
             _ => false,
         }
+    }
+
+    fn has_delivered_since(&self, node: NodeId, since: Instant) -> bool {
+        self.delivered_at.lock().get(&node).is_some_and(|at| *at > since)
     }
 
     async fn open(
@@ -202,17 +212,18 @@ impl SourceClient {
         }
     }
 
-    /// Waits for a source, at most for `limit`. If the source is `trusted`, gives up as soon as it does not answer
-    /// pings either, which is known long before the limit.
+    /// Waits for a source, at most for `limit` plus the time behind its other blobs. If the source is `trusted`, gives up
+    /// as soon as it does not answer pings either, which is known long before the limit.
     async fn await_source<T>(
         &self,
         (candidate, trusted): (SourceCandidate, bool),
         limit: Duration,
         response: impl Future<Output = T>,
     ) -> Result<T, PeerError> {
+        let limit = self.peers.blob_timeout(candidate.node, limit);
         tokio::select! {
             biased;
-            result = timeout(limit, response) => result.map_err(|_| PeerError::Deadline),
+            result = limit.wait_for(response) => result,
             () = self.holders.wait_silent(candidate.node), if trusted => Err(PeerError::Deadline),
         }
     }
@@ -273,6 +284,10 @@ pub(crate) struct FailoverReader {
     /// All nodes that were tried, some of them perhaps several times.
     asked: BTreeSet<NodeId>,
     progressed: bool,
+    /// Whether a connection has broken in this round while its node sent other blobs.
+    has_broken_connection: bool,
+    /// Number of rounds that were repeated for that reason since the last bytes.
+    repeated_rounds: u32,
     current: Option<ConnectedSource>,
     /// Whether this read has marked the gate as relaying.
     relaying: bool,
@@ -300,6 +315,8 @@ impl FailoverReader {
             failed_relays: Vec::new(),
             asked: BTreeSet::new(),
             progressed: false,
+            has_broken_connection: false,
+            repeated_rounds: 0,
             current: None,
             relaying: false,
             direct: false,
@@ -366,6 +383,7 @@ impl FailoverReader {
         let candidate = *candidate;
         let relay = if candidate.relay { self.relay_mode } else { RelayMode::Never };
         let limit = self.sources.stall_timeout * relay.timeout_factor();
+        let asked_at = Instant::now();
         let mut waits = 0;
         let response = loop {
             match self.sources.await_source((candidate, *trusted), limit, stream.next()).await {
@@ -391,6 +409,7 @@ impl FailoverReader {
                     telemetry::fetched(candidate.node, purpose, bytes.len());
                 }
                 self.progressed = true;
+                self.repeated_rounds = 0;
                 if !self.contributors.contains(&candidate.node) {
                     self.contributors.push(candidate.node);
                 }
@@ -398,7 +417,7 @@ impl FailoverReader {
             }
             Err(error) => {
                 active_read.iter_mut().for_each(|read| read.failed(&error));
-                self.disconnect_failed(candidate, &error).await;
+                self.disconnect_failed(candidate, &error, asked_at).await;
                 ReadStep::Failed
             }
         }
@@ -462,14 +481,14 @@ impl FailoverReader {
                     if !candidate.relay && self.sources.is_busy(candidate.node, &error, asked_at) {
                         busy_holders.push(candidate);
                     }
-                    self.disconnect_failed(candidate, &error).await;
+                    self.disconnect_failed(candidate, &error, asked_at).await;
                 }
             }
         }
     }
 
     /// Disconnects a failed source, and pauses before the retry of a relay.
-    async fn disconnect_failed(&mut self, candidate: SourceCandidate, error: &PeerError) {
+    async fn disconnect_failed(&mut self, candidate: SourceCandidate, error: &PeerError, asked_at: Instant) {
         debug!(digest = %self.digest, peer = %candidate.node, relay = candidate.relay, %error, "a source failed");
         // Released before the pause, so that the relay may read through this node meanwhile.
         self.release();
@@ -487,6 +506,9 @@ impl FailoverReader {
                 sleep(BUSY_PAUSE.mul_f64(rand::random_range(0.5..1.0))).await;
             }
             _ if candidate.relay => self.failed_relays.push(candidate.node),
+            PeerError::Unreachable(_) => {
+                self.has_broken_connection |= self.sources.has_delivered_since(candidate.node, asked_at);
+            }
             _ => {}
         }
     }
@@ -525,7 +547,7 @@ impl FailoverReader {
     }
 
     /// Returns the best candidate that was not tried yet. Once all have failed, starts again if the last round
-    /// delivered any bytes. Otherwise the read ends.
+    /// delivered any bytes, or failed only because of a full link. Otherwise the read ends.
     fn choose(&mut self) -> Result<SourceCandidate, FailoverReadError> {
         let known = self.sources.holders.of_without(&self.digest, &self.failed_relays);
         let mut known = known.map_err(FailoverReadError::View)?.ok_or(FailoverReadError::Gone)?;
@@ -541,8 +563,11 @@ impl FailoverReader {
             candidates.find(|found| !tried.contains(found) && !banned.has(found.node))
         };
         let mut choice = untried(&self.tried);
-        if choice.is_none() && self.progressed {
+        let may_repeat = self.has_broken_connection && self.repeated_rounds < BROKEN_CONNECTION_ROUNDS;
+        if choice.is_none() && (self.progressed || may_repeat) {
             self.progressed = false;
+            self.has_broken_connection = false;
+            self.repeated_rounds += 1;
             self.tried.clear();
             choice = untried(&self.tried);
         }

@@ -1,5 +1,6 @@
 //! Feeds one mirror from the file of an upload, across the requests and pauses of its client.
 
+use super::mirror_connections::ReservedConnection;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use portolan_meta::id::NodeId;
@@ -7,8 +8,8 @@ use portolan_meta::view::{View, ViewError};
 use portolan_meta::{policies, query};
 use portolan_oci::{Algorithm, Digest, RepoName};
 use portolan_peer::{
-    ChunkHeaders, ForwardResult, ForwardedBody, IncompleteBody, MirrorEnd, MirrorWrite, PeerError, UploadAction,
-    UploadCall, UploadFault, UploadReply,
+    ChunkHeaders, ConnectionClass, ForwardResult, ForwardedBody, IncompleteBody, MirrorEnd, MirrorWrite, PeerError,
+    UploadAction, UploadCall, UploadFault, UploadReply,
 };
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
@@ -111,6 +112,8 @@ pub(crate) struct MirrorSender {
     pub(crate) algorithm: Algorithm,
     /// Whether the node knows the calls that take one round trip. Otherwise each body waits until the node requests it.
     pub(crate) is_quick: bool,
+    /// `None` for a mirror of one call. It takes any open connection, because a handshake would cost more than the call.
+    pub(crate) connection: Option<ReservedConnection>,
     pub(crate) feed: watch::Receiver<MirrorFeed>,
     pub(crate) progress: watch::Sender<MirrorProgress>,
     pub(crate) _slot: Arc<OwnedSemaphorePermit>,
@@ -193,7 +196,8 @@ impl MirrorSender {
             let until = write.end.map_or(write.offset.saturating_add(max_bytes), |end| end.size);
             let body = self.bytes_in(write.offset..until);
             let call = self.call_for(UploadAction::WriteMirror(write));
-            return length_in(self.layers.peers.write_mirror(self.node, &call, body, STALL_TIMEOUT).await?);
+            let class = self.connection.as_ref().map_or(ConnectionClass::Bulk, ReservedConnection::class);
+            return length_in(self.layers.peers.write_mirror(self.node, class, &call, body, STALL_TIMEOUT).await?);
         }
 
         let chunk = ChunkHeaders::default();

@@ -11,6 +11,7 @@
 //! A mirror proposes only a location, once the owner has committed the blob. A commit of its own could arrive late, and
 //! bring back a blob that a client has deleted since its `201`.
 
+use super::mirror_connections::MirrorConnections;
 use super::mirror_sender::{MirrorFeed, MirrorProgress, MirrorSender, MirrorStage, MirroredFile};
 use portolan_meta::id::NodeId;
 use portolan_meta::level::QUICK_MIRRORS;
@@ -43,6 +44,7 @@ pub(crate) struct MirrorStarter {
     tasks: RequestTasks,
     /// One permit for each upload with mirrors, because these keep its file open.
     slots: Arc<Semaphore>,
+    connections: MirrorConnections,
     last_bytes_timeout: Duration,
 }
 
@@ -52,6 +54,7 @@ impl MirrorStarter {
             layers: layers.clone(),
             tasks: tasks.clone(),
             slots: Arc::new(Semaphore::new(config.limits.uploads.min(Semaphore::MAX_PERMITS))),
+            connections: MirrorConnections::default(),
             // The same request may wait for the whole time afterwards, and must end within twice that time.
             last_bytes_timeout: ms(config.uploads.ack_timeout_ms) * 2 / 3,
         }
@@ -77,14 +80,18 @@ impl MirrorStarter {
             return None;
         }
 
-        // Opened before the commit, which removes the file if it is a duplicate. The commit reports a damaged disk.
+        // Opened before the commit, which removes the file if it is a duplicate.
         let blobs = Arc::clone(&self.layers.blobs);
-        let reader = blocking(move || blobs.reader(&digest, file)).await.ok()?;
+        let reader = blocking(move || blobs.reader(&digest, file))
+            .await
+            .inspect_err(|error| tracing::warn!(%repo, %digest, %error, "cannot open a blob for its mirrors"))
+            .ok()?;
         let feed = MirrorFeed { file: Some(MirroredFile::Sealed(reader)), length: size, digest: Some(digest) };
         Some(self.spawn(&plan, repo, digest.algorithm(), feed))
     }
 
     fn spawn(&self, plan: &MirrorPlan, repo: &RepoName, algorithm: Algorithm, feed: MirrorFeed) -> UploadMirrors {
+        let is_growing = feed.digest.is_none();
         let mut mirrors = UploadMirrors {
             feed: watch::Sender::new(feed),
             progress: Vec::new(),
@@ -103,6 +110,7 @@ impl MirrorStarter {
                 session: plan.session,
                 algorithm,
                 is_quick: plan.is_quick,
+                connection: is_growing.then(|| self.connections.reserve(*node)),
                 feed: mirrors.feed.subscribe(),
                 progress: watch::Sender::default(),
                 _slot: Arc::clone(&slot),

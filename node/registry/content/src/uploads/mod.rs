@@ -24,6 +24,7 @@ mod copies;
 mod files;
 mod handler;
 mod local;
+mod mirror_connections;
 mod mirror_receiver;
 mod mirror_sender;
 mod mirrors;
