@@ -284,12 +284,12 @@ impl Registry {
     }
 
     /// Whether this node can serve pulls, is not cut off from the majority, and its region is in the routing. Makes no
-    /// call.
+    /// call. A check through a load balancer names the region that it expects, because the balancer may choose another.
     ///
     /// # Errors
     /// `View`.
-    pub fn fresh_readiness(&self) -> Result<Readiness, RegistryError> {
-        self.reports.readiness.for_current_tags()
+    pub fn fresh_readiness(&self, expected_region: Option<&str>) -> Result<Readiness, RegistryError> {
+        self.reports.readiness.for_current_tags(expected_region)
     }
 
     /// Whether this node has lost contact with its cluster, or is about to lose it for lack of disk space. It reads no

@@ -20,12 +20,13 @@ async fn move_clients_away_and_back(certificates: Certificates) -> Result<()> {
     wait_region(workstation, "eu-west").await?;
 
     // What DNS sees if it checks the balancer. One that passes TLS through cannot answer for its region.
-    let wait_check = async |status: u16| match certificates {
-        Certificates::Company => {
-            let check = "curl -s -o /dev/null -w '%{http_code}' https://$REGISTRY/readyz/fresh";
-            workstation.run(&format!("eventually prints {status} {check}")).await.map(drop)
-        }
-        Certificates::Cluster | Certificates::Intermediate => Ok(()),
+    let path = match certificates {
+        Certificates::Company => "readyz/fresh",
+        Certificates::Cluster | Certificates::Intermediate => "readyz/fresh?region=eu-west",
+    };
+    let wait_check = async |status: u16| {
+        let check = format!("curl -s -o /dev/null -w '%{{http_code}}' \"https://$REGISTRY/{path}\"");
+        workstation.run(&format!("eventually prints {status} {check}")).await.map(drop)
     };
 
     let maintenance = async {

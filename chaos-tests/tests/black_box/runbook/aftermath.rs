@@ -67,6 +67,27 @@ async fn after_a_restore() -> Result<()> {
     follow_pages(&mut operator, AS_ADMIN, &[]).await
 }
 
+/// The first region stays out of the routing, but takes clients because no other is left.
+async fn check_last_region_takes_clients(operator: &Operator) -> Result<()> {
+    assert!(operator.type_in("portolan cluster routing").await?.contains("eu-west: off"));
+
+    let address = &operator.cluster.nodes()[EU].registry;
+    operator.insist(&format!("curl -fsS http://{address}/readyz/fresh")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_region_that_is_off_takes_clients_after_a_recovery_and_after_a_restore() -> Result<()> {
+    let mut operator = prepare("The majority is lost").await?;
+    operator.type_in("portolan cluster routing eu-west off; portolan backup /mnt/backup").await?;
+
+    operator.recover().await?;
+    check_last_region_takes_clients(&operator).await?;
+
+    lose_all(&mut operator).await?;
+    operator.restore_with("--keep-decisions").await?;
+    check_last_region_takes_clients(&operator).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_a_node_down() -> Result<()> {
     let mut operator = prepare("A node is lost").await?;

@@ -1,12 +1,13 @@
 //! Readiness for pulls and pushes on the public port, for load balancers that cannot reach the ops port. Every client
 //! has access here, so a response contains no reasons, and frequent requests are cheap.
 
+use crate::protocol::query::Query;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::routing::get;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode, Uri};
 use portolan_registry::{Readiness, Registry, RegistryError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +36,8 @@ async fn ready(State(health): State<Arc<HealthEndpoint>>) -> Response<Body> {
     status_response(is_ready(&health.registry.pull_readiness()))
 }
 
-async fn fresh(State(health): State<Arc<HealthEndpoint>>) -> Response<Body> {
-    status_response(is_ready(&health.registry.fresh_readiness()))
+async fn fresh(State(health): State<Arc<HealthEndpoint>>, uri: Uri) -> Response<Body> {
+    status_response(is_ready(&health.registry.fresh_readiness(Query::of(&uri).get("region"))))
 }
 
 async fn ready_to_write(State(health): State<Arc<HealthEndpoint>>) -> Response<Body> {

@@ -3,12 +3,13 @@
 use crate::distribution::listing::{JSON, json};
 use crate::ports::starting::StartProgress;
 use crate::protocol::headers::empty;
+use crate::protocol::query::Query;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::routing::get;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode, Uri};
 use portolan_consensus::StateHashError;
 use portolan_registry::{Readiness, Registry, RegistryError};
 use serde::Serialize;
@@ -56,8 +57,9 @@ async fn ready(State(api): State<OpsApi>) -> Response<Body> {
     }
 }
 
-async fn fresh(State(api): State<OpsApi>) -> Response<Body> {
-    api.registry.get().map_or_else(|| starting(&api.start), |registry| readiness(registry.fresh_readiness(), None))
+async fn fresh(State(api): State<OpsApi>, uri: Uri) -> Response<Body> {
+    let Some(registry) = api.registry.get() else { return starting(&api.start) };
+    readiness(registry.fresh_readiness(Query::of(&uri).get("region")), None)
 }
 
 async fn ready_to_write(State(api): State<OpsApi>) -> Response<Body> {

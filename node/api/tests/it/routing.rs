@@ -49,6 +49,18 @@ async fn until_checks(client: &Client, expected: [u16; 3]) {
 }
 
 #[tokio::test]
+async fn a_health_check_that_names_a_region_passes_only_there() {
+    let server = three_regions().await;
+    let client = server.client(2);
+
+    until_status(StatusCode::OK, || client.get("/readyz/fresh?region=r2")).await;
+
+    assert_eq!(client.get("/readyz/fresh?region=r1").await.status(), 503);
+    assert!(server.ops(2, "/readyz/fresh?region=r1").await.1.contains(r#"is in the region r2, not in "r1""#));
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn the_status_the_console_and_the_audit_log_show_a_region_that_is_off() {
     let server = three_regions().await;
     let operator = server.as_user(1, "olga");

@@ -89,6 +89,7 @@ impl RoutingAdmin {
         };
 
         match self.writer.propose(Command::SetRouting { region: region.clone(), is_on: on }).await? {
+            Outcome::Done if before == on => {}
             Outcome::Done => tracing::info!(region, on, "the routing of a region changed"),
             Outcome::Refused(Refusal::Policy(reason)) => return Err(PolicyError::Refused(reason).into()),
             Outcome::Refused(refusal) => return Err(refused(refusal)),

@@ -206,10 +206,14 @@ impl ReadinessCheck {
         Ok(readiness)
     }
 
-    /// Whether the node serves pulls, its tags are current, and its region is in the routing.
-    pub fn for_current_tags(&self) -> Result<Readiness, RegistryError> {
+    /// Whether the node serves pulls, its tags are current, and its region is in the routing and the expected one.
+    pub fn for_current_tags(&self, expected_region: Option<&str>) -> Result<Readiness, RegistryError> {
         let mut readiness = self.for_pulls()?;
         readiness.reasons.extend(self.staleness());
+
+        if let Some(expected) = expected_region.filter(|expected| *expected != self.region) {
+            readiness.reasons.push(format!("the node is in the region {}, not in {expected:?}", self.region));
+        }
 
         // Raft stops as soon as RocksDB cannot create a file. The reads that wait for it at that moment fail, and clients
         // do not repeat a `HEAD`.
