@@ -4,7 +4,7 @@ use crate::operator_cli::{isolated, portolan};
 use portolan_oci::Digest;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::ports::Ports;
-use portolan_test_kit::{Result, plain_http, wait};
+use portolan_test_kit::{Result, plain_http, tool, wait};
 use reqwest::{Client, Method, Response};
 use rustix::process::{Pid, Signal, kill_process};
 use std::path::Path;
@@ -150,4 +150,22 @@ async fn a_log_that_nobody_reads_delays_neither_requests_nor_the_stop() -> Resul
     assert!(dropped.is_some_and(|lines| lines != "0"), "{dropped:?}");
     node.terminate()?;
     node.expect_clean_exit().await
+}
+
+#[tokio::test]
+async fn a_file_system_without_hard_links_is_refused_before_the_node_has_data() -> Result<()> {
+    if !tool::installed_or_skip("strace", "a file system without hard links") {
+        return Ok(());
+    }
+    let folder = TempDir::with_prefix("portolan-limits")?;
+    let program = binary().display().to_string();
+    let dir = folder.path().join("node").display().to_string();
+    let without_links = ["-f", "-o", "/dev/null", "-e", "trace=linkat", "-e", "inject=linkat:error=EPERM"];
+    let create = [program.as_str(), "cluster", "init", "--name", "one", "--no-service", "--dir", &dir];
+
+    let output = isolated(Path::new("strace"), &[&without_links[..], &create].concat()).output().await?;
+
+    let message = String::from_utf8(output.stderr)?;
+    assert!(!output.status.success() && message.contains("has no hard links"), "{message}");
+    Ok(())
 }

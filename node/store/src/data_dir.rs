@@ -2,7 +2,9 @@
 
 use crate::error::StoreError;
 use crate::files;
-use std::fs::{File, TryLockError};
+use rustix::io::Errno;
+use std::fs::{self, File, TryLockError};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// A data folder that this process has locked, for as long as this value exists.
@@ -17,7 +19,7 @@ impl DataDir {
     /// Locks the folder, and creates it if it is missing.
     ///
     /// # Errors
-    /// [`StoreError::Locked`] if another process uses it.
+    /// [`StoreError::Locked`] if another process uses it, [`StoreError::NoHardLinks`] for a new folder without them.
     pub fn lock(root: &Path) -> Result<Self, StoreError> {
         files::create_dir(root)?;
         let path = root.join("lock");
@@ -28,10 +30,30 @@ impl DataDir {
             .open(&path)
             .map_err(|source| files::io("creating", &path, source))?;
         match lock.try_lock() {
-            Ok(()) => Ok(Self { root: root.to_owned(), _lock: lock }),
-            Err(TryLockError::WouldBlock) => Err(StoreError::Locked { path: root.to_owned() }),
-            Err(TryLockError::Error(source)) => Err(files::io("locking", &path, source)),
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Err(StoreError::Locked { path: root.to_owned() }),
+            Err(TryLockError::Error(source)) => return Err(files::io("locking", &path, source)),
         }
+
+        let folder = Self { root: root.to_owned(), _lock: lock };
+        folder.check_hard_links(try_hard_link(&path))?;
+        Ok(folder)
+    }
+
+    /// A snapshot consists of hard links, and a node exits if it cannot make one. RocksDB copies the files instead only
+    /// after errors that Linux rarely gives. A folder with data still opens, because it serves until its next snapshot.
+    fn check_hard_links(&self, attempt: io::Result<()>) -> Result<(), StoreError> {
+        // Other errors, such as a full disk, say nothing about the file system.
+        if !matches!(attempt.err().as_ref().and_then(Errno::from_io_error), Some(Errno::PERM | Errno::NOSYS)) {
+            return Ok(());
+        }
+
+        let error = StoreError::NoHardLinks { path: self.root.clone() };
+        if !self.holds_metadata() {
+            return Err(error);
+        }
+        tracing::error!(%error, "the node will exit at its next snapshot; stop it, and move its data folder");
+        Ok(())
     }
 
     /// Returns the path for [`crate::RaftLog::open`], [`crate::StateDatabase::open`], [`crate::Blobs::open`] and
@@ -68,12 +90,32 @@ impl DataDir {
     }
 }
 
+fn try_hard_link(file: &Path) -> io::Result<()> {
+    let link = file.with_extension("link");
+    // A link that a crash has left behind fails this attempt, and is removed too.
+    let linked = fs::hard_link(file, &link);
+    linked.and(fs::remove_file(&link))
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-    use super::DataDir;
+    use super::{DataDir, Errno};
     use crate::{Blobs, RaftLog, StateDatabase, StoreConfig, StoreError};
+
+    #[test]
+    fn a_file_system_without_hard_links_is_refused_unless_it_has_data() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = DataDir::lock(root.path()).unwrap();
+        assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1, "only the lock remains");
+
+        assert!(matches!(folder.check_hard_links(Err(Errno::PERM.into())), Err(StoreError::NoHardLinks { .. })));
+        folder.check_hard_links(Err(Errno::NOSPC.into())).unwrap();
+
+        drop(RaftLog::open(root.path(), &StoreConfig::default()).unwrap());
+        folder.check_hard_links(Err(Errno::PERM.into())).unwrap();
+    }
 
     #[test]
     fn a_folder_that_lacks_a_database_is_refused() {

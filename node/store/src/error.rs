@@ -67,6 +67,15 @@ pub enum StoreError {
         /// The data folder.
         path: PathBuf,
     },
+    /// The file system of the data folder cannot make snapshots. Use another one.
+    #[error(
+        "the file system of {} has no hard links, which snapshots need; put the data folder on ext4, XFS or Btrfs",
+        path.display()
+    )]
+    NoHardLinks {
+        /// The data folder.
+        path: PathBuf,
+    },
     /// The name is not allowed as a file name.
     #[error("{name:?} is not a valid file name")]
     BadName {
