@@ -38,6 +38,7 @@ mod progress;
 mod protection;
 mod pulled;
 mod quarantine;
+mod read_ahead;
 mod reader;
 mod recent_files;
 mod removal;
@@ -133,6 +134,7 @@ impl Blobs {
             checks: RunningChecks::default(),
             recent: RecentFiles::default(),
             loads: Arc::default(),
+            read_ahead: read_ahead::ReadAheadSlots::default(),
             names: NameCache::of(&data_dir.join("blobs")),
         });
         let blobs = Arc::new(Self { shared });

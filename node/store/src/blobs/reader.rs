@@ -6,6 +6,7 @@
 use super::checks::ChecksumCheck;
 use super::data_file::{DataFile, as_length};
 use super::forms::FileForms;
+use super::read_ahead::ReadAheadSlots;
 use super::shared::BlobsContext;
 use super::sums::{CHUNK_BYTES, ChunkSumsBuilder, FileChunkSums};
 use crate::config::{StoreConfig, VerifyReads};
@@ -51,6 +52,7 @@ struct OpenBlobFile {
     check: Option<Arc<ChecksumCheck>>,
     /// See [`BlobsContext::loads`].
     loads: Arc<AtomicUsize>,
+    read_ahead: ReadAheadSlots,
 }
 
 pub(super) fn open(shared: &BlobsContext, digest: &Digest, file_id: FileId) -> Result<BlobReader, StoreError> {
@@ -183,7 +185,8 @@ impl BlobReader {
         // Verification needs whole chunks, so each batch has whole chunks.
         let batch_bytes = shared.config.read_batch_bytes.next_multiple_of(CHUNK_BYTES).max(CHUNK_BYTES);
         let loads = Arc::clone(&shared.loads);
-        Self { open: Arc::new(OpenBlobFile { file, size, batch_bytes, check, loads }) }
+        let read_ahead = shared.read_ahead.clone();
+        Self { open: Arc::new(OpenBlobFile { file, size, batch_bytes, check, loads, read_ahead }) }
     }
 
     /// Returns the actual length of the file in bytes, to compare with the row of the blob.
@@ -275,6 +278,10 @@ impl BlobReader {
     /// Bytes per read of a stream.
     pub(super) fn batch_bytes(&self) -> u64 {
         self.open.batch_bytes
+    }
+
+    pub(super) fn read_ahead_slots(&self) -> &ReadAheadSlots {
+        &self.open.read_ahead
     }
 
     /// Records that every chunk has just been verified.

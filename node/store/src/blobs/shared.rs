@@ -7,6 +7,7 @@ use super::health::WriteHealth;
 use super::layout::{BlobLayout, PartKind};
 use super::name_cache::NameCache;
 use super::protection::ProtectedFiles;
+use super::read_ahead::ReadAheadSlots;
 use super::recent_files::RecentFiles;
 use super::space::DiskSpace;
 use super::spare::SpareFolders;
@@ -32,6 +33,7 @@ pub(super) struct BlobsContext {
     pub(super) boot_id: Vec<u8>,
     /// Number of running calls of [`super::BlobReader::load`].
     pub(super) loads: Arc<AtomicUsize>,
+    pub(super) read_ahead: ReadAheadSlots,
     pub(super) checks: RunningChecks,
     pub(super) recent: RecentFiles,
     pub(super) names: Option<NameCache>,

@@ -1,7 +1,9 @@
 //! Streams a blob file. The blocking pool reads up to two batches ahead, so that a slow client occupies no thread and a
 //! fast one does not wait for the disk.
+//! A stream without a slot of [`super::read_ahead`] reads one chunk when its client asks for it.
 
 use super::reader::BlobReader;
+use super::sums::CHUNK_BYTES;
 use crate::error::StoreError;
 use bytes::Bytes;
 use futures::Stream;
@@ -9,6 +11,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 /// Number of batches that are read ahead.
@@ -24,6 +27,7 @@ pub struct BlobStream {
     pending_reads: VecDeque<JoinHandle<Result<Bytes, StoreError>>>,
     batch: Bytes,
     chunk_bytes: usize,
+    slot: Option<OwnedSemaphorePermit>,
 }
 
 impl BlobReader {
@@ -46,13 +50,22 @@ impl BlobStream {
             pending_reads: VecDeque::with_capacity(READ_AHEAD),
             batch: Bytes::new(),
             chunk_bytes: chunk_bytes.max(1),
+            slot: None,
         }
     }
 
     fn read_ahead(&mut self) {
-        while self.pending_reads.len() < READ_AHEAD && self.next < self.end {
+        if self.slot.is_none() && self.next < self.end {
+            self.slot = self.reader.read_ahead_slots().try_take();
+        }
+
+        let (reads, batch_bytes) = match self.slot {
+            Some(_) => (READ_AHEAD, self.reader.batch_bytes()),
+            None => (usize::from(self.batch.is_empty()), CHUNK_BYTES),
+        };
+        while self.pending_reads.len() < reads && self.next < self.end {
             // Batches end at the boundaries of chunks, so that no chunk is read twice for its checksum.
-            let boundary = (self.next + 1).next_multiple_of(self.reader.batch_bytes()).min(self.end);
+            let boundary = (self.next + 1).next_multiple_of(batch_bytes).min(self.end);
             let (reader, offset) = (self.reader.clone(), self.next);
             let length = usize::try_from(boundary - offset).unwrap_or(usize::MAX);
             self.next = boundary;
@@ -86,5 +99,42 @@ impl Stream for BlobStream {
         }
         let length = this.batch.len().min(this.chunk_bytes);
         Poll::Ready(Some(Ok(this.batch.split_to(length))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+    use super::{Bytes, CHUNK_BYTES};
+    use crate::blobs::read_ahead::READ_AHEAD_STREAMS;
+    use crate::blobs::tests::{noise, open, store};
+    use futures::StreamExt;
+
+    #[tokio::test]
+    async fn only_a_few_streams_read_ahead_of_their_clients() {
+        let dir = tempfile::tempdir().unwrap();
+        let blobs = open(dir.path());
+        let bytes = noise(4 << 20);
+        let stored = store(&blobs, &bytes);
+        let begin = async || {
+            let mut stream = blobs.reader(&stored.digest, stored.file).unwrap().stream(0..u64::MAX, 100_000);
+            assert_eq!(stream.next().await.unwrap().unwrap(), bytes[..100_000]);
+            stream
+        };
+        let mut stalled = Vec::new();
+        for _ in 0..READ_AHEAD_STREAMS {
+            stalled.push(begin().await);
+        }
+
+        let further = begin().await;
+
+        assert!(stalled.iter().all(|stream| stream.next > 2 * CHUNK_BYTES));
+        assert_eq!(further.next, CHUNK_BYTES);
+        let rest: Vec<Bytes> = further.map(Result::unwrap).collect().await;
+        assert!(rest.concat() == bytes[100_000..]);
+
+        stalled.pop();
+        assert!(begin().await.next > 2 * CHUNK_BYTES, "the slot of an ended stream is free");
     }
 }

@@ -22,12 +22,12 @@ fn config() -> StoreConfig {
     StoreConfig { reserve_bytes: 0, ..StoreConfig::default() }
 }
 
-fn open(dir: &Path) -> Arc<Blobs> {
+pub(super) fn open(dir: &Path) -> Arc<Blobs> {
     Blobs::open(dir, &config()).unwrap()
 }
 
 /// Bytes without a pattern that repeats in each chunk.
-fn noise(length: usize) -> Vec<u8> {
+pub(super) fn noise(length: usize) -> Vec<u8> {
     let mut state = 0x0123_4567_89ab_cdef_u64;
     let step = || {
         state = state.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
@@ -36,7 +36,7 @@ fn noise(length: usize) -> Vec<u8> {
     std::iter::repeat_with(step).take(length).collect()
 }
 
-fn store(blobs: &Blobs, bytes: &[u8]) -> StoredFile {
+pub(super) fn store(blobs: &Blobs, bytes: &[u8]) -> StoredFile {
     let mut part = blobs.parts(PartKind::Upload).create("store", Algorithm::Sha256, b"").unwrap();
     part.append(bytes).unwrap();
     part.seal(&Digest::sha256_of(bytes)).unwrap()
