@@ -2,7 +2,7 @@
 # Measures Portolan on this machine, and Debian's docker-registry for comparison.
 #
 #   benches/run.sh                     every scenario
-#   benches/run.sh start failover      only these, of: start memory transfer failover bucket model
+#   benches/run.sh start failover      only these, of: start memory transfer failover bucket model small-site
 #   benches/run.sh --json FILE ...     write the results as JSON too
 set -euo pipefail
 # shellcheck source=benches/measure.sh

@@ -1,6 +1,8 @@
 //! A certificate for the servers on the loopback interface, and clients that trust it.
 
 use portolan_test_kit::Result;
+use portolan_test_kit::cluster::Cluster;
+use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,5 +42,18 @@ impl Certificate {
         let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&[&TLS13])?;
         let client = Arc::new(builder.with_root_certificates(roots).with_no_client_auth());
         Ok(Self { file, key_file, client, _folder: folder })
+    }
+
+    /// Restarts a single node, which serves plain HTTP so far, with this certificate.
+    ///
+    /// # Errors
+    /// The node does not stop or start.
+    pub async fn install_at(&self, cluster: &mut Cluster) -> Result<()> {
+        cluster.terminate(0).await?;
+        let config = cluster.nodes()[0].data.join("portolan.toml");
+        let keys = format!("tls_cert = {}\ntls_key = {}", json!(self.file), json!(self.key_file));
+        fs::write(&config, fs::read_to_string(&config)?.replace("plain_http = true", &keys))?;
+        cluster.restart(0)?;
+        cluster.wait_writable(0).await
     }
 }

@@ -9,7 +9,7 @@
 //! - [`report`]: collects and prints results;
 //! - [`peer`]: the servers for comparison; [`certificate`]: TLS for them;
 //! - [`transfer`]: pushes and pulls of large blobs; [`token`]: access tokens of robots and users;
-//! - [`scenario`], [`failover`], [`model`] and [`bucket`]: the scenarios of `portolan-bench`;
+//! - [`scenario`], [`failover`], [`model`], [`bucket`] and [`small_site`]: the scenarios of `portolan-bench`;
 //! - [`compare`]: the scenarios of `portolan-compare`;
 //! - [`geo`]: the scenarios of `portolan-geo`;
 //! - [`members`]: the scenarios of `portolan-members`;
@@ -35,5 +35,6 @@ pub mod recovery;
 pub mod report;
 pub mod scenario;
 pub mod sites;
+pub mod small_site;
 pub mod token;
 pub mod transfer;

@@ -2,14 +2,14 @@
 //! docker-registry on a disk and in a bucket, and the interruption of pushes by a failover.
 
 use clap::Parser;
-use portolan_benches::{bucket, failover, model, report, scenario};
+use portolan_benches::{bucket, failover, model, report, scenario, small_site};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Measure Portolan on this machine.
 #[derive(Parser)]
 struct Arguments {
-    /// Scenarios to run: start, memory, transfer, failover, bucket, model [default: all]
+    /// Scenarios to run: start, memory, transfer, failover, bucket, model, small-site [default: all]
     scenarios: Vec<String>,
     /// Number of repetitions.
     #[arg(long, default_value_t = 5)]
@@ -46,7 +46,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
-    const KNOWN: [&str; 6] = ["start", "memory", "transfer", "failover", "bucket", "model"];
+    const KNOWN: [&str; 7] = ["start", "memory", "transfer", "failover", "bucket", "model", "small-site"];
     if let Some(unknown) = arguments.scenarios.iter().find(|name| !KNOWN.contains(&name.as_str())) {
         return Err(format!("unknown scenario {unknown}; known scenarios: {}", KNOWN.join(", ")).into());
     }
@@ -69,6 +69,10 @@ async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
     }
     if wanted("model") {
         model::run(&mut report, arguments.model_mib, arguments.model_mbit * 1_000_000 / 8).await?;
+    }
+    // It needs root, so other users run it only by its name.
+    if wanted("small-site") && (rustix::process::geteuid().is_root() || !arguments.scenarios.is_empty()) {
+        small_site::run(&mut report).await?;
     }
     report.print();
     if let Some(file) = arguments.json {

@@ -6,8 +6,6 @@ use hyper::header::HeaderValue;
 use portolan_test_kit::cluster::{Cluster, Machines, MasterKeyFile, Options};
 use portolan_test_kit::metrics::Metrics;
 use portolan_test_kit::{Result, process, wait};
-use serde_json::json;
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,12 +156,7 @@ impl Targets {
     /// A node does not stop or start.
     pub async fn restart_with_tls(&mut self, certificate: &Certificate) -> Result<()> {
         for (cluster, target) in self.clusters.iter_mut().zip(&mut self.all) {
-            cluster.terminate(0).await?;
-            let config = cluster.nodes()[0].data.join("portolan.toml");
-            let keys = format!("tls_cert = {}\ntls_key = {}", json!(certificate.file), json!(certificate.key_file));
-            fs::write(&config, fs::read_to_string(&config)?.replace("plain_http = true", &keys))?;
-            cluster.restart(0)?;
-            cluster.wait_writable(0).await?;
+            certificate.install_at(cluster).await?;
             *target = Target { tls: Some(Arc::clone(&certificate.client)), ..of_cluster(target.name, cluster, 0) };
         }
         Ok(())

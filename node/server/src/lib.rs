@@ -16,6 +16,7 @@ pub mod listeners;
 mod log_lines;
 pub mod master_key;
 pub mod members;
+pub mod memory_limit;
 mod net;
 mod peer_tls;
 mod preload;

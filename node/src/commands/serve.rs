@@ -11,7 +11,7 @@ use portolan_server::reload::{ConfigReloads, ReloadRequests, SERVING};
 use portolan_server::restart::start_again;
 use portolan_server::service_manager::{ServiceManager, ServiceState};
 use portolan_server::telemetry::Telemetry;
-use portolan_server::{enrollment, file_limit, heap, master_key};
+use portolan_server::{enrollment, file_limit, heap, master_key, memory_limit};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,6 +45,7 @@ async fn run_node(args: &ServeArgs, reloads: ReloadRequests, service: &ServiceMa
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
+    memory_limit::fit_settings(&mut config);
     file_limit::fit_settings(&mut config);
     heap::keep_transfer_buffers();
     let stop = StopSignal::watch(args.stop_on_stdin_eof)?;

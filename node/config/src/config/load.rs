@@ -300,6 +300,12 @@ impl Settings {
         self.sources.contains_key(key)
     }
 
+    /// The keys of these tables that are set.
+    pub(crate) fn set_keys(&self, tables: &[&str]) -> BTreeSet<String> {
+        let is_wanted = |key: &&String| key.split_once('.').is_some_and(|(table, _)| tables.contains(&table));
+        self.sources.keys().filter(is_wanted).cloned().collect()
+    }
+
     /// Adds a problem for each unknown key, and returns all problems in the order of the file.
     pub(crate) fn finish(mut self) -> ConfigProblems {
         for (table, entries) in std::mem::take(&mut self.tables) {

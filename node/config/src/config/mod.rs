@@ -33,6 +33,7 @@ use portolan_consensus::TimingProfile;
 use portolan_meta::id::NodeId;
 use portolan_meta::row::NodeRole;
 use portolan_trust::TrustPaths;
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -81,6 +82,8 @@ pub struct NodeConfig {
     pub master_key: MasterKeySource,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
+    /// The keys of `[limits]` and `[replication]` that the file or a variable sets, as `table.key`.
+    pub configured_limits: BTreeSet<String>,
 }
 
 /// `[node]`.
@@ -159,9 +162,10 @@ impl NodeConfig {
         let config = tables.resolve(profile_is_set);
         check_listeners(&mut settings, config.as_ref());
         let warnings = settings.warnings();
+        let configured_limits = settings.set_keys(&["limits", "replication"]);
         let problems = settings.finish();
         match config {
-            Some(config) if problems.0.is_empty() => Ok(Self { master_key, warnings, ..config }),
+            Some(config) if problems.0.is_empty() => Ok(Self { master_key, warnings, configured_limits, ..config }),
             _ => Err(problems),
         }
     }
@@ -294,6 +298,7 @@ impl ConfigTables {
             auth: self.auth,
             master_key: MasterKeySource::Unset,
             warnings: Vec::new(),
+            configured_limits: BTreeSet::new(),
         })
     }
 }

@@ -65,6 +65,7 @@ fn read(text: &str, variables: &[(String, String)]) -> Result<String, String> {
 
 fn meaning(mut config: NodeConfig) -> String {
     config.warnings.clear();
+    config.configured_limits.clear();
     format!("{config:?}")
 }
 
