@@ -24,7 +24,9 @@ pub fn debian_or_skip(test: &str) -> Option<PathBuf> {
     folder_or_skip("PORTOLAN_DEBIAN_ROOT", test)
 }
 
-pub(crate) fn folder_or_skip(variable: &str, test: &str) -> Option<PathBuf> {
+/// The folder that a variable names. Without it, reports that the test is skipped.
+#[must_use]
+pub fn folder_or_skip(variable: &str, test: &str) -> Option<PathBuf> {
     let folder = std::env::var_os(variable).map(PathBuf::from);
     if folder.is_none() {
         eprintln!("skipped: {test} ({variable} is not set)");

@@ -12,3 +12,4 @@ mod people;
 mod restarts;
 mod routing;
 mod shared;
+mod slow_link;
