@@ -33,9 +33,11 @@ const UNREADY_RELAY_RETRIES: u32 = 2;
 /// Maximum pause before such a retry. The pause is random, and at least half of this, so that two nodes that ask each
 /// other do not collide forever.
 const BUSY_PAUSE: Duration = Duration::from_millis(300);
-/// Rounds without bytes for a read whose connections break while their node sends other blobs. On a full link, the ping
-/// of a connection may wait behind its data for too long.
+/// Further rounds without bytes for a read whose connection to a working node has broken. On a full link, the ping of a
+/// connection may wait behind its data for too long.
 const BROKEN_CONNECTION_ROUNDS: u32 = 3;
+/// Pause before such a round. A call that follows immediately may still get the broken connection.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// Seconds without bytes for which a relay may report that it receives a delta: for a job, and for its first segment.
 const MAX_RELAY_WAITS: u32 = 120;
 
@@ -284,7 +286,7 @@ pub(crate) struct FailoverReader {
     /// All nodes that were tried, some of them perhaps several times.
     asked: BTreeSet<NodeId>,
     progressed: bool,
-    /// Whether a connection has broken in this round while its node sent other blobs.
+    /// Whether a connection has broken in this round, whose node has sent bytes of this blob or of others.
     has_broken_connection: bool,
     /// Number of rounds that were repeated for that reason since the last bytes.
     repeated_rounds: u32,
@@ -454,6 +456,15 @@ impl FailoverReader {
                     sleep(BUSY_PAUSE.mul_f64(rand::random_range(0.5..1.0))).await;
                     continue;
                 }
+                Err(FailoverReadError::Lost { .. })
+                    if self.has_broken_connection && self.repeated_rounds < BROKEN_CONNECTION_ROUNDS =>
+                {
+                    self.has_broken_connection = false;
+                    self.repeated_rounds += 1;
+                    self.tried.clear();
+                    sleep(RECONNECT_PAUSE).await;
+                    continue;
+                }
                 chosen => chosen?,
             };
             if candidate.relay && !self.relay.begin_relay() {
@@ -507,7 +518,8 @@ impl FailoverReader {
             }
             _ if candidate.relay => self.failed_relays.push(candidate.node),
             PeerError::Unreachable(_) => {
-                self.has_broken_connection |= self.sources.has_delivered_since(candidate.node, asked_at);
+                let has_sent = self.contributors.contains(&candidate.node);
+                self.has_broken_connection |= has_sent || self.sources.has_delivered_since(candidate.node, asked_at);
             }
             _ => {}
         }
@@ -547,7 +559,7 @@ impl FailoverReader {
     }
 
     /// Returns the best candidate that was not tried yet. Once all have failed, starts again if the last round
-    /// delivered any bytes, or failed only because of a full link. Otherwise the read ends.
+    /// delivered any bytes. Otherwise the read ends.
     fn choose(&mut self) -> Result<SourceCandidate, FailoverReadError> {
         let known = self.sources.holders.of_without(&self.digest, &self.failed_relays);
         let mut known = known.map_err(FailoverReadError::View)?.ok_or(FailoverReadError::Gone)?;
@@ -563,11 +575,9 @@ impl FailoverReader {
             candidates.find(|found| !tried.contains(found) && !banned.has(found.node))
         };
         let mut choice = untried(&self.tried);
-        let may_repeat = self.has_broken_connection && self.repeated_rounds < BROKEN_CONNECTION_ROUNDS;
-        if choice.is_none() && (self.progressed || may_repeat) {
+        if choice.is_none() && self.progressed {
             self.progressed = false;
             self.has_broken_connection = false;
-            self.repeated_rounds += 1;
             self.tried.clear();
             choice = untried(&self.tried);
         }
