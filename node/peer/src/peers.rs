@@ -5,6 +5,7 @@ mod question;
 mod seeds;
 mod state;
 mod trust;
+mod upload;
 
 use crate::append::{AppendProgress, incoming, outgoing};
 use crate::blob;
@@ -31,11 +32,10 @@ use crate::snapshot::SnapshotSender;
 use crate::status::from_status;
 use crate::stub::{CallContext, CallTarget, Stub};
 use crate::telemetry;
-use crate::upload::{ForwardResult, ForwardedBody, OutgoingUpload, UploadCall, UploadReply, final_answer};
 use bytes::Bytes;
+use futures::Stream;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
 use parking_lot::RwLock;
 use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
@@ -43,7 +43,6 @@ use portolan_proto::v1;
 use portolan_proto::v1::blobs_client::BlobsClient;
 use portolan_proto::v1::cluster_client::ClusterClient;
 use portolan_proto::v1::raft_client::RaftClient;
-use portolan_proto::v1::uploads_client::UploadsClient;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::Ordering;
@@ -511,55 +510,6 @@ impl Peers {
         let mut client = self.blobs(target, ConnectionClass::Control)?;
         let reply = bounded("erase", timeout, client.erase(with_deadline(request, timeout))).await?;
         blob_batch::digests_from_wire(&reply.digests)
-    }
-
-    /// Forwards a client's request to the owner of its upload session, and returns the first answer: the final one, or
-    /// the owner's request for the body. Nothing of the body has been read until then, so the caller may retry after an
-    /// error, except after [`PeerError::Deadline`]: the request may still wait behind the bodies of others, and would
-    /// arrive after the one that replaced it.
-    ///
-    /// # Errors
-    /// See [`PeerError`].
-    pub async fn forward_upload(
-        &self,
-        target: NodeId,
-        call: &UploadCall,
-        open: Duration,
-    ) -> Result<ForwardResult, PeerError> {
-        let config = &self.shared.config;
-        let mut client = self.uploads(target, ConnectionClass::Bulk)?;
-        let (outgoing, frames) = OutgoingUpload::of(call, config.chunk_bytes);
-        let answers = bounded("forward_upload", open, client.forward(frames)).await?;
-        let ms = Duration::from_millis;
-        let (turn, finish) = (ms(config.upload_turn_timeout_ms), ms(config.upload_finish_timeout_ms));
-        outgoing.first(answers.boxed(), turn, finish).await
-    }
-
-    /// Sends a [`crate::MirrorWrite`] together with its body, and returns the answer.
-    ///
-    /// # Errors
-    /// See [`PeerError`]. The node may have stored a part of the body.
-    pub async fn write_mirror(
-        &self,
-        target: NodeId,
-        class: ConnectionClass,
-        call: &UploadCall,
-        body: ForwardedBody,
-        open: Duration,
-    ) -> Result<UploadReply, PeerError> {
-        let config = &self.shared.config;
-        let mut client = self.uploads(target, class)?;
-        let (outgoing, frames) = OutgoingUpload::of(call, config.chunk_bytes);
-        let sent = outgoing.send_now(body);
-
-        let answers = bounded("write_mirror", open, client.forward(frames)).await?;
-        final_answer(answers.boxed(), sent, Duration::from_millis(config.upload_finish_timeout_ms)).await
-    }
-
-    fn uploads(&self, target: NodeId, class: ConnectionClass) -> Result<UploadsClient<Stub>, PeerError> {
-        let limit = self.shared.config.max_message_bytes;
-        let client = UploadsClient::new(self.stub(target, class)?);
-        Ok(client.max_decoding_message_size(limit).max_encoding_message_size(limit))
     }
 
     /// Tells a holder that its bytes did not match, so that it hashes its file again.
