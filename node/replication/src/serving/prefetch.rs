@@ -52,7 +52,8 @@ struct RunningTransfers {
 }
 
 impl RunningTransfers {
-    /// Counts another transfer, if the link from its region delivers all of that region's within a second.
+    /// Counts another transfer from a region. Returns `false` instead if too many run, or if the link from there would
+    /// need more than a second for its running transfers and the new one.
     fn try_add(&mut self, region: &str, size: u64, bytes_per_second: u64) -> bool {
         let bytes = self.bytes.entry(region.to_owned()).or_default();
         let fits = self.count < MAX_RUNNING && *bytes + size <= bytes_per_second;

@@ -1,6 +1,7 @@
 //! Reads one blob from other nodes or from a bucket. If a source fails, the next one continues at the same offset.
 
 mod batch;
+mod rounds;
 
 use crate::buckets::clients::BucketClients;
 use crate::config::ReplicationConfig;
@@ -9,6 +10,7 @@ use crate::holders::reads::ActiveRead;
 use crate::holders::{Holders, SourceCandidate};
 use crate::sources::bandwidth::BandwidthLimiter;
 use crate::sources::rates::LinkRates;
+use crate::sources::relay_gate::RelayGate;
 use crate::telemetry::{self, ReadPurpose};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -17,11 +19,11 @@ use parking_lot::Mutex;
 use portolan_meta::id::NodeId;
 use portolan_meta::view::ViewError;
 use portolan_oci::Digest;
-use portolan_peer::{ConnectionClass, PeerError, Peers, ReadBlobCall, RelayMode, RemoteBlob};
+use portolan_peer::{ConnectionClass, PeerError, Peers, ReadBlobCall, RelayMode, RemoteBlob, ResponseTimeout};
+use rounds::{SourceRounds, retry_pause};
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
@@ -30,53 +32,11 @@ use tracing::{debug, info};
 const BUSY_RELAY_RETRIES: u32 = 5;
 /// Retries at a relay that does not know the blob. Its state may be about to catch up.
 const UNREADY_RELAY_RETRIES: u32 = 2;
-/// Maximum pause before such a retry. The pause is random, and at least half of this, so that two nodes that ask each
-/// other do not collide forever.
-const BUSY_PAUSE: Duration = Duration::from_millis(300);
-/// Further rounds without bytes for a read whose connection to a working node has broken. On a full link, the ping of a
-/// connection may wait behind its data for too long.
-const BROKEN_CONNECTION_ROUNDS: u32 = 3;
-/// Pause before such a round. A call that follows immediately may still get the broken connection.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+/// Time for which a read waits for a new connection to a working node. On a full link, the ping of a connection may wait
+/// behind its data for so long that the connection closes.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Seconds without bytes for which a relay may report that it receives a delta: for a job, and for its first segment.
 const MAX_RELAY_WAITS: u32 = 120;
-
-/// Whether other nodes read through a transfer, or the transfer itself uses a relay. Never both at a time, so that no
-/// two nodes wait for each other.
-#[derive(Debug, Default)]
-pub(crate) struct RelayGate(AtomicU8);
-
-impl RelayGate {
-    const FREE: u8 = 0;
-    const RELAYING: u8 = 1;
-    const SERVED: u8 = 2;
-
-    /// Marks that a peer reads through this transfer, which then uses no relay any more. Returns `false` while it uses
-    /// one.
-    pub(crate) fn serve(&self) -> bool {
-        self.0
-            .compare_exchange(Self::FREE, Self::SERVED, Ordering::AcqRel, Ordering::Acquire)
-            .map_or_else(|found| found == Self::SERVED, |_| true)
-    }
-
-    pub(crate) fn is_served(&self) -> bool {
-        self.0.load(Ordering::Acquire) == Self::SERVED
-    }
-
-    /// Whether this transfer reads through a relay.
-    pub(crate) fn is_relaying(&self) -> bool {
-        self.0.load(Ordering::Acquire) == Self::RELAYING
-    }
-
-    fn begin_relay(&self) -> bool {
-        self.0.compare_exchange(Self::FREE, Self::RELAYING, Ordering::AcqRel, Ordering::Acquire).is_ok()
-    }
-
-    fn end_relay(&self) {
-        // Fails if no relay was in use, which is fine.
-        let _ = self.0.compare_exchange(Self::RELAYING, Self::FREE, Ordering::AcqRel, Ordering::Acquire);
-    }
-}
 
 /// Why no source delivers more bytes. Not every read belongs to a transfer, and the transfer of a failed read may
 /// continue, so this is no [`crate::outcome::TransferOutcome`].
@@ -181,15 +141,6 @@ impl SourceClient {
         known.and_then(|known| known.candidates.first().copied()).is_none_or(|first| first.relay)
     }
 
-    /// Whether a read has failed only because of other reads. On a full link, a response waits behind their data.
-    fn is_busy(&self, node: NodeId, error: &PeerError, asked_at: Instant) -> bool {
-        match error {
-            PeerError::Busy => true,
-            PeerError::Deadline => self.has_delivered_since(node, asked_at),
-            _ => false,
-        }
-    }
-
     fn has_delivered_since(&self, node: NodeId, since: Instant) -> bool {
         self.delivered_at.lock().get(&node).is_some_and(|at| *at > since)
     }
@@ -200,13 +151,14 @@ impl SourceClient {
         (read, connection): (ReadBlobCall, ConnectionClass),
         size: u64,
     ) -> Result<RemoteBlob, PeerError> {
+        let limit = self.peers.blob_timeout(candidate.node, self.open_timeout);
         if let Some(object) = candidate.object {
             let range = read.offset..read.limit.map_or(size, |limit| read.offset + limit);
             let opening = Box::pin(self.buckets.read(object, (read.digest, size), range));
-            return self.await_source((candidate, false), self.open_timeout, opening).await?;
+            return self.await_source((candidate, false), &limit, opening).await?;
         }
         let opening = self.peers.read_blob_over(candidate.node, connection, read);
-        let remote = self.await_source((candidate, trusted), self.open_timeout, opening).await??;
+        let remote = self.await_source((candidate, trusted), &limit, opening).await??;
         if remote.size == size {
             Ok(remote)
         } else {
@@ -214,15 +166,14 @@ impl SourceClient {
         }
     }
 
-    /// Waits for a source, at most for `limit` plus the time behind its other blobs. If the source is `trusted`, gives up
-    /// as soon as it does not answer pings either, which is known long before the limit.
+    /// Waits for a source. If it is `trusted`, gives up as soon as it does not answer pings either, which is known long
+    /// before the limit.
     async fn await_source<T>(
         &self,
         (candidate, trusted): (SourceCandidate, bool),
-        limit: Duration,
+        limit: &ResponseTimeout,
         response: impl Future<Output = T>,
     ) -> Result<T, PeerError> {
-        let limit = self.peers.blob_timeout(candidate.node, limit);
         tokio::select! {
             biased;
             result = limit.wait_for(response) => result,
@@ -264,6 +215,7 @@ struct ConnectedSource {
     candidate: SourceCandidate,
     trusted: bool,
     stream: BoxStream<'static, Result<Bytes, PeerError>>,
+    stall_limit: ResponseTimeout,
     /// `None` for a bucket.
     active_read: Option<ActiveRead>,
 }
@@ -276,7 +228,7 @@ pub(crate) struct FailoverReader {
     relay: Arc<RelayGate>,
     connection: ConnectionClass,
     banned: Arc<BannedSources>,
-    tried: Vec<SourceCandidate>,
+    rounds: SourceRounds,
     /// Nodes that did not answer pings before or during a read. This ends the read from a node only once, and then the
     /// full timeout applies, so that wrong suspicions cannot end the whole read.
     silent: Vec<NodeId>,
@@ -285,11 +237,6 @@ pub(crate) struct FailoverReader {
     failed_relays: Vec<NodeId>,
     /// All nodes that were tried, some of them perhaps several times.
     asked: BTreeSet<NodeId>,
-    progressed: bool,
-    /// Whether a connection has broken in this round, whose node has sent bytes of this blob or of others.
-    has_broken_connection: bool,
-    /// Number of rounds that were repeated for that reason since the last bytes.
-    repeated_rounds: u32,
     current: Option<ConnectedSource>,
     /// Whether this read has marked the gate as relaying.
     relaying: bool,
@@ -311,14 +258,11 @@ impl FailoverReader {
             relay,
             connection: ConnectionClass::Bulk,
             banned: Arc::default(),
-            tried: Vec::new(),
+            rounds: SourceRounds::new(),
             silent: Vec::new(),
             refused_relays: 0,
             failed_relays: Vec::new(),
             asked: BTreeSet::new(),
-            progressed: false,
-            has_broken_connection: false,
-            repeated_rounds: 0,
             current: None,
             relaying: false,
             direct: false,
@@ -379,16 +323,14 @@ impl FailoverReader {
     /// Returns the next bytes of the connected source. All bytes from peers pass through here, except those of batches,
     /// so this applies and counts the bandwidth.
     pub(crate) async fn step(&mut self, offset: u64, end: u64, purpose: ReadPurpose) -> ReadStep {
-        let Some(ConnectedSource { candidate, trusted, stream, active_read }) = &mut self.current else {
+        let Some(ConnectedSource { candidate, trusted, stream, stall_limit, active_read }) = &mut self.current else {
             return ReadStep::Failed;
         };
         let candidate = *candidate;
-        let relay = if candidate.relay { self.relay_mode } else { RelayMode::Never };
-        let limit = self.sources.stall_timeout * relay.timeout_factor();
         let asked_at = Instant::now();
         let mut waits = 0;
         let response = loop {
-            match self.sources.await_source((candidate, *trusted), limit, stream.next()).await {
+            match self.sources.await_source((candidate, *trusted), stall_limit, stream.next()).await {
                 Ok(Some(Ok(bytes))) if bytes.is_empty() && candidate.relay && waits < MAX_RELAY_WAITS => waits += 1,
                 response => break response,
             }
@@ -410,8 +352,7 @@ impl FailoverReader {
                     self.sources.bandwidth.take(candidate.node, purpose.traffic(), bytes.len() as u64).await;
                     telemetry::fetched(candidate.node, purpose, bytes.len());
                 }
-                self.progressed = true;
-                self.repeated_rounds = 0;
+                self.rounds.record_progress();
                 if !self.contributors.contains(&candidate.node) {
                     self.contributors.push(candidate.node);
                 }
@@ -446,26 +387,11 @@ impl FailoverReader {
         offset: u64,
         end_of: &mut (dyn FnMut(bool) -> u64 + Send),
     ) -> Result<(), FailoverReadError> {
-        let deadline = Instant::now() + self.sources.open_timeout + self.sources.place_wait;
-        let mut busy_holders = Vec::new();
         loop {
-            let candidate = match self.choose() {
-                Err(FailoverReadError::Lost { .. }) if !busy_holders.is_empty() && Instant::now() < deadline => {
-                    self.tried.retain(|tried| !busy_holders.contains(tried));
-                    busy_holders.clear();
-                    sleep(BUSY_PAUSE.mul_f64(rand::random_range(0.5..1.0))).await;
-                    continue;
-                }
-                Err(FailoverReadError::Lost { .. })
-                    if self.has_broken_connection && self.repeated_rounds < BROKEN_CONNECTION_ROUNDS =>
-                {
-                    self.has_broken_connection = false;
-                    self.repeated_rounds += 1;
-                    self.tried.clear();
-                    sleep(RECONNECT_PAUSE).await;
-                    continue;
-                }
-                chosen => chosen?,
+            let Some(candidate) = self.choose()? else {
+                let pause = self.rounds.begin_next(Instant::now());
+                sleep(pause.ok_or(FailoverReadError::Lost { asked: self.asked.len() })?).await;
+                continue;
             };
             if candidate.relay && !self.relay.begin_relay() {
                 continue;
@@ -483,15 +409,14 @@ impl FailoverReader {
             match self.sources.open((candidate, trusted), (read, self.connection), self.size).await {
                 Ok(RemoteBlob { stream, .. }) => {
                     active_read.iter_mut().for_each(ActiveRead::opened);
-                    self.current = Some(ConnectedSource { candidate, trusted, stream, active_read });
+                    let stall_timeout = self.sources.stall_timeout * relay.timeout_factor();
+                    let stall_limit = self.sources.peers.blob_timeout(candidate.node, stall_timeout);
+                    self.current = Some(ConnectedSource { candidate, trusted, stream, stall_limit, active_read });
                     return Ok(());
                 }
                 Err(error) => {
                     active_read.iter_mut().for_each(|read| read.failed(&error));
                     drop(active_read);
-                    if !candidate.relay && self.sources.is_busy(candidate.node, &error, asked_at) {
-                        busy_holders.push(candidate);
-                    }
                     self.disconnect_failed(candidate, &error, asked_at).await;
                 }
             }
@@ -509,19 +434,33 @@ impl FailoverReader {
         match error {
             // The node is tried once more after all others have failed.
             PeerError::Deadline if !self.silent.contains(&candidate.node) && self.note_silence(candidate.node) => {
-                self.tried.retain(|tried| *tried != candidate);
+                self.rounds.forget(&candidate);
             }
             PeerError::Busy | PeerError::NotFound if candidate.relay && self.may_retry_relay(error) => {
                 self.refused_relays += 1;
-                self.tried.retain(|tried| *tried != candidate);
-                sleep(BUSY_PAUSE.mul_f64(rand::random_range(0.5..1.0))).await;
+                self.rounds.forget(&candidate);
+                sleep(retry_pause()).await;
             }
             _ if candidate.relay => self.failed_relays.push(candidate.node),
-            PeerError::Unreachable(_) => {
-                let has_sent = self.contributors.contains(&candidate.node);
-                self.has_broken_connection |= has_sent || self.sources.has_delivered_since(candidate.node, asked_at);
+            _ => {
+                if let Some(patience) = self.patience_with(candidate.node, error, asked_at) {
+                    self.rounds.retry_within(candidate, patience);
+                }
             }
-            _ => {}
+        }
+    }
+
+    /// Returns the time for which a holder is worth asking again; `None` if its failure is likely to last.
+    fn patience_with(&self, node: NodeId, error: &PeerError, asked_at: Instant) -> Option<Duration> {
+        let is_delivering = self.sources.has_delivered_since(node, asked_at);
+        let busy_wait = self.sources.open_timeout + self.sources.place_wait;
+
+        match error {
+            PeerError::Busy => Some(busy_wait),
+            // On a full link, a response waits behind the data of other reads.
+            PeerError::Deadline if is_delivering => Some(busy_wait),
+            PeerError::Unreachable(_) if is_delivering || self.contributors.contains(&node) => Some(RECONNECT_WITHIN),
+            _ => None,
         }
     }
 
@@ -548,7 +487,7 @@ impl FailoverReader {
     pub(crate) fn finish(&mut self) {
         if let Some(current) = &self.current {
             let candidate = current.candidate;
-            self.tried.retain(|tried| *tried != candidate);
+            self.rounds.forget(&candidate);
         }
         self.release();
     }
@@ -558,9 +497,8 @@ impl FailoverReader {
         self.release();
     }
 
-    /// Returns the best candidate that was not tried yet. Once all have failed, starts again if the last round
-    /// delivered any bytes. Otherwise the read ends.
-    fn choose(&mut self) -> Result<SourceCandidate, FailoverReadError> {
+    /// Returns the best candidate that this round has not tried yet.
+    fn choose(&mut self) -> Result<Option<SourceCandidate>, FailoverReadError> {
         let known = self.sources.holders.of_without(&self.digest, &self.failed_relays);
         let mut known = known.map_err(FailoverReadError::View)?.ok_or(FailoverReadError::Gone)?;
         known.candidates.sort_by_cached_key(|found| {
@@ -568,22 +506,13 @@ impl FailoverReader {
         });
         let is_near = |found: &SourceCandidate| found.object.is_some() || self.sources.holders.is_neighbour(found.node);
         known.candidates.retain(|found| !self.regional || is_near(found));
-        let banned = &self.banned;
-        let direct = self.direct;
-        let untried = |tried: &[SourceCandidate]| {
-            let mut candidates = known.candidates.iter().copied().filter(|found| !(direct && found.relay));
-            candidates.find(|found| !tried.contains(found) && !banned.has(found.node))
-        };
-        let mut choice = untried(&self.tried);
-        if choice.is_none() && self.progressed {
-            self.progressed = false;
-            self.has_broken_connection = false;
-            self.tried.clear();
-            choice = untried(&self.tried);
+
+        let is_excluded = |found: &SourceCandidate| self.direct && found.relay || self.banned.has(found.node);
+        let choice = known.candidates.into_iter().find(|found| !is_excluded(found) && !self.rounds.has_tried(found));
+        if let Some(candidate) = choice {
+            self.rounds.mark_tried(candidate);
         }
-        let candidate = choice.ok_or(FailoverReadError::Lost { asked: self.asked.len() })?;
-        self.tried.push(candidate);
-        Ok(candidate)
+        Ok(choice)
     }
 
     fn release(&mut self) {

@@ -1,7 +1,7 @@
 //! The state of a transfer, shared by its readers and the tasks that fill its file.
 
 use crate::outcome::TransferOutcome;
-use crate::sources::source::RelayGate;
+use crate::sources::relay_gate::RelayGate;
 use crate::status::FetchStatus;
 use crate::telemetry::ReadPurpose;
 use crate::transfers::demand::RangeDemands;

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use futures::StreamExt;
 use portolan_meta::id::NodeId;
 use portolan_oci::Digest;
-use portolan_peer::{BlobBatchStream, PeerError};
+use portolan_peer::{BlobBatchStream, PeerError, ResponseTimeout};
 
 /// A running read of small blobs.
 pub(crate) struct BlobBatchReader {
     candidate: SourceCandidate,
     trusted: bool,
     stream: BlobBatchStream,
+    stall_limit: ResponseTimeout,
 }
 
 impl SourceClient {
@@ -25,8 +26,11 @@ impl SourceClient {
     ) -> Result<BlobBatchReader, PeerError> {
         let trusted = !self.peers.health().is_silent(candidate.node);
         let opening = self.peers.read_many(candidate.node, digests);
-        let stream = self.await_source((candidate, trusted), self.open_timeout, opening).await??;
-        Ok(BlobBatchReader { candidate, trusted, stream })
+        let open_limit = self.peers.blob_timeout(candidate.node, self.open_timeout);
+        let stream = self.await_source((candidate, trusted), &open_limit, opening).await??;
+
+        let stall_limit = self.peers.blob_timeout(candidate.node, self.stall_timeout);
+        Ok(BlobBatchReader { candidate, trusted, stream, stall_limit })
     }
 
     /// Returns the next position in the request, with the bytes if the node has the blob; `None` at the end.
@@ -35,7 +39,7 @@ impl SourceClient {
         reader: &mut BlobBatchReader,
     ) -> Option<Result<(usize, Option<Bytes>), PeerError>> {
         let response = reader.stream.next();
-        let result = self.await_source((reader.candidate, reader.trusted), self.stall_timeout, response).await;
+        let result = self.await_source((reader.candidate, reader.trusted), &reader.stall_limit, response).await;
         result.unwrap_or_else(|error| Some(Err(error)))
     }
 
