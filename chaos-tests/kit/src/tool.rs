@@ -1,5 +1,7 @@
 //! Runs other programs with a time limit.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -100,6 +102,19 @@ pub async fn run_in(within: Duration, folder: Option<&Path>, program: &str, args
     }
     let output = output_of(within, command, &format!("{program} {}", args.join(" "))).await?;
     Ok(String::from_utf8_lossy(&output).into_owned())
+}
+
+/// Writes a script into a folder that runs these words and its own arguments, in place of its process. Returns its path.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn write_wrapper(folder: &Path, words: &[&str]) -> crate::Result<PathBuf> {
+    let quoted: Vec<String> = words.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
+    let executable = Permissions::from_mode(0o755);
+    let script = tempfile::Builder::new().prefix("wrapper").permissions(executable).tempfile_in(folder)?;
+
+    std::fs::write(&script, format!("#!/bin/sh\nexec {} \"$@\"\n", quoted.join(" ")))?;
+    Ok(script.into_temp_path().keep()?)
 }
 
 /// The standard output of a successful command. `line` is its name in error messages.

@@ -1,9 +1,9 @@
 //! Tests the messages of a node that is starting, or cannot start.
 
 use portolan_test_kit::binary::binary;
-use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::cluster::{Cluster, Machines, Options};
 use portolan_test_kit::image::Image;
-use portolan_test_kit::{Result, wait};
+use portolan_test_kit::{Result, tool, wait};
 use serde_json::Value;
 use std::process::Output;
 use std::time::Duration;
@@ -118,5 +118,34 @@ async fn a_stalled_download_does_not_prevent_a_clean_stop() -> Result<()> {
     assert!(lines(&log, "stopped").any(|line| line["message"] == "stopped"), "the node did not stop cleanly");
     drop(download);
     cluster.stop().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_system_without_hard_links_is_refused_at_first_and_reported_later() -> Result<()> {
+    if !tool::installed_or_skip("strace", "a_file_system_without_hard_links_is_refused_at_first_and_reported_later") {
+        return Ok(());
+    }
+    let scripts = tempfile::tempdir()?;
+    // As on FAT. The node remains the process that the test has started.
+    let strace = ["strace", "-Df", "--output=/dev/null", "--trace=linkat", "--inject=linkat:error=EPERM"];
+    let without_links = tool::write_wrapper(scripts.path(), &[&strace[..], &[&binary().to_string_lossy()]].concat())?;
+
+    let options = Options { program: Some(without_links.clone()), ..Options::default() };
+    let Err(refused) = Cluster::create(Machines::loopback(&["eu"]), options).await else {
+        return Err("a new node has started".into());
+    };
+    assert!(refused.to_string().contains("hard links"), "{refused}");
+
+    let mut cluster = Cluster::create(Machines::loopback(&["eu"]), Options::patient()).await?;
+    let image = Image::seeded(1, &[1_000]);
+    cluster.registry(0).push("team/app", "v1", &image).await?;
+    cluster.kill(0).await?;
+    cluster.replace_program(0, &without_links);
+    cluster.restart(0)?;
+    cluster.wait_ready(0).await?;
+
+    cluster.registry(0).pull_and_compare("team/app", "v1", &image).await?;
+    assert!(lines(&cluster.logs(0)?, "hard links").any(|line| line["level"] == "ERROR"));
     Ok(())
 }

@@ -40,11 +40,12 @@ impl DataDir {
         Ok(folder)
     }
 
-    /// A snapshot consists of hard links, and a node exits if it cannot make one. RocksDB copies the files instead only
-    /// after errors that Linux rarely gives. A folder with data still opens, because it serves until its next snapshot.
+    /// Snapshots and [`crate::Blobs::link`] need hard links, and a node exits if it cannot make a snapshot. A folder with
+    /// data still opens, because it serves until then.
     fn check_hard_links(&self, attempt: io::Result<()>) -> Result<(), StoreError> {
         // Other errors, such as a full disk, say nothing about the file system.
-        if !matches!(attempt.err().as_ref().and_then(Errno::from_io_error), Some(Errno::PERM | Errno::NOSYS)) {
+        let errno = attempt.err().as_ref().and_then(Errno::from_io_error);
+        if !matches!(errno, Some(Errno::PERM | Errno::NOSYS | Errno::OPNOTSUPP)) {
             return Ok(());
         }
 
@@ -52,7 +53,7 @@ impl DataDir {
         if !self.holds_metadata() {
             return Err(error);
         }
-        tracing::error!(%error, "the node will exit at its next snapshot; stop it, and move its data folder");
+        tracing::error!(%error, "the node may exit at its next snapshot; stop it, and move its data folder");
         Ok(())
     }
 
@@ -110,7 +111,12 @@ mod tests {
         let folder = DataDir::lock(root.path()).unwrap();
         assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1, "only the lock remains");
 
-        assert!(matches!(folder.check_hard_links(Err(Errno::PERM.into())), Err(StoreError::NoHardLinks { .. })));
+        for errno in [Errno::PERM, Errno::NOSYS, Errno::OPNOTSUPP] {
+            assert!(
+                matches!(folder.check_hard_links(Err(errno.into())), Err(StoreError::NoHardLinks { .. })),
+                "{errno}"
+            );
+        }
         folder.check_hard_links(Err(Errno::NOSPC.into())).unwrap();
 
         drop(RaftLog::open(root.path(), &StoreConfig::default()).unwrap());
