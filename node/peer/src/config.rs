@@ -17,9 +17,9 @@ pub struct PeerConfig {
     pub reconnect_min_ms: u64,
     /// Upper bound of that time.
     pub reconnect_max_ms: u64,
-    /// Time in which a call has to get its first response.
+    /// Time in which a call has to get its first response. For blobs, it pauses like `replication.open_timeout_ms`.
     pub open_timeout_ms: u64,
-    /// Time without data after which a stream is given up.
+    /// Time without data after which a stream is given up. For blobs, it pauses like `replication.open_timeout_ms`.
     pub progress_timeout_ms: u64,
     /// Time in which the receiver has to install a snapshot after its last byte.
     pub snapshot_install_timeout_ms: u64,

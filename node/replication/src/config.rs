@@ -54,10 +54,10 @@ pub struct ReplicationConfig {
     pub range_keep_ms: u64,
     /// Concurrent blob reads by other nodes. Further ones are directed to another node.
     pub max_served: usize,
-    /// Time in which a node has to begin its response to a blob read. While a slow link carries other blobs from that node,
-    /// this time and the next one pause, for up to 16 MiB or two minutes.
+    /// Time in which a node has to begin its response to a blob read. While a slow link carries other blobs from the
+    /// same node, the timeout pauses for up to 16 MiB or two minutes.
     pub open_timeout_ms: u64,
-    /// Time without progress after which a transfer continues from another node.
+    /// Time without progress after which a transfer continues from another node. It pauses like `open_timeout_ms`.
     pub stall_timeout_ms: u64,
     /// Failed reads in a row after which a node is tried last. One is enough if its port is closed.
     pub eject_failures: u32,

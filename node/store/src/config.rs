@@ -34,7 +34,8 @@ pub struct StoreConfig {
     /// Amount of received data after which a transfer is synced in the background. A crash loses at most this much of
     /// it.
     pub sync_every_bytes: u64,
-    /// Amount of blob data that one disk read returns. Up to 16 downloads buffer three times this.
+    /// Amount of blob data that one disk read returns. At most 16 downloads read ahead of their clients, and each of
+    /// these keeps three such reads in memory.
     pub read_batch_bytes: u64,
     /// RocksDB block cache of the metadata.
     pub state_cache_bytes: u64,

@@ -51,8 +51,9 @@ const STREAMS: u32 = 128;
 /// to send more than the server announces.
 const HEADER_LIST: u32 = 64 << 10;
 /// Buffer of an HTTP/1 connection, in bytes: the most of a response that waits for the socket, and the most of a
-/// request that one read returns.
-const BUFFER: usize = 512 << 10;
+/// request that one read returns. hyper accepts another chunk of 256 KiB while less than this waits, so a stalled download
+/// holds two chunks. A larger buffer would hold three.
+const BUFFER: usize = 256 << 10;
 
 /// Limits of the connections of one listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -98,7 +98,8 @@ pub struct LimitSettings {
     pub queued_requests: usize,
     /// Concurrent upload requests with a body. Further ones are refused with 429. Over HTTP/2 each may buffer 2 MiB.
     pub uploads: usize,
-    /// Concurrent downloads of blobs. Further ones are refused with 429. Each may buffer 1 MiB.
+    /// Concurrent downloads of blobs. Further ones are refused with 429. Each may buffer 512 KiB, and those that read
+    /// ahead more: see `storage.read_batch_bytes`.
     pub downloads: usize,
     /// Most ranges in one request for a blob. A request with more is refused with 400. podman asks for up to 1,024 and
     /// retries with fewer.
