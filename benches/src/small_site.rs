@@ -3,13 +3,13 @@
 use crate::certificate::{Certificate, HOST};
 use crate::report::Report;
 use futures::future::try_join_all;
+use portolan_test_kit::cgroup::MemoryGroup;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::files_of;
 use portolan_test_kit::image::{Image, source_tree};
 use portolan_test_kit::site::{CAUGHT_UP_WITHIN, Site, eventually};
 use portolan_test_kit::{Result, process};
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,13 +29,24 @@ const TREES: u64 = 16;
 /// Reports the responses to the clients, and the memory of the site. Requires root.
 ///
 /// # Errors
-/// The site exceeds its memory, gives another response than 200 or 429, or does not get the delta.
+/// The site exceeds its memory, does not serve some clients and refuse the others with 429, or does not get the delta.
 pub async fn run(report: &mut Report) -> Result<()> {
     eprintln!("starting a hub, and a site with {MEMORY_MIB} MiB");
-    let group = MemoryGroup::create(MEMORY_MIB << 20)?;
+    let group = MemoryGroup::create(&format!("portolan-bench-{}", std::process::id()), MEMORY_MIB << 20)?;
+    let measured = measure(report, &group).await;
+
+    let removed = eventually("the end of the site", async || group.remove()).await;
+    measured.and(removed)
+}
+
+async fn measure(report: &mut Report, group: &MemoryGroup) -> Result<()> {
+    let scripts = TempDir::new()?;
+    let launcher = scripts.path().join("enter");
+    fs::write(&launcher, format!("echo $$ >'{}' && exec \"$@\"\n", group.members_file().display()))?;
+
     let hub = Cluster::start(Options { access: true, ..Site::one_node() }).await?;
     let mut options = Site::one_node();
-    options.arguments.extend(["--launcher".to_owned(), group.launcher()?]);
+    options.arguments.extend(["--launcher".to_owned(), format!("sh {}", launcher.display())]);
     let mut site = Site::start(&hub, "shop", options, &[]).await?;
 
     let admin = hub.admin_registry(0, CAUGHT_UP_WITHIN);
@@ -73,11 +84,14 @@ pub async fn run(report: &mut Report) -> Result<()> {
     report.add("clients that get 429", "", vec![refused as f64]);
     report.add("memory per served client", "MiB", vec![(crowded_mib - idle_mib) / served as f64]);
     report.add("bytes of the delta per byte of its layer", "ratio", vec![share]);
-    report.add("peak memory of the site", "MiB", vec![process::peak_mib(pid)?]);
+    let peak_mib = process::peak_mib(pid)?;
+    report.add("peak memory of the site", "MiB", vec![peak_mib]);
 
-    site.cluster.kill(0).await?;
-    if served + refused != CLIENTS || share > 0.5 {
-        return Err(format!("{served} got 200 and {refused} got 429; the layer took {share:.2} of its size").into());
+    if served == 0 || refused == 0 || served + refused != CLIENTS {
+        return Err(format!("of {CLIENTS} clients, {served} got 200 and {refused} got 429").into());
+    }
+    if share > 0.5 || peak_mib >= MEMORY_MIB as f64 {
+        return Err(format!("the layer took {share:.2} of its size, and the site {peak_mib:.0} MiB").into());
     }
     Ok(())
 }
@@ -103,42 +117,4 @@ async fn begin_pull(address: &str, path: &str, certificate: &Certificate) -> Res
     let mut status = [0; "HTTP/1.1 200".len()];
     stream.read_exact(&mut status).await?;
     Ok((String::from_utf8_lossy(&status).into_owned(), stream))
-}
-
-/// A cgroup with a memory limit. Dropping it removes the group, if its processes have ended.
-struct MemoryGroup {
-    folder: PathBuf,
-    scripts: TempDir,
-}
-
-impl MemoryGroup {
-    fn create(bytes: u64) -> Result<Self> {
-        let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let (parent, limit_file) = match groups.lines().find_map(|line| line.split_once(":memory:")) {
-            Some((_, own)) => (format!("/sys/fs/cgroup/memory{own}"), "memory.limit_in_bytes"),
-            // In version 2, a group with processes cannot have limited groups below it.
-            None => ("/sys/fs/cgroup".to_owned(), "memory.max"),
-        };
-
-        let folder = Path::new(&parent).join(format!("portolan-bench-{}", std::process::id()));
-        fs::create_dir(&folder).map_err(|error| format!("cannot create {}: {error}; run as root", folder.display()))?;
-        let group = Self { folder, scripts: TempDir::new()? };
-        fs::write(group.folder.join(limit_file), bytes.to_string())?;
-        Ok(group)
-    }
-
-    /// Returns a command that runs its arguments in the group.
-    fn launcher(&self) -> Result<String> {
-        let script = self.scripts.path().join("enter");
-        fs::write(&script, format!("echo $$ >'{}/cgroup.procs' && exec \"$@\"\n", self.folder.display()))?;
-        Ok(format!("sh {}", script.display()))
-    }
-}
-
-impl Drop for MemoryGroup {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir(&self.folder) {
-            eprintln!("cannot remove {}: {error}", self.folder.display());
-        }
-    }
 }

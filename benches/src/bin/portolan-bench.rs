@@ -3,6 +3,7 @@
 
 use clap::Parser;
 use portolan_benches::{bucket, failover, model, report, scenario, small_site};
+use portolan_test_kit::cgroup::MemoryGroup;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -70,8 +71,9 @@ async fn run(arguments: Arguments) -> portolan_test_kit::Result<()> {
     if wanted("model") {
         model::run(&mut report, arguments.model_mib, arguments.model_mbit * 1_000_000 / 8).await?;
     }
-    // It needs root, so other users run it only by its name.
-    if wanted("small-site") && (rustix::process::geteuid().is_root() || !arguments.scenarios.is_empty()) {
+    if arguments.scenarios.is_empty() && !MemoryGroup::is_available() {
+        eprintln!("skipped: small-site (requires root, and cgroups that limit memory)");
+    } else if wanted("small-site") {
         small_site::run(&mut report).await?;
     }
     report.print();

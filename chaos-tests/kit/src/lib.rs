@@ -13,7 +13,7 @@
 //!   [`large_blob`] pushes and pulls blobs that do not fit into memory;
 //! - [`metrics`] and [`process`] read the metrics and the resource usage of nodes, [`data_folder`] their files, and
 //!   [`state_hash`] compares their metadata; [`samples`] searches files for pushed bytes;
-//! - [`forget`] is a disk that loses unsynced data, and [`tmpfs`] mounts small disks;
+//! - [`forget`] is a disk that loses unsynced data, [`tmpfs`] mounts small disks, and [`cgroup`] limits memory;
 //! - [`sickness`] stalls the syncs of a single node, or cuts it off;
 //! - [`site`] is a cluster that follows another one over a link that can fail;
 //! - [`allocations`] counts the allocations of nodes;
@@ -29,6 +29,7 @@ pub mod balancer;
 pub mod binary;
 pub mod browser;
 pub mod bucket;
+pub mod cgroup;
 pub mod client;
 pub mod cluster;
 pub mod content;
