@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use futures::TryStreamExt;
 use parking_lot::Mutex;
 use portolan_keyring::DataKey;
 use portolan_meta::keyring::{EncryptionRow, EncryptionScope, KeyringRow};
@@ -141,6 +142,26 @@ fn each_way_to_store_a_blob_writes_the_common_format_and_serves_any_range() {
                 assert!(reader.read_at(at as u64, length).unwrap() == expected, "{length} at {at} of {size}");
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn more_streams_than_may_read_ahead_decrypt_their_ranges() {
+    let disk = SwitchedDisk::new(1);
+    let bytes = noise(5 * CHUNK + 77);
+    let stored = disk.upload(&bytes);
+
+    let mut stalled = Vec::new();
+    for start in (0..20).map(|number| number * 30_001) {
+        let mut stream = disk.blobs.reader(&stored.digest, stored.file).unwrap().stream(start as u64..u64::MAX, CHUNK);
+        let first = stream.try_next().await.unwrap().unwrap();
+        stalled.push((start, first, stream));
+    }
+
+    // The last ones end while the first ones still hold all slots.
+    for (start, first, stream) in stalled.into_iter().rev() {
+        let rest: Vec<_> = stream.try_collect().await.unwrap();
+        assert!([first, rest.concat().into()].concat() == bytes[start..], "from {start}");
     }
 }
 
