@@ -1,7 +1,7 @@
 # Sourced by env.sh: RocksDB, compiled in groups of files.
 #
-#   prepare_rocksdb [SUFFIX [ARCHITECTURE]]    compiles it once per version into ~/.cache/portolan, and has cargo link
-#                                              that. Another architecture needs the cross compiler of Debian
+#   prepare_rocksdb [SUFFIX]       compiles it once per version into ~/.cache/portolan, and has cargo link that
+#   compile_rocksdb CRATE FOLDER COMPILER [PREFIX-OF-BINUTILS]     only compiles it, also for another system
 #
 # Its crate compiles each of 342 files alone, and spends most of the time on the same headers and templates again. A few
 # large units take a tenth of it, with clang, which is faster than gcc here, and 1 GB of memory each. The flags are those
@@ -53,7 +53,7 @@ rocksdb_units() {
 }
 
 compile_rocksdb() {
-    local crate=$1 folder=$2 machine=$3 work flags lz4 zstd units binutils=
+    local crate=$1 folder=$2 compiler=$3 binutils=${4:-} work flags lz4 zstd units
     lz4="$(crate_folder lz4-sys)/liblz4/lib" zstd="$(crate_folder zstd-sys)/zstd/lib"
     # The library has its files in the order of their names, which depends on the language.
     local LC_ALL=C
@@ -65,14 +65,11 @@ compile_rocksdb() {
     flags+=" -DLZ4=1 -DZSTD=1 -DNDEBUG=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX"
     flags+=" -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT"
     flags+=" -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT"
-    if [ "$machine" != "$(uname -m)" ]; then
-        flags+=" --target=$machine-linux-gnu" binutils="$machine-linux-gnu-"
-    fi
     # Units of both kinds contain the same inline functions, and a linker keeps the first copy that it reads. Merging
     # them in this order ensures that it is an optimized one.
     units="$(rocksdb_units "$crate" "$work")" &&
         GLIBC_TUNABLES=glibc.malloc.hugetlb=1 xargs -P "$(nproc)" -n 1 \
-            sh -c "clang++ -\${0%%-*} $flags -c $work/\$0 -o $work/\$0.o" <<<"$units" &&
+            sh -c "$compiler -\${0%%-*} $flags -c $work/\$0 -o $work/\$0.o" <<<"$units" &&
         "${binutils}ld" --relocatable -o "$work/rocksdb.o" "$work"/O2-*.o "$work"/O0-*.o &&
         "${binutils}ar" crs "$work/librocksdb.a" "$work/rocksdb.o" && rm -f "$work"/*.cc "$work"/*.o &&
         mv -T "$work" "$folder" && return 0
@@ -81,7 +78,7 @@ compile_rocksdb() {
 }
 
 prepare_rocksdb() {
-    local crate folder machine="${2:-$(uname -m)}"
+    local crate folder
     if [ -n "${ROCKSDB_LIB_DIR:-}" ] || [ "$(uname -s)" != Linux ]; then return 0; fi
     if ! command -v clang++ >/dev/null 2>&1; then
         echo "clang++ is not installed; cargo compiles RocksDB file by file, which takes longer" >&2
@@ -89,11 +86,11 @@ prepare_rocksdb() {
     fi
     cargo fetch --locked --quiet || return 0
     crate="$(crate_folder librocksdb-sys)"
-    folder="$HOME/.cache/portolan/rocksdb/${crate##*/}-$machine-clang$(clang -dumpversion)${1:-}"
+    folder="$HOME/.cache/portolan/rocksdb/${crate##*/}-$(uname -m)-clang$(clang -dumpversion)${1:-}"
     if [ ! -e "$folder/librocksdb.a" ]; then
         mkdir -p "${folder%/*}"
         announce rocksdb "compiling RocksDB"
-        if ! compile_rocksdb "$crate" "$folder" "$machine"; then
+        if ! compile_rocksdb "$crate" "$folder" clang++; then
             echo "RocksDB did not compile in groups of files; cargo compiles it file by file, which takes longer" >&2
             return 0
         fi

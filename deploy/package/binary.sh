@@ -1,52 +1,63 @@
 # Sourced by package.sh: the program.
 #
-#   build_binary         builds it for $target, and sets $binary, and $own_paths to the folders that it must not name
+#   build_binary                 builds it for $target, and sets $binary, and $own_paths to the folders that it must not
+#                                name. With $is_portable, zig builds it; otherwise the compilers of this machine do
 #   run_program ARGUMENT ...     runs it, also if it is for another architecture
+#   libraries_of FILE            the names of the libraries that a program or a library needs
 
-# The flags and the folder are not those of other builds, which cargo would have to repeat. No path of this machine may
-# remain in the program.
+# The flags and the folder are not those of other builds, which cargo would have to repeat.
+build_folder="$HOME/.cache/portolan/package"
+
+# The library of other builds may be older than the script that compiles it, and have other bytes.
+rocksdb_suffix() { echo "-$(cksum <deploy/rocksdb.sh | cut -d ' ' -f 1)"; }
+
 build_binary() {
-    local folder="$HOME/.cache/portolan/package" cargo_home="${CARGO_HOME:-$HOME/.cargo}" library options=() flags files
+    local cargo_home="${CARGO_HOME:-$HOME/.cargo}" command=(build)
+
     unset ROCKSDB_LIB_DIR ROCKSDB_STATIC
-    if [ -n "$is_foreign" ]; then
-        options=(--target "$target")
-        if [ ! -d "$(rustc --print target-libdir --target "$target")" ]; then
-            fail "the Rust toolchain cannot build for $target; run \`rustup target add $target\`"
-        fi
+    if [ -n "$is_portable" ]; then
+        prepare_zig_rocksdb
+        command=(zigbuild --target "$target.$oldest_glibc")
+    else
+        prepare_rocksdb "$(rocksdb_suffix)"
     fi
-    # The library of other builds may be older than the script that compiles it, and have other bytes.
-    prepare_rocksdb "-$(cksum <deploy/rocksdb.sh | cut -d ' ' -f 1)" "${target%%-*}"
+
     echo "== building portolan for $target (the first time takes half an hour on two cores)"
-    library="$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')"
-    # The path of the sources may contain spaces, so another character separates these flags.
-    printf -v flags '%s\x1f' "--remap-path-prefix=$PWD=/portolan" \
-        "--remap-path-prefix=$folder=/target" "--remap-path-prefix=$cargo_home=/cargo" "--remap-path-prefix=$library"
-    # Only crates contain C, so these flags need not name the sources.
-    files="-ffile-prefix-map=$folder=/target -ffile-prefix-map=$cargo_home=/cargo"
     (
-        export CARGO_INCREMENTAL=0 CARGO_ENCODED_RUSTFLAGS="${flags%?}"
-        export CFLAGS="${CFLAGS:-} $files" CXXFLAGS="${CXXFLAGS:-} $files"
+        hide_paths "$cargo_home"
         # Empty, because .cargo/config.toml sets it too.
-        export RUSTC_WORKSPACE_WRAPPER=
-        if [ -n "$is_foreign" ]; then use_cross_compiler; fi
-        cargo build --release --locked --package portolan --target-dir "$folder" "${options[@]}"
+        export CARGO_INCREMENTAL=0 RUSTC_WORKSPACE_WRAPPER=
+        cargo "${command[@]}" --release --locked --package portolan --target-dir "$build_folder"
     )
-    binary="$folder/${is_foreign:+$target/}release/portolan"
-    own_paths=("$PWD/" "$folder/" "$cargo_home/")
+
+    binary="$build_folder/${is_portable:+$target/}release/portolan"
+    own_paths=("$PWD/" "$build_folder/" "$cargo_home/" "$tools/")
+    if [ -n "$is_portable" ]; then check_portable "$binary"; fi
 }
 
-# use_cross_compiler: sets the variables that cargo, cc and bindgen read.
-use_cross_compiler() {
-    export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$target")_LINKER=$tuple-gcc"
-    export TARGET_CC="ccache $tuple-gcc" TARGET_CXX="ccache $tuple-g++" TARGET_AR="$tuple-ar"
-    export "BINDGEN_EXTRA_CLANG_ARGS_${target//-/_}=-I/usr/$tuple/include"
+# hide_paths CARGO-HOME: sets the flags with which no path of this machine remains in the program.
+hide_paths() {
+    local library flags files
+    library="$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')"
+
+    # The path of the sources may contain spaces, so another character separates these flags.
+    printf -v flags '%s\x1f' "--remap-path-prefix=$PWD=/portolan" \
+        "--remap-path-prefix=$build_folder=/target" "--remap-path-prefix=$1=/cargo" "--remap-path-prefix=$library"
+    export CARGO_ENCODED_RUSTFLAGS="${flags%?}"
+
+    # Only crates contain C, so these flags need not name the sources.
+    files="-ffile-prefix-map=$build_folder=/target -ffile-prefix-map=$1=/cargo"
+    export CFLAGS="${CFLAGS:-} $files" CXXFLAGS="${CXXFLAGS:-} $files"
 }
 
 # Without the variables of the user: some of them would change the output.
 run_program() {
+    local folders="$system_root/lib/$tuple:$system_root/usr/lib/$tuple"
     if [ -n "$is_foreign" ]; then
-        env -i "qemu-${tuple%%-*}-static" -L "/usr/$tuple" "$binary" "$@"
+        env -i "qemu-$machine-static" "$system_root/lib/$tuple"/ld-linux-* --library-path "$folders" "$binary" "$@"
     else
         env -i "$binary" "$@"
     fi
 }
+
+libraries_of() { readelf -d "$1" | sed -n 's/.*(NEEDED).*\[\(.*\)\]$/\1/p'; }

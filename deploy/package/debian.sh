@@ -4,12 +4,10 @@
 
 package_debian() {
     local root="$work/debian" size needed
-    mkdir -p "$root/DEBIAN" "$root/etc/default" "$root/etc/portolan" "$root/usr/lib/systemd/system"
-    cp -r "$work/files"/* "$root/usr"
+    write_service_files "$root"
+    mkdir "$root/DEBIAN"
     # The other folder is for files that no package owns.
     mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
-    install -m 644 deploy/debian/portolan.service "$root/usr/lib/systemd/system"
-    install -m 644 deploy/debian/portolan.default "$root/etc/default/portolan"
     echo /etc/default/portolan >"$root/DEBIAN/conffiles"
     install -m 755 deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm "$root/DEBIAN"
     # As dpkg counts: each file takes whole kilobytes.
@@ -24,10 +22,16 @@ package_debian() {
 
 # needed_packages PROGRAM: the Debian packages with its libraries, and their oldest versions that have all symbols.
 needed_packages() {
+    # dpkg-shlibdeps would demand the version in which a function has moved to its present library.
+    if [ -n "$is_portable" ]; then
+        echo "libc6 (>= $oldest_glibc)"
+        return 0
+    fi
+
     mkdir -p "$work/libraries/debian"
     # dpkg-shlibdeps only checks that this file exists and has a package.
     printf 'Source: portolan\n\nPackage: portolan\nArchitecture: any\n' >"$work/libraries/debian/control"
     # Packages with libraries for a cross compiler have a suffix, or name their architecture.
-    (cd "$work/libraries" && DEB_HOST_ARCH="$architecture" dpkg-shlibdeps ${is_foreign:+"-l$libraries"} -O "$1") |
+    (cd "$work/libraries" && DEB_HOST_ARCH="$architecture" dpkg-shlibdeps ${is_foreign:+"-l/usr/$tuple/lib"} -O "$1") |
         sed "s/^shlibs:Depends=//; s/-$architecture-cross//g; s/:$architecture//g"
 }

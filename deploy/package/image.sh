@@ -1,11 +1,12 @@
 # Sourced by package.sh: the container image. It has the program with its libraries, and no shell.
 #
-#   package_image FILE
-#
-# The file is an OCI layout, and also an archive like those of `docker save`.
+#   package_image FILE           an OCI layout, which is also an archive like those of `docker save`
+#   package_image_index FILE FOLDER LAYOUT ...       joins the layouts of package_image in FOLDER, as one image
 
 # The user of the node. Kubernetes needs a number to check that a container does not run as root.
 image_user=65532
+
+index_type=application/vnd.oci.image.index.v1+json
 
 package_image() {
     local root="$work/image" layout="$work/layout" config layer
@@ -20,7 +21,8 @@ package_image() {
     write_config "$(digest "$work/layer.tar")" >"$work/config.json"
     write_manifest "$work/config.json" "$work/layer.tar.gz" >"$work/image.json"
     mkdir -p "$layout/blobs/sha256"
-    write_index "$work/image.json" >"$layout/index.json"
+    describe_image "$work/image.json" >"$layout/descriptor"
+    write_index "$(<"$layout/descriptor")" >"$layout/index.json"
     echo '{"imageLayoutVersion":"1.0.0"}' >"$layout/oci-layout"
     config="blobs/sha256/$(digest "$work/config.json")" layer="blobs/sha256/$(digest "$work/layer.tar.gz")"
     mv "$work/config.json" "$layout/$config"
@@ -29,6 +31,21 @@ package_image() {
     printf '[{"Config":"%s","RepoTags":["%s"],"Layers":["%s"]}]\n' "$config" "$(image_name)" "$layer" \
         >"$layout/manifest.json"
     archive "$1" "$layout" --owner=0 --group=0 -c blobs index.json manifest.json oci-layout
+}
+
+package_image_index() {
+    local file=$1 layout=$2 part images=
+    shift 2
+    mkdir -p "$layout"
+    for part in "$@"; do
+        cp -r "$part/blobs" "$part/oci-layout" "$layout"
+        images+="${images:+, }{$(<"$part/descriptor")}"
+    done
+
+    printf '{"schemaVersion": 2, "mediaType": "%s", "manifests": [%s]}\n' "$index_type" "$images" >"$layout/images.json"
+    write_index "$(describe "$layout/images.json" "$index_type")" >"$layout/index.json"
+    mv "$layout/images.json" "$layout/blobs/sha256/$(digest "$layout/images.json")"
+    archive "$file" "$layout" --owner=0 --group=0 -c blobs index.json oci-layout
 }
 
 # image_name: a tag may not contain the characters + and ~.
@@ -46,7 +63,7 @@ write_root() {
     cp "$work/files/bin/portolan" "$root/usr/bin"
     cp -r "$work/files/share/doc/portolan" "$root/usr/share/doc"
     for name in $(needed_libraries "$root/usr/bin/portolan"); do
-        install -m 755 "$libraries/$name" "$root/lib/$tuple"
+        install -m 755 "$(library_file "$name")" "$root/lib/$tuple"
         add_package "$name" "$root"
     done
     interpreter="$(readelf -l "$root/usr/bin/portolan" | sed -n 's/.*interpreter: \(.*\)\]$/\1/p')"
@@ -65,9 +82,9 @@ write_root() {
 needed_libraries() {
     local files=("$1") names=' ' name
     while [ "${#files[@]}" -gt 0 ]; do
-        for name in $(readelf -d "${files[0]}" | sed -n 's/.*(NEEDED).*\[\(.*\)\]$/\1/p'); do
+        for name in $(libraries_of "${files[0]}"); do
             if [[ "$names" != *" $name "* ]]; then
-                names+="$name " files+=("$libraries/$name")
+                names+="$name " files+=("$(library_file "$name")")
             fi
         done
         files=("${files[@]:1}")
@@ -75,17 +92,27 @@ needed_libraries() {
     echo "$names"
 }
 
+# library_file NAME: Debian's packages have libraries in two folders.
+library_file() {
+    local file="$system_root/usr/lib/$tuple/$1"
+    if [ -e "$file" ]; then echo "$file"; else echo "$system_root/lib/$tuple/$1"; fi
+}
+
 # add_package LIBRARY ROOT: the licence of its Debian package, and its version, with which scanners find known defects.
 add_package() {
-    local package name
-    package="$(dpkg-query --search "*${libraries#/usr}/$1" | sed -n '1s/:.*//p')"
-    # Packages with libraries for a cross compiler have a suffix.
-    name="${package%-"$architecture"-cross}"
-    mkdir -p "$2/usr/share/doc/$name"
-    install -m 644 "/usr/share/doc/$package/copyright" "$2/usr/share/doc/$name"
+    local package name show=dpkg-query
     # shellcheck disable=SC2016 # dpkg expands them
-    dpkg-query --show --showformat='Source: ${source:Package}\nVersion: ${Version}\nArchitecture: ${Architecture}\n' \
-        "$package" | sed "1i Package: $name" >"$2/var/lib/dpkg/status.d/$name"
+    local format='Package: ${Package}\nSource: ${source:Package}\nVersion: ${Version}\nArchitecture: ${Architecture}\n'
+    if [ -n "$is_foreign" ]; then
+        package="$(foreign_package "$1")" show=dpkg-deb
+    else
+        package="$(dpkg-query --search "*/lib/$tuple/$1" | sed -n '1s/: .*//p')"
+    fi
+
+    # shellcheck disable=SC2016
+    name="$("$show" --show --showformat='${Package}' "$package")"
+    install -D -m 644 "$system_root/usr/share/doc/$name/copyright" "$2/usr/share/doc/$name/copyright"
+    "$show" --show --showformat="$format" "$package" >"$2/var/lib/dpkg/status.d/$name"
 }
 
 # created: the time of the image.
@@ -148,17 +175,22 @@ write_manifest() {
 END
 }
 
-# write_index MANIFEST: the index of the layout, with the name of the image for containerd, and its tag for other tools.
+# describe_image MANIFEST: how an index refers to it.
+describe_image() {
+    echo "$(describe "$1" application/vnd.oci.image.manifest.v1+json),"
+    echo "    \"platform\": {\"architecture\": \"$architecture\", \"os\": \"linux\"}"
+}
+
+# write_index DESCRIPTOR: the index of the layout, with the name of the image for containerd, and its tag for other tools.
 write_index() {
     local name
     name="$(image_name)"
     cat <<END
 {
   "schemaVersion": 2,
-  "mediaType": "application/vnd.oci.image.index.v1+json",
+  "mediaType": "$index_type",
   "manifests": [{
-    $(describe "$1" application/vnd.oci.image.manifest.v1+json),
-    "platform": {"architecture": "$architecture", "os": "linux"},
+    $1,
     "annotations": {
       "io.containerd.image.name": "docker.io/library/$name",
       "org.opencontainers.image.ref.name": "${name#*:}"

@@ -1,9 +1,10 @@
 """Writes the SBOM of portolan and the licences of its components.
 
-    sbom.py VERSION REGISTRY SBOM LICENSES < LIST
+    sbom.py VERSION REGISTRY SBOM LICENSES [ZIG ZIG-VERSION LLVM-VERSION] < LIST
 
 LIST has the lines of `cargo tree --prefix none --format '{p}|{l}|{r}'`, and REGISTRY is the folder into which cargo
-unpacks crates. The same list gives the same bytes.
+unpacks crates. ZIG is the folder of zig, if it has linked its libraries into the program.
+The same list gives the same bytes.
 """
 
 import json
@@ -12,6 +13,7 @@ import pathlib
 import re
 import sys
 import time
+import typing
 import urllib.parse
 
 # Libraries in C and C++ that crates contain. The version is in that of the crate: lz4-sys 1.11.1+lz4-1.10.0.
@@ -21,6 +23,26 @@ BUNDLED = {
     "lz4-sys": ("lz4", "lz4/lz4", "BSD-2-Clause", "liblz4"),
 }
 LICENSE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)", re.IGNORECASE)
+
+
+class Runtime(typing.NamedTuple):
+    """A library that the compiler links into the program."""
+
+    name: str
+    version: str
+    purl: str
+    license_: str
+    license_file: pathlib.Path
+
+
+def runtimes_of_zig(folder: str, zig_version: str, llvm_version: str) -> list[Runtime]:
+    home = pathlib.Path(folder)
+    found = [Runtime("zig compiler_rt", zig_version, f"pkg:github/ziglang/zig@{zig_version}", "MIT", home / "LICENSE")]
+    for name, path in [("libc++", "libcxx"), ("libc++abi", "libcxxabi"), ("libunwind", "libunwind")]:
+        purl = f"pkg:github/llvm/llvm-project@llvmorg-{llvm_version}#{path}"
+        license_file = home / "lib" / path / "LICENSE.TXT"
+        found.append(Runtime(name, llvm_version, purl, "Apache-2.0 WITH LLVM-exception", license_file))
+    return found
 
 
 def crates(lines):
@@ -55,20 +77,21 @@ def components(found):
             yield component(library, version, purl, license_, f"https://github.com/{project}")
 
 
-def sbom(version, found):
+def sbom(version, found, runtimes):
     created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(int(os.environ["SOURCE_DATE_EPOCH"])))
     product = {"type": "application", "bom-ref": "portolan", "name": "portolan", "version": version}
     product["licenses"] = [{"license": {"id": "Apache-2.0"}}]
+    linked = [component(runtime.name, runtime.version, runtime.purl, runtime.license_, None) for runtime in runtimes]
     return {
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
         "metadata": {"timestamp": created, "component": product},
-        "components": list(components(found)),
+        "components": [*components(found), *linked],
     }
 
 
-def licenses(found, registry):
+def licenses(found, registry, runtimes):
     """Each text once, with the crates that have it."""
     texts, without = {}, []
     for name, version, license_, _ in found:
@@ -87,6 +110,8 @@ def licenses(found, registry):
             users, _ = texts.setdefault(" ".join(text.split()), ([], text))
             if f"{name} {version}" not in users:
                 users.append(f"{name} {version}")
+    for runtime in runtimes:
+        texts[runtime.name] = ([f"{runtime.name} {runtime.version}"], runtime.license_file.read_text().strip())
     yield "The program portolan contains the following libraries.\n"
     for users, text in texts.values():
         yield f"{'=' * 80}\n{', '.join(users)}\n{'=' * 80}\n\n{text}\n"
@@ -94,10 +119,11 @@ def licenses(found, registry):
 
 
 def main():
-    version, registry, sbom_file, licenses_file = sys.argv[1:]
+    version, registry, sbom_file, licenses_file, *zig = sys.argv[1:]
+    runtimes = runtimes_of_zig(*zig) if zig else []
     found = crates(sys.stdin)
-    pathlib.Path(sbom_file).write_text(json.dumps(sbom(version, found), indent=1) + "\n")
-    pathlib.Path(licenses_file).write_text("\n".join(licenses(found, pathlib.Path(registry))))
+    pathlib.Path(sbom_file).write_text(json.dumps(sbom(version, found, runtimes), indent=1) + "\n")
+    pathlib.Path(licenses_file).write_text("\n".join(licenses(found, pathlib.Path(registry), runtimes)))
 
 
 main()
