@@ -5,6 +5,7 @@
 #   deploy/test.sh checks          what a contributor runs in addition: format lint workspace smoke
 #   deploy/test.sh full            both, libraries fuzz slow, and with the optimized build: chaos faults upgrade
 #                                  packages clients production conformance
+#   deploy/test.sh platforms       builds and tests the packages for arm64 and for glibc 2.28; not part of full
 #   deploy/test.sh format lint     only these steps; there are also unit (product and workspace), and soak for long runs
 #   deploy/test.sh setup           only installs, so that plain cargo and editors share the build of this script
 #   deploy/test.sh setup checks    only installs, also the programs of the checks
@@ -21,6 +22,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 . deploy/test-debian.sh
 # shellcheck source=deploy/test-kubernetes.sh
 . deploy/test-kubernetes.sh
+# shellcheck source=deploy/test-platforms.sh
+. deploy/test-platforms.sh
 # shellcheck source=deploy/test-production.sh
 . deploy/test-production.sh
 
@@ -39,10 +42,10 @@ for name in "$@"; do
         steps+=("${checks[@]}")
     elif [ "$name" = unit ]; then
         steps+=(product workspace)
-    elif [[ " ${full[*]} soak setup " = *" $name "* ]]; then
+    elif [[ " ${full[*]} platforms soak setup " = *" $name "* ]]; then
         steps+=("$name")
     else
-        echo "unknown step: $name; use setup, checks, full, or some of: ${full[*]} unit soak" >&2
+        echo "unknown step: $name; use setup, checks, full, or some of: ${full[*]} unit platforms soak" >&2
         exit 2
     fi
 done
@@ -56,7 +59,7 @@ wants() {
 }
 
 # The steps that need the test programs of the whole workspace, and not only those of the product.
-wants_workspace() { wants workspace smoke slow soak "${optimized[@]}"; }
+wants_workspace() { wants workspace smoke slow platforms soak "${optimized[@]}"; }
 
 # The steps that need more programs than the checks.
 wants_all_programs() { wants chaos faults packages clients; }
@@ -79,6 +82,7 @@ need_black_box_programs() {
     need /usr/bin/jsonschema python3-jsonschema
     need /usr/lib/python3/dist-packages/cryptography/__init__.py python3-cryptography
     python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
+    if wants platforms; then need_platform_programs; fi
     if wants soak; then need iptables iptables; fi
     if wants production; then need debootstrap debootstrap; need mvn maven; fi
     if wants_all_programs; then
@@ -117,7 +121,8 @@ set_up() {
     if wants lint fuzz; then need_component clippy clippy; fi
     if wants chaos; then install_python schemathesis; install_axe; install_azurite; install_seaweedfs; fi
     if wants libraries; then install_deny; fi
-    if wants smoke chaos packages clients production soak; then install_trivy; fi
+    if wants platforms; then install_platform_programs; fi
+    if wants smoke chaos packages platforms clients production soak; then install_trivy; fi
     if wants smoke chaos faults clients production conformance soak; then install_minio; fi
     if wants production; then install_production; install_kubernetes; fi
     if wants clients; then install_helm; install_packaged_clients; install_python receivers; install_go_servers; fi
@@ -190,11 +195,13 @@ filter_of() {
         workspace) echo "not binary(black_box) and not ($product_tests)" ;;
         # The profile `quick` of .config/nextest.toml selects them.
         smoke) echo 'binary(black_box)' ;;
-        chaos) echo "binary(black_box) and not test(/^($installed|clients|conformance|production|scenarios|sign_in|upgrade)::/)" ;;
+        chaos) echo "binary(black_box) and not test(/^($installed|clients|conformance|platforms|production|scenarios|sign_in|upgrade)::/)" ;;
         faults) echo 'binary(black_box) and test(/^scenarios::/)' ;;
         # Both need programs that this script builds.
         clients) echo 'binary(black_box) and test(/^(clients|sign_in)::/)' ;;
         packages) echo "binary(black_box) and test(/^($installed)::/)" ;;
+        # Those tests of `packages` run again, because these packages have another program.
+        platforms) echo 'binary(black_box) and test(/^(platforms|packages::(demo|image|service))::/)' ;;
         upgrade | production | conformance) echo "binary(black_box) and test(/^$1::/)" ;;
     esac
 }
@@ -336,6 +343,7 @@ if wants chaos upgrade clients production; then step released build_releases; fi
 if { wants product demo || wants_workspace; } && build_quick; then
     test_quick_build
     if wants soak "${optimized[@]}"; then test_optimized_build; fi
+    if wants platforms; then test_platforms; fi
 fi
 
 print_summary

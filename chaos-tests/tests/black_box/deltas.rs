@@ -26,11 +26,11 @@ async fn outcomes(cluster: &Cluster, outcome: &str) -> Result<f64> {
 }
 
 /// Limits all links, so that they count as slow.
-async fn limit_links(cluster: &Cluster) -> Result<()> {
+pub(crate) async fn limit_links(cluster: &Cluster) -> Result<()> {
     cluster.command(0, &["bandwidth", "set", "3MB"]).await.map(drop)
 }
 
-async fn wait_copies(cluster: &Cluster, tag: &str) -> Result<()> {
+pub(crate) async fn wait_copies(cluster: &Cluster, tag: &str) -> Result<()> {
     let image = format!("{APP}:{tag}");
     eventually("all copies", async || cluster.command(0, &["image", "status", &image, "--watch"]).await).await.map(drop)
 }

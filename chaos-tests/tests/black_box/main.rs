@@ -49,6 +49,7 @@ mod packages;
 mod pages;
 mod past_tags;
 mod plain_balancer;
+mod platforms;
 mod prefetch;
 mod production;
 mod prometheus;

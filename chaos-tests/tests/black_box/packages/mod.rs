@@ -20,14 +20,14 @@ const WITHIN: Duration = Duration::from_secs(90);
 /// Time limit for packing a program.
 const PACKED_WITHIN: Duration = Duration::from_secs(600);
 /// Default address for clients.
-const PUBLIC: &str = "127.0.0.1:5000";
+pub(crate) const PUBLIC: &str = "127.0.0.1:5000";
 const REPO: &str = "team/app";
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
 /// The folders of the packages and of a Debian system, if this machine can run such systems. If not, prints that the
 /// test is skipped.
-fn requirements(test: &str) -> Option<(PathBuf, PathBuf)> {
+pub(crate) fn requirements(test: &str) -> Option<(PathBuf, PathBuf)> {
     if !tool::installed_or_skip("podman", test) || !tool::root_or_skip(test) {
         return None;
     }
@@ -45,7 +45,10 @@ pub(crate) fn image_archive() -> String {
 }
 
 /// Settings with which a node stops without a pause for load balancers, and gets its vote soon.
-const QUICK: &str = "PORTOLAN_LIMITS_LEAVE_MS=0\nPORTOLAN_CLUSTER_PROMOTE_AFTER_MS=1000";
+pub(crate) const QUICK: &str = "PORTOLAN_LIMITS_LEAVE_MS=0\nPORTOLAN_CLUSTER_PROMOTE_AFTER_MS=1000";
+
+/// Creates a cluster. The machine has only a loopback interface, so its address for other nodes cannot be determined.
+pub(crate) const INIT: [&str; 5] = ["portolan", "cluster", "init", "--peer-address", "127.0.0.1:7000"];
 
 /// Installs the Debian package.
 async fn install(machine: &DebianMachine) -> Result<()> {
@@ -55,14 +58,18 @@ async fn install(machine: &DebianMachine) -> Result<()> {
 
 /// Packs the program under test once more.
 async fn pack(output: &Path, arguments: &[&str]) -> Result<()> {
+    pack_program(&binary(), output, arguments).await
+}
+
+pub(crate) async fn pack_program(program: &Path, output: &Path, arguments: &[&str]) -> Result<()> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/package.sh");
-    let (program, output) = (binary().display().to_string(), output.display().to_string());
+    let [program, output] = [program, output].map(|path| path.display().to_string());
     let options = ["--binary", &program, "--output", &output];
     tool::run(PACKED_WITHIN, script, &[&options, arguments].concat()).await.map(drop)
 }
 
 /// Pushes an image as soon as the node at `address` accepts it.
-async fn push_when_ready(address: &str) -> Result<Image> {
+pub(crate) async fn push_when_ready(address: &str) -> Result<Image> {
     let (registry, pushed) = (Registry::new(address, WITHIN), Image::seeded(1, &[200_000]));
     wait::until("a push", WITHIN, async || registry.push(REPO, "v1", &pushed).await.map_err(|error| error.to_string()))
         .await?;

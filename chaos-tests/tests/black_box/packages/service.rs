@@ -1,15 +1,14 @@
 //! The Debian package on one machine, from the installation to the removal, and the archive for other systems.
 
-use super::{ARCHITECTURE, PUBLIC, REPO, VERSION, WITHIN, debian_package, install, push_when_ready, requirements};
+use super::{
+    ARCHITECTURE, INIT, PUBLIC, REPO, VERSION, WITHIN, debian_package, install, push_when_ready, requirements,
+};
 use crate::scanning::fixtures::{check_installation, database, trivy_or_skip, vulnerable};
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::installed::{DebianMachine, PACKAGES};
 use portolan_test_kit::{Result, wait};
 use std::net::TcpListener;
 use std::time::Instant;
-
-/// Creates a cluster. The machine has only a loopback interface, so its address for other nodes cannot be determined.
-const INIT: [&str; 5] = ["portolan", "cluster", "init", "--peer-address", "127.0.0.1:7000"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_package_runs_a_node_and_a_purge_keeps_its_data() -> Result<()> {

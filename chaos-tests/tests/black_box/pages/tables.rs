@@ -138,7 +138,7 @@ pub(super) const PROGRAMS: [(&str, &str); 3] = [
 const SIGN_IN: &str = "it needs an identity provider; the tests `sign_in` start the providers";
 
 /// First words of commands that these tests do not run, with the reason and the place where they run.
-pub(super) const ELSEWHERE: [(&str, &str); 39] = [
+pub(super) const ELSEWHERE: [(&str, &str); 42] = [
     ("cargo test", "deploy/test.sh unit runs the same tests"),
     ("cargo clippy", "deploy/test.sh lint runs it"),
     ("cargo nextest", "it runs these tests"),
@@ -146,6 +146,9 @@ pub(super) const ELSEWHERE: [(&str, &str); 39] = [
     ("deploy/package.sh", "it takes half an hour; deploy/test.sh packages packs the program under test"),
     ("cargo install", "it takes half an hour"),
     ("sudo apt-get install ./portolan", "the test `packages` installs the package"),
+    ("rustup target add", "it changes the toolchain"),
+    ("sudo dnf install", "the tests `platforms::rpm` install the package with rpm"),
+    ("skopeo copy --all oci-archive:", "the test `platforms::image` copies the image"),
     ("docker load", "the test `packages::image` loads the image"),
     ("docker run", "the test `packages::image` runs it with podman"),
     ("docker compose", "the test `compose` runs it"),
