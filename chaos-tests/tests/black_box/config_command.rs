@@ -3,8 +3,10 @@
 
 use crate::operator_cli::{portolan, program, run};
 use crate::pages::markdown::{example, replace_required};
+use portolan_test_kit::binary::binary;
+use portolan_test_kit::cgroup::MemoryGroup;
 use portolan_test_kit::client::Registry;
-use portolan_test_kit::{Result, wait};
+use portolan_test_kit::{Result, tool, wait};
 use serde_json::Value;
 use std::net::TcpListener;
 use std::path::Path;
@@ -130,5 +132,26 @@ async fn a_node_runs_with_variables_instead_of_a_file() -> Result<()> {
     run(with_variables(&["health", "--write"])).await?.success_output()?;
     node.kill().await?;
     assert_eq!(run(with_variables(&["health"])).await?.code, Some(1), "no node answers");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_shown_limits_are_those_for_the_memory_of_the_machine() -> Result<()> {
+    if !MemoryGroup::is_available() {
+        eprintln!("skipped: the_shown_limits_are_those_for_the_memory_of_the_machine (requires root, and cgroups)");
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("portolan.toml");
+    std::fs::write(&file, documented_file(folder.path())? + "\n[limits]\nuploads = 256\n")?;
+    let group = MemoryGroup::create(&format!("portolan-config-{}", std::process::id()), 512 << 20)?;
+    let line = r#"echo $$ >"$0" && exec "$1" config show "$2""#;
+    let [members, program, file] = [group.members_file(), binary(), file].map(|path| path.display().to_string());
+
+    let shown = tool::run(WITHIN, "sh", &["-c", line, &members, &program, &file]).await;
+    group.remove()?;
+
+    let shown = shown?;
+    assert!(shown.contains("\ndownloads = 128 ") && shown.contains("\nuploads = 256 "), "{shown}");
     Ok(())
 }

@@ -16,7 +16,7 @@ const MIN_BYTES: u64 = 256 << 20;
 /// Lowers the limits that are not configured, in proportion to the memory that the process may use.
 pub fn fit_settings(config: &mut NodeConfig) {
     let Some(bytes) = usable_bytes(Path::new("/")) else { return };
-    let lowered = shrink(bytes, config);
+    let lowered: Vec<String> = shrink(bytes, config).iter().map(|(key, value)| format!("{key} = {value}")).collect();
     if !lowered.is_empty() {
         tracing::info!(
             memory_mib = bytes >> 20,
@@ -26,8 +26,14 @@ pub fn fit_settings(config: &mut NodeConfig) {
     }
 }
 
+/// Returns the keys that [`fit_settings`] would lower in this process, with their values.
+#[must_use]
+pub fn lowered_settings(mut config: NodeConfig) -> Vec<(&'static str, u64)> {
+    usable_bytes(Path::new("/")).map(|bytes| shrink(bytes, &mut config)).unwrap_or_default()
+}
+
 /// Returns the lowered settings with their new values.
-fn shrink(bytes: u64, config: &mut NodeConfig) -> Vec<String> {
+fn shrink(bytes: u64, config: &mut NodeConfig) -> Vec<(&'static str, u64)> {
     if bytes >= ENOUGH_BYTES {
         return Vec::new();
     }
@@ -57,17 +63,17 @@ fn shrink(bytes: u64, config: &mut NodeConfig) -> Vec<String> {
 struct LimitShrinker<'c> {
     bytes: u64,
     configured_limits: &'c BTreeSet<String>,
-    lowered: Vec<String>,
+    lowered: Vec<(&'static str, u64)>,
 }
 
 impl LimitShrinker<'_> {
     /// Returns the new value of a setting.
-    fn lower(&mut self, key: &str, value: u64) -> u64 {
+    fn lower(&mut self, key: &'static str, value: u64) -> u64 {
         if self.configured_limits.contains(key) {
             return value;
         }
         let share = (value * self.bytes / RECOMMENDED_BYTES).max(1);
-        self.lowered.push(format!("{key} = {share}"));
+        self.lowered.push((key, share));
         share
     }
 }
@@ -148,7 +154,7 @@ mod tests {
 
         assert_eq!((config.registry.limits.downloads, config.registry.limits.uploads), (128, 256));
         assert_eq!((config.replication.delta_jobs, config.replication.max_cold_bytes), (1, 32 * MIB));
-        assert_eq!(lowered[..2], ["limits.downloads = 128", "replication.batches = 1"]);
+        assert_eq!(lowered[..2], [("limits.downloads", 128), ("replication.batches", 1)]);
     }
 
     #[test]

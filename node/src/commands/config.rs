@@ -9,6 +9,7 @@ use portolan_config::master_key::MasterKeySource;
 use portolan_process::config_file;
 use portolan_process::error::CommandError;
 use portolan_server::listeners::NodeTls;
+use portolan_server::memory_limit;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -81,6 +82,13 @@ async fn check_region(client: &NodeClient, config: &NodeConfig) -> Result<Option
 
 fn show(args: &ConfigShowArgs) -> Result<(), CommandError> {
     let mut settings = config_file::settings_for_service(&args.file)?;
+    let lowered = memory_limit::lowered_settings(config_file::load_for_service(&args.file)?);
+    for setting in &mut settings {
+        if let Some((_, value)) = lowered.iter().find(|(key, _)| *key == setting.key) {
+            setting.value = value.to_string();
+        }
+    }
+
     if args.changed {
         settings.retain(|setting| setting.source != SettingOrigin::Default);
     }
