@@ -347,7 +347,7 @@ pub(super) fn wait_for_service(has_service: bool, json: bool) -> Result<(), Comm
     if !has_service {
         return Ok(());
     }
-    start::run(AWAIT_SERVICE).map_err(SetupError::NotStarted)?;
+    start::run(AWAIT_SERVICE).map_err(|reason| SetupError::NotStarted(start::with_last_log_lines(reason)))?;
     if json { Ok(()) } else { Ok(print_line("\nthe node has started; `systemctl status portolan` shows its state")?) }
 }
 

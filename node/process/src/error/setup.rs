@@ -87,7 +87,10 @@ pub enum SetupError {
         source: io::Error,
     },
     /// The files of the node are complete, but it does not run.
-    #[error("the node is set up, but systemd cannot start it, and tries again: {0}")]
+    #[error(
+        "the node is set up, but systemd cannot start it: {0}\n\
+         correct the cause, then run `systemctl restart portolan`; the node runs as the user portolan"
+    )]
     NotStarted(String),
     /// The cluster does not admit the node.
     #[error("the cluster has not admitted this node: {0}")]

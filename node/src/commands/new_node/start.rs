@@ -47,6 +47,17 @@ impl FirstStart {
     }
 }
 
+/// Adds the end of the journal to the reason of a failed start, because systemctl does not name the cause.
+pub(super) fn with_last_log_lines(reason: String) -> String {
+    let arguments = ["--unit", UNIT, "--lines=8", "--output=cat", "--no-pager", "--quiet"];
+    match Command::new("journalctl").args(arguments).stdin(Stdio::null()).output() {
+        Ok(output) if !output.stdout.is_empty() => {
+            format!("{reason}\nthe end of its log:\n{}", String::from_utf8_lossy(&output.stdout).trim_end())
+        }
+        _ => reason,
+    }
+}
+
 /// Runs a command. Returns what it reports if it fails.
 pub(super) fn run(command: &str) -> Result<(), String> {
     let mut words = command.split(' ');
