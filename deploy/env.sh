@@ -31,7 +31,7 @@ export PATH="$tools:$PATH:/usr/local/sbin:/usr/sbin:/sbin:$HOME/.cargo/bin"
 # Minutes of the long steps on two cores, with empty caches.
 declare -A usual_minutes=(
     [apt]=1 [rocksdb]=3 [node]=8 [nextest]=3 [build]=4 [tests]=9 [lint]=6 [build-all]=3 [checks]=6
-    [forky]=3 [fuzz]=4 [released]=15 [slow]=3 [optimize]=33 [black-box]=55 [clients]=15 [cross-build]=60
+    [forky]=3 [fuzz]=4 [released]=15 [slow]=3 [optimize]=33 [black-box]=55 [clients]=15 [cross-build]=45
 )
 
 announce() {

@@ -43,6 +43,8 @@ fail() {
 # from_caller PATH: a path of the command line, which is relative to the folder of the user.
 from_caller() { (cd "$caller" && realpath -m -- "$1"); }
 
+wants() { [[ " ${kinds[*]} " = *" $1 "* ]]; }
+
 output="$CARGO_TARGET_DIR/packages" binary='' suffix='' kinds=() own_paths=()
 target='' is_portable=''
 while [ "$#" -gt 0 ]; do
@@ -54,8 +56,9 @@ while [ "$#" -gt 0 ]; do
         --binary) binary="$(from_caller "$2")" && shift ;;
         --target) target=$2 && shift ;;
         --version) suffix=$2 && shift ;;
-        tarball | debian | image | rpm) kinds+=("$1") ;;
-        *) fail "unknown argument $1; see the beginning of this script" ;;
+        tarball | debian | image | rpm) wants "$1" || kinds+=("$1") ;;
+        --help | -h) sed -n '2,/^set /s/^# \{0,1\}//p' deploy/package.sh && exit ;;
+        *) fail "unknown argument $1; see --help" ;;
     esac
     shift
 done
@@ -70,6 +73,8 @@ if [ -n "$target" ] && [ -z "$binary" ]; then is_portable=yes; fi
 [[ "$suffix" =~ ^([+~][0-9A-Za-z.+~]+)?$ ]] || fail "a suffix of the version begins with + or ~, such as +next"
 [ -z "$binary" ] || [ -f "$binary" ] || fail "$binary does not exist"
 version="$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"$/\1/p' Cargo.toml)$suffix"
+# For dpkg and rpm, a version before a release has a tilde: 0.6.0~rc.1.
+package_version="$(tr - '~' <<<"$version")"
 
 # select_target TRIPLE: sets the names of its architecture for Rust, Linux, Debian and the compilers.
 select_target() {
@@ -81,8 +86,6 @@ select_target() {
     esac
     if [ "$machine" != "$(uname -m)" ]; then is_foreign=yes binutils="$tuple-"; fi
 }
-
-wants() { [[ " ${kinds[*]} " = *" $1 "* ]]; }
 
 # The time of all files: that of the last commit. Sources without a history have the time of their last change. They may
 # belong to another user, whose history git would not read.
@@ -120,10 +123,9 @@ write_files() {
 
 # write_service_files ROOT: what the Debian package and the RPM install.
 write_service_files() {
-    mkdir -p "$1/etc/default" "$1/etc/portolan" "$1/usr/lib/systemd/system"
+    mkdir -p "$1/etc/portolan" "$1/usr/lib/systemd/system"
     cp -r "$work/files"/* "$1/usr"
     install -m 644 deploy/debian/portolan.service "$1/usr/lib/systemd/system"
-    install -m 644 deploy/debian/portolan.default "$1/etc/default/portolan"
 }
 
 # list_components SBOM LICENSES: writes the SBOM and the licences of everything that is linked into the program.
@@ -186,12 +188,11 @@ package_target() (
     done
 )
 
+if [ -n "$binary" ]; then inspect_binary; fi
 need_programs
 install_packages
-if [ -n "$is_portable" ]; then
-    select_rust "${targets[@]}"
-    install_zig
-fi
+if [ -n "$is_portable" ] && [ -z "$binary" ]; then select_rust "${targets[@]}"; fi
+if [ -n "$is_portable" ]; then install_zig; fi
 
 scratch="$(mktemp -d -t portolan-package.XXXXXX)"
 trap 'rm -rf "$scratch"' EXIT
@@ -204,6 +205,11 @@ if wants image && [ "${#targets[@]}" -gt 1 ]; then
 fi
 
 mv "$finished"/* "$output"
-(cd "$output" && sha256sum -- portolan* >SHA256SUMS.new && mv SHA256SUMS.new SHA256SUMS)
+
+cd "$output"
+# Without folders, such as an unpacked tarball.
+mapfile -t files < <(find . -maxdepth 1 -type f -name 'portolan*' -printf '%P\n' | sort)
+sha256sum -- "${files[@]}" >SHA256SUMS.new
+mv SHA256SUMS.new SHA256SUMS
 echo "the packages are in $output:"
-(cd "$output" && du --apparent-size --human-readable -- portolan*)
+du --apparent-size --human-readable -- "${files[@]}"

@@ -2,6 +2,7 @@
 #
 #   build_binary                 builds it for $target, and sets $binary, and $own_paths to the folders that it must not
 #                                name. With $is_portable, zig builds it; otherwise the compilers of this machine do
+#   inspect_binary               checks the architecture of a given $binary, and sets $is_portable if zig has built it
 #   run_program ARGUMENT ...     runs it, also if it is for another architecture
 #   libraries_of FILE            the names of the libraries that a program or a library needs
 
@@ -48,6 +49,26 @@ hide_paths() {
     # Only crates contain C, so these flags need not name the sources.
     files="-ffile-prefix-map=$build_folder=/target -ffile-prefix-map=$1=/cargo"
     export CFLAGS="${CFLAGS:-} $files" CXXFLAGS="${CXXFLAGS:-} $files"
+}
+
+inspect_binary() {
+    local found
+    select_target "${targets[0]}"
+    need readelf binutils
+    install_packages
+
+    case "$(readelf --file-header "$binary" 2>&1)" in
+        *X86-64*) found=x86_64 ;;
+        *AArch64*) found=aarch64 ;;
+        *) fail "$binary is not a Linux program for amd64 or arm64" ;;
+    esac
+    [ "$found" = "$machine" ] || fail "$binary is for $found, not for $machine; use --target $found-unknown-linux-gnu"
+
+    # RocksDB needs a library for C++, and only zig links it into the program.
+    if [[ "$(libraries_of "$binary")" != *libstdc++* ]]; then
+        check_portable "$binary"
+        is_portable=yes
+    fi
 }
 
 # Without the variables of the user: some of them would change the output.

@@ -6,14 +6,15 @@ package_debian() {
     local root="$work/debian" size needed
     write_service_files "$root"
     mkdir "$root/DEBIAN"
+    install -D -m 644 deploy/debian/portolan.default "$root/etc/default/portolan"
     # The other folder is for files that no package owns.
     mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
     echo /etc/default/portolan >"$root/DEBIAN/conffiles"
-    install -m 755 deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm "$root/DEBIAN"
+    install -m 755 deploy/debian/{preinst,postinst,prerm,postrm} "$root/DEBIAN"
     # As dpkg counts: each file takes whole kilobytes.
     size="$(find "$root" -type f -printf '%s\n' | awk '{ sum += int(($1 + 1023) / 1024) } END { print sum }')"
     needed="$(needed_packages "$root/usr/bin/portolan")"
-    sed "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@SIZE@|$size|; s|@LIBRARIES@|$needed|" \
+    sed "s|@VERSION@|$package_version|; s|@ARCHITECTURE@|$architecture|; s|@SIZE@|$size|; s|@LIBRARIES@|$needed|" \
         deploy/debian/control.in >"$root/DEBIAN/control"
     find "$root" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
     # Another number of threads could give other bytes. xz would take half a minute.

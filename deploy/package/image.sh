@@ -118,13 +118,18 @@ add_package() {
 # created: the time of the image.
 created() { date --date="@$SOURCE_DATE_EPOCH" +%Y-%m-%dT%H:%M:%SZ; }
 
+# platform: the fields that name it. Some clients ask for linux/arm64/v8, and accept no image without that variant.
+platform() {
+    printf '"architecture": "%s", "os": "linux"' "$architecture"
+    if [ "$architecture" = arm64 ]; then printf ', "variant": "v8"'; fi
+}
+
 # write_config DIGEST: the configuration of the image. The digest is that of the layer before its compression. The
 # variables replace a configuration file. Whether clients need HTTPS and credentials is for the user to choose.
 write_config() {
     cat <<END
 {
-  "architecture": "$architecture",
-  "os": "linux",
+  $(platform),
   "created": "$(created)",
   "config": {
     "User": "$image_user:$image_user",
@@ -178,7 +183,7 @@ END
 # describe_image MANIFEST: how an index refers to it.
 describe_image() {
     echo "$(describe "$1" application/vnd.oci.image.manifest.v1+json),"
-    echo "    \"platform\": {\"architecture\": \"$architecture\", \"os\": \"linux\"}"
+    echo "    \"platform\": {$(platform)}"
 }
 
 # write_index DESCRIPTOR: the index of the layout, with the name of the image for containerd, and its tag for other tools.

@@ -5,13 +5,14 @@
 package_rpm() {
     local root="$work/rpm/files" options=() macro
     write_service_files "$root"
+    install -D -m 644 deploy/debian/portolan.default "$root/usr/share/portolan/portolan.default"
     # That file refers to a licence that only Debian has installed.
     rm "$root/usr/share/doc/portolan/copyright"
     install -D -m 644 LICENSE "$root/usr/share/licenses/portolan/LICENSE"
     find "$root" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 
     local macros=(
-        "portolan_version $version" "portolan_files $root" "_topdir $work/rpm" "_dbpath $work/rpm/database"
+        "portolan_version $package_version" "portolan_files $root" "_topdir $work/rpm" "_dbpath $work/rpm/database"
         # The files are complete, so rpmbuild must not strip or compress them, or add any.
         '__os_install_post %nil' '_build_id_links none'
         # The same bytes on each machine.

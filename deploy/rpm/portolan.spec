@@ -19,21 +19,23 @@ that `portolan cluster token` prints.
 %install
 cp -a "%{portolan_files}/." "%{buildroot}"
 
-# The package does not own /var/lib/portolan, so that no operation of rpm touches the data.
+# The package does not own /var/lib/portolan and /etc/default/portolan, so that no operation of rpm touches them. A removal
+# would rename that file, and a node that is installed again would run without its settings.
 %files
 /usr/bin/portolan
 /usr/lib/systemd/system/portolan.service
 /usr/share/bash-completion/completions/portolan
 /usr/share/fish/vendor_completions.d/portolan.fish
+/usr/share/portolan
 /usr/share/zsh/site-functions/_portolan
 %doc /usr/share/doc/portolan
 %doc /usr/share/man/man1/*
 %license /usr/share/licenses/portolan
-%config(noreplace) /etc/default/portolan
 %dir /etc/portolan
 
 %pre
-set -e
+%include deploy/debian/preinst
+
 if ! getent group portolan >/dev/null; then
     groupadd --system portolan
 fi
@@ -42,14 +44,24 @@ if ! getent passwd portolan >/dev/null; then
 fi
 
 %post
+if [ ! -e /etc/default/portolan ]; then
+    install -D -m 644 /usr/share/portolan/portolan.default /etc/default/portolan
+fi
 if [ ! -e /var/lib/portolan ]; then
     install -d -m 750 -o portolan -g portolan /var/lib/portolan
 fi
 if [ ! -d /run/systemd/system ]; then exit 0; fi
 systemctl daemon-reload
 
-# The argument counts the installed versions. Without an earlier one, `portolan cluster create` or `join` starts the node.
-if [ "$1" -eq 1 ] || [ ! -e /etc/portolan/portolan.toml ]; then exit 0; fi
+# Otherwise `portolan cluster create` or `join` starts the node.
+if [ ! -e /etc/portolan/portolan.toml ]; then exit 0; fi
+
+# The argument counts the installed versions.
+if [ "$1" -eq 1 ]; then
+    echo "This machine has a node already. To run it with this package:"
+    echo "  systemctl reenable portolan && systemctl restart portolan"
+    exit 0
+fi
 
 # An enabled node also starts if it had failed, for example because the cluster needs the new version.
 if systemctl --quiet is-enabled portolan.service || systemctl --quiet is-active portolan.service; then

@@ -103,9 +103,20 @@ async fn the_archive_for_other_systems_runs_a_node() -> Result<()> {
         machine.shell(&step).await?;
     }
     machine.run(&INIT).await?;
-    push_when_ready(PUBLIC).await?;
+    let image = push_when_ready(PUBLIC).await?;
     let program = machine.run(&["systemctl", "show", "--property=ExecStart", "portolan"]).await?;
     assert!(program.contains("path=/usr/local/bin/portolan "), "{program}");
+
+    // A package would have no effect beside this unit. Its messages lead through the change.
+    let Err(refused) = install(&machine).await else { return Err("the package is installed beside the unit".into()) };
+    let output = machine.shell(&format!("dpkg --install {PACKAGES}/{} 2>&1 || true", debian_package(""))).await?;
+    machine.shell(output.lines().find(|line| line.starts_with("  rm ")).ok_or(refused)?).await?;
+    let output = machine.shell(&format!("dpkg --install {PACKAGES}/{}", debian_package(""))).await?;
+    machine.shell(output.lines().find(|line| line.starts_with("  systemctl ")).ok_or("no advice")?).await?;
+
+    let running = machine.shell("readlink /proc/$(systemctl show --value --property=MainPID portolan)/exe").await?;
+    assert_eq!(running, "/usr/bin/portolan\n");
+    Registry::new(PUBLIC, WITHIN).pull_and_compare(REPO, "v1", &image).await?;
     Ok(())
 }
 
@@ -143,4 +154,24 @@ async fn a_node_that_cannot_start_names_the_port_or_the_folder() -> Result<()> {
         .await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_first_start_shows_its_cause_and_the_next_step() -> Result<()> {
+    let Some((packages, debian)) = requirements("a_failed_first_start_shows_its_cause_and_the_next_step") else {
+        return Ok(());
+    };
+    let machine = DebianMachine::boot("eu-1", &debian, &packages).await?;
+    install(&machine).await?;
+    // As usual, only root may read the key.
+    let files = "-out /etc/portolan/registry.pem -keyout /etc/portolan/registry.key";
+    let names = "-subj /CN=registry -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE";
+    machine.shell(&format!("openssl req -x509 -newkey rsa:2048 -nodes {names} {files}")).await?;
+    let tls = ["--tls-cert", "/etc/portolan/registry.pem", "--tls-key", "/etc/portolan/registry.key"];
+
+    let Err(failed) = machine.run(&[&INIT[..], &tls].concat()).await else { return Err("the node starts".into()) };
+
+    let message = failed.to_string();
+    assert!(message.contains("Permission denied") && message.contains("`systemctl restart portolan`"), "{message}");
+    machine.shell("chown portolan /etc/portolan/registry.key && systemctl restart portolan").await.map(drop)
 }

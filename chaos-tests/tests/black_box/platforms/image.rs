@@ -6,6 +6,7 @@ use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::installed::packages_or_skip;
 use portolan_test_kit::podman::Podman;
 use portolan_test_kit::{Result, tool};
+use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_name_gives_a_node_on_arm64_and_a_client_on_amd64() -> Result<()> {
@@ -26,6 +27,10 @@ async fn one_name_gives_a_node_on_arm64_and_a_client_on_amd64() -> Result<()> {
     let copy = ["copy", "--all", "--preserve-digests", "--dest-tls-verify=false", "--dest-creds", &credentials];
     laptop.home().run("skopeo", &[&copy[..], &[&source, &format!("docker://{image}")]].concat()).await?;
     let pull = ["pull", "--quiet", "--tls-verify=false", "--creds", &credentials];
+
+    let inspect = ["inspect", "--raw", "--tls-verify=false", "--creds", &credentials, &format!("docker://{image}")];
+    let index: Value = serde_json::from_str(&laptop.home().run("skopeo", &inspect).await?)?;
+    assert_eq!(index["manifests"][1]["platform"], json!({ "architecture": "arm64", "os": "linux", "variant": "v8" }));
 
     // The emulator is a static program, so the node uses only the libraries of its image.
     server.command(&[&pull[..], &["--arch", "arm64", &image]].concat()).await?;

@@ -4,11 +4,11 @@ mod image;
 mod nodes;
 mod rpm;
 
-use crate::packages::VERSION;
+use crate::packages::{VERSION, pack_program};
 use crate::pages::markdown::read;
 use portolan_test_kit::installed::packages_or_skip;
 use portolan_test_kit::{Result, tool};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Time limit for each step, in emulation and on a busy machine.
@@ -90,6 +90,27 @@ async fn all_packages_of_an_architecture_have_one_program_and_need_only_the_old_
         assert!(documents.contains(r#""name": "libc++""#) && licenses.contains("\nlibc++ "));
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_given_program_is_packed_according_to_its_own_architecture_and_libraries() -> Result<()> {
+    let Some(packages) = packages_or_skip("platforms") else { return Ok(()) };
+    let work = tempfile::tempdir()?;
+    let unpack = async |architecture: Architecture| -> Result<PathBuf> {
+        shell(work.path(), &format!("tar -xzf '{}'", packages.join(architecture.tarball()).display())).await?;
+        Ok(work.path().join(format!("portolan-{VERSION}-linux-{}/bin/portolan", architecture.debian)))
+    };
+
+    let Err(refused) = pack_program(&unpack(ARM64).await?, work.path(), &[]).await else {
+        return Err("a program for arm64 is packed for amd64".into());
+    };
+    assert!(refused.to_string().contains("--target aarch64-unknown-linux-gnu"), "{refused}");
+
+    // The output folder has the unpacked tarballs, and a kind is named twice.
+    pack_program(&unpack(AMD64).await?, work.path(), &["debian", "debian"]).await?;
+    let required = shell(work.path(), &format!("dpkg-deb --field {} Depends", AMD64.debian_package())).await?;
+    assert_eq!(required, "libc6 (>= 2.28), adduser\n");
+    shell(work.path(), "sha256sum --check SHA256SUMS && grep -q libc++abi ./*.cdx.json").await.map(drop)
 }
 
 #[tokio::test]

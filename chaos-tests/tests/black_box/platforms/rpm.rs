@@ -27,8 +27,8 @@ async fn write_scripts(package: &Path, folder: &Path) -> Result<()> {
 }
 
 #[tokio::test]
-async fn an_upgrade_keeps_the_settings_and_a_removal_keeps_the_data() -> Result<()> {
-    let Some((packages, _)) = requirements("an_upgrade_keeps_the_settings_and_a_removal_keeps_the_data") else {
+async fn an_upgrade_and_a_removal_keep_the_settings_and_the_data() -> Result<()> {
+    let Some((packages, _)) = requirements("an_upgrade_and_a_removal_keep_the_settings_and_the_data") else {
         return Ok(());
     };
     let work = TempDir::new()?;
@@ -36,7 +36,7 @@ async fn an_upgrade_keeps_the_settings_and_a_removal_keeps_the_data() -> Result<
     let program = root.join("usr/bin/portolan");
     rpm(work.path(), "--install", &packages.join(AMD64.rpm()).to_string_lossy()).await?;
     let own_files = ["etc/default/portolan", "etc/portolan/portolan.toml", "var/lib/portolan/data"];
-    fs::create_dir_all(root.join("var/lib/portolan"))?;
+    shell(&root, "mkdir -p etc/default var/lib/portolan").await?;
     for file in own_files {
         fs::write(root.join(file), "of the operator")?;
     }
@@ -56,7 +56,7 @@ async fn an_upgrade_keeps_the_settings_and_a_removal_keeps_the_data() -> Result<
     rpm(work.path(), "--erase", "portolan").await?;
 
     assert!(!program.exists());
-    assert!(own_files[1..].iter().all(|file| root.join(file).exists()));
+    assert!(own_files.iter().all(|file| root.join(file).exists()));
     Ok(())
 }
 
@@ -91,6 +91,9 @@ async fn the_scripts_create_the_user_restart_the_node_and_keep_its_data() -> Res
     let run = async |line: &str| machine.shell(&format!("cd {PACKAGES} && {line}")).await;
     let process = async || run("systemctl show --value --property=MainPID portolan").await;
 
+    let tarball_unit = "/etc/systemd/system/portolan.service";
+    run(&format!("echo ExecStart=/usr/local/bin/portolan serve >{tarball_unit} && ! sh PREIN 1 && rm {tarball_unit}"))
+        .await?;
     run("sh PREIN 1 && tar -xzf files.tar.gz -C / && sh POSTIN 1").await?;
     run(&format!("echo '{QUICK}' >>/etc/default/portolan")).await?;
     machine.run(&INIT).await?;
@@ -105,5 +108,10 @@ async fn the_scripts_create_the_user_restart_the_node_and_keep_its_data() -> Res
     assert_eq!(process().await?, "0\n");
     assert!(output.contains("still in /var/lib/portolan"), "{output}");
     assert_eq!(run("stat --format=%U /var/lib/portolan/blobs").await?, "portolan\n");
+
+    let output = run("sh PREIN 1 && sh POSTIN 1").await?;
+    run(output.lines().last().ok_or("the script does not say how to start the node")?).await?;
+    Registry::new(PUBLIC, WITHIN).pull_and_compare(REPO, "v1", &image).await?;
+    assert!(run("cat /etc/default/portolan").await?.contains(QUICK));
     Ok(())
 }
