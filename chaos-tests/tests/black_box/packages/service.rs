@@ -172,6 +172,6 @@ async fn a_failed_first_start_shows_its_cause_and_the_next_step() -> Result<()> 
     let Err(failed) = machine.run(&[&INIT[..], &tls].concat()).await else { return Err("the node starts".into()) };
 
     let message = failed.to_string();
-    assert!(message.contains("Permission denied") && message.contains("`systemctl restart portolan`"), "{message}");
+    assert!(message.contains("may not read it") && message.contains("`systemctl restart portolan`"), "{message}");
     machine.shell("chown portolan /etc/portolan/registry.key && systemctl restart portolan").await.map(drop)
 }
