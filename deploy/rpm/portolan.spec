@@ -45,15 +45,15 @@ fi
 
 %post
 if [ ! -e /etc/default/portolan ]; then
-    install -D -m 644 /usr/share/portolan/portolan.default /etc/default/portolan
+    install -D -m 644 /usr/share/portolan/portolan.default /etc/default/portolan || exit
 fi
 if [ ! -e /var/lib/portolan ]; then
-    install -d -m 750 -o portolan -g portolan /var/lib/portolan
+    install -d -m 750 -o portolan -g portolan /var/lib/portolan || exit
 fi
 if [ ! -d /run/systemd/system ]; then exit 0; fi
 systemctl daemon-reload
 
-# Otherwise `portolan cluster create` or `join` starts the node.
+# A machine without a configuration has no node yet. `portolan cluster create` or `join` will start it.
 if [ ! -e /etc/portolan/portolan.toml ]; then exit 0; fi
 
 # The argument counts the installed versions.
@@ -66,7 +66,10 @@ fi
 # An enabled node also starts if it had failed, for example because the cluster needs the new version.
 if systemctl --quiet is-enabled portolan.service || systemctl --quiet is-active portolan.service; then
     echo "Restarting the node. While another node restarts, it waits for up to ten minutes."
-    systemctl restart portolan.service || echo "The node did not restart; see: systemctl status portolan" >&2
+    if ! systemctl restart portolan.service; then
+        echo "The package is installed, but the node did not restart; see: systemctl status portolan" >&2
+        exit 1
+    fi
 fi
 
 %preun
