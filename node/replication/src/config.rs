@@ -54,8 +54,8 @@ pub struct ReplicationConfig {
     pub range_keep_ms: u64,
     /// Concurrent blob reads by other nodes. Further ones are directed to another node.
     pub max_served: usize,
-    /// Time in which a node has to begin its response to a blob read. While a slow link carries other blobs from the
-    /// same node, the timeout pauses for up to 16 MiB or two minutes.
+    /// Time in which a node has to begin its response to a blob read. Time in which the same node sends other blobs
+    /// does not count, until 16 MiB have arrived or two minutes have passed.
     pub open_timeout_ms: u64,
     /// Time without progress after which a transfer continues from another node. It pauses like `open_timeout_ms`.
     pub stall_timeout_ms: u64,

@@ -28,8 +28,8 @@ impl Peers {
         let mut client = self.uploads(target, ConnectionClass::Bulk)?;
         let (outgoing, frames) = OutgoingUpload::of(call, config.chunk_bytes);
         let answers = bounded("forward_upload", open, client.forward(frames)).await?;
-        let ms = Duration::from_millis;
-        let (turn, finish) = (ms(config.upload_turn_timeout_ms), ms(config.upload_finish_timeout_ms));
+        let turn = Duration::from_millis(config.upload_turn_timeout_ms);
+        let finish = Duration::from_millis(config.upload_finish_timeout_ms);
         outgoing.first(answers.boxed(), turn, finish).await
     }
 
