@@ -120,7 +120,7 @@ impl RunningNode {
         let storage = NodeStorage::open(&folder, &config, Arc::clone(&keys)).await?;
         let local = local_node(&identity, epoch, &storage.state, &history)?;
         let own_identity = history.identity(&local, &storage.log, &storage.state)?;
-        net.set_identity(&own_identity, &storage.log, &storage.state)?;
+        net.load_peers(own_identity.epoch, &storage.log, &storage.state)?;
         let answers = ask_members(&config, (&net, &storage), setup.as_ref(), &own_identity, &mut history).await?;
 
         let (layers, registry) = start_layers(&config, admin, (&net, &storage), &local, setup.as_ref()).await?;
@@ -357,7 +357,8 @@ fn check_registered(
     Err(CommandError::start("checking the data folder")(damage))
 }
 
-/// Asks the other members about this start, before this node answers a vote or an append.
+/// Asks the other members about this start, and shows it to them only if none objects. A member that remembered a
+/// refused start would also refuse the newer folder, whose next start has the same incarnation.
 async fn ask_members(
     config: &NodeConfig,
     (net, storage): (&PeerNetwork, &NodeStorage),
@@ -376,6 +377,7 @@ async fn ask_members(
         return Err(history.exclude(&rejection));
     }
     answers.check_cluster(own_identity, &config.node.data_dir)?;
+    net.identify(own_identity.clone());
     follow_later_epoch(&config.node.data_dir, (&answers, &others), own_identity, &net.peers).await?;
     Ok(answers)
 }

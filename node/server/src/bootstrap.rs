@@ -35,10 +35,10 @@ pub(crate) struct HelloResponder {
     local: Arc<LocalIdentity>,
     /// The cluster of this node and its id, according to its data folder; unset if that belongs to no cluster.
     membership: OnceLock<(String, NodeId)>,
-    /// The state, once it is open. Until then a member of a cluster only answers that it is starting. Without the
-    /// cluster id in the answer, others could create a second cluster. Without the nodes, a node that lost its data
-    /// folder could rejoin as if it were new.
-    state: OnceLock<Arc<StateDatabase>>,
+    /// The state with its epoch, once it is open. Until then a member of a cluster only answers that it is starting.
+    /// Without the cluster id in the answer, others could create a second cluster. Without the nodes, a node that lost
+    /// its data folder could rejoin as if it were new.
+    state: OnceLock<(Arc<StateDatabase>, u64)>,
     /// The known starts of the other nodes.
     table: Arc<IdentityTable>,
 }
@@ -58,10 +58,10 @@ impl HelloResponder {
         let _ = self.membership.set((folder.cluster_id.clone(), folder.node_id));
     }
 
-    /// Provides the state for the answers. Call this once, before the identity is set.
-    pub(crate) fn set_state(&self, state: Arc<StateDatabase>) {
+    /// Provides the state for the answers. Call this once.
+    pub(crate) fn set_state(&self, state: Arc<StateDatabase>, epoch: u64) {
         // A second call changes nothing: there is one state per process.
-        let _ = self.state.set(state);
+        let _ = self.state.set((state, epoch));
     }
 
     fn answer(&self, call: &HelloCall) -> Result<HelloReply, PeerError> {
@@ -71,13 +71,13 @@ impl HelloResponder {
         (reply.cluster_id, reply.node) = (Some(cluster_id.clone()), Some(*node));
         // A node with an empty data folder joins the cluster as it is now.
         let planned = if call.storage_uuid.is_some() { self.local.announced_epoch() } else { 0 };
-        let (Some(identity), Some(state)) = (self.local.get(), self.state.get()) else {
+        let Some((state, epoch)) = self.state.get() else {
             // Two nodes that recover the cluster must notice each other before they open their states.
             reply.epoch = ReportedEpoch::Planned(planned).number();
             return if planned > 0 { Ok(reply) } else { Err(PeerError::Starting) };
         };
-        let is_planned = planned > identity.epoch;
-        reply.epoch = if is_planned { ReportedEpoch::Planned(planned).number() } else { identity.epoch };
+        let is_planned = planned > *epoch;
+        reply.epoch = if is_planned { ReportedEpoch::Planned(planned).number() } else { *epoch };
         let rows = state.read(query::nodes).map_err(|error| {
             tracing::error!(%error, "cannot read the nodes from the state");
             PeerError::Remote("cannot read the nodes from the state".to_owned())

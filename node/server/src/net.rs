@@ -69,26 +69,20 @@ impl PeerNetwork {
         self.hello.mark_as_member(folder);
     }
 
-    /// Lets this node call others before it has opened its data folder.
+    /// Lets this node call others, and answer them. They remember each start that they see.
     pub(crate) fn identify(&self, identity: PeerIdentity) {
         self.local.set(identity);
     }
 
-    /// Sets the identity of this node, and loads the identities of the others from the state and from this node's own
-    /// records.
+    /// Loads the identities of the other nodes from the state and from this node's own records, and begins to answer
+    /// their `hello` calls for this epoch.
     ///
     /// # Errors
     /// Fails if the state or the log cannot be read.
-    pub(crate) fn set_identity(
-        &self,
-        identity: &PeerIdentity,
-        log: &RaftLog,
-        state: &Arc<StateDatabase>,
-    ) -> Result<(), CommandError> {
+    pub(crate) fn load_peers(&self, epoch: u64, log: &RaftLog, state: &Arc<StateDatabase>) -> Result<(), CommandError> {
         folder_history::restore_peer_records(&self.table, log)?;
         boot::copy_identities(&self.table, state.as_ref()).map_err(CommandError::start("reading the nodes"))?;
-        self.hello.set_state(Arc::clone(state));
-        self.local.set(identity.clone());
+        self.hello.set_state(Arc::clone(state), epoch);
         Ok(())
     }
 
