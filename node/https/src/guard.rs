@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Metadata services of clouds outside the link-local range: Alibaba, Azure, Oracle.
 const METADATA_V4: [[u8; 4]; 3] = [[100, 100, 100, 200], [168, 63, 129, 16], [192, 0, 0, 192]];
+const PRIVATE_ADDRESS: &str = "only an admin can permit a private address";
 
 /// The addresses that a client may connect to. Link-local and metadata addresses are never among them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +21,14 @@ pub enum NetworkReach {
 #[derive(Debug, thiserror::Error)]
 #[error("{0} is refused: {1}")]
 pub struct RefusedAddress(String, &'static str);
+
+impl RefusedAddress {
+    /// Whether [`NetworkReach::Private`] includes the address.
+    #[must_use]
+    pub fn is_private(&self) -> bool {
+        self.1 == PRIVATE_ADDRESS
+    }
+}
 
 impl NetworkReach {
     /// Checks the scheme of a URL, and its host if that is an IP address, which no resolver gets to see.
@@ -47,7 +56,7 @@ impl NetworkReach {
         };
         match needed {
             Some(needed) if needed <= self => Ok(()),
-            Some(_) => Err(RefusedAddress(host.to_owned(), "only an admin can permit a private address")),
+            Some(_) => Err(RefusedAddress(host.to_owned(), PRIVATE_ADDRESS)),
             None => Err(RefusedAddress(host.to_owned(), "link-local, metadata and reserved addresses are never used")),
         }
     }

@@ -33,7 +33,7 @@ use portolan_registry_content::uploads::Uploads;
 use portolan_registry_deletion::delete::Deletions;
 use portolan_registry_deletion::gc::{GarbageCollection, ImageHolds};
 use portolan_registry_deletion::lifecycle::{LifecycleAdmin, PullTimes, UsageReports};
-use portolan_registry_events::EventService;
+use portolan_registry_events::{AllowedReceivers, EventService};
 use portolan_registry_gates::{GateEvaluator, GateServices, SignatureChecks};
 use portolan_registry_scanning::{Scans, WorkerSetup};
 use portolan_registry_sites::Hub;
@@ -153,6 +153,7 @@ impl CapabilityLayer {
         let StateLayer { layers, state, credentials, tasks, leaving, workers, .. } = base;
         let ContentLayer { shared, signatures, pushes, .. } = content;
         let upstreams = Upstreams::start(shared.clone(), workers);
+        let allowed = AllowedReceivers::new(&node.node, &base.config.webhooks.allow_hosts);
         let scanner = WorkerSetup {
             config: base.config.scan.clone(),
             data_dir: node.data_dir.clone(),
@@ -171,7 +172,7 @@ impl CapabilityLayer {
                 deletions: content.deletions.clone(),
                 upstreams: Arc::clone(&upstreams),
             },
-            events: EventService::start(&layers.consensus, state, credentials, tasks, leaving, workers),
+            events: EventService::start(&layers.consensus, state, credentials, allowed, tasks, leaving, workers),
             hub: Hub::start(shared.clone(), leaving, workers),
             scans: Scans::start(scanner, workers),
             gates: GateServices::new(shared.clone(), Arc::clone(signatures), pushes, &upstreams),

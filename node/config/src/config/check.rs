@@ -198,6 +198,18 @@ pub(crate) fn origin_of(text: &str) -> Option<String> {
     Some(url.origin().ascii_serialization()).filter(|origin| url.as_str().strip_suffix('/') == Some(origin))
 }
 
+/// Checks `[webhooks]`. An entry in another form would never match a receiver.
+pub(super) fn webhooks(settings: &mut Settings, allow_hosts: &[String]) {
+    let is_receiver = |entry: &str| {
+        let host = entry.rsplit_once(':').map_or(entry, |(host, _)| host);
+        is_host_and_port(entry) && is_host(host.trim_matches(['[', ']']))
+    };
+    for (position, entry) in (1..).zip(allow_hosts).filter(|(_, entry)| !is_receiver(entry)) {
+        let message = format!("{entry:?} must be one host with its port, such as \"ci.corp.example:443\"");
+        settings.add_entry_problem("webhooks.allow_hosts", position, message);
+    }
+}
+
 /// Checks the names for the certificate that the cluster issues.
 fn tls_names(settings: &mut Settings, table: &PublicTable) {
     let key = "public.tls_names";

@@ -18,7 +18,7 @@ use toml::Value;
 use toml::de::DeTable;
 
 /// The tables of a configuration, in the order of the documentation.
-pub(crate) const TABLES: [&str; 17] = [
+pub(crate) const TABLES: [&str; 18] = [
     "node",
     "cluster",
     "public",
@@ -35,6 +35,7 @@ pub(crate) const TABLES: [&str; 17] = [
     "audit",
     "scan",
     "upstreams",
+    "webhooks",
     "encryption",
 ];
 

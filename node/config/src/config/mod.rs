@@ -62,7 +62,7 @@ pub struct NodeConfig {
     pub ops_listen: SocketAddr,
     /// `[storage]`.
     pub storage: portolan_store::StoreConfig,
-    /// `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]`, `[upstreams]`.
+    /// `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]`, `[upstreams]`, `[webhooks]`.
     pub registry: portolan_registry::RegistryConfig,
     /// `[replication]`.
     pub replication: portolan_replication::ReplicationConfig,
@@ -156,6 +156,7 @@ impl NodeConfig {
         check::cluster(&mut settings, &tables.cluster, &tables.node);
         check::public(&mut settings, &tables.public, &tables.auth);
         check::audit(&mut settings, &tables.registry);
+        check::webhooks(&mut settings, &tables.registry.webhooks.allow_hosts);
         check::peer(&mut settings, &tables.peer, &tables.peer_limits.seeds, own_files.as_ref());
         let master_key = encryption::check(&mut settings, &tables.encryption, tables.node.data_dir.as_deref());
         let profile_is_set = settings.is_set("cluster.profile");
@@ -230,6 +231,7 @@ impl ConfigTables {
                 audit: settings.take("audit"),
                 scan: settings.take("scan"),
                 upstreams: settings.take("upstreams"),
+                webhooks: settings.take("webhooks"),
             },
             process: settings.take("limits"),
             replication: settings.take("replication"),

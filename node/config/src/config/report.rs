@@ -154,6 +154,7 @@ pub(super) fn groups() -> Vec<SettingsGroup> {
         SettingsGroup::new("audit", &registry.audit),
         SettingsGroup::new("scan", &registry.scan),
         SettingsGroup::new("upstreams", &registry.upstreams),
+        SettingsGroup::new("webhooks", &registry.webhooks),
         SettingsGroup::new("replication", &portolan_replication::ReplicationConfig::default()),
         SettingsGroup::new("encryption", &EncryptionTable::default()),
     ]

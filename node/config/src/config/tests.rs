@@ -123,6 +123,19 @@ fn the_external_address_is_a_url_without_a_path() {
 }
 
 #[test]
+fn an_allowed_receiver_of_webhooks_is_one_host_with_its_port() {
+    let certs = certificates();
+    let set = |entry: &str| parse(&format!("{VALID}\n[webhooks]\nallow_hosts = [{entry:?}]\n"), certs.path(), &[]);
+    for valid in ["ci.corp.example:443", "10.0.0.7:8443", "[fd00::7]:443"] {
+        set(valid).unwrap();
+    }
+    for invalid in ["ci.corp.example", "https://ci.corp.example:443", "*.corp.example:443", "10.0.0.0/8:443", ""] {
+        let problems = set(invalid).unwrap_err().to_string();
+        assert!(problems.contains("must be one host with its port"), "{invalid}: {problems}");
+    }
+}
+
+#[test]
 fn trusted_proxies_are_networks_and_addresses() {
     let certs = certificates();
     let set = |value: &str| {

@@ -30,6 +30,7 @@ pub(crate) fn allowed(table: &str, key: &str) -> Option<&'static str> {
         ("public", "trusted_proxies") => "a list of networks or IP addresses such as [\"10.0.0.0/8\", \"192.0.2.7\"]",
         ("public", "cors_origins") => "a list of origins such as [\"https://ui.example.org\"]",
         ("upstreams", "credential_helpers") => "a list of names such as [\"ecr-login\"]",
+        ("webhooks", "allow_hosts") => "a list of hosts with ports such as [\"ci.corp.example:443\"]",
         ("peer", "advertise") => "a host and a port such as \"node-a.example.org:7000\"",
         ("peer", "seeds") => "a list of addresses such as [\"node-a.example.org:7000\"]",
         _ => return None,

@@ -1,5 +1,5 @@
-//! Settings of the use cases: the tables `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]` and
-//! `[upstreams]`.
+//! Settings of the use cases: the tables `[uploads]`, `[limits]`, `[reads]`, `[deletes]`, `[audit]`, `[scan]`,
+//! `[upstreams]` and `[webhooks]`.
 
 use portolan_meta::policy::PartitionContract;
 use serde::Deserialize;
@@ -24,6 +24,8 @@ pub struct RegistryConfig {
     pub scan: ScanSettings,
     /// `[upstreams]`.
     pub upstreams: UpstreamNodeSettings,
+    /// `[webhooks]`.
+    pub webhooks: WebhookNodeSettings,
 }
 
 /// `[uploads]`: sessions and what a push waits for.
@@ -98,8 +100,8 @@ pub struct LimitSettings {
     pub queued_requests: usize,
     /// Concurrent upload requests with a body. Further ones are refused with 429. Over HTTP/2 each may buffer 2 MiB.
     pub uploads: usize,
-    /// Concurrent downloads of blobs. Further ones are refused with 429. Each may buffer 512 KiB, and those that read
-    /// ahead more: see `storage.read_batch_bytes`.
+    /// Concurrent downloads of blobs. Further ones are refused with 429. Each needs up to about 1 MiB, and those
+    /// that read ahead more: see `storage.read_batch_bytes`.
     pub downloads: usize,
     /// Most ranges in one request for a blob. A request with more is refused with 400. podman asks for up to 1,024 and
     /// retries with fewer.
@@ -274,6 +276,14 @@ pub struct UpstreamNodeSettings {
     /// Names that `portolan upstream set --credential-helper NAME` may use, such as `["ecr-login"]`. The node runs
     /// `docker-credential-NAME` from its `PATH`.
     pub credential_helpers: Vec<String>,
+}
+
+/// `[webhooks]`: deliveries from this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct WebhookNodeSettings {
+    /// Receivers with a private address that maintainers may use with HTTPS, such as `["ci.corp.example:443"]`.
+    pub allow_hosts: Vec<String>,
 }
 
 /// Milliseconds from the configuration.

@@ -2,10 +2,11 @@
 
 use crate::feed::{FETCHED, FeedStart, check_cursor, parse_filter};
 use crate::payload::{is_sent, test_id};
+use crate::reach::AllowedReceivers;
 use crate::report::{WebhookAttempt, WebhookLog, WebhookSettings, WebhooksReport};
 use crate::sender::RESPONSE_TIMEOUT;
 use crate::service::EventService;
-use crate::target::{WebhookTarget, new_secret, reach};
+use crate::target::{WebhookTarget, new_secret};
 use portolan_https::HttpsClient;
 use portolan_meta::command::Command;
 use portolan_meta::events::{self, EventFilter, EventType};
@@ -46,8 +47,8 @@ impl EventService {
             };
             wanted.url = self.state.reader.at_level(EVENTS, "webhooks").await?.read(stored).map(|target| target.url);
         }
-        let (mut row, url) =
-            checked_row(WebhookRow { name, by, may_be_private: is_admin, ..WebhookRow::default() }, &wanted)?;
+        let row = WebhookRow { name, by, may_be_private: is_admin, ..WebhookRow::default() };
+        let (mut row, url) = checked_row(row, &wanted, &self.allowed)?;
         let state = self.state.reader.at_level(EVENTS, "webhooks").await?;
         self.state.reader.check_regions(&row.via)?;
         let mut old = WebhookTarget::default();
@@ -176,7 +177,11 @@ fn redelivery(view: &dyn View, row: &WebhookRow, which: FeedStart) -> Result<Web
 }
 
 /// Completes a row with valid settings, and returns it with its URL.
-fn checked_row(mut row: WebhookRow, wanted: &WebhookSettings) -> Result<(WebhookRow, String), RegistryError> {
+fn checked_row(
+    mut row: WebhookRow,
+    wanted: &WebhookSettings,
+    allowed: &AllowedReceivers,
+) -> Result<(WebhookRow, String), RegistryError> {
     let (name, invalid) = (row.name.name.as_bytes(), |field, reason: &str| EventError::invalid(field, reason));
     let is_word = name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(byte));
     if !is_word || !(1..=MAX_NAME_BYTES).contains(&name.len()) {
@@ -190,8 +195,9 @@ fn checked_row(mut row: WebhookRow, wanted: &WebhookSettings) -> Result<(Webhook
         .as_deref()
         .and_then(parse)
         .ok_or_else(|| invalid("url", "expected https://HOST/PATH; a login belongs in the headers"))?;
-    reach(&row).check(&url).map_err(|error| EventError::invalid("url", error))?;
-    HttpsClient::guarded(wanted.ca.as_deref(), reach(&row)).map_err(|error| EventError::invalid("ca", error))?;
+    let reach = allowed.reach(&row, &url);
+    reach.check(&url).map_err(|refusal| EventError::invalid("url", allowed.explain(&refusal, &url)))?;
+    HttpsClient::guarded(wanted.ca.as_deref(), reach).map_err(|error| EventError::invalid("ca", error))?;
     let registry = wanted.registry.as_deref().unwrap_or_default();
     let registry = parse(registry).or_else(|| parse(&format!("https://{registry}"))).filter(|url| url.path() == "/");
     row.registry = registry.ok_or_else(|| invalid("registry", "expected HOST[:PORT]"))?.origin().ascii_serialization();

@@ -6,13 +6,14 @@
 //!  leader: image.replicated            └──► commits its cursor afterwards
 //! ```
 //!
-//! Reading order: `report`; `service`; `feed`; `upkeep`; `payload` and `target`, which make a request; `sender`; `admin`
-//! with `health`.
+//! Reading order: `report`; `reach`; `service`; `feed`; `upkeep`; `payload` and `target`, which make a request;
+//! `sender`; `admin` with `health`.
 
 mod admin;
 mod feed;
 mod health;
 mod payload;
+mod reach;
 mod report;
 mod sender;
 mod service;
@@ -21,8 +22,9 @@ mod telemetry;
 mod upkeep;
 
 pub use feed::{FeedRequest, FeedStart, parse_filter};
-pub use portolan_meta::events::EventId;
+pub use portolan_meta::events::{EventId, EventType};
 pub use portolan_meta::webhook::WebhookName;
+pub use reach::AllowedReceivers;
 pub use report::{
     CloudEvent, EventData, EventsPage, WebhookAttempt, WebhookLog, WebhookReport, WebhookSettings, WebhookState,
     WebhooksReport,

@@ -125,7 +125,8 @@ pub struct EventsPage {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookSettings {
-    /// The URL of the receiver. Only an admin may give a private address or plain HTTP. If absent, the stored one stays.
+    /// The URL of the receiver. Only an admin may give plain HTTP, or a private address that `webhooks.allow_hosts`
+    /// lacks. If absent, the stored one stays.
     pub url: Option<String>,
     /// Types of events; the default is `image.pushed`. `upstream` adds the images that caches and imports fetch.
     #[serde(default)]

@@ -5,11 +5,11 @@
 
 use crate::payload::{as_image_test, is_sent, public_id, render};
 use crate::service::{EventService, search, sender_of};
-use crate::target::{REDELIVERY, WebhookTarget, reach};
+use crate::target::{REDELIVERY, WebhookTarget};
 use crate::telemetry;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, StatusCode};
-use portolan_https::{HttpsClient, SendError};
+use portolan_https::{HttpsClient, RefusedAddress, SendError};
 use portolan_meta::command::Command;
 use portolan_meta::events::{EventId, EventRow, EventType};
 use portolan_meta::placement::Topology;
@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use url::Url;
 
 const SECOND: Duration = Duration::from_secs(1);
 const BATCH_EVENTS: usize = 100;
@@ -235,16 +236,13 @@ impl WebhookSender {
             None => connection.insert(connect(service, row)?),
         };
         let mut request = target
-            .request((&attempt.event, self.service.state.reader.wall_ms() / 1_000), media_type, body.to_string())
+            .request((&attempt.event, service.state.reader.wall_ms() / 1_000), media_type, body.to_string())
             .map_err(|error| error.to_string())?;
         if matches!(queue, DeliveryQueue::Redelivery(_)) {
             request.headers_mut().insert(REDELIVERY, HeaderValue::from_static("true"));
         }
-        let response = client.open(request, RESPONSE_TIMEOUT).await.map_err(|error| match error {
-            SendError::Timeout(_) => error.to_string(),
-            _ => format!("{error}: {}", error.root_cause()),
-        });
-        let (head, mut body) = response?.into_parts();
+        let response = client.open(request, RESPONSE_TIMEOUT).await;
+        let (head, mut body) = response.map_err(|error| describe_failure(service, target, &error))?.into_parts();
         let _ = timeout(BODY_TIMEOUT, async { while let Some(Ok(_)) = body.next().await {} }).await;
         Ok((
             head.status,
@@ -263,7 +261,18 @@ fn connect(service: &EventService, row: &WebhookRow) -> Result<(HttpsClient, Web
     if !state.read(|view| webhook::webhook(view, &row.name)).is_ok_and(|now| now.as_ref() == Some(row)) {
         return Err("the webhook has been changed meanwhile".to_owned());
     }
-    Ok((HttpsClient::guarded(row.ca.as_deref(), reach(row)).map_err(|error| error.to_string())?, target))
+    let url = Url::parse(&target.url).map_err(|error| error.to_string())?;
+    let client = HttpsClient::guarded(row.ca.as_deref(), service.allowed.reach(row, &url));
+    Ok((client.map_err(|error| error.to_string())?, target))
+}
+
+fn describe_failure(service: &EventService, target: &WebhookTarget, error: &SendError) -> String {
+    let cause = error.root_cause();
+    match (error, cause.downcast_ref::<RefusedAddress>(), Url::parse(&target.url)) {
+        (SendError::Timeout(_), ..) => error.to_string(),
+        (_, Some(refusal), Ok(url)) => format!("{error}: {}", service.allowed.explain(refusal, &url)),
+        _ => format!("{error}: {cause}"),
+    }
 }
 
 fn retry_after(text: &str, now_ms: u64) -> Option<Duration> {

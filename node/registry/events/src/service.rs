@@ -1,5 +1,6 @@
 //! What the parts of this crate share.
 
+use crate::reach::AllowedReceivers;
 use crate::telemetry;
 use parking_lot::Mutex;
 use portolan_consensus::{Consensus, StateView};
@@ -29,6 +30,7 @@ pub struct EventService {
     pub(crate) consensus: Arc<Consensus>,
     pub(crate) state: StateServices,
     pub(crate) credentials: Arc<CredentialStore>,
+    pub(crate) allowed: AllowedReceivers,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when this node begins to stop.
     pub(crate) leaving: CancellationToken,
@@ -44,6 +46,7 @@ impl EventService {
         consensus: &Arc<Consensus>,
         state: &StateServices,
         credentials: &Arc<CredentialStore>,
+        allowed: AllowedReceivers,
         tasks: &TaskTracker,
         leaving: &CancellationToken,
         workers: &WorkerSet,
@@ -53,6 +56,7 @@ impl EventService {
             consensus: Arc::clone(consensus),
             state: state.clone(),
             credentials: Arc::clone(credentials),
+            allowed,
             tasks: tasks.clone(),
             leaving: leaving.clone(),
             senders: Mutex::default(),

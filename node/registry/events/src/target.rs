@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use data_encoding::{BASE64, BASE64_NOPAD, HEXLOWER};
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
-use portolan_https::NetworkReach;
 use portolan_meta::view::View;
 use portolan_meta::webhook::WebhookRow;
 use portolan_registry_base::credentials::CredentialStore;
@@ -41,10 +40,6 @@ pub(crate) struct WebhookTarget {
 
 pub(crate) fn new_secret() -> String {
     format!("{SECRET_PREFIX}{}", BASE64.encode(&rand::random::<[u8; 32]>()))
-}
-
-pub(crate) const fn reach(row: &WebhookRow) -> NetworkReach {
-    if row.may_be_private { NetworkReach::Private } else { NetworkReach::Public }
 }
 
 fn sign(key: &[u8], text: &str) -> hmac::Tag {
