@@ -33,7 +33,7 @@ checks.positive_data_acceptance.expected-statuses = ["2xx", "3xx", "400", "401",
 const CLUSTER: &str = "/api/v1/cluster";
 const DESCRIPTION: &str = "/api/v1/openapi.json";
 /// Paths that support reads, and no change unless they are [`DELETABLE`].
-const READ_ONLY: [&str; 19] = [
+const READ_ONLY: [&str; 20] = [
     "/api/v1/documents",
     CLUSTER,
     "/api/v1/trust",
@@ -49,6 +49,7 @@ const READ_ONLY: [&str; 19] = [
     "/api/v1/stats/trend",
     "/api/v1/stats/sizes",
     "/api/v1/folders",
+    "/api/v1/untagged",
     "/api/v1/sites",
     "/api/v1/tags",
     "/api/v1/images",

@@ -32,7 +32,8 @@ pub mod stats;
 pub use catalog::{
     CatalogAnswer, ConfigReport, CopyState, CriticalRepo, DocumentReport, DocumentsReport, FolderSummary,
     FoldersReport, FoundTag, HighlightsReport, ImageCatalog, ImageDetails, LayerReport, PlatformReport, RecentPush,
-    ReferrerReport, SearchReport, TagOrder, TagPosition, TagRegion, TagSummary, TagsQuery, TagsReport,
+    ReferrerReport, SearchReport, TagOrder, TagPosition, TagRegion, TagSummary, TagsQuery, TagsReport, UntaggedImage,
+    UntaggedReport,
 };
 pub use portolan_meta::command::ManifestMatch;
 pub use portolan_meta::id::PrincipalId;
@@ -122,8 +123,8 @@ pub use portolan_registry_deletion::lifecycle::{
     parse_rule, rule_text,
 };
 pub use portolan_registry_events::{
-    CloudEvent, EventId, EventService, EventsPage, FeedRequest, FeedStart, WebhookAttempt, WebhookLog, WebhookName,
-    WebhookReport, WebhookSettings, WebhookState, WebhooksReport, parse_filter,
+    CloudEvent, EventId, EventService, EventType, EventsPage, FeedRequest, FeedStart, WebhookAttempt, WebhookLog,
+    WebhookName, WebhookReport, WebhookSettings, WebhookState, WebhooksReport, parse_filter,
 };
 pub use portolan_registry_sites::{CompressedInventory, SiteReport, SiteState, SitesReport, SitesSubject};
 pub use portolan_registry_upstreams::{

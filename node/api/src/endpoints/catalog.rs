@@ -1,7 +1,8 @@
-//! `/api/v1/search`, `folders`, `highlights`, `tags`, `images` and `documents`: what people look for in a browser.
+//! `/api/v1/search`, `folders`, `highlights`, `tags`, `untagged`, `images` and `documents`: what people look for in a
+//! browser.
 
 use super::shared::{AFTER, BAD_REQUEST, IMAGE, NO_SUCH_IMAGE, PREFIX_PATTERN, REPO_PATTERN};
-use crate::endpoint::ParameterKind::{Matching, NameMatching, NumberFrom, OneOf, TextUpTo};
+use crate::endpoint::ParameterKind::{Flag, Matching, NameMatching, NumberFrom, OneOf, TextUpTo};
 use crate::endpoint::{
     AdminCall, AdminEndpoint, AdminRight, AdminRoute, AgedReply, AnyEndpoint, ApiParameter, EndpointSubject,
     OptionalPrefix,
@@ -12,11 +13,11 @@ use portolan_auth::{Identity, Who};
 use portolan_oci::{PageSize, RepoName};
 use portolan_registry::{
     DocumentsReport, FoldersReport, HighlightsReport, ImageDetails, ImageRef, Readable, RegistryError, SearchReport,
-    TagOrder, TagsQuery, TagsReport,
+    TagOrder, TagsQuery, TagsReport, UntaggedReport,
 };
 
 pub(super) const ENDPOINTS: &[&dyn AnyEndpoint] =
-    &[&READ_SEARCH, &READ_FOLDERS, &READ_HIGHLIGHTS, &READ_TAGS, &READ_IMAGES, &READ_DOCUMENTS];
+    &[&READ_SEARCH, &READ_FOLDERS, &READ_HIGHLIGHTS, &READ_TAGS, &LIST_UNTAGGED, &READ_IMAGES, &READ_DOCUMENTS];
 
 pub const READ_SEARCH: AdminEndpoint<AgedReply<SearchReport>> =
     AdminRoute::new(&Method::GET, "search", "readSearch", AdminRight::EVERYBODY)
@@ -34,7 +35,7 @@ pub const READ_SEARCH: AdminEndpoint<AgedReply<SearchReport>> =
 pub const READ_FOLDERS: AdminEndpoint<AgedReply<FoldersReport>> =
     AdminRoute::new(&Method::GET, "folders", "readFolders", AdminRight::EVERYBODY)
         .summary("List the folders of repositories directly below a prefix.")
-        .takes(&[FOLDERS_BELOW, PAGE_ENTRIES, AFTER])
+        .takes(&[FOLDERS_BELOW, WITH_TRASH, PAGE_ENTRIES, AFTER])
         .returns(&[(
             200,
             "The folders with a repository that the client may read; with an access token, only those that everybody \
@@ -85,6 +86,21 @@ pub const READ_TAGS: AdminEndpoint<AgedReply<TagsReport>, (), RepoName> =
             })
         });
 
+pub const LIST_UNTAGGED: AdminEndpoint<AgedReply<UntaggedReport>, (), RepoName> =
+    AdminRoute::new(&Method::GET, "untagged", "listUntagged", AdminRight::READERS)
+        .summary("List the images of a repository that have no tag.")
+        .takes(&[TAGS_OF, PAGE_ENTRIES, AFTER_DIGEST])
+        .returns(&[(200, "The page. This request is no pull.")])
+        .refuses(&[BAD_REQUEST, NO_SUCH_IMAGE])
+        .expensive()
+        .handled_by(|call, repo, ()| {
+            Box::pin(async move {
+                let after = call.after().map(str::parse).transpose()?;
+                let answer = call.registry.catalog.untagged(repo, after, entries(&call)?.max(1)).await?;
+                Ok(AgedReply::new(&answer.report, answer.stale))
+            })
+        });
+
 pub const READ_IMAGES: AdminEndpoint<AgedReply<ImageDetails>, (), ImageRef> =
     AdminRoute::new(&Method::GET, "images", "readImages", AdminRight::READERS)
         .summary("Get the parts of an image: platforms, layers, configuration, signatures and SBOMs.")
@@ -129,6 +145,16 @@ const FOLDERS_BELOW: ApiParameter = ApiParameter::new(
     "Prefix of repository names, in whole path components. Default: the empty prefix, which covers all repositories.",
 )
 .example("team");
+const WITH_TRASH: ApiParameter = ApiParameter::new(
+    "trash",
+    Flag,
+    "Instead of the folders: the repositories at any depth below the prefix that have deleted images or tags.",
+);
+const AFTER_DIGEST: ApiParameter = ApiParameter::new(
+    "after",
+    Matching("^(sha256:[a-f0-9]{64}|sha512:[a-f0-9]{128})?$"),
+    "The field `next` of the previous page. An empty value starts at the beginning.",
+);
 const TAGS_OF: ApiParameter =
     ApiParameter::new("repo", NameMatching(REPO_PATTERN), "Name of the repository.").required().example("team/app");
 const TAG_TEXT: ApiParameter =
@@ -167,7 +193,11 @@ async fn read_search(call: AdminCall) -> Result<AgedReply<SearchReport>, ApiErro
 async fn read_folders(call: AdminCall) -> Result<AgedReply<FoldersReport>, ApiError> {
     let OptionalPrefix(prefix) = OptionalPrefix::of_query(&call.query)?;
     let (n, readable) = (entries(&call)?, readable(&call)?);
-    let answer = call.registry.catalog.folders(&prefix, call.after(), n, readable).await?;
+    let answer = if call.flag("trash")? {
+        call.registry.catalog.with_trash(&prefix, call.after(), n, readable).await?
+    } else {
+        call.registry.catalog.folders(&prefix, call.after(), n, readable).await?
+    };
     Ok(AgedReply::new(&answer.report, answer.stale))
 }
 

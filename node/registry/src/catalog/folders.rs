@@ -2,6 +2,7 @@
 
 use super::report::{FolderSummary, FoldersReport};
 use portolan_meta::access::catalog;
+use portolan_meta::deletion;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::RepoName;
@@ -41,6 +42,39 @@ pub(super) fn folders(
     let folders: Result<Vec<FolderSummary>, ViewError> =
         found.iter().take(n).map(|name| summary(view, name, &readable)).collect();
     let folders = folders?;
+    let next = folders.last().filter(|_| has_more).map(|folder| folder.name.clone());
+    Ok(FoldersReport { prefix: prefix.to_string(), folders, next })
+}
+
+/// The repositories at any depth below a prefix that have a trash. The catalog lacks those without any other image.
+pub(super) fn with_trash(
+    view: &dyn View,
+    prefix: &RepoPrefix,
+    after: Option<&str>,
+    n: usize,
+    readable: &[RepoPrefix],
+) -> Result<FoldersReport, ViewError> {
+    let mut found = BTreeSet::new();
+    for part in within(readable, prefix) {
+        let start = after.and_then(|name| name.parse::<RepoName>().ok()).filter(|name| part.covers(name));
+        // One more than the page, to know whether there is a next one.
+        let enough = found.len() + n + 1;
+
+        for repo in deletion::all_repos_below(view, &part, start.as_ref()) {
+            let (name, row) = repo?;
+            let is_wanted = name.as_str() != prefix.as_str() && after.is_none_or(|after| name.as_str() > after);
+            if is_wanted && !deletion::trash_of(view, row.id, None, 1)?.is_empty() {
+                found.insert(name.to_string());
+            }
+            if found.len() == enough {
+                break;
+            }
+        }
+    }
+
+    let has_more = found.len() > n;
+    let summary = |name| FolderSummary { name, is_repository: true, below: 0 };
+    let folders: Vec<FolderSummary> = found.into_iter().take(n).map(summary).collect();
     let next = folders.last().filter(|_| has_more).map(|folder| folder.name.clone());
     Ok(FoldersReport { prefix: prefix.to_string(), folders, next })
 }

@@ -3,7 +3,8 @@
 //! `report`: requests and responses. `ranked`: the order of tags. `fields`: manifests and configurations as JSON.
 //! `search` and `folders` find names. `copies` and `attached` describe images; `tags` has a page of them, and `details`
 //! a single one. `configs`: configurations, which are blobs. `highlights`: latest pushes and critical findings.
-//! `tag_order`: other orders than by version. `documents`: READMEs and the values of charts.
+//! `tag_order`: other orders than by version. `documents`: READMEs and the values of charts. `untagged`: images
+//! without a tag.
 
 mod attached;
 mod configs;
@@ -18,6 +19,7 @@ mod report;
 mod search;
 mod tag_order;
 mod tags;
+mod untagged;
 
 use configs::{IMAGE_TIME, ImageConfigs, LIST_TIME};
 use details::ImageParts;
@@ -28,7 +30,7 @@ use portolan_meta::id::RepoId;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query::{self, Manifest};
 use portolan_meta::view::{View, ViewError};
-use portolan_oci::Digest;
+use portolan_oci::{Digest, RepoName};
 use portolan_registry_access::access::Readable;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::image::ImageRef;
@@ -38,7 +40,7 @@ use portolan_registry_gates::SignatureChecks;
 pub use report::{
     ConfigReport, CopyState, CriticalRepo, DocumentReport, DocumentsReport, FolderSummary, FoldersReport, FoundTag,
     HighlightsReport, ImageDetails, LayerReport, PlatformReport, RecentPush, ReferrerReport, SearchReport, TagRegion,
-    TagSummary, TagsQuery, TagsReport,
+    TagSummary, TagsQuery, TagsReport, UntaggedImage, UntaggedReport,
 };
 use search::SearchWords;
 use std::sync::Arc;
@@ -100,6 +102,22 @@ impl ImageCatalog {
         self.read_all(move |view| folders::folders(view, &prefix, after.as_deref(), n, &readable)).await
     }
 
+    /// At most `n` repositories at any depth below a prefix that have a trash, after the repository `after`.
+    ///
+    /// # Errors
+    /// `NotConfirmed`, `View`.
+    pub async fn with_trash(
+        &self,
+        prefix: &RepoPrefix,
+        after: Option<&str>,
+        n: usize,
+        readable: Readable,
+    ) -> Result<CatalogAnswer<FoldersReport>, RegistryError> {
+        let prefix = prefix.clone();
+        let after = after.map(str::to_owned);
+        self.read_all(move |view| folders::with_trash(view, &prefix, after.as_deref(), n, &prefixes(readable))).await
+    }
+
     /// The latest pushes and the critical findings, from the state of this node.
     ///
     /// # Errors
@@ -114,10 +132,9 @@ impl ImageCatalog {
     /// `RepoUnknown`, `NotConfirmed`, `View`.
     pub async fn tags(&self, wanted: &TagsQuery) -> Result<CatalogAnswer<TagsReport>, RegistryError> {
         let repo = &wanted.repo;
-        let lookup = |view: &StateView| Ok(view.read(|view| query::repo(view, repo))?.filter(|row| row.ever_held));
-        let (row, stale) = self.reader.find(repo, lookup, |_| RegistryError::RepoUnknown(repo.clone())).await?;
+        let (id, stale) = self.find_repo(repo).await?;
         let (view, page, observed) = (self.reader.local(), wanted.clone(), self.reader.observed_states()?);
-        let read = move || view.read(|view| TagPage::read(view, row.id, &page, observed));
+        let read = move || view.read(|view| TagPage::read(view, id, &page, observed));
         let TagPage { mut report, configs } = self.long_reads.run(read).await??;
         let digests: Vec<Digest> = configs.iter().map(|(_, config)| *config).collect();
         let images: Vec<Digest> = report.tags.iter().map(|tag| tag.digest).collect();
@@ -131,6 +148,22 @@ impl ImageCatalog {
             report.tags[position].platforms.extend(platform.map(ToString::to_string));
         }
         Ok(CatalogAnswer { report, stale })
+    }
+
+    /// At most `n` images of a repository that have no tag, after the digest `after`.
+    ///
+    /// # Errors
+    /// `RepoUnknown`, `NotConfirmed`, `View`.
+    pub async fn untagged(
+        &self,
+        repo: RepoName,
+        after: Option<Digest>,
+        n: usize,
+    ) -> Result<CatalogAnswer<UntaggedReport>, RegistryError> {
+        let (id, stale) = self.find_repo(&repo).await?;
+        let view = self.reader.local();
+        let read = move || view.read(|view| untagged::untagged(view, &repo, id, after, n));
+        Ok(CatalogAnswer { report: self.long_reads.run(read).await??, stale })
     }
 
     /// The parts of an image: its platforms, layers, configuration, and what refers to it.
@@ -170,6 +203,12 @@ impl ImageCatalog {
             },
         };
         Ok(CatalogAnswer { report, stale })
+    }
+
+    async fn find_repo(&self, repo: &RepoName) -> Result<(RepoId, Option<Staleness>), RegistryError> {
+        let lookup = |view: &StateView| Ok(view.read(|view| query::repo(view, repo))?.filter(|row| row.ever_held));
+        let (row, stale) = self.reader.find(repo, lookup, |_| RegistryError::RepoUnknown(repo.clone())).await?;
+        Ok((row.id, stale))
     }
 
     async fn find(&self, image: &ImageRef) -> Result<((RepoId, Manifest), Option<Staleness>), RegistryError> {

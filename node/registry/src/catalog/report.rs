@@ -51,6 +51,35 @@ pub struct FoldersReport {
     pub next: Option<String>,
 }
 
+/// A page of the images that have no tag.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Untagged")]
+pub struct UntaggedReport {
+    /// Name of the repository.
+    pub repository: String,
+    /// In the order of their digests. Platforms, signatures and SBOMs of other images are not listed.
+    pub images: Vec<UntaggedImage>,
+    /// Value of the parameter `after` for the next page; `null` on the last page. An earlier page may be empty.
+    #[schemars(with = "Option<String>")]
+    pub next: Option<Digest>,
+}
+
+/// An image without a tag.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UntaggedImage {
+    /// Digest of its manifest.
+    #[schemars(with = "String")]
+    pub digest: Digest,
+    /// Type of an artifact; `null` for a container image.
+    pub artifact_type: Option<String>,
+    /// Size of all its blobs in bytes.
+    pub bytes: u64,
+    /// Time of its push (RFC 3339).
+    pub pushed_at: String,
+    /// Time of its last recorded pull (RFC 3339); `null` if none is known.
+    pub pulled_at: Option<String>,
+}
+
 /// A folder of repositories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Folder")]
