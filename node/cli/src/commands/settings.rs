@@ -18,6 +18,7 @@ mod export;
 mod file;
 mod keys;
 mod live;
+mod ownership;
 mod plan;
 mod requests;
 mod schema;

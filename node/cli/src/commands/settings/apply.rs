@@ -44,6 +44,7 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
     let writes = run.rehearse(&mut file.problems).await?;
     file.problems.check(path)?;
     run.announce(is_json, &live)?;
+    run.warn_once(Vec::from_iter(file.delegation_warning(&live.entries).filter(|_| args.prune)));
     run.check_new_prefixes().await;
     let summary = if writes.is_empty() {
         Ok("nothing to change")

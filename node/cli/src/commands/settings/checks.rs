@@ -99,7 +99,9 @@ impl PlanChecks<'_> {
             for lost in needed.iter().filter(|other| current.contains_key(other) && !target.contains_key(other)) {
                 problems.add(
                     0,
-                    format_args!("--prune would remove {lost}, which the unmanaged {name} needs; add it to the file"),
+                    format_args!(
+                        "--prune would remove {lost}, which {name} needs outside of the file; add it to the file"
+                    ),
                 );
             }
         }

@@ -13,7 +13,8 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-const TOP_KEYS: [&str; 7] = ["version", "unmanaged", "access", "providers", "robots", "groups", "prefixes"];
+const TOP_KEYS: [&str; 8] =
+    ["version", "unmanaged", "delegated", "access", "providers", "robots", "groups", "prefixes"];
 const PREFIX_TABLES: [&str; 5] = ["roles", "signers", "upstream", "gate", "webhooks"];
 const MAX_PROBLEMS: usize = 10_000;
 const MAX_NAME_CHARS: usize = 128;
@@ -70,6 +71,9 @@ pub(super) fn unknown<'a>(what: &str, word: &str, known: impl Iterator<Item = &'
 pub(super) struct SettingsDocument {
     pub(super) entries: SettingEntries,
     pub(super) unmanaged: BTreeSet<RepoPrefix>,
+    pub(super) delegated: BTreeSet<RepoPrefix>,
+    /// The lists of roles in the file, also the empty ones.
+    pub(super) role_lists: BTreeSet<(SettingKind, RepoPrefix)>,
     pub(super) problems: FileProblems,
 }
 
@@ -160,16 +164,8 @@ impl DocumentReader<'_> {
             match field.key {
                 "version" if number_of(field.value.get_ref()) == Some(1) => {}
                 "version" => self.report(field.line, "version: expected the number 1, without quotation marks"),
-                "unmanaged" => {
-                    for item in self.items(&field) {
-                        let prefix = self.valid(
-                            item.line,
-                            item.key,
-                            text_of(item.value.get_ref()).and_then(|text| repo_prefix(&text)),
-                        );
-                        self.document.unmanaged.extend(prefix);
-                    }
-                }
+                "unmanaged" => self.document.unmanaged = self.prefix_list(&field),
+                "delegated" => self.document.delegated = self.prefix_list(&field),
                 "access" => drop(self.entry(SettingKind::Access.named(""), &field, &[])),
                 "providers" => self.named(SettingKind::Provider, &all, &field),
                 "robots" => self.named(SettingKind::Robot, &all, &field),
@@ -177,6 +173,15 @@ impl DocumentReader<'_> {
                 _ => self.fields(&field, &[]).iter().for_each(|prefix| self.prefix(prefix)),
             }
         }
+    }
+
+    fn prefix_list(&mut self, list: &TomlField<'_, '_>) -> BTreeSet<RepoPrefix> {
+        let mut prefixes = BTreeSet::new();
+        for item in self.items(list) {
+            let prefix = text_of(item.value.get_ref()).and_then(|text| repo_prefix(&text));
+            prefixes.extend(self.valid(item.line, item.key, prefix));
+        }
+        prefixes
     }
 
     fn named(&mut self, kind: SettingKind, prefix: &RepoPrefix, table: &TomlField<'_, '_>) {
@@ -210,6 +215,7 @@ impl DocumentReader<'_> {
     fn roles(&mut self, prefix: &RepoPrefix, table: &TomlField<'_, '_>) {
         for list in self.fields(table, &Role::ALL.map(Role::name)) {
             let Ok(kind) = list.key.parse().map(SettingKind::Role) else { continue };
+            self.document.role_lists.insert((kind, prefix.clone()));
             for item in self.items(&list) {
                 let Some(text) = item.value.get_ref().as_str() else {
                     self.entry(kind.at(prefix, ""), &item, &[]);

@@ -38,8 +38,8 @@ impl SettingsPlan {
             entries.retain(|_, entry| !has_ended(entry));
         }
         let mut current = target.clone();
-        current.retain(|name, entry| is_managed(&file.unmanaged, name, entry));
-        for (name, entry) in file.entries.iter().filter(|(name, entry)| !is_managed(&file.unmanaged, name, entry)) {
+        current.retain(|name, entry| file.manages(name, entry));
+        for (name, entry) in file.entries.iter().filter(|(name, entry)| file.is_unmanaged(name, entry)) {
             eprintln!("warning: line {}: {name} is ignored, because it is unmanaged", entry.line);
             wanted.remove(name);
         }
@@ -54,7 +54,10 @@ impl SettingsPlan {
             let is_omitted =
                 name.kind == SettingKind::Import && wanted.contains_key(&SettingKind::Upstream.at(&name.prefix, ""));
             match wanted.get_mut(name) {
-                Some(new) => keep_values(new, old, &current),
+                Some(new) => {
+                    file.keep_omitted_keys(name, new, old);
+                    keep_values(new, old, &current);
+                }
                 None if is_omitted || prunes && name.kind != SettingKind::Access => drop(target.remove(name)),
                 None => {}
             }
@@ -74,15 +77,6 @@ impl SettingsPlan {
     pub(super) fn removed(&self) -> impl DoubleEndedIterator<Item = (&SettingName, &SettingEntry)> {
         self.current.iter().filter(|(name, _)| !self.target.contains_key(name))
     }
-}
-
-fn is_managed(unmanaged: &BTreeSet<RepoPrefix>, name: &SettingName, entry: &SettingEntry) -> bool {
-    let place = match name.kind {
-        SettingKind::Provider | SettingKind::Group | SettingKind::Access => None,
-        SettingKind::Robot => entry.parsed("home", RepoPrefix::parse),
-        _ => Some(name.prefix.clone()),
-    };
-    !place.iter().flat_map(upwards).any(|prefix| unmanaged.contains(&prefix))
 }
 
 /// Takes the values that the file leaves to the cluster.

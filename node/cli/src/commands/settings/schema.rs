@@ -32,6 +32,7 @@ pub(super) fn schema() -> Value {
         "properties": {
             "version": { "const": 1 },
             "unmanaged": list(&text()),
+            "delegated": list(&text()),
             "access": entry(SettingKind::Access),
             "providers": named(&entry(SettingKind::Provider)),
             "robots": named(&entry(SettingKind::Robot)),

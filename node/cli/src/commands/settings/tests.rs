@@ -244,3 +244,87 @@ fn each_field_of_a_request_has_a_key() {
         }
     }
 }
+
+/// A cluster in which the team `shop` has added one entry of each kind.
+const TEAM: &str = r#"groups.leads.members = ["alice"]
+groups.guests.members = ["alice"]
+robots.shop-ci.home = "shop"
+[prefixes.shop]
+quota = "500GB"
+never_outside = ["eu-west"]
+retention = ["untagged 7d"]
+roles.maintainer = ["leads"]
+roles.writer = ["shop-ci"]
+roles.reader = ["guests"]
+[prefixes."shop/base"]
+retention = []
+roles.maintainer = ["alice"]
+gate.deny_severity = ["critical"]
+upstream = { url = "https://docker.io", import.from = ["alpine"] }
+webhooks.ci = { url = { stored = true }, secret = { stored = true } }
+"#;
+
+const DELEGATING: &str = r#"delegated = ["shop"]
+groups.leads.members = ["alice"]
+groups.guests.members = ["alice"]
+[prefixes.shop]
+quota = "500GB"
+roles.maintainer = ["leads"]
+"#;
+
+fn pruned(before: &str, after: &str) -> String {
+    let plan = SettingsPlan::new(&file(after), &cluster(before), true);
+    let lines = PlannedChanges::of(&plan).lines(false);
+    assert_eq!(writes(&plan).is_empty(), lines.is_empty(), "{lines}");
+    lines
+}
+
+#[test]
+fn below_a_delegated_prefix_the_file_manages_only_what_it_names() {
+    assert_eq!(pruned(TEAM, DELEGATING), "");
+
+    for (old, new, expected) in [
+        ("500GB", "1TB", "~ prefixes.shop.quota: 500GB -> 1TB\n"),
+        ("quota = \"500GB\"\n", "", ""),
+        ("[\"leads\"]", "[]", "- prefixes.shop.roles.maintainer: leads\n"),
+        ("quota", "roles.writer = []\nquota", "- prefixes.shop.roles.writer: shop-ci\n"),
+        ("quota", "retention = []\nquota", "~ prefixes.shop.retention: untagged 7d -> []\n"),
+        (
+            "quota",
+            "regions = \"all\"\nquota",
+            "~ prefixes.shop.regions: (none) -> all\n~ prefixes.shop.never_outside: eu-west -> (none)\n",
+        ),
+        (
+            "[prefixes.shop]",
+            "[prefixes.\"shop/base\"]\nupstream.url = \"https://docker.io\"\n[prefixes.shop]",
+            "- prefixes.\"shop/base\".upstream.import.from: alpine\n",
+        ),
+    ] {
+        assert_eq!(pruned(TEAM, &DELEGATING.replacen(old, new, 1)), expected, "{new}");
+    }
+}
+
+#[test]
+fn a_delegation_covers_whole_components_and_yields_to_unmanaged() {
+    let neighbor = format!("{TEAM}[prefixes.shops]\nquota = \"1TB\"");
+    assert_eq!(pruned(&neighbor, DELEGATING), "- prefixes.shops.quota: 1TB\n");
+
+    let unmanaged = format!("unmanaged = [\"shop\"]\n{}", DELEGATING.replace("500GB", "1TB"));
+    assert_eq!(pruned(TEAM, &unmanaged), "");
+}
+
+#[test]
+fn pruning_spares_a_group_to_which_a_team_has_granted_a_role() {
+    let refusal = problems(TEAM, &DELEGATING.replace("groups.guests.members = [\"alice\"]\n", ""));
+    assert!(refusal.contains("would remove groups.guests, which prefixes.shop.roles.reader needs"), "{refusal}");
+}
+
+#[test]
+fn the_warning_about_maintainers_has_the_whole_line_for_the_file() {
+    let live = cluster(&format!("{TEAM}[prefixes.lab]\nroles.maintainer = [\"alice\"]"));
+    let warning = |text: &str| file(text).delegation_warning(&live.entries);
+
+    assert!(warning("").unwrap().ends_with(r#"delegated = ["lab", "shop"]"#));
+    assert!(warning(r#"delegated = ["web", "shop"]"#).unwrap().ends_with(r#"delegated = ["lab", "shop", "web"]"#));
+    assert_eq!(warning("unmanaged = [\"lab\"]\ndelegated = [\"shop\"]"), None);
+}
