@@ -59,13 +59,15 @@ pub use gates::{
 };
 pub(crate) use gates::{attested, denied, signed_by};
 pub(crate) use image::RefQueryArgs;
-pub use image::{DeleteArgs, ImageCommand, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs, VerifyArgs};
+pub use image::{
+    DeleteArgs, ImageCommand, ImageListArgs, ImageStatusArgs, ImageWaitArgs, TagCommand, TagHistoryArgs, VerifyArgs,
+};
 pub use joining::{
     ClusterSecretArgs, CreateArgs, InitArgs, JoinArgs, MasterKeyArgs, NewNodeArgs, ReplaceArgs, TokenArgs,
 };
 pub(crate) use joining::{CreateTokenArgs, RemoveTokenArgs, TokenCommand};
-pub use login::BrowserLoginArgs;
 use login::CONSOLE_HELP;
+pub use login::{BrowserLoginArgs, LogoutArgs};
 pub use machine::{
     CompletionArgs, ConfigCheckArgs, ConfigCommand, ConfigShowArgs, HealthArgs, MachineCommand, ManualArgs,
 };
@@ -134,7 +136,7 @@ pub enum CliCommand {
     /// Show pulls and sizes of repositories, and manage their placement, retention and quotas
     #[command(subcommand)]
     Repo(RepoCommand),
-    /// Show the replication of an image; verify, promote, hold, quarantine, delete or purge it
+    /// List images and their copies; verify, promote, hold, quarantine, delete or purge one
     #[command(subcommand)]
     Image(ImageCommand),
     /// List tags, show their history, delete them, and roll them back
@@ -202,6 +204,10 @@ pub enum CliCommand {
     Provider(ProviderCommand),
     /// Sign in with a browser or a password, also for docker
     Login(BrowserLoginArgs),
+    /// Remove the stored login, also for docker
+    Logout(LogoutArgs),
+    /// Show your account and your roles
+    Whoami(QueryArgs),
     /// Print the address of the web console, and on the machine of the node a link that creates an admin
     #[command(after_help = CONSOLE_HELP)]
     Console(QueryArgs),

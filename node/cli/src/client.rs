@@ -205,6 +205,11 @@ impl NodeClient {
         }
     }
 
+    /// The credentials that the node has accepted last.
+    pub(crate) fn accepted_credential(&self) -> Option<&ClientCredential> {
+        self.sign_in.as_ref()?.accepted()
+    }
+
     /// Sends a request and returns the response, whatever its status. A request without credentials gets those of the
     /// client: a change always, and a read unless the cluster is open.
     ///

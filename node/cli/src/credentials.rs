@@ -74,6 +74,16 @@ impl ClientCredential {
         &self.authorization
     }
 
+    /// Where the credentials come from, for messages.
+    pub(crate) fn origin(&self) -> &str {
+        &self.origin
+    }
+
+    /// Name of the user or robot; `None` for an admin token.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
     /// A token in the text of a file or of another program. `Err` says that the text is none.
     pub fn token(text: &str, origin: String) -> Result<Self, String> {
         let text = text.trim();
@@ -264,6 +274,12 @@ impl SignIn {
     /// Whether the node has accepted some of the credentials.
     pub(crate) fn is_signed_in(&self) -> bool {
         self.accepted.lock().is_some()
+    }
+
+    /// The credentials that the node has accepted last.
+    pub(crate) fn accepted(&self) -> Option<&ClientCredential> {
+        let position = (*self.accepted.lock())?;
+        self.found.get()?.get(position)?.as_ref().ok()
     }
 
     /// Whether the cluster permits every request, and records those that it would refuse.

@@ -11,6 +11,7 @@ pub mod credentials;
 pub mod endpoint_request;
 #[doc(hidden)]
 pub mod fake_node;
+mod known_servers;
 mod lenient;
 pub mod member_client;
 pub mod node_connection;

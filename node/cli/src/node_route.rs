@@ -1,5 +1,6 @@
 //! How requests reach a server: its URL, the certificates that identify it, and whether they use a proxy.
 
+use crate::known_servers::KnownServers;
 use bytes::Bytes;
 use http::Request;
 use portolan_config::own_address::is_own_address;
@@ -68,11 +69,11 @@ impl NodeRoute {
 }
 
 /// The certificates that identify the nodes of the cluster at `given`. The CAs are those in the file `ca`. By default,
-/// they are those of the cluster for the node of this machine, and those of the system for all other servers.
+/// they are those of the cluster for the node of this machine, those of an earlier login, or those of the system.
 fn trust_for(given: &Url, ca: Option<&Path>) -> Result<TrustStore, ClientError> {
     let server = given.origin().ascii_serialization();
     let own_file = own_certificate().filter(|_| is_on_this_machine(given));
-    let trust = match ca.or_else(|| authorities_of(&server)) {
+    let trust = match ca.or_else(|| authorities_of(&server)).or_else(|| KnownServers::get().authorities_of(&server)) {
         Some(path) => TrustStore::from_file(path),
         None if own_file.is_some() => Ok(TrustStore::from_system().unwrap_or_else(|_| TrustStore::empty())),
         None => TrustStore::from_system(),

@@ -77,6 +77,14 @@ impl CredentialHelper {
         self.run("store", &login.to_string()).await.map(drop)
     }
 
+    /// Removes the login of a registry.
+    ///
+    /// # Errors
+    /// The helper fails.
+    pub async fn erase(&self, registry: &str) -> Result<(), HelperFailure> {
+        self.run("erase", registry).await.map(drop)
+    }
+
     async fn run(&self, action: &str, input: &str) -> Result<Vec<u8>, HelperFailure> {
         let mut errors = Vec::new();
         let mut reason = match timeout(self.within, self.exchange(action, input, &mut errors)).await {

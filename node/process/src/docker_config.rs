@@ -46,8 +46,13 @@ impl DockerConfig {
     /// # Errors
     /// Fails if the file cannot be read, or is not a JSON object.
     pub fn read() -> Result<Self, DockerConfigError> {
-        let folder = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")));
-        Self::read_from(&folder.ok_or(DockerConfigError::NoFolder)?)
+        Self::read_from(&Self::folder().ok_or(DockerConfigError::NoFolder)?)
+    }
+
+    /// The folder of the file; `None` if the environment names none.
+    #[must_use]
+    pub fn folder() -> Option<PathBuf> {
+        variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")))
     }
 
     fn read_from(folder: &Path) -> Result<Self, DockerConfigError> {
@@ -105,6 +110,25 @@ impl DockerConfig {
             return self.insert(registry, json!({}));
         }
         self.insert(registry, json!({ "auth": BASE64.encode(format!("{name}:{password}").as_bytes()) }))
+    }
+
+    /// Removes the login for a registry. Returns whether there was one.
+    ///
+    /// # Errors
+    /// Fails if the helper fails, or the file cannot be written.
+    pub async fn remove_login(&mut self, registry: &str) -> Result<bool, DockerConfigError> {
+        if self.login(registry).await?.is_none() {
+            return Ok(false);
+        }
+
+        if let Some(helper) = self.helper(registry) {
+            helper.erase(registry).await?;
+        }
+        if let Some(Value::Object(logins)) = self.content.get_mut(LOGINS) {
+            logins.retain(|key, _| !host_of(key).eq_ignore_ascii_case(registry));
+        }
+        self.write().map_err(|source| DockerConfigError::File { path: self.path.clone(), source })?;
+        Ok(true)
     }
 
     fn insert(mut self, registry: &str, login: Value) -> Result<(), DockerConfigError> {

@@ -1,8 +1,8 @@
 //! Arguments and values that several commands share.
 
+use crate::known_servers::default_server;
 use clap::Args;
 use portolan_config::config::is_name;
-use portolan_config::own_node::default_server;
 use portolan_registry::RepoPrefix;
 use portolan_units::parse::{self, UnitError};
 use std::ops::RangeInclusive;
@@ -39,7 +39,7 @@ pub struct ServerArgs {
     /// Address of any node or load balancer: HOST:PORT or http(s)://HOST:PORT
     #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER", default_value = default_server())]
     pub server: String,
-    /// CA certificates for https:// (PEM) [default: the CA of the node on this machine, else the system store]
+    /// CA certificates for https:// (PEM) [default: those of this machine's node or of `portolan login`, else the system store]
     #[arg(long, value_name = "FILE", env = "PORTOLAN_CA")]
     pub ca: Option<PathBuf>,
     #[command(flatten)]

@@ -96,6 +96,11 @@ pub struct GateArgs {
 /// Arguments of `portolan gate set`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("has_deny_severity").args(["deny_severity", "merge"]).multiple(true)))]
+#[command(after_help = "\
+Examples:
+  portolan gate set prod --signed-by release
+  portolan gate set prod --tags 'v*' --deny-severity critical,high=30d --rehearse
+  portolan gate set prod --merge --enforce")]
 pub struct GateSetArgs {
     #[command(flatten)]
     pub(crate) gate: GateArgs,

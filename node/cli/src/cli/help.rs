@@ -6,7 +6,7 @@ use clap::Command;
 type HelpGroup = (&'static str, &'static [&'static str]);
 
 const MAIN_GROUPS: &[HelpGroup] = &[
-    ("Get started", &["dev", "console", "login", "client-config"]),
+    ("Get started", &["dev", "console", "login", "whoami", "logout", "client-config"]),
     ("Manage images", &["repo", "image", "tag", "gc", "upstream", "site"]),
     ("Check and release images", &["signer", "scan", "gate", "events", "webhook"]),
     ("Control access", &["access", "user", "robot", "group", "role", "secret", "provider", "audit"]),

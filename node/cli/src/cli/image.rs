@@ -12,6 +12,8 @@ use std::time::Duration;
 /// Commands about images.
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
+    /// List the images of a repository with their tags, including those without a tag
+    Ls(ImageListArgs),
     /// Show the copies of an image in each region, including its signatures and SBOMs
     Status(ImageStatusArgs),
     /// Wait until an image is durable in regions; exit with 1 after the timeout
@@ -52,10 +54,10 @@ pub(crate) struct ImageArgs {
 /// Server and output format of a command with a reference.
 #[derive(Debug, Args)]
 pub(crate) struct RefQueryArgs {
-    /// Address of any node or load balancer: HOST:PORT or http(s)://HOST:PORT [default: the host in REF, else this machine]
+    /// Address of any node or load balancer: HOST:PORT or http(s)://HOST:PORT [default: the host in REF, this machine's node, or that of `portolan login`]
     #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER")]
     pub(crate) server: Option<String>,
-    /// CA certificates for https:// (PEM) [default: the CA of the node on this machine, else the system store]
+    /// CA certificates for https:// (PEM) [default: those of this machine's node or of `portolan login`, else the system store]
     #[arg(long, value_name = "FILE", env = "PORTOLAN_CA")]
     pub(crate) ca: Option<PathBuf>,
     #[command(flatten)]
@@ -66,6 +68,19 @@ pub(crate) struct RefQueryArgs {
     /// Print the response of the API as JSON
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// Arguments of `portolan image ls`.
+#[derive(Debug, Args)]
+pub struct ImageListArgs {
+    /// [HOST[:PORT]/]REPOSITORY; `portolan repo ls` lists the repositories
+    #[arg(value_name = "REPO")]
+    pub(crate) repo: String,
+    /// List only the images without a tag
+    #[arg(long)]
+    pub(crate) untagged: bool,
+    #[command(flatten)]
+    pub(crate) query: RefQueryArgs,
 }
 
 /// Arguments of `portolan image status`.

@@ -128,13 +128,20 @@ pub enum RobotCommand {
 
 /// Arguments of `portolan robot add`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  portolan robot add shop-ci --role writer:shop
+  portolan robot add shop-deploy --home shop --role reader:shop/prod --role writer:shop/charts")]
 pub struct RobotAddArgs {
     /// Name of the robot
     #[arg(value_name = "NAME", value_parser = principal)]
     pub(crate) name: String,
-    /// Prefix whose maintainers manage the robot; all of its roles are below it [default: admins manage the robot]
-    #[arg(long, value_name = "PREFIX", value_parser = explicit_prefix)]
+    /// Prefix whose maintainers manage the robot; all of its roles are below it [default: the prefix of its only --role, else admins manage the robot]
+    #[arg(long, alias = "prefix", value_name = "PREFIX", value_parser = explicit_prefix)]
     pub(crate) home: Option<RepoPrefix>,
+    /// Role on a prefix, such as writer:shop; without a prefix, on its home; repeatable [default: none]
+    #[arg(long = "role", value_name = "ROLE[:PREFIX]", value_parser = placed_role)]
+    pub(crate) roles: Vec<(Role, Option<RepoPrefix>)>,
     /// Lifetime of the secret, such as 12h or 90d [default: it does not end]
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["certificate", "identity"])]
     pub(crate) ttl: Option<Duration>,
@@ -196,6 +203,8 @@ pub enum GroupCommand {
     Rm(PrincipalArgs),
     /// List the groups with their roles
     Ls(QueryArgs),
+    /// Show the members and the roles of a group
+    Show(PrincipalArgs),
 }
 
 /// Arguments of `portolan group add`.
@@ -298,6 +307,16 @@ pub(crate) fn principal(text: &str) -> Result<String, String> {
 /// Whether a name stands for everybody, or for everybody with valid credentials.
 fn is_built_in(text: &str) -> bool {
     BUILT_IN.iter().any(|(_, name)| *name == text)
+}
+
+/// Parses `ROLE` or `ROLE:PREFIX`.
+fn placed_role(text: &str) -> Result<(Role, Option<RepoPrefix>), String> {
+    let (role, prefix) = text.split_once(':').map_or((text, None), |(role, prefix)| (role, Some(prefix)));
+    let role = role.parse().map_err(|error| format!("{error}; the role comes first, as in writer:shop"))?;
+    if prefix == Some("") {
+        return Err("the prefix is empty; write / for all repositories".to_owned());
+    }
+    Ok((role, prefix.map(explicit_prefix).transpose()?))
 }
 
 fn secret_number(text: &str) -> Result<u32, String> {

@@ -60,7 +60,14 @@ pub struct RepoShowArgs {
 
 /// Arguments of `portolan repo set`.
 #[derive(Debug, Args)]
-#[command(after_help = ADMIN_TOKEN_HELP)]
+#[command(after_help = format!("\
+Examples:
+  portolan repo set shop --retention 'expire pr-* older 14d' --retention 'untagged 7d'
+  portolan repo set shop/prod --immutable 'v*' --ack-regions 2 --ack-copies 1
+  portolan repo set shop --quota 500GB
+  portolan repo set shop/base --inherit retention
+
+{ADMIN_TOKEN_HELP}"))]
 pub struct RepoSetArgs {
     /// Prefix in whole name components: team/prod covers team/prod and team/prod/app; / covers all repositories
     #[arg(value_name = "PREFIX", value_parser = prefix)]

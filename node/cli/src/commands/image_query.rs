@@ -3,8 +3,8 @@
 use super::formatting::SHORT_DIGEST;
 use crate::cli::{RefQueryArgs, ServerArgs};
 use crate::client::{ClientError, NodeClient};
+use crate::known_servers::default_server;
 use portolan_api::endpoints::past_tags::READ_PAST_TAGS;
-use portolan_config::own_node::default_server;
 use portolan_oci::{Digest, ErrorCode, ParseError, Reference};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{ImageRef, PastTagReport};

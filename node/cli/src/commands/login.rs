@@ -4,12 +4,14 @@ use super::terminal::{Colour, paint, print_line};
 use crate::cli::BrowserLoginArgs;
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use crate::credentials::{ClientCredential, typed_login};
+use crate::known_servers::{KnownServers, default_server, has_own_node};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::device::{BEGIN_LOGIN, FINISH_LOGIN};
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_process::docker_config::{DockerConfig, registry_names};
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{AccessReport, DeviceRequest, DeviceSignIn, DeviceTokenRequest, ProviderKind};
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -35,6 +37,7 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
         let client = client.with_credential(ClientCredential::password(&name, &password));
         let token = sign_in_token(&client).await?;
         config.store_password(&registry, &name, &token.unwrap_or(password)).await?;
+        remember(&client, server.ca.as_deref())?;
         return print_login(args, &registry, &name, &serde_json::json!({ "name": name }).to_string());
     }
 
@@ -49,7 +52,23 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
     eprintln!("{}", instructions(&sign_in));
     let (name, token, json) = wait(&client, &sign_in).await?;
     config.store_password(&registry, &name, &token).await?;
+    remember(&client, server.ca.as_deref())?;
     print_login(args, &registry, &name, &json)
+}
+
+/// Lets later commands omit `--server` and `--ca`.
+fn remember(client: &NodeClient, ca: Option<&Path>) -> Result<(), CommandError> {
+    // Later commands may run in another folder. A pipe has no lasting path.
+    let file = ca.and_then(|given| given.canonicalize().ok()).filter(|path| path.is_file());
+    if let (Some(given), None) = (ca, &file) {
+        eprintln!("warning: {} is no regular file, so later commands need --ca again", given.display());
+    }
+
+    let server = client.route().origin();
+    if has_own_node() && client.server() != default_server() {
+        eprintln!("note: commands ask the node of this machine, unless they have --server {server}");
+    }
+    KnownServers::remember(&server, file)
 }
 
 /// Checks the credentials, and exchanges a password for a sign-in token. `None` for a secret, which is made to be stored.

@@ -1,13 +1,14 @@
 //! `portolan user`, `portolan robot` and `portolan group`.
 
 mod render;
+mod robot_roles;
 
 use super::admin_api::print_result;
 use super::formatting::milliseconds;
 use super::import;
 use super::paged_report::read_all;
 use super::revocation::{revoke, unconfirmed};
-use super::roles::grant_everywhere;
+use super::roles::{grant_everywhere, grant_on};
 use super::terminal::{Colour, paint, print_line, print_report, print_warnings};
 use crate::cli::{
     CredentialArgs, GroupAddArgs, GroupCommand, GroupSetArgs, PrincipalArgs, QueryArgs, RobotAddArgs, RobotCommand,
@@ -16,7 +17,7 @@ use crate::cli::{
 use crate::client::{NodeClient, ReportResponse};
 use crate::credentials::read_password;
 use portolan_api::endpoints::principals::{
-    CHANGE_ROBOT, CREATE_ROBOT, CREATE_SECRET, PrincipalEndpoints, REVOKE_SECRETS,
+    CHANGE_ROBOT, CREATE_ROBOT, CREATE_SECRET, PrincipalEndpoints, READ_GROUP, REVOKE_SECRETS,
 };
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_process::error::{CommandError, UsageError};
@@ -25,6 +26,7 @@ use portolan_registry::{
     WorkloadIdentity,
 };
 pub(super) use render::revoked;
+use robot_roles::RobotRoles;
 
 /// Creates, changes, removes, lists or imports users.
 ///
@@ -55,7 +57,7 @@ pub async fn robots(command: &RobotCommand) -> Result<(), CommandError> {
     }
 }
 
-/// Creates, changes, removes or lists groups.
+/// Creates, changes, removes, lists or shows groups.
 ///
 /// # Errors
 /// Fails if the node refuses the request or does not answer.
@@ -65,6 +67,7 @@ pub async fn groups(command: &GroupCommand) -> Result<(), CommandError> {
         GroupCommand::Set(args) => set_group(args).await,
         GroupCommand::Rm(args) => remove(PrincipalKind::Group, args).await,
         GroupCommand::Ls(args) => list(PrincipalKind::Group, args).await,
+        GroupCommand::Show(args) => show_group(args).await,
     }
 }
 
@@ -97,10 +100,11 @@ fn sign_in_with_new_password(server: &ServerArgs) -> Result<(NodeClient, Option<
 }
 
 async fn add_robot(args: &RobotAddArgs) -> Result<(), CommandError> {
+    let RobotRoles { home, grants } = RobotRoles::of(args.home.as_ref(), &args.roles).map_err(CommandError::Usage)?;
     let client = NodeClient::from_args(&args.query.server)?;
     let wanted = PrincipalRequest {
         name: args.name.clone(),
-        home: args.home.as_ref().map(ToString::to_string),
+        home: home.as_ref().map(ToString::to_string),
         certificate: args.certificate.clone(),
         secret: Some(SecretSettings {
             label: String::new(),
@@ -109,11 +113,24 @@ async fn add_robot(args: &RobotAddArgs) -> Result<(), CommandError> {
         }),
         ..PrincipalRequest::default()
     };
+    // The secret is printed before a grant can fail, because no later response has it.
     if args.identity.is_empty() && args.certificate.is_none() {
-        return create(&client, PrincipalKind::Robot, &wanted, &args.query).await;
+        create(&client, PrincipalKind::Robot, &wanted, &args.query).await?;
+    } else {
+        let robot = create_without_secret(&client, &wanted, &args.identity).await?;
+        print_result(&args.query, &robot, |robot| render::created(PrincipalKind::Robot, robot))?;
     }
-    let robot = create_without_secret(&client, &wanted, &args.identity).await?;
-    print_result(&args.query, &robot, |robot| render::created(PrincipalKind::Robot, robot))
+
+    for (role, prefix) in grants {
+        let granted = grant_on(&client, &args.name, role, prefix.clone()).await.inspect_err(|_| {
+            let command = format!("portolan role grant {} {} {role}", prefix.as_argument(), args.name);
+            eprintln!("warning: the robot exists, but lacks this role and any later one; add it with `{command}`");
+        })?;
+        if !args.query.json {
+            print_line(&granted)?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates a robot that signs in with an identity token or a certificate.
@@ -176,6 +193,17 @@ async fn set_group(args: &GroupSetArgs) -> Result<(), CommandError> {
         ..PrincipalSettings::default()
     };
     change(&NodeClient::from_args(&args.query.server)?, PrincipalKind::Group, &args.name, &wanted, &args.query).await
+}
+
+async fn show_group(args: &PrincipalArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let mut group = client.call(&READ_GROUP, &[("name", &args.name)]).await?;
+    let roles = read_all(&client, &LIST_ROLES, &[("principal", &args.name)]).await?.data;
+
+    let mut json: serde_json::Value = client.parse(&group.json)?;
+    json["grants"] = serde_json::json!(roles.grants);
+    group.json = json.to_string();
+    Ok(print_report(&group, args.query.json, |group| render::group(group, &roles.grants))?)
 }
 
 async fn create(

@@ -51,8 +51,17 @@ async fn grant(args: &RoleGrantArgs) -> Result<(), CommandError> {
 /// # Errors
 /// Those of [`run`].
 pub async fn grant_everywhere(client: &NodeClient, name: &str, role: Role) -> Result<String, CommandError> {
-    let (prefix, principal) = (RepoPrefix::default(), name.to_owned());
-    let wanted = GrantRequest { prefix, principal, role, ttl_ms: None, ends_at: None };
+    grant_on(client, name, role, RepoPrefix::default()).await
+}
+
+/// Grants a role without an end, and returns the sentence about it.
+pub(super) async fn grant_on(
+    client: &NodeClient,
+    name: &str,
+    role: Role,
+    prefix: RepoPrefix,
+) -> Result<String, CommandError> {
+    let wanted = GrantRequest { prefix, principal: name.to_owned(), role, ttl_ms: None, ends_at: None };
     Ok(render_granted(&client.call(&GRANT_ROLE, &[]).body(&wanted).await?.data))
 }
 
@@ -91,7 +100,7 @@ fn render_revoked(change: &GrantsChange) -> String {
     format!("{}{}", grants.join("\n"), unconfirmed(&change.unconfirmed, "decide by the previous roles"))
 }
 
-fn render_list(report: &GrantsReport) -> String {
+pub(super) fn render_list(report: &GrantsReport) -> String {
     if report.grants.is_empty() {
         return "no roles that you may see; `portolan role grant` grants one".to_owned();
     }

@@ -54,7 +54,7 @@ async fn list(args: &SecretListArgs) -> Result<(), CommandError> {
 }
 
 /// Reads a user or a robot. They share their names, so that the command need not say which of them it means.
-async fn find(client: &NodeClient, name: &str) -> Result<ReportResponse<PrincipalReport>, ClientError> {
+pub(super) async fn find(client: &NodeClient, name: &str) -> Result<ReportResponse<PrincipalReport>, ClientError> {
     let mut report = match client.call(&READ_USER, &[("name", name)]).await {
         Err(error) if error.is_unknown_or_hidden() => client.call(&READ_ROBOT, &[("name", name)]).await,
         other => other,

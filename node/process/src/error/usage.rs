@@ -159,6 +159,14 @@ pub enum UsageError {
     /// The credentials do not say whose secrets to list.
     #[error("the credentials have no user: give the name of a user or robot")]
     NameMissing,
+    /// A role does not fit the new robot.
+    #[error("--role {role}: {reason}")]
+    RobotRole {
+        /// Name of the role.
+        role: &'static str,
+        /// What is wrong, and what to write instead.
+        reason: String,
+    },
     /// No argument changes anything.
     #[error("nothing to change; give an option, such as {example}")]
     NothingToChange {

@@ -71,6 +71,19 @@ pub(super) fn list(kind: PrincipalKind, principals: &[PrincipalReport], grants: 
     render_table(&rows)
 }
 
+/// One group with its members and roles.
+pub(super) fn group(group: &PrincipalReport, grants: &[GrantReport]) -> String {
+    let mark = if group.enabled { "" } else { " (disabled)" };
+    let mut lines = vec![format!("group {}{mark}", paint(&group.name, Colour::Strong))];
+
+    if let Some((provider, name)) = group.provider.as_ref().zip(group.group.as_ref()) {
+        lines.push(format!("provider: {provider}, group {name}; only members who have signed in are listed"));
+    }
+    lines.push(format!("members:  {}", shown_list(group.members.as_deref().unwrap_or_default())));
+    lines.push(format!("roles:    {}", shown_list(&Vec::from_iter(grants.iter().map(describe)))));
+    lines.join("\n")
+}
+
 fn shown(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
