@@ -15,6 +15,8 @@ pub struct PublicApi {
     pub external_url: Option<String>,
     /// Whether the public port uses TLS.
     pub https: bool,
+    /// Whether the CA of the cluster has issued the certificate of the public port.
+    pub has_issued_certificate: bool,
     /// Origins whose pages may read responses (`public.cors_origins`).
     pub cors_origins: Vec<String>,
 }

@@ -93,9 +93,11 @@ impl PublicPort {
     /// Starts to serve the API. Returns once the port is open or cannot be opened (its part ends then), or once `stop`
     /// is cancelled.
     pub(crate) async fn serve(&self, config: &NodeConfig, registry: &Arc<Registry>, stop: &CancellationToken) {
+        let issued = portolan_trust::TrustPaths::new(&config.node.data_dir).server_certificate;
         let api = PublicApi {
             registry: Arc::clone(registry),
             https: config.public.tls.is_some(),
+            has_issued_certificate: config.public.tls.as_ref().is_some_and(|(certificate, _)| *certificate == issued),
             external_url: config.public.external_url.clone(),
             cors_origins: config.public.cors_origins.clone(),
             trusted_proxies: config.public.trusted_proxies.clone(),

@@ -234,8 +234,8 @@ async fn maintainers_see_a_failing_webhook_with_its_attempts() {
     root.push_image("team/app", "2", 9).await;
     root.report_until("webhooks", |report| report["webhooks"][0]["state"] == "failing").await;
     let (mona, alice) = (Browser::signed_in(&server, "mona").await, Browser::signed_in(&server, "alice").await);
-    mona.check("/ui/settings/team", &["failing", "the receiver answers", "Last attempts of ci"], &["secret-path"])
-        .await;
+    mona.check("/ui/webhooks/team", &["failing", "the receiver answers"], &["secret-path"]).await;
+    mona.check("/ui/webhooks/team?name=ci", &["failing", "<caption>Last attempts"], &["secret-path"]).await;
     alice.check("/ui/settings/team", &[], &["Webhooks"]).await;
     server.stop().await;
 }

@@ -97,7 +97,7 @@ async fn pages_offer_what_the_person_may_see_and_change() {
     }
     let bob = Browser::sign_in(&server, "bob").await;
     let folder = bob.get("/ui/repos/team").await.expect(200, &["\"/ui/repos/team/app\""]);
-    assert_eq!(folder.has(["/ui/trash/", "/ui/settings/"]), [false; 2], "bob may read only a repository below");
+    assert_eq!(folder.has(["/ui/members/", "/ui/settings/"]), [false; 2], "bob may read only a repository below");
 
     let (eve, nobody) = (Browser::sign_in(&server, "eve").await, Browser::anonymous(&server));
     for page in ["/ui/repos/team/app", "/ui/repos/team", "/ui/delete?image=team/app:1", "/ui/trash/team/app"] {
@@ -120,7 +120,7 @@ async fn an_empty_page_has_a_push_command_that_works_for_the_person() {
     root.post("/ui/roles", "principal=eve&role=writer&prefix=infra&ttl=")
         .await
         .expect(200, &["eve is writer of infra"]);
-    eve.get("/ui/").await.expect(200, &[nothing, "docker push x/infra/app:v1<"]);
+    eve.get("/ui/").await.expect(200, &["infra has no images yet.", "docker push x/infra/app:v1<"]);
     server.stop().await;
 }
 

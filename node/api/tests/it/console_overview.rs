@@ -90,7 +90,7 @@ async fn recent_pushes_are_the_latest_tags_and_earlier_addresses_stay() {
 
     for (address, has_first) in [("/ui/repos/", true), ("/ui/?q=", true), ("/ui/?after=app", false)] {
         let page = page_with(&client, address, &["aria-current=\"true\">Images<", "\"/ui/repos/web\""]).await;
-        assert_eq!((page.contains("\"/ui/repos/app\""), page.matches("aria-current").count()), (has_first, 1));
+        assert_eq!((page.contains("\"/ui/repos/app\""), page.matches("aria-current=\"true").count()), (has_first, 1));
     }
     server.stop().await;
 }

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use std::time::SystemTime;
 
 /// A browser, perhaps with a session.
-struct Browser<'s> {
+pub(crate) struct Browser<'s> {
     server: &'s Server,
-    session: String,
+    pub(crate) session: String,
 }
 
 impl<'s> Browser<'s> {
-    fn new(server: &'s Server) -> Self {
+    pub(crate) fn new(server: &'s Server) -> Self {
         Self { server, session: String::new() }
     }
 
@@ -26,22 +26,22 @@ impl<'s> Browser<'s> {
         Self { server, session: session(&answer) }
     }
 
-    async fn of(server: &'s Server, name: &str) -> Self {
+    pub(crate) async fn of(server: &'s Server, name: &str) -> Self {
         Self::sign_in(server, name, server.password(name)).await
     }
 
-    async fn get(&self, target: &str) -> RawResponse {
+    pub(crate) async fn get(&self, target: &str) -> RawResponse {
         browse(self.server, "GET", target, &[("Cookie", self.session.as_str())], "").await
     }
 
-    async fn post(&self, target: &str, fields: &[(&str, &str)]) -> RawResponse {
+    pub(crate) async fn post(&self, target: &str, fields: &[(&str, &str)]) -> RawResponse {
         let fields: Vec<String> =
             fields.iter().map(|(name, value)| format!("{name}={}", encode_query(value))).collect();
         browse(self.server, "POST", target, &[OWN, ("Cookie", self.session.as_str())], &fields.join("&")).await
     }
 
     /// Sends a form whose answer has this status and these texts, and returns the answer.
-    async fn submit(&self, target: &str, fields: &[(&str, &str)], status: u16, parts: &[&str]) -> String {
+    pub(crate) async fn submit(&self, target: &str, fields: &[(&str, &str)], status: u16, parts: &[&str]) -> String {
         let answer = self.post(target, fields).await;
         let page = text(&answer);
         assert_eq!(answer.status, status, "{target} {fields:?}: {page}");
@@ -60,17 +60,17 @@ fn session(answer: &RawResponse) -> String {
 }
 
 /// The text between two others.
-fn between<'t>(text: &'t str, before: &str, after: &str) -> &'t str {
+pub(crate) fn between<'t>(text: &'t str, before: &str, after: &str) -> &'t str {
     let rest = text.split_once(before).unwrap_or_else(|| panic!("no {before:?} in {text}")).1;
     rest.split(after).next().unwrap()
 }
 
 /// The secret on the page that shows it.
-fn secret(page: &str) -> String {
+pub(crate) fn secret(page: &str) -> String {
     format!("ptl_{}", between(page, "data-copy=\"ptl_", "\""))
 }
 
-async fn report(server: &Server, target: &str) -> Value {
+pub(crate) async fn report(server: &Server, target: &str) -> Value {
     server.as_user(1, "root").get(&format!("/api/v1/{target}")).await.json().await.unwrap()
 }
 

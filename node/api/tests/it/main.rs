@@ -30,6 +30,7 @@ mod console_image;
 mod console_images;
 mod console_overview;
 mod console_people;
+mod console_teams;
 mod contracts;
 mod cursors;
 mod deletes;

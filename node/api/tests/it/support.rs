@@ -111,7 +111,14 @@ fn public_behind(cluster: &Cluster, node: u64, trusted_proxies: Vec<ProxyNetwork
     let cors_origins = vec![UI_ORIGIN.to_owned()];
     let registry = cluster.registry(node);
     PublicService::new(
-        PublicApi { registry, https: false, external_url: None, cors_origins, trusted_proxies },
+        PublicApi {
+            registry,
+            https: false,
+            has_issued_certificate: false,
+            external_url: None,
+            cors_origins,
+            trusted_proxies,
+        },
         portolan_api_console::pages,
     )
 }

@@ -3,23 +3,24 @@
 use super::address::{ACCOUNT, LOGIN, LOGOUT, ROLES, with_query};
 use super::call::PageCall;
 use super::client::ApiClient;
+use super::docker_setup;
 use super::frame::ConsolePage;
-use super::parts::{command, empty, facts, form, hidden, password, section, submit};
+use super::parts::{empty, facts, form, hidden, password, section, submit};
 use super::principals::credentials::{create_secret, new_secret, secret_fields, secrets_table};
 use super::principals::forms::{FormOutcome, changed};
 use super::principals::grants::grants_table;
 use super::principals::kinds::{REVOKE, address, read_with_roles};
 use super::principals::rights::ManagedAccess;
 use super::refusal::PageRefusal;
+use super::repo_parts::{own_teams, team_links};
 use super::serve::{PageResult, get_page, post_form};
 use super::state::ConsoleState;
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
-use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::principals::PrincipalEndpoints;
 use portolan_auth::PrincipalRef;
-use portolan_registry::{GrantsReport, PrincipalKind, PrincipalReport, PrincipalSettings, ProviderKind};
+use portolan_registry::{GrantsReport, PrincipalKind, PrincipalReport, PrincipalSettings};
 use std::sync::Arc;
 
 /// Number of roles on the page.
@@ -54,7 +55,7 @@ async fn change(call: Arc<PageCall>) -> PageResult {
     let answer = if call.form.get("change") == Some("password") {
         set_password(&call, &api, own).await
     } else {
-        create_secret(&call, &api, None).await.map(|change| new_secret(&call, &change, ACCOUNT))
+        create_secret(&call, &api, None).await.map(|change| new_secret(&call, &change, ACCOUNT, &html! {}))
     };
     match answer {
         Ok(answer) => Ok(answer.into()),
@@ -78,23 +79,18 @@ async fn page(call: &PageCall, own: &PrincipalRef, outcome: &FormOutcome) -> Res
     let (report, roles) = read_with_roles(call, own.kind, name).await?;
     let managed = ManagedAccess::of(call).await;
     let now_ms = call.registry.calendar_ms();
-    let providers = call.api.call(&READ_ACCESS, &[]).await?.providers;
-    let uses_browser =
-        providers.iter().any(|one| one.kind == ProviderKind::Oidc && report.provider.as_ref() == Some(&one.name));
+    let uses_browser = docker_setup::uses_browser(call, &report).await?;
     // Robots cannot revoke their own secrets.
     let revocation = (own.kind == PrincipalKind::User).then(|| format!("{}{REVOKE}", address(own.kind, name)));
     let content = html! {
         (facts(&[("Name", html! { (name) }), ("Signed in with", html! { (call.identity.proof.to_string()) })]))
         (form(LOGOUT, &submit("Sign out")))
-        (section("Use docker", &html! {
-            @if uses_browser {
-                p { a href="/login" { "Get a sign-in token" } ", and give it as the password:" }
-            } @else {
-                p { "Sign in on your machine, with the same password or secret:" }
-            }
-            (command(&format!("docker login {} -u {name}", call.host())))
+        (section("Use docker", &docker_setup::login(call, name, uses_browser)))
+        (docker_setup::authority(call)?)
+        (section("Your roles", &html! {
+            (team_links(&own_teams(call).await))
+            (own_roles(&report, &roles, &grants_table(&roles.grants, &managed, now_ms)))
         }))
-        (section("Your roles", &own_roles(&report, &roles, &grants_table(&roles.grants, &managed, now_ms))))
         (section("Your secrets", &html! {
             p { "Programs and machines sign in with a secret, so that they do not need your password." }
             @if uses_browser { p { "Your secrets work for 30 days after your last sign-in. Each sign-in renews them." } }
@@ -110,7 +106,7 @@ fn own_roles(report: &PrincipalReport, roles: &GrantsReport, table: &Markup) -> 
     html! {
         @if roles.grants.is_empty() {
             (empty("You have no roles of your own.", &html! {
-                p { "If you need one, ask an admin or the maintainer of a repository." }
+                p { "If those of your groups are not enough, ask an admin or the maintainer of a repository." }
             }))
         } @else {
             (table)

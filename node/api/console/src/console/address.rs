@@ -24,6 +24,22 @@ pub(crate) const DELETE: &str = "/ui/delete";
 pub(crate) const TRASH: &str = "/ui/trash/";
 /// Settings and size of a prefix: `/ui/settings/team`, and `/ui/settings/` for all repositories.
 pub(crate) const SETTINGS: &str = "/ui/settings/";
+/// Images of a repository that have no tag: `/ui/untagged/team/app`.
+pub(crate) const UNTAGGED: &str = "/ui/untagged/";
+/// Roles and robots of a prefix: `/ui/members/team`.
+pub(crate) const MEMBERS: &str = "/ui/members/";
+/// Events of a prefix: `/ui/events/team`.
+pub(crate) const EVENTS: &str = "/ui/events/";
+/// Webhooks of a prefix: `/ui/webhooks/team`; one of them: `?name=ci`.
+pub(crate) const WEBHOOKS: &str = "/ui/webhooks/";
+/// Holds of an image: `?image=team/app:v1&digest=sha256:…`.
+pub(crate) const HOLD: &str = "/ui/hold";
+/// Exceptions for a finding of an image: the same, with `&id=CVE-2021-44228`.
+pub(crate) const EXCEPTION: &str = "/ui/exception";
+/// The promotion of an image: `?image=team/app:v1&digest=sha256:…`.
+pub(crate) const PROMOTE: &str = "/ui/promote";
+/// The CA certificates of the cluster as a file.
+pub(crate) const CA_FILE: &str = "/ui/ca.crt";
 /// The search for a vulnerability or a package: `?q=CVE-2021-44228`.
 pub(crate) const VULNERABILITIES: &str = "/ui/vulnerabilities";
 /// The sites of this cluster: `?q=PREFIX` or `?q=REPO:TAG`.
@@ -65,6 +81,11 @@ pub(crate) fn trash(name: &str) -> String {
 /// The page of the settings of a prefix.
 pub(crate) fn settings(prefix: &str) -> String {
     format!("{SETTINGS}{}", encode(prefix))
+}
+
+/// The page about a prefix that begins with `page`, such as [`MEMBERS`].
+pub(crate) fn of_prefix(page: &str, prefix: &str) -> String {
+    format!("{page}{}", encode(prefix))
 }
 
 /// An address with query parameters. Those without a value are left out.

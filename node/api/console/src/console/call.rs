@@ -16,8 +16,9 @@ use portolan_api::endpoint::AdminRoute;
 use portolan_api::external_url::external_url;
 use portolan_api::query::{Query, decode};
 use portolan_api::request_body::read_small_body;
-use portolan_auth::{Access, Action, AdminAudit, Credentials, Defect, Identity, Need};
-use portolan_registry::Registry;
+use portolan_auth::{Access, AccessDenied, Action, AdminAudit, Credentials, Defect, Identity, Need};
+use portolan_oci::RepoName;
+use portolan_registry::{Registry, RepoPrefix, Role};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -43,6 +44,8 @@ pub(crate) struct PageCall {
     pub(crate) copy_queues: Arc<CopyQueues>,
     /// Whether the browser has a session that does not count any more.
     pub(crate) has_ended: bool,
+    /// Whether the CA of the cluster has issued the certificate of this node.
+    pub(crate) has_issued_certificate: bool,
     path: String,
 }
 
@@ -94,6 +97,7 @@ impl PageCall {
             sections: console.sections,
             copy_queues: Arc::clone(&console.copy_queues),
             has_ended,
+            has_issued_certificate: console.has_issued_certificate,
             url,
         })
     }
@@ -101,6 +105,17 @@ impl PageCall {
     /// The rest of the decoded path after `address`, which ends with a slash.
     pub(crate) fn below(&self, address: &str) -> String {
         decode(self.path.strip_prefix(address).unwrap_or_default()).into_owned()
+    }
+
+    /// The same as a prefix of repositories.
+    pub(crate) fn prefix_below(&self, address: &str) -> Result<RepoPrefix, PageRefusal> {
+        let prefix = RepoPrefix::parse(self.below(address).trim_end_matches('/'));
+        prefix.map_err(|error| PageRefusal::new(StatusCode::BAD_REQUEST, error.to_string()))
+    }
+
+    /// The trimmed text in a field of the form; empty if the form lacks the field.
+    pub(crate) fn entered(&self, field: &str) -> &str {
+        self.form.get(field).unwrap_or_default().trim()
     }
 
     /// Whether an address is that of this page, or of one above it.
@@ -132,6 +147,21 @@ impl PageCall {
     pub(crate) fn may(&self, action: &Action) -> bool {
         let is_possible = action.access() == Access::Read || !self.registry.access.is_cut_off();
         is_possible && self.registry.access.may(&self.identity, action).unwrap_or(false)
+    }
+
+    /// Whether the person is a maintainer of a prefix, with or without a leader. Only admins maintain the empty one.
+    pub(crate) fn maintains(&self, prefix: &str) -> bool {
+        let repo = prefix.parse::<RepoName>().ok();
+        let need = repo
+            .as_ref()
+            .map_or(Need::Cluster(&[Role::Admin]), |repo| Need::Repository { repo, role: Role::Maintainer });
+        self.registry.access.has(&self.identity, &need).unwrap_or(false)
+    }
+
+    /// The refusal of a page for maintainers. The API would answer others with an empty list.
+    pub(crate) fn only_maintainers(&self) -> PageRefusal {
+        let status = if self.is_signed_in() { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
+        PageRefusal::new(status, AccessDenied::Forbidden { needed: Role::Maintainer }.to_string())
     }
 
     /// [`Self::may`] for an operation of the admin API.

@@ -16,9 +16,9 @@ use portolan_api::endpoint::{AdminEndpoint, EndpointReply};
 use portolan_api::headers;
 use portolan_api::listing::JSON;
 use portolan_auth::Identity;
-use portolan_oci::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::fmt::Display;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use tower::ServiceExt;
@@ -139,8 +139,9 @@ impl<'a, T, B: Serialize> ApiRequest<'a, T, B> {
         ApiRequest { client, method, target, headers, body, types: PhantomData }
     }
 
-    /// `read`: digest of the settings that the person has seen. If they have changed since, the API responds with 412.
-    pub(crate) fn if_match(mut self, read: &Digest) -> Self {
+    /// `read`: digest or revision of the settings that the person has seen. If they have changed since, the API responds
+    /// with 412.
+    pub(crate) fn if_match(mut self, read: &impl Display) -> Self {
         self.headers.push((IF_MATCH, format!("\"{read}\"")));
         self
     }

@@ -68,7 +68,7 @@ fn back_to<'r>(repos: impl Iterator<Item = &'r str>) -> Markup {
 }
 
 fn nothing_selected() -> ConsolePage {
-    let advice = html! { p { "Select tags on the page of a repository. " a href=(REPOS) { "Show the repositories" } } };
+    let advice = html! { p { "Select tags or images on the page of a repository. " a href=(REPOS) { "Show the repositories" } } };
     ConsolePage::new(TITLE, empty("No tags are selected.", &advice))
 }
 

@@ -37,8 +37,15 @@ const fn tone(severity: &OpenEnum<FindingSeverity>) -> Tone {
     }
 }
 
-/// The state of the scan, and the findings from a position on.
-pub(crate) fn findings(report: &ScanReport, (repo, image): (&str, &str), after: usize, now_ms: u64) -> Markup {
+/// The state of the scan, and the findings from a position on. `exceptions`: the address of the page that changes the
+/// exceptions of this image, if the person may do that.
+pub(crate) fn findings(
+    report: &ScanReport,
+    (repo, image): (&str, &str),
+    exceptions: Option<&str>,
+    after: usize,
+    now_ms: u64,
+) -> Markup {
     let count = |severity: FindingSeverity| {
         let count = report.findings.iter().filter(|finding| finding.severity == severity).count();
         (count > 0).then(|| mark(tone(&severity.into()), &format!("{count} {}", severity.name())))
@@ -51,7 +58,8 @@ pub(crate) fn findings(report: &ScanReport, (repo, image): (&str, &str), after: 
         Vec::from_iter(report.database.as_ref().map(|used| ("Database built", time(&used.updated_at, now_ms))));
     let names: Vec<&str> = report.platforms.iter().map(|one| one.platform.as_deref().unwrap_or("Content")).collect();
     known.extend(names.into_iter().zip(&report.platforms).filter_map(|(name, one)| Some((name, platform(repo, one)?))));
-    let rows: Vec<_> = report.findings.iter().skip(after).take(ROWS).map(|one| row(one, report, now_ms)).collect();
+    let rows: Vec<_> =
+        report.findings.iter().skip(after).take(ROWS).map(|one| row(one, report, exceptions, now_ms)).collect();
     let content = html! {
         p { @for mark in counts.iter().chain(&state) { (mark) " " } }
         @if let Some(error) = &report.error { p { (with_commands(error)) } }
@@ -81,7 +89,7 @@ pub(crate) fn id_link(id: &str) -> Markup {
     html! { a.unbroken[id.len() <= 19] href=(with_query(VULNERABILITIES, &[("q", id)])) { (id) } }
 }
 
-fn row(finding: &FindingReport, report: &ScanReport, now_ms: u64) -> Vec<Markup> {
+fn row(finding: &FindingReport, report: &ScanReport, exceptions: Option<&str>, now_ms: u64) -> Vec<Markup> {
     let platform = finding.platform.as_ref().filter(|_| report.platforms.len() > 1);
     vec![
         id_link(&finding.id),
@@ -95,6 +103,10 @@ fn row(finding: &FindingReport, report: &ScanReport, now_ms: u64) -> Vec<Markup>
             (finding.title)
             @if let Some(exception) = &finding.exception {
                 p { strong { "Exception: " } (exception.reason) " (by " (exception.by) ", ends " (time(&exception.until, now_ms)) ")" }
+            }
+            @if let Some(address) = exceptions {
+                @let text = if finding.exception.is_some() { "Change or remove the exception" } else { "Add an exception" };
+                div { a href=(with_query(address, &[("id", &finding.id)])) aria-label={ (text) " for " (finding.id) } { (text) } }
             }
         },
     ]

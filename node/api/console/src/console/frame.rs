@@ -1,7 +1,8 @@
 //! What all pages have: head, navigation, and the state of the connection to the cluster.
 
 use super::address::{
-    ACCOUNT, CONNECTION, DELETE, GROUPS, HOME, IMAGES, LOGIN, REPOS, ROBOTS, ROLES, SETTINGS, TRASH, USERS, with_query,
+    ACCOUNT, CONNECTION, DELETE, EVENTS, EXCEPTION, GROUPS, HOLD, HOME, IMAGES, LOGIN, MEMBERS, PROMOTE, REPOS, ROBOTS,
+    ROLES, SETTINGS, TRASH, UNTAGGED, USERS, WEBHOOKS, with_query,
 };
 use super::assets::{ICON, SCRIPT, STYLE};
 use super::call::PageCall;
@@ -89,8 +90,10 @@ fn document(title: &str, body: &Markup) -> String {
 }
 
 /// Pages of a section whose addresses do not begin with that of its first page.
-const OTHER_PAGES: &[(&str, &[&str])] =
-    &[(REPOS, &[IMAGES, DELETE, TRASH, SETTINGS]), (USERS, &[ROBOTS, GROUPS, ROLES])];
+const OTHER_PAGES: &[(&str, &[&str])] = &[
+    (REPOS, &[IMAGES, DELETE, TRASH, SETTINGS, UNTAGGED, MEMBERS, EVENTS, WEBHOOKS, HOLD, EXCEPTION, PROMOTE]),
+    (USERS, &[ROBOTS, GROUPS, ROLES]),
+];
 
 /// The sections that the person may open.
 fn navigation(call: &PageCall) -> Markup {

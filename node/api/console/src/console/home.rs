@@ -1,13 +1,14 @@
 //! All repositories, and the search. With `q` or `after`, the address of the overview leads here.
 
-use super::address::{HOME, REPOS, image, repo, settings, with_query};
+use super::address::{HOME, REPOS, image, repo, with_query};
 use super::call::PageCall;
 use super::client::non_empty;
+use super::first_push::no_repositories;
 use super::frame::ConsolePage;
 use super::overview;
 use super::parts::{Tone, digest, empty, next_page, notice, section, table};
 use super::refusal::PageRefusal;
-use super::repo_parts::{folder_table, image_link, no_repositories};
+use super::repo_parts::{folder_table, header, image_link};
 use super::serve::{PageResult, get_page};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
@@ -15,7 +16,6 @@ use super::upstreams;
 use axum::Router;
 use maud::{Markup, html};
 use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_SEARCH};
-use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_registry::{FoundTag, SearchReport};
 use std::sync::Arc;
 
@@ -51,12 +51,9 @@ async fn all_repositories(call: &PageCall) -> Result<ConsolePage, PageRefusal> {
         html! {
             (folder_table(&report.folders, None, |name| upstreams::origin(call, name)))
             @if let Some(next) = &report.next { (next_page(&with_query(REPOS, &[("after", next)]))) }
-            @if call.may_call(&READ_LIFECYCLE.route, &[("prefix", "")]) {
-                p { a href=(settings("")) { "Settings and size of all repositories" } }
-            }
         }
     };
-    Ok(ConsolePage::new("Images", html! { (content) (upstreams::link(call)) }))
+    Ok(ConsolePage::new("Images", html! { (header(call, "", REPOS)) (content) (upstreams::link(call)) }))
 }
 
 /// A reference without the host of this registry. People copy references from their commands and manifests.

@@ -1,19 +1,20 @@
 //! One image: how to pull it, where its copies are, what it contains, and the way back to an earlier image of its tag.
 //!
-//! In reading order: `text`, `lists`, `details`, `about`, `holds`, `copies` and `history`.
+//! In reading order: `text`, `lists`, `details`, `about`, `copies` and `history`.
 
 mod about;
 mod copies;
 mod details;
 mod history;
-mod holds;
 mod lists;
 mod text;
 
-use super::address::{self, DELETE, IMAGES, settings, with_query};
+use super::address::{self, DELETE, EXCEPTION, HOLD, IMAGES, PROMOTE, SITES, settings, with_query};
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{Tone, live, notice, section};
+use super::image_forms::holds;
+use super::image_forms::subject::ShownImage;
+use super::parts::{Tone, actions, live, notice, section};
 use super::refusal::PageRefusal;
 use super::repo_parts;
 use super::serve::{PageResult, get_page, post_form, reasons};
@@ -31,9 +32,10 @@ use portolan_api::endpoints::catalog::READ_IMAGES;
 use portolan_api::endpoints::history::READ_HISTORY;
 use portolan_api::endpoints::images::READ_REPLICATION;
 use portolan_api::endpoints::scan::READ_SCAN;
+use portolan_api::endpoints::sites::LIST_SITES;
 use portolan_auth::Action;
 use portolan_oci::{Digest, ParseError, Reference};
-use portolan_registry::{ImageDetails, ImageRef, ImageReport, TagHistory};
+use portolan_registry::{ImageDetails, ImageRef, ImageReport, Role, TagHistory};
 use std::sync::Arc;
 
 pub(crate) fn routes() -> Router<ConsoleState> {
@@ -52,8 +54,13 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (Err(refusal), _, history) => return missing(&call, &image, refusal, history.ok().flatten().as_ref()),
     };
     let (now_ms, scan) = (call.registry.now_ms(), scan(&call, &image, 0).await);
-    let (description, documents, holds) =
-        join!(about::description(&call, &details), about::documents(&call, &details), holds::holds(&call, &details));
+    let shown = ShownImage { name: image.clone(), digest: details.digest };
+    let (description, documents, holds, links) = join!(
+        about::description(&call, &details),
+        about::documents(&call, &details),
+        holds::holds(&call, &shown),
+        links(&call, &shown)
+    );
     let moves = history.as_ref().ok().and_then(Option::as_ref).map_or(0, |history| history.moves.len());
     let lists = ShownLists::all(address(&image), details::rows(&details) + moves);
     let content = html! {
@@ -65,7 +72,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
             p { small { "This address has no TLS, so Helm and oras may need " code { "--plain-http" } "." } }
         }
         (details::summary(&details, &format!("{}/{image}", call.host()), now_ms))
-        (links(&call, &image))
+        (links)
         @if let Some(report) = &details.verification { (signatures::verdicts(report)) }
         (part(&holds, Markup::clone))
         (part(&scan, Markup::clone))
@@ -184,22 +191,26 @@ fn changes(call: &PageCall, image: &ImageRef, history: Option<&TagHistory>, list
 }
 
 /// Links to pages about the same image.
-fn links(call: &PageCall, image: &ImageRef) -> Markup {
+async fn links(call: &PageCall, shown: &ShownImage) -> Markup {
+    let image = &shown.name;
     let repo = image.repo.clone();
     let deletion = match &image.reference {
         Reference::Tag(tag) => Action::DeleteTag { repo, tag: tag.clone() },
         Reference::Digest(digest) => Action::DeleteManifest { repo, digest: *digest },
     };
     let name = image.to_string();
-    html! {
-        p {
-            a href=(settings(image.repo.as_str())) { "Settings of the repository" }
-            @if call.may(&deletion) {
-                " · "
-                a href=(with_query(DELETE, &[("image", name.as_str())])) { "Delete the image" }
-            }
-        }
-    }
+    let writable = call.registry.principals.prefixes_with(&call.identity, Role::Writer).await.unwrap_or_default();
+    let may_promote = !writable.is_empty() && !call.registry.access.is_cut_off();
+    let is_followed = call.may_call(&LIST_SITES.route, &[("prefix", shown.repo())])
+        && call.api.call(&LIST_SITES, &[("prefix", shown.repo())]).await.is_ok_and(|report| !report.sites.is_empty());
+
+    actions(&html! {
+        @if may_promote { a href=(shown.address(PROMOTE)) { "Promote the image" } }
+        @if holds::may_change(call, shown) { a href=(shown.address(HOLD)) { "Hold the image" } }
+        @if call.may(&deletion) { a href=(with_query(DELETE, &[("image", &name)])) { "Delete the image" } }
+        @if is_followed { a href=(with_query(SITES, &[("q", &name)])) { "Sites with this image" } }
+        a href=(settings(image.repo.as_str())) { "Settings of the repository" }
+    })
 }
 
 fn trash(image: &ImageRef) -> Markup {
@@ -238,7 +249,9 @@ async fn scan(call: &PageCall, image: &ImageRef, after: usize) -> Result<Markup,
     }
     let name = image.to_string();
     let report = call.api.call(&READ_SCAN, &[("image", &name)]).await?;
-    Ok(findings::findings(&report, (image.repo.as_str(), &name), after, call.registry.now_ms()))
+    let may_except = call.maintains(image.repo.as_str()) && !call.registry.access.is_cut_off();
+    let exceptions = may_except.then(|| ShownImage { name: image.clone(), digest: report.digest }.address(EXCEPTION));
+    Ok(findings::findings(&report, (image.repo.as_str(), &name), exceptions.as_deref(), after, call.registry.now_ms()))
 }
 
 async fn read_copies(call: &PageCall, image: &ImageRef) -> Result<ImageReport, PageRefusal> {

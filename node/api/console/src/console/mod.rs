@@ -13,9 +13,11 @@
 //! In reading order: `state`, `address`, `session`, `same_origin`, `refusal`, `client`, `call`, `times`, `parts`,
 //! `artifacts`, `charts`, `gzip`, `assets`, `frame`, `serve`; then the pages:
 //!
-//! - images: `home`, `repository`, `deletion` and `trash`, with `repo_parts`, which they share; `image` and `settings`;
+//! - images: `home`, `repository`, `untagged`, `deletion` and `trash`, with `repo_parts` and `first_push`, which they
+//!   share; `image` and `image_forms`;
+//! - a team: `members`, `events`, `webhooks` and `settings`;
 //! - scans: `findings` of an image, and the search in `vulnerabilities`;
-//! - people: `sign_in`, `account`, `principals`, `roles` and `welcome`;
+//! - people: `sign_in`, `account` with `docker_setup`, `principals`, `roles` and `welcome`;
 //! - the cluster: `regions`, `sites`, `upstreams`, `activity` with `copy_queues`, and `audit`;
 //! - `overview`: the first page, with parts of the others.
 
@@ -30,11 +32,16 @@ mod charts;
 mod client;
 mod copy_queues;
 mod deletion;
+mod docker_setup;
+mod events;
 mod findings;
+mod first_push;
 mod frame;
 mod gzip;
 mod home;
 mod image;
+mod image_forms;
+mod members;
 mod overview;
 mod parts;
 mod principals;
@@ -53,8 +60,10 @@ mod sites;
 mod state;
 mod times;
 mod trash;
+mod untagged;
 mod upstreams;
 mod vulnerabilities;
+mod webhooks;
 mod welcome;
 
 pub(crate) use address::after_sign_in;
@@ -91,15 +100,19 @@ pub(crate) fn routes(public: &PublicApi, api: Router) -> Router {
         registry: Arc::clone(&public.registry),
         api,
         https: public.https,
+        has_issued_certificate: public.has_issued_certificate,
         sections: SECTIONS,
         copy_queues: Arc::default(),
     };
     let images = home::routes().merge(repository::routes()).merge(deletion::routes()).merge(trash::routes());
     let images = images.merge(image::routes()).merge(settings::routes()).merge(vulnerabilities::routes());
+    let images = images.merge(untagged::routes()).merge(image_forms::routes());
+    let teams = members::routes().merge(events::routes()).merge(webhooks::routes());
     let people = sign_in::routes().merge(account::routes()).merge(principals::routes()).merge(roles::routes());
-    let people = people.merge(welcome::routes());
+    let people = people.merge(welcome::routes()).merge(docker_setup::routes());
     let cluster = regions::routes().merge(sites::routes()).merge(activity::routes()).merge(audit::routes());
     images
+        .merge(teams)
         .merge(people)
         .merge(cluster)
         .merge(upstreams::routes())

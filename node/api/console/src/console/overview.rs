@@ -8,10 +8,11 @@ mod reports;
 use super::address::{HOME, REGIONS, REPOS, image, repo, settings};
 use super::call::PageCall;
 use super::charts::{PERIOD, bar, daily_pulls, pulls_chart};
+use super::first_push::{no_repositories, of_new_team};
 use super::frame::ConsolePage;
 use super::parts::{counted, live, number, panel, prefix_name, size, table, with_commands};
 use super::regions;
-use super::repo_parts::no_repositories;
+use super::repo_parts::{own_teams, team_links};
 use super::repository::copies;
 use super::state::ConsoleSection;
 use super::times::time;
@@ -33,7 +34,12 @@ const OLD_COUNT_MS: u64 = 60_000;
 pub(crate) async fn page(call: &PageCall) -> ConsolePage {
     let reports = Box::pin(OverviewReports::read(call)).await;
     let is_empty = known(&reports.highlights).is_some_and(|report| report.repositories == 0 && !report.counting);
-    let first = if is_empty { no_repositories(call).await } else { part("Pulls per day", &reports.trend, pulls_chart) };
+    let teams = own_teams(call).await;
+    let first = match of_new_team(call, &teams).await {
+        Some(advice) => advice,
+        None if is_empty => no_repositories(call).await,
+        None => part("Pulls per day", &reports.trend, pulls_chart),
+    };
     let places = part("Regions", &reports.cluster, |report| {
         html! { (regions::summary(report)) p { a href=(REGIONS) { "Nodes and connections" } } }
     });
@@ -42,6 +48,7 @@ pub(crate) async fn page(call: &PageCall) -> ConsolePage {
     // All live parts exist from the start, so that the first push fills the open page.
     let content = html! {
         (live("status", &known(&reports.cluster).map(regions::status).unwrap_or_default()))
+        @if !teams.is_empty() { (panel("Your teams", &team_links(&teams))) }
         (live("totals", &html! { @if !is_empty { (totals(&reports)) } }))
         (open_access(&reports))
         (live("attention", &attention(&reports, call.registry.access.is_cut_off())))

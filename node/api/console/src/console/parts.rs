@@ -83,6 +83,16 @@ pub(crate) fn panel(title: &str, content: &Markup) -> Markup {
     html! { section.card { h2 { (title) } (content) } }
 }
 
+/// A part that opens with a click or a key, also without the script.
+pub(crate) fn disclosure(title: &str, is_open: bool, content: &Markup) -> Markup {
+    html! { details.disclosure open[is_open] { summary { (title) } (content) } }
+}
+
+/// Buttons and links in one row.
+pub(crate) fn actions(content: &Markup) -> Markup {
+    html! { div.actions { (content) } }
+}
+
 /// Names with their values.
 pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
     html! { dl.facts { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } } }
@@ -294,6 +304,11 @@ pub(crate) fn choice(label: &str, name: &str, options: &[(&str, &str)], chosen: 
 /// A box to check.
 pub(crate) fn checkbox(label: &str, name: &str, value: &str, is_checked: bool) -> Markup {
     html! { label.check { input type="checkbox" name=(name) value=(value) checked[is_checked]; " " (label) } }
+}
+
+/// Boxes that belong together.
+pub(crate) fn boxes(label: &str, content: &Markup) -> Markup {
+    html! { fieldset { legend { (label) } (content) } }
 }
 
 /// A box that selects a row of a table.

@@ -1,7 +1,7 @@
 //! People: users, robots and groups, with their secrets and roles.
 //!
 //! - `kinds`: words and addresses. `rights`: what the person may manage. `forms`: what a form has done. `credentials`
-//!   and `grants`: secrets and roles, which other pages show, too.
+//!   and `grants`: secrets and roles, which other pages show, too. `robots`: the form for a new robot.
 //! - `list`: all of one kind. `details`: one of them. `removal`: what goes, before it is removed.
 
 pub(crate) mod credentials;
@@ -9,9 +9,10 @@ mod details;
 pub(crate) mod forms;
 pub(crate) mod grants;
 pub(crate) mod kinds;
-mod list;
+pub(crate) mod list;
 mod removal;
 pub(crate) mod rights;
+pub(crate) mod robots;
 
 use super::address::USERS;
 use super::serve::{get_page, post_form};

@@ -1,18 +1,23 @@
 //! Parts that the pages about repositories share, and what their forms have in common.
 
-use super::address::{LOGIN, REPOS, TRASH, image, repo, settings, trash, with_query};
+use super::address::{EVENTS, MEMBERS, REPOS, ROLES, SETTINGS, TRASH, WEBHOOKS, image, of_prefix, repo};
 use super::artifacts::ArtifactKind;
 use super::call::PageCall;
-use super::parts::{Tone, command, copy_button, counted, crumbs, empty, mark, notice, number, panel, table, tabs};
+use super::parts::{Tone, copy_button, counted, crumbs, mark, notice, number, table, tabs};
 use super::refusal::PageRefusal;
 use super::serve::reasons;
 use http::StatusCode;
 use maud::{Markup, html};
+use portolan_api::endpoints::audit::READ_AUDIT;
+use portolan_api::endpoints::catalog::READ_FOLDERS;
+use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
+use portolan_api::endpoints::roles::LIST_ROLES;
+use portolan_api::endpoints::webhooks::READ_WEBHOOK_LOG;
 use portolan_api::query::Query;
-use portolan_auth::Action;
 use portolan_oci::{Digest, ParseError};
 use portolan_registry::stats::StatsReport;
-use portolan_registry::{AccessMode, FolderSummary, ImageRef, RepoPrefix, Role};
+use portolan_registry::{FolderSummary, ImageRef, RepoPrefix, Role};
+use std::collections::BTreeMap;
 
 /// Maximum number of images in a form.
 const MOST_IMAGES: usize = 100;
@@ -20,8 +25,8 @@ const MOST_IMAGES: usize = 100;
 const MOST_NAMES: usize = 10;
 /// The API counts no further repositories below a folder.
 const MOST_BELOW: u64 = 1_000;
-/// Repository of the first image in the advice for an empty registry.
-const FIRST_REPO: &str = "team/app";
+/// Number of rows on a page about a prefix.
+pub(crate) const ROWS: usize = 100;
 
 /// What happened to an image of a form.
 pub(crate) type ImageOutcome<T> = (ImageRef, Result<T, PageRefusal>);
@@ -36,14 +41,93 @@ pub(crate) fn path(name: &str, page: Option<&str>) -> Markup {
     crumbs(&entries.collect::<Vec<_>>())
 }
 
-/// The pages about a repository. `current`: the beginning of the address of this one.
-pub(crate) fn views(name: &str, current: &str) -> Markup {
-    let entries = [
-        ("Images", repo(name), current == REPOS),
-        ("Deleted images", trash(name), current == TRASH),
-        ("Settings and size", settings(name), false),
+/// The way to a page about a repository or a folder, and the other pages about it that the person may open. `current`:
+/// the beginning of the address of this one.
+pub(crate) fn header(call: &PageCall, name: &str, current: &str) -> Markup {
+    let pages = [
+        ("Images", REPOS, true),
+        ("Members", MEMBERS, !name.is_empty() && sees_members(call, name)),
+        ("Activity", EVENTS, call.is_signed_in()),
+        ("Deleted images", TRASH, true),
+        ("Webhooks", WEBHOOKS, sees_webhooks(call, name)),
+        ("Settings", SETTINGS, call.may_call(&READ_LIFECYCLE.route, &[("prefix", name)])),
     ];
-    tabs("Pages about the repository", &entries)
+    let shown = pages.into_iter().filter(|(.., is_shown)| *is_shown);
+    let entries: Vec<_> = shown.map(|(text, page, _)| (text, of_prefix(page, name), page == current)).collect();
+
+    html! {
+        @if !name.is_empty() { (path(name, None)) }
+        (tabs("Pages about these repositories", &entries))
+    }
+}
+
+/// Whether the person sees all roles and robots of a prefix.
+pub(crate) fn sees_members(call: &PageCall, prefix: &str) -> bool {
+    call.maintains(prefix) || call.may_call(&READ_AUDIT.route, &[])
+}
+
+/// Whether the person sees the webhooks of a prefix.
+pub(crate) fn sees_webhooks(call: &PageCall, prefix: &str) -> bool {
+    call.may_call(&READ_WEBHOOK_LOG.route, &[("prefix", prefix), ("name", "any")])
+}
+
+/// The prefixes on which the person has a role, also through a group, each with the highest one. Without the empty
+/// prefix, which is no team.
+pub(crate) async fn own_teams(call: &PageCall) -> BTreeMap<RepoPrefix, Role> {
+    let mut teams = BTreeMap::new();
+    for role in [Role::Reader, Role::Writer, Role::Maintainer] {
+        let prefixes = call.registry.principals.prefixes_with(&call.identity, role).await.unwrap_or_default();
+        teams.extend(prefixes.into_iter().filter(|prefix| !prefix.as_str().is_empty()).map(|prefix| (prefix, role)));
+    }
+    teams
+}
+
+/// Links to the pages of these teams.
+pub(crate) fn team_links(teams: &BTreeMap<RepoPrefix, Role>) -> Markup {
+    html! {
+        @if !teams.is_empty() {
+            ul.teams {
+                @for (prefix, role) in teams.iter().take(ROWS) {
+                    li { a href=(repo(prefix.as_str())) { (prefix.as_str()) } " " small { (role.name()) } }
+                }
+                @if teams.len() > ROWS { li { a href=(ROLES) { (teams.len() - ROWS) " more" } } }
+            }
+        }
+    }
+}
+
+/// Whether a name has a page although it is no repository: somebody has a role there, or there are images below it,
+/// perhaps only deleted ones.
+pub(crate) async fn is_in_use(call: &PageCall, name: &str) -> Result<bool, PageRefusal> {
+    let Ok(prefix) = RepoPrefix::parse(name) else { return Ok(false) };
+    if own_teams(call).await.keys().any(|own| own.contains(&prefix)) {
+        return Ok(true);
+    }
+
+    for trash in ["false", "true"] {
+        if !call.api.call(&READ_FOLDERS, &[("prefix", name), ("trash", trash), ("n", "1")]).await?.folders.is_empty() {
+            return Ok(true);
+        }
+    }
+    let may_list = call.may_call(&LIST_ROLES.route, &[]);
+    Ok(may_list && !call.api.call(&LIST_ROLES, &[("prefix", name), ("n", "1")]).await?.grants.is_empty())
+}
+
+/// The type of an event in words.
+pub(crate) fn event_name(kind: &str) -> &str {
+    match kind {
+        "image.pushed" => "Tag pushed",
+        "image.replicated" => "Image replicated",
+        "tag.deleted" => "Tag removed",
+        "manifest.pushed" => "Pushed without a tag",
+        "manifest.deleted" => "Image deleted",
+        "artifact.attached" => "Signature or SBOM attached",
+        "quarantine.changed" => "Quarantine changed",
+        "scan.finished" => "Scan finished",
+        "cluster.recovered" => "Cluster recovered",
+        "upstream" => "Also for images that caches fetch",
+        other => other,
+    }
 }
 
 /// Folders and repositories with links to them. `pulls`: a report by repository. `origin`: the upstream of a name.
@@ -79,69 +163,6 @@ fn folder_contents(folder: &FolderSummary) -> String {
         (true, 0) => "images".to_owned(),
         (true, _) => format!("images, and {below} below"),
         (false, _) => below,
-    }
-}
-
-/// Instead of an empty list of repositories: how to push the first image.
-pub(crate) async fn no_repositories(call: &PageCall) -> Markup {
-    let first = first_repo(call).await;
-    let (none, advice) = ("There are no repositories that you may see.", first_push(call, &first));
-    if may_push(call, &first) {
-        panel("Push your first image", &html! { p { (none) } (advice) })
-    } else {
-        empty(none, &advice)
-    }
-}
-
-/// The repository for the first image: one that the person may push to, if there is any.
-async fn first_repo(call: &PageCall) -> String {
-    let example = FIRST_REPO.to_owned();
-    if may_push(call, &example) {
-        return example;
-    }
-    let prefixes = call.registry.principals.prefixes_with(&call.identity, Role::Writer).await.unwrap_or_default();
-    prefixes.iter().map(repo_in).find(|name| may_push(call, name)).unwrap_or(example)
-}
-
-/// An example of a repository in a prefix. One such as `team/app` is probably a repository itself.
-fn repo_in(prefix: &RepoPrefix) -> String {
-    let prefix = prefix.as_str();
-    if prefix.contains('/') { prefix.to_owned() } else { format!("{prefix}/app") }
-}
-
-/// Whether the person may push to a repository now.
-fn may_push(call: &PageCall, name: &str) -> bool {
-    let action = |image: ImageRef| Action::PutManifest { repo: image.repo, reference: image.reference };
-    first_image(name).parse::<ImageRef>().is_ok_and(|image| call.may(&action(image)))
-}
-
-fn first_image(repo: &str) -> String {
-    format!("{repo}:v1")
-}
-
-/// What leads to the first image of a repository: the commands that push one, if the person may do that now.
-pub(crate) fn first_push(call: &PageCall, name: &str) -> Markup {
-    html! {
-        @if call.registry.access.is_cut_off() {
-            p { "Images can be pushed when a leader answers again." }
-        } @else if may_push(call, name) {
-            p { "Push an image, such as busybox:" }
-            (push_commands(call.host(), &first_image(name), call.registry.access.mode()))
-        } @else if call.is_signed_in() {
-            p { "To push images, you need the role writer. Ask an admin or the maintainer of a repository." }
-        } @else {
-            p { a href=(with_query(LOGIN, &[("next", call.target.as_str())])) { "Sign in" } " to push images." }
-        }
-    }
-}
-
-/// Commands that work as they are, also on a new machine.
-fn push_commands(host: &str, reference: &str, mode: AccessMode) -> Markup {
-    html! {
-        @if mode == AccessMode::Enforce { (command(&format!("docker login {host}"))) }
-        (command("docker pull busybox"))
-        (command(&format!("docker tag busybox {host}/{reference}")))
-        (command(&format!("docker push {host}/{reference}")))
     }
 }
 
@@ -211,9 +232,8 @@ pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Markup>]) -> Re
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        AccessMode, Digest, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, RepoPrefix,
-        StatusCode, folder_contents, folder_table, general_refusal, html, image_link, listed, outcome_table, path,
-        push_commands, repo_in, selected_images,
+        Digest, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, StatusCode, folder_contents,
+        folder_table, general_refusal, html, image_link, listed, outcome_table, path, selected_images,
     };
     use portolan_registry::stats::{StatsEntry, StatsReport};
 
@@ -248,14 +268,6 @@ mod tests {
     }
 
     #[test]
-    fn the_first_image_belongs_to_a_prefix_or_is_below_it() {
-        for (prefix, expected) in [("infra", "infra/app"), ("infra/proxy", "infra/proxy")] {
-            let prefix = RepoPrefix::parse(prefix).expect("a prefix");
-            assert_eq!(repo_in(&prefix), expected);
-        }
-    }
-
-    #[test]
     fn a_folder_says_what_it_contains() {
         for (is_repository, below, expected) in [
             (true, 0, "images"),
@@ -266,17 +278,6 @@ mod tests {
             let folder = FolderSummary { name: "team".to_owned(), is_repository, below };
             assert_eq!(folder_contents(&folder), expected);
         }
-    }
-
-    #[test]
-    fn the_first_push_needs_no_image_on_the_machine() {
-        let commands = |mode| push_commands("eu.reg", "team/app:v1", mode).into_string();
-        let login = "<code>docker login eu.reg</code>";
-        let html = commands(AccessMode::Enforce);
-        for expected in [login, "<code>docker pull busybox</code>", "<code>docker push eu.reg/team/app:v1</code>"] {
-            assert!(html.contains(expected), "{expected}: {html}");
-        }
-        assert!(!commands(AccessMode::Open).contains(login), "everybody may push");
     }
 
     #[test]

@@ -1,28 +1,28 @@
 //! A repository with its tags, or a folder of repositories. A name can be both.
 
-use super::address::{DELETE, REPOS, repo, settings, trash, with_query};
+use super::address::{DELETE, REPOS, repo, trash, with_query};
 use super::artifacts::ArtifactKind;
 use super::call::PageCall;
 use super::charts::{PERIOD, SINCE, pulls_chart};
 use super::client::non_empty;
+use super::first_push::{first_push, in_empty_prefix};
 use super::frame::ConsolePage;
 use super::parts::{
-    Tone, command, counted, cut, empty, field, filter, hidden, live_table, mark, next_page, number, remove, section,
-    select_all, select_row, short_digest, size, submit, tabs, unbroken,
+    Tone, command, counted, cut, empty, field, filter, hidden, live_table, mark, next_page, notice, number, remove,
+    section, select_all, select_row, short_digest, size, submit, tabs, unbroken,
 };
 use super::refusal::PageRefusal;
-use super::repo_parts::{first_push, folder_table, image_link, path, views};
-use super::serve::{PageResult, get_page};
+use super::repo_parts::{folder_table, header, image_link, is_in_use};
+use super::serve::{PageResult, get_page, reasons};
 use super::state::ConsoleState;
 use super::times::time;
-use super::upstreams;
+use super::{untagged, upstreams};
 use crate::console::findings::summary_mark;
 use crate::console::signatures::state_mark;
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
 use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_TAGS};
-use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_api::endpoints::stats::{READ_STATS, READ_TREND};
 use portolan_auth::Action;
 use portolan_oci::{RepoName, Tag};
@@ -85,28 +85,36 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let origin = upstreams::origin(&call, query.name);
     let has_upstream = origin.is_some() && call.may_call(&READ_TAGS.route, &[("repo", query.name)]);
     let tags = match tags {
-        // The API says why there is nothing. A cache has a page before its first pull.
-        None if folders.is_none() && !has_upstream => Some(request_tags(&call, &query).await?),
+        // The API says why there is nothing. A cache has a page before its first pull, and a team before its first push.
+        None if folders.is_none() && !has_upstream && !is_in_use(&call, query.name).await? => {
+            Some(request_tags(&call, &query).await?)
+        }
         tags => tags,
     };
     let (trend, pulls) = Box::pin(read_pulls(&call, &query, tags.is_some())).await;
     let list = match &tags {
-        Some(report) if report.tags.is_empty() => no_tags(&call, &query),
+        Some(report) if report.tags.is_empty() => no_tags(&call, &query).await,
         Some(report) => {
             tag_list(&query, report, pulls.as_ref(), (call.host(), call.registry.now_ms()), may_delete(&call, report))
         }
-        None if call.may_call(&READ_LIFECYCLE.route, &[("prefix", query.name)]) => {
-            html! { p { a href=(settings(query.name)) { "Settings and size of the repositories below" } } }
+        None if folders.is_some() => html! {},
+        None if has_upstream || call.registry.access.is_cut_off() => {
+            html! { p { "This node knows no images with this name yet." } }
         }
-        None => html! {},
+        None => in_empty_prefix(&call, query.name).await,
+    };
+    let untagged = if tags.is_some() && query.is_from_start() {
+        let first_ones = untagged::first_ones(&call, query.name).await;
+        first_ones.unwrap_or_else(|refusal| notice(Tone::Warning, &reasons(&refusal)))
+    } else {
+        html! {}
     };
     let content = html! {
-        (path(query.name, None))
+        (header(&call, query.name, REPOS))
         @if let Some(origin) = origin { p { "This is a " (origin) "." } }
-        @if tags.is_none() && folders.is_none() { p { "This node knows no images with this name yet." } }
-        @if tags.is_some() { (views(query.name, REPOS)) }
         (trend)
         (list)
+        (untagged)
         @if let Some(folders) = folders { (folder_list(&call, query.name, folders, pulls.as_ref(), tags.is_some())) }
     };
     Ok(ConsolePage::new(query.name, content).into())
@@ -194,10 +202,10 @@ fn folder_list(
     )
 }
 
-fn no_tags(call: &PageCall, query: &TagListQuery<'_>) -> Markup {
+async fn no_tags(call: &PageCall, query: &TagListQuery<'_>) -> Markup {
     if query.is_from_start() {
         let deleted = html! { p { a href=(trash(query.name)) { "Show deleted images" } } };
-        return empty("There are no tags.", &html! { (first_push(call, query.name)) (deleted) });
+        return empty("There are no tags.", &html! { (first_push(call, query.name).await) (deleted) });
     }
     let title = match query.text {
         "" => "There are no further tags.".to_owned(),

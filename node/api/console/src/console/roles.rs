@@ -5,9 +5,8 @@ use super::call::PageCall;
 use super::client::non_empty;
 use super::frame::ConsolePage;
 use super::parts::{Tone, choice, field, filter, form, hidden, next_page, notice, remove, section, submit};
-use super::principals::credentials::{lifetime, lifetime_field};
-use super::principals::forms::{FormOutcome, changed, invalid, warned};
-use super::principals::grants::{REVOKE_ROLE, grants_table, place, revoke_link};
+use super::principals::forms::{FormOutcome, changed};
+use super::principals::grants::{REVOKE_ROLE, grant_entered, grant_fields, grants_table, place};
 use super::principals::kinds::access_tabs;
 use super::principals::rights::ManagedAccess;
 use super::refusal::PageRefusal;
@@ -16,8 +15,8 @@ use super::state::ConsoleState;
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
-use portolan_api::endpoints::roles::{self, EXPLAIN_ROLE, GRANT_ROLE, LIST_ROLES};
-use portolan_registry::{Explanation, GrantReport, GrantRequest, RepoAction, RepoPrefix, Role, UnknownRole};
+use portolan_api::endpoints::roles::{self, EXPLAIN_ROLE, LIST_ROLES};
+use portolan_registry::{Explanation, GrantReport, RepoAction};
 use std::sync::Arc;
 
 /// Rows of the table.
@@ -36,30 +35,8 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 
 /// `POST /ui/roles`: grants a role.
 async fn grant(call: Arc<PageCall>) -> PageResult {
-    let granted = match wanted(&call) {
-        Ok(wanted) => call.api.call(&GRANT_ROLE, &[]).body(&wanted).await,
-        Err(refusal) => Err(refusal),
-    };
-    let message = granted.map(|change| {
-        let text = html! {
-            @for grant in &change.grants {
-                p { (grant.principal) " is " (grant.role.to_string()) " of " (place(grant)) ". " (revoke_link(grant)) }
-            }
-        };
-        html! { (changed(&text, &change.unconfirmed)) (warned(&change.warnings)) }
-    });
+    let message = grant_entered(&call).await;
     Ok(page(&call, &FormOutcome::of(&call, message)?).await?.into())
-}
-
-fn wanted(call: &PageCall) -> Result<GrantRequest, PageRefusal> {
-    let entered = |field| call.form.get(field).unwrap_or_default().trim();
-    Ok(GrantRequest {
-        prefix: RepoPrefix::parse(entered("prefix")).map_err(|error| invalid(error.to_string()))?,
-        principal: entered("principal").to_owned(),
-        role: entered("role").parse().map_err(|error: UnknownRole| invalid(error.to_string()))?,
-        ttl_ms: lifetime(call)?,
-        ends_at: None,
-    })
 }
 
 /// The page below the outcome of a form.
@@ -101,32 +78,8 @@ async fn page(call: &PageCall, outcome: &FormOutcome) -> Result<ConsolePage, Pag
 
 fn grant_form(call: &PageCall, outcome: &FormOutcome, managed: &ManagedAccess) -> Markup {
     // The filter probably says who needs the role.
-    let value = |field| match outcome.value(call, field) {
-        "" => call.query.get(field).unwrap_or_default(),
-        entered => entered,
-    };
-    let roles: Vec<(&str, &str)> = managed.roles().iter().map(|role| (role.name(), describe(*role))).collect();
-    form(
-        ROLES,
-        &html! {
-            (field("Name", "principal", value("principal"), "A user, robot or group; anyone, or signed-in."))
-            (choice("Role", "role", &roles, outcome.value(call, "role")))
-            (field("Repositories", "prefix", value("prefix"), "Such as team/app. Empty: all, or the cluster."))
-            (lifetime_field(call, outcome))
-            (submit("Grant the role"))
-        },
-    )
-}
-
-const fn describe(role: Role) -> &'static str {
-    match role {
-        Role::Reader => "reader: pull",
-        Role::Writer => "writer: also push, and delete tags",
-        Role::Maintainer => "maintainer: also delete images, and manage settings, roles and robots",
-        Role::Admin => "admin: everything",
-        Role::Operator => "operator: manage nodes and settings",
-        Role::Auditor => "auditor: read the status, the roles and the audit log",
-    }
+    let [principal, prefix] = ["principal", "prefix"].map(|name| call.query.get(name).unwrap_or_default());
+    form(ROLES, &grant_fields(call, outcome, managed.roles(), principal, prefix))
 }
 
 fn question(call: &PageCall) -> Markup {

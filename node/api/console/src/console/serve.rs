@@ -1,12 +1,13 @@
 //! Serves pages: reads the request, lets the page answer it, and adds the frame and the headers.
 
-use super::address::{HOME, LOGIN, with_query};
+use super::address::{ACCOUNT, HOME, LOGIN, with_query};
 use super::call::PageCall;
 use super::frame::{ConsolePage, bare, connection, render};
 use super::gzip;
 use super::refusal::PageRefusal;
 use super::session::BrowserSession;
 use super::state::ConsoleState;
+use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::routing::{MethodRouter, get, post};
@@ -72,6 +73,11 @@ where
     Fut: Future<Output = PageResult> + Send + 'static,
 {
     post(move |State(console): State<ConsoleState>, request: Request| answer(console, request, handle))
+}
+
+/// Routes a page about each prefix that follows `address`. The empty prefix has no text after the slash.
+pub(crate) fn prefix_routes(address: &str, page: MethodRouter<ConsoleState>) -> Router<ConsoleState> {
+    Router::new().route(address, page.clone()).route(&format!("{address}{{*prefix}}"), page)
 }
 
 /// `GET /ui/connection`. Open pages ask for it every few seconds, so it does not identify the person.
@@ -156,7 +162,12 @@ fn refusal_page(call: &PageCall, refusal: &PageRefusal) -> ConsolePage {
 /// The reasons of a refusal.
 pub(crate) fn reasons(refusal: &PageRefusal) -> Markup {
     html! {
-        p { (refusal.message) }
+        // A person with a browser may not have the program.
+        @if let Some((cause, _)) = refusal.message.split_once("`portolan role ls` shows your roles") {
+            p { (cause) a href=(ACCOUNT) { "your account" } " shows your roles" }
+        } @else {
+            p { (refusal.message) }
+        }
         @if !refusal.reasons.is_empty() { ul { @for reason in &refusal.reasons { li { (reason) } } } }
     }
 }

@@ -1,6 +1,6 @@
 //! Settings of a prefix of repository names, each with the prefix that it comes from, and the size of the repositories.
 //!
-//! In reading order: `effective`, `commands`, `usage`, `fields` and `change`.
+//! In reading order: `effective`, `commands`, `gates`, `usage`, `fields` and `change`.
 
 mod change;
 mod commands;
@@ -8,18 +8,18 @@ mod effective;
 mod fields;
 mod gates;
 mod usage;
-mod webhooks;
 
 use super::address::{self, SETTINGS};
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{Tone, command, filter, form, hidden, notice, prefix_name, section, submit, tabs};
+use super::parts::{Tone, command, disclosure, filter, form, hidden, notice, panel, prefix_name, submit};
 use super::refusal::PageRefusal;
-use super::repo_parts;
-use super::serve::{PageResult, get_page, post_form, reasons};
+use super::repo_parts::header;
+use super::serve::{PageResult, get_page, post_form, prefix_routes, reasons};
 use super::state::ConsoleState;
 use axum::Router;
-use fields::LifecycleForm;
+use effective::ShownSetting;
+use fields::{LifecycleField, LifecycleForm};
 use futures::join;
 use http::StatusCode;
 use maud::{Markup, html};
@@ -27,53 +27,67 @@ use portolan_api::endpoints::gc::RUN_GC;
 use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
 use portolan_api::endpoints::repos::READ_REPOS;
 use portolan_api::endpoints::usage::READ_USAGE;
-use portolan_oci::RepoName;
 use portolan_registry::{LifecycleChange, LifecycleReport, RepoPrefix, ReposReport, UsageReport};
 use std::sync::Arc;
 
 pub(crate) fn routes() -> Router<ConsoleState> {
-    let page = get_page(show).merge(post_form(change_settings));
-    // The empty prefix has no text after the slash.
-    Router::new().route(SETTINGS, page.clone()).route(&format!("{SETTINGS}{{*prefix}}"), page)
+    prefix_routes(SETTINGS, get_page(show).merge(post_form(change_settings)))
 }
 
 /// `GET /ui/settings/[PREFIX][?size=true]`.
 async fn show(call: Arc<PageCall>) -> PageResult {
-    let prefix = requested(&call)?;
+    let prefix = call.prefix_below(SETTINGS)?;
     let reads = join!(read_lifecycle(&call, &prefix), read_placement(&call, &prefix), read_usage(&call, &prefix));
     let (lifecycle, placement, usage) = reads;
     let gates = part(gates::gates(&call, &prefix).await, Markup::clone)?;
-    let webhooks = part(webhooks::webhooks(&call, &prefix).await, Markup::clone)?;
-    let own = lifecycle.as_ref().ok().filter(|_| call.may_call(&SET_LIFECYCLE.route, &query(&prefix)));
-    let entered = own.map(|report| LifecycleForm::of_settings(&report.settings, may_set_quota(&call)));
+    let may_change = call.may_call(&SET_LIFECYCLE.route, &query(&prefix));
     let now_ms = call.registry.now_ms();
-    let placement_change = placement.as_ref().map(|report| placement_change(report, &prefix)).unwrap_or_default();
     let size = match usage {
         Some(usage) => part(usage, |report| usage::usage(report, now_ms))?,
         None => measurement(&prefix),
     };
+
     let content = html! {
-        (path(&call, &prefix))
-        (section("Retention and quota", &part(lifecycle, effective::lifecycle)?))
-        (section("Placement", &part(placement, |report| effective::placement(report, &prefix))?))
-        (section("Size", &size))
-        (gates)
-        (webhooks)
-        @if let Some(entered) = entered {
-            (section("Change retention and quota", &editor(&prefix, &entered)))
-            (placement_change)
+        (header(&call, prefix.as_str(), SETTINGS))
+        (part(lifecycle, |report| lifecycle_cards(report, may_change, may_set_quota(&call)))?)
+        div.panels {
+            (panel("Placement", &part(placement, |report| placement_card(report, &prefix, may_change))?))
+            (panel("Size", &size))
+            (gates)
         }
     };
     Ok(ConsolePage::new(title(&prefix), content).into())
 }
 
-fn placement_change(report: &ReposReport, prefix: &RepoPrefix) -> Markup {
+/// A card for each setting about the lives of images, with the form that changes it.
+fn lifecycle_cards(report: &LifecycleReport, may_change: bool, may_set_quota: bool) -> Markup {
+    let texts = LifecycleForm::of_settings(&report.settings, may_set_quota);
+    let card = |(ShownSetting { name, value, origin }, field): (ShownSetting, LifecycleField)| {
+        let fields = html! { (texts.only(field)) (submit("Preview the change")) };
+        let content = html! {
+            div.value { (value) }
+            p { small { (origin) } }
+            @if field == LifecycleField::Quota && !may_set_quota {
+                p { small { "Only operators and admins change it." } }
+            } @else if may_change {
+                (disclosure(&format!("Change the {}", name.to_lowercase()), false, &form(&address(&report.prefix), &fields)))
+            }
+        };
+        panel(name, &content)
+    };
+    html! { div.settings { @for setting in effective::lifecycle(report).zip(LifecycleField::ALL) { (card(setting)) } } }
+}
+
+fn placement_card(report: &ReposReport, prefix: &RepoPrefix, may_change: bool) -> Markup {
     let (settings, _) = effective::placement_of(report, prefix);
-    let content = html! {
+    let change = html! {
         p { "This command has the current values. Leave out the options that the prefix should keep inheriting." }
         (command(&commands::placement(prefix, &settings)))
     };
-    section("Change the placement", &content)
+    html! {
+        (effective::placement(report, prefix))
+        @if may_change { (disclosure("Change the placement", false, &change)) }
+    }
 }
 
 /// A part of the page. Without a leader, some have the reason why they are missing.
@@ -88,7 +102,7 @@ fn part<T>(read: Result<T, PageRefusal>, show: impl FnOnce(&T) -> Markup) -> Res
 /// `POST /ui/settings/[PREFIX]`: shows what new settings change. With `step=save`, it saves them; with `step=edit`, it
 /// shows the form again.
 async fn change_settings(call: Arc<PageCall>) -> PageResult {
-    let prefix = requested(&call)?;
+    let prefix = call.prefix_below(SETTINGS)?;
     let (entered, step) = (LifecycleForm::read(&call.form)?, call.form.get("step").unwrap_or_default());
     let (status, content) = if step == "edit" {
         (StatusCode::OK, editor(&prefix, &entered))
@@ -100,7 +114,7 @@ async fn change_settings(call: Arc<PageCall>) -> PageResult {
             Err(refusal) => (refusal.status, refused(&call, &prefix, &entered, &refusal).await),
         }
     };
-    let content = html! { (path(&call, &prefix)) (content) };
+    let content = html! { (header(&call, prefix.as_str(), SETTINGS)) (content) };
     Ok(ConsolePage::new(title(&prefix), content).with_status(status).into())
 }
 
@@ -139,28 +153,15 @@ fn editor(prefix: &RepoPrefix, entered: &LifecycleForm) -> Markup {
 
 /// A measurement reads the metadata of all images, so only a click begins one.
 fn measurement(prefix: &RepoPrefix) -> Markup {
-    filter(&address(prefix), &html! { (hidden("size", "true")) (submit("Measure the size")) })
+    html! {
+        p { "A measurement shows the largest repositories, and how much of the quota is used." }
+        (filter(&address(prefix), &html! { (hidden("size", "true")) (submit("Measure the size")) }))
+    }
 }
 
 /// Only operators change quotas. They may also start a collection.
 fn may_set_quota(call: &PageCall) -> bool {
     call.may_call(&RUN_GC.route, &[])
-}
-
-/// The way to this page, and the settings of the prefixes above, from which this one inherits.
-fn path(call: &PageCall, prefix: &RepoPrefix) -> Markup {
-    let name = prefix.as_str().parse::<RepoName>().ok();
-    let covering = name.map(|name| RepoPrefix::covering(&name)).unwrap_or_default();
-    let is_shown = |other: &&RepoPrefix| *other == prefix || call.may_call(&READ_LIFECYCLE.route, &query(other));
-    let prefixes: Vec<(&str, String, bool)> = covering
-        .iter()
-        .filter(is_shown)
-        .map(|other| (prefix_name(other.as_str()), address(other), other == prefix))
-        .collect();
-    html! {
-        (repo_parts::path(prefix.as_str(), Some("Settings")))
-        @if !prefixes.is_empty() { (tabs("Prefixes", &prefixes)) }
-    }
 }
 
 fn title(prefix: &RepoPrefix) -> String {
@@ -169,12 +170,6 @@ fn title(prefix: &RepoPrefix) -> String {
 
 fn address(prefix: &RepoPrefix) -> String {
     address::settings(prefix.as_str())
-}
-
-/// The prefix in the address of the page.
-fn requested(call: &PageCall) -> Result<RepoPrefix, PageRefusal> {
-    let prefix = RepoPrefix::parse(&call.below(SETTINGS));
-    prefix.map_err(|error| PageRefusal::new(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
 /// The query of reports about a prefix.

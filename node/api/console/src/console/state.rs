@@ -13,6 +13,8 @@ pub(crate) struct ConsoleState {
     pub(crate) api: Router,
     /// Whether the public port uses TLS.
     pub(crate) https: bool,
+    /// Whether the CA of the cluster has issued the certificate of that port.
+    pub(crate) has_issued_certificate: bool,
     /// The navigation.
     pub(crate) sections: &'static [ConsoleSection],
     pub(crate) copy_queues: Arc<CopyQueues>,

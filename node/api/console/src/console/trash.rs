@@ -1,17 +1,23 @@
-//! Deleted images and tags of a repository, and their way back.
+//! Deleted images and tags of a repository, and their way back. For a folder: the repositories that have some.
 
 use super::address::{TRASH, repo, trash, with_query};
 use super::call::PageCall;
+use super::client::non_empty;
 use super::frame::ConsolePage;
-use super::parts::{Tone, cut, digest, empty, form, next_page, notice, select_all, select_row, submit, table};
+use super::parts::{
+    Tone, cut, digest, empty, form, next_page, notice, prefix_name, section, select_all, select_row, submit, table,
+};
 use super::refusal::PageRefusal;
-use super::repo_parts::{ImageOutcome, general_refusal, listed, outcome_table, path, selected_images, views};
-use super::serve::{PageResult, get_page, post_form};
+use super::repo_parts::{
+    ImageOutcome, ROWS, general_refusal, header, is_in_use, listed, outcome_table, path, selected_images,
+};
+use super::serve::{PageResult, get_page, post_form, prefix_routes};
 use super::state::ConsoleState;
 use super::times::{exact, time};
 use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
+use portolan_api::endpoints::catalog::READ_FOLDERS;
 use portolan_api::endpoints::gc::{READ_GC_EXPLANATION, RESTORE_IMAGES};
 use portolan_oci::Reference;
 use portolan_registry::{ImageRef, RestoreReport, RestoreRequest, TrashedImage};
@@ -21,12 +27,15 @@ use std::sync::Arc;
 const TITLE: &str = "Deleted images";
 /// Number of entries on a page.
 const ENTRIES: usize = 50;
+/// The API examines 4,096 entries of a trash, and leaves out tags that were pushed again.
+const PROBABLY_TRUNCATED: usize = 4_000;
 
 pub(crate) fn routes() -> Router<ConsoleState> {
-    Router::new().route(&format!("{TRASH}{{*name}}"), get_page(show).merge(post_form(restore)))
+    prefix_routes(TRASH, get_page(show).merge(post_form(restore)))
 }
 
-/// `GET /ui/trash/NAME[?from=]`. `from`: number of entries on the pages before.
+/// `GET /ui/trash/[NAME][?from=][&below=]`. `from`: number of entries on the pages before. `below` continues the
+/// repositories.
 async fn show(call: Arc<PageCall>) -> PageResult {
     Ok(list(&call, &html! {}).await?.into())
 }
@@ -34,8 +43,8 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 async fn list(call: &PageCall, message: &Markup) -> Result<ConsolePage, PageRefusal> {
     let name = call.below(TRASH);
     let name = name.trim_end_matches('/');
-    let report = call.api.call(&READ_GC_EXPLANATION, &[("name", name)]).await?;
-    let mut entries = report.trash;
+    let mut entries = read_entries(call, name).await?;
+    let below = repositories_below(call, name).await?;
     // The newest first. Tags follow the image that was deleted with them.
     entries.sort_by(|one, other| other.deleted_at.cmp(&one.deleted_at));
     let from: usize = call.query.get("from").and_then(|from| from.parse().ok()).unwrap_or_default();
@@ -45,19 +54,48 @@ async fn list(call: &PageCall, message: &Markup) -> Result<ConsolePage, PageRefu
     let shown = entries.iter().skip(from).take(ENTRIES);
     let rows: Vec<_> = shown.map(|entry| entry_row(entry, now_ms, may_restore)).collect();
     let content = html! {
-        (path(name, Some(TITLE)))
-        (views(name, TRASH))
+        (header(call, name, TRASH))
         (message)
-        @if rows.is_empty() {
+        @if !rows.is_empty() {
+            (entry_table(name, &rows, may_restore))
+        } @else if below.is_none() {
             (empty("There is nothing to restore.", &html! {
                 p { "Deleted images and tags are here until the end of their restore window." }
             }))
-        } @else {
-            (entry_table(name, &rows, may_restore))
         }
         @if entries.len() > end { (next_page(&with_query(&trash(name), &[("from", &end.to_string())]))) }
+        @if entries.len() >= PROBABLY_TRUNCATED {
+            (notice(Tone::Warning, &html! { p { "The trash may have more entries than these pages can list." } }))
+        }
+        @if let Some(below) = below { (below) }
     };
-    Ok(ConsolePage::new(format!("{TITLE} of {name}"), content))
+    Ok(ConsolePage::new(format!("{TITLE} of {}", prefix_name(name)), content))
+}
+
+/// The trash of a repository. A folder has none.
+async fn read_entries(call: &PageCall, name: &str) -> Result<Vec<TrashedImage>, PageRefusal> {
+    if name.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    match call.api.call(&READ_GC_EXPLANATION, &[("name", name)]).await {
+        Err(refusal) if refusal.status.is_client_error() && is_in_use(call, name).await? => Ok(Vec::new()),
+        report => Ok(report?.trash),
+    }
+}
+
+/// Links to the repositories below a folder that have a trash; `None` if there are none.
+async fn repositories_below(call: &PageCall, name: &str) -> Result<Option<Markup>, PageRefusal> {
+    let n = ROWS.to_string();
+    let after = call.query.get("below").unwrap_or_default();
+    let parameters = non_empty(&[("prefix", name), ("trash", "true"), ("n", &n), ("after", after)]);
+    let report = call.api.call(&READ_FOLDERS, &parameters).await?;
+
+    let content = html! {
+        ul.teams { @for found in &report.folders { li { a href=(trash(&found.name)) { (found.name) } } } }
+        @if let Some(next) = &report.next { p { a href=(with_query(&trash(name), &[("below", next)])) { "More repositories" } } }
+    };
+    Ok((!report.folders.is_empty()).then(|| section("Repositories with deleted images", &content)))
 }
 
 fn entry_table(name: &str, rows: &[Vec<Markup>], may_restore: bool) -> Markup {

@@ -117,15 +117,31 @@ pub(crate) async fn create_secret(
     api.call(&CREATE_SECRET, &[]).body(&wanted).await
 }
 
-/// The only page with the text of a new secret. `back`: the address of its owner.
-pub(crate) fn new_secret(call: &PageCall, change: &PrincipalChange, back: &str) -> ConsolePage {
+/// The text of a new secret.
+pub(crate) fn shown_once(secret: &str) -> Markup {
+    html! {
+        (notice(Tone::Warning, &html! { p { strong { "Copy it now. " } "No page shows it again." } }))
+        (command(secret))
+    }
+}
+
+/// The only page with the text of a new secret. `back`: the address of its owner. `note`: what else the form has done.
+pub(crate) fn new_secret(call: &PageCall, change: &PrincipalChange, back: &str, note: &Markup) -> ConsolePage {
     let name = &change.name;
+    let secret = change.secret.as_deref().unwrap_or_default();
+    let kubectl = format!(
+        "kubectl create secret docker-registry portolan --docker-server={} --docker-username={name} \
+         --docker-password={secret}",
+        call.host()
+    );
     let content = html! {
         (changed(&html! { p { "The secret works now." } }, &change.unconfirmed))
-        (notice(Tone::Warning, &html! { p { strong { "Copy it now. " } "No page shows it again." } }))
-        (command(change.secret.as_deref().unwrap_or_default()))
+        (note)
+        (shown_once(secret))
         p { "Sign in with this command. It asks for a password, which is the secret:" }
         (command(&format!("docker login {} -u {name}", call.host())))
+        p { "For pulls in Kubernetes, create a secret, and name it in " code { "imagePullSecrets" } ":" }
+        (command(&kubectl))
         p { a href=(back) { "Back to " (name) } }
     };
     ConsolePage::new(format!("New secret of {name}"), content).secret()

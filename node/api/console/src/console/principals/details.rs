@@ -1,7 +1,7 @@
 //! One user, robot or group, with its secrets, members and roles, and the forms that change them.
 
 use super::credentials::{create_secret, new_secret, secret_fields, secrets_table, state, ways_to_sign_in};
-use super::forms::{FormOutcome, changed, invalid, warned};
+use super::forms::{FormOutcome, changed, invalid, unknown_form, warned};
 use super::grants::grants_table;
 use super::kinds::{REMOVE, REVOKE, access_tabs, address, list_address, name, read_with_roles};
 use super::rights::ManagedAccess;
@@ -33,7 +33,7 @@ pub(crate) async fn change(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
     let name = name(&call, kind, "");
     let message = if call.form.get("change") == Some("secret") {
         match create_secret(&call, &call.api, Some(&name)).await {
-            Ok(change) => return Ok(new_secret(&call, &change, &address(kind, &name)).into()),
+            Ok(change) => return Ok(new_secret(&call, &change, &address(kind, &name), &html! {}).into()),
             Err(refusal) => Err(refusal),
         }
     } else {
@@ -82,7 +82,7 @@ fn wanted(call: &PageCall, kind: PrincipalKind, name: &str) -> Result<(Principal
             };
             (PrincipalSettings { remove_members: selected(names)?, ..same }, text)
         }
-        _ => return Err(invalid("this form is unknown; load the page again")),
+        _ => return Err(unknown_form()),
     })
 }
 

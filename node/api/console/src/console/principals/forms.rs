@@ -31,6 +31,15 @@ impl FormOutcome {
         Self { message: notice(Tone::Bad, &reasons(refusal)), refused: Some(refusal.status) }
     }
 
+    /// On a page with several forms: the outcome for the one whose field `change` has this value.
+    pub(crate) fn of_form(&self, call: &PageCall, change: &str) -> Self {
+        Self { message: Markup::default(), refused: self.refused.filter(|_| call.entered("change") == change) }
+    }
+
+    pub(crate) const fn is_refused(&self) -> bool {
+        self.refused.is_some()
+    }
+
     /// The value that a field begins with: after a refusal, the entered one. Never for passwords.
     pub(crate) fn value<'c>(&self, call: &'c PageCall, field: &str) -> &'c str {
         self.entered(call, field).unwrap_or_default()
@@ -74,6 +83,18 @@ pub(crate) fn warned(warnings: &[String]) -> Markup {
 /// The refusal of a value that is never valid.
 pub(crate) fn invalid(reason: impl Into<String>) -> PageRefusal {
     PageRefusal::new(StatusCode::BAD_REQUEST, reason)
+}
+
+/// The trimmed text in a field that must not be empty.
+pub(crate) fn required<'c>(call: &'c PageCall, field: &str, label: &str) -> Result<&'c str, PageRefusal> {
+    Some(call.entered(field))
+        .filter(|text| !text.is_empty())
+        .ok_or_else(|| invalid(format!("{label}: fill in this field")))
+}
+
+/// The refusal of a form whose field `change` has an unknown value.
+pub(crate) fn unknown_form() -> PageRefusal {
+    invalid("this form is unknown; load the page again")
 }
 
 /// The duration in a field, in milliseconds. `None`: the field is empty.

@@ -1,11 +1,18 @@
 //! Roles of users, robots and groups, as several pages show them.
 
+use super::credentials::{lifetime, lifetime_field};
+use super::forms::{FormOutcome, changed, invalid, warned};
 use super::rights::ManagedAccess;
 use crate::console::address::{ROLES, with_query};
-use crate::console::parts::table;
+use crate::console::call::PageCall;
+use crate::console::parts::{choice, field, submit, table};
+use crate::console::refusal::PageRefusal;
 use crate::console::times::time;
+use http::StatusCode;
 use maud::{Markup, html};
-use portolan_registry::{GrantReport, OpenEnum, Role};
+use portolan_api::endpoints::access::READ_ACCESS;
+use portolan_api::endpoints::roles::GRANT_ROLE;
+use portolan_registry::{GrantReport, GrantRequest, OpenEnum, ProviderKind, RepoPrefix, Role, UnknownRole};
 
 /// Address of the page before a role is revoked.
 pub(crate) const REVOKE_ROLE: &str = "/ui/roles/revoke";
@@ -51,4 +58,68 @@ pub(crate) fn revoke_link(grant: &GrantReport) -> Markup {
     let parameters = [("principal", principal), ("role", role.as_str()), ("prefix", grant.prefix.as_str())];
     let address = with_query(REVOKE_ROLE, &parameters);
     html! { a href=(address) aria-label={ "Revoke " (role) " of " (principal) " on " (place(grant)) } { "Revoke" } }
+}
+
+/// The content of the form that grants one of `roles`. It suggests `principal` and `prefix`.
+pub(crate) fn grant_fields(
+    call: &PageCall,
+    outcome: &FormOutcome,
+    roles: &[Role],
+    principal: &str,
+    prefix: &str,
+) -> Markup {
+    let value = |name, suggested| outcome.entered(call, name).unwrap_or(suggested);
+    let roles: Vec<(&str, &str)> = roles.iter().map(|role| (role.name(), describe(*role))).collect();
+    html! {
+        (field("Name", "principal", value("principal", principal), "A user, robot or group; anyone, or signed-in."))
+        (choice("Role", "role", &roles, outcome.value(call, "role")))
+        (field("Repositories", "prefix", value("prefix", prefix), "Such as team/app. Empty: all, or the cluster."))
+        (lifetime_field(call, outcome))
+        (submit("Grant the role"))
+    }
+}
+
+const fn describe(role: Role) -> &'static str {
+    match role {
+        Role::Reader => "reader: pull",
+        Role::Writer => "writer: also push, and delete tags",
+        Role::Maintainer => "maintainer: also delete images, and manage settings, roles and robots",
+        Role::Admin => "admin: everything",
+        Role::Operator => "operator: manage nodes and settings",
+        Role::Auditor => "auditor: read the status, the roles and the audit log",
+    }
+}
+
+/// Grants the role in that form, and returns the message about it.
+pub(crate) async fn grant_entered(call: &PageCall) -> Result<Markup, PageRefusal> {
+    let wanted = GrantRequest {
+        prefix: RepoPrefix::parse(call.entered("prefix")).map_err(|error| invalid(error.to_string()))?,
+        principal: call.entered("principal").to_owned(),
+        role: call.entered("role").parse().map_err(|error: UnknownRole| invalid(error.to_string()))?,
+        ttl_ms: lifetime(call)?,
+        ends_at: None,
+    };
+
+    let mut granted = grant(call, &wanted).await;
+    if let Err(refusal) = &mut granted
+        && refusal.status == StatusCode::NOT_FOUND
+        && let Ok(access) = call.api.call(&READ_ACCESS, &[]).await
+        && access.providers.iter().any(|provider| provider.kind == ProviderKind::Oidc)
+    {
+        let advice = "A person has to sign in here once before you can grant them a role. Their name is then at the \
+                      top of each page.";
+        refusal.reasons.push(advice.to_owned());
+    }
+    granted
+}
+
+/// Grants a role, and returns the message about it.
+pub(crate) async fn grant(call: &PageCall, wanted: &GrantRequest) -> Result<Markup, PageRefusal> {
+    let change = call.api.call(&GRANT_ROLE, &[]).body(wanted).await?;
+    let text = html! {
+        @for grant in &change.grants {
+            p { (grant.principal) " is " (grant.role.to_string()) " of " (place(grant)) ". " (revoke_link(grant)) }
+        }
+    };
+    Ok(html! { (changed(&text, &change.unconfirmed)) (warned(&change.warnings)) })
 }

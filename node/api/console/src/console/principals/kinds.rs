@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use portolan_api::endpoints::principals::PrincipalEndpoints;
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_api::query::encode;
+use portolan_auth::PrincipalRef;
 use portolan_registry::{AccessMode, GrantsReport, PrincipalKind, PrincipalReport};
 
 /// The kinds, in the order of their tabs.
@@ -48,6 +49,11 @@ pub(crate) fn address(kind: PrincipalKind, name: &str) -> String {
 pub(crate) fn name(call: &PageCall, kind: PrincipalKind, end: &str) -> String {
     let name = call.below(&format!("{}/", list_address(kind)));
     name.strip_suffix(end).unwrap_or(&name).to_owned()
+}
+
+/// Reads the user or robot that has signed in.
+pub(crate) async fn read_own(call: &PageCall, own: &PrincipalRef) -> Result<PrincipalReport, PageRefusal> {
+    call.api.call(&PrincipalEndpoints::of(own.kind).read, &[("name", &own.name)]).await
 }
 
 /// Reads a user, robot or group, and its first roles.

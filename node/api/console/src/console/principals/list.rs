@@ -1,9 +1,10 @@
 //! The lists of users, robots and groups, with a form that adds one.
 
-use super::credentials::{lifetime, lifetime_field, networks, networks_field, new_secret, state, ways_to_sign_in};
+use super::credentials::{state, ways_to_sign_in};
 use super::forms::{FormOutcome, changed, invalid, warned};
 use super::kinds::{access_tabs, address, list_address, title};
 use super::rights::ManagedAccess;
+use super::robots::{create_robot, robot_fields};
 use crate::console::address::{ROLES, with_query};
 use crate::console::call::PageCall;
 use crate::console::client::non_empty;
@@ -15,7 +16,7 @@ use maud::{Markup, html};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::audit::READ_AUDIT;
 use portolan_api::endpoints::principals::PrincipalEndpoints;
-use portolan_registry::{ExternalGroup, PrincipalKind, PrincipalReport, PrincipalRequest, SecretSettings};
+use portolan_registry::{ExternalGroup, PrincipalKind, PrincipalReport, PrincipalRequest};
 use std::sync::Arc;
 
 /// Rows of a page.
@@ -31,14 +32,13 @@ pub(crate) async fn show(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult
 /// `POST /ui/users`.
 pub(crate) async fn create(call: Arc<PageCall>, kind: PrincipalKind) -> PageResult {
     let created = match wanted(&call, kind) {
+        _ if kind == PrincipalKind::Robot => match create_robot(&call).await {
+            Ok(page) => return Ok(page.into()),
+            Err(refusal) => Err(refusal),
+        },
         Ok(wanted) => call.api.call(&PrincipalEndpoints::of(kind).create, &[]).body(&wanted).await,
         Err(refusal) => Err(refusal),
     };
-    if let Ok(change) = &created
-        && change.secret.is_some()
-    {
-        return Ok(new_secret(&call, change, &address(kind, &change.name)).into());
-    }
     let message = created.map(|change| {
         let name = &change.name;
         let text = html! {
@@ -58,10 +58,7 @@ fn wanted(call: &PageCall, kind: PrincipalKind) -> Result<PrincipalRequest, Page
     let named = PrincipalRequest { name: entered("name").unwrap_or_default(), ..PrincipalRequest::default() };
     Ok(match kind {
         PrincipalKind::User => PrincipalRequest { password: call.form.get("password").map(str::to_owned), ..named },
-        PrincipalKind::Robot => {
-            let secret = SecretSettings { label: String::new(), ttl_ms: lifetime(call)?, networks: networks(call)? };
-            PrincipalRequest { home: entered("home"), secret: Some(secret), ..named }
-        }
+        PrincipalKind::Robot => named,
         PrincipalKind::Group => {
             let group = match (entered("provider"), entered("group")) {
                 (Some(provider), Some(group)) => Some(ExternalGroup { provider, group }),
@@ -85,44 +82,28 @@ pub(crate) async fn page(
     let managed = ManagedAccess::of(call).await;
     let may_add = if kind == PrincipalKind::Robot { managed.may_grant() } else { managed.may_change(None) };
     let fields = if may_add { Some(fields(call, kind, outcome, &managed).await?) } else { None };
-    let rows: Vec<Vec<Markup>> = report.principals.iter().map(|principal| row(kind, principal)).collect();
     let content = html! {
         (access_tabs(call, list))
         @if !call.may_call(&READ_AUDIT.route, &[]) {
             p { "You see your own account, and the robots that you manage. Admins and auditors see everything." }
         }
-        @if rows.is_empty() { (nobody(kind)) } @else { (table(title(kind), &columns(kind), &rows)) }
+        (principals_table(kind, &report.principals))
         @if let Some(next) = &report.next { (next_page(&with_query(list, &[("after", next.as_str())]))) }
-        @if let Some(fields) = fields {
-            (section(&format!("Add a {kind}"), &form(list, &html! {
-                (field("Name", "name", outcome.value(call, "name"), "Letters, digits and . _ - @ +"))
-                (fields)
-                (submit(&format!("Add the {kind}")))
-            })))
-        }
+        @if let Some(fields) = fields { (section(&format!("Add a {kind}"), &form(list, &fields))) }
     };
     Ok(outcome.page(title(kind), &content))
 }
 
-/// The fields that only this kind has.
+/// The content of the form.
 async fn fields(
     call: &PageCall,
     kind: PrincipalKind,
     outcome: &FormOutcome,
     managed: &ManagedAccess,
 ) -> Result<Markup, PageRefusal> {
-    Ok(match kind {
+    let own = match kind {
         PrincipalKind::User => password("Password", "password", "new-password"),
-        PrincipalKind::Robot => {
-            let home = Some(outcome.value(call, "home")).filter(|home| !home.is_empty()).unwrap_or(managed.home());
-            let hint = "A prefix such as team/app. Its maintainers manage the robot, and all of its roles are below \
-                        it. Only admins may leave it empty.";
-            html! {
-                (field("Repositories", "home", home, hint))
-                (lifetime_field(call, outcome))
-                (networks_field(call, outcome, None))
-            }
-        }
+        PrincipalKind::Robot => return Ok(robot_fields(call, outcome, managed.home())),
         PrincipalKind::Group => {
             let access = call.api.call(&READ_ACCESS, &[]).await?;
             let known = access.providers.iter().map(|provider| (provider.name.as_str(), provider.name.as_str()));
@@ -135,7 +116,18 @@ async fn fields(
                 }
             }
         }
+    };
+    Ok(html! {
+        (field("Name", "name", outcome.value(call, "name"), "Letters, digits and . _ - @ +"))
+        (own)
+        (submit(&format!("Add the {kind}")))
     })
+}
+
+/// The table of users, robots or groups.
+pub(crate) fn principals_table(kind: PrincipalKind, principals: &[PrincipalReport]) -> Markup {
+    let rows: Vec<Vec<Markup>> = principals.iter().map(|principal| row(kind, principal)).collect();
+    if rows.is_empty() { nobody(kind) } else { table(title(kind), &columns(kind), &rows) }
 }
 
 const fn columns(kind: PrincipalKind) -> [&'static str; 4] {

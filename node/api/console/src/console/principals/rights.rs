@@ -5,7 +5,7 @@ use portolan_auth::Need;
 use portolan_registry::{GrantReport, OpenEnum, PrincipalKind, PrincipalReport, RepoPrefix, Role};
 
 /// Roles that a maintainer may grant.
-const OF_REPOSITORIES: &[Role] = &[Role::Reader, Role::Writer, Role::Maintainer];
+pub(crate) const OF_REPOSITORIES: &[Role] = &[Role::Reader, Role::Writer, Role::Maintainer];
 
 /// The users, robots, groups and roles that the person may manage.
 pub(crate) struct ManagedAccess {

@@ -1,7 +1,7 @@
 //! Commands with the current values of settings, for people to edit. Others chose these values, so each is quoted.
 
 use portolan_registry::gates::{GateReport, SignerReport};
-use portolan_registry::{OpenEnum, RepoPrefix, RepoSettings, TagReadsSetting, WebhookReport};
+use portolan_registry::{OpenEnum, RepoPrefix, RepoSettings, TagReadsSetting};
 use portolan_units::exact;
 use portolan_units::text::{printable, shell_word};
 use std::fmt::Display;
@@ -91,18 +91,6 @@ pub(super) fn signer(signer: &SignerReport) -> String {
     command.option("identity", &signer.identity);
     command.option("subject", &signer.subjects);
     command.option("aws-profile", &signer.aws_profiles);
-    command.finish()
-}
-
-/// `--merge` keeps the URL and the headers, which are secrets.
-pub(super) fn webhook(webhook: &WebhookReport) -> String {
-    let mut command = SetCommand::new("webhook", &webhook.prefix);
-    command.word(&webhook.name);
-    command.word("--merge");
-    command.option("on", [webhook.on.join(",")]);
-    command.option("tags", &webhook.tags);
-    command.option("format", [&webhook.format]);
-    command.option("via", (!webhook.via.is_empty()).then(|| webhook.via.join(",")));
     command.finish()
 }
 

@@ -39,15 +39,24 @@ fn rules_list(rules: &[String]) -> Markup {
     }
 }
 
-/// What decides about the images below a prefix.
-pub(super) fn lifecycle(report: &LifecycleReport) -> Markup {
+/// A setting with its effective value.
+pub(super) struct ShownSetting {
+    pub(super) name: &'static str,
+    pub(super) value: Markup,
+    /// Where the value comes from.
+    pub(super) origin: Markup,
+}
+
+/// What decides about the images below a prefix, in the order of [`NAMES`].
+pub(super) fn lifecycle(report: &LifecycleReport) -> impl Iterator<Item = ShownSetting> {
     let LifecycleOrigin { retention, immutable, quota_bytes, restore_ms } = &report.from;
-    let rows = NAMES.into_iter().zip(values(&report.effective)).zip([retention, immutable, quota_bytes, restore_ms]);
-    let rows = rows.map(|((name, value), from)| {
-        let value = value.unwrap_or_else(|| html! { "none" });
-        vec![html! { (name) }, value, origin(from.as_ref(), &report.prefix)]
-    });
-    table("Retention, immutable tags and quota", &["Setting", "Value", "From"], &rows.collect::<Vec<_>>())
+    let settings =
+        NAMES.into_iter().zip(values(&report.effective)).zip([retention, immutable, quota_bytes, restore_ms]);
+    settings.map(|((name, value), from)| {
+        let is_inherited = from.as_ref().is_some_and(|from| *from != report.prefix);
+        let origin = html! { @if is_inherited { "from " } (origin(from.as_ref(), &report.prefix)) };
+        ShownSetting { name, value: value.unwrap_or_else(|| html! { "none" }), origin }
+    })
 }
 
 /// Where the blobs of repositories below a prefix are, and what a push and a read wait for.
@@ -137,7 +146,7 @@ fn contract_text(settings: &RepoSettings) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{LifecycleReport, RepoPrefix, ReposReport, lifecycle, placement};
+    use super::{LifecycleReport, RepoPrefix, ReposReport, html, lifecycle, placement};
     use serde_json::{Value, json};
 
     #[test]
@@ -149,7 +158,7 @@ mod tests {
             "from": {"retention": "team", "immutable": "team/app", "quota_bytes": null, "restore_ms": ""},
         }))
         .unwrap();
-        let html = lifecycle(&report).into_string();
+        let html = html! { @for shown in lifecycle(&report) { (shown.value) (shown.origin) } }.into_string();
         for expected in [
             "<code>untagged 7d</code>",
             "href=\"/ui/settings/team\">team</a>",

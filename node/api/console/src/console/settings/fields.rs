@@ -10,6 +10,23 @@ use portolan_registry::LifecycleSettings;
 use portolan_units::{exact, parse};
 use std::fmt::Display;
 
+const RETENTION_HINT: &str = "One rule per line, such as: expire pr-* older 14d, keep v* always, or untagged 7d";
+const IMMUTABLE_HINT: &str = "These tags never name another image, such as v*,!v*-rc*. A value replaces the inherited one, and !* selects no tag.";
+const RESTORE_HINT: &str = "How long deleted images can be restored, such as 7d";
+
+/// One of the settings in the form.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LifecycleField {
+    Retention,
+    Immutable,
+    Quota,
+    Restore,
+}
+
+impl LifecycleField {
+    pub(super) const ALL: [Self; 4] = [Self::Retention, Self::Immutable, Self::Quota, Self::Restore];
+}
+
 /// The texts in the form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LifecycleForm {
@@ -99,43 +116,41 @@ impl LifecycleForm {
 
     /// The fields with their texts.
     pub(super) fn fields(&self) -> Markup {
-        html! {
-            (self.hidden_before())
-            p { "An empty field inherits its setting from a shorter prefix, or else the default." }
-            (area(
-                "Retention rules", "retention", &self.retention,
-                "One rule per line, such as expire pr-* older 14d",
-            ))
-            p { (checkbox("No rules, also no inherited ones", "no_rules", "yes", self.has_no_rules)) }
-            (field(
-                "Immutable tags", "immutable", &self.immutable,
-                "These tags never name another image, such as v*,!v*-rc*. A value replaces the inherited one, and !* selects no tag.",
-            ))
-            @if let Some(quota) = &self.quota {
-                (field("Quota", "quota", quota, "Such as 500GB. Each blob counts once."))
-            }
-            (field(
-                "Restore window", "restore", &self.restore,
-                "How long deleted images can be restored, such as 7d",
-            ))
-        }
+        self.with_visible(&LifecycleField::ALL)
+    }
+
+    /// One field. The form sends the other texts unchanged.
+    pub(super) fn only(&self, visible: LifecycleField) -> Markup {
+        self.with_visible(&[visible])
     }
 
     /// The same texts in a form that only asks for an approval.
     pub(super) fn hidden(&self) -> Markup {
-        html! {
-            (hidden("retention", &self.retention))
-            @if self.has_no_rules { (hidden("no_rules", "yes")) }
-            (hidden("immutable", &self.immutable))
-            @if let Some(quota) = &self.quota { (hidden("quota", quota)) }
-            (hidden("restore", &self.restore))
-            (self.hidden_before())
-        }
+        self.with_visible(&[])
     }
 
-    fn hidden_before(&self) -> Markup {
+    fn with_visible(&self, visible: &[LifecycleField]) -> Markup {
+        let line = |which, label, name, text: &str, hint| {
+            if visible.contains(&which) { field(label, name, text, hint) } else { hidden(name, text) }
+        };
         let before = self.before.as_ref().and_then(|before| serde_json::to_string(before).ok());
-        html! { @if let Some(before) = before { (hidden("before", &before)) } }
+
+        html! {
+            @if let Some(before) = before { (hidden("before", &before)) }
+            @if visible.contains(&LifecycleField::Retention) {
+                (area("Retention rules", "retention", &self.retention, RETENTION_HINT))
+                p { (checkbox("No rules, also no inherited ones", "no_rules", "yes", self.has_no_rules)) }
+            } @else {
+                (hidden("retention", &self.retention))
+                @if self.has_no_rules { (hidden("no_rules", "yes")) }
+            }
+            (line(LifecycleField::Immutable, "Immutable tags", "immutable", &self.immutable, IMMUTABLE_HINT))
+            @if let Some(quota) = &self.quota {
+                (line(LifecycleField::Quota, "Quota", "quota", quota, "Such as 500GB. Each blob counts once."))
+            }
+            (line(LifecycleField::Restore, "Restore window", "restore", &self.restore, RESTORE_HINT))
+            @if !visible.is_empty() { p { "An empty field inherits its setting from a shorter prefix, or else the default." } }
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::commands;
 use crate::console::call::PageCall;
-use crate::console::parts::{Tone, command, cut, mark, prefix_name, section, table};
+use crate::console::parts::{Tone, command, cut, disclosure, mark, panel, prefix_name, table};
 use crate::console::refusal::PageRefusal;
 use maud::{Markup, html};
 use portolan_api::endpoints::gates::{LIST_GATES, LIST_SIGNERS, SET_GATE, SET_SIGNER};
@@ -20,7 +20,7 @@ pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup
         (table("Gates", &["Prefix", "Tags", "Requires", "Mode"], &gates.iter().map(gate).collect::<Vec<_>>()))
         @if call.may_call(&SET_GATE.route, &parameters) {
             @for own in gates.iter().filter(|gate| gate.prefix == prefix.as_str()) {
-                (command(&commands::gate(prefix, own, &signers)))
+                (disclosure("Change the gate", false, &command(&commands::gate(prefix, own, &signers))))
             }
         }
     };
@@ -28,13 +28,13 @@ pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup
         (table("Signers", &["Prefix", "Name", "Trusts"], &signers.iter().map(signer).collect::<Vec<_>>()))
         @for own in signers.iter().filter(|signer| signer.prefix == prefix.as_str()) {
             @if call.may_call(&SET_SIGNER.route, &[("prefix", &own.prefix), ("name", &own.name)]) {
-                (command(&commands::signer(own)))
+                (disclosure(&format!("Change the signer {}", own.name), false, &command(&commands::signer(own))))
             }
         }
     };
     Ok(html! {
-        @if !gates.is_empty() { (section("Gates", &gate_list)) }
-        @if !signers.is_empty() { (section("Signers", &signer_list)) }
+        @if !gates.is_empty() { (panel("Gates", &gate_list)) }
+        @if !signers.is_empty() { (panel("Signers", &signer_list)) }
     })
 }
 

@@ -1,0 +1,105 @@
+//! The promotion of an image: first a dry run, which is the question, then the result.
+
+use super::subject::ShownImage;
+use crate::console::address::{self, PROMOTE};
+use crate::console::call::PageCall;
+use crate::console::frame::ConsolePage;
+use crate::console::parts::{Tone, field, form, hidden, notice, short_digest, submit};
+use crate::console::principals::forms::{FormOutcome, changed, invalid, required, warned};
+use crate::console::refusal::PageRefusal;
+use crate::console::serve::PageResult;
+use maud::{Markup, html};
+use portolan_api::endpoints::promotion::PROMOTE_IMAGES;
+use portolan_oci::Digest;
+use portolan_registry::gates::{PromotionReport, PromotionRequest, WantedPromotion};
+use std::sync::Arc;
+
+const TITLE: &str = "Promote";
+
+/// `GET /ui/promote?image=&digest=`.
+pub(super) async fn show(call: Arc<PageCall>) -> PageResult {
+    if !call.is_signed_in() {
+        return Err(call.only_maintainers());
+    }
+    Ok(page(&call, &ShownImage::of(&call)?, &FormOutcome::default()).into())
+}
+
+/// `POST /ui/promote?image=&digest=`. Without `step=save`, it changes nothing.
+pub(super) async fn change(call: Arc<PageCall>) -> PageResult {
+    let image = ShownImage::of(&call)?;
+    let is_final = call.entered("step") == "save";
+
+    let report = match promote(&call, &image, is_final).await {
+        Ok(report) => report,
+        Err(refusal) => return Ok(page(&call, &image, &FormOutcome::of(&call, Err(refusal))?).into()),
+    };
+    let result = if is_final { done(&report) } else { question(&image, &report) };
+    let content = html! { (image.header(TITLE)) (warned(&report.warnings)) (result) };
+    Ok(ConsolePage::new(format!("{TITLE} {}", image.title()), content).into())
+}
+
+async fn promote(call: &PageCall, image: &ShownImage, is_final: bool) -> Result<PromotionReport, PageRefusal> {
+    // People copy references from their manifests.
+    let destination = required(call, "destination", "Destination")?;
+    let destination = destination.strip_prefix(&format!("{}/", call.host())).unwrap_or(destination);
+    let previous = call.form.get("previous").map(str::parse::<Digest>).transpose();
+
+    let wanted = WantedPromotion {
+        source: image.pinned(),
+        destination: destination.to_owned(),
+        if_match: previous.map_err(|error| invalid(error.to_string()))?,
+    };
+    let request = PromotionRequest { images: vec![wanted], override_reason: None };
+    call.api.call(&PROMOTE_IMAGES, &[("dry_run", if is_final { "false" } else { "true" })]).body(&request).await
+}
+
+fn page(call: &PageCall, image: &ShownImage, outcome: &FormOutcome) -> ConsolePage {
+    let hint = "REPOSITORY:TAG, such as team/prod/app:v1. You need the role writer there.";
+    let fields = html! {
+        (field("Destination", "destination", outcome.value(call, "destination"), hint))
+        (submit("Check the promotion"))
+    };
+    let content = html! {
+        (image.header(TITLE))
+        p { "A promotion gives this image another tag, also in another repository, with its signatures and SBOMs." }
+        @if !call.registry.access.is_cut_off() { (form(&image.address(PROMOTE), &fields)) }
+    };
+    outcome.page(&format!("{TITLE} {}", image.title()), &content)
+}
+
+/// What the promotion would change, with the button for it.
+fn question(image: &ShownImage, report: &PromotionReport) -> Markup {
+    html! {
+        @for moved in &report.images {
+            @match moved.previous {
+                None => { p { "The new tag " code { (moved.destination) } " will point to this image." } }
+                Some(previous) if previous == moved.digest => {
+                    p { code { (moved.destination) } " points to this image already. It gets any newer signatures." }
+                }
+                Some(previous) => {
+                    (notice(Tone::Warning, &html! {
+                        p {
+                            code { (moved.destination) } " points to " (short_digest(&previous.to_string()))
+                            " now. Its clients will get this image instead."
+                        }
+                    }))
+                }
+            }
+            (form(&image.address(PROMOTE), &html! {
+                (hidden("destination", &moved.destination))
+                @if let Some(previous) = moved.previous { (hidden("previous", &previous.to_string())) }
+                (hidden("step", "save"))
+                (submit("Promote the image"))
+            }))
+        }
+    }
+}
+
+fn done(report: &PromotionReport) -> Markup {
+    let text = html! {
+        @for moved in &report.images {
+            p { a href=(address::image(&moved.destination)) { (moved.destination) } " points to this image now." }
+        }
+    };
+    changed(&text, &[])
+}
