@@ -202,7 +202,7 @@ pub(crate) fn origin_of(text: &str) -> Option<String> {
 pub(super) fn webhooks(settings: &mut Settings, allow_hosts: &[String]) {
     let is_receiver = |entry: &str| {
         let host = entry.rsplit_once(':').map_or(entry, |(host, _)| host);
-        is_host_and_port(entry) && is_host(host.trim_matches(['[', ']']))
+        is_host_and_port(entry) && is_host(host.trim_matches(['[', ']'])) && !host.starts_with('*')
     };
     for (position, entry) in (1..).zip(allow_hosts).filter(|(_, entry)| !is_receiver(entry)) {
         let message = format!("{entry:?} must be one host with its port, such as \"ci.corp.example:443\"");
