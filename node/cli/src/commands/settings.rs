@@ -28,7 +28,7 @@ mod steps;
 mod values;
 
 use super::formatting::counted;
-use super::terminal::print_line;
+use super::terminal::{print_line, print_warnings};
 use crate::cli::{SettingsCommand, SettingsExportArgs, SettingsFileArgs};
 use crate::client::NodeClient;
 use changes::PlannedChanges;
@@ -70,6 +70,7 @@ async fn diff(args: &SettingsFileArgs) -> Result<(), CommandError> {
     for name in live.paused.iter().filter(|name| plan.current.contains_key(name)) {
         eprintln!("warning: {name} is paused; `portolan webhook resume` continues its deliveries");
     }
+    print_warnings(&file.override_warnings(&live.entries));
     let skipped =
         plan.wanted.values().flat_map(|entry| entry.values.values()).filter(|value| value.is_object()).count();
     let mut summary =

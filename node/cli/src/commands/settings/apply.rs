@@ -45,6 +45,7 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
     file.problems.check(path)?;
     run.announce(is_json, &live)?;
     run.warn_once(Vec::from_iter(file.delegation_warning(&live.entries).filter(|_| args.prune)));
+    run.warn_once(file.override_warnings(&live.entries));
     run.check_new_prefixes().await;
     let summary = if writes.is_empty() {
         Ok("nothing to change")

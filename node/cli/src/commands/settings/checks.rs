@@ -96,12 +96,18 @@ impl PlanChecks<'_> {
                     .collect(),
                 _ => signers.filter_map(|signer| signer_of(current, &name.prefix, &signer)).collect(),
             };
+            let advice = match name.kind {
+                SettingKind::Role(role) => format!(
+                    "add it to the file, or run `portolan role revoke {} {} {role}`",
+                    name.prefix.as_argument(),
+                    name.name
+                ),
+                _ => "add it to the file".to_owned(),
+            };
             for lost in needed.iter().filter(|other| current.contains_key(other) && !target.contains_key(other)) {
                 problems.add(
                     0,
-                    format_args!(
-                        "--prune would remove {lost}, which {name} needs outside of the file; add it to the file"
-                    ),
+                    format_args!("--prune would remove {lost}, which {name} needs outside of the file; {advice}"),
                 );
             }
         }

@@ -2,9 +2,15 @@
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
 use super::file::SettingsDocument;
+use super::plan::upwards;
 use portolan_registry::{RepoPrefix, Role};
 use serde_json::json;
 use std::collections::BTreeSet;
+
+/// These keys replace each other.
+const PLACEMENT: [&str; 2] = ["regions", "never_outside"];
+/// Each quota applies, and the retention rules are what teams are meant to choose.
+const NO_OVERRIDES: [&str; 2] = ["quota", "retention"];
 
 impl SettingsDocument {
     pub(super) fn is_unmanaged(&self, name: &SettingName, entry: &SettingEntry) -> bool {
@@ -32,15 +38,37 @@ impl SettingsDocument {
             return;
         }
 
-        // The two ack keys need each other, and these two replace each other.
-        let placement = ["regions", "never_outside"];
-        let has_placement = placement.iter().any(|key| new.has(key));
-        for key in old.values.keys() {
-            let is_named = new.has(key) || has_placement && placement.contains(key);
-            if !is_named {
-                new.copy(key, old);
+        for key in Vec::from_iter(old.values.keys().filter(|key| !decides(new, key))) {
+            new.copy(key, old);
+        }
+    }
+
+    /// Warns about each value with which a team replaces one that the file gives to a shorter prefix.
+    pub(super) fn override_warnings(&self, live: &SettingEntries) -> Vec<String> {
+        let is_of_team = |(name, entry): &(&SettingName, &SettingEntry)| {
+            name.kind == SettingKind::Prefix
+                && is_below(&self.delegated, &name.prefix)
+                && !self.is_unmanaged(name, entry)
+        };
+
+        let mut warnings = Vec::new();
+        for (name, entry) in live.iter().filter(is_of_team) {
+            for (key, value) in entry.values.iter().filter(|(key, _)| !NO_OVERRIDES.contains(key)) {
+                let nearest = upwards(&name.prefix)
+                    .filter_map(|prefix| self.entries.get_key_value(&SettingKind::Prefix.at(&prefix, "")))
+                    .find(|(_, stated)| decides(stated, key));
+
+                if let Some((above, stated)) = nearest
+                    && above != name
+                    && stated.values.get(key) != Some(value)
+                {
+                    warnings.push(format!(
+                        "{name}.{key} = {value} overrides {above}; to enforce a value there, add it to the file"
+                    ));
+                }
             }
         }
+        warnings
     }
 
     /// Warns about the prefixes whose maintainers lose their changes to `--prune`.
@@ -66,6 +94,11 @@ impl SettingsDocument {
              line at the top of the file: delegated = [{line}]"
         ))
     }
+}
+
+/// Whether the entry of a prefix decides about a key. An entry has both ack keys or neither.
+fn decides(entry: &SettingEntry, key: &str) -> bool {
+    entry.has(key) || PLACEMENT.contains(&key) && PLACEMENT.iter().any(|other| entry.has(other))
 }
 
 /// The prefix to which an entry belongs; `None` if it belongs to the cluster.

@@ -317,6 +317,30 @@ fn a_delegation_covers_whole_components_and_yields_to_unmanaged() {
 fn pruning_spares_a_group_to_which_a_team_has_granted_a_role() {
     let refusal = problems(TEAM, &DELEGATING.replace("groups.guests.members = [\"alice\"]\n", ""));
     assert!(refusal.contains("would remove groups.guests, which prefixes.shop.roles.reader needs"), "{refusal}");
+    assert!(refusal.contains("or run `portolan role revoke shop guests reader`"), "{refusal}");
+}
+
+#[test]
+fn a_team_cannot_override_a_value_of_the_file_unnoticed() {
+    let stated = format!("{DELEGATING}never_outside = [\"eu-west\"]\nimmutable = \"v*\"\nretention = []\n");
+    let warnings = |stated: &str, own: &str| {
+        file(stated).override_warnings(&cluster(&format!("{TEAM}[prefixes.\"shop/app\"]\n{own}")).entries)
+    };
+
+    for (own, expected) in [
+        ("regions = \"all\"", Some("prefixes.\"shop/app\".regions = \"all\" overrides prefixes.shop;")),
+        ("immutable = \"!*\"", Some("prefixes.\"shop/app\".immutable = \"!*\" overrides prefixes.shop;")),
+        ("immutable = \"v*\"", None),
+        ("restore = \"1d\"\nquota = \"9TB\"\nretention = [\"untagged 1d\"]", None),
+    ] {
+        let found = warnings(&stated, own);
+        assert_eq!(found.len(), usize::from(expected.is_some()), "{own}: {found:?}");
+        assert!(found.iter().zip(expected).all(|(found, expected)| found.starts_with(expected)), "{found:?}");
+    }
+
+    // Then it is a difference, which `apply` removes.
+    let enforced = format!("{stated}[prefixes.\"shop/app\"]\nimmutable = \"v*\"");
+    assert_eq!(warnings(&enforced, "immutable = \"!*\""), [""; 0]);
 }
 
 #[test]
