@@ -1,14 +1,15 @@
-//! What `portolan login` remembers for later commands: the server, and the file with its CA certificates.
+//! What `portolan login` remembers for later commands: the server, and its CA certificates.
 //!
 //! The file lies beside the logins of docker. So a job that has a `DOCKER_CONFIG` of its own affects no other job.
 
 use portolan_config::own_node::{self, own_config};
+use portolan_https::{TrustStore, TrustStoreError};
 use portolan_process::docker_config::DockerConfig;
 use portolan_process::error::CommandError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 
 const FILE: &str = "portolan.json";
@@ -19,8 +20,8 @@ const FILE: &str = "portolan.json";
 pub(crate) struct KnownServers {
     /// The server of the last login.
     server: Option<String>,
-    /// The `--ca` of each login that had one.
-    authorities: BTreeMap<String, PathBuf>,
+    /// The content of the `--ca` of each login that had one. The file is often a download, which is soon deleted.
+    authorities: BTreeMap<String, String>,
 }
 
 impl KnownServers {
@@ -37,15 +38,16 @@ impl KnownServers {
         })
     }
 
-    pub(crate) fn authorities_of(&self, server: &str) -> Option<&Path> {
-        self.authorities.get(server).map(PathBuf::as_path)
+    pub(crate) fn authorities_of(&self, server: &str) -> Option<Result<TrustStore, TrustStoreError>> {
+        let pem = self.authorities.get(server)?;
+        Some(TrustStore::from_pem(pem.as_bytes(), "the --ca of the last login"))
     }
 
-    /// Records a login. Without `ca`, the server keeps the file of an earlier one.
-    pub(crate) fn remember(server: &str, ca: Option<PathBuf>) -> Result<(), CommandError> {
+    /// Records a login. Without `ca`, the server keeps the certificates of an earlier one.
+    pub(crate) fn remember(server: &str, ca: Option<String>) -> Result<(), CommandError> {
         let mut known = Self::get().clone();
         known.server = Some(server.to_owned());
-        known.authorities.extend(ca.map(|file| (server.to_owned(), file)));
+        known.authorities.extend(ca.map(|pem| (server.to_owned(), pem)));
         known.save()
     }
 

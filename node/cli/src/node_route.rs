@@ -73,8 +73,9 @@ impl NodeRoute {
 fn trust_for(given: &Url, ca: Option<&Path>) -> Result<TrustStore, ClientError> {
     let server = given.origin().ascii_serialization();
     let own_file = own_certificate().filter(|_| is_on_this_machine(given));
-    let trust = match ca.or_else(|| authorities_of(&server)).or_else(|| KnownServers::get().authorities_of(&server)) {
-        Some(path) => TrustStore::from_file(path),
+    let named = ca.or_else(|| authorities_of(&server)).map(TrustStore::from_file);
+    let trust = match named.or_else(|| KnownServers::get().authorities_of(&server)) {
+        Some(trust) => trust,
         None if own_file.is_some() => Ok(TrustStore::from_system().unwrap_or_else(|_| TrustStore::empty())),
         None => TrustStore::from_system(),
     };
