@@ -201,6 +201,15 @@ async fn a_webhook_shows_its_secret_once_and_keeps_the_options_without_a_field()
         assert_eq!(after[option], before[option], "{option}");
     }
 
+    for (headers, has_headers) in [("none", false), ("X-Team: shop\r\n\r\nAuthorization: Bearer hidden", true)] {
+        let revision = stored().await["revision"].to_string();
+        let typed =
+            [("revision", revision.as_str()), ("on", "tag.deleted"), ("headers", headers), ("secrets", "hidden")];
+        let page = eve.submit(LIST, &[&button("edit")[..], &typed].concat(), 200, &["It has the new secret"]).await;
+        assert!(!page.contains("hidden</textarea>") && !page.contains("previous URL"), "{page}");
+        assert_eq!(stored().await["has_headers"], has_headers);
+    }
+
     eve.submit(LIST, &button("pause"), 200, &["eve has paused it", ">Resume<"]).await;
     eve.submit(LIST, &button("resume"), 200, &[">Pause<"]).await;
     page(&eve, &format!("{LIST}?name=ci&remove=true"), &["Remove the webhook</button>"]).await;
@@ -221,16 +230,68 @@ async fn holds_and_promotions_apply_to_the_digest_on_the_page() {
     let name = ("name", "prod");
     eve.submit(&hold, &[("change", "hold"), name, ("reason", HOSTILE)], 200, &[ESCAPED, "Release prod"]).await;
     assert_eq!(report(&server, "holds").await["holds"][0]["image"], format!("shop/app@{seen}"));
+    let shorter = [("change", "hold"), name, ("for", "1h")];
+    Browser::of(&server, "root").await.submit(&hold, &shorter, 409, &["eve has set the hold prod"]).await;
+    eve.submit(&hold, &shorter, 200, &[]).await;
+    eve.submit("/ui/delete", &[("image", &format!("shop/app@{seen}"))], 200, &["release the hold on the page"]).await;
     eve.submit(&hold, &[("change", "release"), name], 200, &["is released"]).await;
     eve.submit(&hold, &[("change", "release"), name], 404, &["has no hold named prod"]).await;
 
     let destination = ("destination", "shop/prod:v1");
     let (previous, _) = client.push_image("shop/prod", "v1", 3).await;
+    eve.submit(&promote, &[destination, ("step", "save")], 412, &["has changed the destination"]).await;
     eve.submit(&promote, &[destination], 200, &["will get this image instead", &previous.to_string()]).await;
     let (newer, _) = client.push_image("shop/prod", "v1", 4).await;
     eve.submit(&promote, &[destination, ("step", "save"), ("previous", &previous.to_string())], 412, &[]).await;
     eve.submit(&promote, &[destination, ("step", "save"), ("previous", &newer.to_string())], 200, &[]).await;
     assert_eq!(report(&server, "images?image=shop/prod:v1").await["digest"], seen.to_string());
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_deletion_removes_nothing_that_its_page_did_not_show() {
+    let server = start().await;
+    let client = server.as_user(1, "eve");
+    let eve = Browser::of(&server, "eve").await;
+    let (digest, manifest) = client.push_image("shop/app", "v1", 1).await;
+    let pinned = format!("shop/app@{digest}");
+    let shown = async |image: &str| {
+        let page = page(&eve, &format!("/ui/delete?image={image}"), &[]).await;
+        between(&page, "name=\"shown\" value=\"", "\"").to_owned()
+    };
+
+    let before = [shown("shop/app:v1").await, shown(&pinned).await];
+    assert_eq!(client.put_manifest("shop/app", "live", MANIFEST, manifest).await.status(), 201);
+    client.push_image("shop/app", "v1", 2).await;
+
+    for (image, before) in ["shop/app:v1", &pinned].into_iter().zip(&before) {
+        eve.submit("/ui/delete", &[("image", image), ("shown", before)], 200, &["since you opened the page"]).await;
+        eve.submit("/ui/delete", &[("image", image), ("shown", &shown(image).await)], 200, &["1 of 1 deleted"]).await;
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_change_of_a_role_says_what_stays_and_its_undoing_keeps_the_end() {
+    const MEMBERS: &str = "/ui/members/shop";
+    let server = start().await;
+    let eve = Browser::of(&server, "eve").await;
+    let role = |principal, role| [("change", "role"), ("principal", principal), ("role", role), ("prefix", "shop")];
+    let end = async || report(&server, "roles?principal=alice&prefix=shop").await["grants"][0]["ends_at"].clone();
+
+    let reader = role("alice", "reader");
+    eve.submit(MEMBERS, &[&reader[..], &[("ttl", "2d")]].concat(), 200, &["keeps the higher role writer"]).await;
+    let before = end().await;
+    let undo = eve.submit("/ui/roles/revoke", &reader, 200, &[]).await;
+    let kept = ("ends_at", between(&undo, "name=\"ends_at\" value=\"", "\""));
+    eve.submit("/ui/roles", &[&reader[..], &[kept]].concat(), 200, &[]).await;
+    assert!(before.is_string() && end().await == before, "{before}");
+
+    page(&eve, "/ui/roles/revoke?principal=leads&role=maintainer&prefix=shop", &["cannot grant it again"]).await;
+
+    server.as_user(1, "root").change("POST", "robots", &json!({ "name": "foreign", "home": "rival" })).await;
+    let refusal = text(&eve.post(MEMBERS, &role("foreign", "reader")).await);
+    assert!(refusal.contains("the robot has a home") && !refusal.contains("rival"), "{refusal}");
     server.stop().await;
 }
 

@@ -43,8 +43,9 @@ pub enum AccessRefusal {
         /// Name of the principal that has it.
         owner: String,
     },
-    /// The robot would get more than maintainers of its home may give.
-    #[error("the robot belongs to {0}: it gets roles up to maintainer, and only below that prefix")]
+    /// The robot would get more than maintainers of its home may give. The text omits the home, which may name a team
+    /// that the caller cannot see.
+    #[error("the robot has a home: it gets roles up to maintainer, and only below that prefix; add another robot")]
     OutsideHome(RepoPrefix),
     /// The role exists on the empty prefix only.
     #[error("{role} is a role for the whole cluster; grant it on \"\"")]

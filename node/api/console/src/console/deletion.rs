@@ -18,7 +18,7 @@ use maud::{Markup, html};
 use portolan_api::endpoints::catalog::READ_IMAGES;
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_auth::Action;
-use portolan_oci::{Reference, RepoName};
+use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry::{ImageDetails, ImageRef, LifecycleSettings, TagPattern};
 use portolan_units::time::rfc3339;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,7 @@ use std::sync::Arc;
 const TITLE: &str = "Delete images";
 /// Number of images whose details are read at the same time.
 const AT_ONCE: usize = 8;
+const FINGERPRINT_CHARS: usize = 12;
 
 const COLUMNS: [&str; 5] = ["Image", "Digest", "Size", "Other tags", "Belongs to the image"];
 
@@ -165,14 +166,14 @@ fn forms(call: &PageCall, found: &[ImageOutcome<ImageDetails>]) -> Markup {
     for (image, details) in found {
         let Ok(details) = details else { continue };
         if matches!(image.reference, Reference::Tag(_)) {
-            tags.push(image.clone());
+            tags.push((image.clone(), details));
         }
         let image = ImageRef { repo: image.repo.clone(), reference: Reference::Digest(details.digest) };
-        if !images.contains(&image) {
-            images.push(image);
+        if images.iter().all(|(other, _)| *other != image) {
+            images.push((image, details));
         }
     }
-    let may = |images: &[ImageRef]| !images.is_empty() && images.iter().all(|image| call.may(&action(image)));
+    let may = |images: &[(ImageRef, _)]| !images.is_empty() && images.iter().all(|(image, _)| call.may(&action(image)));
     let (may_remove, may_delete) = (may(&tags), may(&images));
     let (of_tags, of_images) = (tags.len() as u64, images.len() as u64);
     html! {
@@ -209,8 +210,24 @@ fn action(image: &ImageRef) -> Action {
     }
 }
 
-fn deletion_form(images: &[ImageRef], label: &str) -> Markup {
-    form(DELETE, &html! { @for image in images { (hidden("image", &image.to_string())) } (remove(label)) })
+fn deletion_form(images: &[(ImageRef, &ImageDetails)], label: &str) -> Markup {
+    let fields = html! {
+        @for (image, details) in images {
+            (hidden("image", &image.to_string()))
+            (hidden("shown", &fingerprint(image, details)))
+        }
+        (remove(label))
+    };
+    form(DELETE, &fields)
+}
+
+/// Changes with what a deletion removes: the image of a tag, or the tags of an image.
+fn fingerprint(image: &ImageRef, details: &ImageDetails) -> String {
+    let text = match image.reference {
+        Reference::Tag(_) => details.digest.to_string(),
+        Reference::Digest(_) => details.tags.join(" "),
+    };
+    Digest::sha256_of(text.as_bytes()).to_string().chars().rev().take(FINGERPRINT_CHARS).collect()
 }
 
 /// `POST /ui/delete`: removes tags, and deletes images that are given by digest.
@@ -220,10 +237,11 @@ async fn delete(call: Arc<PageCall>) -> PageResult {
         return Ok(nothing_selected().with_status(StatusCode::BAD_REQUEST).into());
     }
     let mut outcomes: Vec<ImageOutcome<Markup>> = Vec::new();
+    let mut fingerprints = call.form.all("shown");
     for image in images {
         let outcome = match general_refusal(&outcomes) {
             Some(refusal) => Err(refusal.clone()),
-            None => delete_image(&call.api, &image).await,
+            None => delete_image(&call.api, &image, fingerprints.next()).await,
         };
         outcomes.push((image, outcome));
     }
@@ -242,7 +260,15 @@ async fn delete(call: Arc<PageCall>) -> PageResult {
     Ok(ConsolePage::new(TITLE, content).into())
 }
 
-async fn delete_image(api: &ApiClient, image: &ImageRef) -> Result<Markup, PageRefusal> {
+/// `shown`: the fingerprint on the page that the person has confirmed, perhaps long after it was opened.
+async fn delete_image(api: &ApiClient, image: &ImageRef, shown: Option<&str>) -> Result<Markup, PageRefusal> {
+    if let Some(shown) = shown
+        && shown != fingerprint(image, &read_details(api, image).await?)
+    {
+        let reason = "its tags have changed since you opened the page; select it again to see what would be deleted";
+        return Err(PageRefusal::new(StatusCode::CONFLICT, reason));
+    }
+
     let target = format!("/v2/{}/manifests/{}", image.repo, image.reference);
     api.send(Method::DELETE, &target, &[], Bytes::new()).await?;
     Ok(html! {})

@@ -16,7 +16,7 @@ use axum::Router;
 use http::StatusCode;
 use maud::{Markup, html};
 use portolan_api::endpoints::roles::{self, EXPLAIN_ROLE, LIST_ROLES};
-use portolan_registry::{Explanation, GrantReport, RepoAction};
+use portolan_registry::{Explanation, GrantReport, RepoAction, Role};
 use std::sync::Arc;
 
 /// Rows of the table.
@@ -130,6 +130,11 @@ async fn show_revocation(call: Arc<PageCall>) -> PageResult {
             @for grant in &report.grants {
                 p { (grant.principal) " will no longer be " (role) " of " (place(grant)) "." }
             }
+            @if role == Role::Maintainer.name() && !managed.manages(None) {
+                (notice(Tone::Warning, &html! {
+                    p { "If you are a maintainer only through this role, you cannot grant it again yourself." }
+                }))
+            }
             (form(REVOKE_ROLE, &html! {
                 (hidden("principal", principal))
                 (hidden("role", role))
@@ -162,6 +167,7 @@ fn undo(grant: &GrantReport) -> Markup {
             (hidden("principal", &grant.principal))
             (hidden("role", &role))
             (hidden("prefix", &grant.prefix))
+            @if let Some(end) = &grant.ends_at { (hidden("ends_at", end)) }
             (submit("Grant it again"))
         }))
     }

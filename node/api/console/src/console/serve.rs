@@ -161,10 +161,17 @@ fn refusal_page(call: &PageCall, refusal: &PageRefusal) -> ConsolePage {
 
 /// The reasons of a refusal.
 pub(crate) fn reasons(refusal: &PageRefusal) -> Markup {
+    // A person with a browser may not have the program.
+    let before = |advice| refusal.message.split_once(advice).map(|(cause, _)| cause);
     html! {
-        // A person with a browser may not have the program.
-        @if let Some((cause, _)) = refusal.message.split_once("`portolan role ls` shows your roles") {
+        @if let Some(cause) = before("`portolan role ls` shows your roles") {
             p { (cause) a href=(ACCOUNT) { "your account" } " shows your roles" }
+        } @else if let Some(cause) = before("end the hold with `portolan") {
+            p { (cause) "a maintainer can release the hold on the page of the image" }
+        } @else if let Some(cause) = before("`portolan repo usage` shows") {
+            p { (cause) "the settings of the prefix show what uses the space" }
+        } @else if let Some(cause) = before("with `portolan gc restore") {
+            p { (cause) "under Deleted images" }
         } @else {
             p { (refusal.message) }
         }

@@ -5,7 +5,7 @@ use super::call::PageCall;
 use super::frame::ConsolePage;
 use super::parts::{empty, filter, next_page, remove, section, select_all, select_row, short_digest, size, table};
 use super::refusal::PageRefusal;
-use super::repo_parts::{ROWS, header};
+use super::repo_parts::header;
 use super::serve::{PageResult, get_page};
 use super::state::ConsoleState;
 use super::times::time;
@@ -17,6 +17,8 @@ use portolan_registry::{UntaggedImage, UntaggedReport};
 use std::sync::Arc;
 
 const TITLE: &str = "Images without a tag";
+/// The address that deletes a whole page must fit the 8 KiB that proxies allow.
+const ROWS: usize = 50;
 /// Number of rows below the tags of a repository.
 const BESIDE_TAGS: usize = 10;
 /// Number of requests for one page. Each examines a limited number of manifests, and may find none without a tag.

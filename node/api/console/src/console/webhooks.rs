@@ -97,9 +97,10 @@ async fn edit(call: &PageCall, stored: &WebhookReport) -> Result<Markup, PageRef
     let advice = "somebody else has changed this webhook; compare its settings with your form, and save again";
     let report = saved.map_err(|refusal| outdated(refusal, advice))?;
 
+    let about_secret = if wanted.secrets.is_some() { "It has the new secret." } else { "Its secret stays the same." };
     Ok(html! {
-        (changed(&html! { p { "The webhook is saved. Its secret stays the same." } }, &[]))
-        @if report.changed.get("headers").is_some_and(|change| *change == SecretChange::Removed) {
+        (changed(&html! { p { "The webhook is saved. " (about_secret) } }, &[]))
+        @if wanted.headers.is_none() && report.changed.get("headers").is_some_and(|change| *change == SecretChange::Removed) {
             (notice(Tone::Warning, &html! { p { "Its further headers were for the previous URL, and are removed." } }))
         }
     })

@@ -39,6 +39,12 @@ async fn hold(call: &PageCall, image: &ShownImage) -> Result<Markup, PageRefusal
         for_ms: duration(call, "for", "Ends after")?,
         reason: call.entered("reason").to_owned(),
     };
+    let is_own = |hold: &ActiveHold| call.identity.principal().is_some_and(|own| *own.name == *hold.by);
+    if let Some(other) = read(call, image).await?.iter().find(|hold| hold.name == wanted.name && !is_own(hold)) {
+        let reason = format!("{} has set the hold {}; choose another name, or release it first", other.by, other.name);
+        return Err(PageRefusal::new(StatusCode::CONFLICT, reason));
+    }
+
     let report = call.api.call(&HOLD_IMAGES, &[("prefix", image.repo())]).body(&wanted).await?;
 
     if report.images.is_empty() {
@@ -65,7 +71,7 @@ async fn page(call: &PageCall, image: &ShownImage, outcome: &FormOutcome) -> Res
     let own = outcome.of_form(call, "hold");
     let fields = html! {
         (hidden("change", "hold"))
-        (field("Name", "name", own.value(call, "name"), "Such as prod-eu. A hold with the same name is replaced."))
+        (field("Name", "name", own.value(call, "name"), "Such as prod-eu. It replaces your hold with the same name."))
         (field("Reason", "reason", own.value(call, "reason"), ""))
         (field("Ends after", "for", own.value(call, "for"), "Such as 30d. Empty: it lasts until it is released."))
         (submit("Hold the image"))
@@ -96,12 +102,7 @@ pub(crate) async fn holds(call: &PageCall, image: &ShownImage) -> Result<Markup,
         return Ok(html! { p { "Holds are shown when a leader answers again." } });
     }
 
-    let pinned = image.pinned();
-    let start = HoldsReport::start_of(&pinned);
-    let parameters = [("prefix", image.repo()), ("after", &start), ("n", &(ROWS + 1).to_string())];
-    let mut holds = call.api.call(&LIST_HOLDS, &parameters).await?.holds;
-    holds.retain(|hold| hold.image == pinned);
-
+    let holds = read(call, image).await?;
     let release = may_change(call, image).then(|| image.address(HOLD));
     let now_ms = call.registry.now_ms();
     let rows: Vec<_> = holds.iter().take(ROWS).map(|hold| row(hold, release.as_deref(), now_ms)).collect();
@@ -111,6 +112,17 @@ pub(crate) async fn holds(call: &PageCall, image: &ShownImage) -> Result<Markup,
         @if holds.len() > ROWS { p { "The image has further holds." } }
     };
     Ok(html! { @if !rows.is_empty() { (section("Holds", &content)) } })
+}
+
+/// The first holds of an image: one more than a page shows.
+async fn read(call: &PageCall, image: &ShownImage) -> Result<Vec<ActiveHold>, PageRefusal> {
+    let pinned = image.pinned();
+    let start = HoldsReport::start_of(&pinned);
+    let parameters = [("prefix", image.repo()), ("after", &start), ("n", &(ROWS + 1).to_string())];
+
+    let mut holds = call.api.call(&LIST_HOLDS, &parameters).await?.holds;
+    holds.retain(|hold| hold.image == pinned);
+    Ok(holds)
 }
 
 /// `release`: the address of the form that ends a hold.

@@ -8,7 +8,9 @@ use crate::console::parts::{Tone, field, form, hidden, notice, short_digest, sub
 use crate::console::principals::forms::{FormOutcome, changed, invalid, required, warned};
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
+use http::StatusCode;
 use maud::{Markup, html};
+use portolan_api::endpoints::catalog::READ_IMAGES;
 use portolan_api::endpoints::promotion::PROMOTE_IMAGES;
 use portolan_oci::Digest;
 use portolan_registry::gates::{PromotionReport, PromotionRequest, WantedPromotion};
@@ -31,7 +33,7 @@ pub(super) async fn change(call: Arc<PageCall>) -> PageResult {
 
     let report = match promote(&call, &image, is_final).await {
         Ok(report) => report,
-        Err(refusal) => return Ok(page(&call, &image, &FormOutcome::of(&call, Err(refusal))?).into()),
+        Err(refusal) => return Ok(page(&call, &image, &FormOutcome::of(&call, Err(explained(refusal)))?).into()),
     };
     let result = if is_final { done(&report) } else { question(&image, &report) };
     let content = html! { (image.header(TITLE)) (warned(&report.warnings)) (result) };
@@ -43,14 +45,30 @@ async fn promote(call: &PageCall, image: &ShownImage, is_final: bool) -> Result<
     let destination = required(call, "destination", "Destination")?;
     let destination = destination.strip_prefix(&format!("{}/", call.host())).unwrap_or(destination);
     let previous = call.form.get("previous").map(str::parse::<Digest>).transpose();
+    let previous = previous.map_err(|error| invalid(error.to_string()))?;
 
-    let wanted = WantedPromotion {
-        source: image.pinned(),
-        destination: destination.to_owned(),
-        if_match: previous.map_err(|error| invalid(error.to_string()))?,
-    };
+    // The page has announced a new tag. No image has this digest, so the request fails if the tag has another one now.
+    let mut if_match = previous;
+    if is_final && previous.is_none() && call.api.call(&READ_IMAGES, &[("image", destination)]).await.is_ok() {
+        if_match = Some(Digest::sha256_of(b""));
+    }
+
+    let wanted = WantedPromotion { source: image.pinned(), destination: destination.to_owned(), if_match };
     let request = PromotionRequest { images: vec![wanted], override_reason: None };
     call.api.call(&PROMOTE_IMAGES, &[("dry_run", if is_final { "false" } else { "true" })]).body(&request).await
+}
+
+/// Adds what a person in the console can do about a refusal.
+fn explained(mut refusal: PageRefusal) -> PageRefusal {
+    if refusal.status == StatusCode::PRECONDITION_FAILED {
+        return PageRefusal::new(refusal.status, "somebody has changed the destination meanwhile; check it again");
+    }
+
+    if [&refusal.message].into_iter().chain(&refusal.reasons).any(|text| text.contains("add an exception")) {
+        let advice = "Add it beside the finding on the page of the image, and enter the destination as its repository.";
+        refusal.reasons.push(advice.to_owned());
+    }
+    refusal
 }
 
 fn page(call: &PageCall, image: &ShownImage, outcome: &FormOutcome) -> ConsolePage {

@@ -5,13 +5,14 @@ use super::forms::{FormOutcome, changed, invalid, warned};
 use super::rights::ManagedAccess;
 use crate::console::address::{ROLES, with_query};
 use crate::console::call::PageCall;
-use crate::console::parts::{choice, field, submit, table};
+use crate::console::client::non_empty;
+use crate::console::parts::{Tone, choice, field, notice, submit, table};
 use crate::console::refusal::PageRefusal;
 use crate::console::times::time;
 use http::StatusCode;
 use maud::{Markup, html};
 use portolan_api::endpoints::access::READ_ACCESS;
-use portolan_api::endpoints::roles::GRANT_ROLE;
+use portolan_api::endpoints::roles::{GRANT_ROLE, LIST_ROLES};
 use portolan_registry::{GrantReport, GrantRequest, OpenEnum, ProviderKind, RepoPrefix, Role, UnknownRole};
 
 /// Address of the page before a role is revoked.
@@ -97,12 +98,14 @@ pub(crate) async fn grant_entered(call: &PageCall) -> Result<Markup, PageRefusal
         principal: call.entered("principal").to_owned(),
         role: call.entered("role").parse().map_err(|error: UnknownRole| invalid(error.to_string()))?,
         ttl_ms: lifetime(call)?,
-        ends_at: None,
+        ends_at: call.form.get("ends_at").map(str::to_owned),
     };
 
-    let mut granted = grant(call, &wanted).await;
-    if let Err(refusal) = &mut granted
-        && refusal.status == StatusCode::NOT_FOUND
+    let mut refusal = match grant(call, &wanted).await {
+        Ok(message) => return Ok(html! { (message) (higher_roles(call, &wanted).await) }),
+        Err(refusal) => refusal,
+    };
+    if refusal.status == StatusCode::NOT_FOUND
         && let Ok(access) = call.api.call(&READ_ACCESS, &[]).await
         && access.providers.iter().any(|provider| provider.kind == ProviderKind::Oidc)
     {
@@ -110,7 +113,25 @@ pub(crate) async fn grant_entered(call: &PageCall) -> Result<Markup, PageRefusal
                       top of each page.";
         refusal.reasons.push(advice.to_owned());
     }
-    granted
+    Err(refusal)
+}
+
+/// Names the higher roles on the same prefix, because a grant looks as if it replaced them.
+async fn higher_roles(call: &PageCall, wanted: &GrantRequest) -> Markup {
+    let parameters = non_empty(&[("principal", &wanted.principal), ("prefix", wanted.prefix.as_str())]);
+    let grants = call.api.call(&LIST_ROLES, &parameters).await.map(|report| report.grants).unwrap_or_default();
+    let is_higher = |grant: &&GrantReport| {
+        grant.prefix == wanted.prefix.as_str()
+            && matches!(grant.role, OpenEnum::Known(role) if role > wanted.role && role <= Role::Admin)
+    };
+
+    html! {
+        @for grant in grants.iter().filter(is_higher) {
+            (notice(Tone::Warning, &html! {
+                p { (grant.principal) " also keeps the higher role " (grant.role.to_string()) ". " (revoke_link(grant)) }
+            }))
+        }
+    }
 }
 
 /// Grants a role, and returns the message about it.

@@ -63,7 +63,7 @@ pub(super) async fn details(
     let texts = if own.is_refused() { WebhookForm::entered(call) } else { WebhookForm::of_stored(webhook) };
     let fields = html! {
         (hidden("revision", &webhook.revision.unwrap_or_default().to_string()))
-        (texts.fields(Some(&webhook.origin)))
+        (texts.fields(Some(webhook)))
         (submit("Save the webhook"))
     };
 
