@@ -6,7 +6,10 @@ use portolan_chaos_tests::faults::World;
 use portolan_test_kit::client::Failure;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Image;
-use portolan_test_kit::{Result, wait};
+use portolan_test_kit::{Result, state_hash, wait};
+use serde_json::Value;
+use std::fs;
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The reason for the last exit of a node, from its log.
@@ -95,6 +98,83 @@ async fn a_node_with_an_old_copy_of_its_data_is_refused_permanently() -> Result<
     heal(&mut world, injected).await?;
     cluster.stop().await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_returns_to_its_newer_folder_although_one_peer_would_have_accepted_the_old_copy() -> Result<()> {
+    const INFORMED: usize = 0;
+    const RESTORED: usize = 1;
+    const UNINFORMED: usize = 2;
+    const SILENT: [usize; 2] = [3, 4];
+    let mut cluster = start(Options { regions: vec!["a", "b", "c", "d", "e"], ..Options::patient() }).await?;
+    cluster.wait_settled(0..5, WITHIN).await?;
+    // A call from this peer would end the start on the old copy at once.
+    restart_with_rare_connections(&mut cluster, INFORMED).await?;
+    let data = cluster.nodes()[RESTORED].data.clone();
+    let [old, newer] = ["old", "newer"].map(|extension| data.with_extension(extension));
+
+    // This peer never hears that the node has acknowledged more than the copy has.
+    cluster.kill(UNINFORMED).await?;
+    cluster.pause(RESTORED)?;
+    let copied = Command::new("cp").arg("--archive").arg(&data).arg(&old).status()?;
+    cluster.resume(RESTORED)?;
+    assert!(copied.success());
+    acknowledge_writes(&cluster, RESTORED).await?;
+    cluster.kill(RESTORED).await?;
+    cluster.restart(UNINFORMED)?;
+    cluster.wait_writable(UNINFORMED).await?;
+
+    // While the start waits for the silent peers, the uninformed one calls the node.
+    fs::rename(&data, &newer)?;
+    fs::rename(&old, &data)?;
+    SILENT.into_iter().try_for_each(|node| cluster.pause(node))?;
+    cluster.restart(RESTORED)?;
+    assert_eq!(cluster.wait_ended(RESTORED, WITHIN).await?, Some(2));
+    assert!(last_error(&cluster, RESTORED)?.contains("it had acknowledged the log"));
+    SILENT.into_iter().try_for_each(|node| cluster.resume(node))?;
+
+    fs::rename(&data, &old)?;
+    fs::rename(&newer, &data)?;
+    cluster.restart(RESTORED)?;
+    cluster.wait_writable(RESTORED).await?;
+    cluster.stop().await?;
+    Ok(())
+}
+
+/// Restarts a node, which then waits long before it connects to a peer again.
+async fn restart_with_rare_connections(cluster: &mut Cluster, node: usize) -> Result<()> {
+    const BACKOFF: [&str; 2] = ["PORTOLAN_PEER_RECONNECT_MIN_MS", "PORTOLAN_PEER_RECONNECT_MAX_MS"];
+    cluster.kill(node).await?;
+
+    for key in BACKOFF {
+        cluster.set_variable(key, Some("15000"));
+    }
+    cluster.restart(node)?;
+    for key in BACKOFF {
+        cluster.set_variable(key, None);
+    }
+    cluster.wait_writable(node).await
+}
+
+/// Pushes until the first node knows that `node` has applied many more log entries than now.
+async fn acknowledge_writes(cluster: &Cluster, node: usize) -> Result<()> {
+    const MORE_ENTRIES: u64 = 30;
+    let (before, _) = state_hash::of(cluster, node).await?;
+    let registry = cluster.admin_registry(0, WITHIN);
+    let pushes = AtomicU64::new(0);
+
+    wait::until("more acknowledged writes", WITHIN, async || {
+        let image = Image::seeded(pushes.fetch_add(1, Ordering::Relaxed), &[100]);
+        cluster.registry(0).push("chaos/meanwhile", "latest", &image).await.map_err(|error| error.to_string())?;
+
+        let response = registry.get("/api/v1/cluster").await.map_err(|error| error.to_string())?;
+        let status: Value = response.json().await.map_err(|error| error.to_string())?;
+        let rows = status["nodes"].as_array().into_iter().flatten();
+        let applied =
+            rows.filter(|row| row["name"] == cluster.nodes()[node].name).find_map(|row| row["applied"].as_u64());
+        if applied > Some(before + MORE_ENTRIES) { Ok(()) } else { Err(format!("{applied:?} entries")) }
+    })
+    .await
 }
 
 /// Damages the metadata of a node and checks its error.
