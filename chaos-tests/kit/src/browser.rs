@@ -88,6 +88,14 @@ impl Browser {
     /// # Errors
     /// When it does not start within the time limit.
     pub async fn start(screen: Screen) -> crate::Result<Self> {
+        Self::start_with(screen, &[]).await
+    }
+
+    /// The same with further arguments for Chromium.
+    ///
+    /// # Errors
+    /// When it does not start within the time limit.
+    pub async fn start_with(screen: Screen, arguments: &[String]) -> crate::Result<Self> {
         let program = tool::find(BROWSER).ok_or_else(|| format!("{BROWSER} is not installed"))?;
         let home = Home::new()?;
         let driver = home.start(LOG, DRIVER, &["--port=0"])?;
@@ -100,7 +108,7 @@ impl Browser {
         // The driver has limits of its own, which give better reasons.
         let http = http_builder().no_proxy().timeout(2 * WITHIN).build()?;
         let sessions = format!("http://127.0.0.1:{port}/session");
-        let begun = send(&http, &sessions, &capabilities(&program)).await?;
+        let begun = send(&http, &sessions, &capabilities(&program, arguments)).await?;
         let id = begun["sessionId"].as_str().ok_or("the driver has begun no session")?;
         let process = begun["capabilities"]["goog:processID"].as_i64().and_then(|id| i32::try_from(id).ok());
         let process = process.and_then(Pid::from_raw).ok_or("the driver does not name the process of the browser")?;
@@ -127,6 +135,24 @@ impl Browser {
         let element = self.find(css).await?;
         self.send(&format!("{element}/click"), &json!({})).await?;
         Ok(())
+    }
+
+    /// Clicks on the first link, button or summary with this text, once the page has one.
+    ///
+    /// # Errors
+    /// When none appears within the time limit.
+    pub async fn follow(&self, text: &str) -> crate::Result<()> {
+        let path = format!("(//a | //button | //summary)[normalize-space() = '{text}']");
+        let found = wait::until(&format!("the link {text:?}"), WITHIN, async || {
+            match self.send("element", &json!({ "using": "xpath", "value": path })).await {
+                Ok(found) => Ok(found),
+                Err(_) => Err(self.text("body").await.unwrap_or_default()),
+            }
+        })
+        .await?;
+
+        let id = found[ELEMENT].as_str().ok_or_else(|| format!("no reference to {text}"))?;
+        self.send(&format!("element/{id}/click"), &json!({})).await.map(drop)
     }
 
     /// Types a text into a field, instead of the one in it.
@@ -291,8 +317,9 @@ async fn send(http: &Client, url: &str, body: &Value) -> crate::Result<Value> {
 }
 
 /// What a new session requires: this program, its warnings, and time limits.
-fn capabilities(program: &Path) -> Value {
+fn capabilities(program: &Path, further: &[String]) -> Value {
     let mut arguments = ARGUMENTS.to_vec();
+    arguments.extend(further.iter().map(String::as_str));
     // Chromium cannot confine its own processes as root.
     if geteuid().is_root() {
         arguments.push("--no-sandbox");

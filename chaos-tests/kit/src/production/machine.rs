@@ -6,13 +6,14 @@ use crate::binary::binary;
 use crate::{Result, tool};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::{self, File};
+use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::process::ChildStdout;
 
 /// Time limit for a script, on a busy machine.
@@ -108,13 +109,7 @@ impl Machine {
     /// # Errors
     /// When the machine uses this port itself.
     pub fn forward(&self, server: SocketAddr) -> Result<()> {
-        let network = File::open(format!("/proc/{}/ns/net", self.pid))?;
-        // A socket stays in the namespace of the thread that has created it.
-        let listening = std::thread::spawn(move || {
-            move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
-            std::net::TcpListener::bind(server)
-        });
-        let listener = listening.join().map_err(|_| "the thread has panicked")??;
+        let listener = in_network_of(self.pid, move || std::net::TcpListener::bind(server))?;
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
 
@@ -131,6 +126,42 @@ impl Machine {
         });
         Ok(())
     }
+
+    /// Lets the test reach an address as this machine does. Returns the loopback address that leads there.
+    ///
+    /// # Errors
+    /// When no port is free.
+    pub async fn expose(&self, server: SocketAddr) -> Result<SocketAddr> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let address = listener.local_addr()?;
+        let pid = self.pid;
+
+        // The tasks end with the runtime of the test.
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                tokio::spawn(async move {
+                    let mut onward = in_network_of(pid, TcpSocket::new_v4)?.connect(server).await?;
+                    client.set_nodelay(true)?;
+                    onward.set_nodelay(true)?;
+                    copy_bidirectional(&mut client, &mut onward).await
+                });
+            }
+        });
+        Ok(address)
+    }
+}
+
+/// Creates a socket in the network of a process. A socket stays in the namespace of the thread that has created it.
+fn in_network_of<T: Send + 'static>(
+    pid: u32,
+    create: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let network = File::open(format!("/proc/{pid}/ns/net"))?;
+    let creating = std::thread::spawn(move || {
+        move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+        create()
+    });
+    creating.join().map_err(|_| io::Error::other("the thread has panicked"))?
 }
 
 impl Drop for Machine {

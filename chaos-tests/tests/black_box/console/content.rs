@@ -91,7 +91,7 @@ async fn an_image_has_its_own_holds_and_an_index_the_description_of_its_platform
     }
     for tag in ["v1.9", "v1.10"] {
         let address = format!("images/team/shop:{tag}");
-        assert_eq!(page(&admin, &address, &[&format!("keeps-{tag}")]).await?.matches("keeps-").count(), 1);
+        assert_eq!(page(&admin, &address, &[&format!(">keeps-{tag}")]).await?.matches(">keeps-").count(), 1);
         assert!(!page(&Visitor::new(&cluster, READER), &address, &["docker pull"]).await?.contains("keeps-"));
     }
     Ok(())
@@ -160,19 +160,16 @@ async fn the_offered_commands_have_the_current_settings_and_so_change_nothing() 
     let gate = "gate set prod --tags 'v*,!v*-rc*' --signed-by ci --attested 'https://slsa.dev/provenance/v1=ci' \
                 --deny-severity 'critical,high=30d' --max-database-age 7d --include-unfixed --rehearse";
     let identity = r"--issuer https://id.example.org --identity 'https://ci.example.org/it'\''s/$(false)/*'";
-    let events = format!("--on image.pushed,tag.deleted --tags 'v*' --format chat --via {region}");
-    let receiver = format!("http://{}/hook", cluster.nodes()[0].registry);
     shell(&cluster, &placement).await?;
     shell(&cluster, &format!("signer set prod ci {identity}")).await?;
     shell(&cluster, gate).await?;
-    shell(&cluster, &format!("webhook set prod deploy --url {receiver} {events}")).await?;
     let before = shell(&cluster, "settings export").await?;
 
     let text = page(&Visitor::admin(&cluster)?, "settings/prod", &[]).await?;
     let offered: Vec<_> =
         text.split("data-copy=\"portolan ").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     let signer = format!("signer set prod ci --merge {identity}");
-    assert_eq!(offered, [gate, &signer, &format!("webhook set prod deploy --merge {events}"), &placement]);
+    assert_eq!(offered, [&placement, gate, &signer]);
     for line in offered {
         shell(&cluster, line).await?;
     }

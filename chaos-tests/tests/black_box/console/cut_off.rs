@@ -49,6 +49,12 @@ async fn a_page_says_that_its_region_is_cut_off() -> Result<()> {
     assert!(shown.contains(NOTICE) && shown.contains("v1.10"), "{shown}");
     assert_eq!(browser.run(CHANGES, &[]).await?, 0, "{shown}");
 
+    for page in ["members/team", "webhooks/team", "settings/team", "untagged/team/web", "images/team/shop:v1.9"] {
+        browser.open(&url(&cluster, 0, &format!("/ui/{page}"))).await?;
+        browser.wait_for("main", NOTICE).await?;
+        assert_eq!(browser.run(CHANGES, &[]).await?, 0, "{page}: {}", browser.text("main").await?);
+    }
+
     browser.open(&url(&cluster, 0, "/ui/regions")).await?;
     browser.wait_for("#connection", NOTICE).await?;
     for node in [1, 2] {

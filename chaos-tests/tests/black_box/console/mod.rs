@@ -12,3 +12,4 @@ mod rights;
 mod scans;
 mod setup;
 mod speed;
+mod teams;

@@ -5,6 +5,7 @@ use super::setup::{HOSTILE, PAGES, READER, REPO, sign_in_admin, start, url};
 use futures::future::try_join_all;
 use portolan_test_kit::browser::{self, Browser, CONTROL, ENTER, Screen, TAB};
 use portolan_test_kit::cluster::{Cluster, Options};
+use portolan_test_kit::site::Site;
 use portolan_test_kit::{Result, tool};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -45,6 +46,13 @@ const LAYOUT: &str = r#"
     }
     const urls = performance.getEntries().map((entry) => entry.name).filter((name) => URL.canParse(name));
     return problems.concat(urls.filter((name) => new URL(name).host !== location.host));
+"#;
+
+/// Shows the forms that open with a click, so that the checks cover them. Returns whether there are any.
+const OPEN_FORMS: &str = r#"
+    const forms = [...document.querySelectorAll(".disclosure")];
+    forms.forEach((form) => { form.open = true; });
+    return forms.length > 0;
 "#;
 
 /// The element with the focus, and the line around it.
@@ -92,13 +100,17 @@ pub(super) async fn problems_on(
     let mut problems = Vec::new();
     for &(page, text) in pages {
         browser.open(&url(cluster, 0, page)).await?;
+        if is_recording() {
+            browser.picture_of_page(&picture(screen, page)).await?;
+        }
+        let has_forms = browser.run(OPEN_FORMS, &[]).await? == true;
         let mut found = texts(&browser.run(LAYOUT, &[]).await?);
         let shown = browser.text("body").await?;
         if !shown.contains(text) {
             found.push(format!("no {text:?} in {shown:?}"));
         }
-        if is_recording() {
-            browser.picture_of_page(&picture(screen, page)).await?;
+        if is_recording() && has_forms {
+            browser.picture_of_page(&picture(screen, &format!("{page}-open"))).await?;
         }
         if let Some(axe) = axe {
             browser.run(axe, &[]).await?;
@@ -190,4 +202,33 @@ async fn the_keyboard_is_enough() -> Result<()> {
     }
     browser.wait_for("h1", "shop v1.9").await?;
     browser.wait_for("main", "team/shop:v1.9").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_keyboard_opens_and_sends_the_forms_of_a_team() -> Result<()> {
+    if !browser::installed_or_skip("the_keyboard_opens_and_sends_the_forms_of_a_team") {
+        return Ok(());
+    }
+    let cluster = start(Site::one_node(), HOSTILE).await?;
+    let browser = Browser::start(Screen { has_scripts: false, ..LAPTOP }).await?;
+    sign_in_admin(&browser, &cluster).await?;
+
+    for (page, summary, typed, expected) in [
+        ("members/team", "Add a robot", "builder", "builder is reader of team"),
+        ("settings/team", "Change the immutable tags", "v*", "New settings"),
+        ("webhooks/team", "Add a webhook", "chat", "URL: fill in this field"),
+    ] {
+        browser.open(&url(&cluster, 0, &format!("/ui/{page}"))).await?;
+        let mut presses = 0..2 * MOST_KEYS;
+        while !browser.run(FOCUS, &[]).await?[0].to_string().contains(&format!("<summary>{summary}")) {
+            presses.next().ok_or_else(|| format!("Tab does not reach {summary}"))?;
+            browser.press(TAB).await?;
+        }
+
+        for key in [ENTER, TAB].into_iter().chain(typed.chars()).chain([ENTER]) {
+            browser.press(key).await?;
+        }
+        browser.wait_for("main", expected).await?;
+    }
+    Ok(())
 }

@@ -28,9 +28,16 @@ async fn findings_are_text_and_only_a_clean_report_is_green() -> Result<()> {
         report(&cluster, &format!("team/app:{tag}")).await?;
     }
     run(&cluster, "scan exception set team CVE-2099-0001 --for 30d --reason <i>unused</i>").await?;
+    run(&cluster, "image hold team/app:v1 --as prod --reason <i>used</i>").await?;
+
+    let digest = report(&cluster, "team/app:v1").await?["digest"].as_str().ok_or("no digest")?.to_owned();
+    let forms =
+        [("exception?id=CVE-2099-0001&", "<i>unused</i>"), ("hold?", "<i>used</i>"), ("promote?", "Destination")];
+    let forms = forms.map(|(page, text)| (format!("/ui/{page}image=team/app:v1&digest={digest}"), text));
+    let pages: Vec<_> = PAGES.into_iter().chain(forms.iter().map(|(page, text)| (page.as_str(), *text))).collect();
     let axe = axe_or_skip()?;
     for screen in [PHONE, LAPTOP] {
-        assert_eq!(problems_on(screen, &cluster, &PAGES, axe.as_deref()).await?, [""; 0]);
+        assert_eq!(problems_on(screen, &cluster, &pages, axe.as_deref()).await?, [""; 0]);
     }
 
     let browser = Browser::start(LAPTOP).await?;

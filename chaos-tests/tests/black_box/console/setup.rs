@@ -26,7 +26,7 @@ pub(super) const WRITER: (&str, &str) = ("writer", "correct horse");
 pub(super) const READER: (&str, &str) = ("reader", "battery staple");
 
 /// Every page, with a text that it shows to an admin at any width.
-pub(super) const PAGES: [(&str, &str); 33] = [
+pub(super) const PAGES: [(&str, &str); 41] = [
     ("/ui/", "team/shop:latest"),
     ("/ui/repos/", "library"),
     ("/ui/?q=shop+v1.10", "team/shop:v1.10"),
@@ -39,6 +39,14 @@ pub(super) const PAGES: [(&str, &str); 33] = [
     ("/ui/images/tools/model:v1", HOSTILE),
     ("/ui/delete?image=team/shop:v1.9&image=team/shop:latest", "Remove 2 tags"),
     ("/ui/trash/team/shop", "v1.8"),
+    ("/ui/trash/team", "team/shop"),
+    ("/ui/repos/newcomers", "docker push"),
+    ("/ui/untagged/team/web", "sha256:"),
+    ("/ui/members/team", "Add a robot"),
+    ("/ui/events/team", "Image deleted"),
+    ("/ui/webhooks/team", "deploy"),
+    ("/ui/webhooks/team?name=deploy", "Resume"),
+    ("/ui/webhooks/team?name=deploy&remove=true", "Keep it"),
     ("/ui/settings/", "all repositories"),
     ("/ui/settings/team/shop?size=true", "expire pr-* older 30d"),
     ("/ui/vulnerabilities", "Scanning is not enabled"),
@@ -67,6 +75,11 @@ pub(super) async fn start(options: Options, text: &str) -> Result<Cluster> {
     let cluster = Cluster::start(Options { access: true, ..options }).await?;
     add_people(&cluster).await?;
     push_images(&cluster, text).await?;
+
+    // It is paused, because its receiver is no receiver.
+    let webhook = json!({ "url": url(&cluster, 0, "/hook"), "tags": "release-*" });
+    change(&cluster, Method::PUT, "webhooks?prefix=team&name=deploy", &webhook).await?;
+    change(&cluster, Method::POST, "webhooks/pause?prefix=team&name=deploy", &Value::Null).await?;
     Ok(cluster)
 }
 
@@ -91,7 +104,7 @@ pub(super) async fn sign_in_admin(browser: &Browser, cluster: &Cluster) -> Resul
 }
 
 /// Sends a change to the admin API that must succeed.
-async fn change(cluster: &Cluster, method: Method, path: &str, body: &Value) -> Result<()> {
+pub(super) async fn change(cluster: &Cluster, method: Method, path: &str, body: &Value) -> Result<()> {
     let (status, text) = cluster.request(0, method, path, Some(body)).await?;
     if status.is_success() { Ok(()) } else { Err(format!("{path}: {body}: {status}: {text}").into()) }
 }
@@ -102,6 +115,8 @@ async fn add_people(cluster: &Cluster) -> Result<()> {
         let grant = json!({ "prefix": "team", "principal": name, "role": name });
         change(cluster, Method::PUT, "roles", &grant).await?;
     }
+    let grant = json!({ "prefix": "newcomers", "principal": WRITER.0, "role": "maintainer" });
+    change(cluster, Method::PUT, "roles", &grant).await?;
     cluster.add_robot(0, "ci", "team", "writer").await?;
     change(cluster, Method::POST, "groups", &json!({ "name": "devs" })).await?;
     change(cluster, Method::PUT, "groups/devs", &json!({ "add_members": [WRITER.0] })).await
@@ -110,6 +125,8 @@ async fn add_people(cluster: &Cluster) -> Result<()> {
 /// Pushes versions of an image, the newest one for two platforms and with a signature, and deletes the oldest one.
 async fn push_images(cluster: &Cluster, text: &str) -> Result<()> {
     let registry = cluster.admin_registry(0, WITHIN);
+    // The next push leaves it without a tag.
+    registry.push("team/web", "v2.0", &Image::seeded(7, &[50_000])).await?;
     for (seed, repo) in (0..).zip(["library/busybox", "team/web", "tools/lint"]) {
         registry.push(repo, "v2.0", &Image::seeded(seed, &[50_000])).await?;
     }
@@ -159,7 +176,7 @@ fn version_of_shop(seed: u64, version: &str, architecture: &str, text: &str) -> 
 }
 
 /// Deletes as a registry client does.
-async fn delete(cluster: &Cluster, path: &str) -> Result<()> {
+pub(super) async fn delete(cluster: &Cluster, path: &str) -> Result<()> {
     let admin = cluster.admin().ok_or("the cluster has no admin")?;
     let request = http_client().delete(url(cluster, 0, &format!("/v2/{path}"))).timeout(WITHIN);
     request.basic_auth(&admin.name, Some(&admin.secret)).send().await?.error_for_status()?;

@@ -39,7 +39,7 @@ const LOADED: &str = r#"
     });
 "#;
 
-async fn load(cluster: &Cluster, page: &str) -> Result<Response> {
+pub(super) async fn load(cluster: &Cluster, page: &str) -> Result<Response> {
     let admin = cluster.admin().ok_or("the cluster has no admin")?;
     let request = http_client().get(url(cluster, 0, page)).basic_auth(&admin.name, Some(&admin.secret));
     Ok(request.timeout(WITHIN).send().await?.error_for_status()?)

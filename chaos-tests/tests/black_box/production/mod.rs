@@ -11,5 +11,6 @@ mod manual;
 mod people;
 mod restarts;
 mod routing;
+mod self_service;
 mod shared;
 mod slow_link;

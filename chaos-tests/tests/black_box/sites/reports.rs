@@ -72,6 +72,8 @@ async fn an_inventory_needs_the_whole_prefix_and_two_sites_cannot_pass_for_one()
 async fn the_console_lists_the_sites_and_a_node_without_a_leader_lists_nothing() -> Result<()> {
     let mut fleet = Fleet::of(Cluster::start(Options::patient()).await?, Site::one_node(), &[]).await?;
     fleet.deliver("v1").await?;
+    let image = fleet.admin.get("/ui/images/fleet/app:v1").await?.text().await?;
+    assert!(image.contains("\"/ui/sites?q=fleet/app:v1\">Sites with this image"), "{image}");
     let page = fleet.admin.get("/ui/sites?q=fleet/app:v1").await?.text().await?;
     assert!(page.contains("ship") && page.contains("sites with the image: 1 of 1"), "{page}");
     fleet.hub.kill(1).await?;

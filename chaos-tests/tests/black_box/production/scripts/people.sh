@@ -29,7 +29,7 @@ END
     serve keycloak env JAVA_OPTS_APPEND='-Xmx768m -XX:TieredStopAtLevel=1' keycloak/bin/kc.sh start --optimized \
         --import-realm --cache local --hostname https://id.example.org --https-port 443 \
         --https-certificate-file /mnt/company/id.pem --https-certificate-key-file /mnt/company/id.key
-    within=500 eventually curl -fsS --cacert /mnt/ca.pem https://id.example.org/realms/corp/.well-known/openid-configuration
+    within=500 eventually curl -fsS --cacert /mnt/company/root.pem https://id.example.org/realms/corp/.well-known/openid-configuration
 }
 
 # browse URL [OPTION...]: leaves the page in the file `page`.
