@@ -3,7 +3,6 @@
 //! The file lies beside the logins of docker. So a job that has a `DOCKER_CONFIG` of its own affects no other job.
 
 use portolan_config::own_node::{self, own_config};
-use portolan_https::{TrustStore, TrustStoreError};
 use portolan_process::docker_config::DockerConfig;
 use portolan_process::error::CommandError;
 use serde::{Deserialize, Serialize};
@@ -38,9 +37,9 @@ impl KnownServers {
         })
     }
 
-    pub(crate) fn authorities_of(&self, server: &str) -> Option<Result<TrustStore, TrustStoreError>> {
-        let pem = self.authorities.get(server)?;
-        Some(TrustStore::from_pem(pem.as_bytes(), "the --ca of the last login"))
+    /// CA certificates in PEM.
+    pub(crate) fn authorities_of(&self, server: &str) -> Option<&str> {
+        self.authorities.get(server).map(String::as_str)
     }
 
     /// Records a login. Without `ca`, the server keeps the certificates of an earlier one.
@@ -70,17 +69,30 @@ fn path() -> Option<PathBuf> {
 }
 
 /// Whether commands without `--server` ask a node of this machine. If its configuration is unreadable, they must fail
-/// instead of changing another cluster.
+/// instead of changing another cluster. An admin token must not go to another cluster either.
 pub(crate) fn has_own_node() -> bool {
-    let is_named = std::env::var_os("PORTOLAN_CONFIG").is_some_and(|path| !path.is_empty());
-    is_named || own_config().try_exists().unwrap_or(true)
+    ["PORTOLAN_CONFIG", "PORTOLAN_NODE_DATA_DIR", "PORTOLAN_ADMIN_TOKEN_FILE"].into_iter().any(has_variable)
+        || has_option("--token-file")
+        || own_config().try_exists().unwrap_or(true)
+}
+
+/// The server of the last login, if this command has no other.
+pub(crate) fn remembered_server() -> Option<&'static str> {
+    let has_other = has_option("--server") || has_variable("PORTOLAN_SERVER") || has_own_node();
+    if has_other { None } else { KnownServers::get().server.as_deref() }
 }
 
 /// The server of commands that name none: the node of this machine, or else the server of the last login.
 pub(crate) fn default_server() -> &'static str {
     static SERVER: OnceLock<&str> = OnceLock::new();
-    SERVER.get_or_init(|| {
-        let remembered = if has_own_node() { None } else { KnownServers::get().server.as_deref() };
-        remembered.unwrap_or_else(|| own_node::default_server())
-    })
+    SERVER.get_or_init(|| remembered_server().unwrap_or_else(|| own_node::default_server()))
+}
+
+fn has_variable(name: &str) -> bool {
+    std::env::var_os(name).is_some_and(|value| !value.is_empty())
+}
+
+/// The parser needs the default server, so it cannot answer this.
+fn has_option(name: &str) -> bool {
+    std::env::args_os().any(|word| word.to_str().and_then(|word| word.split('=').next()) == Some(name))
 }

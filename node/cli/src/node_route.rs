@@ -74,7 +74,11 @@ fn trust_for(given: &Url, ca: Option<&Path>) -> Result<TrustStore, ClientError> 
     let server = given.origin().ascii_serialization();
     let own_file = own_certificate().filter(|_| is_on_this_machine(given));
     let named = ca.or_else(|| authorities_of(&server)).map(TrustStore::from_file);
-    let trust = match named.or_else(|| KnownServers::get().authorities_of(&server)) {
+    let remembered = || {
+        let pem = KnownServers::get().authorities_of(&server)?;
+        Some(TrustStore::from_pem(pem.as_bytes(), "the --ca of the last login (until `portolan logout`)"))
+    };
+    let trust = match named.or_else(remembered) {
         Some(trust) => trust,
         None if own_file.is_some() => Ok(TrustStore::from_system().unwrap_or_else(|_| TrustStore::empty())),
         None => TrustStore::from_system(),

@@ -3,9 +3,10 @@
 use super::formatting::SHORT_DIGEST;
 use crate::cli::{RefQueryArgs, ServerArgs};
 use crate::client::{ClientError, NodeClient};
-use crate::known_servers::default_server;
+use crate::known_servers::{default_server, remembered_server};
 use portolan_api::endpoints::past_tags::READ_PAST_TAGS;
 use portolan_oci::{Digest, ErrorCode, ParseError, Reference};
+use portolan_process::docker_config::registry_names;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::{ImageRef, PastTagReport};
 use portolan_units::time::parse_moment;
@@ -56,7 +57,10 @@ impl ImageQuery {
     pub(super) fn for_client(client: NodeClient, reference: &str) -> Result<Self, CommandError> {
         check_repository(reference)?;
         let (host_name, _) = client.host();
-        Self::of(client, reference, Some(&host_name))
+        let may_omit_host = check_host(reference, &client)?;
+
+        let query = Self::of(client, reference, Some(&host_name))?;
+        Ok(if may_omit_host { query } else { Self { alternative: None, ..query } })
     }
 
     /// `server`: name of the server, if the user has given one.
@@ -190,6 +194,23 @@ fn check_repository(reference: &str) -> Result<(), CommandError> {
         return Err(CommandError::Usage(UsageError::ImageRef { reference: reference.to_owned(), reason }));
     }
     Ok(())
+}
+
+/// Returns whether a host at the beginning of a reference may stand for the server. It may if the user has chosen the
+/// server, but the last login may have been at another cluster.
+///
+/// # Errors
+/// Fails if the reference has the host and port of another registry than that of the last login.
+pub(super) fn check_host(reference: &str, client: &NodeClient) -> Result<bool, CommandError> {
+    let (Some(host), Some(server)) = (ImageRef::split_host(reference).0, remembered_server()) else { return Ok(true) };
+    let (name, port) = client.host();
+    let is_server = host == name || registry_names(&name, port).iter().any(|own| own == host);
+
+    if !is_server && host.contains(':') {
+        let reason = format!("your last login was at {server}; give --server {host}, or omit the host");
+        return Err(CommandError::Usage(UsageError::ImageRef { reference: reference.to_owned(), reason }));
+    }
+    Ok(is_server)
 }
 
 /// The error about a reference on the command line.

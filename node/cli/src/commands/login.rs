@@ -60,7 +60,7 @@ pub async fn run(args: &BrowserLoginArgs) -> Result<(), CommandError> {
 fn remember(client: &NodeClient, ca: Option<&Path>) -> Result<(), CommandError> {
     // A pipe cannot be read twice.
     let pem = ca.filter(|path| path.is_file()).and_then(|path| std::fs::read(path).ok());
-    let pem = pem.map(|bytes| certificates_in(&String::from_utf8_lossy(&bytes))).filter(|pem| !pem.is_empty());
+    let pem = pem.and_then(|bytes| portolan_pem::only_certificates(&bytes).ok());
     if let (Some(given), None) = (ca, &pem) {
         eprintln!("warning: cannot read {} a second time, so later commands need --ca again", given.display());
     }
@@ -70,15 +70,6 @@ fn remember(client: &NodeClient, ca: Option<&Path>) -> Result<(), CommandError> 
         eprintln!("note: commands ask the node of this machine, unless they have --server {server}");
     }
     KnownServers::remember(&server, pem)
-}
-
-/// The certificates of a PEM text, without any private key beside them.
-fn certificates_in(pem: &str) -> String {
-    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-    const END: &str = "-----END CERTIFICATE-----";
-
-    let bodies = pem.split(BEGIN).skip(1).filter_map(|rest| Some(rest.split_once(END)?.0));
-    bodies.flat_map(|body| [BEGIN, body, END, "\n"]).collect()
 }
 
 /// Checks the credentials, and exchanges a password for a sign-in token. `None` for a secret, which is made to be stored.

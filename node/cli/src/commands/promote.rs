@@ -3,7 +3,7 @@
 use super::admin_api::finish;
 use super::formatting::{counted, short_digest};
 use super::gates::VERIFY_TIMEOUT;
-use super::image_query::interpret;
+use super::image_query::{check_host, interpret};
 use super::terminal::{render_table, table};
 use crate::cli::PromoteArgs;
 use crate::client::NodeClient;
@@ -14,6 +14,10 @@ use portolan_registry::gates::{PromotionReport, PromotionRequest, WantedPromotio
 
 pub async fn run(args: &PromoteArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
+    for reference in &args.pairs {
+        check_host(reference, &client)?;
+    }
+
     let wanted =
         PromotionRequest { images: images(args, &client.host().0)?, override_reason: args.override_reason.clone() };
     let dry_run = args.dry_run.then_some(("dry_run", "true"));

@@ -65,6 +65,13 @@ use_the_command_line() {
     portolan robot add shop-deploy --role reader:shop/prod | has 'shop-deploy is reader'
     refused 'give its prefix' portolan robot add shop-all --role reader
 
+    portolan client-config podman | has 'BEGIN CERTIFICATE'
+
+    # Neither the image nor the admin token of another cluster leads to this one.
+    refused 'your last login was at' portolan image purge staging.example.org:5000/shop/app:cli --reason test --yes
+    refused 'your last login was at' portolan image promote shop/app:cli staging.example.org:5000/shop/app:v9
+    refused 127.0.0.1:5000 portolan cluster status --token-file /mnt/webhook.secret
+
     portolan logout | has "removed the login for $REGISTRY"
     refused 127.0.0.1:5000 portolan whoami
     refused 'requires credentials' portolan whoami --server "$REGISTRY" --ca /mnt/downloaded.crt

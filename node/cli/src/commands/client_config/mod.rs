@@ -16,6 +16,7 @@ use super::cluster::failover::FailoverClient;
 use super::terminal::print_line;
 use crate::cli::{ClientConfigArgs, ContainerTool};
 use crate::client::NodeClient;
+use crate::known_servers::KnownServers;
 use files::{ToolConfig, script, write_changed};
 use kubernetes::{RegionMachines, manifest};
 use mirrors::{ClientRegistry, RegistryAddress, regions, select};
@@ -43,7 +44,9 @@ pub async fn run(args: &ClientConfigArgs) -> Result<(), CommandError> {
         eprintln!("warning: --no-fallback does not apply to docker, which still pulls from the original registry");
     }
     let mut source = RegistrySource::new(args).await?;
-    if args.system_trust && (source.ca.is_none() || args.tool == ContainerTool::Kubernetes) {
+    if args.system_trust
+        && (source.ca.is_none() && source.remembered_ca.is_none() || args.tool == ContainerTool::Kubernetes)
+    {
         return Err(CommandError::Usage(UsageError::SystemTrust));
     }
     if args.tool == ContainerTool::Kubernetes {
@@ -108,6 +111,8 @@ struct RegistrySource<'a> {
     name: RegistryAddress,
     /// File with the CA certificates for HTTPS. It changes when the cluster replaces its CA.
     ca: Option<&'a Path>,
+    /// The CA certificates of the last login, for a command without that file.
+    remembered_ca: Option<&'static str>,
     /// `Authorization` header for the pulls.
     login: Option<String>,
     has_warned: bool,
@@ -130,7 +135,8 @@ impl<'a> RegistrySource<'a> {
         let (host, port) = client.host();
         let host = args.name.clone().or_else(|| registry_names(&host, port).into_iter().next()).unwrap_or(host);
         let name = RegistryAddress { is_secure, host };
-        Ok(Self { args, client: FailoverClient::new(client), name, ca, login, has_warned: false })
+        let remembered_ca = KnownServers::get().authorities_of(&client.route().origin());
+        Ok(Self { args, client: FailoverClient::new(client), name, ca, remembered_ca, login, has_warned: false })
     }
 
     /// The registry with its present mirrors, if the command has a region.
@@ -158,7 +164,7 @@ impl<'a> RegistrySource<'a> {
     fn registry(&self, mirrors: Vec<RegistryAddress>) -> Result<ClientRegistry, CommandError> {
         let is_secure = mirrors.first().map_or(self.name.is_secure, |nearest| nearest.is_secure);
         let name = RegistryAddress { is_secure, host: self.name.host.clone() };
-        let ca = self.ca.map(read_authorities).transpose()?;
+        let ca = self.ca.map(read_authorities).transpose()?.or_else(|| self.remembered_ca.map(str::to_owned));
         Ok(ClientRegistry {
             name,
             mirrors,

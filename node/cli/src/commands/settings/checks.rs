@@ -98,17 +98,14 @@ impl PlanChecks<'_> {
             };
             let advice = match name.kind {
                 SettingKind::Role(role) => format!(
-                    "add it to the file, or run `portolan role revoke {} {} {role}`",
+                    "add the missing entry to the file, or run `portolan role revoke {} {} {role}`",
                     name.prefix.as_argument(),
                     name.name
                 ),
-                _ => "add it to the file".to_owned(),
+                _ => "add the missing entry to the file".to_owned(),
             };
             for lost in needed.iter().filter(|other| current.contains_key(other) && !target.contains_key(other)) {
-                problems.add(
-                    0,
-                    format_args!("--prune would remove {lost}, which {name} needs outside of the file; {advice}"),
-                );
+                problems.add(0, format_args!("--prune would remove {lost}, which {name} needs; {advice}"));
             }
         }
     }
