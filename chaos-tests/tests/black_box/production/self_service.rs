@@ -224,7 +224,7 @@ impl<'p> Maintainer<'p> {
     }
 
     async fn read_activity(&self) -> Result<()> {
-        self.go(&[("shop", "shop"), ("Activity", "Activity of shop")]).await?;
+        self.go(&[("shop", "shop"), ("Events", "Events of shop")]).await?;
         for text in ["Tag pushed (promotion)", "Image deleted", "shop-ci"] {
             self.browser.wait_for("main table", text).await?;
         }

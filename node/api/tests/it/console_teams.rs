@@ -210,6 +210,11 @@ async fn a_webhook_shows_its_secret_once_and_keeps_the_options_without_a_field()
         assert_eq!(stored().await["has_headers"], has_headers);
     }
 
+    let details = format!("{LIST}?name=ci");
+    assert!(!page(&eve, &details, &[]).await.contains("has set this webhook"));
+    server.as_user(1, "root").change("PUT", "webhooks?prefix=shop&name=ci", &json!({})).await;
+    page(&eve, &details, &["root has set this webhook"]).await;
+
     eve.submit(LIST, &button("pause"), 200, &["eve has paused it", ">Resume<"]).await;
     eve.submit(LIST, &button("resume"), 200, &[">Pause<"]).await;
     page(&eve, &format!("{LIST}?name=ci&remove=true"), &["Remove the webhook</button>"]).await;

@@ -85,7 +85,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
             (next_page(&with_query(&here, &[("period", period), ("before", &oldest.id), ("at", &oldest.time)])))
         }
     };
-    Ok(ConsolePage::new(format!("Activity of {}", prefix_name(prefix.as_str())), content).into())
+    Ok(ConsolePage::new(format!("Events of {}", prefix_name(prefix.as_str())), content).into())
 }
 
 async fn newest(call: &PageCall, range: &SearchedEvents<'_>) -> Result<NewestEvents, PageRefusal> {

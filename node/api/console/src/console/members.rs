@@ -107,7 +107,7 @@ async fn robots(
         } @else if !is_complete {
             (notice(Tone::Warning, &html! { p { "The cluster has too many robots to search all. Some may be missing." } }))
         }
-        p { small { "These robots belong to " (prefix) ". Other robots with a role here are listed under Roles." } }
+        p { small { "A robot that has a role here, but another home, is listed only under Roles." } }
     })
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn header(call: &PageCall, name: &str, current: &str) -> Markup {
     let pages = [
         ("Images", REPOS, true),
         ("Members", MEMBERS, !name.is_empty() && sees_members(call, name)),
-        ("Activity", EVENTS, call.is_signed_in()),
+        ("Events", EVENTS, call.is_signed_in()),
         ("Deleted images", TRASH, true),
         ("Webhooks", WEBHOOKS, sees_webhooks(call, name)),
         ("Settings", SETTINGS, call.may_call(&READ_LIFECYCLE.route, &[("prefix", name)])),

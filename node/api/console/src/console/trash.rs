@@ -79,7 +79,7 @@ async fn read_entries(call: &PageCall, name: &str) -> Result<Vec<TrashedImage>, 
     }
 
     match call.api.call(&READ_GC_EXPLANATION, &[("name", name)]).await {
-        Err(refusal) if refusal.status.is_client_error() && is_in_use(call, name).await? => Ok(Vec::new()),
+        Err(refusal) if refusal.status == StatusCode::NOT_FOUND && is_in_use(call, name).await? => Ok(Vec::new()),
         report => Ok(report?.trash),
     }
 }

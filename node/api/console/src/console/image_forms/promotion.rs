@@ -47,15 +47,21 @@ async fn promote(call: &PageCall, image: &ShownImage, is_final: bool) -> Result<
     let previous = call.form.get("previous").map(str::parse::<Digest>).transpose();
     let previous = previous.map_err(|error| invalid(error.to_string()))?;
 
-    // The page has announced a new tag. No image has this digest, so the request fails if the tag has another one now.
-    let mut if_match = previous;
-    if is_final && previous.is_none() && call.api.call(&READ_IMAGES, &[("image", destination)]).await.is_ok() {
-        if_match = Some(Digest::sha256_of(b""));
-    }
+    let if_match = if is_final && previous.is_none() { expect_new_tag(call, destination).await? } else { previous };
 
     let wanted = WantedPromotion { source: image.pinned(), destination: destination.to_owned(), if_match };
     let request = PromotionRequest { images: vec![wanted], override_reason: None };
     call.api.call(&PROMOTE_IMAGES, &[("dry_run", if is_final { "false" } else { "true" })]).body(&request).await
+}
+
+/// The precondition for a tag that the page has announced as new. The API has none for an absent tag.
+async fn expect_new_tag(call: &PageCall, destination: &str) -> Result<Option<Digest>, PageRefusal> {
+    match call.api.call(&READ_IMAGES, &[("image", destination)]).await {
+        // No image has this digest. So the promotion fails, unless the tag has the promoted image already.
+        Ok(_) => Ok(Some(Digest::sha256_of(b""))),
+        Err(refusal) if refusal.status == StatusCode::NOT_FOUND => Ok(None),
+        Err(refusal) => Err(refusal),
+    }
 }
 
 /// Adds what a person in the console can do about a refusal.

@@ -5,8 +5,8 @@ use crate::console::address::{WEBHOOKS, of_prefix, with_query};
 use crate::console::call::PageCall;
 use crate::console::frame::ConsolePage;
 use crate::console::parts::{
-    Tone, actions, disclosure, empty, facts, field, form, hidden, mark, next_page, prefix_name, remove, section,
-    submit, table, with_commands,
+    Tone, actions, disclosure, empty, facts, field, form, hidden, mark, next_page, notice, prefix_name, remove,
+    section, submit, table, with_commands,
 };
 use crate::console::principals::forms::FormOutcome;
 use crate::console::refusal::PageRefusal;
@@ -63,6 +63,14 @@ pub(super) async fn details(
     let texts = if own.is_refused() { WebhookForm::entered(call) } else { WebhookForm::of_stored(webhook) };
     let fields = html! {
         (hidden("revision", &webhook.revision.unwrap_or_default().to_string()))
+        @if !call.maintains("") && call.identity.principal().is_none_or(|own| *own.name != *webhook.by) {
+            (notice(Tone::Warning, &html! {
+                p {
+                    (webhook.by) " has set this webhook. A private address that only an admin may use stops working "
+                    "when you save it. Test the webhook afterwards."
+                }
+            }))
+        }
         (texts.fields(Some(webhook)))
         (submit("Save the webhook"))
     };
