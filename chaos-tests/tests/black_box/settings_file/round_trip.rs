@@ -70,7 +70,7 @@ async fn an_export_gives_equal_settings_and_only_a_rotated_secret_is_written_aga
     unused.sort_unstable();
     // A helper has to be installed on the nodes. The cluster stores none of the others.
     unused.dedup();
-    assert_eq!(unused, ["credential_helper", "env", "file", "unchecked", "unmanaged"]);
+    assert_eq!(unused, ["credential_helper", "delegated", "env", "file", "unchecked", "unmanaged"]);
     first.save("file", &export)?;
     assert_eq!(first.count("settings apply file --prune").await?.writes.load(SeqCst), 0);
 
