@@ -6,11 +6,13 @@ use crate::clients::skopeo::pull_and_compare;
 use crate::clients::upstreams::origin::{OriginFault, until, words};
 use crate::restore::{Machine, administer};
 use crate::runbook::operator::set_clock;
+use futures::future::try_join_all;
 use portolan_chaos_tests::faults::clock;
 use portolan_oci::Digest;
 use portolan_test_kit::{Result, wait};
 use reqwest::Method;
 use serde_json::{Value, json};
+use std::cell::Cell;
 
 /// Lets the images with these numbers pass a gate as `v1` of their repositories. Afterwards, no other image passes.
 async fn serve_through_gate(cache: &GatedCache, images: &[(&str, u64)]) -> Result<()> {
@@ -159,6 +161,35 @@ async fn a_served_image_returns_after_its_deletion_or_eviction() -> Result<()> {
     }
     // The upstream lacks the last image of this tag, so the tag counts as new.
     cache.verdict("hub/withdrawn:v1").await?.assert_refuses(&[&digest_of(5).to_string(), "minimum age"]);
+    cache.cluster.kill_all().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pull_succeeds_while_its_cached_image_is_deleted() -> Result<()> {
+    let Some(mut cache) = GatedCache::start(three_nodes(), &[]).await? else { return Ok(()) };
+    let digest = cache.publish("app:v1", &build(1)).await?;
+    cache.run("upstream set hub --merge --check 1h").await?;
+    cache.run("gate set hub --caches moves --min-age 1h").await?;
+
+    // A follower checks the tag, asks the leader for its state, and only then reads the tag.
+    let follower = (cache.cluster.leader().await? + 1) % 3;
+    for _ in 0..10 {
+        cache.pull_at(follower, "hub/app:v1").await?.assert_serves(digest);
+
+        let is_deleted = Cell::new(false);
+        let delete = async {
+            cache.cluster.registry(follower).delete_manifest("hub/app", &digest.to_string()).await?;
+            is_deleted.set(true);
+            Result::Ok(())
+        };
+        let pull = async |_| {
+            while !is_deleted.get() {
+                cache.pull_at(follower, "hub/app:v1").await?.assert_serves(digest);
+            }
+            Result::Ok(())
+        };
+        tokio::try_join!(delete, try_join_all((0..8).map(&pull)))?;
+    }
     cache.cluster.kill_all().await
 }
 

@@ -16,11 +16,15 @@ use portolan_registry_content::pull::{BlobDownload, BlobStat, ManifestAnswer};
 use portolan_registry_content::push::{ManifestPush, PushCondition};
 use portolan_replication::{BlobSource, OpenedBlob};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::sleep;
 
 /// Time for which a stored tag waits for its check.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
+/// The pauses of a pull whose image has disappeared after its check. Each is twice as long as the one before.
+const REFETCH_PAUSES: Range<Duration> = Duration::from_millis(25)..Duration::from_secs(5);
 
 /// What a pull has learnt from the upstream.
 struct Refreshed {
@@ -55,8 +59,7 @@ impl Upstream {
             {
                 return Err(GateError::from(row.refusal(repo, *digest)).into());
             }
-            let confirmed = self.refresh(repo, reference, CHECK_WAIT).await;
-            let stored = self.node.pulls.manifest(repo, reference).await;
+            let (confirmed, stored) = self.refresh_and_read(repo, reference).await?;
             if let Ok(found) = &stored {
                 self.check_other_name(repo, found.digest)?;
                 self.require_admission(repo, found.digest).await?;
@@ -80,6 +83,38 @@ impl Upstream {
                 (stored, ..) => stored,
             }
         })
+    }
+
+    /// Checks a reference, and then reads it. A cache fetches an image again that is deleted or evicted in between.
+    /// In a migration, a deletion is final.
+    async fn refresh_and_read(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        reference: &Reference,
+    ) -> Result<(Result<Refreshed, RegistryError>, Result<ManifestAnswer, RegistryError>), RegistryError> {
+        let mut pause = REFETCH_PAUSES.start;
+        loop {
+            let was_stored = self.has_reference(repo, reference)?;
+            let confirmed = self.refresh(repo, reference, CHECK_WAIT).await;
+            let stored = self.node.pulls.manifest(repo, reference).await;
+
+            let was_expected = confirmed.as_ref().map_or(was_stored, |refreshed| refreshed.exists);
+            let is_missing = matches!(stored, Err(RegistryError::ManifestUnknown { .. } | RegistryError::Deletion(_)));
+            if !was_expected || !is_missing || self.row.migrates || pause >= REFETCH_PAUSES.end {
+                return Ok((confirmed, stored));
+            }
+
+            // The resolver repeats its last answer until it has applied the deletion too.
+            sleep(pause).await;
+            pause *= 2;
+        }
+    }
+
+    fn has_reference(&self, repo: &RepoName, reference: &Reference) -> Result<bool, RegistryError> {
+        match reference {
+            Reference::Tag(tag) => Ok(self.read(|view| query::tag(view, repo, tag))?.is_some()),
+            Reference::Digest(digest) => self.has(repo, ChildKind::Manifest, digest),
+        }
     }
 
     /// `patience` applies to a stored tag.
