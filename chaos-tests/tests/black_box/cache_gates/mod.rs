@@ -4,6 +4,7 @@
 //! machine changes no result.
 
 mod age;
+mod costs;
 mod engines;
 mod findings;
 mod outages;
