@@ -37,7 +37,7 @@ pub struct StoreConfig {
     /// Amount of received data after which the node fsyncs a running transfer in the background. A crash loses at most
     /// this much of the transfer.
     pub sync_every_bytes: u64,
-    /// Amount of blob data that the node reads from disk at once. At most 16 downloads read ahead of their clients, and
+    /// Amount of blob data that the node reads from disk per batch. At most 16 downloads read ahead of their clients, and
     /// each of those downloads keeps three times this amount in memory.
     pub read_batch_bytes: u64,
     /// Size of the RocksDB block cache for the metadata.

@@ -56,7 +56,7 @@ pub enum ClusterCommand {
     Status(StatusArgs),
     /// Transfer leadership to another voter
     TransferLeader(TransferLeaderArgs),
-    /// Tell DNS and load balancers to stop or resume sending clients to a region, or show that state
+    /// Make DNS and load balancers stop or resume sending clients to a region, or show that state
     Routing(RoutingArgs),
     /// Move the blobs and the vote of a node to other nodes; the node continues to serve clients
     Drain(DrainArgs),
@@ -88,7 +88,7 @@ pub struct DrainArgs {
     /// Name of the node
     #[arg(value_name = "NODE", value_parser = node, required_unless_present = "region")]
     pub(crate) node: Option<String>,
-    /// Drain all nodes of this region at once, so that blobs do not move from one of these nodes to another
+    /// Drain all nodes of this region together, so that blobs do not move from one of these nodes to another
     #[arg(long, value_name = "REGION", value_parser = region, conflicts_with = "node")]
     pub(crate) region: Option<String>,
     /// Cancel the drain, so that the node can store blobs and vote as before
@@ -108,7 +108,7 @@ pub struct RemoveArgs {
     /// Name of the node
     #[arg(value_name = "NODE", value_parser = node, required_unless_present = "region")]
     pub(crate) node: Option<String>,
-    /// Remove all nodes of this region at once, so that blobs do not move from one of these nodes to another
+    /// Remove all nodes of this region together, so that blobs do not move from one of these nodes to another
     #[arg(long, value_name = "REGION", value_parser = region, conflicts_with = "node")]
     pub(crate) region: Option<String>,
     /// Remove a node that is down and will not return, without waiting for its blobs; its copies of blobs are treated

@@ -80,7 +80,7 @@ pub struct JoinArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each node reads the secret from the file that cluster.secret_file names in its configuration. When a node starts with an
-empty data folder, it joins the nodes that peer.seeds lists. Anybody who has the secret can add nodes to the cluster.
+empty data folder, it joins the nodes that peer.seeds lists. Anyone who has the secret can add nodes to the cluster.
 The secret permits nothing else.")]
 pub struct ClusterSecretArgs {
     /// Write the secret to this file, unless the file already contains a secret [default: print the secret]

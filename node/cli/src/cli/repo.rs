@@ -96,7 +96,7 @@ pub struct RepoSetArgs {
     /// out of date
     #[arg(long, value_name = "HOW", value_parser = tag_reads)]
     pub(crate) tag_reads: Option<TagReadsSetting>,
-    /// Which nodes a node asks before it tells a pushing client that a blob does not exist: linearizable asks a
+    /// Which nodes a node asks before it reports a blob as missing to a pushing client: linearizable asks a
     /// majority of the voters; regional asks only the nodes of its own region [default: linearizable]
     #[arg(long, value_name = "linearizable|regional", value_parser = blob_checks)]
     pub(crate) blob_checks: Option<BlobChecks>,

@@ -5,7 +5,7 @@
 //! old values to its new ones atomically: it never has the old rules of a parent, or new rules with the old restore
 //! window. And the dry run of a first write needs no other write.
 //!
-//! A downstream sends at once, and nothing takes an image back. So it is removed or changed before a `never_outside`
+//! A downstream sends immediately, and nothing takes an image back. So it is removed or changed before a `never_outside`
 //! can end, unless it has to wait for a new one.
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};

@@ -1,4 +1,4 @@
-//! Tells signatures and documents, which always pass, from images that pose as such.
+//! Distinguishes signatures and documents, which always pass, from images that pose as such.
 //!
 //! The publisher chooses the media types. cosign and BuildKit give their documents the configuration of an image, and
 //! podman and Docker then unpack each layer, whatever its type says. So the content of such layers decides.
