@@ -163,3 +163,35 @@ async fn command(cluster: &Cluster, server: usize) -> Result<String> {
     let output = tokio::time::timeout(WITHIN, command.stdin(Stdio::null()).kill_on_drop(true).output()).await??;
     Ok(String::from_utf8(output.stdout)?)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_resumes_after_a_long_pause_is_not_fresh_until_it_is_confirmed() -> Result<()> {
+    let mut cluster = Cluster::start(Options::default()).await?;
+    let leader = cluster.leader().await?;
+    let victim = (leader + 1) % 3;
+    let others = [leader, (leader + 2) % 3];
+    let ops = cluster.ops(victim);
+    let is_fresh = async || match ops.get("/readyz/fresh").await {
+        Ok(response) if response.status() == 200 => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait::until("a fresh node", WITHIN, &is_fresh).await?;
+
+    cluster.pause(victim)?;
+    wait::until("the node to be down", WITHIN, async || {
+        let response = status(&cluster, leader).await?;
+        let mut nodes = response["nodes"].as_array().into_iter().flatten();
+        let is_down = nodes.any(|node| node["id"] == cluster.nodes()[victim].id && node["state"] == "down");
+        if is_down { Ok(()) } else { Err(response.to_string()) }
+    })
+    .await?;
+
+    // Nobody can confirm the node, and none of its attempts has failed yet.
+    others.iter().try_for_each(|node| cluster.pause(*node))?;
+    cluster.resume(victim)?;
+    assert_eq!(ops.get("/readyz/fresh").await?.status(), 503);
+
+    others.iter().try_for_each(|node| cluster.resume(*node))?;
+    wait::until("a fresh node", WITHIN, &is_fresh).await?;
+    cluster.kill_all().await
+}

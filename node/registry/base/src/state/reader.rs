@@ -9,6 +9,7 @@ use metrics::Counter;
 use parking_lot::Mutex;
 use portolan_consensus::{BootInstant, Consensus, Freshness, ReadBarrierError, StateView};
 use portolan_meta::lease;
+use portolan_meta::lease::LEASE;
 use portolan_meta::level::level;
 use portolan_meta::placement::Topology;
 use portolan_meta::policies;
@@ -141,6 +142,13 @@ impl StateReader {
     /// Whether no majority has confirmed the state lately, although this node has asked.
     pub fn is_cut_off(&self) -> bool {
         self.clock.cut_off_at().is_some() || !self.has_been_confirmed()
+    }
+
+    /// Whether the last confirmation is so old that a barrier would have failed since, had this node been running.
+    /// A node that resumes after a pause is in this state, until its first barrier ends.
+    pub fn is_confirmation_overdue(&self) -> bool {
+        let limit = LEASE.saturating_add(ms(self.settings.linearizable_timeout_ms));
+        self.clock.last().is_some_and(|last| last.elapsed() > limit)
     }
 
     pub(super) fn applied(&self) -> u64 {

@@ -138,7 +138,8 @@ impl ReadinessCheck {
         if self.consensus.is_stalled() {
             return Some(WriteFault::Stalled.to_string());
         }
-        self.reader.is_cut_off().then(|| "this node is cut off from the majority of the voters".to_owned())
+        let is_cut_off = self.reader.is_cut_off() || self.reader.is_confirmation_overdue();
+        is_cut_off.then(|| "this node is cut off from the majority of the voters".to_owned())
     }
 
     /// Checks at an interval whether the disk can be read and written, until `stop` is cancelled.
