@@ -38,6 +38,21 @@ impl Refreshed {
     const STORED: Self = Self { exists: true, withheld: None };
 }
 
+/// What a reference needs before it is read, as the state of this node shows.
+struct RefreshPlan {
+    is_stored: bool,
+    /// `None` if the upstream cannot change the answer: for a stored digest, and for a tag that was written here.
+    question: Option<ResolveQuestion>,
+    /// Time for which the request waits for the resolver.
+    limit: Duration,
+}
+
+/// The two results of a pull. A stored manifest is served even if its check has failed.
+struct CheckedManifest {
+    confirmed: Result<Refreshed, RegistryError>,
+    stored: Result<ManifestAnswer, RegistryError>,
+}
+
 impl Upstream {
     /// Returns a manifest. A stored one is served whatever the upstream does, unless a gate still withholds it.
     pub fn manifest<'a>(
@@ -59,7 +74,7 @@ impl Upstream {
             {
                 return Err(GateError::from(row.refusal(repo, *digest)).into());
             }
-            let (confirmed, stored) = self.refresh_and_read(repo, reference).await?;
+            let CheckedManifest { confirmed, stored } = self.refresh_and_read(repo, reference).await?;
             if let Ok(found) = &stored {
                 self.check_other_name(repo, found.digest)?;
                 self.require_admission(repo, found.digest).await?;
@@ -91,29 +106,23 @@ impl Upstream {
         self: &Arc<Self>,
         repo: &RepoName,
         reference: &Reference,
-    ) -> Result<(Result<Refreshed, RegistryError>, Result<ManifestAnswer, RegistryError>), RegistryError> {
+    ) -> Result<CheckedManifest, RegistryError> {
         let mut pause = REFETCH_PAUSES.start;
         loop {
-            let was_stored = self.has_reference(repo, reference)?;
-            let confirmed = self.refresh(repo, reference, CHECK_WAIT).await;
+            let plan = self.plan_refresh(repo, reference, CHECK_WAIT)?;
+            let was_stored = plan.is_stored;
+            let confirmed = self.run_refresh(plan).await;
             let stored = self.node.pulls.manifest(repo, reference).await;
 
             let was_expected = confirmed.as_ref().map_or(was_stored, |refreshed| refreshed.exists);
             let is_missing = matches!(stored, Err(RegistryError::ManifestUnknown { .. } | RegistryError::Deletion(_)));
             if !was_expected || !is_missing || self.row.migrates || pause >= REFETCH_PAUSES.end {
-                return Ok((confirmed, stored));
+                return Ok(CheckedManifest { confirmed, stored });
             }
 
             // The resolver repeats its last answer until it has applied the deletion too.
             sleep(pause).await;
             pause *= 2;
-        }
-    }
-
-    fn has_reference(&self, repo: &RepoName, reference: &Reference) -> Result<bool, RegistryError> {
-        match reference {
-            Reference::Tag(tag) => Ok(self.read(|view| query::tag(view, repo, tag))?.is_some()),
-            Reference::Digest(digest) => self.has(repo, ChildKind::Manifest, digest),
         }
     }
 
@@ -124,19 +133,35 @@ impl Upstream {
         reference: &Reference,
         patience: Duration,
     ) -> Result<Refreshed, RegistryError> {
-        let (question, limit) = match reference {
-            Reference::Digest(digest) if self.has(repo, ChildKind::Manifest, digest)? => return Ok(Refreshed::STORED),
-            Reference::Digest(digest) => (ResolveQuestion::Manifest(repo.clone(), *digest), MISS_WAIT),
+        self.run_refresh(self.plan_refresh(repo, reference, patience)?).await
+    }
+
+    fn plan_refresh(
+        &self,
+        repo: &RepoName,
+        reference: &Reference,
+        patience: Duration,
+    ) -> Result<RefreshPlan, RegistryError> {
+        match reference {
+            Reference::Digest(digest) => {
+                let is_stored = self.has(repo, ChildKind::Manifest, digest)?;
+                let question = (!is_stored).then(|| ResolveQuestion::Manifest(repo.clone(), *digest));
+                Ok(RefreshPlan { is_stored, question, limit: MISS_WAIT })
+            }
             Reference::Tag(tag) => {
                 let known = self.followed(repo, tag)?;
-                if known.is_local {
-                    return Ok(Refreshed::STORED);
-                }
-                let limit = if known.digest.is_some() { patience } else { MISS_WAIT };
-                (ResolveQuestion::Tag(repo.clone(), tag.clone()), limit)
+                let is_stored = known.digest.is_some();
+                let question = (!known.is_local).then(|| ResolveQuestion::Tag(repo.clone(), tag.clone()));
+                Ok(RefreshPlan { is_stored, question, limit: if is_stored { patience } else { MISS_WAIT } })
             }
-        };
-        let Resolution { exists, is_barred, withheld, .. } = within(limit, self.resolve_for_client(question)).await?;
+        }
+    }
+
+    async fn run_refresh(self: &Arc<Self>, plan: RefreshPlan) -> Result<Refreshed, RegistryError> {
+        let Some(question) = plan.question else { return Ok(Refreshed::STORED) };
+        let resolution = within(plan.limit, self.resolve_for_client(question)).await?;
+
+        let Resolution { exists, is_barred, withheld, .. } = resolution;
         if is_barred { Err(UpstreamError::Barred.into()) } else { Ok(Refreshed { exists, withheld }) }
     }
 
