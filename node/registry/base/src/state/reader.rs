@@ -146,6 +146,8 @@ impl StateReader {
 
     /// Whether the last confirmation is so old that a barrier would have failed since, had this node been running.
     /// A node that resumes after a pause is in this state, until its first barrier ends.
+    ///
+    /// [`Self::is_cut_off`] waits for that barrier. A balancer cannot, because it would send clients in the meantime.
     pub fn is_confirmation_overdue(&self) -> bool {
         let limit = LEASE.saturating_add(ms(self.settings.linearizable_timeout_ms));
         self.clock.last().is_some_and(|last| last.elapsed() > limit)
