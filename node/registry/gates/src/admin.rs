@@ -5,7 +5,7 @@ use crate::report::{
     BoundSigner, GateCheckReport, GateReport, GateSettings, GatesReport, RequirementReport, RequirementSettings,
     SignerReport, SignerSettings, SignersReport,
 };
-use crate::survey::survey;
+use crate::survey::{long_name, survey};
 use portolan_meta::cache_gate::{self, CacheMode, CacheRule};
 use portolan_meta::command::Command;
 use portolan_meta::deletion::repos_below;
@@ -173,8 +173,15 @@ impl GateAdmin {
 
     /// Returns one page of the tags below a prefix that would not pass their gates now.
     pub async fn check(&self, prefix: &RepoPrefix, after: Option<&str>) -> Result<GateCheckReport, RegistryError> {
-        let mut gates = self.state.reader.linearizable().await?.read(gate::gates)?;
-        gates.retain(|gate| gate.prefix.contains(prefix) || prefix.contains(&gate.prefix));
+        let state = self.state.reader.linearizable().await?;
+        let mut gates = Vec::new();
+        for gate in state.read(gate::gates)? {
+            let long = state.read(|view| long_name(view, &gate.prefix))?.filter(|_| gate.caches.is_some());
+            if gate.prefix.overlaps(prefix) || long.is_some_and(|long| prefix.covers(&long)) {
+                gates.push(gate);
+            }
+        }
+
         if gates.is_empty() {
             let prefix = prefix.as_str();
             return Err(GateError::Unknown(format!("no gate applies to {prefix:?}; see `portolan gate ls`")).into());

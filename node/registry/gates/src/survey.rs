@@ -9,6 +9,8 @@ use portolan_meta::gate::GateRow;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::scan::{self, ScanEvidence};
+use portolan_meta::short_name::other_name;
+use portolan_meta::upstream::upstream_of;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::error::{GateError, RegistryError};
@@ -27,6 +29,10 @@ pub(crate) async fn survey(
     prefix: &RepoPrefix,
     after: Option<&str>,
 ) -> Result<GateCheckReport, RegistryError> {
+    if gates.iter().any(|gate| gate.caches.is_some()) {
+        state.reader.local().read(|view| refuse_short_name(view, prefix))?;
+    }
+
     let position = |text: &str| {
         let parsed = text.split_once(':').and_then(|(repo, tag)| repo.parse().ok().zip(tag.parse().ok()));
         parsed.filter(|(repo, _)| prefix.covers(repo)).ok_or_else(|| {
@@ -40,7 +46,8 @@ pub(crate) async fn survey(
     let gates = &gates;
     let examine = |(repo, tag, digest): (RepoName, Tag, Digest)| async move {
         let is_cache = state.reader.local().read(|view| is_plain_cache(view, &repo))?;
-        let covering = gates.iter().filter(|gate| gate.prefix.covers(&repo) && gate.selects(&tag)).cloned();
+        let covering = state.reader.local().read(|view| covering_gates(view, gates, &repo))?;
+        let covering = covering.into_iter().filter(|gate| gate.selects(&tag)).cloned();
         let (of_cache, covering): (Vec<GateRow>, _) = covering.partition(|gate| is_cache && gate.caches.is_some());
         let tags = std::slice::from_ref(&tag);
         let write =
@@ -60,6 +67,33 @@ pub(crate) async fn survey(
         results.into_iter().flatten().partition(|(tag, _)| tag.reasons.is_empty());
     let outdated = passing.iter().filter(|(_, is_outdated)| *is_outdated).count() as u64;
     Ok(GateCheckReport { checked, outdated, failing: failing.into_iter().map(|(tag, _)| tag).collect(), next })
+}
+
+/// The name under which a cache stores a repository, if a prefix is its short name.
+pub(crate) fn long_name(view: &dyn View, prefix: &RepoPrefix) -> Result<Option<RepoName>, ViewError> {
+    let Ok(repo) = prefix.as_str().parse() else { return Ok(None) };
+    Ok(upstream_of(view, &repo)?.and_then(|cache| cache.long_name(&repo)))
+}
+
+/// The check of a short name would find no tag, and pass. It cannot list those of the long name instead, because the
+/// roles of the client were checked only for the short one.
+fn refuse_short_name(view: &dyn View, prefix: &RepoPrefix) -> Result<(), RegistryError> {
+    let Some(long) = long_name(view, prefix)? else { return Ok(()) };
+
+    // The same name may also be a namespace, as in `nginx/unit`.
+    let is_namespace = all_repos_below(view, prefix, None).next().transpose()?.is_some();
+    if is_namespace || query::repo(view, &long)?.is_none() {
+        return Ok(());
+    }
+    Err(GateError::Invalid(format!("the cache stores {prefix} as {long}; give that name")).into())
+}
+
+/// A gate for caches applies to both names of a repository.
+fn covering_gates<'g>(view: &dyn View, gates: &'g [GateRow], repo: &RepoName) -> Result<Vec<&'g GateRow>, ViewError> {
+    let other = if is_plain_cache(view, repo)? { other_name(view, repo)? } else { None };
+    let covers_other =
+        |gate: &GateRow| gate.caches.is_some() && other.as_ref().is_some_and(|other| gate.prefix.covers(other));
+    Ok(gates.iter().filter(|gate| gate.prefix.covers(repo) || covers_other(gate)).collect())
 }
 
 /// Gates accept the report of an earlier database for some days, so such a pass says nothing about the newest findings.
@@ -104,7 +138,7 @@ fn next_tags(
     let mut found = Vec::new();
     for entry in first.into_iter().chain(later.map(|entry| entry.map(|(repo, _)| (repo, None)))) {
         let (repo, after) = entry?;
-        if !gates.iter().any(|gate| gate.prefix.covers(&repo)) {
+        if covering_gates(view, gates, &repo)?.is_empty() {
             continue;
         }
         for tag in query::tags(view, &repo, after.as_ref(), PAGE - found.len())?.unwrap_or_default() {

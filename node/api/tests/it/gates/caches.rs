@@ -131,6 +131,27 @@ async fn a_gate_on_either_name_of_a_repository_covers_both() {
 }
 
 #[tokio::test]
+async fn a_check_finds_the_tags_of_the_long_name_under_a_gate_on_the_short_one() {
+    let cache = Cache::start(Server::start().await, json!({"mirror_of": "docker.io"})).await;
+    cache.publisher.push_image("library/alpine", "v1", 1).await;
+    assert_eq!(cache.pull("alpine", "v1").await.status(), 200);
+
+    cache.admin.add_signer("team", "vendor").await;
+    let gate = json!({"caches": "all", "requirements": [{"signers": ["vendor"]}]});
+    cache.admin.change("PUT", "gates?prefix=team/hub/alpine", &gate).await;
+
+    for prefix in ["team/hub", "team/hub/library", "team/hub/library/alpine"] {
+        let report = cache.admin.report(&format!("gates/check?prefix={prefix}")).await;
+        assert_eq!(report["failing"][0]["repository"], "team/hub/library/alpine", "{prefix}: {report}");
+    }
+
+    let short = cache.admin.get("/api/v1/gates/check?prefix=team/hub/alpine").await;
+    assert_eq!(short.status(), 400);
+    assert!(short.text().await.unwrap().contains("as team/hub/library/alpine; give that name"));
+    cache.stop().await;
+}
+
+#[tokio::test]
 async fn platforms_inherit_from_an_index_that_has_passed_or_is_overridden() {
     let cache = Cache::eager().await;
     let key = cache.admin.add_signer("team", "vendor").await;
