@@ -15,8 +15,6 @@ use url::Url;
 const MAX_MANIFEST_BYTES: usize = 16 << 20;
 /// Time for which a registry may work on a blob after its last byte. Some copy it within their storage service.
 const UPLOAD_PATIENCE: Duration = Duration::from_secs(600);
-const RIGHTS_ADVICE: &str =
-    "; check that the repository or its project exists there, and that the login may push to it";
 const CONTENT_DIGEST: &str = "docker-content-digest";
 
 /// Why an item was not finished.
@@ -99,6 +97,15 @@ impl RemoteRepository<'_> {
         format!("the downstream refuses {what} of {} with {status}{message}", self.name)
     }
 
+    /// A registry with anonymous pulls accepts a downstream without a login, and refuses only its pushes.
+    const fn rights_advice(&self) -> &'static str {
+        if self.client.logins.is_missing() {
+            "; give a login with `portolan downstream set --merge --credentials-file`"
+        } else {
+            "; check that the repository or its project exists there, and that the login may push to it"
+        }
+    }
+
     pub(crate) async fn manifest(&self, reference: &str) -> Result<ManifestThere, SendFailure> {
         let path = format!("manifests/{reference}");
         let head = self.read(Method::HEAD, &path).await?;
@@ -115,7 +122,8 @@ impl RemoteRepository<'_> {
             404 => ManifestThere::Absent,
             200 => ManifestThere::Present(Digest::sha256_of(&read_body(response, MAX_MANIFEST_BYTES).await?)),
             401 | 403 => {
-                ManifestThere::Unknown(self.refusal(&format!("to show {reference}"), response).await + RIGHTS_ADVICE)
+                let refusal = self.refusal(&format!("to show {reference}"), response).await;
+                ManifestThere::Unknown(refusal + self.rights_advice())
             }
             _ => ManifestThere::Unknown(self.refusal(&format!("to show {reference}"), response).await),
         })
@@ -165,7 +173,7 @@ impl RemoteRepository<'_> {
     async fn write_refusal(&self, what: &str, response: RemoteResponse) -> SendFailure {
         let advice = match response.status().as_u16() {
             404 => "; create the repository there, or in ECR a creation template for CREATE_ON_PUSH",
-            401 | 403 => RIGHTS_ADVICE,
+            401 | 403 => self.rights_advice(),
             _ => "",
         };
         SendFailure::Failed(self.refusal(what, response).await + advice)

@@ -73,9 +73,15 @@ impl LoginSource {
         helper.get(None, LOGIN_USED_FOR).await.map(drop).map_err(UpstreamError::Conflict)
     }
 
+    /// Whether the connection has neither credentials nor a helper.
+    pub const fn is_missing(&self) -> bool {
+        matches!(self, Self::Stored(None))
+    }
+
     pub fn refusal(&self, role: RemoteRole) -> UpstreamError {
         Down(match self {
-            Self::Stored(_) => format!("it refuses the login; give `{}` valid credentials", role.command()),
+            Self::Stored(None) => format!("it requires a login; add --credentials-file to `{}`", role.command()),
+            Self::Stored(Some(_)) => format!("it refuses the login; give `{}` valid credentials", role.command()),
             Self::Helper(helper) => format!("it refuses the login of the credential helper {}", helper.name),
         })
     }

@@ -7,7 +7,7 @@ use http::header::{
     ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, IF_RANGE, RANGE, USER_AGENT, VIA,
 };
 use http::{Method, Request, Response};
-use portolan_https::{HttpsClient, IdentityError, NetworkReach, RefusedAddress, ResponseBody, TrustStore};
+use portolan_https::{HttpsClient, IdentityError, NetworkReach, RefusedAddress, ResponseBody, SendError, TrustStore};
 use portolan_meta::remote::RemoteConnection;
 use portolan_oci::Digest;
 use portolan_oci::media_type::{DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
@@ -135,7 +135,7 @@ impl RemoteTransport {
             };
             let response = response.map_err(|error| match error.root_cause() {
                 cause if cause.is::<RefusedAddress>() => Down(format!("{cause} (--allow-host {host})")),
-                cause => Down(format!("{host}: {cause}")),
+                _ => unreachable_host(&host, &error),
             })?;
             match header(&response, "location").filter(|_| response.status().is_redirection()) {
                 Some(location) => url = url.join(location).map_err(UpstreamError::failed)?,
@@ -164,7 +164,7 @@ impl RemoteTransport {
         let request = request.body(json.into()).map_err(UpstreamError::failed)?;
         self.role.requests().increment(1);
         let response = self.to_origin.open(request, wait + RESPONSE_TIMEOUT).await;
-        response.map_err(|error| Down(format!("{}: {}", host_and_port(&self.origin), error.root_cause())))
+        response.map_err(|error| unreachable_host(&host_and_port(&self.origin), &error))
     }
 
     fn build(
@@ -229,6 +229,13 @@ pub async fn checked(response: RemoteResponse) -> Result<RemoteResponse, Upstrea
         }
         _ => UpstreamError::Failed(format!("it answers {status}")),
     })
+}
+
+fn unreachable_host(host: &str, error: &SendError) -> UpstreamError {
+    let cause = error.root_cause().to_string();
+    let lacks_ca = error.is_refused_certificate() && cause.contains("UnknownIssuer");
+    let advice = if lacks_ca { "; give the CA of its certificate with --ca-file" } else { "" };
+    Down(format!("{host}: {cause}{advice}"))
 }
 
 pub async fn error_message(response: RemoteResponse) -> Option<String> {

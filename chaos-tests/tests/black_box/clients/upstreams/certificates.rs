@@ -49,7 +49,7 @@ async fn only_the_targets_of_redirects_may_have_another_ca_than_the_given_one() 
     options.environment.push(("SSL_CERT_FILE", format!("{folder}/public-ca.pem")));
     let mut node = UpstreamNode::with(options).await?;
     let set = format!("upstream set old --ca-file {folder}/private-ca.pem");
-    node.expect(&format!("{set} --url https://{storage}"), 1, &["UnknownIssuer"]).await?;
+    node.expect(&format!("{set} --url https://{storage}"), 1, &["UnknownIssuer", "with --ca-file"]).await?;
     node.run(&format!("{set} --url {url} --allow-host {storage}")).await?;
     node.client.pull_and_compare("old/app", "v1", &mock.add("app", "v1", 1)).await?;
     node.cluster.kill_all().await

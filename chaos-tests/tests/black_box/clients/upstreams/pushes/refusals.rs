@@ -56,6 +56,22 @@ async fn a_missing_repository_fails_with_advice_and_delays_no_other_one() -> Res
     rig.stop().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_push_asks_for_a_login_only_if_there_is_none() -> Result<()> {
+    let rig = PushRig::start(|call, state| {
+        if call.is_write() { MockReply::error(403, "anonymous users may only pull") } else { plain(call, state) }
+    })
+    .await?;
+    rig.set(json!({"credentials": null})).await?;
+
+    rig.push("app", "v1", 1).await?;
+    rig.until_failure("prod/app:v1", &["403", "--credentials-file"]).await?;
+
+    rig.set(json!({})).await?;
+    rig.until_failure("prod/app:v1", &["403", "that the login may push"]).await?;
+    rig.stop().await
+}
+
 /// aws/containers-roadmap#2380: it refuses any `PUT` of an existing tag. The response to the first one is lost.
 fn immutable_tags(call: &MockCall, state: &mut MockState) -> MockReply {
     if !call.is("PUT /manifests/v") {
