@@ -141,6 +141,9 @@ async fn check_warnings(run: impl AsyncFn(&str) -> Result<CommandOutput>) -> Res
     assert!(weaker.contains("no longer enforced") && weaker.contains("--tags * -> v*"), "{weaker}");
     let stricter = run("gate set tools --merge --enforce --deny-severity high --tags r*,v*").await?;
     assert_eq!((changes(&stricter).len(), stricter.stderr.as_str()), (3, ""));
+    run("gate set tools --merge --include-unfixed").await?;
+    let fixable = run("gate set tools --merge --exclude-unfixed").await?;
+    assert!(changes(&fixable).len() == 1 && fixable.stderr.contains("--include-unfixed"), "{}", fixable.stderr);
     for (line, warning) in [
         ("upstream set tools/cache --url http://OTHER", "has a gate"),
         ("scan find --cve CVE-2099-0001 registry.example.org/tools", "no repository"),

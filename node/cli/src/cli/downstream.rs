@@ -61,13 +61,22 @@ pub struct DownstreamSetArgs {
     /// Also overwrite tags that somebody else has pushed to the other registry
     #[arg(long)]
     pub(crate) overwrite: bool,
+    /// With --merge, turn off --overwrite
+    #[arg(long, conflicts_with = "overwrite")]
+    pub(crate) no_overwrite: bool,
     /// Do not push the signatures, SBOMs or other artifacts that are attached to the images
     #[arg(long)]
     pub(crate) no_attachments: bool,
+    /// With --merge, turn off --no-attachments
+    #[arg(long, conflicts_with = "no_attachments")]
+    pub(crate) attachments: bool,
     /// Also push repositories that `repo set --never-outside` restricts to certain regions. Without this option, the
     /// cluster reports their tags as failed
     #[arg(long)]
     pub(crate) ignore_never_outside: bool,
+    /// With --merge, turn off --ignore-never-outside
+    #[arg(long, conflicts_with = "ignore_never_outside")]
+    pub(crate) respect_never_outside: bool,
     #[command(flatten)]
     pub(crate) merging: MergeArgs,
     /// List the repositories that would be pushed, and change nothing

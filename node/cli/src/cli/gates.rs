@@ -132,6 +132,9 @@ pub struct GateSetArgs {
     /// With --deny-severity, also refuse images with vulnerabilities for which no fix exists
     #[arg(long, requires = "has_deny_severity")]
     pub(crate) include_unfixed: bool,
+    /// With --merge, turn off --include-unfixed
+    #[arg(long, conflicts_with = "include_unfixed")]
+    pub(crate) exclude_unfixed: bool,
     /// Refuse an image if its scan used a vulnerability database that is now older than this time, such as 7d
     #[arg(long, value_name = "TIME", requires = "has_deny_severity", value_parser = parse::milliseconds)]
     pub(crate) max_database_age: Option<u64>,

@@ -107,9 +107,10 @@ fn settings(
         only: old.list(&args.only, |old| old.only.clone()),
         tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone()),
         bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
-        overwrite: args.overwrite || old.kept().is_some_and(|old| old.overwrite),
-        no_attachments: args.no_attachments || old.kept().is_some_and(|old| old.no_attachments),
-        ignore_never_outside: args.ignore_never_outside || old.kept().is_some_and(|old| old.ignore_never_outside),
+        overwrite: old.flag(args.overwrite, args.no_overwrite, |old| old.overwrite),
+        no_attachments: old.flag(args.no_attachments, args.attachments, |old| old.no_attachments),
+        ignore_never_outside: old
+            .flag(args.ignore_never_outside, args.respect_never_outside, |old| old.ignore_never_outside),
     })
 }
 
@@ -288,6 +289,32 @@ fn copy_warnings(listed: Result<DownstreamsReport, ClientError>, repositories: &
         )
     };
     report.downstreams.iter().filter(may_have_copy).map(describe).collect()
+}
+
+/// Names the downstreams that may have images of a prefix which `--never-outside` now restricts.
+pub(super) async fn warn_about_residency(client: &NodeClient, prefix: &str) {
+    let listed = client.call(&LIST_DOWNSTREAMS, &[("prefix", prefix)]).await;
+    print_warnings(&residency_warnings(listed.map(|listed| listed.data)));
+}
+
+fn residency_warnings(listed: Result<DownstreamsReport, ClientError>) -> Vec<String> {
+    let describe = |one: &DownstreamReport| {
+        let consequence = if one.ignore_never_outside {
+            "it has --ignore-never-outside, so the cluster keeps sending images there"
+        } else {
+            "the cluster stops sending these repositories, but you have to delete their copies there"
+        };
+        format!("downstream {} ({}) may have copies outside these regions; {consequence}", render::label(one), one.url)
+    };
+
+    match listed {
+        Ok(report) => report.downstreams.iter().map(describe).collect(),
+        // The node is older than downstreams.
+        Err(error) if error.is_not_found() => Vec::new(),
+        Err(error) => {
+            vec![format!("downstreams may have copies outside these regions, and listing them failed: {error}")]
+        }
+    }
 }
 
 #[cfg(test)]

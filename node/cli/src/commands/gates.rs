@@ -194,8 +194,9 @@ fn gate_settings(
     };
     let severity = SeveritySettings {
         deny: old.list(&args.deny_severity, |old| old.severity.iter().flat_map(|rule| rule.deny.clone()).collect()),
-        include_unfixed: args.include_unfixed
-            || old.kept().and_then(|old| old.severity.as_ref()).is_some_and(|rule| rule.include_unfixed),
+        include_unfixed: old.flag(args.include_unfixed, args.exclude_unfixed, |old| {
+            old.severity.as_ref().is_some_and(|rule| rule.include_unfixed)
+        }),
         max_database_age_ms: old.value(args.max_database_age, |old| old.severity.as_ref()?.max_database_age_ms),
     };
     // A newer node may report a mode that this program does not know. A merge must not drop it.
@@ -209,7 +210,7 @@ fn gate_settings(
             .filter(|rule| !rule.deny.is_empty() || rule.include_unfixed || rule.max_database_age_ms.is_some()),
         caches,
         min_age_ms: old.value(args.min_age, |old| old.min_age_ms),
-        rehearse: args.rehearse || !args.enforce && old.kept().is_some_and(|old| old.rehearse),
+        rehearse: old.flag(args.rehearse, args.enforce, |old| old.rehearse),
     })
 }
 

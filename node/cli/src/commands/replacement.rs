@@ -52,6 +52,11 @@ impl<T: ReplacedSetting> SettingReplacement<T> {
         self.kept().filter(|_| given.is_empty()).map_or_else(|| given.to_vec(), old)
     }
 
+    /// The same for a flag, which a second flag turns off.
+    pub(super) fn flag(&self, is_on: bool, is_off: bool, old: impl FnOnce(&T) -> bool) -> bool {
+        is_on || !is_off && self.kept().is_some_and(old)
+    }
+
     /// The condition that keeps a merge from undoing a concurrent change.
     pub(super) fn etag(&self, revision: impl FnOnce(&T) -> u64) -> Option<String> {
         self.kept().map(|old| format!("\"{}\"", revision(old)))

@@ -4,6 +4,7 @@ mod lifecycle;
 mod settings;
 
 use super::admin_api::{finish, print_result};
+use super::downstream::warn_about_residency;
 use super::formatting::prefix_label;
 use super::terminal::{Colour, align_right, paint, print_line, print_report, print_warnings, render_table, table};
 use super::unused_prefix::warn_if_unused;
@@ -97,6 +98,10 @@ pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
         let change = lifecycle::set(&client, args).await?;
         print_result(query, &change, lifecycle::render)?;
         warn(&change.json, &change.data.warnings);
+    }
+
+    if !args.never_outside.is_empty() {
+        warn_about_residency(&client, &args.prefix).await;
     }
     warn_if_unused(&client, &args.prefix).await;
     Ok(())

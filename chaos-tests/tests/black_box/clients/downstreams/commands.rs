@@ -26,7 +26,7 @@ async fn a_dry_run_of_set_lists_the_repositories_and_changes_nothing() -> Result
     assert_eq!(target.requests()?, [""; 0]);
 
     let without_login = format!("downstream set prod other --url http://{}/mirror", target.address);
-    expect(&cluster, 0, &without_login, 1, &["login"]).await?;
+    expect(&cluster, 0, &without_login, 1, &["requires a login", "--credentials-file"]).await?;
     assert_eq!(cluster.portolan(0, &["downstream", "ls"]).await?["downstreams"], json!([]));
     cluster.kill_all().await
 }
@@ -123,5 +123,25 @@ async fn a_tag_of_somebody_else_fails_ls_and_sync_until_it_may_be_overwritten() 
     expect(&cluster, 0, "downstream set prod other --merge --overwrite", 0, &[]).await?;
     expect(&cluster, 0, "downstream ls --wait 80s", 0, &[]).await?;
     target.client.pull_and_compare(COPY, "v1", &ours).await?;
+
+    let turned_off = ["--overwrite: (on) -> (none)"];
+    expect(&cluster, 0, "downstream set prod other --merge --no-overwrite", 0, &turned_off).await?;
+    target.client.push(COPY, "v1", &theirs).await?;
+    expect(&cluster, 0, "downstream sync prod other", 1, &["prod/app:v1", "--overwrite"]).await?;
+    target.client.pull_and_compare(COPY, "v1", &theirs).await?;
+    cluster.kill_all().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restriction_to_regions_names_the_downstream_that_keeps_its_copies() -> Result<()> {
+    let Some(target) = TargetRegistry::start(TargetKind::Distribution).await? else { return Ok(()) };
+    let mut cluster = Cluster::start(one_node()).await?;
+    cluster.registry(0).push(APP, "v1", &Image::seeded(1, &[100])).await?;
+    expect(&cluster, 0, &target.set_command(), 0, &[]).await?;
+
+    for prefix in ["/", "prod", APP] {
+        let restrict = format!("repo set {prefix} --never-outside eu");
+        expect(&cluster, 0, &restrict, 0, &["downstream other of prod", "delete their copies there"]).await?;
+    }
     cluster.kill_all().await
 }

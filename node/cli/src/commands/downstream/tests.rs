@@ -1,7 +1,7 @@
 //! The commands against a node with prepared responses.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-use super::{compare_all_pages, copy_warnings, follow_pass, parameters, render, run, settings};
+use super::{compare_all_pages, copy_warnings, follow_pass, parameters, render, residency_warnings, run, settings};
 use crate::cli::{Cli, CliCommand, DownstreamAction, DownstreamArgs};
 use crate::client::NodeClient;
 use crate::commands::replacement::SettingReplacement;
@@ -70,6 +70,7 @@ fn wrong_usage_is_refused_without_a_request() {
         ("set / all --url https://a --overwrite --no-attachments --ignore-never-outside --dry-run", true),
         ("set prod a --merge", true),
         ("set prod a", false),
+        ("set prod a --merge --overwrite --no-overwrite", false),
         ("set prod a --url https://a --credentials-file login --credential-helper own", false),
         ("set prod a --url https://a --tags v[0-9]", false),
         ("ls prod --image prod/app:v1", false),
@@ -99,6 +100,16 @@ fn only_a_merge_keeps_the_omitted_options() {
         assert_ne!(replaced[key], *value, "{key}");
     }
     assert_eq!(merged["url"], "https://ecr.example.org/prod");
+
+    for (option, key) in [
+        ("--no-overwrite", "overwrite"),
+        ("--attachments", "no_attachments"),
+        ("--respect-never-outside", "ignore_never_outside"),
+    ] {
+        let mut expected = merged.clone();
+        expected[key] = json!(false);
+        assert_eq!(wanted(&format!("--merge {option}")), expected, "{option}");
+    }
 }
 
 #[tokio::test]
@@ -195,6 +206,23 @@ async fn a_purge_names_the_downstreams_of_its_repository_or_says_that_they_are_u
         let listed = client.call(&LIST_DOWNSTREAMS, &[]).await.map(|listed| listed.data);
 
         let warnings = copy_warnings(listed, repositories, "purge");
+        assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+        assert!(warnings.iter().zip(expected).all(|(warning, part)| warning.contains(part)), "{warnings:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_restriction_to_regions_names_the_downstreams_or_says_that_they_are_unknown() {
+    let both = listing(&[json!({}), json!({ "name": "lab", "ignore_never_outside": true })]);
+    for (response, expected) in [
+        (both, &["delete their copies there", "keeps sending"][..]),
+        ((404, error_body("UNSUPPORTED", "unknown path")), &[]),
+        (no_leader(), &["no leader"]),
+    ] {
+        let client = NodeClient::new(&node(vec![response])).unwrap();
+        let listed = client.call(&LIST_DOWNSTREAMS, &[]).await.map(|listed| listed.data);
+
+        let warnings = residency_warnings(listed);
         assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
         assert!(warnings.iter().zip(expected).all(|(warning, part)| warning.contains(part)), "{warnings:?}");
     }
