@@ -268,15 +268,6 @@ pub(super) async fn warn_about_copies(client: &NodeClient, prefix: &str, reposit
 }
 
 fn copy_warnings(listed: Result<DownstreamsReport, ClientError>, repositories: &[&str], action: &str) -> Vec<String> {
-    let report = match listed {
-        Ok(report) => report,
-        // The node is older than downstreams.
-        Err(error) if error.is_not_found() => return Vec::new(),
-        Err(error) => {
-            return vec![format!("a {action} does not apply at downstreams, and listing them failed: {error}")];
-        }
-    };
-
     // The selection does not count, because an earlier one may have been wider.
     let affected: Vec<RepoPrefix> = repositories.iter().filter_map(|name| RepoPrefix::parse(name).ok()).collect();
     let may_have_copy =
@@ -288,7 +279,9 @@ fn copy_warnings(listed: Result<DownstreamsReport, ClientError>, repositories: &
             one.url
         )
     };
-    report.downstreams.iter().filter(may_have_copy).map(describe).collect()
+    warnings_about(listed, &format!("a {action} does not apply at downstreams"), |downstreams| {
+        downstreams.iter().filter(may_have_copy).map(describe).collect()
+    })
 }
 
 /// Names the downstreams that may have images of a prefix which `--never-outside` now restricts.
@@ -306,14 +299,22 @@ fn residency_warnings(listed: Result<DownstreamsReport, ClientError>) -> Vec<Str
         };
         format!("downstream {} ({}) may have copies outside these regions; {consequence}", render::label(one), one.url)
     };
+    warnings_about(listed, "downstreams may have copies outside these regions", |downstreams| {
+        downstreams.iter().map(describe).collect()
+    })
+}
 
+/// Describes the listed downstreams. If they are unknown, it warns about the `risk` in general.
+fn warnings_about(
+    listed: Result<DownstreamsReport, ClientError>,
+    risk: &str,
+    describe: impl FnOnce(&[DownstreamReport]) -> Vec<String>,
+) -> Vec<String> {
     match listed {
-        Ok(report) => report.downstreams.iter().map(describe).collect(),
+        Ok(report) => describe(&report.downstreams),
         // The node is older than downstreams.
         Err(error) if error.is_not_found() => Vec::new(),
-        Err(error) => {
-            vec![format!("downstreams may have copies outside these regions, and listing them failed: {error}")]
-        }
+        Err(error) => vec![format!("{risk}, and listing them failed: {error}")],
     }
 }
 
