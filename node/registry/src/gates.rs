@@ -9,4 +9,6 @@ pub use portolan_registry_gates::report::{
     QuarantineRequest, QuarantinesReport, RequirementReport, RequirementSettings, SignatureReport, SignatureState,
     SignaturesReport, SignerReport, SignerSettings, SignersReport, WantedPromotion, WithheldImage, WithheldReport,
 };
-pub use portolan_registry_gates::{GateEdit, GateServices, PromotedPair, Promotion, certificates_pem};
+pub use portolan_registry_gates::{
+    GateEdit, GateServices, LongName, PromotedPair, Promotion, SurveyRequest, certificates_pem,
+};

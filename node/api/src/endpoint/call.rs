@@ -1,6 +1,7 @@
 //! The input of a handler of the admin API.
 
-use super::route::AdminRoute;
+use super::route::{AdminRight, AdminRoute};
+use super::subject::SubjectScope;
 use crate::call::AuthorizedRequest;
 use crate::errors::ApiError;
 use crate::limits::concurrency::ConcurrencyLimits;
@@ -8,7 +9,7 @@ use crate::protocol::query::{Query, segments};
 use crate::telemetry::audit_event::AuditDetail;
 use axum::body::Body;
 use http::request::Parts;
-use portolan_auth::Identity;
+use portolan_auth::{Identity, Who};
 use portolan_oci::PageSize;
 use portolan_registry::Registry;
 use std::sync::Arc;
@@ -45,6 +46,12 @@ impl AdminCall {
     /// The client, as the state records the author of a change.
     pub(crate) fn by(&self) -> String {
         self.identity.to_string()
+    }
+
+    /// Whether the client may see a part of a response that names the images of another subject than the requested one.
+    pub(crate) fn may_inspect(&self, scope: &SubjectScope) -> Result<bool, ApiError> {
+        Ok(matches!(self.identity.who, Who::AdminToken)
+            || self.registry.access.has(&self.identity, &AdminRight::READERS_OR_OBSERVERS.need(scope))?)
     }
 
     /// A query parameter that is `true` or `false`. Without it, `false` applies.

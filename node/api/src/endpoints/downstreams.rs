@@ -10,7 +10,6 @@ use crate::endpoint::{
 use crate::errors::ApiError;
 use crate::protocol::headers::revision_condition;
 use http::Method;
-use portolan_auth::Who;
 use portolan_registry::{
     DownstreamComparison, DownstreamError, DownstreamName, DownstreamSettings, DownstreamsReport, RegistryError,
     RepoPrefix, SitesSubject,
@@ -101,9 +100,7 @@ async fn list(call: AdminCall, subject: SitesSubject) -> Result<DownstreamsRepor
     let mut report = call.registry.downstreams.report(subject).await?;
     // The globs may name any repository of their prefix.
     for downstream in report.downstreams.iter_mut().filter(|downstream| !downstream.only.is_empty()) {
-        let scope = downstream.prefix.scope();
-        let may_read = matches!(call.identity.who, Who::AdminToken)
-            || call.registry.access.has(&call.identity, &AdminRight::READERS_OR_OBSERVERS.need(&scope))?;
+        let may_read = call.may_inspect(&downstream.prefix.scope())?;
         downstream.only.retain(|_| may_read);
     }
     Ok(report)

@@ -16,8 +16,9 @@ use http::Method;
 use portolan_auth::Who;
 use portolan_oci::RepoName;
 use portolan_registry::gates::{
-    GateCheckReport, GateEdit, GateOverride, GateReport, GateSettings, GatesReport, OverrideReport, OverrideRequest,
-    SignaturesReport, SignerName, SignerReport, SignerSettings, SignersReport, WithheldReport,
+    GateCheckReport, GateEdit, GateOverride, GateReport, GateSettings, GatesReport, LongName, OverrideReport,
+    OverrideRequest, SignaturesReport, SignerName, SignerReport, SignerSettings, SignersReport, SurveyRequest,
+    WithheldReport,
 };
 use portolan_registry::{ImageRef, Readable, RepoPrefix};
 
@@ -145,7 +146,7 @@ pub const CHECK_GATES: AdminEndpoint<GateCheckReport, (), RepoPrefix> =
         .refuses(&[BAD_ACCESS, NO_GATE])
         .expensive()
         .handled_by(|call, prefix, ()| {
-            Box::pin(async move { Ok(call.registry.gates.admin.check(&prefix, call.after()).await?) })
+            Box::pin(async move { Ok(call.registry.gates.admin.check(&survey_request(&call, &prefix)?).await?) })
         });
 
 pub const LIST_WITHHELD: AdminEndpoint<AgedReply<WithheldReport>> =
@@ -186,6 +187,14 @@ impl EndpointSubject for SignerName {
     }
 }
 
+fn survey_request<'a>(call: &'a AdminCall, prefix: &'a RepoPrefix) -> Result<SurveyRequest<'a>, ApiError> {
+    let long_name = match call.registry.upstreams.long_name_of_prefix(prefix) {
+        Some(repo) => Some(LongName { is_readable: call.may_inspect(&repo.scope())?, repo }),
+        None => None,
+    };
+    Ok(SurveyRequest { prefix, long_name, after: call.after() })
+}
+
 async fn set_gate(
     call: AdminCall,
     prefix: RepoPrefix,
@@ -194,7 +203,7 @@ async fn set_gate(
     let (admin, edit) = (&call.registry.gates.admin, edit(&call)?);
     if edit.is_dry_run {
         let _slot = call.transfers.reports.take().await?;
-        return Ok(RevisedReply(0, admin.try_gate(&prefix, &wanted, call.after()).await?));
+        return Ok(RevisedReply(0, admin.try_gate(&survey_request(&call, &prefix)?, &wanted).await?));
     }
     let report = admin.set_gate(&prefix, &wanted, edit).await?;
     call.detail.add(&[

@@ -146,10 +146,7 @@ async fn list(call: AdminCall, subject: SitesSubject) -> Result<SitesReport, Api
     let mut report = call.registry.hub.sites(subject).await?;
     // Errors and withheld tags may name any repository of their site.
     for site in report.sites.iter_mut().filter(|site| site.error.is_some() || site.withheld > 0) {
-        let scope = site.prefix.scope();
-        if !matches!(call.identity.who, Who::AdminToken)
-            && !call.registry.access.has(&call.identity, &AdminRight::READERS_OR_OBSERVERS.need(&scope))?
-        {
+        if !call.may_inspect(&site.prefix.scope())? {
             site.error = site.error.take().map(|_| "only readers of its whole prefix see the cause".to_owned());
             site.withheld_tags.clear();
         }

@@ -5,7 +5,7 @@ use crate::report::{
     BoundSigner, GateCheckReport, GateReport, GateSettings, GatesReport, RequirementReport, RequirementSettings,
     SignerReport, SignerSettings, SignersReport,
 };
-use crate::survey::{long_name, survey};
+use crate::survey::{SurveyRequest, survey};
 use portolan_meta::cache_gate::{self, CacheMode, CacheRule};
 use portolan_meta::command::Command;
 use portolan_meta::deletion::repos_below;
@@ -153,13 +153,12 @@ impl GateAdmin {
     /// Describes a gate without setting it, with one page of the tags that it would refuse.
     pub async fn try_gate(
         &self,
-        prefix: &RepoPrefix,
+        request: &SurveyRequest<'_>,
         wanted: &GateSettings,
-        after: Option<&str>,
     ) -> Result<GateReport, RegistryError> {
-        let row = self.bind(prefix, wanted).await?;
+        let row = self.bind(request.prefix, wanted).await?;
         let gates = vec![GateRow { rehearses: true, ..row.clone() }];
-        let check = survey((&self.state, &self.evaluator, &self.upstreams), gates, prefix, after).await?;
+        let check = survey((&self.state, &self.evaluator, &self.upstreams), gates, request).await?;
         let warnings = self.read(|view| gate_warnings(view, &row))?;
         Ok(GateReport { check: Some(check), warnings, ..self.read(|view| describe_gate(view, row))? })
     }
@@ -172,21 +171,21 @@ impl GateAdmin {
     }
 
     /// Returns one page of the tags below a prefix that would not pass their gates now.
-    pub async fn check(&self, prefix: &RepoPrefix, after: Option<&str>) -> Result<GateCheckReport, RegistryError> {
-        let state = self.state.reader.linearizable().await?;
-        let mut gates = Vec::new();
-        for gate in state.read(gate::gates)? {
-            let long = state.read(|view| long_name(view, &gate.prefix))?.filter(|_| gate.caches.is_some());
-            if gate.prefix.overlaps(prefix) || long.is_some_and(|long| prefix.covers(&long)) {
-                gates.push(gate);
-            }
-        }
+    pub async fn check(&self, request: &SurveyRequest<'_>) -> Result<GateCheckReport, RegistryError> {
+        let SurveyRequest { prefix, long_name, .. } = request;
+        let meets_by_long_name = |gate: &GateRow| {
+            long_name.as_ref().is_some_and(|long| gate.prefix.covers(&long.repo))
+                || self.upstreams.long_name_of_prefix(&gate.prefix).is_some_and(|long| prefix.covers(&long))
+        };
+
+        let mut gates = self.state.reader.linearizable().await?.read(gate::gates)?;
+        gates.retain(|gate| gate.prefix.overlaps(prefix) || gate.caches.is_some() && meets_by_long_name(gate));
 
         if gates.is_empty() {
             let prefix = prefix.as_str();
             return Err(GateError::Unknown(format!("no gate applies to {prefix:?}; see `portolan gate ls`")).into());
         }
-        survey((&self.state, &self.evaluator, &self.upstreams), gates, prefix, after).await
+        survey((&self.state, &self.evaluator, &self.upstreams), gates, request).await
     }
 
     fn gate(&self, prefix: &RepoPrefix) -> Result<GateReport, RegistryError> {

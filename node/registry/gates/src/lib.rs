@@ -26,3 +26,4 @@ pub use portolan_signing::certificates_pem;
 pub use promotion::{PromotedPair, Promotion};
 pub use services::GateServices;
 pub use signatures::SignatureChecks;
+pub use survey::{LongName, SurveyRequest};

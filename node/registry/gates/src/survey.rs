@@ -3,14 +3,12 @@
 use crate::evaluation::GateEvaluator;
 use crate::report::{FailingTag, GateCheckReport};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use portolan_meta::cache_gate::is_plain_cache;
+use portolan_meta::cache_gate::{self, is_plain_cache};
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::gate::GateRow;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::scan::{self, ScanEvidence};
-use portolan_meta::short_name::other_name;
-use portolan_meta::upstream::upstream_of;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use portolan_registry_base::error::{GateError, RegistryError};
@@ -22,33 +20,44 @@ use portolan_registry_upstreams::Upstreams;
 const PAGE: usize = 256;
 const AT_ONCE: usize = 32;
 
-/// Examines the next tags below a prefix. `after` is [`GateCheckReport::next`] of the previous page.
+/// The tags that a client wants to have examined.
+pub struct SurveyRequest<'a> {
+    pub prefix: &'a RepoPrefix,
+    /// `None` unless the prefix is a short name in a cache of Docker Hub.
+    pub long_name: Option<LongName>,
+    /// [`GateCheckReport::next`] of the previous page.
+    pub after: Option<&'a str>,
+}
+
+/// The name under which a cache stores the images of a prefix. The roles for the prefix do not apply to it.
+pub struct LongName {
+    pub repo: RepoName,
+    pub is_readable: bool,
+}
+
+/// Examines the next tags of a request.
 pub(crate) async fn survey(
     (state, evaluator, upstreams): (&StateServices, &GateEvaluator, &Upstreams),
     gates: Vec<GateRow>,
-    prefix: &RepoPrefix,
-    after: Option<&str>,
+    request: &SurveyRequest<'_>,
 ) -> Result<GateCheckReport, RegistryError> {
-    if gates.iter().any(|gate| gate.caches.is_some()) {
-        state.reader.local().read(|view| refuse_short_name(view, prefix))?;
-    }
-
+    let SurveyRequest { prefix, after, .. } = *request;
+    let long = state.reader.local().read(|view| request.long_name(view, &gates))?;
     let position = |text: &str| {
         let parsed = text.split_once(':').and_then(|(repo, tag)| repo.parse().ok().zip(tag.parse().ok()));
-        parsed.filter(|(repo, _)| prefix.covers(repo)).ok_or_else(|| {
+        parsed.filter(|(repo, _)| prefix.covers(repo) || long.as_ref() == Some(repo)).ok_or_else(|| {
             GateError::Invalid(format!("invalid after {text:?}; give the value of next in the previous page"))
         })
     };
     let (after, view, below, wanted) =
         (after.map(position).transpose()?, state.reader.local(), prefix.clone(), gates.clone());
-    let tags = state.long_reads.run(move || view.read(|view| next_tags(view, &wanted, &below, after))).await??;
+    let tags =
+        state.long_reads.run(move || view.read(|view| next_tags(view, &wanted, (&below, long), after))).await??;
     let next = tags.last().filter(|_| tags.len() == PAGE).map(|(repo, tag, _)| format!("{repo}:{tag}"));
     let gates = &gates;
     let examine = |(repo, tag, digest): (RepoName, Tag, Digest)| async move {
-        let is_cache = state.reader.local().read(|view| is_plain_cache(view, &repo))?;
-        let covering = state.reader.local().read(|view| covering_gates(view, gates, &repo))?;
-        let covering = covering.into_iter().filter(|gate| gate.selects(&tag)).cloned();
-        let (of_cache, covering): (Vec<GateRow>, _) = covering.partition(|gate| is_cache && gate.caches.is_some());
+        let selecting: Vec<GateRow> = gates.iter().filter(|gate| gate.selects(&tag)).cloned().collect();
+        let [of_cache, covering] = state.reader.local().read(|view| covering_gates(view, &selecting, &repo))?;
         let tags = std::slice::from_ref(&tag);
         let write =
             TagWrite { repo: &repo, digest, tags, manifest: None, source: None, overriding: None, verb: "check" };
@@ -69,31 +78,38 @@ pub(crate) async fn survey(
     Ok(GateCheckReport { checked, outdated, failing: failing.into_iter().map(|(tag, _)| tag).collect(), next })
 }
 
-/// The name under which a cache stores a repository, if a prefix is its short name.
-pub(crate) fn long_name(view: &dyn View, prefix: &RepoPrefix) -> Result<Option<RepoName>, ViewError> {
-    let Ok(repo) = prefix.as_str().parse() else { return Ok(None) };
-    Ok(upstream_of(view, &repo)?.and_then(|cache| cache.long_name(&repo)))
-}
+impl SurveyRequest<'_> {
+    /// The repository to examine besides those below the prefix. Only gates for caches know about two names.
+    fn long_name(&self, view: &dyn View, gates: &[GateRow]) -> Result<Option<RepoName>, RegistryError> {
+        let Self { prefix, long_name, .. } = self;
+        let Some(LongName { repo, is_readable }) = long_name else { return Ok(None) };
+        if gates.iter().all(|gate| gate.caches.is_none()) || prefix.covers(repo) {
+            return Ok(None);
+        }
 
-/// The check of a short name would find no tag, and pass. It cannot list those of the long name instead, because the
-/// roles of the client were checked only for the short one.
-fn refuse_short_name(view: &dyn View, prefix: &RepoPrefix) -> Result<(), RegistryError> {
-    let Some(long) = long_name(view, prefix)? else { return Ok(()) };
-
-    // The same name may also be a namespace, as in `nginx/unit`.
-    let is_namespace = all_repos_below(view, prefix, None).next().transpose()?.is_some();
-    if is_namespace || query::repo(view, &long)?.is_none() {
-        return Ok(());
+        // A report without these tags would be a false success.
+        if !is_readable && query::repo(view, repo)?.is_some() {
+            let reason = format!("the cache stores {prefix} as {repo}, for which you need the role reader");
+            return Err(GateError::Denied(reason).into());
+        }
+        Ok(is_readable.then(|| repo.clone()))
     }
-    Err(GateError::Invalid(format!("the cache stores {prefix} as {long}; give that name")).into())
 }
 
-/// A gate for caches applies to both names of a repository.
-fn covering_gates<'g>(view: &dyn View, gates: &'g [GateRow], repo: &RepoName) -> Result<Vec<&'g GateRow>, ViewError> {
-    let other = if is_plain_cache(view, repo)? { other_name(view, repo)? } else { None };
-    let covers_other =
-        |gate: &GateRow| gate.caches.is_some() && other.as_ref().is_some_and(|other| gate.prefix.covers(other));
-    Ok(gates.iter().filter(|gate| gate.prefix.covers(repo) || covers_other(gate)).collect())
+/// The gates of a repository: those that check it as a cache, under either of its names, and the others.
+fn covering_gates(view: &dyn View, gates: &[GateRow], repo: &RepoName) -> Result<[Vec<GateRow>; 2], ViewError> {
+    let cached_names = if is_plain_cache(view, repo)? { cache_gate::names(view, repo)? } else { Vec::new() };
+
+    let mut of_cache = Vec::new();
+    let mut others = Vec::new();
+    for gate in gates {
+        if gate.caches.is_some() && cached_names.iter().any(|name| gate.prefix.covers(name)) {
+            of_cache.push(gate.clone());
+        } else if gate.prefix.covers(repo) {
+            others.push(gate.clone());
+        }
+    }
+    Ok([of_cache, others])
 }
 
 /// Gates accept the report of an earlier database for some days, so such a pass says nothing about the newest findings.
@@ -127,18 +143,19 @@ async fn cache_verdict(
     Ok(verdict)
 }
 
+/// The tags of the long name come before those below the prefix.
 fn next_tags(
     view: &dyn View,
     gates: &[GateRow],
-    prefix: &RepoPrefix,
+    (prefix, long): (&RepoPrefix, Option<RepoName>),
     after: Option<(RepoName, Tag)>,
 ) -> Result<Vec<(RepoName, Tag, Digest)>, ViewError> {
-    let later = all_repos_below(view, prefix, after.as_ref().map(|(repo, _)| repo));
-    let first = after.map(|(repo, tag)| Ok((repo, Some(tag))));
+    let later = all_repos_below(view, prefix, after.as_ref().map(|(repo, _)| repo).filter(|repo| prefix.covers(repo)));
+    let first = after.map(|(repo, tag)| (repo, Some(tag))).or(long.map(|repo| (repo, None))).map(Ok);
     let mut found = Vec::new();
     for entry in first.into_iter().chain(later.map(|entry| entry.map(|(repo, _)| (repo, None)))) {
         let (repo, after) = entry?;
-        if covering_gates(view, gates, &repo)?.is_empty() {
+        if covering_gates(view, gates, &repo)?.iter().all(Vec::is_empty) {
             continue;
         }
         for tag in query::tags(view, &repo, after.as_ref(), PAGE - found.len())?.unwrap_or_default() {

@@ -38,7 +38,7 @@ impl WithheldImages {
         after: Option<&str>,
     ) -> Result<(WithheldReport, Option<Staleness>), RegistryError> {
         let stale = self.state.reader.confirm().await?;
-        let long = wanted.as_str().parse().ok().and_then(|short| self.upstreams.long_name(&short));
+        let long = self.upstreams.long_name_of_prefix(wanted);
         let wanted: Vec<RepoPrefix> = [wanted.clone()].into_iter().chain(long.as_ref().map(RepoPrefix::from)).collect();
 
         let prefixes = common_prefixes(&wanted, readable);

@@ -127,6 +127,11 @@ impl Upstreams {
         (self.of(&long).ok()??.row.id == cache.row.id && cache.is_upgraded().ok()?).then_some(long)
     }
 
+    /// [`Self::long_name`] for a prefix that is a short name.
+    pub fn long_name_of_prefix(&self, prefix: &RepoPrefix) -> Option<RepoName> {
+        self.long_name(&prefix.as_str().parse().ok()?)
+    }
+
     /// See [`short_name::is_in_use`].
     pub fn keeps_short_name(&self, short: &RepoName, reference: Option<&Reference>) -> bool {
         // The handler of the request reports a state that cannot be read.

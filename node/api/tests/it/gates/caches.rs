@@ -130,24 +130,69 @@ async fn a_gate_on_either_name_of_a_repository_covers_both() {
     cache.stop().await;
 }
 
+/// The tags that all pages of a check list as failing.
+async fn failing_tags(client: &Client, prefix: &str) -> Vec<String> {
+    let mut failing = Vec::new();
+    let mut after = String::new();
+    loop {
+        let report = client.report(&format!("gates/check?prefix={prefix}&after={after}")).await;
+        let name = |one: &Value| format!("{}:{}", one["repository"].as_str().unwrap(), one["tag"].as_str().unwrap());
+        failing.extend(report["failing"].as_array().unwrap().iter().map(name));
+
+        let Some(next) = report["next"].as_str() else { return failing };
+        next.clone_into(&mut after);
+    }
+}
+
 #[tokio::test]
-async fn a_check_finds_the_tags_of_the_long_name_under_a_gate_on_the_short_one() {
+async fn a_check_finds_the_tags_of_the_long_name_whichever_name_it_and_the_gate_have() {
     let cache = Cache::start(Server::start().await, json!({"mirror_of": "docker.io"})).await;
     cache.publisher.push_image("library/alpine", "v1", 1).await;
     assert_eq!(cache.pull("alpine", "v1").await.status(), 200);
-
     cache.admin.add_signer("team", "vendor").await;
     let gate = json!({"caches": "all", "requirements": [{"signers": ["vendor"]}]});
-    cache.admin.change("PUT", "gates?prefix=team/hub/alpine", &gate).await;
 
-    for prefix in ["team/hub", "team/hub/library", "team/hub/library/alpine"] {
-        let report = cache.admin.report(&format!("gates/check?prefix={prefix}")).await;
-        assert_eq!(report["failing"][0]["repository"], "team/hub/library/alpine", "{prefix}: {report}");
+    let preview = cache.admin.change("PUT", "gates?prefix=team/hub/alpine&dry_run=true", &gate).await;
+    assert_eq!(preview["check"]["failing"][0]["repository"], "team/hub/library/alpine", "{preview}");
+
+    for gated in ["gates?prefix=team/hub/alpine", "gates?prefix=team/hub/library"] {
+        cache.admin.change("PUT", gated, &gate).await;
+        for prefix in ["team/hub", "team/hub/library", "team/hub/library/alpine", "team/hub/alpine"] {
+            assert_eq!(failing_tags(&cache.admin, prefix).await, ["team/hub/library/alpine:v1"], "{prefix}, {gated}");
+        }
+        cache.admin.change("DELETE", gated, &Value::Null).await;
+    }
+    cache.stop().await;
+}
+
+#[tokio::test]
+async fn a_check_of_a_short_name_that_is_also_a_namespace_covers_both_or_names_the_missing_role() {
+    let cache = Cache::start(Server::with_access(Setup::default()).await, json!({"mirror_of": "docker.io"})).await;
+    let official = cache.publisher.push_image("library/nginx", "v1", 1).await.1;
+    cache.publisher.put_manifest("library/nginx", "v2", IMAGE, official).await;
+    cache.publisher.push_image("nginx/unit", "v1", 2).await;
+    let root = cache.server.as_user(1, "root");
+    for image in ["library/nginx/manifests/v1", "library/nginx/manifests/v2", "nginx/unit/manifests/v1"] {
+        assert_eq!(root.get(&format!("/v2/team/hub/{image}")).await.status(), 200);
     }
 
-    let short = cache.admin.get("/api/v1/gates/check?prefix=team/hub/alpine").await;
-    assert_eq!(short.status(), 400);
-    assert!(short.text().await.unwrap().contains("as team/hub/library/alpine; give that name"));
+    root.add_signer("team", "vendor").await;
+    let gate = json!({"caches": "moves", "requirements": [{"signers": ["vendor"]}]});
+    root.change("PUT", "gates?prefix=team/hub", &gate).await;
+    let all = ["team/hub/library/nginx:v1", "team/hub/library/nginx:v2", "team/hub/nginx/unit:v1"];
+    assert_eq!(failing_tags(&root, "team/hub/nginx").await, all);
+
+    // A page may end at any tag.
+    for (done, after) in (1..).zip(all) {
+        let rest = root.report(&format!("gates/check?prefix=team/hub/nginx&after={after}")).await;
+        assert_eq!(rest["checked"], all.len() - done, "after {after}: {rest}");
+    }
+
+    root.change("PUT", "roles", &json!({"prefix": "team/hub/nginx", "principal": "eve", "role": "reader"})).await;
+    let eve = cache.server.as_user(1, "eve");
+    let refused = eve.get("/api/v1/gates/check?prefix=team/hub/nginx").await;
+    assert_denied(refused, &["as team/hub/library/nginx, for which you need the role reader"]).await;
+    assert_eq!(failing_tags(&eve, "team/hub/nginx/unit").await, ["team/hub/nginx/unit:v1"]);
     cache.stop().await;
 }
 
