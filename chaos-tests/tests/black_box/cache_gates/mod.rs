@@ -8,5 +8,6 @@ mod costs;
 mod engines;
 mod findings;
 mod outages;
+mod platforms;
 mod setup;
 mod signatures;

@@ -22,7 +22,7 @@ pub(crate) async fn pull_and_compare(cluster: &Cluster, node: usize, name: &str,
 }
 
 /// Compares a `dir:` folder of skopeo with an image.
-fn compare(folder: &Path, image: &Image) -> Result<()> {
+pub(crate) fn compare(folder: &Path, image: &Image) -> Result<()> {
     let manifest = Digest::sha256_of(&std::fs::read(folder.join("manifest.json"))?);
     assert_eq!(manifest, image.manifest.digest, "manifest in {}", folder.display());
     for blob in image.blobs() {

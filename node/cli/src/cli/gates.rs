@@ -188,7 +188,7 @@ pub struct PromoteArgs {
     /// Proceed even if a gate refuses the image, and record this reason in the audit log; requires the role maintainer
     #[arg(long = "override", value_name = "REASON")]
     pub(crate) override_reason: Option<String>,
-    /// Check whether all tags could be written, and change nothing
+    /// Check whether all tags could be written, and write none; a cache still fetches the source
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]

@@ -355,6 +355,9 @@ fn render(report: &UpstreamsReport) -> Vec<String> {
         lines.extend(upstream.follow.then(|| format!("\n{prefix}: {}", following(upstream))));
         lines.extend((!upstream.only.is_empty()).then(|| format!("\n{prefix}: only {}", upstream.only.join(","))));
         lines.extend(upstream.credential_helper.iter().map(|name| format!("\n{prefix}: credential helper {name}")));
+        let describe_wait =
+            |text: &String| format!("\n{prefix}: unpulled platforms are not stored yet: {}", printable(text));
+        lines.extend(upstream.platforms_wait.iter().map(describe_wait));
         lines.extend(upstream.last_failure.iter().map(|text| format!("\n{prefix}: last failure: {}", printable(text))));
         lines.extend(upstream.import.iter().map(|pass| format!("\n{prefix}: {}", describe(pass).join("\n"))));
     }

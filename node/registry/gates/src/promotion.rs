@@ -19,12 +19,13 @@ use portolan_meta::command::{Command, ReleasedTag};
 use portolan_meta::level::SIGNING;
 use portolan_meta::limits::TAGS_PER_RELEASE;
 use portolan_registry_base::error::{GateError, RegistryError};
+use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::StateServices;
 use portolan_registry_content::admission::{WriteAdmission, WriteKind, WriteOrigin};
 use portolan_registry_content::gating::{GATE_ATTEMPTS, GateOverride, GateVerdict, TagWrite};
 use portolan_registry_content::push::Pushes;
 use portolan_registry_content::uploads::Uploads;
-use portolan_registry_upstreams::Upstreams;
+use portolan_registry_upstreams::{PreviewedImage, Upstreams};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -49,10 +50,17 @@ impl Promotions {
     pub async fn promote(&self, release: &Promotion) -> Result<PromotionReport, RegistryError> {
         check_pairs(&release.pairs)?;
         self.state.reader.at_level(SIGNING, "promotions").await?;
-        try_join_all(release.pairs.iter().map(|pair| self.fetch(pair))).await?;
-        let (state, pairs) = (self.state.reader.local(), release.pairs.clone());
+        let fetches = release.pairs.iter().map(|pair| self.fetch(pair, release.is_dry_run));
+        let (pairs, cache_warnings): (Vec<_>, Vec<_>) = try_join_all(fetches).await?.into_iter().unzip();
+
+        let state = self.state.reader.local();
         let (plan, mut failures) =
             self.state.long_reads.run(move || state.read(|view| ReleasePlan::read(view, &pairs))).await??;
+        // The tag of a cache has moved since its platforms were checked.
+        if plan.has_withheld && !release.is_dry_run {
+            return Err(GateError::Outdated.into());
+        }
+
         for (position, pair) in release.pairs.iter().enumerate() {
             let admitted = self.admission.admit(WriteOrigin::Promotion, WriteKind::Manifest, &pair.repo).await;
             failures.extend(admitted.err().map(|error| (position, error)));
@@ -74,23 +82,35 @@ impl Promotions {
             let (source, destination) = (pair.source.to_string(), pair.destination());
             image.map(|image| PromotedImage { source, destination, digest: image.digest, previous: image.previous })
         };
+        let warnings = verdicts.iter().flat_map(GateVerdict::warnings).chain(plan.warnings);
         Ok(PromotionReport {
             images: release.pairs.iter().zip(&plan.images).filter_map(describe).collect(),
             manifests: plan.manifests.len() as u64,
             blobs: plan.blobs.len() as u64,
-            warnings: verdicts.iter().flat_map(GateVerdict::warnings).chain(plan.warnings).collect(),
+            warnings: warnings.chain(cache_warnings.into_iter().flatten()).collect(),
         })
     }
 
-    /// A cache has only what clients have pulled, and a migration only the tags that it has imported.
-    async fn fetch(&self, pair: &PromotedPair) -> Result<(), RegistryError> {
-        if let Some(upstream) = self.upstreams.of(&pair.source.repo)? {
-            upstream.complete_image(&pair.source.repo, &pair.source.reference).await?;
-        }
+    /// A cache has only what clients have pulled, and a migration only the tags that it has imported. Returns the pair
+    /// to plan with, and a warning if a dry run finds that a gate keeps its source at an older image.
+    async fn fetch(
+        &self,
+        pair: &PromotedPair,
+        is_dry_run: bool,
+    ) -> Result<(PromotedPair, Option<String>), RegistryError> {
+        let ImageRef { repo, reference } = &pair.source;
+        let previewed = match self.upstreams.of(repo)? {
+            Some(upstream) if is_dry_run => Box::pin(upstream.preview_image(repo, reference)).await?,
+            Some(upstream) => upstream.complete_image(repo, reference).await.map(|()| None)?,
+            None => None,
+        };
         if let Some(upstream) = self.upstreams.of(&pair.repo)? {
             upstream.before_move(&pair.repo, &pair.tag, pair.only_if.is_some()).await?;
         }
-        Ok(())
+
+        let Some(PreviewedImage { digest, warning }) = previewed else { return Ok((pair.clone(), None)) };
+        let source = ImageRef { repo: repo.clone(), reference: digest.into() };
+        Ok((PromotedPair { source, ..pair.clone() }, warning))
     }
 
     /// Returns a verdict for each pair, unless there are failures. Before the copy, signatures in the sources count.

@@ -372,6 +372,7 @@ impl Upstream {
                 .filter(|_| !row.migrates),
             import: pass.map(import),
             last_failure: health.last_failure,
+            platforms_wait: health.platforms_wait,
             comparison: health.comparison.map(|pass| import_report(pass, now_ms)),
         })
     }

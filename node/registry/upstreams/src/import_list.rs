@@ -58,7 +58,7 @@ pub(crate) fn imported_name(row: &UpstreamRow, repo: &RepoName) -> Option<RepoNa
     row.local_name(&row.remote_name(repo)?)?.parse().ok()
 }
 
-fn is_same_host(one: &str, other: &str) -> bool {
+pub(crate) fn is_same_host(one: &str, other: &str) -> bool {
     let one = one.strip_suffix(":443").unwrap_or(one);
     one.eq_ignore_ascii_case(other) || DOCKER_HUB.contains(&one) && DOCKER_HUB.contains(&other)
 }

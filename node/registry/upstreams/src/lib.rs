@@ -39,6 +39,7 @@ mod upkeep;
 mod upstream;
 mod whole;
 
+pub use gated::PreviewedImage;
 pub use report::{
     DeselectedTags, ImportFailure, ImportReport, ImportRequest, ImportWait, TagComparison, UpstreamReport,
     UpstreamSettings, UpstreamState, UpstreamsReport,

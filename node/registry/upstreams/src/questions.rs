@@ -55,6 +55,16 @@ impl Resolution {
     }
 }
 
+/// Asks the resolver for the digest that a tag or digest has at the upstream, without storing anything. Only gates for
+/// caches ask it, so all nodes have level 5.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct LookupQuestion(pub(crate) RepoName, pub(crate) String);
+
+impl PeerQuestion for LookupQuestion {
+    const TOPIC: &'static str = "upstream_lookup";
+    type Answer = Option<Digest>;
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ForeignBlob {
     pub(crate) repo: RepoName,
@@ -144,6 +154,8 @@ pub(crate) struct ResolverHealth {
     pub(crate) last_failure: Option<String>,
     pub(crate) import_wait: Option<ImportWait>,
     pub(crate) comparison: Option<ImportRow>,
+    #[serde(default)]
+    pub(crate) platforms_wait: Option<String>,
     #[serde(default)]
     pub(crate) following: FollowStatus,
 }

@@ -190,6 +190,9 @@ pub struct UpstreamReport {
     pub import: Option<ImportReport>,
     /// The last image that could not be fetched within an hour, with the reason.
     pub last_failure: Option<String>,
+    /// A tag whose unpulled platforms the cache should store because of a gate, and why it has not done so yet.
+    #[serde(default)]
+    pub platforms_wait: Option<String>,
     /// The current or last dry run of its removal, while its resolver and its settings stay the same.
     pub comparison: Option<ImportReport>,
 }

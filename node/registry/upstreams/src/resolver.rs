@@ -38,6 +38,8 @@ const FAILURE_SHOWN: Duration = Duration::from_secs(3_600);
 #[derive(Default)]
 pub(crate) struct FetchedImages {
     pub(crate) bytes: u64,
+    /// The stored manifests, each after the index that has led to it.
+    pub(crate) manifests: Vec<Digest>,
     /// The manifests that the upstream lacks, or of which it lacks a blob.
     pub(crate) lacking: Vec<Digest>,
 }
@@ -260,7 +262,8 @@ impl Upstream {
         Ok(stored.map(|stored| EntryWithPlatform::all_of(&stored.bytes)).unwrap_or_default())
     }
 
-    /// The manifests of a new image for the platforms that are stored of the old one.
+    /// The manifests of a new image for the platforms that are stored of the old one. Those that were only stored
+    /// because of a gate do not count.
     pub(crate) fn successors(&self, repo: &RepoName, old: Digest, new: Digest) -> Result<Vec<Digest>, RegistryError> {
         let mut before = self.platform_entries(repo, old)?;
         let after = self.platform_entries(repo, new)?;
@@ -268,6 +271,7 @@ impl Upstream {
             return Ok(vec![new]);
         }
         before.retain(|entry| self.has(repo, ChildKind::Manifest, &entry.digest).unwrap_or(true));
+        before.retain(|entry| !self.is_withheld(repo, &entry.digest).unwrap_or(false));
         Ok(after
             .into_iter()
             .filter(|entry| before.iter().any(|stored| stored.is_like(entry)))
@@ -387,6 +391,7 @@ impl Upstream {
                         has_image = has_image || manifests.is_empty() && !self.is_attestation(repo, &digest)?;
                         open.extend(manifests);
                         fetched.bytes += bytes;
+                        fetched.manifests.push(digest);
                     }
                     Err(RegistryError::Upstream(error)) if error.is_absent() => {
                         fetched.lacking.push(digest);

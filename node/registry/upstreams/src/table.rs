@@ -146,6 +146,7 @@ impl Upstreams {
     /// Adds the questions of other nodes.
     pub fn answer(self: &Arc<Self>, handlers: &mut QuestionHandlers) {
         self.route(handlers, Upstream::resolve_here);
+        self.route(handlers, Upstream::look_up_here);
         self.route(handlers, Upstream::download_here);
         self.route(handlers, Upstream::list_here);
         self.route(handlers, Upstream::health_here);

@@ -16,9 +16,12 @@ use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::state::refused;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PENDING_PAGE: usize = 64;
+/// Pause before the cache asks again for a layer that the upstream lacks, if no client has got its manifest.
+const UNSERVED_PAUSE: Duration = Duration::from_secs(600);
 
 impl Upstream {
     /// Starts the chores that do not run. Returns the recent error of one of them.
@@ -34,6 +37,7 @@ impl Upstream {
             start("upstream_follow", follow::run(own()).boxed());
             start("upstream_import", own().continue_import().boxed());
             start("upstream_tags", own().watch_tags().boxed());
+            start("upstream_platforms", own().store_other_platforms().boxed());
             start("upstream_quota", own().make_room().then(|result| sleep(CHORE_PAUSE).map(|()| result)).boxed());
         }
         self.chores.recent_error()
@@ -72,6 +76,7 @@ impl Upstream {
             last_failure: self.last_failure.get(&()).map(|(text, _)| text),
             import_wait: self.import_wait.lock().clone(),
             comparison: self.comparison.lock().clone(),
+            platforms_wait: self.backlog.wait(),
         })
     }
 
@@ -138,11 +143,12 @@ impl Upstream {
         if self.failed.get(&name).is_some() {
             return None;
         }
-        self.complete_pending(row)
-            .await
-            .map_err(|error| self.failed.put(name, error.into(), CHORE_PAUSE))
-            .ok()
-            .map(|()| row)
+        let Err(error) = self.complete_pending(row).await.map_err(UpstreamError::from) else { return Some(row) };
+
+        let is_unserved = self.is_withheld(&row.repo, &row.digest).unwrap_or(false);
+        let pause = if error.is_absent() && is_unserved { UNSERVED_PAUSE } else { CHORE_PAUSE };
+        self.failed.put(name, error, pause);
+        None
     }
 
     pub(crate) async fn complete_pending(self: &Arc<Self>, row: &PendingManifest) -> Result<(), RegistryError> {

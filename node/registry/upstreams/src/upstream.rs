@@ -2,7 +2,7 @@
 
 use crate::chores::Chores;
 use crate::flights::{Flights, Remembered};
-use crate::gated::TagWatch;
+use crate::gated::{PlatformBacklog, TagWatch};
 use crate::questions::{AboutUpstream, DownloadState, FollowStatus, ForeignList, Resolution};
 use crate::report::ImportWait;
 use parking_lot::Mutex;
@@ -108,6 +108,7 @@ pub struct Upstream {
     pub(crate) import_wait: Mutex<Option<ImportWait>>,
     pub(crate) site: Option<SiteRuntime>,
     pub(crate) watch: TagWatch,
+    pub(crate) backlog: PlatformBacklog,
 }
 
 impl Upstream {
@@ -134,6 +135,7 @@ impl Upstream {
             comparison: Mutex::default(),
             import_wait: Mutex::default(),
             watch: TagWatch::new(),
+            backlog: PlatformBacklog::new(),
         })
     }
 

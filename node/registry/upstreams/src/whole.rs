@@ -23,22 +23,48 @@ impl Upstream {
             self.resolve_for_client(ResolveQuestion::Tag(repo.clone(), tag.clone())).await?;
         }
 
-        let (mut open, mut seen) = (Vec::from_iter(self.stored_root(repo, reference).await?), BTreeSet::new());
-        // The index comes first, because its platforms inherit from it.
-        for root in &open {
-            self.check_other_name(repo, *root)?;
-            self.require_admission(repo, *root).await?;
-        }
+        let Some(root) = self.stored_root(repo, reference).await? else { return Ok(()) };
+        self.store_whole(repo, root, None).await
+    }
+
+    /// [`Self::complete_image`] for a stored manifest. A dry run passes `previewed`, which collects the parts that a
+    /// real pull would admit.
+    pub(crate) async fn store_whole(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        root: Digest,
+        mut previewed: Option<&mut BTreeSet<Digest>>,
+    ) -> Result<(), RegistryError> {
+        // A refused image needs no layers.
+        self.check_part(repo, root, previewed.as_deref_mut()).await?;
+
+        let mut open = vec![root];
+        let mut seen = BTreeSet::new();
         while !open.is_empty() {
-            let before = seen.clone();
-            self.complete(repo, std::mem::take(&mut open), &mut seen).await?.whole()?;
-            for subject in seen.difference(&before) {
-                self.check_other_name(repo, *subject)?;
-                self.require_admission(repo, *subject).await?;
-                open.extend(self.attached(repo, *subject).await?);
+            let mut fetched = self.complete(repo, std::mem::take(&mut open), &mut seen).await?;
+            let parts = std::mem::take(&mut fetched.manifests);
+            fetched.whole()?;
+
+            // An index comes before its platforms, which inherit from it.
+            for part in parts {
+                self.check_part(repo, part, previewed.as_deref_mut()).await?;
+                open.extend(self.attached(repo, part).await?);
             }
         }
         Ok(())
+    }
+
+    async fn check_part(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        part: Digest,
+        previewed: Option<&mut BTreeSet<Digest>>,
+    ) -> Result<(), RegistryError> {
+        self.check_other_name(repo, part)?;
+        match previewed {
+            Some(previewed) => self.preview_admission(repo, part, previewed).await,
+            None => self.require_admission(repo, part).await,
+        }
     }
 
     /// Stores the manifest of an image and what is attached to it, without its platforms and layers.

@@ -1,9 +1,10 @@
-//! Gates on a cache whose upstream delays chosen requests. The module `cache_gates` uses a real upstream.
+//! Gates on a cache whose upstream delays or limits requests. The module `cache_gates` uses a real upstream.
 
 use super::mock::plain;
 use super::node::{UpstreamNode, digest_of};
 use super::origin::until;
 use portolan_test_kit::Result;
+use portolan_test_kit::image;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tag_is_not_refused_if_its_old_image_is_deleted_while_the_new_one_is_checked() -> Result<()> {
@@ -27,4 +28,36 @@ async fn a_tag_is_not_refused_if_its_old_image_is_deleted_while_the_new_one_is_c
 
     node.client.pull_and_compare("hub/app", "v1", &old).await?;
     node.expect("gate withheld hub", 0, &[&new]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unused_platforms_leave_the_last_pulls_to_clients_and_a_missing_one_is_reported() -> Result<()> {
+    let node = UpstreamNode::start().await?;
+    let mock = node.mock(plain, "hub --check 1ms").await?;
+    mock.state().behaviour =
+        |call, state| plain(call, state).with("ratelimit-limit", "100").with("ratelimit-remaining", "15");
+    node.run("gate set hub --caches moves --min-age 1h").await?;
+
+    let platforms = [(mock.add("app", "part", 1), "s390x"), (mock.add("app", "part", 2), "arm64")];
+    let [missing, unused] = platforms.each_ref().map(|(image, _)| digest_of(image));
+    mock.state().put_manifest("app", "v1", &image::index(&platforms));
+    mock.state().remove(&missing);
+    let requests = |digest: &str| mock.state().calls.iter().filter(|call| call.is(digest)).count();
+
+    assert_eq!(node.status("hub/app/manifests/v1").await?, 200);
+    let reason = "unpulled platforms are not stored yet: hub/app:v1: only 15 of 100 pulls are left";
+    until("the reason", async || Ok(node.run("upstream ls").await?.contains(reason))).await?;
+    assert_eq!([requests(&missing), requests(&unused)], [0, 0]);
+
+    mock.state().behaviour =
+        |call, state| plain(call, state).with("ratelimit-limit", "100").with("ratelimit-remaining", "90");
+    until("the end of the wait", async || {
+        node.status("hub/app/manifests/v1").await?;
+        Ok(!node.run("upstream ls").await?.contains("not stored yet"))
+    })
+    .await?;
+
+    assert_eq!(requests(&unused), 1);
+    let failure = format!("the platform {missing} of hub/app:v1: the upstream does not have it");
+    node.expect("upstream ls", 0, &[&failure]).await
 }

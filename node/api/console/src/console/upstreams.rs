@@ -64,6 +64,7 @@ fn row(upstream: &UpstreamReport, now_ms: u64) -> Vec<Markup> {
         @if upstream.follow && !upstream.current { " " (mark(Tone::Busy, "behind")) }
         @if upstream.ending { " " (mark(Tone::Busy, "ending")) }
         @if let Some(error) = upstream.error.as_ref().or(upstream.last_failure.as_ref()) { br; small { (cut(error)) } }
+        @if let Some(wait) = &upstream.platforms_wait { br; small { "unpulled platforms are not stored yet: " (cut(wait)) } }
     };
     vec![
         prefix_link(&upstream.prefix),

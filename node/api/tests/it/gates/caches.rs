@@ -1,5 +1,8 @@
 //! Gates on caches: what a pull costs, the names of an image, exemptions, rights, and mistakes.
 
+mod dry_run;
+mod other_platforms;
+
 use super::{admin, assert_denied, assert_entries};
 use crate::access_audit::expect_line;
 use crate::support::{Client, IMAGE, INDEX, Server, assert_error, descriptor, header, manifest, until, until_holds};
@@ -350,6 +353,15 @@ impl Cache {
         let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": entries}).to_string();
         assert_eq!(self.publisher.put_manifest("app", "v1", INDEX, index.clone().into()).await.status(), 201);
         (Digest::sha256_of(index.as_bytes()), images)
+    }
+
+    /// Moves `app:v1` to an index whose only entry is this index, and returns its digest.
+    async fn publish_nested(&self, inner: Digest) -> Digest {
+        let bytes = self.publisher.get(&format!("/v2/app/manifests/{inner}")).await.bytes().await.unwrap();
+        let outer =
+            json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": [descriptor(INDEX, &bytes)]}).to_string();
+        assert_eq!(self.publisher.put_manifest("app", "v1", INDEX, outer.clone().into()).await.status(), 201);
+        Digest::sha256_of(outer.as_bytes())
     }
 
     async fn evict(&self, digests: &[Digest]) {

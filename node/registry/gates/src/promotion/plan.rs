@@ -72,6 +72,8 @@ pub(super) struct ReleasePlan {
     /// The sources of the blobs that a destination lacks, by destination and digest.
     pub(super) blobs: BTreeMap<(RepoName, Digest), RepoName>,
     pub(super) warnings: Vec<String>,
+    /// Whether a source is in a cache that has not served all of it yet.
+    pub(super) has_withheld: bool,
 }
 
 impl ReleasePlan {
@@ -111,10 +113,7 @@ impl ReleasePlan {
         }
         let (mut needed, mut attached) = (vec![image], Vec::new());
         for digest in found.manifests {
-            // The tag of a cache has moved since its platforms were checked.
-            if cache_gate::mark(view, from, &digest)?.is_some() {
-                return Err(GateError::Outdated.into());
-            }
+            self.has_withheld |= cache_gate::mark(view, from, &digest)?.is_some();
             let (children, has_subject) = listed_manifests(view, source.id, &digest)?;
             needed.extend(children.iter().copied().chain(has_subject.then_some(digest)));
             attached.extend(attached_tags(view, from, &digest)?);

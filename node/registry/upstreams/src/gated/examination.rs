@@ -1,13 +1,14 @@
 //! Fetches what gates need to know about an image, and commits their verdicts.
 
 use super::withholding::Withholding;
+use crate::questions::LookupQuestion;
 use crate::upstream::{Upstream, if_present};
 use http::Method;
 use portolan_meta::cache_gate::{self, CacheAdmission, CacheChange, ROWS_PER_CHANGE};
 use portolan_meta::command::Command;
 use portolan_meta::gate::GateRow;
 use portolan_oci::manifest::ManifestKind;
-use portolan_oci::{Digest, RepoName, Tag};
+use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
 use portolan_registry_base::telemetry::gate_decisions;
 use portolan_registry_content::gating::{CacheCheck, CacheVerdict};
@@ -93,14 +94,40 @@ impl Upstream {
     }
 
     /// Whether the upstream still has a manifest. Its publisher may have deleted it while it was coming of age.
-    pub(super) async fn is_at_upstream(&self, repo: &RepoName, digest: &Digest) -> Result<bool, RegistryError> {
+    pub(super) async fn is_at_upstream(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        digest: &Digest,
+    ) -> Result<bool, RegistryError> {
+        Ok(self.look_up(repo, Reference::Digest(*digest)).await?.is_some())
+    }
+
+    /// The digest of a reference at the upstream. A dry run asks at any node, and `--via` may forbid that one to connect.
+    pub(super) async fn look_up(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        reference: Reference,
+    ) -> Result<Option<Digest>, RegistryError> {
+        let question = LookupQuestion(repo.clone(), reference.to_string());
+        Ok(self.ask(&self.resolvers()?, question, Self::look_up_here).await?.1)
+    }
+
+    pub(crate) async fn look_up_here(
+        self: Arc<Self>,
+        LookupQuestion(repo, reference): LookupQuestion,
+    ) -> Result<Option<Digest>, RegistryError> {
+        let digest = match reference.parse().map_err(UpstreamError::failed)? {
+            Reference::Tag(tag) => return if_present(self.digest_of(&repo, &tag).await),
+            Reference::Digest(digest) => digest,
+        };
+
         let path = format!("manifests/{digest}");
-        let answer = match self.client()?.get(&Method::HEAD, &self.remote_name(repo)?, &path, None).await {
+        let answer = match self.client()?.get(&Method::HEAD, &self.remote_name(&repo)?, &path, None).await {
             // The registry may have no `HEAD`.
-            Err(UpstreamError::Denied(_)) => self.get_manifest(repo, &digest.to_string()).await.map(drop),
+            Err(UpstreamError::Denied(_)) => self.get_manifest(&repo, &digest.to_string()).await.map(drop),
             answer => answer.map(drop).map_err(RegistryError::from),
         };
-        Ok(if_present(answer)?.is_some())
+        Ok(if_present(answer)?.map(|()| digest))
     }
 
     pub(super) async fn commit(&self, change: CacheChange) -> Result<(), RegistryError> {

@@ -13,6 +13,7 @@ use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{GateError, RegistryError, UpstreamError};
 use portolan_registry_content::gating::{CacheCheck, CacheVerdict, GATE_ATTEMPTS};
 use portolan_registry_content::pull::missing_manifest;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ struct FirstPull<'a> {
     gates: Vec<GateRow>,
     revision: Option<u64>,
     patience: Duration,
+    /// `Some` for a dry run, which commits nothing: the manifests that it would have admitted so far.
+    previewed: Option<&'a BTreeSet<Digest>>,
 }
 
 impl Upstream {
@@ -40,17 +43,34 @@ impl Upstream {
         Box::pin(async move {
             for _ in 0..GATE_ATTEMPTS {
                 self.node.state.reader.linearizable().await?;
-                let revision = self.read(cache_gate::revision)?;
-                let mut gates = self.read(|view| cache_gate::enforced_gates(view, repo))?;
-                gates.retain(GateRow::checks_first_pulls);
-
                 let patience = if waits_for_scan { SCAN_WAIT } else { Duration::ZERO };
-                match (FirstPull { upstream: self, repo, gates, revision, patience }).run(digest).await {
+                match FirstPull::new(self, repo, patience)?.run(digest).await {
                     Err(RegistryError::Gate(GateError::Outdated)) => {}
                     result => return result,
                 }
             }
             Err(GateError::Outdated.into())
+        })
+    }
+
+    /// Fails if the gates would refuse the pull of a stored manifest. Its mark stays, and `previewed` gets it instead.
+    pub(crate) fn preview_admission<'a>(
+        self: &'a Arc<Self>,
+        repo: &'a RepoName,
+        digest: Digest,
+        previewed: &'a mut BTreeSet<Digest>,
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
+        Box::pin(async move {
+            if !self.is_withheld(repo, &digest)? || previewed.contains(&digest) {
+                return Ok(());
+            }
+
+            let pull = FirstPull { previewed: Some(previewed), ..FirstPull::new(self, repo, SCAN_WAIT)? };
+            if let Some(withholding) = pull.run(digest).await? {
+                return Err(withholding.error(repo).into());
+            }
+            previewed.insert(digest);
+            Ok(())
         })
     }
 
@@ -83,7 +103,14 @@ impl Upstream {
     }
 }
 
-impl FirstPull<'_> {
+impl<'a> FirstPull<'a> {
+    fn new(upstream: &'a Arc<Upstream>, repo: &'a RepoName, patience: Duration) -> Result<Self, RegistryError> {
+        let revision = upstream.read(cache_gate::revision)?;
+        let mut gates = upstream.read(|view| cache_gate::enforced_gates(view, repo))?;
+        gates.retain(GateRow::checks_first_pulls);
+        Ok(Self { upstream, repo, gates, revision, patience, previewed: None })
+    }
+
     async fn run(&self, digest: Digest) -> Result<Option<Withholding>, RegistryError> {
         let Self { upstream, repo, .. } = *self;
         let is_withheld = upstream.is_withheld(repo, &digest)?;
@@ -113,13 +140,16 @@ impl FirstPull<'_> {
         }
 
         let withholding = Withholding::new(digest, &verdict, self.revision);
-        upstream.explain(repo, None, &withholding).await?;
+        if self.previewed.is_none() {
+            upstream.explain(repo, None, &withholding).await?;
+        }
         Ok(Some(withholding))
     }
 
     /// A platform inherits the age and the signatures of an index that has passed. Without one, it needs its own.
     async fn verdict(&self, digest: Digest, indexes: &[(Digest, ImageRecord)]) -> Result<CacheVerdict, RegistryError> {
-        let passed = indexes.iter().find(|(_, record)| record.has_passed());
+        let is_previewed = |index| self.previewed.is_some_and(|previewed| previewed.contains(index));
+        let passed = indexes.iter().find(|(index, record)| record.has_passed() || is_previewed(index));
         if let Some((index, _)) = passed {
             return self.inherited_verdict(digest, *index).await;
         }
@@ -186,6 +216,10 @@ impl FirstPull<'_> {
         ground: AdmissionGround,
         evidence: CacheEvidence,
     ) -> Result<(), RegistryError> {
+        if self.previewed.is_some() {
+            return Ok(());
+        }
+
         let evidence = Some(CacheEvidence { revision: self.revision, ..evidence });
         let admission =
             CacheAdmission { repo: self.repo.clone(), digest, platforms: Vec::new(), ground, evidence, tag: None };

@@ -1,8 +1,10 @@
 //! Moves a tag to the image that its upstream has, as far as the gates allow. Pulls and imports both do it here.
 
+use super::dry_run::UNSEEN;
 use super::examination::SCAN_WAIT;
+use super::other_platforms::has_min_age;
 use super::withholding::Withholding;
-use crate::upstream::{Upstream, if_present};
+use crate::upstream::Upstream;
 use futures::future::BoxFuture;
 use portolan_meta::cache_gate::{self, AdmissionGround, CacheAdmission, CacheEvidence, ImageRecord};
 use portolan_meta::deletion::attached_tag;
@@ -56,11 +58,16 @@ impl Upstream {
             for _ in 0..GATE_ATTEMPTS {
                 let revision = self.read(cache_gate::revision)?;
                 let gates = self.read(|view| cache_gate::enforced_gates(view, wanted.repo))?;
+                let has_min_age = has_min_age(&gates, wanted.tag);
                 let result = if gates.is_empty() {
                     self.move_without_cache_gates(wanted).await.map(|()| None)
                 } else {
                     self.move_through_gates(&mut wanted, gates, revision).await
                 };
+
+                if has_min_age || matches!(&result, Ok(Some(withholding)) if withholding.is_refused) {
+                    self.backlog.add(wanted.repo, wanted.tag);
+                }
                 if !matches!(result, Err(RegistryError::Gate(GateError::Outdated))) {
                     return result;
                 }
@@ -164,18 +171,55 @@ impl Upstream {
         revision: Option<u64>,
     ) -> Result<bool, RegistryError> {
         let WantedMove { repo, tag, .. } = wanted;
-        // Old signatures would hide the current ones.
-        let last = self.read(|view| last_image(view, repo, tag))?.filter(|_| attached_tag(tag).is_none());
-        let Some(digest) = last else { return Ok(false) };
-
-        let is_stored = if_present(self.store_manifest(repo, digest).await)?.is_some();
-        if !is_stored || self.read(|view| quarantine_within(view, repo, &digest))?.is_some() {
-            return Ok(false);
-        }
+        let Some(digest) = self.returning_image(repo, tag).await? else { return Ok(false) };
 
         let image =
             self.examine_image(WantedMove { cause: MoveCause::Pull, ..wanted }, digest, &[], Duration::ZERO).await?;
         self.commit_move(wanted, image, &[], revision).await.map(|()| true)
+    }
+
+    /// Stores the manifest that an evicted or deleted tag has had last, and returns it if the tag may get it again.
+    pub(super) async fn returning_image(
+        self: &Arc<Self>,
+        repo: &RepoName,
+        tag: &Tag,
+    ) -> Result<Option<Digest>, RegistryError> {
+        // Old signatures would hide the current ones.
+        let last = self.read(|view| last_image(view, repo, tag))?.filter(|_| attached_tag(tag).is_none());
+        let Some(digest) = last else { return Ok(None) };
+
+        let is_stored = self.has_or_gets(repo, digest).await?;
+        let is_quarantined = self.read(|view| quarantine_within(view, repo, &digest))?.is_some();
+        Ok((is_stored && !is_quarantined).then_some(digest))
+    }
+
+    /// Decides like [`Self::move_tag`], and commits no decision. Returns the image to which the tag would move, and why
+    /// that is not the current one of the upstream.
+    pub(super) async fn preview_move(
+        self: &Arc<Self>,
+        wanted: WantedMove<'_>,
+        gates: Vec<GateRow>,
+    ) -> Result<(Option<Digest>, Option<Withholding>), RegistryError> {
+        let WantedMove { repo, tag, digest, .. } = wanted;
+        let gates = self.deciding_gates(wanted, gates).await?;
+
+        let waiting = self.read(|view| cache_gate::waiting_tag(view, repo, tag))?;
+        let is_seen = waiting.is_some_and(|row| row.current() == Some(digest));
+        let is_overridden = self.read(|view| ImageRecord::read(view, repo, &digest))?.is_overridden();
+        if cache_gate::min_age_ms(&gates) > 0 && !is_seen && !is_overridden {
+            return Ok((None, Some(Withholding::new(digest, &CacheVerdict::refusal(UNSEEN.to_owned()), None))));
+        }
+
+        if !self.has_or_gets(repo, digest).await? {
+            return Err(UpstreamError::NotFound.into());
+        }
+        let current = self.examine_image(wanted, digest, &gates, Duration::ZERO).await?;
+        if current.verdict.passes() {
+            return Ok((Some(digest), None));
+        }
+
+        let earlier = self.choose(wanted, &current, &gates).await?;
+        Ok((earlier.map(|image| image.digest), Some(Withholding::new(digest, &current.verdict, None))))
     }
 
     /// Selects the gates that decide about this move, from those for caches.

@@ -1,0 +1,304 @@
+//! Stores the platforms that no client has pulled, for the tags that a gate may keep at their image.
+//!
+//! Many registries delete an image when its tag moves. The cache then still serves the old index, and a client that
+//! needs another platform of it would fail. Moving the tag early is no remedy: whoever can push could delete the old
+//! image to open the gate. So the cache fetches the other platforms while the upstream has them:
+//!
+//! - Under a minimum age, as soon as a tag is stored, because each of its moves will wait.
+//! - Under other gates, only when they have refused the next image of a tag. Most of their moves do not wait.
+//!
+//! No client waits for this work. The platforms keep their marks, so they count as neither served nor in use.
+
+use super::watch_memory::MAX_TAGS;
+use crate::chores::CHORE_PAUSE;
+use crate::flights::Remembered;
+use crate::import_list::is_same_host;
+use crate::resolver::MAX_MANIFESTS;
+use crate::upstream::{Upstream, is_usable};
+use lru::LruCache;
+use parking_lot::Mutex;
+use portolan_meta::deletion::{all_repos_below, attached_tag};
+use portolan_meta::gate::{self, GateRow};
+use portolan_meta::row::ChildKind;
+use portolan_meta::upstream::UpstreamRow;
+use portolan_meta::view::{View, ViewError};
+use portolan_meta::{cache_gate, lifecycle, query};
+use portolan_oci::{Digest, EntryWithPlatform, RepoName, Tag};
+use portolan_registry_base::error::{RegistryError, UpstreamError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time after which the cache looks at all its tags again, and asks again for a platform that the upstream has refused.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(3_600);
+/// Eviction begins at 90 % of a quota. Unused platforms must not cause the eviction of images in use.
+const QUOTA_PERCENT: u64 = 80;
+/// Time after which the measured use of a quota includes a fetched platform.
+const USAGE_LAG: Duration = Duration::from_secs(60);
+/// Asking for the size of a platform counts against the rate limit of the upstream.
+const SIZE_REMEMBERED: Duration = Duration::from_secs(86_400);
+
+/// The tags whose platforms the resolver still has to fetch. A new resolver finds them with a search.
+pub(crate) struct PlatformBacklog {
+    /// The tags whose images may lack platforms. The one that was requested last comes first.
+    tags: Mutex<LruCache<(RepoName, Tag), ()>>,
+    /// Valid until the next search is due, for one revision of the gates.
+    searched: Remembered<(), u64>,
+    refused: Remembered<(), (RepoName, Digest)>,
+    sizes: Remembered<u64, (RepoName, Digest)>,
+    /// The bytes of recent platforms, which the measured use of a quota may still lack.
+    reserved: Remembered<u64, ()>,
+    /// The tags that could not be completed, with the reasons.
+    postponed: Mutex<BTreeMap<(RepoName, Tag), String>>,
+    /// Valid until the postponed tags are tried again.
+    retried: Remembered<(), ()>,
+}
+
+impl PlatformBacklog {
+    pub(crate) fn new() -> Self {
+        let limit = NonZeroUsize::new(MAX_TAGS).unwrap_or(NonZeroUsize::MIN);
+        Self {
+            tags: Mutex::new(LruCache::sparse(limit)),
+            searched: Remembered::new(1),
+            refused: Remembered::new(MAX_TAGS),
+            sizes: Remembered::new(MAX_TAGS),
+            reserved: Remembered::new(1),
+            postponed: Mutex::default(),
+            retried: Remembered::new(1),
+        }
+    }
+
+    /// Describes the postponed tags for `upstream ls`.
+    pub(crate) fn wait(&self) -> Option<String> {
+        let postponed = self.postponed.lock();
+        let ((repo, tag), reason) = postponed.first_key_value()?;
+        Some(match postponed.len() - 1 {
+            0 => format!("{repo}:{tag}: {reason}"),
+            others => format!("{repo}:{tag} and {others} more: {reason}"),
+        })
+    }
+
+    pub(super) fn add(&self, repo: &RepoName, tag: &Tag) {
+        self.tags.lock().put((repo.clone(), tag.clone()), ());
+    }
+
+    fn take_newest(&self) -> Option<(RepoName, Tag)> {
+        self.tags.lock().pop_mru().map(|(name, ())| name)
+    }
+
+    fn record(&self, name: (RepoName, Tag), result: Result<(), RegistryError>) {
+        let mut postponed = self.postponed.lock();
+        postponed.remove(&name);
+
+        let reason = match result {
+            Ok(()) => return,
+            Err(RegistryError::Upstream(UpstreamError::Failed(reason))) => reason,
+            Err(error) => error.to_string(),
+        };
+        if postponed.len() < MAX_TAGS {
+            postponed.insert(name, reason);
+        }
+    }
+
+    fn retry_postponed(&self) {
+        if self.retried.get(&()).is_some() {
+            return;
+        }
+
+        for (repo, tag) in self.postponed.lock().keys() {
+            self.add(repo, tag);
+        }
+        self.retried.put((), (), CHORE_PAUSE);
+    }
+}
+
+impl Upstream {
+    /// Works through the backlog. A tag that cannot be completed now is postponed, and delays no other one.
+    pub(crate) async fn store_other_platforms(self: Arc<Self>) -> Result<(), RegistryError> {
+        self.backlog.retry_postponed();
+        self.search_incomplete_tags().await?;
+
+        while self.is_resolver()?
+            && let Some((repo, tag)) = self.backlog.take_newest()
+        {
+            let result = self.store_platforms_of(&repo, &tag).await;
+            self.backlog.record((repo, tag), result);
+        }
+        Ok(())
+    }
+
+    /// Finds the tags that were stored before their gate was set, or that an earlier resolver has not completed.
+    async fn search_incomplete_tags(self: &Arc<Self>) -> Result<(), RegistryError> {
+        let revision = self.read(cache_gate::revision)?;
+        let Some(revision) = revision.filter(|revision| self.backlog.searched.get(revision).is_none()) else {
+            return Ok(());
+        };
+
+        let own = Arc::clone(self);
+        let search = move || own.read(|view| own.add_incomplete_tags(view));
+        self.node.state.long_reads.run(search).await??;
+        self.backlog.searched.put(revision, (), SEARCH_INTERVAL);
+        Ok(())
+    }
+
+    /// Beyond the limit of the backlog, the next search finds the rest.
+    fn add_incomplete_tags(&self, view: &dyn View) -> Result<(), ViewError> {
+        for entry in all_repos_below(view, &self.row.prefix, None) {
+            let (repo, _) = entry?;
+            let gates = cache_gate::enforced_gates(view, &repo)?;
+            if cache_gate::min_age_ms(&gates) == 0 || !self.row.covers(view, &repo)? {
+                continue;
+            }
+
+            for tag in query::tags(view, &repo, None, usize::MAX)?.unwrap_or_default() {
+                if has_min_age(&gates, &tag) && !self.missing_platforms(view, &repo, &tag)?.is_empty() {
+                    self.backlog.add(&repo, &tag);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// One platform that fails does not keep the others from being stored.
+    async fn store_platforms_of(self: &Arc<Self>, repo: &RepoName, tag: &Tag) -> Result<(), RegistryError> {
+        if !self.read(|view| cache_gate::enforced_gates(view, repo))?.iter().any(|gate| gate.selects(tag)) {
+            return Ok(());
+        }
+
+        let mut result = Ok(());
+        let mut tried = BTreeSet::new();
+        // A stored entry may turn out to be an index, with entries of its own.
+        loop {
+            let mut missing = self.read(|view| self.missing_platforms(view, repo, tag))?;
+            missing.retain(|platform| tried.insert(*platform));
+            if missing.is_empty() {
+                return result;
+            }
+
+            for platform in missing {
+                match self.store_platform(repo, platform).await {
+                    // Mirrors often have only some platforms of an index.
+                    Err(RegistryError::Upstream(error)) if error.is_permanent() => {
+                        self.note_failure(&format!("the platform {platform} of {repo}:{tag}"), &error.into());
+                        self.backlog.refused.put((repo.clone(), platform), (), SEARCH_INTERVAL);
+                    }
+                    stored => result = result.and(stored),
+                }
+            }
+        }
+    }
+
+    async fn store_platform(self: &Arc<Self>, repo: &RepoName, platform: Digest) -> Result<(), RegistryError> {
+        let scarcity = self.client()?.backoff.lock().scarcity();
+        if let Some(reason) = scarcity {
+            return Err(UpstreamError::Failed(reason).into());
+        }
+        self.reserve_quota(repo, platform).await?;
+
+        self.store_manifest(repo, platform).await?;
+        let manifest = self.stored_manifest(repo, &platform)?.ok_or(UpstreamError::NotFound)?;
+        self.store_blobs(repo, manifest).await.map(drop)
+    }
+
+    /// Fails unless a platform fits below [`QUOTA_PERCENT`] of the quota of its repository.
+    async fn reserve_quota(&self, repo: &RepoName, platform: Digest) -> Result<(), RegistryError> {
+        let Some((prefix, quota)) = self.read(|view| lifecycle::effective(view, repo))?.quota else { return Ok(()) };
+        let measured = self.node.usage.used_of_quota(&prefix, quota).await;
+        let measured = measured.ok_or_else(|| UpstreamError::failed("the use of its quota is not measured yet"))?;
+        let reserved = self.backlog.reserved.get(&()).map_or(0, |(bytes, _)| bytes);
+        let room = (quota / 100 * QUOTA_PERCENT).saturating_sub(measured.saturating_add(reserved));
+
+        let size = if room > 0 { self.platform_size(repo, platform).await? } else { 0 };
+        if size >= room {
+            let reason = format!(
+                "{:?} would exceed {QUOTA_PERCENT} % of its quota, and the rest is for clients; raise the quota",
+                prefix.as_str()
+            );
+            return Err(UpstreamError::Failed(reason).into());
+        }
+        self.backlog.reserved.put((), reserved + size, USAGE_LAG);
+        Ok(())
+    }
+
+    /// The bytes that a platform would add. Its manifest is not stored, because the cache would then fetch its layers.
+    async fn platform_size(&self, repo: &RepoName, platform: Digest) -> Result<u64, RegistryError> {
+        let name = (repo.clone(), platform);
+        if let Some((size, _)) = self.backlog.sizes.get(&name) {
+            return Ok(size);
+        }
+
+        let (_, manifest) = self.get_manifest(repo, &platform.to_string()).await?;
+        let mut size: u64 = 0;
+        for blob in manifest.blobs.iter().chain(&manifest.either) {
+            if !self.has(repo, ChildKind::Blob, &blob.digest)? {
+                size = size.saturating_add(blob.size);
+            }
+        }
+        self.backlog.sizes.put(name, size, SIZE_REMEMBERED);
+        Ok(size)
+    }
+
+    /// The manifests below the image of a tag that are worth fetching. Another chore completes those that lack layers.
+    fn missing_platforms(&self, view: &dyn View, repo: &RepoName, tag: &Tag) -> Result<Vec<Digest>, ViewError> {
+        if attached_tag(tag).is_some() || keeps_old_images(&self.row, repo) {
+            return Ok(Vec::new());
+        }
+
+        let mut open = Vec::from_iter(query::tag(view, repo, tag)?.map(|row| row.digest));
+        let mut seen = BTreeSet::new();
+        let mut missing = Vec::new();
+        while let Some(digest) = open.pop().filter(|_| seen.len() < MAX_MANIFESTS) {
+            if !seen.insert(digest) || gate::quarantine(view, repo, &digest)?.is_some() {
+                continue;
+            }
+
+            if let Some(stored) = query::manifest(view, repo, &digest)? {
+                open.extend(EntryWithPlatform::all_of(&stored.bytes).iter().map(|entry| entry.digest));
+                continue;
+            }
+
+            // The index of a build cache lists blobs.
+            let is_blob = is_usable(view, repo, ChildKind::Blob, &digest)?;
+            if !is_blob && self.backlog.refused.get(&(repo.clone(), digest)).is_none() {
+                missing.push(digest);
+            }
+        }
+        Ok(missing)
+    }
+}
+
+pub(super) fn has_min_age(gates: &[GateRow], tag: &Tag) -> bool {
+    gates.iter().any(|gate| gate.min_age_ms() > 0 && gate.selects(tag))
+}
+
+/// Docker Hub keeps the old digests of its official images. These have up to ten platforms, also large ones for Windows,
+/// and each of them counts against the rate limit.
+fn keeps_old_images(cache: &UpstreamRow, repo: &RepoName) -> bool {
+    is_same_host(cache.host(), "docker.io") && cache.remote_name(repo).is_some_and(|name| name.starts_with("library/"))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+mod tests {
+    use super::{UpstreamRow, keeps_old_images};
+    use portolan_meta::policy::RepoPrefix;
+
+    #[test]
+    fn only_docker_hub_itself_is_trusted_to_keep_its_official_images() {
+        for (origin, repo, expected) in [
+            ("https://registry-1.docker.io", "hub/library/alpine", true),
+            ("https://registry-1.docker.io", "hub/alpine", true),
+            ("https://registry-1.docker.io", "hub/vendor/app", false),
+            ("https://mirror.example", "hub/library/alpine", false),
+        ] {
+            let cache = UpstreamRow {
+                prefix: RepoPrefix::parse("hub").unwrap(),
+                origin: origin.to_owned(),
+                mirror_of: Some("docker.io".to_owned()),
+                ..UpstreamRow::default()
+            };
+            assert_eq!(keeps_old_images(&cache, &repo.parse().unwrap()), expected, "{repo} at {origin}");
+        }
+    }
+}
