@@ -10,6 +10,7 @@ mod dry_run;
 mod examination;
 mod first_pull;
 mod other_platforms;
+mod platform_backlog;
 mod records;
 mod serving;
 mod tags;
@@ -18,7 +19,7 @@ mod watch_memory;
 mod withholding;
 
 pub use dry_run::PreviewedImage;
-pub(crate) use other_platforms::PlatformBacklog;
+pub(crate) use platform_backlog::PlatformBacklog;
 pub(crate) use records::CacheRecords;
 pub(crate) use tags::{MoveCause, WantedMove};
 pub(crate) use watch_memory::TagWatch;

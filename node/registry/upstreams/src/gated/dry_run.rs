@@ -5,7 +5,7 @@
 //! which a manifest is stored, so under a gate that requires this age, the dry run stores no image that is new to the cache.
 
 use super::tags::{MoveCause, WantedMove};
-use super::withholding::Withholding;
+use super::withholding::{UNSEEN, Withholding};
 use crate::upstream::Upstream;
 use portolan_meta::cache_gate::{self, ImageRecord};
 use portolan_meta::gate::GateRow;
@@ -14,8 +14,6 @@ use portolan_oci::{Digest, Reference, RepoName, Tag};
 use portolan_registry_base::error::{GateError, RegistryError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-pub(super) const UNSEEN: &str = "its minimum age has not begun; pull or import it to start that time";
 
 /// The image that a dry run has found in a gated cache. It may have no tag there, and keeps its marks.
 pub struct PreviewedImage {

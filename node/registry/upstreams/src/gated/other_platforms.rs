@@ -9,24 +9,18 @@
 //!
 //! No client waits for this work. The platforms keep their marks, so they count as neither served nor in use.
 
-use super::watch_memory::MAX_TAGS;
-use crate::chores::CHORE_PAUSE;
-use crate::flights::Remembered;
+use super::tags::has_min_age;
 use crate::import_list::is_same_host;
 use crate::resolver::MAX_MANIFESTS;
 use crate::upstream::{Upstream, is_usable};
-use lru::LruCache;
-use parking_lot::Mutex;
 use portolan_meta::deletion::{all_repos_below, attached_tag};
-use portolan_meta::gate::{self, GateRow};
 use portolan_meta::row::ChildKind;
 use portolan_meta::upstream::UpstreamRow;
 use portolan_meta::view::{View, ViewError};
-use portolan_meta::{cache_gate, lifecycle, query};
+use portolan_meta::{cache_gate, gate, lifecycle, query};
 use portolan_oci::{Digest, EntryWithPlatform, RepoName, Tag};
 use portolan_registry_base::error::{RegistryError, UpstreamError};
-use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroUsize;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,80 +32,6 @@ const QUOTA_PERCENT: u64 = 80;
 const USAGE_LAG: Duration = Duration::from_secs(60);
 /// Asking for the size of a platform counts against the rate limit of the upstream.
 const SIZE_REMEMBERED: Duration = Duration::from_secs(86_400);
-
-/// The tags whose platforms the resolver still has to fetch. A new resolver finds them with a search.
-pub(crate) struct PlatformBacklog {
-    /// The tags whose images may lack platforms. The one that was requested last comes first.
-    tags: Mutex<LruCache<(RepoName, Tag), ()>>,
-    /// Valid until the next search is due, for one revision of the gates.
-    searched: Remembered<(), u64>,
-    refused: Remembered<(), (RepoName, Digest)>,
-    sizes: Remembered<u64, (RepoName, Digest)>,
-    /// The bytes of recent platforms, which the measured use of a quota may still lack.
-    reserved: Remembered<u64, ()>,
-    /// The tags that could not be completed, with the reasons.
-    postponed: Mutex<BTreeMap<(RepoName, Tag), String>>,
-    /// Valid until the postponed tags are tried again.
-    retried: Remembered<(), ()>,
-}
-
-impl PlatformBacklog {
-    pub(crate) fn new() -> Self {
-        let limit = NonZeroUsize::new(MAX_TAGS).unwrap_or(NonZeroUsize::MIN);
-        Self {
-            tags: Mutex::new(LruCache::sparse(limit)),
-            searched: Remembered::new(1),
-            refused: Remembered::new(MAX_TAGS),
-            sizes: Remembered::new(MAX_TAGS),
-            reserved: Remembered::new(1),
-            postponed: Mutex::default(),
-            retried: Remembered::new(1),
-        }
-    }
-
-    /// Describes the postponed tags for `upstream ls`.
-    pub(crate) fn wait(&self) -> Option<String> {
-        let postponed = self.postponed.lock();
-        let ((repo, tag), reason) = postponed.first_key_value()?;
-        Some(match postponed.len() - 1 {
-            0 => format!("{repo}:{tag}: {reason}"),
-            others => format!("{repo}:{tag} and {others} more: {reason}"),
-        })
-    }
-
-    pub(super) fn add(&self, repo: &RepoName, tag: &Tag) {
-        self.tags.lock().put((repo.clone(), tag.clone()), ());
-    }
-
-    fn take_newest(&self) -> Option<(RepoName, Tag)> {
-        self.tags.lock().pop_mru().map(|(name, ())| name)
-    }
-
-    fn record(&self, name: (RepoName, Tag), result: Result<(), RegistryError>) {
-        let mut postponed = self.postponed.lock();
-        postponed.remove(&name);
-
-        let reason = match result {
-            Ok(()) => return,
-            Err(RegistryError::Upstream(UpstreamError::Failed(reason))) => reason,
-            Err(error) => error.to_string(),
-        };
-        if postponed.len() < MAX_TAGS {
-            postponed.insert(name, reason);
-        }
-    }
-
-    fn retry_postponed(&self) {
-        if self.retried.get(&()).is_some() {
-            return;
-        }
-
-        for (repo, tag) in self.postponed.lock().keys() {
-            self.add(repo, tag);
-        }
-        self.retried.put((), (), CHORE_PAUSE);
-    }
-}
 
 impl Upstream {
     /// Works through the backlog. A tag that cannot be completed now is postponed, and delays no other one.
@@ -266,10 +186,6 @@ impl Upstream {
         }
         Ok(missing)
     }
-}
-
-pub(super) fn has_min_age(gates: &[GateRow], tag: &Tag) -> bool {
-    gates.iter().any(|gate| gate.min_age_ms() > 0 && gate.selects(tag))
 }
 
 /// Docker Hub keeps the old digests of its official images. These have up to ten platforms, also large ones for Windows,

@@ -1,9 +1,7 @@
 //! Moves a tag to the image that its upstream has, as far as the gates allow. Pulls and imports both do it here.
 
-use super::dry_run::UNSEEN;
 use super::examination::SCAN_WAIT;
-use super::other_platforms::has_min_age;
-use super::withholding::Withholding;
+use super::withholding::{UNSEEN, Withholding};
 use crate::upstream::Upstream;
 use futures::future::BoxFuture;
 use portolan_meta::cache_gate::{self, AdmissionGround, CacheAdmission, CacheEvidence, ImageRecord};
@@ -404,6 +402,10 @@ impl Upstream {
             None => Ok(()),
         }
     }
+}
+
+pub(super) fn has_min_age(gates: &[GateRow], tag: &Tag) -> bool {
+    gates.iter().any(|gate| gate.min_age_ms() > 0 && gate.selects(tag))
 }
 
 /// The image that a deleted tag has had last, under any name of its repository.

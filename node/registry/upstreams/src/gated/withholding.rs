@@ -9,6 +9,8 @@ use std::time::Duration;
 /// Longest time for which a refusal is remembered.
 const REFUSAL_VALID: Duration = Duration::from_secs(30);
 const REASON_CHARS: usize = 2_048;
+/// The reason that a dry run gives for an image that the cache has not seen yet.
+pub(super) const UNSEEN: &str = "its minimum age has not begun; pull or import it to start that time";
 
 /// Why a cache does not serve an image yet.
 #[derive(Clone, Serialize, Deserialize)]
