@@ -23,7 +23,7 @@ async fn each_platform_of_a_held_tag_stays_pullable_after_its_publisher_deletes_
     let old = cache.publish_index("app:v1", &platforms).await?;
     pull_for(&cache, 0, &platforms[0]).await?;
 
-    // A request for a platform would fetch it, so only the upstream can tell.
+    // A request to the cache would fetch the platform, so the test counts the requests at the upstream.
     wait::until("the other platforms", CHANGE_WITHIN, async || {
         let is_requested = |(image, _): &(Image, &str)| cache.proxy.count(&format!("GET {}", image.config.digest)) > 0;
         platforms.iter().all(is_requested).then_some(()).ok_or("not requested".to_owned())

@@ -1,7 +1,7 @@
 //! Stores the platforms that no client has pulled, for the tags that a gate may keep at their image.
 //!
 //! Many registries delete an image when its tag moves. The cache then still serves the old index, and a client that
-//! needs another platform of it would fail. Moving the tag early is no remedy: whoever can push could delete the old
+//! needs another platform of it would fail. The tag must not move early: a client with push rights could delete the old
 //! image to open the gate. So the cache fetches the other platforms while the upstream has them:
 //!
 //! - Under a minimum age, as soon as a tag is stored, because each of its moves will wait.
