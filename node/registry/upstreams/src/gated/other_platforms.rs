@@ -13,7 +13,7 @@ use super::tags::has_min_age;
 use crate::import_list::is_same_host;
 use crate::resolver::MAX_MANIFESTS;
 use crate::upstream::{Upstream, is_usable};
-use portolan_meta::deletion::{all_repos_below, attached_tag};
+use portolan_meta::deletion::{attached_tag, repos_below};
 use portolan_meta::row::ChildKind;
 use portolan_meta::upstream::UpstreamRow;
 use portolan_meta::view::{View, ViewError};
@@ -23,9 +23,11 @@ use portolan_registry_base::error::{RegistryError, UpstreamError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::yield_now;
 
 /// Time after which the cache looks at all its tags again, and asks again for a platform that the upstream has refused.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3_600);
+const TAGS_PER_PAGE: usize = 64;
 /// Eviction begins at 90 % of a quota. Unused platforms must not cause the eviction of images in use.
 const QUOTA_PERCENT: u64 = 80;
 /// Time after which the measured use of a quota includes a fetched platform.
@@ -34,48 +36,66 @@ const USAGE_LAG: Duration = Duration::from_secs(60);
 const SIZE_REMEMBERED: Duration = Duration::from_secs(86_400);
 
 impl Upstream {
-    /// Works through the backlog. A tag that cannot be completed now is postponed, and delays no other one.
+    /// Completes the tags of the backlog, and then all others if a search is due.
     pub(crate) async fn store_other_platforms(self: Arc<Self>) -> Result<(), RegistryError> {
         self.backlog.retry_postponed();
-        self.search_incomplete_tags().await?;
+        self.work_through_backlog().await?;
+        self.search_incomplete_tags().await
+    }
 
+    /// A tag that cannot be completed now is postponed, and delays no other one.
+    async fn work_through_backlog(self: &Arc<Self>) -> Result<(), RegistryError> {
         while self.is_resolver()?
             && let Some((repo, tag)) = self.backlog.take_newest()
         {
             let result = self.store_platforms_of(&repo, &tag).await;
             self.backlog.record((repo, tag), result);
+
+            // A complete tag needs only local reads, so nothing else would let other tasks run.
+            yield_now().await;
         }
         Ok(())
     }
 
-    /// Finds the tags that were stored before their gate was set, or that an earlier resolver has not completed.
+    /// Completes the tags that were stored before their gate was set, or that an earlier resolver has not completed.
     async fn search_incomplete_tags(self: &Arc<Self>) -> Result<(), RegistryError> {
         let revision = self.read(cache_gate::revision)?;
         let Some(revision) = revision.filter(|revision| self.backlog.searched.get(revision).is_none()) else {
             return Ok(());
         };
 
-        let own = Arc::clone(self);
-        let search = move || own.read(|view| own.add_incomplete_tags(view));
-        self.node.state.long_reads.run(search).await??;
-        self.backlog.searched.put(revision, (), SEARCH_INTERVAL);
+        let mut last = None;
+        while self.is_resolver()? {
+            let next = self.read(|view| repos_below(view, &self.row.prefix, last.as_ref(), 1))?.pop();
+            let Some((repo, _)) = next else {
+                self.backlog.searched.put(revision, (), SEARCH_INTERVAL);
+                break;
+            };
+
+            self.search_repository(&repo).await?;
+            last = Some(repo);
+            yield_now().await;
+        }
         Ok(())
     }
 
-    /// Beyond the limit of the backlog, the next search finds the rest.
-    fn add_incomplete_tags(&self, view: &dyn View) -> Result<(), ViewError> {
-        for entry in all_repos_below(view, &self.row.prefix, None) {
-            let (repo, _) = entry?;
-            let gates = cache_gate::enforced_gates(view, &repo)?;
-            if cache_gate::min_age_ms(&gates) == 0 || !self.row.covers(view, &repo)? {
-                continue;
-            }
+    /// The tags pass through the backlog one page at a time, so a tag that a client pulls meanwhile comes first.
+    async fn search_repository(self: &Arc<Self>, repo: &RepoName) -> Result<(), RegistryError> {
+        let gates = self.read(|view| cache_gate::enforced_gates(view, repo))?;
+        if cache_gate::min_age_ms(&gates) == 0 || !self.read(|view| self.row.covers(view, repo))? {
+            return Ok(());
+        }
 
-            for tag in query::tags(view, &repo, None, usize::MAX)?.unwrap_or_default() {
-                if has_min_age(&gates, &tag) && !self.missing_platforms(view, &repo, &tag)?.is_empty() {
-                    self.backlog.add(&repo, &tag);
-                }
+        let mut last = None;
+        while self.is_resolver()? {
+            let page = self.read(|view| query::tags(view, repo, last.as_ref(), TAGS_PER_PAGE))?;
+            let Some(mut page) = page.filter(|page| !page.is_empty()) else { break };
+
+            for tag in page.iter().filter(|tag| has_min_age(&gates, tag)) {
+                self.backlog.add(repo, tag);
             }
+            self.work_through_backlog().await?;
+            last = page.pop();
         }
         Ok(())
     }

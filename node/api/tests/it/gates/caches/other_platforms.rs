@@ -1,7 +1,7 @@
 //! The platforms that no client has pulled, of the tags that a gate may keep at their image.
 
 use super::{Cache, HOUR_MS, linux};
-use crate::support::{until, until_holds};
+use crate::support::{IMAGE, until, until_holds};
 use portolan_oci::Digest;
 use serde_json::{Value, json};
 
@@ -28,6 +28,27 @@ async fn a_minimum_age_completes_the_tags_that_were_stored_before_it_without_a_p
     let cache = Cache::eager().await;
     let (_, other) = cache.serve_one_of_two(10).await;
     assert!(!cache.has_manifest(other));
+
+    cache.set_age("team/hub", "moves", HOUR_MS).await;
+
+    cache.until_stored(other).await;
+    cache.stop().await;
+}
+
+#[tokio::test]
+async fn the_search_continues_after_a_repository_and_after_a_page_of_tags() {
+    let cache = Cache::eager().await;
+    cache.publisher.push_image("aaa", "v1", 1).await;
+    assert_eq!(cache.pull("aaa", "v1").await.status(), 200);
+
+    // These tags sort before `v1`.
+    let (_, image) = cache.publisher.push_image("app", "part", 2).await;
+    for number in 0..70 {
+        let tag = format!("build-{number}");
+        cache.publisher.put_manifest("app", &tag, IMAGE, image.clone()).await;
+        assert_eq!(cache.pull("app", tag).await.status(), 200);
+    }
+    let (_, other) = cache.serve_one_of_two(10).await;
 
     cache.set_age("team/hub", "moves", HOUR_MS).await;
 
