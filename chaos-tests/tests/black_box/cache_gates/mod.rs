@@ -5,6 +5,7 @@
 
 mod age;
 mod costs;
+mod dry_runs;
 mod engines;
 mod findings;
 mod outages;

@@ -13,6 +13,7 @@ use portolan_test_kit::{Result, wait};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::cell::Cell;
+use std::path::Path;
 
 /// Lets the images with these numbers pass a gate as `v1` of their repositories. Afterwards, no other image passes.
 async fn serve_through_gate(cache: &GatedCache, images: &[(&str, u64)]) -> Result<()> {
@@ -124,16 +125,41 @@ async fn evict_all(cache: &mut GatedCache) -> Result<()> {
     cache.run("upstream set hub --merge --keep 30d").await.map(drop)
 }
 
+/// Starts a cache for [`evict_all`], unless a program is missing. The clock of its node is in this folder.
+async fn start_evicting(clocks: &Path) -> Result<Option<GatedCache>> {
+    if !clock::settable_or_skip("a gate and an eviction") {
+        return Ok(None);
+    }
+
+    let mut options = one_node();
+    options.environment.extend(clock::environment(clocks));
+    options.environment.push(("PORTOLAN_DELETES_GC_INTERVAL_MS", "500".to_owned()));
+    GatedCache::start(options, &["skopeo"]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unpulled_platform_is_evicted_with_its_index_and_passes_with_it_again() -> Result<()> {
+    let clocks = tempfile::tempdir()?;
+    let Some(mut cache) = start_evicting(clocks.path()).await? else { return Ok(()) };
+    cache.run("gate set hub --caches all --min-age 1s").await?;
+    let unpulled = build(1);
+    let index = cache.publish_index("app:v1", &[(unpulled.clone(), "s390x")]).await?;
+    cache.wait_passed("hub/app:v1", index).await?;
+
+    let layer = format!("GET {}", unpulled.layers[0].digest);
+    until("the request for the layer", async || Ok(cache.proxy.count(&layer) > 0)).await?;
+    cache.run("gate set hub --merge --min-age 90d").await?;
+    evict_all(&mut cache).await?;
+
+    cache.verdict("hub/app:v1").await?.assert_serves(index);
+    pull_and_compare(&cache.cluster, 0, &format!("hub/app@{}", digest_of(1)), &unpulled).await?;
+    cache.cluster.kill_all().await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_served_image_returns_after_its_deletion_or_eviction() -> Result<()> {
-    if !clock::settable_or_skip("a gate and an eviction") {
-        return Ok(());
-    }
     let clocks = tempfile::tempdir()?;
-    let mut options = one_node();
-    options.environment.extend(clock::environment(clocks.path()));
-    options.environment.push(("PORTOLAN_DELETES_GC_INTERVAL_MS", "500".to_owned()));
-    let Some(mut cache) = GatedCache::start(options, &["skopeo"]).await? else { return Ok(()) };
+    let Some(mut cache) = start_evicting(clocks.path()).await? else { return Ok(()) };
 
     let earlier = cache.publish("before-gate:v1", &build(0)).await?;
     pull_and_compare(&cache.cluster, 0, "hub/before-gate:v1", &build(0)).await?;

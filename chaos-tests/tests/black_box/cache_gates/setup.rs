@@ -191,6 +191,11 @@ impl GatedCache {
         .await
     }
 
+    /// The number of requests that a node has sent to the upstream.
+    pub(super) async fn requests_of(&self, node: usize) -> Result<f64> {
+        Ok(self.cluster.metrics(node).await?.sum("portolan_upstream_requests_total"))
+    }
+
     /// Kills all nodes, and starts them again.
     pub(super) async fn restart(&mut self) -> Result<()> {
         let nodes = 0..self.cluster.nodes().len();

@@ -99,3 +99,18 @@ async fn the_platforms_of_a_nested_index_inherit_its_signature_in_a_dry_run_and_
     assert_eq!(cache.admin.digest_of("prod/app", "v1").await, Some(outer));
     cache.stop().await;
 }
+
+#[tokio::test]
+async fn a_dry_run_uses_an_overridden_image_that_no_pull_has_asked_for() {
+    let cache = Cache::eager().await;
+    cache.set_age("team/hub", "moves", HOUR_MS).await;
+    let (old, _) = cache.publisher.push_image("app", "v1", 1).await;
+    cache.until_served("app", "v1", old).await;
+
+    let (fix, _) = cache.publisher.push_image("app", "v1", 2).await;
+    assert_eq!(cache.override_gates(&cache.admin, &format!("app@{fix}")).await.status(), 200);
+
+    let report = accepted(cache.try_promotion("app:v1").await).await;
+    assert_eq!((&report["images"][0]["digest"], &report["warnings"]), (&json!(fix), &json!([])));
+    cache.stop().await;
+}
