@@ -174,6 +174,7 @@ package_target() (
     work="$scratch/$architecture" system_root="${is_foreign:+$scratch/$architecture/system}"
     if [ -n "$is_foreign" ]; then download_libraries; fi
     if [ -z "$binary" ]; then build_binary; fi
+    check_starts
 
     write_files "$work/files"
     cp "$work/files/share/doc/portolan/sbom.cdx.json" "$finished/portolan-$version-linux-$architecture.cdx.json"

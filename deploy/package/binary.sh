@@ -3,7 +3,8 @@
 #   build_binary                 builds it for $target, and sets $binary, and $own_paths to the folders that it must not
 #                                name. With $is_portable, zig builds it; otherwise the compilers of this machine do
 #   inspect_binary               checks the architecture of a given $binary, and sets $is_portable if zig has built it
-#   run_program ARGUMENT ...     runs it, also if it is for another architecture
+#   run_program ARGUMENT ...     runs it with Debian's libraries, also if it is for another architecture
+#   check_starts                 fails if it needs newer ones
 #   libraries_of FILE            the names of the libraries that a program or a library needs
 
 # The flags and the folder are not those of other builds, which cargo would have to repeat.
@@ -77,8 +78,14 @@ run_program() {
     if [ -n "$is_foreign" ]; then
         env -i "qemu-$machine-static" "$system_root/lib/$tuple"/ld-linux-* --library-path "$folders" "$binary" "$@"
     else
-        env -i "$binary" "$@"
+        env -i LD_LIBRARY_PATH="$folders" "$binary" "$@"
     fi
+}
+
+# A compiler that is newer than Debian's has its own library for C++, and the program may use its newer functions.
+check_starts() {
+    local hint="Build it with clang, or with --target, which needs no library for C++"
+    run_program --version >/dev/null || fail "$binary does not start with Debian's libraries. $hint"
 }
 
 libraries_of() { readelf -d "$1" | sed -n 's/.*(NEEDED).*\[\(.*\)\]$/\1/p'; }

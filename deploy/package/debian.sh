@@ -29,10 +29,14 @@ needed_packages() {
         return 0
     fi
 
+    # Debian's libraries come first, because a compiler from elsewhere may have its own, which belong to no package.
+    local folders=("-l/lib/$tuple" "-l/usr/lib/$tuple")
+    if [ -n "$is_foreign" ]; then folders=("-l/usr/$tuple/lib"); fi
+
     mkdir -p "$work/libraries/debian"
     # dpkg-shlibdeps only checks that this file exists and has a package.
     printf 'Source: portolan\n\nPackage: portolan\nArchitecture: any\n' >"$work/libraries/debian/control"
     # Packages with libraries for a cross compiler have a suffix, or name their architecture.
-    (cd "$work/libraries" && DEB_HOST_ARCH="$architecture" dpkg-shlibdeps ${is_foreign:+"-l/usr/$tuple/lib"} -O "$1") |
+    (cd "$work/libraries" && DEB_HOST_ARCH="$architecture" dpkg-shlibdeps "${folders[@]}" -O "$1") |
         sed "s/^shlibs:Depends=//; s/-$architecture-cross//g; s/:$architecture//g"
 }

@@ -98,6 +98,32 @@ fn the_compose_file_and_the_chart_use_the_image_of_this_version() -> Result<()> 
 }
 
 #[tokio::test]
+async fn a_program_that_needs_a_newer_library_than_debians_is_not_packed() -> Result<()> {
+    if packages_or_skip("a_program_that_needs_a_newer_library_than_debians_is_not_packed").is_none() {
+        return Ok(());
+    }
+
+    // The program starts on this machine, because it finds its own library.
+    let build = r#"
+        set -e
+        cd "$0"
+        echo 'int newer(void) { return 0; }' >library.c
+        echo 'GLIBCXX_99 { newer; };' >versions
+        cc -shared -fPIC -Wl,-soname,libstdc++.so.6,--version-script=versions -o libstdc++.so.6 library.c
+        echo 'int newer(void); int main(void) { return newer(); }' >program.c
+        cc -Wl,--enable-new-dtags,-rpath,"$0" -o program program.c libstdc++.so.6
+        ./program"#;
+    let folder = tempfile::tempdir()?;
+    tool::run(WITHIN, "sh", &["-c", build, &folder.path().display().to_string()]).await?;
+
+    let packed = pack_program(&folder.path().join("program"), &folder.path().join("packages"), &["debian"]).await;
+
+    let error = packed.err().ok_or("the program was packed")?.to_string();
+    assert!(error.contains("GLIBCXX_99") && error.contains("does not start with Debian's libraries"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn packages_of_the_same_program_have_the_same_bytes() -> Result<()> {
     let Some(packages) = packages_or_skip("packages_of_the_same_program_have_the_same_bytes") else { return Ok(()) };
     let other = tempfile::tempdir()?;
