@@ -235,7 +235,7 @@ suites=(
 
 # The identity provider is oidc-provider.go. VERSION HASH HASH-OF-GO.MOD of the module that it uses:
 provider_module=github.com/zitadel/oidc/v3
-provider="v3.55.1 h1:wN6FiZbQOCWbbpbjpVWn8Cj6vFSJc341aIII2x9GgnY= h1:689MuYsEUwLI8SWNTyfM/4aKOUNRROtZd9OW8YWfO8c="
+provider="v3.57.1 h1:uNrH42ZJRLBaHISYLgLodXrlTDSBl+ely4y11iNkm+E= h1:cxOopd/UyQtoUb5rqbBGMr9uPPO9LdsNj8KCc0tTMLQ="
 
 missing_clients=() missing_suites=() missing_provider=
 
@@ -271,7 +271,7 @@ find_go() {
     for go in go "$tools/go/go/bin/go"; do
         command -v "$go" >/dev/null 2>&1 || continue
         minor="$(cd / && GOTOOLCHAIN=local "$go" env GOVERSION | sed -nE 's/^go1\.([0-9]+).*/\1/p')"
-        if [ "${minor:-0}" -ge 24 ]; then return 0; fi
+        if [ "${minor:-0}" -ge 27 ]; then return 0; fi
     done
     return 1
 }
@@ -368,7 +368,7 @@ build_provider() (
     export GOFLAGS='-mod=mod -modcacherw'
     folder="$1/oidc-provider"
     mkdir "$folder" && cp deploy/oidc-provider.go "$folder" && cd "$folder" || return 1
-    printf 'module provider\n\ngo 1.26.0\n\nrequire %s %s\n' "$provider_module" "$2" >go.mod
+    printf 'module provider\n\ngo 1.27.0\n\nrequire %s %s\n' "$provider_module" "$2" >go.mod
     printf '%s %s %s\n%s %s/go.mod %s\n' "$provider_module" "$2" "$3" "$provider_module" "$2" "$4" >go.sum
     "$go" build "${options[@]}" -o "$tools/oidc-provider" . &&
         echo "$2" >"$tools/oidc-provider.pin"
@@ -379,7 +379,7 @@ build_suite() (
     export GOFLAGS='-mod=mod -modcacherw'
     folder="$1/$2"
     mkdir "$folder" && cd "$folder" || return 1
-    printf 'module conformance\n\ngo 1.24\n\nrequire %s %s\n' "$suite_module" "$3" >go.mod
+    printf 'module conformance\n\ngo 1.27.0\n\nrequire %s %s\n' "$suite_module" "$3" >go.mod
     printf '%s %s %s\n%s %s/go.mod %s\n' "$suite_module" "$3" "$6" "$suite_module" "$3" "$7" >go.sum
     [ "$5" = - ] || options+=("$5")
     "$go" "$4" "${options[@]}" -o "$tools/$2" "$suite_module" &&
