@@ -90,8 +90,8 @@ need_build() {
     if command -v rustc >/dev/null 2>&1 && command -v cargo >/dev/null 2>&1; then
         have="$(rustc --version | sed -nE 's/^rustc 1\.([0-9]+)\..*/\1/p')"
     fi
-    if [ "${have:-0}" -lt 90 ]; then
-        echo "Portolan needs Rust 1.90 or newer; found: $(rustc --version 2>/dev/null || echo none)." >&2
+    if [ "${have:-0}" -lt 100 ]; then
+        echo "Portolan needs Rust 1.100 or newer; found: $(rustc --version 2>/dev/null || echo none)." >&2
         echo "Install it from https://rustup.rs, or run \`rustup update stable\`. Then run this script again." >&2
         exit 1
     fi

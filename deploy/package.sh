@@ -192,7 +192,7 @@ package_target() (
 if [ -n "$binary" ]; then inspect_binary; fi
 need_programs
 install_packages
-if [ -n "$is_portable" ] && [ -z "$binary" ]; then select_rust "${targets[@]}"; fi
+if [ -n "$is_portable" ] && [ -z "$binary" ]; then check_targets "${targets[@]}"; fi
 if [ -n "$is_portable" ]; then install_zig; fi
 
 scratch="$(mktemp -d -t portolan-package.XXXXXX)"

@@ -1,7 +1,7 @@
 # Sourced by test.sh: the step `platforms`, which tests the packages of `deploy/package.sh --target all`.
 #
 #   need_platform_programs       adds the emulator and the other Debian packages to the missing ones
-#   install_platform_programs    glibc 2.28 for both architectures, and actionlint, from conda-forge
+#   install_platform_programs    Rust's library for arm64, glibc 2.28 for both architectures, and actionlint
 #   test_platforms               builds the packages, unless PORTOLAN_PORTABLE_PACKAGES names their folder; tests them
 
 old_systems="$tools/glibc-2.28"
@@ -20,6 +20,10 @@ need_platform_programs() {
 }
 
 install_platform_programs() {
+    if [ -z "${PORTOLAN_PORTABLE_PACKAGES:-}" ]; then
+        rustup target add aarch64-unknown-linux-gnu || report_missing "cannot install Rust's library for arm64 with rustup"
+    fi
+
     install_from_conda "$old_systems" sysroot_linux-64=2.28 sysroot_linux-aarch64=2.28 ||
         report_missing "cannot install glibc 2.28 with micromamba; its tests will be skipped"
 

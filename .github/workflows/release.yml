@@ -29,7 +29,7 @@ jobs:
     needs: checks
     runs-on: ubuntu-24.04
     # The image gets its libraries from Debian 12. The tests start containers of their own.
-    container: { image: "rust:1.95-bookworm", options: --privileged --volume /tmp }
+    container: { image: "rust:1.100-bookworm", options: --privileged --volume /tmp }
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2

@@ -2,6 +2,7 @@
 
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::Cluster;
+use portolan_tls::tls_provider;
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
@@ -37,7 +38,7 @@ impl Certificate {
         fs::write(&key_file, own.signing_key.serialize_pem())?;
         let mut roots = RootCertStore::empty();
         roots.add(own.cert.der().clone())?;
-        let mut provider = ring::default_provider();
+        let mut provider = tls_provider();
         provider.cipher_suites = vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256];
         let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&[&TLS13])?;
         let client = Arc::new(builder.with_root_certificates(roots).with_no_client_auth());

@@ -7,7 +7,7 @@ use portolan_test_kit::client::Registry;
 use portolan_test_kit::image::{self, Blob};
 use portolan_test_kit::plain_http::http_client;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use reqwest::Body;
 use serde_json::json;
 use std::time::{Duration, Instant};

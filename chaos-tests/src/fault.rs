@@ -220,7 +220,7 @@ mod tests {
     use crate::faults::arguments::Parameter;
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use std::time::Duration;
 
     /// A random value of a parameter.

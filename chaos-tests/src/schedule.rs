@@ -5,7 +5,7 @@ use crate::faults::kind::{LinkProperty, Reach};
 use crate::faults::sides::{Place, sides};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;

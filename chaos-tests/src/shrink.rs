@@ -100,7 +100,7 @@ pub fn table(evidence: &Evidence, records: &[Record]) -> String {
     let begin = records.iter().map(|record| record.start).min().unwrap_or_default();
     let end = records.iter().map(|record| record.end).max().unwrap_or_default();
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     let scale = format!("{:<half$}{:>half$}", ms(begin), ms(end), half = AXIS / 2);
     table.set_header(["client", "node", "call", "response", "from", "to", &scale]);
     for column in [0, 4, 5] {

@@ -2,7 +2,7 @@
 # and links it with its own library for C++, because that of RHEL is older than Debian's.
 #
 #   install_zig                  installs zig, once, and puts it on the path
-#   select_rust TARGET ...       puts a Rust toolchain on the path that can build for all these targets
+#   check_targets TARGET ...     fails if the Rust toolchain lacks the standard library of one of them
 #   prepare_zig_rocksdb          compiles RocksDB for $target, once, and has cargo link that
 #   check_portable PROGRAM       fails if the program needs more than that glibc
 
@@ -10,9 +10,6 @@
 oldest_glibc=2.28
 
 zig_home="$tools/zig"
-
-# The compiler and its libraries for other targets must have one version, and this is the last that has them for arm64.
-conda_rust_version=1.94.0
 
 install_zig() {
     local pins=deploy/package/zig.txt
@@ -29,24 +26,12 @@ install_zig() {
     export ZIG_GLOBAL_CACHE_DIR="$build_folder/zig" ZIG_LOCAL_CACHE_DIR="$build_folder/zig"
 }
 
-# has_targets TARGET ...: whether the Rust toolchain on the path has their standard libraries.
-has_targets() {
+check_targets() {
     local name
     for name in "$@"; do
-        [ -d "$(rustc --print target-libdir --target "$name")" ] || return 1
+        [ -d "$(rustc --print target-libdir --target "$name")" ] ||
+            fail "the Rust toolchain lacks the target $name; run \`rustup target add $name\`"
     done
-}
-
-# One compiler builds all programs of a run, so that they differ only in their architecture.
-select_rust() {
-    local home="$tools/rust-for-packages"
-    if has_targets "$@"; then return 0; fi
-
-    if install_from_conda "$home" {rust,rust-std-{x86_64,aarch64}-unknown-linux-gnu}="$conda_rust_version"; then
-        export PATH="$home/bin:$PATH"
-    else
-        fail "the Rust toolchain lacks a target; run \`rustup target add $*\`"
-    fi
 }
 
 prepare_zig_rocksdb() {

@@ -28,7 +28,6 @@ const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(1);
 type CommandFuture<'a> = LocalBoxFuture<'a, Result<(), CommandError>>;
 
 /// Runs the command of the command line. The exit code is 0 on success, 2 for wrong usage or configuration, else 1.
-#[must_use]
 pub fn main() -> ExitCode {
     match run(&Cli::from_process()) {
         Ok(()) => ExitCode::SUCCESS,

@@ -5,7 +5,7 @@ use super::ratio;
 use super::target::{
     BASELINE, BASELINE_3, DISTRIBUTION, DOCKER_REGISTRY, ENCRYPTED, NGINX, PORTOLAN_1, PORTOLAN_3, ZOT,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_test_kit::report::bars::{Bar, Bars, Group};
 use portolan_test_kit::report::lane::series;
 use portolan_test_kit::report::ratios::Ratio;
@@ -43,7 +43,7 @@ fn color(name: &str, index: usize) -> String {
 
 /// Draws the bars of a chart.
 #[must_use]
-pub fn bars(chart: &Chart) -> Markup {
+pub fn bars(chart: &Chart) -> Html {
     let bar = |(index, bar): (usize, &outcome::Bar)| Bar {
         name: bar.name.clone(),
         class: color(&bar.name, index),
@@ -57,7 +57,7 @@ pub fn bars(chart: &Chart) -> Markup {
 }
 
 /// Returns the text after the value of a bar.
-fn details(chart: &Chart, bar: &outcome::Bar) -> Markup {
+fn details(chart: &Chart, bar: &outcome::Bar) -> Html {
     let busy = bar.busy().filter(|busy| *busy > BUSY);
     let cpu_cost = chart.cpu_cost(bar).zip(chart.cpu_unit());
     html! {

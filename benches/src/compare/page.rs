@@ -4,7 +4,7 @@ use super::chart::{self, SERVERS};
 use super::outcome::{Bar, Better, Case, Chart, Outcome};
 use super::ratio::BEST_REGISTRY;
 use super::target::NGINX;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_test_kit::report::page::{self, Page};
 use portolan_test_kit::report::text_format::{self, number};
 use portolan_test_kit::report::{plot, ratios};
@@ -55,13 +55,13 @@ pub fn draw(outcome: &Outcome) -> String {
 }
 
 /// Names the colors of the servers that these charts have.
-fn legend(charts: &[&Chart]) -> Markup {
+fn legend(charts: &[&Chart]) -> Html {
     let has = |server: &str| charts.iter().flat_map(|chart| &chart.cases).any(|case| case.of(server).is_some());
     let servers = SERVERS.into_iter().filter(|(server, ..)| has(server));
     html! { div class="key" { @for (_, class, name) in servers { span { i class=(class) {} (name) } } } }
 }
 
-fn facts(outcome: &Outcome) -> Markup {
+fn facts(outcome: &Outcome) -> Html {
     let minutes = |seconds: f64| format!("{} min", text_format::clock(Duration::from_secs_f64(seconds.round())));
     let known = outcome.machine.iter().chain(&outcome.versions).map(|(name, value)| (name.as_str(), value.clone()));
     let parts = outcome
@@ -71,7 +71,7 @@ fn facts(outcome: &Outcome) -> Markup {
     page::facts(known.chain(parts))
 }
 
-fn list(title: &str, sentences: &[String]) -> Markup {
+fn list(title: &str, sentences: &[String]) -> Html {
     html! {
         @if !sentences.is_empty() {
             p { b { (title) } }
@@ -80,7 +80,7 @@ fn list(title: &str, sentences: &[String]) -> Markup {
     }
 }
 
-fn section(chart: &Chart) -> Markup {
+fn section(chart: &Chart) -> Html {
     let (better, word) = match chart.better {
         Better::Higher => ("higher is better", "least"),
         Better::Lower => ("lower is better", "most"),
@@ -119,7 +119,7 @@ const COLUMNS: [&str; 13] = [
 
 /// Returns a table of the resources that the servers used. It is empty for charts whose values come from the
 /// measurements of another chart.
-fn table(chart: &Chart) -> Markup {
+fn table(chart: &Chart) -> Html {
     let measured = |bar: &&Bar| bar.seconds > 0.0 || bar.errors > 0;
     html! {
         @if chart.cases.iter().flat_map(|case| &case.bars).any(|bar| measured(&bar)) {
@@ -136,7 +136,7 @@ fn table(chart: &Chart) -> Markup {
     }
 }
 
-fn row(case: &Case, bar: &Bar) -> Markup {
+fn row(case: &Case, bar: &Bar) -> Html {
     let per = |count: f64, scale: f64, unit: &str| format!("{} {unit}", number(bar.cpu_seconds / count * scale));
     let none = || "–".to_owned();
     let gib = bar.bytes as f64 / 1_073_741_824.0;

@@ -5,7 +5,7 @@
 
 use portolan_test_kit::study::{MEDIAN_LAYER, Popularity, Sizes};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Layers per image.
 pub const LAYERS: usize = 5;

@@ -98,9 +98,9 @@ fn block(seed: u64, number: u64) -> Box<[u8]> {
     let mut bytes = vec![0; BLOCK];
     let seed = if seed >> 32 == SIMILAR_SEEDS >> 32 && !number.is_multiple_of(8) { SIMILAR_SEEDS } else { seed };
     let mut state = mix_bits(seed ^ mix_bits(number)) | 1;
-    for word in bytes.chunks_exact_mut(8) {
+    for word in bytes.as_chunks_mut::<8>().0 {
         state = next_word(state);
-        word.copy_from_slice(&state.to_le_bytes());
+        *word = state.to_le_bytes();
     }
     bytes.into_boxed_slice()
 }

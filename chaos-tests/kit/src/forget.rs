@@ -20,7 +20,7 @@ pub use lost_data::LostData;
 
 use crate::shim::build_library;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,7 @@
 
 use crate::content::mix_bits;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_distr::{Distribution, LogNormal, Zipf};
 
 /// Median size of a layer.
@@ -43,7 +43,7 @@ impl Sizes {
     }
 
     /// A random layer size in bytes, at least one.
-    pub fn layer(&self, rng: &mut impl Rng) -> u64 {
+    pub fn layer(&self, rng: &mut impl RngExt) -> u64 {
         let size = self.layers.sample(rng).min(LARGEST_LAYER as f64);
         ((size * self.scale) as u64).max(1)
     }
@@ -55,7 +55,7 @@ impl Sizes {
     }
 
     /// A random size of a configuration, in bytes.
-    pub fn config(rng: &mut impl Rng) -> u64 {
+    pub fn config(rng: &mut impl RngExt) -> u64 {
         rng.random_range(CONFIG)
     }
 }
@@ -74,7 +74,7 @@ impl Popularity {
     }
 
     /// A random index from 0.
-    pub fn draw(&self, rng: &mut impl Rng) -> usize {
+    pub fn draw(&self, rng: &mut impl RngExt) -> usize {
         // The distribution starts at 1.
         self.0.sample(rng) as usize - 1
     }

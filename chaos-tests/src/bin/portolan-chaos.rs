@@ -10,7 +10,7 @@ use portolan_chaos_tests::{faults, sabotage, scenarios};
 use portolan_test_kit::{Result, tool};
 use portolan_units::{exact, parse};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

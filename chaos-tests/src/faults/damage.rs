@@ -7,7 +7,7 @@ use super::world::World;
 use portolan_test_kit::cluster::{Cluster, READY_WITHIN};
 use portolan_test_kit::data_folder::LogMark;
 use portolan_test_kit::{Result, wait};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::fs::{self, File};

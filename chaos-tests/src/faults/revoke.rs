@@ -10,7 +10,7 @@ use super::kind::{FaultKind, Need, Reach};
 use super::world::World;
 use crate::Result;
 use crate::invariants::RightHistory;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use trial::Trial;

@@ -8,7 +8,7 @@ use super::kind::{FaultKind, Reach};
 use super::world::World;
 use portolan_test_kit::data_folder::{BlobFile, blob_files};
 use portolan_test_kit::{Result, wait};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use std::collections::BTreeSet;
 use std::fs::{self, File, FileTimes};
@@ -58,7 +58,7 @@ impl FaultKind for Rot {
         let redundant_files = redundant_files(world, node)?;
         let rng = &mut world.rng;
         let count = rng.random_range(1..=MAX_FILES);
-        let mut chosen = redundant_files.into_iter().choose_multiple(rng, count);
+        let mut chosen = redundant_files.into_iter().sample(rng, count);
         chosen.sort();
         let mut bits: Vec<Bit> = Vec::new();
         for file in &chosen {

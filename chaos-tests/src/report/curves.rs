@@ -3,7 +3,7 @@
 use super::calls::Failure;
 use super::figures::Report;
 use super::series::{Latency, RegionSeries};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_test_kit::report::curve::{over_steps, stretched};
 use portolan_test_kit::report::lane::{Lane, series};
 use portolan_test_kit::report::scale::Scale;
@@ -11,7 +11,7 @@ use portolan_test_kit::report::text_format;
 use std::fmt::Write;
 
 /// Paths in steps to the right and pixels down.
-fn drawn(report: &Report, scale: &Scale, height: usize, paths: &Markup) -> Markup {
+fn drawn(report: &Report, scale: &Scale, height: usize, paths: &Html) -> Html {
     html! { (scale.grid()) (stretched(report.series.pulls.len(), height, paths)) }
 }
 

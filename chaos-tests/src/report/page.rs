@@ -2,7 +2,7 @@
 
 use super::figures::{JSON, MAX_SECTIONS, Report};
 use super::{spacetime, svg, tables};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_test_kit::report::page::{self, Page};
 use portolan_test_kit::report::text_format;
 use std::time::{Duration, UNIX_EPOCH};
@@ -41,7 +41,7 @@ pub fn draw(report: &Report) -> String {
     Page { title: &format!("{verdict}: {title}"), style: STYLE, script: SCRIPT, content }.draw()
 }
 
-fn facts(report: &Report) -> Markup {
+fn facts(report: &Report) -> Html {
     let (run, counts) = (&report.run, &report.counts);
     let failed = |failed, all| {
         format!(
@@ -85,7 +85,7 @@ fn facts(report: &Report) -> Markup {
 /// The end of the year 9999, the latest date that can be formatted.
 const LAST_YEAR: u64 = 253_402_300_799;
 
-fn violations(report: &Report) -> Markup {
+fn violations(report: &Report) -> Html {
     let all = &report.run.violations;
     html! {
         @if !all.is_empty() {

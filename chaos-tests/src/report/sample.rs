@@ -8,7 +8,7 @@ use super::run::{InvariantCheck, Run};
 use crate::history::{Call, History, Micros, Record, Response};
 use crate::invariants::{Event, Evidence, FinalPull, FinalState, NodeInfo, Violation};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
 const SECOND: u64 = 1_000_000;

@@ -6,7 +6,7 @@
 use super::calls;
 use super::figures::Report;
 use crate::history::{Micros, Outcome, Record};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_test_kit::report::lane::{percent, row};
 use portolan_test_kit::report::text_format;
 
@@ -67,7 +67,7 @@ impl Axis {
 
 /// Draws the calls. Empty without calls.
 #[must_use]
-pub(super) fn draw(report: &Report, records: &[Record]) -> Markup {
+pub(super) fn draw(report: &Report, records: &[Record]) -> Html {
     let shown = &records[..records.len().min(MAX_CALLS)];
     let axis = Axis::of(shown);
     let mut clients: Vec<(u32, &str)> = Vec::new();
@@ -111,14 +111,7 @@ pub(super) fn draw(report: &Report, records: &[Record]) -> Markup {
     }
 }
 
-fn bar(
-    report: &Report,
-    axis: &Axis,
-    clients: &[(u32, &str)],
-    shown: &[Record],
-    place: usize,
-    record: &Record,
-) -> Markup {
+fn bar(report: &Report, axis: &Axis, clients: &[(u32, &str)], shown: &[Record], place: usize, record: &Record) -> Html {
     let lane = clients.iter().position(|(client, _)| *client == record.client).unwrap_or_default();
     let start = axis.place(record.start);
     // A write without a response may take effect at any later time.

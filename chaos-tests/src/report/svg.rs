@@ -5,7 +5,7 @@
 use super::colors::{kind_class, region_class};
 use super::{curves, figures::MAX_SECTIONS, figures::Report};
 use crate::history::Micros;
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use portolan_test_kit::report::lane::{Lane, percent, row};
 use portolan_test_kit::report::text_format;
 use serde_json::json;
@@ -23,7 +23,7 @@ const LETTER: f64 = 6.4;
 const BAND: usize = 22;
 
 #[must_use]
-pub(super) fn timeline(report: &Report) -> Markup {
+pub(super) fn timeline(report: &Report) -> Html {
     let lanes = [
         curves::throughput(report, "Pulls", "pulls", &report.series.pulls),
         curves::throughput(report, "Pushes", "pushes", &report.series.pushes),
@@ -45,7 +45,7 @@ pub(super) fn timeline(report: &Report) -> Markup {
                 @if !report.held { (violations(report).draw()) }
                 (row("row", 20, &html! {}, &clock(report)))
             }
-            script type="application/json" id="steps" { (PreEscaped(steps(report))) }
+            script type="application/json" id="steps" { (Html::from_already_escaped(steps(report))) }
         }
     }
 }
@@ -62,7 +62,7 @@ fn ticks(report: &Report) -> Vec<(Micros, f64)> {
     (0..=span / interval).map(|tick| Micros(tick * interval)).map(|at| (at, report.series.place(at))).collect()
 }
 
-fn clock(report: &Report) -> Markup {
+fn clock(report: &Report) -> Html {
     html! {
         @for (place, (at, x)) in ticks(report).into_iter().enumerate() {
             @let side = if x == 0.0 { "start" } else if x > 0.97 { "end" } else { "middle" };
@@ -74,7 +74,7 @@ fn clock(report: &Report) -> Markup {
 }
 
 /// Shading across all lanes.
-fn shades(report: &Report) -> Markup {
+fn shades(report: &Report) -> Html {
     html! {
         @for event in &report.events {
             @let (x, width) = extent(report, event.begin, event.end);
@@ -98,7 +98,7 @@ fn extent(report: &Report, begin: Micros, end: Option<Micros>) -> (f64, f64) {
 }
 
 /// A band, with a label inside if it has enough space.
-fn band(class: &str, (x, width): (f64, f64), lane: usize, label: &str, hover: &str) -> Markup {
+fn band(class: &str, (x, width): (f64, f64), lane: usize, label: &str, hover: &str) -> Html {
     let needed = label.chars().count() as f64 * LETTER + 10.0;
     let y = lane * BAND + 3;
     html! {

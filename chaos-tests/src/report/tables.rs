@@ -6,7 +6,7 @@ use super::figures::Report;
 use super::impact::Impact;
 use super::periods;
 use crate::history::Record;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_test_kit::report::text_format;
 
 /// Maximum number of calls in a table.
@@ -14,7 +14,7 @@ const MAX_CALLS: usize = 100;
 
 /// A row for each ten minutes.
 #[must_use]
-pub(super) fn periods(report: &Report) -> Markup {
+pub(super) fn periods(report: &Report) -> Html {
     html! {
         table {
             thead { tr { @for title in periods::HEADER { th { (title) } } } }
@@ -29,7 +29,7 @@ pub(super) fn periods(report: &Report) -> Markup {
 
 /// A row for each kind of fault, and one for the time between faults.
 #[must_use]
-pub(super) fn impacts(report: &Report) -> Markup {
+pub(super) fn impacts(report: &Report) -> Html {
     html! {
         @if report.impacts.is_empty() {
             p { "This run had no faults." }
@@ -77,7 +77,7 @@ pub(super) fn impacts(report: &Report) -> Markup {
     }
 }
 
-fn failed(impact: &Impact) -> Markup {
+fn failed(impact: &Impact) -> Html {
     let cell = |failed: usize, all: usize| {
         html! {
             td {
@@ -95,7 +95,7 @@ fn failed(impact: &Impact) -> Markup {
 }
 
 /// Moves the part in parentheses to a second line.
-fn two_lines(text: &str) -> Markup {
+fn two_lines(text: &str) -> Html {
     let text = text_format::clean(text);
     let (first, second) = text.split_at(text.find(" (").unwrap_or(text.len()));
     html! { (first) @if !second.is_empty() { span class="soft below" { (second) } } }
@@ -103,7 +103,7 @@ fn two_lines(text: &str) -> Markup {
 
 /// A row for each invariant.
 #[must_use]
-pub(super) fn verdicts(report: &Report) -> Markup {
+pub(super) fn verdicts(report: &Report) -> Html {
     let verdicts = report.verdicts();
     html! {
         @if verdicts.is_empty() {
@@ -141,7 +141,7 @@ fn first(report: &Report, invariant: &str) -> String {
 
 /// The calls of a violation, with the same numbers as in its drawing.
 #[must_use]
-pub(super) fn calls(report: &Report, records: &[Record]) -> Markup {
+pub(super) fn calls(report: &Report, records: &[Record]) -> Html {
     html! {
         @if records.is_empty() {
             p class="note" { "No single call proves this violation." }

@@ -20,7 +20,7 @@ use portolan_test_kit::wait;
 use portolan_test_kit::wan::proxy::{Faults, Proxy};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use registry::{UNLUCKY_TAG, listed_digests, start_registry};
 use release::Release;
 use reqwest::{Method, StatusCode};

@@ -10,7 +10,7 @@ use portolan_test_kit::image::Image;
 use portolan_test_kit::site::{Site, eventually, served_tags};
 use portolan_test_kit::wan::proxy::Faults;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -17,7 +17,7 @@ use portolan_test_kit::cluster::Cluster;
 use publisher::{Publication, Publisher};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 use std::ops::Range;

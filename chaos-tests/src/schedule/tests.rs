@@ -4,7 +4,7 @@ use super::{PlannedFault, Pool, Schedule, Step, conflict, is_allowed, keeps_majo
 use crate::fault::Fault;
 use crate::faults::sides::Place;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ fn every_fault_of_a_pool_occurs_before_one_repeats() {
     (pool.max_active, pool.durations) = (1, Duration::from_secs(2)..Duration::from_secs(3));
     for seed in 0..20 {
         let schedule = Schedule::draw(seed, Duration::from_secs(120), &pool, &places(1));
-        for round in schedule.0.chunks_exact(5) {
+        for round in schedule.0.as_chunks::<5>().0 {
             let kinds: BTreeSet<_> = round.iter().map(|planned| planned.fault.name()).collect();
             assert_eq!(kinds.len(), 5, "seed {seed}: {kinds:?}");
         }

@@ -7,7 +7,7 @@ use super::writes::{closing_put, session, unfinished_upload};
 use crate::history::Call;
 use crate::run_content::Parts;
 use portolan_test_kit::content::Blob;
-use rand::Rng;
+use rand::RngExt;
 use reqwest::Method;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE};
 use std::ops::Range;

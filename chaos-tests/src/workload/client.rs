@@ -9,7 +9,7 @@ use crate::run_content::RunContent;
 use portolan_test_kit::content::{Blob, SIMILAR_SEEDS, mix_bits};
 use portolan_test_kit::study::{Popularity, Sizes};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::Range;

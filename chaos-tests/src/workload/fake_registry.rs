@@ -5,7 +5,7 @@ use crate::history::Response;
 use parking_lot::Mutex;
 use portolan_oci::Digest;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

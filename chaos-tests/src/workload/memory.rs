@@ -2,7 +2,7 @@
 //! artifacts.
 
 use crate::run_content::Manifest;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -45,14 +45,14 @@ impl Memory {
     }
 
     /// A random one of the latest manifests that pass the test.
-    pub(super) fn choose_recent(&self, rng: &mut impl Rng, test: impl Fn(&Known) -> bool) -> Option<Known> {
+    pub(super) fn choose_recent(&self, rng: &mut impl RngExt, test: impl Fn(&Known) -> bool) -> Option<Known> {
         let candidates: Vec<_> = self.0.iter().rev().filter(|known| test(known)).take(RECENT).collect();
         let random = rng.random_range(0..RECENT);
         (!candidates.is_empty()).then(|| candidates[random % candidates.len()].clone())
     }
 
     /// A random manifest that passes the test.
-    pub(super) fn choose(&self, rng: &mut impl Rng, test: impl Fn(&Manifest) -> bool) -> Option<Known> {
+    pub(super) fn choose(&self, rng: &mut impl RngExt, test: impl Fn(&Manifest) -> bool) -> Option<Known> {
         let candidates: Vec<_> = self.0.iter().filter(|known| test(&known.manifest)).collect();
         // The random number is drawn in any case, so that later choices do not depend on the result.
         let random = rng.random_range(0..MAX_MANIFESTS);

@@ -1,6 +1,6 @@
 //! The frequency of each kind of call.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// The task of a client in one turn. Each kind has its own file next to this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ impl Mix {
     }
 
     /// A random kind by weight. `Pull` if all weights are 0.
-    pub(super) fn draw(&self, rng: &mut impl Rng) -> Kind {
+    pub(super) fn draw(&self, rng: &mut impl RngExt) -> Kind {
         let all: u32 = self.turns.iter().map(|(_, weight)| weight).sum();
         let mut remaining = rng.random_range(0..all.max(1));
         for (kind, weight) in &self.turns {

@@ -4,7 +4,7 @@
 use super::client::Client;
 use super::transport::Transport;
 use crate::run_content::{Manifest, Parts};
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 
 pub(super) async fn turn<D: Transport>(client: &mut Client<D>) {

@@ -4,7 +4,7 @@ use super::client::Client;
 use super::transport::Transport;
 use crate::run_content::{Manifest, Parts};
 use portolan_test_kit::content::Blob;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 
 /// Maximum number of base layers in an image, and maximum number of its own layers.

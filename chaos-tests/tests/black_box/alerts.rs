@@ -208,7 +208,7 @@ async fn damaged_data_triggers_only_its_own_alerts() -> Result<()> {
         let image = Image::seeded(8, &[200_000, 3_000]);
         // A constant load.
         let mut pace = tokio::time::interval(Duration::from_millis(200));
-        for number in 0.. {
+        for number in 0..u64::MAX {
             pace.tick().await;
             // Other tests cover failed requests.
             let _ = registry.push("chaos/alerts", &format!("v{}", number % 10), &image).await;

@@ -7,7 +7,7 @@ use portolan_test_kit::image::{Blob, Image};
 use portolan_test_kit::tmpfs::Tmpfs;
 use portolan_test_kit::{tool, wait};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::time::Duration;
 
 const REPO: &str = "bad/days";

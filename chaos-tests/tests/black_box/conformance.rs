@@ -14,7 +14,7 @@ use portolan_test_kit::data_folder::{BlobFile, blob_files};
 use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, seed, tool};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -5,7 +5,7 @@ use portolan_test_kit::image::Blob;
 use portolan_test_kit::large_blob::{LargeBlob, PullOutcome};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, wait};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;

@@ -7,7 +7,7 @@ use portolan_test_kit::forget::Forgetting;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, seed, wait};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 
 const REPO: &str = "chaos/snapshot";

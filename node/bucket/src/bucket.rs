@@ -129,7 +129,6 @@ impl Bucket {
     }
 
     /// Lists the objects of one blob or of all blobs, in the order of their keys. Skips keys of other forms.
-    #[must_use]
     pub fn list(&self, digest: Option<&Digest>) -> BoxStream<'static, Result<ListedObject, BucketError>> {
         let keys = self.keys(&digest.map_or_else(|| BLOBS.to_owned(), folder_of));
         keys.try_filter_map(|(key, size)| ready(Ok(ObjectKey::parse(&key).map(|key| ListedObject::new(key, size)))))

@@ -7,7 +7,7 @@ use crate::tokenizer::BlobTokenizer;
 use crate::{BlobProbe, DeltaDecoder, DeltaEncoder, DeltaError, MAX_SEGMENT_BYTES, varint};
 use flate2::{Compression, GzBuilder};
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use std::io::{self, Cursor, Read, Write};
 
 const MIB: usize = 1 << 20;

@@ -2,8 +2,8 @@
 
 use crate::verifier::{KnownServer, ServerVerifier};
 use portolan_pem::PemError;
+use portolan_tls::tls_provider;
 use rustls::client::WantsClientCert;
-use rustls::crypto::ring;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, TrustAnchor};
 use std::env;
@@ -164,8 +164,7 @@ impl TrustStore {
     /// # Errors
     /// None with the provider of this build.
     pub fn into_tls(self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
-        // Names the provider explicitly, because a process with two linked providers has no default.
-        let provider = ring::default_provider();
+        let provider = tls_provider();
         let verifier = ServerVerifier {
             roots: self.roots,
             certificates: self.certificates,

@@ -104,6 +104,7 @@ fn check_dates(der: &[u8], time: UnixTime) -> Result<(), CertificateError> {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{CertificateDer, Duration, KnownServer, RootCertStore, ServerCertVerifier, ServerVerifier, UnixTime};
+    use portolan_tls::tls_provider;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
     fn self_signed() -> CertificateDer<'static> {
@@ -117,7 +118,7 @@ mod tests {
     fn a_trusted_certificate_is_accepted_for_its_names_and_dates_only() {
         let (trusted, other, mut roots) = (self_signed(), self_signed(), RootCertStore::empty());
         roots.add(trusted.clone()).unwrap();
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = tls_provider().signature_verification_algorithms;
         let verifier =
             ServerVerifier { roots, certificates: vec![trusted.clone()], algorithms, known: KnownServer::default() };
         for (certificate, name, year, is_accepted) in [
@@ -138,7 +139,7 @@ mod tests {
         let verifier = ServerVerifier {
             roots: RootCertStore::empty(),
             certificates: trusted.to_vec(),
-            algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms,
+            algorithms: tls_provider().signature_verification_algorithms,
             known: known.clone(),
         };
         let in_2025 = UnixTime::since_unix_epoch(Duration::from_secs(1_750_000_000));

@@ -154,7 +154,7 @@ impl FromStr for Digest {
             });
         }
         let mut raw = [0; MAX_RAW_BYTES];
-        for (byte, pair) in raw.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
+        for (byte, pair) in raw.iter_mut().zip(hex.as_bytes().as_chunks::<2>().0) {
             let (Some(high), Some(low)) = (hex_value(pair[0]), hex_value(pair[1])) else {
                 return refuse("may contain only 0-9 and a-f after the colon");
             };
@@ -171,8 +171,8 @@ impl fmt::Display for Digest {
         let (start, length) = (name.len() + 1, name.len() + 1 + 2 * self.algorithm.bytes());
         let mut text = [b':'; MAX_TEXT_BYTES];
         text[..name.len()].copy_from_slice(name);
-        for (digits, &byte) in text[start..length].chunks_exact_mut(2).zip(self.raw()) {
-            digits.copy_from_slice(&hex_digits(byte));
+        for (digits, &byte) in text[start..length].as_chunks_mut::<2>().0.iter_mut().zip(self.raw()) {
+            *digits = hex_digits(byte);
         }
         // Names and hex digits are ASCII.
         f.write_str(std::str::from_utf8(&text[..length]).unwrap_or_default())

@@ -164,7 +164,6 @@ pub struct WaitingBody {
 
 impl WaitingBody {
     /// Requests the body. `length` is the length of the session, which the body will extend.
-    #[must_use]
     pub fn accept(self, length: u64) -> ForwardedBody {
         let Self { frames, go } = self;
         let _ = go.send(length);
@@ -172,7 +171,6 @@ impl WaitingBody {
     }
 
     /// Returns the body of a [`MirrorWrite`], which arrives without a request.
-    #[must_use]
     pub fn unrequested(self) -> ForwardedBody {
         body_of(self.frames)
     }

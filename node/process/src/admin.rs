@@ -6,7 +6,7 @@ use portolan_config::data_dir::DEFAULT_DATA_DIR;
 use portolan_config::own_node::own_config;
 use portolan_meta::id::NodeId;
 use portolan_store::FolderIdentity;
-use rand::RngCore;
+use rand::Rng;
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};

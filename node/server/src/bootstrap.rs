@@ -190,7 +190,7 @@ pub(crate) async fn join(
                 master_key::require(config, keys, &masters)?;
                 (id, epoch)
             }
-            BootstrapDecision::NoCluster if node_id == NodeId(1) => (ulid::Ulid::new().to_string(), 0),
+            BootstrapDecision::NoCluster if node_id == NodeId(1) => (ulid::Ulid::generate().to_string(), 0),
             BootstrapDecision::KnownNode { storage_uuid } => {
                 return Err(CommandError::Rejoin {
                     name: config.node.name.clone(),

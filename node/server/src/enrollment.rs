@@ -275,7 +275,7 @@ impl WaitingNode<'_> {
     }
 
     fn create(&self, secret: Option<&JoinSecret>) -> Result<(), CommandError> {
-        let id = ulid::Ulid::new().to_string();
+        let id = ulid::Ulid::generate().to_string();
         let authority = create_authority(&id, secret).map_err(SetupError::Trust)?;
         let (certificate, chain) = (authority.certificate().to_owned(), authority.chain().to_owned());
         let row = AuthorityRow { key: authority.fingerprint().0, certificate, chain };

@@ -65,7 +65,7 @@ impl LocalFolderHistory {
     /// # Errors
     /// Fails if the file cannot be written.
     pub(crate) fn begin(&mut self, folder: &FolderIdentity, epoch: Option<u64>) -> Result<PeerIdentity, CommandError> {
-        let start = ulid::Ulid::new().to_string();
+        let start = ulid::Ulid::generate().to_string();
         let written = self.starts.begin(&self.data_dir, folder.incarnation, &start);
         written.map_err(CommandError::start("writing starts.json"))?;
         Ok(self.first_identity(folder, epoch))

@@ -10,6 +10,7 @@ use portolan_config::peer_files::{PeerCertificateFiles, PeerFileSelection};
 use portolan_peer::tls::SERVER_NAME;
 use portolan_peer::{PeerTlsAcceptor, PeerTlsConnector, PeerTrust, TlsMaterial};
 use portolan_process::error::chain;
+use portolan_tls::tls_provider;
 use portolan_trust::{CertificateFacts, certified_keys};
 use portolan_units::time;
 use rustls::client::WebPkiServerVerifier;
@@ -172,7 +173,7 @@ pub(crate) fn verify_as_peer(material: &TlsMaterial, at: UnixTime) -> Result<(),
     let Some((own_certificate, intermediates)) = chain.split_first() else {
         return Err(rustls::Error::NoCertificatesPresented);
     };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider());
     let name = ServerName::try_from(SERVER_NAME).map_err(|error| general_error(&error))?;
     WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
         .build()

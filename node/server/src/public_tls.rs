@@ -7,6 +7,7 @@
 use crate::recorder;
 use crate::reload::ReloadRequests;
 use portolan_process::error::{CommandError, chain};
+use portolan_tls::tls_provider;
 use portolan_trust::CertificateFacts;
 use portolan_units::time;
 use rustls::server::WebPkiClientVerifier;
@@ -102,7 +103,7 @@ impl CertificatePair {
         let certificates =
             portolan_pem::certificates(&self.cert).map_err(|error| format!("public.tls_cert: {}", chain(&error)))?;
         let key = portolan_pem::private_key(&self.key).map_err(|error| format!("public.tls_key: {}", chain(&error)))?;
-        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let builder = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| chain(&error))?;
         let builder = match &self.client_ca {
@@ -126,7 +127,7 @@ impl CertificatePair {
 #[must_use]
 pub fn explain_pair([cert, key]: [&str; 2], chain: &[u8], secret: &[u8]) -> Option<String> {
     let (chain, secret) = (portolan_pem::certificates(chain).ok()?, portolan_pem::private_key(secret).ok()?);
-    let Ok(signer) = rustls::crypto::ring::default_provider().key_provider.load_private_key(secret) else {
+    let Ok(signer) = tls_provider().key_provider.load_private_key(secret) else {
         return Some(format!(
             "{key} is of an unsupported kind; use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits"
         ));
@@ -152,7 +153,7 @@ fn client_verifier(pem: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, String> {
     for certificate in portolan_pem::certificates(pem).map_err(|error| chain(&error))? {
         roots.add(certificate).map_err(|error| chain(&error))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).allow_unauthenticated();
     verifier.build().map_err(|error| chain(&error))
 }

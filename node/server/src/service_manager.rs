@@ -133,7 +133,7 @@ mod tests {
     fn notifications_reach_sockets_with_a_path_and_with_an_abstract_name() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify").display().to_string();
-        for name in [path, format!("@portolan-{}", ulid::Ulid::new())] {
+        for name in [path, format!("@portolan-{}", ulid::Ulid::generate())] {
             let (manager, listener) = manager(&name);
             for (state, expected) in [
                 (ServiceState::Ready, "READY=1"),

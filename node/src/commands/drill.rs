@@ -162,7 +162,7 @@ fn approve(description: &str, region: &str) -> Result<(), CommandError> {
 
 /// Pushes the first image, and selects the images to pull. Also returns those that cannot be pulled even now.
 async fn prepare(site: &DrillSite, exposed: Option<&RegionRpo>) -> Result<(ProbePlan, Vec<String>), CommandError> {
-    let repo = format!("{REPOS}{}", Ulid::new().to_string().to_lowercase());
+    let repo = format!("{REPOS}{}", Ulid::generate().to_string().to_lowercase());
     let first = ProbeImage::new(&repo, "first".to_owned());
     let failed = |source: ProbeError| DrillError::Push { repo: repo.clone(), source };
     site.client(0).push(&repo, &first).await.map_err(failed)?;

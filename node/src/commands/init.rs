@@ -37,7 +37,7 @@ pub(super) fn found(args: &InitArgs, choices: Option<FoundingChoices>) -> Result
     // Otherwise only the start of the node would fail.
     args.node.master_key.source().read()?;
     let node = NewNode::prepare(&args.node, true)?;
-    let id = ulid::Ulid::new().to_string();
+    let id = ulid::Ulid::generate().to_string();
     let peer_address = node.peer_address(None)?;
     let authority = create_authority(args, &id, &node.server_names(&peer_address))?;
     node.check_ports(&peer_address)?;

@@ -46,7 +46,7 @@ impl FolderIdentity {
     /// Returns a new id for a folder: a ULID, which is unique and sorts by time.
     #[must_use]
     pub fn fresh_storage_uuid() -> String {
-        ulid::Ulid::new().to_string()
+        ulid::Ulid::generate().to_string()
     }
 
     /// Returns the oldest version that may open the folder; `None` if every version may.

@@ -369,7 +369,7 @@ impl StateDatabase {
         verify: impl FnOnce(&BTreeMap<String, Vec<u8>>) -> Result<(), String>,
     ) -> Result<(), StoreError> {
         let _guard = self.replacing.lock();
-        let name = format!("{FOLDER_PREFIX}{}", Ulid::new());
+        let name = format!("{FOLDER_PREFIX}{}", Ulid::generate());
         let path = self.root.join(&name);
         let announced = incoming.move_to(&path)?;
         let opened = self.open_received(&path).and_then(|received| {
@@ -505,7 +505,7 @@ fn live_folder(root: &Path) -> Result<String, StoreError> {
     if files::names_in(root)?.iter().any(|name| name.starts_with(FOLDER_PREFIX)) {
         return Err(corrupt("it is missing, although the data folder contains a state".to_owned()));
     }
-    let name = format!("{FOLDER_PREFIX}{}", Ulid::new());
+    let name = format!("{FOLDER_PREFIX}{}", Ulid::generate());
     files::replace(&pointer, name.as_bytes())?;
     Ok(name)
 }

@@ -3,7 +3,7 @@
 use super::journal::Journal;
 use super::lost_data::LostData;
 use super::names::Tree;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

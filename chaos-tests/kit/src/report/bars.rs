@@ -1,7 +1,7 @@
 //! Draws groups of horizontal bars, each with its value and a whisker from the minimum to the maximum.
 
 use super::{stats, text_format};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const WIDTH: f64 = 900.0;
 /// Left end of the bars. The names are to the left of it.
@@ -40,12 +40,12 @@ pub struct Bar {
     /// The bar shows their median.
     pub values: Vec<f64>,
     /// `tspan` elements after the value.
-    pub details: Markup,
+    pub details: Html,
 }
 
 impl Bars {
     #[must_use]
-    pub fn draw(&self) -> Markup {
+    pub fn draw(&self) -> Html {
         let all = self.groups.iter().flat_map(|group| &group.bars).flat_map(|bar| &bar.values);
         let max = all.copied().chain(self.goal).fold(f64::MIN_POSITIVE, f64::max);
         let is_single = self.groups.len() == 1;
@@ -73,7 +73,7 @@ impl Group {
         self.bars.len() as f64 * STEP + if is_single { GAP } else { HEAD + GAP }
     }
 
-    fn draw(&self, top: f64, max: f64, is_single: bool) -> Markup {
+    fn draw(&self, top: f64, max: f64, is_single: bool) -> Html {
         let first = top + if is_single { 4.0 } else { HEAD };
         html! {
             @if !is_single {
@@ -85,7 +85,7 @@ impl Group {
 }
 
 impl Bar {
-    fn draw(&self, y: f64, max: f64) -> Markup {
+    fn draw(&self, y: f64, max: f64) -> Html {
         let x = |value: f64| LEFT + value / max * LENGTH;
         let (median, (low, high)) = (stats::median(&self.values), stats::range(&self.values));
         let (middle, base) = (y + BAR / 2.0, y + BAR - 4.0);

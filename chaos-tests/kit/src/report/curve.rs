@@ -1,12 +1,12 @@
 //! Paths along a [`super::scale::Scale`]. Their width has a unit of its own, such as steps of time, and is stretched to
 //! the available width.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::fmt::Write;
 
 /// Paths in units to the right and pixels down, stretched to the whole width.
 #[must_use]
-pub fn stretched(width: usize, height: usize, paths: &Markup) -> Markup {
+pub fn stretched(width: usize, height: usize, paths: &Html) -> Html {
     html! {
         svg width="100%" height=(height) viewBox=(format!("0 0 {width} {height}")) preserveAspectRatio="none" { (paths) }
     }

@@ -1,7 +1,7 @@
 //! A chart with a title, a legend and the labels of its vertical axis. Lanes below each other share their horizontal
 //! axis.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// See the module.
 pub struct Lane<'a> {
@@ -11,14 +11,14 @@ pub struct Lane<'a> {
     pub legend: Vec<(String, String)>,
     pub height: usize,
     /// The labels of the vertical axis.
-    pub gutter: Markup,
+    pub gutter: Html,
     /// Positions are percentages to the right and pixels down.
-    pub plot: Markup,
+    pub plot: Html,
 }
 
 impl Lane<'_> {
     #[must_use]
-    pub fn draw(&self) -> Markup {
+    pub fn draw(&self) -> Html {
         html! {
             div class="lane" {
                 div class="title" {
@@ -36,7 +36,7 @@ impl Lane<'_> {
 
 /// A drawing with a column for labels to its left.
 #[must_use]
-pub fn row(class: &str, height: usize, gutter: &Markup, plot: &Markup) -> Markup {
+pub fn row(class: &str, height: usize, gutter: &Html, plot: &Html) -> Html {
     html! {
         div class=(class) {
             svg class="gutter" height=(height) { (gutter) }

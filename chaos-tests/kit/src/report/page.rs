@@ -2,7 +2,7 @@
 //! phone. All tags are closed, so it is valid XML too.
 
 use super::text_format;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 /// The colors, and the styles of text, tables and charts.
 const STYLE: &str = include_str!("page.css");
@@ -11,10 +11,10 @@ const STYLE: &str = include_str!("page.css");
 pub struct Page<'a> {
     pub title: &'a str,
     /// Style sheet in addition to the common one.
-    pub style: &'a str,
+    pub style: &'static str,
     /// JavaScript at the end of the page. Empty: none.
-    pub script: &'a str,
-    pub content: Markup,
+    pub script: &'static str,
+    pub content: Html,
 }
 
 impl Page<'_> {
@@ -26,14 +26,14 @@ impl Page<'_> {
             html lang="en" {
                 head {
                     // Closed by hand: the template leaves void tags open, which HTML allows and XML does not.
-                    (PreEscaped("<meta charset=\"utf-8\"/>"))
-                    (PreEscaped("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"/>"))
+                    (Html::from_already_escaped_const("<meta charset=\"utf-8\"/>"))
+                    (Html::from_already_escaped_const("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"/>"))
                     title { (text_format::clean(self.title)) }
-                    style { (PreEscaped(STYLE)) (PreEscaped(self.style)) }
+                    style { (Html::from_already_escaped_const(STYLE)) (Html::from_already_escaped_const(self.style)) }
                 }
                 body {
                     main { (self.content) }
-                    @if !self.script.is_empty() { script { (PreEscaped(self.script)) } }
+                    @if !self.script.is_empty() { script { (Html::from_already_escaped_const(self.script)) } }
                 }
             }
         }
@@ -43,7 +43,7 @@ impl Page<'_> {
 
 /// Labels with their values.
 #[must_use]
-pub fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, String)>) -> Markup {
+pub fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, String)>) -> Html {
     html! {
         div class="facts" {
             @for (name, value) in facts {

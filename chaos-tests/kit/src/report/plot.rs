@@ -4,7 +4,7 @@ use super::curve;
 use super::lane::{Lane, percent, row, series};
 use super::scale::Scale;
 use super::text_format;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 const HEIGHT: usize = 150;
@@ -40,7 +40,7 @@ pub struct Line {
 
 /// Draws the plot. Empty if it has no points.
 #[must_use]
-pub fn draw(plot: &Plot) -> Markup {
+pub fn draw(plot: &Plot) -> Html {
     let points = || plot.lines.iter().flat_map(|line| &line.points);
     if points().next().is_none() {
         return html! {};

@@ -2,7 +2,7 @@
 
 use super::bars::{BAR, STEP, px};
 use super::text_format;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const WIDTH: f64 = 900.0;
 /// Width of the names, and of the axis.
@@ -18,7 +18,7 @@ pub struct Ratio {
 }
 
 #[must_use]
-pub fn draw(ratios: &[Ratio]) -> Markup {
+pub fn draw(ratios: &[Ratio]) -> Html {
     let powers = || ratios.iter().map(|ratio| ratio.times.log2());
     let (lowest, highest) = (powers().fold(-1.0, f64::min).floor(), powers().fold(1.0, f64::max).ceil());
     let unit = AXIS / (highest - lowest);

@@ -1,7 +1,7 @@
 //! A vertical axis: maps values to pixels from the top, with grid lines and their labels.
 
 use super::text_format;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Free space above the highest point.
 const HEAD: f64 = 4.0;
@@ -54,7 +54,7 @@ impl Scale {
 
     /// The labels, for the column beside the chart.
     #[must_use]
-    pub fn gutter(&self) -> Markup {
+    pub fn gutter(&self) -> Html {
         html! {
             @for (y, label) in self.ticks() {
                 // Keeps the labels at the edges within the drawing.
@@ -65,7 +65,7 @@ impl Scale {
 
     /// The grid lines.
     #[must_use]
-    pub fn grid(&self) -> Markup {
+    pub fn grid(&self) -> Html {
         html! {
             @for (y, _) in self.ticks() {
                 @let y = format!("{:.1}", y.min(self.height - 0.5));

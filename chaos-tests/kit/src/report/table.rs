@@ -7,7 +7,7 @@ use std::ops::Range;
 #[must_use]
 pub fn plain(header: impl Into<Row>, numbers: Range<usize>) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(header);
+    table.load_style(presets::NOTHING).set_header(header);
     for column in table.column_iter_mut().skip(numbers.start).take(numbers.len()) {
         column.set_cell_alignment(CellAlignment::Right);
     }

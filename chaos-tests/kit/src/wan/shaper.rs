@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::packet::{self, Shape};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::ops::Range;
 

@@ -138,11 +138,10 @@ impl Search {
         let mut until = NEVER;
         let mut next = Vec::new();
         let mut done = state.done.iter().peekable();
-        for at in state.first..self.ops.len() {
+        for (at, op) in self.ops.iter().enumerate().skip(state.first) {
             if done.next_if_eq(&&at).is_some() {
                 continue;
             }
-            let op = &self.ops[at];
             if op.start > until {
                 break;
             }

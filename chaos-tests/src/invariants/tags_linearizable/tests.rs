@@ -7,7 +7,7 @@ use crate::history::{Call, Record};
 use crate::invariants::Invariant;
 use crate::invariants::fixtures::{Step, caught, delete, delete_manifest, evidence, get, passes, put};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 use todc_utils::linearizability::WGLChecker;

@@ -19,7 +19,7 @@ use portolan_test_kit::faulty_server::FaultyServer;
 use portolan_test_kit::image::INDEX;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::{Method, StatusCode, Url};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use portolan_signing_fixtures::{CosignKey, SIGNATURE, SignedBlob};
 use portolan_test_kit::client::Registry;
 use portolan_test_kit::image::{self, Blob, Image};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
 const LAYER_BYTES: usize = 20_000;

@@ -6,7 +6,7 @@ use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::image::Blob;
 use portolan_test_kit::tool::{self, Home};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
 /// Number of consecutive attachments, each of which is listed immediately.

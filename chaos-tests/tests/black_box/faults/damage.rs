@@ -76,7 +76,7 @@ async fn a_node_with_an_old_copy_of_its_data_is_refused_permanently() -> Result<
     let registry = world.cluster.registry(0);
     // The copy must lack a write.
     let pushes = tokio::spawn(async move {
-        for seed in 100.. {
+        for seed in 100..u64::MAX {
             // Other tests check whether pushes are acknowledged.
             let _ = registry.push("chaos/meanwhile", "latest", &Image::seeded(seed, &[100])).await;
         }

@@ -8,7 +8,7 @@ use portolan_test_kit::large_blob::LargeBlob;
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use std::time::{Duration, Instant};
 

@@ -10,7 +10,7 @@ use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::site::{Site, eventually};
 use portolan_test_kit::wan::proxy::Faults;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 const DELTA: &str = "application/vnd.portolan.delta.v1";
 

@@ -120,7 +120,7 @@ fn identify(request: &Request) -> RequestId {
         Some(id) if !id.is_empty() && id.len() <= LONGEST_ID && id.bytes().all(|byte| byte.is_ascii_graphic()) => {
             id.into()
         }
-        _ => Arc::from(&*Ulid::new().array_to_str(&mut [0; ULID_LEN])),
+        _ => Arc::from(&*Ulid::generate().array_to_str(&mut [0; ULID_LEN])),
     })
 }
 

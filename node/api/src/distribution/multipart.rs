@@ -20,7 +20,7 @@ impl Multipart {
     /// `parts` of a blob of `size` bytes, in the order of the body. The boundary is random, so that nobody can push a
     /// blob that contains it.
     pub(crate) fn new(parts: &[Range<u64>], size: u64) -> Self {
-        let boundary = Ulid::new().to_string();
+        let boundary = Ulid::generate().to_string();
         let head = |(at, part): (usize, &Range<u64>)| {
             let line_end = if at == 0 { "" } else { "\r\n" };
             let range = content_range(part, size);

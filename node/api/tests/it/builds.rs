@@ -6,7 +6,7 @@ use portolan_oci::media_type::BUILD_ATTESTATION;
 use portolan_testing::{Setup, TIMEOUT};
 use portolan_units::time::now_ms;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use crate::support::{ADMIN_TOKEN, Client, Server, random, until, until_holds};
 use portolan_oci::{Digest, Reference, RepoName};
 use portolan_testing::Setup;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use reqwest::Response;
 use serde_json::json;
 

@@ -12,7 +12,7 @@ use portolan_oci::Digest;
 use portolan_registry::RegistryConfig;
 use portolan_registry::config::{LimitSettings, UploadSettings};
 use portolan_testing::Setup;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

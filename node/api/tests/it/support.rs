@@ -8,7 +8,7 @@ use portolan_api::{
 use portolan_oci::{Digest, ErrorBody};
 use portolan_testing::plain_http::http_client;
 use portolan_testing::{Cluster, Setup, TIMEOUT};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

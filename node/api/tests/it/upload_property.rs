@@ -6,7 +6,7 @@ use portolan_oci::Digest;
 use portolan_registry::RegistryConfig;
 use portolan_registry::config::UploadSettings;
 use portolan_testing::Setup;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -4,7 +4,7 @@ use super::{AuditExporter, ExportOptions, ExportTarget};
 use crate::chain::ChainHead;
 use crate::log::{AuditLog, AuditOptions};
 use futures::FutureExt;
-use rustls::crypto::ring;
+use portolan_tls::tls_provider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
@@ -31,8 +31,8 @@ async fn listen(folder: &Path) -> (TcpListener, TlsAcceptor, PathBuf) {
     std::fs::write(folder.join("key.pem"), own.signing_key.serialize_pem()).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(own.cert.der().clone()).unwrap();
-    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), ring::default_provider().into());
-    let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), tls_provider().into());
+    let tls = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_client_cert_verifier(clients.build().unwrap())

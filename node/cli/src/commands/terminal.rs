@@ -21,7 +21,7 @@ pub fn colours() -> bool {
 /// Creates a table with aligned columns and no borders.
 pub fn table(heads: &[&str]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(heads.iter().copied());
     table
 }

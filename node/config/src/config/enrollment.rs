@@ -48,7 +48,7 @@ pub(super) fn complete(
     }
     if is_missing("peer.advertise") {
         let port = peer.listen.map_or(PEER_PORT, |listen| listen.port());
-        peer.advertise = Some(format!("{host}:{port}")).filter(|_| !host.is_empty());
+        peer.advertise = (!host.is_empty()).then(|| format!("{host}:{port}"));
     }
     let own = TrustPaths::new(node.data_dir.as_deref().unwrap_or(Path::new("")));
     let files = [

@@ -49,7 +49,7 @@ mod tests {
             ("us-east", "us-east", false),
             ("au", "eu", false),
         ] {
-            assert_eq!(misspelt(name, [known]), Some(known).filter(|_| is_misspelt), "{name}");
+            assert_eq!(misspelt(name, [known]), is_misspelt.then_some(known), "{name}");
         }
     }
 }

@@ -173,7 +173,7 @@ impl PeerPings {
     async fn fetch_reports(&self) {
         let (health, mut ticks) =
             (self.group.peers.health(), ticks(self.group.config.ping_interval_ms.saturating_mul(2)));
-        for turn in 0_usize.. {
+        for turn in 0..usize::MAX {
             ticks.tick().await;
             let (voter, wanted) = {
                 let plan = self.plan.lock();
@@ -206,7 +206,7 @@ impl PeerPings {
 
     async fn probe_regions(&self) {
         let mut ticks = ticks(PROBE_INTERVAL_MS);
-        for turn in 0_usize.. {
+        for turn in 0..usize::MAX {
             ticks.tick().await;
             let target = {
                 let (plan, members) = (self.plan.lock(), self.members.current());

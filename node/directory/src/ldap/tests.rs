@@ -6,9 +6,9 @@ use bytes::BytesMut;
 use ldap3::asn1::{ASNTag, PL, StructureTag, TagClass, parse_tag, write};
 use ldap3::parse_filter;
 use portolan_meta::row::{LdapRow, LdapSearch};
+use portolan_tls::tls_provider;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -258,7 +258,7 @@ async fn problems_with_the_certificate_have_a_remedy() {
         let key = KeyPair::generate().unwrap();
         let own = certificate("directory", is_ca, &key);
         let ca = if is_trusted { own.pem() } else { certificate("another CA", IsCa::NoCa, &key).pem() };
-        let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let tls = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

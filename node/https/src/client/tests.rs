@@ -4,8 +4,8 @@ use super::{ClientIdentity, HttpsClient, IdentityError, SendError};
 use crate::trust::TrustStore;
 use bytes::Bytes;
 use http::{Request, Response};
+use portolan_tls::tls_provider;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ async fn only_a_server_with_a_trusted_certificate_gets_the_request() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ca.pem");
     std::fs::write(&path, pair.cert.pem()).unwrap();
-    let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let tls = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -232,7 +232,7 @@ impl PingState {
             self.mark_unhealthy(HealthProblem::NotReady, now);
         } else if self.problem.is_some() {
             self.good += 1;
-            self.problem = Some(HealthProblem::Returning).filter(|_| self.good < self.needed);
+            self.problem = (self.good < self.needed).then_some(HealthProblem::Returning);
             if self.problem.is_none() {
                 self.recovered = Some(now);
             }

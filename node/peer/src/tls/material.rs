@@ -1,8 +1,9 @@
 //! Certificates and keys for both ends of a connection.
 
 use parking_lot::RwLock;
+use portolan_tls::tls_provider;
 use rustls::RootCertStore;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::sync::Arc;
 use thiserror::Error;
@@ -66,9 +67,8 @@ pub(super) fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError
     portolan_pem::private_key(pem).map_err(|source| TlsError::Pem { what: "key", source })
 }
 
-/// Names the provider explicitly, because a process with two linked providers has no default.
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(tls_provider())
 }
 
 pub(super) fn server_name() -> ServerName<'static> {

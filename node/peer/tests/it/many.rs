@@ -34,7 +34,7 @@ async fn small_blobs_arrive_in_request_order_and_missing_ones_are_marked() {
     let received: Vec<_> = peers.read_many(PEER, digests).await.unwrap().map(Result::unwrap).collect().await;
     assert_eq!(received.len(), all.len());
     for (position, ((got, bytes), (_, wanted))) in received.into_iter().zip(&all).enumerate() {
-        assert_eq!((got, bytes.as_ref()), (position, Some(wanted).filter(|_| is_present(position))));
+        assert_eq!((got, bytes.as_ref()), (position, is_present(position).then_some(wanted)));
     }
     // An empty request gets an empty stream, and a request may contain a digest twice.
     assert_eq!(peers.read_many(PEER, Vec::new()).await.unwrap().count().await, 0);

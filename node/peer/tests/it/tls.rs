@@ -10,6 +10,7 @@ use portolan_peer::{
     Connector, IdentityTable, IoStream, LocalIdentity, PeerConfig, PeerError, PeerTlsAcceptor, PeerTlsConnector, Peers,
     ReadBlobCall, RelayMode, TlsMaterial,
 };
+use portolan_tls::tls_provider;
 use portolan_trust::CertifiedNode;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::io;
@@ -120,12 +121,11 @@ impl Anonymous {
         use rustls_pki_types::pem::PemObject;
         let mut roots = rustls::RootCertStore::empty();
         roots.add(rustls_pki_types::CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap()).unwrap();
-        let mut config =
-            rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-                .with_safe_default_protocol_versions()
-                .unwrap()
-                .with_root_certificates(roots)
-                .with_no_client_auth();
+        let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(tls_provider()))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         config.alpn_protocols = vec![b"h2".to_vec()];
         Self(tokio_rustls::TlsConnector::from(Arc::new(config)))
     }

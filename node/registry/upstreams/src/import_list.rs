@@ -70,7 +70,7 @@ mod tests {
     use portolan_meta::policy::RepoPrefix;
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     #[test]
     fn random_lines_are_refused_briefly_or_stay_within_the_prefix_and_the_namespace() {

@@ -130,7 +130,7 @@ mod tests {
     use portolan_meta::policy::{PolicyRow, Regions, RepoPrefix, TagReads};
     use portolan_oci::Digest;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     fn inputs(rows: &[(&str, &PolicyRow)]) -> PlacementInputs {
         let add = |policies: Policies, (prefix, row): &(&str, &PolicyRow)| {

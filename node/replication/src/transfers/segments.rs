@@ -154,7 +154,7 @@ mod tests {
 
     use super::{CHUNK_BYTES, Range, Segments};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use std::iter::once;
 
     const SIZE: u64 = 100 * CHUNK_BYTES + 5;

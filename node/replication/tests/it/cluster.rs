@@ -20,7 +20,7 @@ use portolan_peer::{
 use portolan_replication::{NodeLocality, OpenedBlob, Replication, ReplicationConfig};
 use portolan_store::{Blobs, PartKind, RaftLog, StateDatabase, StoreError, StoredFile};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

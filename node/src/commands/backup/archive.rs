@@ -209,7 +209,7 @@ mod tests {
     use portolan_meta::family::Family;
     use portolan_oci::{Algorithm, Digest};
     use rand::rngs::StdRng;
-    use rand::{RngCore, SeedableRng};
+    use rand::{Rng, SeedableRng};
 
     fn frames(rows: usize) -> Vec<ArchiveFrame> {
         let mut random = StdRng::seed_from_u64(1);

@@ -37,7 +37,7 @@ impl RunLease {
     /// # Errors
     /// The target failed.
     pub(super) async fn begin(target: &BackupTarget) -> Result<Self, BackupError> {
-        let path = run_path(&Ulid::new().to_string());
+        let path = run_path(&Ulid::generate().to_string());
         let lease = Self { target: target.clone(), path, is_removing: AtomicBool::new(false) };
         lease.renew().await?;
         let mut seen: HashMap<String, (RunRecord, Instant)> = HashMap::new();

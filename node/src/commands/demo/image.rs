@@ -4,7 +4,7 @@ use bytes::Bytes;
 use flate2::{Compression, GzBuilder};
 use portolan_oci::Digest;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::io::{self, Write};
 use std::path::Path;
 

@@ -35,7 +35,7 @@ pub(super) async fn restore_cluster<'a>(
     node.check_client_certificate(&args.region, &peer_address)?;
     let plan = choose(&source.target, args.backup.as_deref(), args.at).await?;
     let bucket = RestoreBucket::open(args)?;
-    let id = ulid::Ulid::new().to_string();
+    let id = ulid::Ulid::generate().to_string();
     let data = match restore_data(source, &plan, (&node.restoring(), &id), args, bucket, sample).await {
         Ok(data) => data,
         Err(error) => {

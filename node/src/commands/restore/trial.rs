@@ -91,7 +91,7 @@ struct TrialFolder(PathBuf);
 
 impl TrialFolder {
     fn create() -> Result<Self, CommandError> {
-        let path = std::env::temp_dir().join(format!("portolan-trial-{}", Ulid::new()));
+        let path = std::env::temp_dir().join(format!("portolan-trial-{}", Ulid::generate()));
         DirBuilder::new().mode(0o700).create(&path).map_err(CommandError::file(&path))?;
         Ok(Self(path))
     }

@@ -79,7 +79,7 @@ pub(super) fn store(shared: &BlobsContext, blobs: &[WholeBlob]) -> Result<Vec<Se
         let folders = shared.layout.durable_folders(blobs.iter().map(|blob| &blob.digest))?;
         // No part has such a name, because their ids contain digests. The folder lacks the files of a part, so the next
         // start removes it after a crash.
-        let staging = shared.layout.parts(layout::PartKind::Fetch).join(format!("batch-{}", Ulid::new()));
+        let staging = shared.layout.parts(layout::PartKind::Fetch).join(format!("batch-{}", Ulid::generate()));
         let mut batch = BlobBatch { shared, staging, files: Vec::with_capacity(blobs.len()) };
         let result = batch.create_folder().and_then(|()| batch.fill(blobs)).and_then(|()| batch.install(&folders));
         if let Err(error) = result {

@@ -75,7 +75,7 @@ impl Blobs {
     pub fn convert(&self, file: &OutdatedFile, proceed: impl FnMut(u64) -> bool) -> Result<(), StoreError> {
         self.shared.space.check_room(file.bytes)?;
         // The folder lacks the files of a part, so the next start removes it after a crash.
-        let staging = self.shared.layout.parts(PartKind::Fetch).join(format!("conversion-{}", Ulid::new()));
+        let staging = self.shared.layout.parts(PartKind::Fetch).join(format!("conversion-{}", Ulid::generate()));
         files::create_dir(&staging)?;
         let result = match self.convert_in(&staging, file, proceed) {
             Err(StoreError::NotFound { .. }) if !file.path.exists() => Ok(()),

@@ -20,13 +20,13 @@ pub(super) struct FileIdSource {
 
 impl FileIdSource {
     pub(super) fn new() -> Self {
-        Self { mark: mark_of(Ulid::new()), counter: AtomicU64::new(0) }
+        Self { mark: mark_of(Ulid::generate()), counter: AtomicU64::new(0) }
     }
 
     /// Returns an id that no other file has.
     pub(super) fn create(&self) -> FileId {
         let count = self.counter.fetch_add(1, Ordering::Relaxed) % (1 << COUNTER_BITS);
-        FileId(Ulid::from_parts(Ulid::new().timestamp_ms(), (self.mark << COUNTER_BITS) | u128::from(count)).0)
+        FileId(Ulid::from_parts(Ulid::generate().timestamp_ms(), (self.mark << COUNTER_BITS) | u128::from(count)).0)
     }
 
     /// Whether this start created an id.
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn a_start_recognizes_only_its_own_ids_whatever_the_clock_showed() {
         let (earlier, running) = (FileIdSource::new(), FileIdSource::new());
-        let now_ms = Ulid::new().timestamp_ms();
+        let now_ms = Ulid::generate().timestamp_ms();
         for clock_ms in [0, now_ms - 86_400_000, now_ms, now_ms + 3_600_000] {
             let create = |ids: &FileIdSource| FileId(Ulid::from_parts(clock_ms, Ulid(ids.create().0).random()).0);
             assert!(running.has_created(create(&running)), "clock at {clock_ms}");

@@ -61,7 +61,7 @@ impl SpareFolders {
 
     /// Moves a folder with these contents here, or else removes it. Not durable on return.
     pub(super) fn put(&self, contents: FolderContents, folder: &Path) -> Result<(), StoreError> {
-        let spare = self.root.join(Ulid::new().to_string());
+        let spare = self.root.join(Ulid::generate().to_string());
         if !move_or_remove(folder, &spare)? {
             return Ok(());
         }

@@ -492,7 +492,7 @@ fn a_crash_during_a_seal_leaves_a_complete_blob_or_none() {
     // Before: the checksum file exists, but the file is still a part.
     let folder = dir.path().join("blobs/sha256").join(&digest.hex()[..2]);
     std::fs::create_dir_all(&folder).unwrap();
-    std::fs::write(folder.join(format!("{}.{}.sum", digest.hex(), ulid::Ulid::new())), "sums").unwrap();
+    std::fs::write(folder.join(format!("{}.{}.sum", digest.hex(), ulid::Ulid::generate())), "sums").unwrap();
     let blobs = open(dir.path());
     assert!(blobs.files_of(&digest).unwrap().is_empty());
     let stored = blobs.parts(PartKind::Upload).open("u").unwrap().seal(&digest).unwrap();

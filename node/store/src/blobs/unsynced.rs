@@ -19,7 +19,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Returns the boot id of the machine. If it has none, each start of the node counts as a restart of the machine.
 pub(super) fn boot_id() -> Vec<u8> {
     let id = std::fs::read(BOOT_ID).ok().filter(|id| !id.is_empty());
-    id.unwrap_or_else(|| Ulid::new().to_string().into_bytes())
+    id.unwrap_or_else(|| Ulid::generate().to_string().into_bytes())
 }
 
 pub(super) fn encode(algorithm: Algorithm, boot_id: &[u8]) -> Vec<u8> {

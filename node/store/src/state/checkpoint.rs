@@ -104,7 +104,7 @@ impl Checkpoint {
         hashed: &BTreeMap<String, CheckpointFile>,
         read_markers: impl Fn(&DB) -> Result<BTreeMap<String, Vec<u8>>, StoreError>,
     ) -> Result<Arc<Self>, StoreError> {
-        let id = Ulid::new().to_string();
+        let id = Ulid::generate().to_string();
         let dir = parent.join(&id);
         let fill = || {
             // This flushes the write buffers first, because it uses a flush threshold of 0 (RocksDB never flushes with

@@ -24,7 +24,7 @@ pub struct IncomingCheckpoint {
 
 impl IncomingCheckpoint {
     pub(super) fn create(parent: &Path) -> Result<Self, StoreError> {
-        let dir = parent.join(Ulid::new().to_string());
+        let dir = parent.join(Ulid::generate().to_string());
         files::create_dir(&dir)?;
         Ok(Self { dir: Some(dir), files: Mutex::default() })
     }

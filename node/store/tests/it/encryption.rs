@@ -9,7 +9,7 @@ use portolan_meta::keyring::{EncryptionRow, EncryptionScope, KeyringRow};
 use portolan_oci::{Algorithm, Digest};
 use portolan_store::{Blobs, Part, PartChunk, PartKind, Parts, StoreConfig, StoreError, StoredFile, WholeBlob};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -64,7 +64,7 @@ fn child() {
     let last = log.last().unwrap().map_or(0, |(index, _)| index);
     let applied = applied(&state);
     (applied + 1..=last).for_each(|index| apply(&state, index));
-    for index in last + 1.. {
+    for index in last + 1..u64::MAX {
         let callback = Box::new(move |outcome: Result<(), StoreError>| {
             outcome.unwrap();
             report(&format!("log {index}"));

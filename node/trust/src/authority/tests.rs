@@ -4,6 +4,7 @@ use super::{Authority, CertificateFacts, CertifiedNode, KeyPair, PublicKeyData, 
 use crate::certificate::certified_keys;
 use crate::host::PEER_NAME;
 use crate::key::NodeKey;
+use portolan_tls::tls_provider;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::server::WebPkiClientVerifier;
@@ -36,7 +37,7 @@ fn verify(roots: &str, chain: &str, name: &str, at: SystemTime) -> [Result<(), E
         store.add(root).unwrap();
     }
     let store = Arc::new(store);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_provider());
     let chain = certificates(chain);
     let (own, others) = chain.split_first().unwrap();
     let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).unwrap());

@@ -7,7 +7,7 @@ use portolan_test_kit::cluster::Options;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::{Result, seed};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const REPO: &str = "old/app";
 const TAGS: u64 = 24;

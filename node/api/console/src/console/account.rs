@@ -17,7 +17,7 @@ use super::serve::{PageResult, get_page, post_form};
 use super::state::ConsoleState;
 use axum::Router;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::principals::PrincipalEndpoints;
 use portolan_auth::PrincipalRef;
 use portolan_registry::{GrantsReport, PrincipalKind, PrincipalReport, PrincipalSettings};
@@ -101,7 +101,7 @@ async fn page(call: &PageCall, own: &PrincipalRef, outcome: &FormOutcome) -> Res
     Ok(outcome.page("Your account", &content))
 }
 
-fn own_roles(report: &PrincipalReport, roles: &GrantsReport, table: &Markup) -> Markup {
+fn own_roles(report: &PrincipalReport, roles: &GrantsReport, table: &Html) -> Html {
     let others = report.groups.iter().map(String::as_str).chain(["signed-in", "anyone"]);
     html! {
         @if roles.grants.is_empty() {
@@ -122,7 +122,7 @@ fn own_roles(report: &PrincipalReport, roles: &GrantsReport, table: &Markup) -> 
 }
 
 /// The forms for a new secret and a new password. Only users may change their credentials.
-fn credentials(call: &PageCall, outcome: &FormOutcome, report: &PrincipalReport) -> Markup {
+fn credentials(call: &PageCall, outcome: &FormOutcome, report: &PrincipalReport) -> Html {
     let current = html! {
         @if report.has_password { (password("Your current password", "current", "current-password")) }
     };

@@ -11,7 +11,7 @@ use super::serve::{PageResult, get_page, reasons};
 use super::state::{ConsoleSection, ConsoleState};
 use super::times::{duration, exact, time};
 use axum::Router;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_api::endpoints::gc::READ_GC;
 use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
@@ -65,19 +65,19 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// A command to copy. If this node is cut off, also where it works.
-pub(crate) fn offered(command: &str, is_cut_off: bool) -> Markup {
+pub(crate) fn offered(command: &str, is_cut_off: bool) -> Html {
     let needs_leader =
         command.starts_with("portolan ") && !WITHOUT_LEADER.iter().any(|known| command.starts_with(known));
     html! { (copyable(command)) @if is_cut_off && needs_leader { " " small { "at a node with a leader" } } }
 }
 
 /// [`offered`] in a cell of a table.
-fn command_cell(command: Option<&str>, is_cut_off: bool) -> Markup {
+fn command_cell(command: Option<&str>, is_cut_off: bool) -> Html {
     command.map_or_else(|| html! { "–" }, |command| offered(command, is_cut_off))
 }
 
 /// The changes of the cluster, with the commands that cancel or finish them.
-fn operations(operations: &[OperationReport], now_ms: u64, is_cut_off: bool) -> Markup {
+fn operations(operations: &[OperationReport], now_ms: u64, is_cut_off: bool) -> Html {
     if operations.is_empty() {
         let hint = "Joins, drains, restarts and upgrades appear here, with the time at which they end.";
         return empty("Nothing is in progress.", &html! { p { (hint) } });
@@ -97,7 +97,7 @@ fn operations(operations: &[OperationReport], now_ms: u64, is_cut_off: bool) -> 
     }
 }
 
-fn upstreams(upstreams: &[UpstreamReport], now_ms: u64) -> Markup {
+fn upstreams(upstreams: &[UpstreamReport], now_ms: u64) -> Html {
     let row = |upstream: &UpstreamReport| {
         let import = upstream.import.as_ref();
         vec![
@@ -120,7 +120,7 @@ fn upstreams(upstreams: &[UpstreamReport], now_ms: u64) -> Markup {
 }
 
 /// The time at which something ends.
-fn end(at: Option<&str>, now_ms: u64) -> Markup {
+fn end(at: Option<&str>, now_ms: u64) -> Html {
     html! { @if let Some(at) = at { (time(at, now_ms)) " " small { (exact(at)) } } @else { "unknown" } }
 }
 
@@ -141,7 +141,7 @@ fn kind(kind: &OpenEnum<OperationKind>) -> String {
 }
 
 /// Says that a list is not complete, and which command has all of it.
-fn rest(total: usize, command: &str) -> Markup {
+fn rest(total: usize, command: &str) -> Html {
     html! {
         @if let Some(more) = total.checked_sub(ROWS).filter(|more| *more > 0) {
             p { "and " (more) " more: " code { (command) } " lists them" }
@@ -150,7 +150,7 @@ fn rest(total: usize, command: &str) -> Markup {
 }
 
 /// The warnings, the most severe first, with the first step of their remedy.
-fn issues(issues: &[IssueReport], is_cut_off: bool) -> Markup {
+fn issues(issues: &[IssueReport], is_cut_off: bool) -> Html {
     if issues.is_empty() {
         return empty("There are no warnings.", &html! { p { "No action is necessary." } });
     }
@@ -171,7 +171,7 @@ fn issues(issues: &[IssueReport], is_cut_off: bool) -> Markup {
 }
 
 /// What each node has to copy, and what it receives. `copied_in`: the time until the queues are empty, in milliseconds.
-fn queues(nodes: &[NodeReport], copied_in: &BTreeMap<String, u64>, now_ms: u64) -> Markup {
+fn queues(nodes: &[NodeReport], copied_in: &BTreeMap<String, u64>, now_ms: u64) -> Html {
     let copied_at = |node: &NodeReport| {
         let left_ms = copied_in.get(&node.name).filter(|_| node.load.as_ref().is_some_and(|load| load.queue > 0));
         left_ms.map(|left_ms| rfc3339(now_ms.saturating_add(*left_ms)))
@@ -207,7 +207,7 @@ fn queues(nodes: &[NodeReport], copied_in: &BTreeMap<String, u64>, now_ms: u64) 
 }
 
 /// `interval_ms`: time between two rounds; `None` while there is no leader for them.
-fn garbage_collection(report: &GcReport, now_ms: u64, interval_ms: Option<u64>) -> Markup {
+fn garbage_collection(report: &GcReport, now_ms: u64, interval_ms: Option<u64>) -> Html {
     let trash = html! {
         (counted(report.trash_images, "image")) " and " (counted(report.trash_tags, "tag"))
         @if let Some(end) = &report.next_expiry { "; the next restore window ends " (time(end, now_ms)) }
@@ -236,7 +236,7 @@ fn garbage_collection(report: &GcReport, now_ms: u64, interval_ms: Option<u64>) 
 }
 
 /// Whether blobs are collected, and when the next round has something to do.
-fn collection_state(report: &GcReport, now_ms: u64, interval_ms: Option<u64>) -> Markup {
+fn collection_state(report: &GcReport, now_ms: u64, interval_ms: Option<u64>) -> Html {
     let is_cut_off = interval_ms.is_none();
     let due_since = report.due_since.as_ref().filter(|_| report.due > 0);
     html! {
@@ -263,7 +263,7 @@ fn collection_state(report: &GcReport, now_ms: u64, interval_ms: Option<u64>) ->
     }
 }
 
-fn pending_files(report: &GcReport) -> Markup {
+fn pending_files(report: &GcReport) -> Html {
     html! {
         ul {
             @for pending in report.pending_files.iter().take(ROWS) {
@@ -283,7 +283,7 @@ fn pending_files(report: &GcReport) -> Markup {
 }
 
 /// The purges that an operator has to repeat, with the nodes that they wait for.
-fn unfinished_purges(report: &GcReport, now_ms: u64) -> Markup {
+fn unfinished_purges(report: &GcReport, now_ms: u64) -> Html {
     html! {
         ul {
             @for purge in report.unfinished_purges.iter().take(ROWS) {
@@ -299,7 +299,7 @@ fn unfinished_purges(report: &GcReport, now_ms: u64) -> Markup {
 }
 
 /// The nodes that some rules wait for.
-fn missing_pull_reports(report: &GcReport, now_ms: u64) -> Markup {
+fn missing_pull_reports(report: &GcReport, now_ms: u64) -> Html {
     html! {
         "Rules with " code { "unused" } " or " code { "untagged" }
         " delete nothing until these nodes report their pulls:"
@@ -319,7 +319,7 @@ fn missing_pull_reports(report: &GcReport, now_ms: u64) -> Markup {
 }
 
 /// Images that somebody still needs although they are in the trash.
-fn trash_pulls(report: &GcReport, now_ms: u64, is_cut_off: bool) -> Markup {
+fn trash_pulls(report: &GcReport, now_ms: u64, is_cut_off: bool) -> Html {
     let rows = report.trash_pulls.iter().take(ROWS).map(|pull| {
         let command = format!("portolan gc restore {}", pull.image);
         vec![html! { code { (pull.image) } }, time(&pull.pulled_at, now_ms), offered(&command, is_cut_off)]

@@ -15,7 +15,7 @@ use super::times::time;
 use axum::Router;
 use http::StatusCode;
 use line::ShownAuditLine;
-use maud::{Markup, html};
+use maud::{Html, html};
 use merge::MergedAuditLines;
 use portolan_api::endpoints::audit::{READ_AUDIT, READ_AUDIT_HEADS};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
@@ -55,13 +55,13 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     Ok(ConsolePage::new("Audit log", content).with_status(status).into())
 }
 
-fn missing_logs(nodes: &[String]) -> Markup {
+fn missing_logs(nodes: &[String]) -> Html {
     let text = html! { p { "The lines of " (listed(nodes)) " are missing. Select a node to read only its log." } };
     html! { @if !nodes.is_empty() { (notice(Tone::Warning, &text)) } }
 }
 
 /// The form that selects lines.
-fn conditions(search: &AuditSearch<'_>, nodes: &[NodeReport]) -> Markup {
+fn conditions(search: &AuditSearch<'_>, nodes: &[NodeReport]) -> Html {
     let nodes = nodes.iter().map(|node| (node.name.as_str(), node.name.as_str()));
     let nodes: Vec<_> = [("", "All")].into_iter().chain(nodes).collect();
     let decisions = DecisionKind::ALL.map(|kind| (kind.name(), kind.name()));
@@ -80,7 +80,7 @@ fn conditions(search: &AuditSearch<'_>, nodes: &[NodeReport]) -> Markup {
     )
 }
 
-fn lines(found: &FoundAuditLines, search: &AuditSearch<'_>, mode: AccessMode) -> Markup {
+fn lines(found: &FoundAuditLines, search: &AuditSearch<'_>, mode: AccessMode) -> Html {
     let hint = match (mode, found.next) {
         (AccessMode::Open, _) => html! {
             "In the mode " code { "open" } ", nodes record no requests. Run " code { "portolan access rehearse" }
@@ -101,12 +101,12 @@ fn lines(found: &FoundAuditLines, search: &AuditSearch<'_>, mode: AccessMode) ->
     }
 }
 
-fn rows(lines: &[ShownAuditLine]) -> Vec<Vec<Markup>> {
+fn rows(lines: &[ShownAuditLine]) -> Vec<Vec<Html>> {
     lines.iter().map(ShownAuditLine::cells).collect()
 }
 
 /// The nodes, with links to the same search in their consoles, which may work while this node cannot reach them.
-fn logs(cluster: &ClusterReport, heads: &AuditHeadsReport, search: &AuditSearch<'_>, now_ms: u64) -> Markup {
+fn logs(cluster: &ClusterReport, heads: &AuditHeadsReport, search: &AuditSearch<'_>, now_ms: u64) -> Html {
     let row = |node: &NodeReport| {
         let head = heads.heads.iter().find(|head| head.node == node.name);
         vec![

@@ -1,7 +1,7 @@
 //! Charts. The SVG has only shapes, and stretches to any width; all labels and numbers are text beside it.
 
 use super::parts::{counted, number, table};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::stats::{RegionTrend, TrendReport};
 use std::cmp::Reverse;
 
@@ -60,7 +60,7 @@ fn axis_end(highest: u64) -> u64 {
 }
 
 /// Pulls per day as columns, stacked by region.
-pub(crate) fn pulls_chart(trend: &TrendReport) -> Markup {
+pub(crate) fn pulls_chart(trend: &TrendReport) -> Html {
     let daily = daily_pulls(trend);
     let Some(highest) = daily.iter().copied().max().filter(|highest| *highest > 0) else {
         return html! { p.blank { "No pulls in " (PERIOD) ". A pull appears here within a minute." } };
@@ -95,7 +95,7 @@ pub(crate) fn pulls_chart(trend: &TrendReport) -> Markup {
     }
 }
 
-fn column(series: &[RegionTrend], day: usize, date: &str, end: u64) -> Markup {
+fn column(series: &[RegionTrend], day: usize, date: &str, end: u64) -> Html {
     let scaled = |pulls: u64| pulls.saturating_mul(HEIGHT).div_ceil(end);
     let parts = on_day(series, day).scan(0, |sum, (at, region, pulls)| {
         let (bottom, top) = (scaled(*sum), scaled(*sum + pulls));
@@ -109,7 +109,7 @@ fn column(series: &[RegionTrend], day: usize, date: &str, end: u64) -> Markup {
 }
 
 /// An entry of a list with the class `bars`. Without a `total`, it has no bar.
-pub(crate) fn bar(name: &Markup, text: &str, value: u64, total: Option<u64>) -> Markup {
+pub(crate) fn bar(name: &Html, text: &str, value: u64, total: Option<u64>) -> Html {
     html! {
         li {
             span { (name) } " " span { (text) }

@@ -14,7 +14,7 @@ use axum::Router;
 use bytes::Bytes;
 use futures::future::join_all;
 use http::{Method, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::READ_IMAGES;
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
 use portolan_auth::Action;
@@ -64,7 +64,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// Links to the repositories, also for people who delete nothing.
-fn back_to<'r>(repos: impl Iterator<Item = &'r str>) -> Markup {
+fn back_to<'r>(repos: impl Iterator<Item = &'r str>) -> Html {
     html! { @for name in repos { p { a href=(repo(name)) { "Back to " (name) } } } }
 }
 
@@ -92,7 +92,7 @@ async fn read_settings(
 }
 
 /// Names the immutable tags of the images, because other registries refuse to delete such tags.
-fn immutable_tags(found: &[ImageOutcome<ImageDetails>], settings: &BTreeMap<RepoName, LifecycleSettings>) -> Markup {
+fn immutable_tags(found: &[ImageOutcome<ImageDetails>], settings: &BTreeMap<RepoName, LifecycleSettings>) -> Html {
     let mut names = BTreeSet::new();
     for (ImageRef { repo, .. }, details) in found {
         let pattern = settings.get(repo).and_then(|own| TagPattern::parse(own.immutable.as_ref()?).ok());
@@ -111,7 +111,7 @@ fn immutable_tags(found: &[ImageOutcome<ImageDetails>], settings: &BTreeMap<Repo
     }
 }
 
-fn window_list(windows: &[(String, u64)], now_ms: u64) -> Markup {
+fn window_list(windows: &[(String, u64)], now_ms: u64) -> Html {
     let end = |restore_ms: u64| match restore_ms {
         0 => html! { "They cannot be restored." },
         _ => html! { (exact(&rfc3339(now_ms.saturating_add(restore_ms)))) " (" (duration(restore_ms)) ")" },
@@ -119,7 +119,7 @@ fn window_list(windows: &[(String, u64)], now_ms: u64) -> Markup {
     facts(&windows.iter().map(|(repo, restore_ms)| (repo.as_str(), end(*restore_ms))).collect::<Vec<_>>())
 }
 
-fn image_table(found: &[ImageOutcome<ImageDetails>]) -> Markup {
+fn image_table(found: &[ImageOutcome<ImageDetails>]) -> Html {
     let rows: Vec<_> =
         found.iter().filter_map(|(image, details)| Some(image_row(image, details.as_ref().ok()?))).collect();
     html! {
@@ -132,7 +132,7 @@ fn image_table(found: &[ImageOutcome<ImageDetails>]) -> Markup {
     }
 }
 
-fn image_row(image: &ImageRef, details: &ImageDetails) -> Vec<Markup> {
+fn image_row(image: &ImageRef, details: &ImageDetails) -> Vec<Html> {
     let is_other = |tag: &&String| !matches!(&image.reference, Reference::Tag(own) if own.as_str() == tag.as_str());
     let others: Vec<&str> = details.tags.iter().filter(is_other).map(String::as_str).collect();
     let signatures = details.referrers.iter().filter(|referrer| referrer.signature).count();
@@ -161,7 +161,7 @@ fn image_row(image: &ImageRef, details: &ImageDetails) -> Vec<Markup> {
 }
 
 /// What the person may do: remove the tags, or delete the images.
-fn forms(call: &PageCall, found: &[ImageOutcome<ImageDetails>]) -> Markup {
+fn forms(call: &PageCall, found: &[ImageOutcome<ImageDetails>]) -> Html {
     let (mut tags, mut images) = (Vec::new(), Vec::new());
     for (image, details) in found {
         let Ok(details) = details else { continue };
@@ -210,7 +210,7 @@ fn action(image: &ImageRef) -> Action {
     }
 }
 
-fn deletion_form(images: &[(ImageRef, &ImageDetails)], label: &str) -> Markup {
+fn deletion_form(images: &[(ImageRef, &ImageDetails)], label: &str) -> Html {
     let fields = html! {
         @for (image, details) in images {
             (hidden("image", &image.to_string()))
@@ -236,7 +236,7 @@ async fn delete(call: Arc<PageCall>) -> PageResult {
     if images.is_empty() {
         return Ok(nothing_selected().with_status(StatusCode::BAD_REQUEST).into());
     }
-    let mut outcomes: Vec<ImageOutcome<Markup>> = Vec::new();
+    let mut outcomes: Vec<ImageOutcome<Html>> = Vec::new();
     let mut fingerprints = call.form.all("shown");
     for image in images {
         let outcome = match general_refusal(&outcomes) {
@@ -261,7 +261,7 @@ async fn delete(call: Arc<PageCall>) -> PageResult {
 }
 
 /// `shown`: the fingerprint on the page that the person has confirmed, perhaps long after it was opened.
-async fn delete_image(api: &ApiClient, image: &ImageRef, shown: Option<&str>) -> Result<Markup, PageRefusal> {
+async fn delete_image(api: &ApiClient, image: &ImageRef, shown: Option<&str>) -> Result<Html, PageRefusal> {
     if let Some(shown) = shown
         && shown != fingerprint(image, &read_details(api, image).await?)
     {

@@ -9,7 +9,7 @@ use super::serve::{PageReply, PageResult, get_page};
 use super::state::ConsoleState;
 use axum::Router;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_oci::Digest;
 use portolan_registry::{PrincipalReport, ProviderKind};
@@ -43,7 +43,7 @@ fn authorities(call: &PageCall) -> Result<Vec<String>, PageRefusal> {
 }
 
 /// The download of the CA, and where it belongs. Empty if the certificate of this node has another CA.
-pub(crate) fn authority(call: &PageCall) -> Result<Markup, PageRefusal> {
+pub(crate) fn authority(call: &PageCall) -> Result<Html, PageRefusal> {
     let certificates = authorities(call)?;
     let fingerprints = certificates.iter().filter_map(|pem| fingerprint(pem));
     let fingerprints: Vec<_> = fingerprints.map(|text| ("SHA-256 fingerprint", copyable(&text))).collect();
@@ -80,7 +80,7 @@ pub(crate) async fn uses_browser(call: &PageCall, person: &PrincipalReport) -> R
 }
 
 /// The command with which a person signs in, and its password.
-pub(crate) fn login(call: &PageCall, name: &str, uses_browser: bool) -> Markup {
+pub(crate) fn login(call: &PageCall, name: &str, uses_browser: bool) -> Html {
     html! {
         @if uses_browser {
             p { a href="/login" { "Get a sign-in token" } ", and give it as the password:" }
@@ -92,7 +92,7 @@ pub(crate) fn login(call: &PageCall, name: &str, uses_browser: bool) -> Markup {
 }
 
 /// The steps before the first push of the person who has signed in.
-pub(crate) async fn first_steps(call: &PageCall) -> Markup {
+pub(crate) async fn first_steps(call: &PageCall) -> Html {
     let Some(own) = call.identity.principal() else { return html! {} };
     let uses_browser = match read_own(call, own).await {
         Ok(person) => uses_browser(call, &person).await.unwrap_or(false),

@@ -6,11 +6,11 @@
 use super::address::repo;
 use super::call::PageCall;
 use super::image_forms::subject::ShownImage;
-use super::parts::{Tone, command, counted, cut, mark, notice, number, prefix_name, section, table};
+use super::parts::{Tone, command, counted, cut, mark, notice, number, prefix_name, section, source_of, table};
 use super::refusal::PageRefusal;
 use super::serve::reasons;
 use super::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::downstreams::LIST_DOWNSTREAMS;
 use portolan_registry::{DownstreamReport, DownstreamState, OpenEnum};
 
@@ -18,7 +18,7 @@ use portolan_registry::{DownstreamReport, DownstreamState, OpenEnum};
 const NAMED_IMAGES: usize = 5;
 
 /// The section with the downstreams whose prefixes overlap this one; empty if there is none.
-pub(crate) async fn of_prefix(call: &PageCall, prefix: &str) -> Markup {
+pub(crate) async fn of_prefix(call: &PageCall, prefix: &str) -> Html {
     let mut downstreams = match read(call, prefix).await {
         Ok(downstreams) if downstreams.is_empty() => return html! {},
         Ok(downstreams) => downstreams,
@@ -32,7 +32,7 @@ pub(crate) async fn of_prefix(call: &PageCall, prefix: &str) -> Markup {
 }
 
 /// The section with the downstreams of an image's repository; empty if there is none, or the node cannot list them now.
-pub(crate) async fn of_image(call: &PageCall, shown: &ShownImage) -> Markup {
+pub(crate) async fn of_image(call: &PageCall, shown: &ShownImage) -> Html {
     let mut downstreams = read(call, shown.repo()).await.unwrap_or_default();
     downstreams.retain(|one| one.prefix.covers(&shown.name.repo));
     if downstreams.is_empty() {
@@ -57,11 +57,11 @@ async fn read(call: &PageCall, prefix: &str) -> Result<Vec<DownstreamReport>, Pa
     Ok(call.api.call(&LIST_DOWNSTREAMS, &parameters).await?.downstreams)
 }
 
-fn list(rows: &[Vec<Markup>]) -> Markup {
+fn list(rows: &[Vec<Html>]) -> Html {
     table("Downstreams", &["Downstream", "Sends", "State", "Current as of", "Problems"], rows)
 }
 
-fn row(downstream: &DownstreamReport, problems: Markup, now_ms: u64) -> Vec<Markup> {
+fn row(downstream: &DownstreamReport, problems: Html, now_ms: u64) -> Vec<Html> {
     let prefix = downstream.prefix.as_str();
     let selection = html! {
         a href=(repo(prefix)) { (prefix_name(prefix)) }
@@ -73,7 +73,7 @@ fn row(downstream: &DownstreamReport, problems: Markup, now_ms: u64) -> Vec<Mark
         selection,
         state(downstream),
         downstream.current_as_of.as_ref().map_or(html! { "never" }, |at| time(at, now_ms)),
-        if problems.0.is_empty() {
+        if source_of(&problems).is_empty() {
             html! { "–" }
         } else {
             problems
@@ -81,7 +81,7 @@ fn row(downstream: &DownstreamReport, problems: Markup, now_ms: u64) -> Vec<Mark
     ]
 }
 
-fn state(downstream: &DownstreamReport) -> Markup {
+fn state(downstream: &DownstreamReport) -> Html {
     let tone = match downstream.state {
         OpenEnum::Known(DownstreamState::Current) => Tone::Good,
         OpenEnum::Known(DownstreamState::Behind) => Tone::Busy,
@@ -105,7 +105,7 @@ fn state(downstream: &DownstreamReport) -> Markup {
 }
 
 /// The failed tags and the withdrawn images.
-fn problems(downstream: &DownstreamReport) -> Markup {
+fn problems(downstream: &DownstreamReport) -> Html {
     let is_partial = downstream.failures.len().max(downstream.withdrawn.len()) > NAMED_IMAGES;
     html! {
         @if downstream.failed > 0 { div { (counted(downstream.failed, "failed tag")) } }
@@ -118,7 +118,7 @@ fn problems(downstream: &DownstreamReport) -> Markup {
     }
 }
 
-fn problems_of_image(downstream: &DownstreamReport, shown: &ShownImage) -> Markup {
+fn problems_of_image(downstream: &DownstreamReport, shown: &ShownImage) -> Html {
     let name = shown.name.to_string();
     let pinned = shown.pinned();
     html! {
@@ -155,18 +155,18 @@ mod tests {
             (json!({"selects_tags": false}), "selects none of these tags"),
             (json!({"state": "of-a-later-version"}), "of-a-later-version"),
         ] {
-            let html = state(&report(&fields)).0;
+            let html = state(&report(&fields)).into_string();
             assert!(html.contains(expected), "{html}");
         }
     }
 
     #[test]
     fn a_row_names_the_first_failed_tags_and_counts_all() {
-        assert_eq!(problems(&report(&json!({}))).0, "");
+        assert_eq!(problems(&report(&json!({}))).into_string(), "");
 
         let failure = |number: u8| json!({"image": format!("prod/app:v{number}"), "error": "<b>denied"});
         let failures: Vec<_> = (1..=6).map(failure).collect();
-        let html = problems(&report(&json!({"failed": 300, "failures": failures}))).0;
+        let html = problems(&report(&json!({"failed": 300, "failures": failures}))).into_string();
         for expected in ["300 failed tags", "prod/app:v5", "&lt;b&gt;denied", "lists more"] {
             assert!(html.contains(expected), "{html}");
         }

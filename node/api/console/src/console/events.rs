@@ -11,7 +11,7 @@ use super::serve::{PageResult, get_page, prefix_routes};
 use super::state::ConsoleState;
 use super::times::time;
 use axum::Router;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::events::LIST_EVENTS;
 use portolan_registry::{CloudEvent, EventId};
 use portolan_units::time::{DAY_MS, parse_moment, rfc3339};
@@ -155,7 +155,7 @@ fn number_of(id: &str) -> Option<u64> {
     EventId::parse(id).map(|id| id.number)
 }
 
-fn row(event: &CloudEvent, now_ms: u64) -> Vec<Markup> {
+fn row(event: &CloudEvent, now_ms: u64) -> Vec<Html> {
     let data = &event.data;
     let kind = event.kind.trim_start_matches("portolan.");
     let cause = match data.quarantined {

@@ -3,7 +3,7 @@
 use crate::console::address::{self, SBOM, VULNERABILITIES, with_query};
 use crate::console::parts::{Tone, counted, cut_after, facts, mark, next_page, section, table, with_commands};
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::OpenEnum;
 use portolan_registry::scanning::{FindingReport, FindingSeverity, PlatformScan, ScanReport, ScanState, ScanSummary};
 
@@ -13,7 +13,7 @@ const ROWS: usize = 100;
 pub(crate) const NAME_CHARS: usize = 200;
 
 /// The worst severity with its count, or else the state.
-pub(crate) fn summary_mark(ScanSummary { state, severity, count, unchecked }: &ScanSummary) -> Markup {
+pub(crate) fn summary_mark(ScanSummary { state, severity, count, unchecked }: &ScanSummary) -> Html {
     let state = match state {
         OpenEnum::Known(ScanState::Scanned) if severity.is_some() || *unchecked => None,
         OpenEnum::Known(ScanState::Scanned) => Some(mark(Tone::Good, "no known vulnerabilities")),
@@ -45,12 +45,12 @@ pub(crate) fn findings(
     exceptions: Option<&str>,
     after: usize,
     now_ms: u64,
-) -> Markup {
+) -> Html {
     let count = |severity: FindingSeverity| {
         let count = report.findings.iter().filter(|finding| finding.severity == severity).count();
         (count > 0).then(|| mark(tone(&severity.into()), &format!("{count} {}", severity.name())))
     };
-    let counts: Vec<Markup> = FindingSeverity::ALL.into_iter().filter_map(count).collect();
+    let counts: Vec<Html> = FindingSeverity::ALL.into_iter().filter_map(count).collect();
     let unchecked = report.is_unchecked();
     let state = (unchecked || counts.is_empty() || report.state != ScanState::Scanned)
         .then(|| summary_mark(&ScanSummary { state: report.state.clone(), severity: None, count: 0, unchecked }));
@@ -73,7 +73,7 @@ pub(crate) fn findings(
     section("Vulnerabilities", &content)
 }
 
-fn platform(repo: &str, scan: &PlatformScan) -> Option<Markup> {
+fn platform(repo: &str, scan: &PlatformScan) -> Option<Html> {
     scan.sbom.map(|_| {
         html! {
             (scan.os.as_deref().unwrap_or("no known operating system")) ", " (counted(scan.packages, "package"))
@@ -85,11 +85,11 @@ fn platform(repo: &str, scan: &PlatformScan) -> Option<Markup> {
 }
 
 /// A link to the images with a vulnerability. An id that fits a phone stays on one line.
-pub(crate) fn id_link(id: &str) -> Markup {
+pub(crate) fn id_link(id: &str) -> Html {
     html! { a.unbroken[id.len() <= 19] href=(with_query(VULNERABILITIES, &[("q", id)])) { (id) } }
 }
 
-fn row(finding: &FindingReport, report: &ScanReport, exceptions: Option<&str>, now_ms: u64) -> Vec<Markup> {
+fn row(finding: &FindingReport, report: &ScanReport, exceptions: Option<&str>, now_ms: u64) -> Vec<Html> {
     let platform = finding.platform.as_ref().filter(|_| report.platforms.len() > 1);
     vec![
         id_link(&finding.id),

@@ -4,7 +4,7 @@ use super::address::{LOGIN, with_query};
 use super::call::PageCall;
 use super::docker_setup::first_steps;
 use super::parts::{command, empty, panel};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_TAGS};
 use portolan_auth::Action;
 use portolan_registry::{AccessMode, ImageRef, RepoPrefix, Role};
@@ -16,7 +16,7 @@ const FIRST_REPO: &str = "team/app";
 const CHECKED_TEAMS: usize = 3;
 
 /// Instead of an empty list of repositories: how to push the first image.
-pub(crate) async fn no_repositories(call: &PageCall) -> Markup {
+pub(crate) async fn no_repositories(call: &PageCall) -> Html {
     let first = first_repo(call).await;
     let none = "There are no repositories that you may see.";
     let advice = first_push(call, &first).await;
@@ -28,7 +28,7 @@ pub(crate) async fn no_repositories(call: &PageCall) -> Markup {
 }
 
 /// The first push of a person whose teams have no images yet, although other repositories may be readable.
-pub(crate) async fn of_new_team(call: &PageCall, teams: &BTreeMap<RepoPrefix, Role>) -> Option<Markup> {
+pub(crate) async fn of_new_team(call: &PageCall, teams: &BTreeMap<RepoPrefix, Role>) -> Option<Html> {
     let own: Vec<&RepoPrefix> =
         teams.iter().filter(|(_, role)| **role != Role::Reader).map(|(prefix, _)| prefix).collect();
     let first = own.first().filter(|_| own.len() <= CHECKED_TEAMS)?;
@@ -45,7 +45,7 @@ pub(crate) async fn of_new_team(call: &PageCall, teams: &BTreeMap<RepoPrefix, Ro
 }
 
 /// Instead of the images of a prefix that has none.
-pub(crate) async fn in_empty_prefix(call: &PageCall, prefix: &str) -> Markup {
+pub(crate) async fn in_empty_prefix(call: &PageCall, prefix: &str) -> Html {
     let advice = first_push(call, &repo_in(prefix)).await;
     panel("Push your first image", &html! { p { (prefix) " has no images yet." } (advice) })
 }
@@ -76,7 +76,7 @@ fn first_image(repo: &str) -> String {
 }
 
 /// What leads to the first image of a repository: the commands that push one, if the person may do that now.
-pub(crate) async fn first_push(call: &PageCall, name: &str) -> Markup {
+pub(crate) async fn first_push(call: &PageCall, name: &str) -> Html {
     html! {
         @if call.registry.access.is_cut_off() {
             p { "Images can be pushed when a leader answers again." }
@@ -93,7 +93,7 @@ pub(crate) async fn first_push(call: &PageCall, name: &str) -> Markup {
 }
 
 /// Commands that work as they are, also on a new machine.
-fn push_commands(host: &str, reference: &str) -> Markup {
+fn push_commands(host: &str, reference: &str) -> Html {
     html! {
         (command("docker pull busybox"))
         (command(&format!("docker tag busybox {host}/{reference}")))

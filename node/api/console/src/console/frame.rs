@@ -9,7 +9,7 @@ use super::call::PageCall;
 use super::parts::{Tone, notice};
 use super::times::{duration, exact};
 use http::{Method, StatusCode};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use portolan_registry::Registry;
 use portolan_units::time::rfc3339;
 
@@ -17,14 +17,14 @@ use portolan_units::time::rfc3339;
 #[derive(Clone, Debug)]
 pub(crate) struct ConsolePage {
     pub(crate) title: String,
-    pub(crate) content: Markup,
+    pub(crate) content: Html,
     pub(crate) status: StatusCode,
     /// Whether the page contains a secret, so that nobody may store it.
     pub(crate) is_secret: bool,
 }
 
 impl ConsolePage {
-    pub(crate) fn new(title: impl Into<String>, content: Markup) -> Self {
+    pub(crate) fn new(title: impl Into<String>, content: Html) -> Self {
         Self { title: title.into(), content, status: StatusCode::OK, is_secret: false }
     }
 
@@ -62,11 +62,11 @@ pub(crate) fn render(call: &PageCall, page: &ConsolePage) -> String {
 }
 
 /// A page for requests that the console refuses before it knows who sends them.
-pub(crate) fn bare(title: &str, content: &Markup) -> String {
+pub(crate) fn bare(title: &str, content: &Html) -> String {
     document(title, &html! { main #content { h1 { (title) } (content) p { a href=(HOME) { "Open the console" } } } })
 }
 
-fn document(title: &str, body: &Markup) -> String {
+fn document(title: &str, body: &Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -96,7 +96,7 @@ const OTHER_PAGES: &[(&str, &[&str])] = &[
 ];
 
 /// The sections that the person may open.
-fn navigation(call: &PageCall) -> Markup {
+fn navigation(call: &PageCall) -> Html {
     let may_open = |needs| call.may_call(needs, &[]);
     html! {
         nav aria-label="Sections" {
@@ -126,7 +126,7 @@ fn is_home(call: &PageCall) -> bool {
 }
 
 /// The search in all repositories.
-fn search(call: &PageCall) -> Markup {
+fn search(call: &PageCall) -> Html {
     // On other pages, `q` is a filter.
     let text = call.query.get("q").filter(|_| is_home(call));
     html! {
@@ -136,7 +136,7 @@ fn search(call: &PageCall) -> Markup {
     }
 }
 
-fn account(call: &PageCall) -> Markup {
+fn account(call: &PageCall) -> Html {
     html! {
         div.account {
             @if call.is_signed_in() {
@@ -149,7 +149,7 @@ fn account(call: &PageCall) -> Markup {
 }
 
 /// In a region without a connection to the leader: since when, and what that means.
-pub(crate) fn connection(registry: &Registry) -> Markup {
+pub(crate) fn connection(registry: &Registry) -> Html {
     html! {
         div #connection data-live data-source=(CONNECTION) {
             @if let Some(cut_off_ms) = registry.access.cut_off_ms() {

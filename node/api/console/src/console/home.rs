@@ -14,7 +14,7 @@ use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
 use super::upstreams;
 use axum::Router;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_SEARCH};
 use portolan_registry::{FoundTag, SearchReport};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ async fn search(call: &PageCall, text: &str) -> Result<ConsolePage, PageRefusal>
     Ok(ConsolePage::new(format!("Search for “{text}”"), content))
 }
 
-fn results(report: &SearchReport, host: &str, now_ms: u64) -> Markup {
+fn results(report: &SearchReport, host: &str, now_ms: u64) -> Html {
     let SearchReport { repositories, tags, truncated } = report;
     let advice = "Search for parts of a name and a tag, such as “app v1.2”, or for the beginning of a digest.";
     let rows: Vec<_> = tags.iter().map(|found| found_row(found, host, now_ms)).collect();
@@ -86,7 +86,7 @@ fn results(report: &SearchReport, host: &str, now_ms: u64) -> Markup {
     }
 }
 
-fn found_row(found: &FoundTag, host: &str, now_ms: u64) -> Vec<Markup> {
+fn found_row(found: &FoundTag, host: &str, now_ms: u64) -> Vec<Html> {
     let full = found.digest.to_string();
     let name = match &found.tag {
         Some(tag) => {

@@ -15,7 +15,7 @@ use super::downstreams;
 use super::frame::ConsolePage;
 use super::image_forms::holds;
 use super::image_forms::subject::ShownImage;
-use super::parts::{Tone, actions, live, notice, section};
+use super::parts::{Tone, actions, live, notice, section, source_of};
 use super::refusal::PageRefusal;
 use super::repo_parts;
 use super::serve::{PageResult, get_page, post_form, reasons};
@@ -28,7 +28,7 @@ use futures::join;
 use http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use http::{Method, StatusCode};
 use lists::ShownLists;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::READ_IMAGES;
 use portolan_api::endpoints::history::READ_HISTORY;
 use portolan_api::endpoints::images::READ_REPLICATION;
@@ -77,9 +77,9 @@ async fn show(call: Arc<PageCall>) -> PageResult {
         (details::summary(&details, &format!("{}/{image}", call.host()), now_ms))
         (links)
         @if let Some(report) = &details.verification { (signatures::verdicts(report)) }
-        (part(&holds, Markup::clone))
-        (part(&scan, Markup::clone))
-        (part(&documents, Markup::clone))
+        (part(&holds, Html::clone))
+        (part(&scan, Html::clone))
+        (part(&documents, Html::clone))
         (section("Copies", &live("copies", &part(&copies, copies::copies))))
         (downstreams)
         @if details.truncated { (notice(Tone::Idle, &html! { p { "The image is too large to show all of it." } })) }
@@ -91,7 +91,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// A part of the page, or the reason why it is missing.
-fn part<T>(read: &Result<T, PageRefusal>, show: impl FnOnce(&T) -> Markup) -> Markup {
+fn part<T>(read: &Result<T, PageRefusal>, show: impl FnOnce(&T) -> Html) -> Html {
     match read {
         Ok(report) => show(report),
         Err(refusal) => notice(Tone::Warning, &reasons(refusal)),
@@ -107,7 +107,7 @@ async fn show_list(call: &PageCall, image: &ImageRef, name: &str) -> PageResult 
         let lists = ShownLists::one(address(image), name, after);
         html! { (details::contents(&details?, &lists)) (changes(call, image, history?.as_ref(), &lists)) }
     };
-    if list.0.is_empty() {
+    if source_of(&list).is_empty() {
         return Err(PageRefusal::new(StatusCode::NOT_FOUND, "this list has no such page"));
     }
     let content = html! { (path(image)) p { a href=(address(image)) { "All about the image" } } (list) };
@@ -185,7 +185,7 @@ async fn point_tag(
 }
 
 /// The history of the tag, with buttons for people who may change it.
-fn changes(call: &PageCall, image: &ImageRef, history: Option<&TagHistory>, lists: &ShownLists) -> Markup {
+fn changes(call: &PageCall, image: &ImageRef, history: Option<&TagHistory>, lists: &ShownLists) -> Html {
     let action = Action::PutManifest { repo: image.repo.clone(), reference: image.reference.clone() };
     html! {
         @if let Some(history) = history {
@@ -195,7 +195,7 @@ fn changes(call: &PageCall, image: &ImageRef, history: Option<&TagHistory>, list
 }
 
 /// Links to pages about the same image.
-async fn links(call: &PageCall, shown: &ShownImage) -> Markup {
+async fn links(call: &PageCall, shown: &ShownImage) -> Html {
     let image = &shown.name;
     let repo = image.repo.clone();
     let deletion = match &image.reference {
@@ -230,11 +230,11 @@ async fn may_have_sites(call: &PageCall, repo: &str) -> bool {
     }
 }
 
-fn trash(image: &ImageRef) -> Markup {
+fn trash(image: &ImageRef) -> Html {
     html! { p { a href=(address::trash(image.repo.as_str())) { "Deleted images of this repository" } } }
 }
 
-fn path(image: &ImageRef) -> Markup {
+fn path(image: &ImageRef) -> Html {
     let reference = match &image.reference {
         Reference::Tag(tag) => tag.to_string(),
         Reference::Digest(_) => "Image".to_owned(),
@@ -260,7 +260,7 @@ async fn read_details(call: &PageCall, image: &ImageRef) -> Result<ImageDetails,
 }
 
 /// The findings from a position on. Empty in a cluster that has never scanned.
-async fn scan(call: &PageCall, image: &ImageRef, after: usize) -> Result<Markup, PageRefusal> {
+async fn scan(call: &PageCall, image: &ImageRef, after: usize) -> Result<Html, PageRefusal> {
     if !call.registry.scans.is_used() {
         return Ok(html! {});
     }

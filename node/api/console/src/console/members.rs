@@ -15,7 +15,7 @@ use super::repo_parts::{ROWS, header, sees_members};
 use super::serve::{PageResult, get_page, post_form};
 use super::state::ConsoleState;
 use axum::Router;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::principals::LIST_ROBOTS;
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_registry::{PrincipalKind, PrincipalReport, RepoPrefix};
@@ -66,7 +66,7 @@ async fn roles(
     prefix: &RepoPrefix,
     managed: &ManagedAccess,
     outcome: &FormOutcome,
-) -> Result<Markup, PageRefusal> {
+) -> Result<Html, PageRefusal> {
     let here = of_prefix(MEMBERS, prefix.as_str());
     let n = ROWS.to_string();
     let parameters = [("prefix", prefix.as_str()), ("n", &n), ("after", call.query.get("after").unwrap_or_default())];
@@ -89,7 +89,7 @@ async fn robots(
     prefix: &RepoPrefix,
     managed: &ManagedAccess,
     outcome: &FormOutcome,
-) -> Result<Markup, PageRefusal> {
+) -> Result<Html, PageRefusal> {
     let here = of_prefix(MEMBERS, prefix.as_str());
     let from: usize = call.query.get("robots").and_then(|from| from.parse().ok()).unwrap_or_default();
     let end = from.saturating_add(ROWS);

@@ -17,7 +17,7 @@ use super::repository::copies;
 use super::state::ConsoleSection;
 use super::times::time;
 use attention::{attention, fill_text, open_access};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::stats::{SizeTrend, SizesReport, StatsReport};
 use portolan_registry::{HighlightsReport, RecentPush};
 use portolan_units::time::parse_moment;
@@ -74,7 +74,7 @@ pub(crate) async fn page(call: &PageCall) -> ConsolePage {
 }
 
 /// A panel with a report, or with the reason why it is missing.
-fn part<T>(title: &str, report: &OptionalReport<T>, show: impl FnOnce(&T) -> Markup) -> Markup {
+fn part<T>(title: &str, report: &OptionalReport<T>, show: impl FnOnce(&T) -> Html) -> Html {
     match report {
         Some(Ok(report)) => panel(title, &show(report)),
         Some(Err(refusal)) => panel(title, &html! { p.blank { "Not available: " (with_commands(&refusal.message)) } }),
@@ -82,7 +82,7 @@ fn part<T>(title: &str, report: &OptionalReport<T>, show: impl FnOnce(&T) -> Mar
     }
 }
 
-fn totals(reports: &OverviewReports) -> Markup {
+fn totals(reports: &OverviewReports) -> Html {
     html! {
         dl.totals {
             @if let Some(report) = known(&reports.highlights).filter(|report| !report.counting) {
@@ -97,7 +97,7 @@ fn totals(reports: &OverviewReports) -> Markup {
     }
 }
 
-fn recent_pushes(report: &HighlightsReport, now_ms: u64) -> Markup {
+fn recent_pushes(report: &HighlightsReport, now_ms: u64) -> Html {
     let row = |push: &RecentPush| {
         let reference = format!("{}:{}", push.repository, push.tag);
         vec![
@@ -123,17 +123,17 @@ fn recent_pushes(report: &HighlightsReport, now_ms: u64) -> Markup {
     }
 }
 
-fn most_pulled(report: &StatsReport) -> Markup {
+fn most_pulled(report: &StatsReport) -> Html {
     let entries = report.rows.iter().map(|row| (row.key.as_str(), row.pulls));
     ranking(entries, |pulls| counted(pulls, "pull"), "No pulls yet.")
 }
 
-fn largest(report: &SizesReport) -> Markup {
+fn largest(report: &SizesReport) -> Html {
     ranking(report.repositories.iter().map(|one| (one.name.as_str(), one.bytes)), size, "Not measured yet.")
 }
 
 /// Repositories with their values, the highest first.
-fn ranking<'r>(entries: impl Iterator<Item = (&'r str, u64)>, text: fn(u64) -> String, none: &str) -> Markup {
+fn ranking<'r>(entries: impl Iterator<Item = (&'r str, u64)>, text: fn(u64) -> String, none: &str) -> Html {
     let entries: Vec<_> = entries.filter(|(_, value)| *value > 0).collect();
     let Some(&(_, highest)) = entries.first() else { return html! { p.blank { (none) } } };
     html! {
@@ -146,8 +146,8 @@ fn ranking<'r>(entries: impl Iterator<Item = (&'r str, u64)>, text: fn(u64) -> S
 }
 
 /// How full the regions and the fullest quotas are, and when they will be full.
-fn capacity(report: &SizesReport) -> Markup {
-    let entry = |name: &Markup, one: &SizeTrend| bar(name, &fill_text(one), one.bytes, one.limit_bytes);
+fn capacity(report: &SizesReport) -> Html {
+    let entry = |name: &Html, one: &SizeTrend| bar(name, &fill_text(one), one.bytes, one.limit_bytes);
     let mut quotas: Vec<&SizeTrend> = report.quotas.iter().collect();
     quotas.sort_by_key(|one| Reverse(one.bytes.saturating_mul(1_000) / one.limit_bytes.unwrap_or_default().max(1)));
     html! {

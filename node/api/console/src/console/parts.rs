@@ -3,7 +3,7 @@
 //! All texts are escaped. Meaning never depends on a colour alone: each [`Tone`] has a symbol, and stands beside a
 //! word.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 pub(crate) use portolan_units::rounded::counted;
 use portolan_units::text::is_control;
 use std::borrow::Cow;
@@ -47,13 +47,13 @@ impl Tone {
 }
 
 /// A state in one or two words.
-pub(crate) fn mark(tone: Tone, word: &str) -> Markup {
+pub(crate) fn mark(tone: Tone, word: &str) -> Html {
     let (class, symbol) = tone.look();
     html! { span class={ "mark " (class) } { span aria-hidden="true" { (symbol) } " " (word) } }
 }
 
 /// A message about the page, or about what a form has done.
-pub(crate) fn notice(tone: Tone, content: &Markup) -> Markup {
+pub(crate) fn notice(tone: Tone, content: &Html) -> Html {
     let (class, symbol) = tone.look();
     html! {
         div class={ "notice " (class) } role=[(tone == Tone::Bad).then_some("alert")] {
@@ -64,53 +64,53 @@ pub(crate) fn notice(tone: Tone, content: &Markup) -> Markup {
 }
 
 /// A part of a page with a heading.
-pub(crate) fn section(title: &str, content: &Markup) -> Markup {
+pub(crate) fn section(title: &str, content: &Html) -> Html {
     html! { section { h2 { (title) } (content) } }
 }
 
 /// A part that a script keeps up to date while somebody looks at it. `id` is unique on the page.
-pub(crate) fn live(id: &str, content: &Markup) -> Markup {
+pub(crate) fn live(id: &str, content: &Html) -> Html {
     html! { div id=(id) data-live { (content) } }
 }
 
 /// Parts beside each other, as many as fit.
-pub(crate) fn cards(cards: &[Markup]) -> Markup {
+pub(crate) fn cards(cards: &[Html]) -> Html {
     html! { div.cards { @for card in cards { div.card { (card) } } } }
 }
 
 /// A section in a card.
-pub(crate) fn panel(title: &str, content: &Markup) -> Markup {
+pub(crate) fn panel(title: &str, content: &Html) -> Html {
     html! { section.card { h2 { (title) } (content) } }
 }
 
 /// A part that opens with a click or a key, also without the script.
-pub(crate) fn disclosure(title: &str, is_open: bool, content: &Markup) -> Markup {
+pub(crate) fn disclosure(title: &str, is_open: bool, content: &Html) -> Html {
     html! { details.disclosure open[is_open] { summary { (title) } (content) } }
 }
 
 /// Buttons and links in one row.
-pub(crate) fn actions(content: &Markup) -> Markup {
+pub(crate) fn actions(content: &Html) -> Html {
     html! { div.actions { (content) } }
 }
 
 /// Names with their values.
-pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
+pub(crate) fn facts(facts: &[(&str, Html)]) -> Html {
     html! { dl.facts { @for (name, value) in facts { div { dt { (name) } dd { (value) } } } } }
 }
 
 /// A table. On narrow screens, each row becomes a card. The first cell of a row is its heading.
-pub(crate) fn table(caption: &str, columns: &[&str], rows: &[Vec<Markup>]) -> Markup {
+pub(crate) fn table(caption: &str, columns: &[&str], rows: &[Vec<Html>]) -> Html {
     table_of(caption, columns, &html! { @for row in rows { tr role="row" { (cells(columns, row)) } } })
 }
 
 /// A table whose rows a script keeps up to date, each in its place. So nobody clicks on another row than intended. Each
 /// row has an id, which is unique on the page.
-pub(crate) fn live_table(caption: &str, columns: &[&str], rows: &[(String, Vec<Markup>)]) -> Markup {
+pub(crate) fn live_table(caption: &str, columns: &[&str], rows: &[(String, Vec<Html>)]) -> Html {
     let rows = html! { @for (id, row) in rows { tr id=(id) role="row" data-live { (cells(columns, row)) } } };
     table_of(caption, columns, &rows)
 }
 
-fn table_of(caption: &str, columns: &[&str], rows: &Markup) -> Markup {
+fn table_of(caption: &str, columns: &[&str], rows: &Html) -> Html {
     // The roles remain if the style sheet changes the layout.
     html! {
         table role="table" {
@@ -123,14 +123,19 @@ fn table_of(caption: &str, columns: &[&str], rows: &Markup) -> Markup {
     }
 }
 
-fn cells(columns: &[&str], row: &[Markup]) -> Markup {
+/// The text of a fragment with its tags, for comparisons.
+pub(crate) fn source_of(fragment: &Html) -> String {
+    fragment.clone().into_string()
+}
+
+fn cells(columns: &[&str], row: &[Html]) -> Html {
     html! {
         @for (at, (cell, column)) in row.iter().zip(columns).enumerate() {
             @if at == 0 {
                 th scope="row" role="rowheader" data-label=(column) { (cell) }
             } @else {
                 // On narrow screens, a cell is a grid of its label and this element. A dash is not worth a line.
-                @let class = (cell.0 == "–").then_some("absent");
+                @let class = (source_of(cell) == "–").then_some("absent");
                 td class=[class] role="cell" data-label=(column) { div { (cell) } }
             }
         }
@@ -138,12 +143,12 @@ fn cells(columns: &[&str], row: &[Markup]) -> Markup {
 }
 
 /// Instead of an empty list: what is missing, and what to do next.
-pub(crate) fn empty(title: &str, content: &Markup) -> Markup {
+pub(crate) fn empty(title: &str, content: &Html) -> Html {
     html! { div.empty { p { strong { (title) } } (content) } }
 }
 
 /// The way to this page, from the top. The last entry is the page itself.
-pub(crate) fn crumbs(entries: &[(&str, String)]) -> Markup {
+pub(crate) fn crumbs(entries: &[(&str, String)]) -> Html {
     html! {
         nav.crumbs aria-label="Path" {
             ol {
@@ -162,7 +167,7 @@ pub(crate) fn crumbs(entries: &[(&str, String)]) -> Markup {
 }
 
 /// Views of the same thing: text, address, and whether it is the current one.
-pub(crate) fn tabs(label: &str, entries: &[(&str, String, bool)]) -> Markup {
+pub(crate) fn tabs(label: &str, entries: &[(&str, String, bool)]) -> Html {
     html! {
         nav.tabs aria-label=(label) {
             @for (text, address, is_current) in entries {
@@ -173,27 +178,27 @@ pub(crate) fn tabs(label: &str, entries: &[(&str, String, bool)]) -> Markup {
 }
 
 /// The link to the next part of a list.
-pub(crate) fn next_page(address: &str) -> Markup {
+pub(crate) fn next_page(address: &str) -> Html {
     html! { p.pager { a rel="next" href=(address) { "Next page" } } }
 }
 
 /// A text that people copy, such as an address.
-pub(crate) fn copyable(text: &str) -> Markup {
+pub(crate) fn copyable(text: &str) -> Html {
     html! { span.copy { code { (text) } (copy_button(text)) } }
 }
 
 /// A command for a terminal.
-pub(crate) fn command(text: &str) -> Markup {
+pub(crate) fn command(text: &str) -> Html {
     html! { div.command { (copyable(text)) } }
 }
 
 /// A digest, as far as people compare it. The button copies all of it.
-pub(crate) fn digest(digest: &str) -> Markup {
+pub(crate) fn digest(digest: &str) -> Html {
     html! { span.copy { (short_digest(digest)) (copy_button(digest)) } }
 }
 
 /// A digest, as far as people compare it.
-pub(crate) fn short_digest(digest: &str) -> Markup {
+pub(crate) fn short_digest(digest: &str) -> Html {
     const SHOWN: usize = "sha256:".len() + 12;
     html! { code.unbroken title=(digest) { (digest.get(..SHOWN).unwrap_or(digest)) } }
 }
@@ -204,17 +209,17 @@ pub(crate) const fn prefix_name(prefix: &str) -> &str {
 }
 
 /// Code that stays on one line, such as a platform.
-pub(crate) fn unbroken(text: &str) -> Markup {
+pub(crate) fn unbroken(text: &str) -> Html {
     html! { code.unbroken { (cut_after(text, MOST_ON_A_LINE)) } }
 }
 
 /// A button that copies a text. Only the script can do that: without it, the style sheet hides the button.
-pub(crate) fn copy_button(text: &str) -> Markup {
+pub(crate) fn copy_button(text: &str) -> Html {
     html! { button type="button" data-copy=(text) aria-label={ "Copy " (text) } { "Copy" } }
 }
 
 /// How much of something is used, such as a quota.
-pub(crate) fn meter(label: &str, used: u64, total: u64) -> Markup {
+pub(crate) fn meter(label: &str, used: u64, total: u64) -> Html {
     html! { meter min="0" max=(total.max(1)) high=(total / 10 * 9) value=(used) aria-label=(label) { (label) } }
 }
 
@@ -248,7 +253,7 @@ pub(crate) fn without_controls(text: &str) -> Cow<'_, str> {
 }
 
 /// A text of the API, which has its commands between backticks.
-pub(crate) fn with_commands(text: &str) -> Markup {
+pub(crate) fn with_commands(text: &str) -> Html {
     html! {
         @for (at, part) in text.split('`').enumerate() {
             @if at.is_multiple_of(2) { (part) } @else { code { (part) } }
@@ -257,44 +262,44 @@ pub(crate) fn with_commands(text: &str) -> Markup {
 }
 
 /// A form for a change. Browsers send where it comes from, so it needs no token.
-pub(crate) fn form(address: &str, content: &Markup) -> Markup {
+pub(crate) fn form(address: &str, content: &Html) -> Html {
     html! { form method="post" action=(address) { (content) } }
 }
 
 /// A form that only selects what a page shows. Its fields become a part of the address.
-pub(crate) fn filter(address: &str, content: &Markup) -> Markup {
+pub(crate) fn filter(address: &str, content: &Html) -> Html {
     html! { form method="get" action=(address) { (content) } }
 }
 
 /// A field for one line. `hint` may be empty.
-pub(crate) fn field(label: &str, name: &str, value: &str, hint: &str) -> Markup {
+pub(crate) fn field(label: &str, name: &str, value: &str, hint: &str) -> Html {
     labelled(label, hint, &text_input(name, value, "off"))
 }
 
 /// The field for the name of a person beside [`password`]. Password managers fill in both.
-pub(crate) fn user_name(value: &str, hint: &str) -> Markup {
+pub(crate) fn user_name(value: &str, hint: &str) -> Html {
     labelled("Name", hint, &text_input("name", value, "username"))
 }
 
 /// Phones would begin names with an uppercase letter.
-fn text_input(name: &str, value: &str, purpose: &str) -> Markup {
+fn text_input(name: &str, value: &str, purpose: &str) -> Html {
     html! {
         input type="text" name=(name) value=(value) autocomplete=(purpose) autocapitalize="none" spellcheck="false";
     }
 }
 
 /// A field for a password. `purpose`: `current-password` or `new-password`.
-pub(crate) fn password(label: &str, name: &str, purpose: &str) -> Markup {
+pub(crate) fn password(label: &str, name: &str, purpose: &str) -> Html {
     labelled(label, "", &html! { input type="password" name=(name) autocomplete=(purpose) required; })
 }
 
 /// A field for several lines.
-pub(crate) fn area(label: &str, name: &str, value: &str, hint: &str) -> Markup {
+pub(crate) fn area(label: &str, name: &str, value: &str, hint: &str) -> Html {
     labelled(label, hint, &html! { textarea name=(name) rows="4" spellcheck="false" { (value) } })
 }
 
 /// A list of values with their texts, one of which is chosen.
-pub(crate) fn choice(label: &str, name: &str, options: &[(&str, &str)], chosen: &str) -> Markup {
+pub(crate) fn choice(label: &str, name: &str, options: &[(&str, &str)], chosen: &str) -> Html {
     let options = html! {
         @for (value, text) in options { option value=(value) selected[*value == chosen] { (text) } }
     };
@@ -302,41 +307,41 @@ pub(crate) fn choice(label: &str, name: &str, options: &[(&str, &str)], chosen: 
 }
 
 /// A box to check.
-pub(crate) fn checkbox(label: &str, name: &str, value: &str, is_checked: bool) -> Markup {
+pub(crate) fn checkbox(label: &str, name: &str, value: &str, is_checked: bool) -> Html {
     html! { label.check { input type="checkbox" name=(name) value=(value) checked[is_checked]; " " (label) } }
 }
 
 /// Boxes that belong together.
-pub(crate) fn boxes(label: &str, content: &Markup) -> Markup {
+pub(crate) fn boxes(label: &str, content: &Html) -> Html {
     html! { fieldset { legend { (label) } (content) } }
 }
 
 /// A box that selects a row of a table.
-pub(crate) fn select_row(name: &str, value: &str) -> Markup {
+pub(crate) fn select_row(name: &str, value: &str) -> Html {
     html! { input type="checkbox" name=(name) value=(value) aria-label={ "Select " (value) }; }
 }
 
 /// A box that selects all rows. Only the script can do that: without it, the style sheet hides the box.
-pub(crate) fn select_all(name: &str) -> Markup {
+pub(crate) fn select_all(name: &str) -> Html {
     html! { label.check { input type="checkbox" data-check-all=(name); " Select all" } }
 }
 
 /// A value that a form passes on.
-pub(crate) fn hidden(name: &str, value: &str) -> Markup {
+pub(crate) fn hidden(name: &str, value: &str) -> Html {
     html! { input type="hidden" name=(name) value=(value); }
 }
 
 /// The button that sends a form.
-pub(crate) fn submit(label: &str) -> Markup {
+pub(crate) fn submit(label: &str) -> Html {
     html! { button type="submit" { (label) } }
 }
 
 /// The button of a form that removes something.
-pub(crate) fn remove(label: &str) -> Markup {
+pub(crate) fn remove(label: &str) -> Html {
     html! { button.danger type="submit" { (label) } }
 }
 
-fn labelled(label: &str, hint: &str, input: &Markup) -> Markup {
+fn labelled(label: &str, hint: &str, input: &Html) -> Html {
     html! { label.field { span { (label) } (input) @if !hint.is_empty() { small { (hint) } } } }
 }
 

@@ -17,7 +17,7 @@ use super::times::duration;
 use axum::Router;
 use losses::{MayOpen, failure, lost_blobs, unreadable};
 use map::{MOST_PLACES, MapLink, MapPlace, compact_map, map};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::cluster::READ_CLUSTER;
 use portolan_api::endpoints::encryption::READ_ENCRYPTION;
 use portolan_api::endpoints::images::READ_REPLICATION;
@@ -65,7 +65,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// Whether the cluster works, and which failures it survives.
-pub(crate) fn status(report: &ClusterReport) -> Markup {
+pub(crate) fn status(report: &ClusterReport) -> Html {
     let tone = match &report.health {
         OpenEnum::Known(ClusterHealth::Ok) => Tone::Good,
         OpenEnum::Known(ClusterHealth::Critical) => Tone::Bad,
@@ -83,7 +83,7 @@ pub(crate) fn status(report: &ClusterReport) -> Markup {
 }
 
 /// The picture for the overview, and a list for the screens and clusters that have no picture.
-pub(crate) fn summary(report: &ClusterReport) -> Markup {
+pub(crate) fn summary(report: &ClusterReport) -> Html {
     html! {
         (picture(report, None, &region_pairs(report), compact_map))
         ul.places {
@@ -99,7 +99,7 @@ pub(crate) fn summary(report: &ClusterReport) -> Markup {
 }
 
 /// Where each region stores its blobs. Empty for a cluster without a bucket.
-fn storage_section(regions: &[RegionStorage]) -> Markup {
+fn storage_section(regions: &[RegionStorage]) -> Html {
     let row = |storage: &RegionStorage| {
         let tone = if storage.error.is_some() { Tone::Warning } else { Tone::Good };
         let tone = if storage.state == StorageState::Down { Tone::Bad } else { tone };
@@ -121,7 +121,7 @@ fn storage_section(regions: &[RegionStorage]) -> Markup {
 }
 
 /// The settings of encryption at rest, for admins of a cluster that has a master key.
-async fn encryption_section(call: &PageCall) -> Option<Markup> {
+async fn encryption_section(call: &PageCall) -> Option<Html> {
     if !call.may_call(&READ_ENCRYPTION.route, &[]) {
         return None;
     }
@@ -151,7 +151,7 @@ fn answering(nodes: &[&NodeReport]) -> (Tone, String) {
     (tone, format!("{answering} of {} nodes answer{}", nodes.len(), if answering == 1 { "s" } else { "" }))
 }
 
-fn region_cards(report: &ClusterReport, losses: &Result<RpoReport, PageRefusal>, may_open: MayOpen<'_>) -> Markup {
+fn region_cards(report: &ClusterReport, losses: &Result<RpoReport, PageRefusal>, may_open: MayOpen<'_>) -> Html {
     let regions = &report.tolerance.regions;
     if regions.is_empty() {
         return empty("This node knows no nodes yet.", &html! { p { "They appear when it has joined the cluster." } });
@@ -174,7 +174,7 @@ fn region_card(
     region: &RegionFailureReport,
     losses: Option<&RpoReport>,
     may_open: MayOpen<'_>,
-) -> Markup {
+) -> Html {
     let mut nodes = nodes_of(report, &region.region);
     let (tone, answering) = answering(&nodes);
     // A long list has to contain those that need attention.
@@ -193,7 +193,7 @@ fn region_card(
     }
 }
 
-fn node_line(node: &NodeReport, is_leader: bool) -> Markup {
+fn node_line(node: &NodeReport, is_leader: bool) -> Html {
     let (tone, state) = node_state(node);
     html! {
         code { (node.name) } " " (mark(tone, &state)) " "
@@ -268,8 +268,8 @@ fn picture(
     report: &ClusterReport,
     losses: Option<&RpoReport>,
     pairs: &[RegionPair<'_>],
-    draw: fn(&[MapPlace<'_>], &[MapLink]) -> Markup,
-) -> Markup {
+    draw: fn(&[MapPlace<'_>], &[MapLink]) -> Html,
+) -> Html {
     let regions = &report.tolerance.regions;
     if !(2..=MOST_PLACES).contains(&regions.len()) {
         return html! {};
@@ -298,7 +298,7 @@ fn map_place<'r>(report: &ClusterReport, region: &'r RegionFailureReport, losses
 }
 
 /// The connections as a table.
-fn connections(report: &ClusterReport, pairs: &[RegionPair<'_>]) -> Markup {
+fn connections(report: &ClusterReport, pairs: &[RegionPair<'_>]) -> Html {
     let row = |pair: &RegionPair<'_>| {
         let trip = pair.rtt_ms.map(round_trip);
         let oldest_ms = pair.lags.iter().map(|lag| lag.age_ms).max();

@@ -7,7 +7,7 @@ use super::parts::{Tone, copy_button, counted, crumbs, mark, notice, number, tab
 use super::refusal::PageRefusal;
 use super::serve::reasons;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::audit::READ_AUDIT;
 use portolan_api::endpoints::catalog::READ_FOLDERS;
 use portolan_api::endpoints::lifecycle::READ_LIFECYCLE;
@@ -33,7 +33,7 @@ pub(crate) type ImageOutcome<T> = (ImageRef, Result<T, PageRefusal>);
 
 /// The way to a repository or a folder, or to all repositories if the name is empty. `page`: the title of another page
 /// about it.
-pub(crate) fn path(name: &str, page: Option<&str>) -> Markup {
+pub(crate) fn path(name: &str, page: Option<&str>) -> Html {
     let ends = name.match_indices('/').map(|(end, _)| end).chain((!name.is_empty()).then_some(name.len()));
     let folders = ends.map(|end| (name[..end].rsplit('/').next().unwrap_or_default(), repo(&name[..end])));
     let first = [("Images", REPOS.to_owned())];
@@ -43,7 +43,7 @@ pub(crate) fn path(name: &str, page: Option<&str>) -> Markup {
 
 /// The way to a page about a repository or a folder, and the other pages about it that the person may open. `current`:
 /// the beginning of the address of this one.
-pub(crate) fn header(call: &PageCall, name: &str, current: &str) -> Markup {
+pub(crate) fn header(call: &PageCall, name: &str, current: &str) -> Html {
     let pages = [
         ("Images", REPOS, true),
         ("Members", MEMBERS, !name.is_empty() && sees_members(call, name)),
@@ -86,7 +86,7 @@ pub(crate) async fn own_teams(call: &PageCall) -> Result<BTreeMap<RepoPrefix, Ro
 }
 
 /// Links to the pages of these teams.
-pub(crate) fn team_links(teams: &BTreeMap<RepoPrefix, Role>) -> Markup {
+pub(crate) fn team_links(teams: &BTreeMap<RepoPrefix, Role>) -> Html {
     html! {
         @if !teams.is_empty() {
             ul.teams {
@@ -138,8 +138,8 @@ pub(crate) fn event_name(kind: &str) -> &str {
 pub(crate) fn folder_table(
     folders: &[FolderSummary],
     pulls: Option<&StatsReport>,
-    origin: impl Fn(&str) -> Option<Markup>,
-) -> Markup {
+    origin: impl Fn(&str) -> Option<Html>,
+) -> Html {
     // The sums of a truncated report would be too low.
     let pulls = pulls.filter(|report| !report.truncated);
     let row = |folder: &FolderSummary| {
@@ -177,7 +177,7 @@ pub(crate) fn image_link(
     text: &str,
     artifact_type: Option<&str>,
     digest: &Digest,
-) -> Markup {
+) -> Html {
     let command = ArtifactKind::of(artifact_type).pull_command(&format!("{host}/{reference}"), digest);
     html! { a href=(image(reference)) { (text) } " " span.copy { (copy_button(&command)) } }
 }
@@ -213,13 +213,13 @@ pub(crate) fn general_refusal<T>(outcomes: &[ImageOutcome<T>]) -> Option<&PageRe
 
 /// What a form has done with each image. `done`: the word for success, such as `deleted`. Fails if the form could not
 /// change anything for a general reason.
-pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Markup>]) -> Result<Markup, PageRefusal> {
+pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Html>]) -> Result<Html, PageRefusal> {
     if let Some(refusal) = general_refusal(&outcomes[..outcomes.len().min(1)]) {
         return Err(refusal.clone());
     }
     let successes = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).count();
     let tone = if successes == outcomes.len() { Tone::Good } else { Tone::Bad };
-    let row = |(image, outcome): &ImageOutcome<Markup>| {
+    let row = |(image, outcome): &ImageOutcome<Html>| {
         let outcome = match outcome {
             Ok(details) => html! { (mark(Tone::Good, done)) " " (details) },
             Err(refusal) => html! { (mark(Tone::Bad, &format!("not {done}"))) (reasons(refusal)) },
@@ -236,7 +236,7 @@ pub(crate) fn outcome_table(done: &str, outcomes: &[ImageOutcome<Markup>]) -> Re
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        Digest, FolderSummary, ImageOutcome, MOST_IMAGES, Markup, PageRefusal, Query, StatusCode, folder_contents,
+        Digest, FolderSummary, Html, ImageOutcome, MOST_IMAGES, PageRefusal, Query, StatusCode, folder_contents,
         folder_table, general_refusal, html, image_link, listed, outcome_table, path, selected_images,
     };
     use portolan_registry::stats::{StatsEntry, StatsReport};
@@ -311,10 +311,10 @@ mod tests {
 
     #[test]
     fn each_image_has_its_own_result() {
-        let outcome = |status| -> ImageOutcome<Markup> {
+        let outcome = |status| -> ImageOutcome<Html> {
             ("a:v1".parse().unwrap(), Err(PageRefusal::new(status, "held as <prod>")))
         };
-        let done = || -> ImageOutcome<Markup> { ("b:v1".parse().unwrap(), Ok(html! {})) };
+        let done = || -> ImageOutcome<Html> { ("b:v1".parse().unwrap(), Ok(html! {})) };
         let html = outcome_table("deleted", &[outcome(StatusCode::METHOD_NOT_ALLOWED), done()]).unwrap().into_string();
         for expected in ["1 of 2 deleted", "not deleted", "held as &lt;prod&gt;", "b:v1"] {
             assert!(html.contains(expected), "{expected}: {html}");

@@ -21,7 +21,7 @@ use crate::console::findings::summary_mark;
 use crate::console::signatures::state_mark;
 use axum::Router;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::{READ_FOLDERS, READ_TAGS};
 use portolan_api::endpoints::stats::{READ_STATS, READ_TREND};
 use portolan_auth::Action;
@@ -127,7 +127,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// The trend of a repository or a folder, and the pulls of its tags or repositories. The page is useful without them.
-async fn read_pulls(call: &PageCall, query: &TagListQuery<'_>, is_repository: bool) -> (Markup, Option<StatsReport>) {
+async fn read_pulls(call: &PageCall, query: &TagListQuery<'_>, is_repository: bool) -> (Html, Option<StatsReport>) {
     let (mut chart, subject) = (html! {}, (if is_repository { "repo" } else { "prefix" }, query.name));
     if !call.may_call(&READ_TREND.route, &[subject]) {
         return (chart, None);
@@ -191,7 +191,7 @@ fn folder_list(
     report: FoldersReport,
     pulls: Option<&StatsReport>,
     has_tags: bool,
-) -> Markup {
+) -> Html {
     let FoldersReport { mut folders, mut next, .. } = report;
     if has_tags && folders.len() > FOLDERS_BESIDE_TAGS {
         folders.truncate(FOLDERS_BESIDE_TAGS);
@@ -208,7 +208,7 @@ fn folder_list(
     )
 }
 
-async fn no_tags(call: &PageCall, query: &TagListQuery<'_>) -> Markup {
+async fn no_tags(call: &PageCall, query: &TagListQuery<'_>) -> Html {
     if query.is_from_start() {
         let deleted = html! { p { a href=(trash(query.name)) { "Show deleted images" } } };
         return empty("There are no tags.", &html! { (first_push(call, query.name).await) (deleted) });
@@ -233,7 +233,7 @@ fn tag_list(
     pulls: Option<&StatsReport>,
     (host, now_ms): (&str, u64),
     may_delete: bool,
-) -> Markup {
+) -> Html {
     let rows: Vec<_> = report.tags.iter().map(|tag| tag_row(report, tag, pulls, (host, now_ms), may_delete)).collect();
     let tags = live_table("Tags", &COLUMNS, &rows);
     let address = repo(query.name);
@@ -271,7 +271,7 @@ fn tag_row(
     pulls: Option<&StatsReport>,
     (host, now_ms): (&str, u64),
     may_delete: bool,
-) -> (String, Vec<Markup>) {
+) -> (String, Vec<Html>) {
     let reference = format!("{}:{}", report.repository, tag.tag);
     let name = html! {
         @if may_delete { (select_row("image", &reference)) " " }
@@ -295,7 +295,7 @@ fn tag_row(
     (format!("tag-{}", tag.tag), cells)
 }
 
-fn tag_content(tag: &TagSummary) -> Markup {
+fn tag_content(tag: &TagSummary) -> Html {
     if let Some(name) = ArtifactKind::of(tag.artifact_type.as_deref()).name() {
         return html! { (name) };
     }
@@ -314,7 +314,7 @@ fn tag_content(tag: &TagSummary) -> Markup {
 }
 
 /// The copies in each region, or a summary of them if there are many regions.
-pub(crate) fn copies(regions: &[TagRegion]) -> Markup {
+pub(crate) fn copies(regions: &[TagRegion]) -> Html {
     let states: Vec<_> = regions.iter().map(|region| (region.region.as_str(), copy_state(&region.copies))).collect();
     if states.len() <= REGIONS {
         return html! {
@@ -329,7 +329,7 @@ pub(crate) fn copies(regions: &[TagRegion]) -> Markup {
 }
 
 /// A mark whose state is a word for everybody who cannot see its symbol.
-fn region_mark(tone: Tone, word: &str, meaning: &str) -> Markup {
+fn region_mark(tone: Tone, word: &str, meaning: &str) -> Html {
     html! { span role="img" aria-label=(meaning) title=(meaning) { (mark(tone, word)) } }
 }
 
@@ -344,7 +344,7 @@ fn copy_state(copies: &OpenEnum<CopyState>) -> (Tone, &str) {
 }
 
 /// What the marks mean.
-fn legend(tags: &[TagSummary]) -> Markup {
+fn legend(tags: &[TagSummary]) -> Html {
     let states = [(Tone::Good, THERE), (Tone::Busy, ON_ITS_WAY), (Tone::Bad, MISSING), (Tone::Idle, STREAMED)];
     let is_missing = |tag: &TagSummary| tag.regions.iter().any(|region| region.copies == CopyState::Missing);
     html! {

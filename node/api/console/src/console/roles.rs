@@ -14,7 +14,7 @@ use super::serve::{PageResult, get_page, post_form, reasons};
 use super::state::ConsoleState;
 use axum::Router;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::roles::{self, EXPLAIN_ROLE, LIST_ROLES};
 use portolan_registry::{Explanation, GrantReport, RepoAction, Role};
 use std::sync::Arc;
@@ -76,13 +76,13 @@ async fn page(call: &PageCall, outcome: &FormOutcome) -> Result<ConsolePage, Pag
     Ok(outcome.page("Roles", &content))
 }
 
-fn grant_form(call: &PageCall, outcome: &FormOutcome, managed: &ManagedAccess) -> Markup {
+fn grant_form(call: &PageCall, outcome: &FormOutcome, managed: &ManagedAccess) -> Html {
     // The filter probably says who needs the role.
     let [principal, prefix] = ["principal", "prefix"].map(|name| call.query.get(name).unwrap_or_default());
     form(ROLES, &grant_fields(call, outcome, managed.roles(), principal, prefix))
 }
 
-fn question(call: &PageCall) -> Markup {
+fn question(call: &PageCall) -> Html {
     let asked = |field| call.query.get(field).unwrap_or_default();
     let actions = RepoAction::ALL.map(|action| (action.name(), action.name()));
     filter(
@@ -97,7 +97,7 @@ fn question(call: &PageCall) -> Markup {
 }
 
 /// The answer to the question in the query. `None`: there is no complete one.
-async fn explanation(call: &PageCall) -> Option<Markup> {
+async fn explanation(call: &PageCall) -> Option<Html> {
     let asked = |field| call.query.get(field).map(str::trim).filter(|value| !value.is_empty());
     let (who, action, repo) = (asked("who")?, asked("action")?, asked("repo")?);
     Some(match call.api.call(&EXPLAIN_ROLE, &[("principal", who), ("action", action), ("repo", repo)]).await {
@@ -159,7 +159,7 @@ async fn revoke(call: Arc<PageCall>) -> PageResult {
 }
 
 /// What was revoked, with a form that grants it again.
-fn undo(grant: &GrantReport) -> Markup {
+fn undo(grant: &GrantReport) -> Html {
     let role = grant.role.to_string();
     html! {
         p { (grant.principal) " is not " (role) " of " (place(grant)) " any more." }

@@ -17,7 +17,7 @@ use http::header::{
     REFERRER_POLICY, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::headers;
 use portolan_oci::Digest;
 use std::sync::Arc;
@@ -160,7 +160,7 @@ fn refusal_page(call: &PageCall, refusal: &PageRefusal) -> ConsolePage {
 }
 
 /// The reasons of a refusal.
-pub(crate) fn reasons(refusal: &PageRefusal) -> Markup {
+pub(crate) fn reasons(refusal: &PageRefusal) -> Html {
     // A person with a browser may not have the program.
     let before = |advice| refusal.message.split_once(advice).map(|(cause, _)| cause);
     html! {

@@ -22,7 +22,7 @@ use effective::ShownSetting;
 use fields::{LifecycleField, LifecycleForm};
 use futures::join;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::gc::RUN_GC;
 use portolan_api::endpoints::lifecycle::{READ_LIFECYCLE, SET_LIFECYCLE};
 use portolan_api::endpoints::repos::READ_REPOS;
@@ -39,7 +39,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     let prefix = call.prefix_below(SETTINGS)?;
     let reads = join!(read_lifecycle(&call, &prefix), read_placement(&call, &prefix), read_usage(&call, &prefix));
     let (lifecycle, placement, usage) = reads;
-    let gates = part(gates::gates(&call, &prefix).await, Markup::clone)?;
+    let gates = part(gates::gates(&call, &prefix).await, Html::clone)?;
     let may_change = call.may_call(&SET_LIFECYCLE.route, &query(&prefix));
     let now_ms = call.registry.now_ms();
     let size = match usage {
@@ -60,7 +60,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// A card for each setting about the lives of images, with the form that changes it.
-fn lifecycle_cards(report: &LifecycleReport, may_change: bool, may_set_quota: bool) -> Markup {
+fn lifecycle_cards(report: &LifecycleReport, may_change: bool, may_set_quota: bool) -> Html {
     let texts = LifecycleForm::of_settings(&report.settings, may_set_quota);
     let card = |(ShownSetting { name, value, origin }, field): (ShownSetting, LifecycleField)| {
         let fields = html! { (texts.only(field)) (submit("Preview the change")) };
@@ -78,7 +78,7 @@ fn lifecycle_cards(report: &LifecycleReport, may_change: bool, may_set_quota: bo
     html! { div.settings { @for setting in effective::lifecycle(report).zip(LifecycleField::ALL) { (card(setting)) } } }
 }
 
-fn placement_card(report: &ReposReport, prefix: &RepoPrefix, may_change: bool) -> Markup {
+fn placement_card(report: &ReposReport, prefix: &RepoPrefix, may_change: bool) -> Html {
     let (settings, _) = effective::placement_of(report, prefix);
     let change = html! {
         p { "This command has the current values. Leave out the options that the prefix should keep inheriting." }
@@ -91,7 +91,7 @@ fn placement_card(report: &ReposReport, prefix: &RepoPrefix, may_change: bool) -
 }
 
 /// A part of the page. Without a leader, some have the reason why they are missing.
-fn part<T>(read: Result<T, PageRefusal>, show: impl FnOnce(&T) -> Markup) -> Result<Markup, PageRefusal> {
+fn part<T>(read: Result<T, PageRefusal>, show: impl FnOnce(&T) -> Html) -> Result<Html, PageRefusal> {
     match read {
         Ok(report) => Ok(show(&report)),
         Err(refusal) if refusal.status.is_server_error() => Ok(notice(Tone::Warning, &reasons(&refusal))),
@@ -119,7 +119,7 @@ async fn change_settings(call: Arc<PageCall>) -> PageResult {
 }
 
 /// The form again, with what the person has entered.
-async fn refused(call: &PageCall, prefix: &RepoPrefix, entered: &LifecycleForm, refusal: &PageRefusal) -> Markup {
+async fn refused(call: &PageCall, prefix: &RepoPrefix, entered: &LifecycleForm, refusal: &PageRefusal) -> Html {
     if refusal.status == StatusCode::PRECONDITION_FAILED
         && let Ok(LifecycleReport { settings: now, .. }) = read_lifecycle(call, prefix).await
     {
@@ -147,12 +147,12 @@ async fn send(
     call.api.call(&SET_LIFECYCLE, &parameters).body(&settings).if_match(&before.digest()).await
 }
 
-fn editor(prefix: &RepoPrefix, entered: &LifecycleForm) -> Markup {
+fn editor(prefix: &RepoPrefix, entered: &LifecycleForm) -> Html {
     form(&address(prefix), &html! { (entered.fields()) (submit("Preview the change")) })
 }
 
 /// A measurement reads the metadata of all images, so only a click begins one.
-fn measurement(prefix: &RepoPrefix) -> Markup {
+fn measurement(prefix: &RepoPrefix) -> Html {
     html! {
         p { "A measurement shows the largest repositories, and how much of the quota is used." }
         (filter(&address(prefix), &html! { (hidden("size", "true")) (submit("Measure the size")) }))

@@ -14,7 +14,7 @@ use super::state::ConsoleState;
 use axum::Router;
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::query::encode;
 use portolan_auth::{AccessDenied, Credentials, Defect, SecretText};
@@ -97,7 +97,7 @@ async fn page(call: &PageCall, next: Option<&str>, outcome: &FormOutcome) -> Con
     outcome.page("Sign in", &content)
 }
 
-fn no_accounts() -> Markup {
+fn no_accounts() -> Html {
     empty(
         "This registry has no accounts yet.",
         &html! {
@@ -108,7 +108,7 @@ fn no_accounts() -> Markup {
 }
 
 /// Links to the identity providers where people sign in with a browser. The others check passwords.
-async fn providers(call: &PageCall, next: &str) -> Markup {
+async fn providers(call: &PageCall, next: &str) -> Html {
     let known = call.api.call(&READ_ACCESS, &[]).await.map(|access| access.providers).unwrap_or_default();
     let of_browsers = known.iter().filter(|provider| provider.kind == ProviderKind::Oidc);
     let links: Vec<(&str, String)> = of_browsers

@@ -2,14 +2,14 @@
 
 use crate::console::parts::{Tone, cut, cut_after, mark, notice, section, short_digest, table, with_commands};
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::OpenEnum;
 use portolan_registry::gates::{QuarantineReport, SignatureReport, SignatureState, SignaturesReport};
 
 const ERROR_CHARS: usize = 600;
 
 /// The mark of an image. An unsigned one has none.
-pub(crate) fn state_mark(state: &OpenEnum<SignatureState>, signer: Option<&str>) -> Option<Markup> {
+pub(crate) fn state_mark(state: &OpenEnum<SignatureState>, signer: Option<&str>) -> Option<Html> {
     match (state, signer) {
         (OpenEnum::Known(SignatureState::Verified), Some(signer)) => {
             Some(mark(Tone::Good, &format!("signed by {signer}")))
@@ -21,7 +21,7 @@ pub(crate) fn state_mark(state: &OpenEnum<SignatureState>, signer: Option<&str>)
 }
 
 /// Each signature and attestation of an image, with its signer or its error.
-pub(crate) fn verdicts(report: &SignaturesReport) -> Markup {
+pub(crate) fn verdicts(report: &SignaturesReport) -> Html {
     let row = |one: &SignatureReport| {
         let result = match &one.signer {
             Some(signer) => html! {
@@ -44,7 +44,7 @@ pub(crate) fn verdicts(report: &SignaturesReport) -> Markup {
     html! { @if !rows.is_empty() { (section("Signatures", &content)) } }
 }
 
-pub(crate) fn quarantine(report: &QuarantineReport, now_ms: u64) -> Markup {
+pub(crate) fn quarantine(report: &QuarantineReport, now_ms: u64) -> Html {
     let text = html! {
         p { strong { "This image is quarantined: " } (report.reason) }
         p { "Pulls are refused. Ordered by " (report.by) ", " (time(&report.at, now_ms)) "." }

@@ -12,7 +12,7 @@ use super::state::{ConsoleSection, ConsoleState};
 use super::times::time;
 use axum::Router;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::sites::LIST_SITES;
 use portolan_registry::{OpenEnum, SiteReport, SiteState};
 use std::sync::Arc;
@@ -72,7 +72,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     Ok(ConsolePage::new("Sites", content).into())
 }
 
-fn row(site: &SiteReport, is_image: bool, now_ms: u64) -> Vec<Markup> {
+fn row(site: &SiteReport, is_image: bool, now_ms: u64) -> Vec<Html> {
     let tone = match site.state {
         OpenEnum::Known(SiteState::Current) => Tone::Good,
         OpenEnum::Known(SiteState::Behind) => Tone::Busy,

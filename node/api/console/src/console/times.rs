@@ -1,6 +1,6 @@
 //! Times as people read them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 pub(crate) use portolan_units::time::minute as exact;
 use portolan_units::time::parse_moment;
 
@@ -9,7 +9,7 @@ const UNITS: [(u64, &str); 6] =
     [(31_536_000, "year"), (2_592_000, "month"), (86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
 
 /// How long ago a time of a report was, or in how long it is. The exact time is its title.
-pub(crate) fn time(at: &str, now_ms: u64) -> Markup {
+pub(crate) fn time(at: &str, now_ms: u64) -> Html {
     let (text, title) = match parse_moment(at) {
         Some(at_ms) => (relative(at_ms, now_ms), exact(at)),
         None => (at.to_owned(), at.to_owned()),

@@ -16,7 +16,7 @@ use super::state::ConsoleState;
 use super::times::{exact, time};
 use axum::Router;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::READ_FOLDERS;
 use portolan_api::endpoints::gc::{READ_GC_EXPLANATION, RESTORE_IMAGES};
 use portolan_oci::Reference;
@@ -40,7 +40,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     Ok(list(&call, &html! {}).await?.into())
 }
 
-async fn list(call: &PageCall, message: &Markup) -> Result<ConsolePage, PageRefusal> {
+async fn list(call: &PageCall, message: &Html) -> Result<ConsolePage, PageRefusal> {
     let name = call.below(TRASH);
     let name = name.trim_end_matches('/');
     let mut entries = read_entries(call, name).await?;
@@ -85,7 +85,7 @@ async fn read_entries(call: &PageCall, name: &str) -> Result<Vec<TrashedImage>, 
 }
 
 /// Links to the repositories below a folder that have a trash; `None` if there are none.
-async fn repositories_below(call: &PageCall, name: &str) -> Result<Option<Markup>, PageRefusal> {
+async fn repositories_below(call: &PageCall, name: &str) -> Result<Option<Html>, PageRefusal> {
     let n = ROWS.to_string();
     let after = call.query.get("below").unwrap_or_default();
     let parameters = non_empty(&[("prefix", name), ("trash", "true"), ("n", &n), ("after", after)]);
@@ -101,7 +101,7 @@ async fn repositories_below(call: &PageCall, name: &str) -> Result<Option<Markup
     Ok((!has_none).then(|| section("Repositories with deleted images", &content)))
 }
 
-fn entry_table(name: &str, rows: &[Vec<Markup>], may_restore: bool) -> Markup {
+fn entry_table(name: &str, rows: &[Vec<Html>], may_restore: bool) -> Html {
     let entries = table(TITLE, &["Image", "Deleted", "By", "Can be restored until"], rows);
     if may_restore {
         return form(
@@ -112,7 +112,7 @@ fn entry_table(name: &str, rows: &[Vec<Markup>], may_restore: bool) -> Markup {
     html! { (entries) p { "Maintainers of the repository can restore them." } }
 }
 
-fn entry_row(entry: &TrashedImage, now_ms: u64, may_restore: bool) -> Vec<Markup> {
+fn entry_row(entry: &TrashedImage, now_ms: u64, may_restore: bool) -> Vec<Html> {
     let TrashedImage { image, deleted_at, by, rule, until, held_as } = entry;
     let name = html! {
         @if may_restore { (select_row("image", image)) " " }
@@ -154,7 +154,7 @@ async fn restore(call: Arc<PageCall>) -> PageResult {
         };
         outcomes.push((image, outcome));
     }
-    let outcomes: Vec<ImageOutcome<Markup>> =
+    let outcomes: Vec<ImageOutcome<Html>> =
         outcomes.into_iter().map(|(image, outcome)| (image, outcome.map(|report| restored_tags(&report)))).collect();
     let results = outcome_table("restored", &outcomes)?;
     let name = call.below(TRASH);
@@ -173,7 +173,7 @@ fn is_restored(image: &ImageRef, outcomes: &[ImageOutcome<RestoreReport>]) -> bo
     reports.flat_map(|report| &report.restored).any(|restored| restored.tags.iter().any(|found| found == tag.as_str()))
 }
 
-fn restored_tags(report: &RestoreReport) -> Markup {
+fn restored_tags(report: &RestoreReport) -> Html {
     html! {
         @for image in &report.restored {
             @if !image.tags.is_empty() { p { "Tags: " code { (listed(&image.tags)) } } }

@@ -10,7 +10,7 @@ use super::serve::{PageResult, get_page};
 use super::state::ConsoleState;
 use super::times::time;
 use axum::Router;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::LIST_UNTAGGED;
 use portolan_auth::Action;
 use portolan_registry::{UntaggedImage, UntaggedReport};
@@ -58,7 +58,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 }
 
 /// The first images, for the page of the repository. Empty if there are none.
-pub(crate) async fn first_ones(call: &PageCall, repo: &str) -> Result<Markup, PageRefusal> {
+pub(crate) async fn first_ones(call: &PageCall, repo: &str) -> Result<Html, PageRefusal> {
     let report = read(call, repo, "", BESIDE_TAGS).await?;
     if report.images.is_empty() && report.next.is_none() {
         return Ok(html! {});
@@ -75,7 +75,7 @@ async fn read(call: &PageCall, repo: &str, after: &str, n: usize) -> Result<Unta
     call.api.call(&LIST_UNTAGGED, &[("repo", repo), ("n", &n.to_string()), ("after", after)]).await
 }
 
-fn list(call: &PageCall, report: &UntaggedReport) -> Markup {
+fn list(call: &PageCall, report: &UntaggedReport) -> Html {
     let first = report.repository.parse().ok().zip(report.images.first());
     let may_delete =
         first.is_some_and(|(repo, first)| call.may(&Action::DeleteManifest { repo, digest: first.digest }));

@@ -8,7 +8,7 @@ use super::serve::{PageResult, get_page};
 use super::state::ConsoleState;
 use super::times::time;
 use axum::Router;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_registry::{ImportReport, OpenEnum, UpstreamReport, UpstreamState};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ pub(crate) fn routes() -> Router<ConsoleState> {
 }
 
 /// The link to this page, for those who may read it.
-pub(crate) fn link(call: &PageCall) -> Markup {
+pub(crate) fn link(call: &PageCall) -> Html {
     html! { @if call.may_call(&LIST_UPSTREAMS.route, &[]) { p { a href=(UPSTREAMS) { "Upstreams and imports" } } } }
 }
 
 /// The upstream of a repository or a folder, if it has one. Its readers may know that.
-pub(crate) fn origin(call: &PageCall, name: &str) -> Option<Markup> {
+pub(crate) fn origin(call: &PageCall, name: &str) -> Option<Html> {
     let name = name.parse().ok()?;
     let upstream = call.registry.upstreams.of_folder(&name).ok()??;
     Some(html! { (upstream.kind()) " of " code { (upstream.source_of(&name).trim_end_matches('/')) } })
@@ -53,7 +53,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     Ok(ConsolePage::new("Upstreams", live("upstreams", &content)).into())
 }
 
-fn row(upstream: &UpstreamReport, now_ms: u64) -> Vec<Markup> {
+fn row(upstream: &UpstreamReport, now_ms: u64) -> Vec<Html> {
     let tone = match upstream.state {
         OpenEnum::Known(UpstreamState::Ok) => Tone::Good,
         OpenEnum::Known(UpstreamState::Failing) => Tone::Bad,
@@ -75,7 +75,7 @@ fn row(upstream: &UpstreamReport, now_ms: u64) -> Vec<Markup> {
     ]
 }
 
-fn import_row(prefix: &str, pass: &ImportReport, now_ms: u64) -> Vec<Markup> {
+fn import_row(prefix: &str, pass: &ImportReport, now_ms: u64) -> Vec<Html> {
     let state = match &pass.waiting {
         Some(wait) => html! { (mark(Tone::Warning, "paused")) br; small { (cut(&wait.reason)) } },
         None if pass.state == "running" => mark(Tone::Busy, &format!("{} %", pass.percent)),
@@ -95,10 +95,10 @@ fn import_row(prefix: &str, pass: &ImportReport, now_ms: u64) -> Vec<Markup> {
     vec![prefix_link(prefix), state, optional_time(pass.ends_at.as_deref(), now_ms), copied, failed]
 }
 
-fn prefix_link(prefix: &str) -> Markup {
+fn prefix_link(prefix: &str) -> Html {
     html! { a href=(repo(prefix)) { (prefix_name(prefix)) } }
 }
 
-fn optional_time(at: Option<&str>, now_ms: u64) -> Markup {
+fn optional_time(at: Option<&str>, now_ms: u64) -> Html {
     at.map_or_else(|| html! { "–" }, |at| time(at, now_ms))
 }

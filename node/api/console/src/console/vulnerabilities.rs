@@ -15,7 +15,7 @@ use crate::console::times::time;
 use axum::Router;
 use bytes::Bytes;
 use http::Method;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::scan::{FIND_IMAGES, LIST_EXCEPTIONS, READ_SBOM, READ_SCANNING};
 use portolan_registry::scanning::{ExceptionReport, FoundImage, ScanSearchReport, ScanningReport};
 use std::sync::Arc;
@@ -76,7 +76,7 @@ async fn show(call: Arc<PageCall>) -> PageResult {
     Ok(ConsolePage::new("Vulnerabilities", content).into())
 }
 
-fn status(report: &ScanningReport, now_ms: u64) -> Markup {
+fn status(report: &ScanningReport, now_ms: u64) -> Html {
     if !report.enabled {
         let advice =
             html! { p { "An operator can enable it:" } (command("portolan scan enable --database tools/trivy-db:2")) };
@@ -93,7 +93,7 @@ fn status(report: &ScanningReport, now_ms: u64) -> Markup {
     }
 }
 
-async fn search(call: &PageCall, text: &str) -> Result<Markup, PageRefusal> {
+async fn search(call: &PageCall, text: &str) -> Result<Html, PageRefusal> {
     let upper = text.to_ascii_uppercase();
     let is_id = ID_PREFIXES.iter().any(|start| upper.starts_with(start))
         && text.contains(|one: char| one.is_ascii_digit() || upper.starts_with("GHSA-"))
@@ -128,7 +128,7 @@ async fn search(call: &PageCall, text: &str) -> Result<Markup, PageRefusal> {
     })
 }
 
-fn result(image: &FoundImage) -> Vec<Markup> {
+fn result(image: &FoundImage) -> Vec<Html> {
     let more = |count: usize| html! { @if count > LISTED { "+" (count - LISTED) } };
     let digest = image.digest.to_string();
     vec![
@@ -149,7 +149,7 @@ fn result(image: &FoundImage) -> Vec<Markup> {
     ]
 }
 
-fn exception(one: &ExceptionReport, now_ms: u64) -> Vec<Markup> {
+fn exception(one: &ExceptionReport, now_ms: u64) -> Vec<Html> {
     vec![
         id_link(&one.id),
         html! {

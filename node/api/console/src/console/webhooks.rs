@@ -17,7 +17,7 @@ use super::state::ConsoleState;
 use axum::Router;
 use fields::WebhookForm;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::webhooks::{
     LIST_WEBHOOKS, PAUSE_WEBHOOK, REMOVE_WEBHOOK, RESUME_WEBHOOK, SET_WEBHOOK, TEST_WEBHOOK,
 };
@@ -60,7 +60,7 @@ async fn change(call: Arc<PageCall>) -> PageResult {
     Ok(page.secret().into())
 }
 
-async fn apply(call: &PageCall, prefix: &str, change: &str) -> Result<Markup, PageRefusal> {
+async fn apply(call: &PageCall, prefix: &str, change: &str) -> Result<Html, PageRefusal> {
     let name = required(call, "name", "Name")?;
     let subject = [("prefix", prefix), ("name", name)];
     let text = match change {
@@ -77,7 +77,7 @@ async fn apply(call: &PageCall, prefix: &str, change: &str) -> Result<Markup, Pa
     Ok(changed(&html! { p { (text?) } }, &[]))
 }
 
-async fn add(call: &PageCall, subject: &[(&'static str, &str)]) -> Result<Markup, PageRefusal> {
+async fn add(call: &PageCall, subject: &[(&'static str, &str)]) -> Result<Html, PageRefusal> {
     required(call, "url", "URL")?;
     let wanted = WebhookForm::entered(call).settings(None)?;
 
@@ -90,7 +90,7 @@ async fn add(call: &PageCall, subject: &[(&'static str, &str)]) -> Result<Markup
     })
 }
 
-async fn edit(call: &PageCall, stored: &WebhookReport) -> Result<Markup, PageRefusal> {
+async fn edit(call: &PageCall, stored: &WebhookReport) -> Result<Html, PageRefusal> {
     let wanted = WebhookForm::entered(call).settings(Some(stored))?;
     let request = call.api.call(&SET_WEBHOOK, &[("prefix", &stored.prefix), ("name", &stored.name)]);
     let saved = request.if_match(&call.entered("revision").parse::<u64>().unwrap_or_default()).body(&wanted).await;
@@ -111,7 +111,7 @@ fn outdated(refusal: PageRefusal, reason: &str) -> PageRefusal {
     if refusal.status == StatusCode::PRECONDITION_FAILED { PageRefusal::new(refusal.status, reason) } else { refusal }
 }
 
-async fn test(call: &PageCall, subject: &[(&'static str, &str)]) -> Result<Markup, PageRefusal> {
+async fn test(call: &PageCall, subject: &[(&'static str, &str)]) -> Result<Html, PageRefusal> {
     let log = call.api.call(&TEST_WEBHOOK, subject).await?;
     Ok(html! {
         @for attempt in &log.attempts {

@@ -7,7 +7,7 @@ use super::refusal::PageRefusal;
 use super::serve::reasons;
 use super::times::time;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::gates::LIST_WITHHELD;
 use portolan_registry::gates::{WithheldImage, WithheldReport};
 use portolan_units::text::{printable, shell_word};
@@ -20,7 +20,7 @@ const REQUESTS: usize = 10;
 const REASON_CHARACTERS: usize = 1_000;
 
 /// The first images at and below a name, for the page of a repository or a folder. Empty if there are none.
-pub(crate) async fn first_ones(call: &PageCall, name: &str) -> Markup {
+pub(crate) async fn first_ones(call: &PageCall, name: &str) -> Html {
     render(name, &read(call, name).await, call.registry.now_ms())
 }
 
@@ -35,7 +35,7 @@ async fn read(call: &PageCall, name: &str) -> Result<WithheldReport, PageRefusal
     Ok(report)
 }
 
-fn render(name: &str, read: &Result<WithheldReport, PageRefusal>, now_ms: u64) -> Markup {
+fn render(name: &str, read: &Result<WithheldReport, PageRefusal>, now_ms: u64) -> Html {
     let report = match read {
         Ok(report) if report.images.is_empty() && report.next.is_none() => return html! {},
         Ok(report) => report,
@@ -61,7 +61,7 @@ fn render(name: &str, read: &Result<WithheldReport, PageRefusal>, now_ms: u64) -
     section(TITLE, &content)
 }
 
-fn row(image: &WithheldImage, now_ms: u64) -> Vec<Markup> {
+fn row(image: &WithheldImage, now_ms: u64) -> Vec<Html> {
     let reference = format!("{}@{}", shell_word(&printable(&image.repo)), image.digest);
     let overriding = command(&format!("portolan gate override {reference} --reason TEXT"));
     vec![

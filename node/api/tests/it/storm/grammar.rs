@@ -1,7 +1,7 @@
 //! Random requests, built from valid and malformed parts.
 
 use super::dice::pick;
-use rand::{Rng, RngCore, rngs::StdRng};
+use rand::{Rng, RngExt, rngs::StdRng};
 
 /// Content of the server that requests may name.
 pub(super) struct Known {

@@ -3,7 +3,7 @@
 use super::dice::pick;
 use super::grammar::Known;
 use crate::support::{IMAGE, INDEX, descriptor};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde_json::{Value, json};
 
 const KINDS: [&str; 9] = [

@@ -6,7 +6,7 @@ use crate::quorum::early_commit::is_majority;
 use portolan_meta::id::NodeId;
 use portolan_peer::ReadVote;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NODES: usize = 5;

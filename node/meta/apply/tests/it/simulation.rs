@@ -7,7 +7,7 @@ use crate::real_state::RealState;
 use crate::small_state::SmallState;
 use crate::world::{Action, Budget, World};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const WALKS: u64 = 500;
 

@@ -31,6 +31,7 @@ const ALL: &[&str] = &[
     "units",
     "durable",
     "pem",
+    "tls",
     "https",
     "trust",
     "oci",
@@ -80,8 +81,9 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/durable", "portolan-durable", &[]),
     imports("node/workers", "portolan-workers", &[]),
     imports("node/pem", "portolan-pem", &[]),
-    imports("node/https", "portolan-https", &["pem"]),
-    imports("node/trust", "portolan-trust", &["durable", "pem"]),
+    imports("node/tls", "portolan-tls", &[]),
+    imports("node/https", "portolan-https", &["pem", "tls"]),
+    imports("node/trust", "portolan-trust", &["durable", "pem", "tls"]),
     imports("node/oci", "portolan-oci", &[]),
     imports("node/sabotage", "portolan-sabotage", &[]),
     imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
@@ -96,10 +98,14 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/scan", "portolan-scan", &["units", "meta"]),
     imports("node/store", "portolan-store", &["oci", "meta", "keyring", "cipher", "sabotage"]),
     imports("node/trace", "portolan-trace", &["pem", "https"]),
-    imports("node/peer", "portolan-peer", &["units", "pem", "proto", "trust", "oci", "meta", "trace", "sabotage"]),
+    imports(
+        "node/peer",
+        "portolan-peer",
+        &["units", "pem", "tls", "proto", "trust", "oci", "meta", "trace", "sabotage"],
+    ),
     imports("node/auth", "portolan-auth", &["units", "oci", "meta"]),
-    imports("node/directory", "portolan-directory", &["https", "oci", "meta"]),
-    imports("node/audit", "portolan-audit", &["https"]),
+    imports("node/directory", "portolan-directory", &["tls", "https", "oci", "meta"]),
+    imports("node/audit", "portolan-audit", &["tls", "https"]),
     imports("node/bucket", "portolan-bucket", &["https", "oci", "meta", "keyring", "cipher"]),
     imports("node/backup", "portolan-backup", &["oci", "keyring", "cipher", "bucket"]),
     imports("node/consensus", "portolan-consensus", &["workers", "oci", "meta", "store", "trace", "peer", "sabotage"])
@@ -177,7 +183,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports(
         "node/testing",
         "portolan-testing",
-        &["trust", "oci", "meta", "keyring", "store", "peer", "auth", "consensus", "replication", "registry"],
+        &["tls", "trust", "oci", "meta", "keyring", "store", "peer", "auth", "consensus", "replication", "registry"],
     ),
     // `testing` is for its tests.
     imports(
@@ -194,10 +200,10 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/cli/top", "portolan-top", ALL).and(&["process", "cli"]),
     imports("node", "portolan", ALL).and(&["meta-apply", "scan", "config", "process", "server", "cli", "top"]),
     // The tests and benchmarks of whole processes do not import the crates of the node.
-    imports("chaos-tests/kit", "portolan-test-kit", &["units", "oci"]),
+    imports("chaos-tests/kit", "portolan-test-kit", &["units", "tls", "oci"]),
     imports("chaos-tests", "portolan-chaos-tests", &["units", "oci", "test-kit", "signing-fixtures"]),
     imports("chaos-tests/sabotaged", "portolan-sabotaged", &["portolan", "sabotage"]),
-    imports("benches", "portolan-benches", &["units", "oci", "test-kit"]),
+    imports("benches", "portolan-benches", &["units", "tls", "oci", "test-kit"]),
     // Writes the state of a stopped node for them.
     imports("benches/tag-writer", "portolan-tag-writer", &["oci", "meta", "meta-apply", "store"]),
 ];

@@ -359,6 +359,6 @@ fn check_keys(name: &str, keys: &str) -> Result<(), ProviderError> {
 
 /// A pause that is up to a fifth shorter or longer, so that not all nodes ask at the same time.
 fn spread(pause: Duration) -> Duration {
-    let permille = u32::try_from(Ulid::new().random() % 400).unwrap_or_default() + 800;
+    let permille = u32::try_from(Ulid::generate().random() % 400).unwrap_or_default() + 800;
     pause * permille / 1_000
 }

@@ -160,7 +160,7 @@ impl TokenIssuer {
             sub: owner.name.to_owned(),
             exp: iat.saturating_add(lifetime_s),
             iat,
-            jti: Ulid::new().to_string(),
+            jti: Ulid::generate().to_string(),
             access,
             id: owner.id,
             epoch: owner.epoch,

@@ -291,7 +291,7 @@ impl Drop for AnnouncedEpoch<'_> {
 /// Chooses an epoch that no other node chooses, not even one that this node cannot reach. Epochs are even; see
 /// [`ReportedEpoch`].
 fn next_epoch(before: u64) -> u64 {
-    let id = Ulid::new();
+    let id = Ulid::generate();
     let random = u64::try_from(id.random() % (1 << RANDOM_BITS)).unwrap_or_default();
     let epoch = ((id.timestamp_ms() / 1_000) << RANDOM_BITS) | random;
     epoch.max(before + 1).next_multiple_of(2)

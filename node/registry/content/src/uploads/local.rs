@@ -56,7 +56,7 @@ impl LocalUploads {
     }
 
     fn fresh_id(&self) -> UploadId {
-        UploadId { node: self.node, session: Ulid::new() }
+        UploadId { node: self.node, session: Ulid::generate() }
     }
 
     /// Begins a session with the given id. A repeated request returns the same session, because the first response may

@@ -62,7 +62,7 @@ impl MirrorStarter {
 
     /// Begins the mirrors of an upload that has `length` bytes so far. There may be none.
     pub(crate) fn start(&self, repo: &RepoName, algorithm: Algorithm, length: u64) -> UploadMirrors {
-        let session = Ulid::new();
+        let session = Ulid::generate();
         let plan = self.plan(repo, session, None).unwrap_or_else(|error| unplanned(repo, &error));
         UploadMirrors { began_at: length, ..self.spawn(&plan, repo, algorithm, MirrorFeed::default()) }
     }
@@ -127,7 +127,7 @@ impl MirrorStarter {
             let Some(ack) = policy.ack.filter(|ack| ack.regions > 1) else { return Ok(false) };
             durable(view, &Topology::read(view)?, digest, &policy.regions, ack).map(|is_durable| !is_durable)
         })?;
-        if lacks_region { self.plan(repo, Ulid::new(), Some(digest)) } else { Ok(MirrorPlan::default()) }
+        if lacks_region { self.plan(repo, Ulid::generate(), Some(digest)) } else { Ok(MirrorPlan::default()) }
     }
 
     /// With a digest, prefers the nodes that would fetch the blob anyway, so that it enters each region only once.

@@ -57,7 +57,7 @@ impl SessionOwners {
             return Err(RegistryError::Unplaceable(repo.clone()));
         }
         // Each node gets one session id for all attempts, so that a retry after a lost response finds the same session.
-        let ids: Vec<UploadId> = nodes.iter().map(|&node| UploadId { node, session: Ulid::new() }).collect();
+        let ids: Vec<UploadId> = nodes.iter().map(|&node| UploadId { node, session: Ulid::generate() }).collect();
         let until = Instant::now() + self.owner_wait;
         let search = async {
             loop {

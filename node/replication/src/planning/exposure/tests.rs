@@ -1,7 +1,7 @@
 use super::{Digest, ExposureTracker, PlacementStatus, RegionExposure, UnreadableBlobs};
 use portolan_meta::id::StoreId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 
 fn digest(seed: u8) -> Digest {

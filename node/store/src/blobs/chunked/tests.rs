@@ -9,7 +9,7 @@ use bytes::Bytes;
 use portolan_oci::{Algorithm, Digest};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use portolan_meta::family::Family;
 use portolan_meta::view::{RowWrite, View, Writes};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const STEPS: u64 = 400;

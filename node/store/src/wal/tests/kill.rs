@@ -4,7 +4,7 @@ use super::{contents, family, layout_of, logs, mark};
 use crate::engine::{self, DatabaseLayout};
 use crate::wal::{self, gaps, logs_in};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rocksdb::{DB, IteratorMode};
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::Path;
@@ -50,7 +50,7 @@ fn child() {
     let db = engine::open(folder.as_ref(), &small()).unwrap();
     let first = rows(&db);
     let mut rng = StdRng::seed_from_u64(first);
-    for row in first.. {
+    for row in first..u64::MAX {
         super::write(&db, family_of(row), row..row + 1);
         report(&row.to_string());
         if rng.random_ratio(1, 20) {

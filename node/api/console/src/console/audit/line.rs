@@ -1,7 +1,7 @@
 //! A line of the audit log, for people.
 
 use crate::console::parts::{Tone, cut, cut_after, digest, mark};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::{AuditValues, DecisionKind, audit_values_text};
 use portolan_units::time::second;
 use serde::Deserialize;
@@ -61,7 +61,7 @@ impl ShownAuditLine {
     }
 
     /// The cells of a row.
-    pub(super) fn cells(&self) -> Vec<Markup> {
+    pub(super) fn cells(&self) -> Vec<Html> {
         let node = html! { (self.node) };
         if let Some(line) = &self.damaged {
             let nothing = || html! { "–" };
@@ -78,7 +78,7 @@ impl ShownAuditLine {
     }
 
     /// The user or robot, and how it has signed in.
-    fn sender(&self) -> Markup {
+    fn sender(&self) -> Html {
         html! {
             @if self.proof.as_deref() == Some("admin-token") && self.principal.is_some() {
                 "admin token"
@@ -94,7 +94,7 @@ impl ShownAuditLine {
         }
     }
 
-    fn subject(&self) -> Markup {
+    fn subject(&self) -> Html {
         let values = audit_values_text(&self.values, self.reference.as_deref());
         let parts = [&self.method, &self.repo, &self.reference, &values].into_iter().flatten();
         let is_digest = |part: &str| part.starts_with("sha256:") || part.starts_with("sha512:");
@@ -105,7 +105,7 @@ impl ShownAuditLine {
     }
 
     /// The decision, and its reason.
-    fn outcome(&self) -> Markup {
+    fn outcome(&self) -> Html {
         let known = self.decision.as_deref().and_then(DecisionKind::by_name);
         let tone = match known {
             Some(DecisionKind::Allowed) => Tone::Good,
@@ -134,7 +134,7 @@ impl ShownAuditLine {
     }
 
     /// Address of the client, behind a trusted proxy the one that it reports, and the program.
-    fn origin(&self) -> Markup {
+    fn origin(&self) -> Html {
         let address = self.forwarded.as_ref().or(self.address.as_ref());
         html! {
             (address.map_or("–", String::as_str))
@@ -149,7 +149,7 @@ mod tests {
     use serde_json::json;
 
     fn shown(line: &str) -> String {
-        ShownAuditLine::parse(line).cells().into_iter().map(maud::PreEscaped::into_string).collect()
+        ShownAuditLine::parse(line).cells().into_iter().map(maud::Html::into_string).collect()
     }
 
     #[test]

@@ -5,7 +5,7 @@ use crate::console::call::PageCall;
 use crate::console::parts::{Tone, cut_after, notice, section, without_controls};
 use crate::console::refusal::PageRefusal;
 use futures::future::try_join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::{READ_DOCUMENTS, READ_IMAGES};
 use portolan_registry::{DocumentReport, ImageDetails};
 
@@ -15,7 +15,7 @@ const SOURCE: &str = "org.opencontainers.image.source";
 const DESCRIPTION_CHARACTERS: usize = 240;
 
 /// The description and the source. Build tools often give them only to the platforms of an index.
-pub(super) async fn description(call: &PageCall, details: &ImageDetails) -> Markup {
+pub(super) async fn description(call: &PageCall, details: &ImageDetails) -> Html {
     let is_complete = [DESCRIPTION, SOURCE].iter().all(|key| value(details, key).is_some());
     let mut platform = None;
     if let Some(first) = details.platforms.first().filter(|_| !is_complete) {
@@ -34,7 +34,7 @@ fn value<'a>(details: &'a ImageDetails, key: &str) -> Option<&'a String> {
 }
 
 /// The documents of an artifact, and the newest README that is attached to an image.
-pub(super) async fn documents(call: &PageCall, details: &ImageDetails) -> Result<Markup, PageRefusal> {
+pub(super) async fn documents(call: &PageCall, details: &ImageDetails) -> Result<Html, PageRefusal> {
     let texts = details.referrers.iter().filter(|referrer| referrer.artifact_type.as_deref() == Some("text/markdown"));
     let attached = texts.max_by_key(|referrer| referrer.annotations.get("org.opencontainers.image.created"));
     let own = details.artifact_type.as_ref().map(|_| details.digest);
@@ -45,7 +45,7 @@ pub(super) async fn documents(call: &PageCall, details: &ImageDetails) -> Result
 }
 
 /// Markdown is not rendered: its links and pictures could lead anywhere.
-async fn documents_in(call: &PageCall, image: &str) -> Result<Markup, PageRefusal> {
+async fn documents_in(call: &PageCall, image: &str) -> Result<Html, PageRefusal> {
     let report = call.api.call(&READ_DOCUMENTS, &[("image", image)]).await?;
     Ok(html! {
         @for found in &report.documents { (document(found)) }
@@ -55,7 +55,7 @@ async fn documents_in(call: &PageCall, image: &str) -> Result<Markup, PageRefusa
     })
 }
 
-fn document(document: &DocumentReport) -> Markup {
+fn document(document: &DocumentReport) -> Html {
     let content = html! {
         // The keyboard can only scroll an element that takes the focus.
         pre.document tabindex="0" { (without_controls(&document.text)) }

@@ -2,23 +2,23 @@
 
 use crate::console::parts::{Tone, digest, mark, notice, table};
 use crate::console::times::duration;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::{ImageRegion, ImageReport};
 
 /// Most damaged blobs that the page names.
 const MAX_LOST: usize = 5;
 
 /// The state of the copies in each region.
-pub(super) fn copies(report: &ImageReport) -> Markup {
+pub(super) fn copies(report: &ImageReport) -> Html {
     let is_damaged = report.lost_blobs > 0;
-    let rows: Vec<Vec<Markup>> = report.regions.iter().map(|region| row(region, is_damaged)).collect();
+    let rows: Vec<Vec<Html>> = report.regions.iter().map(|region| row(region, is_damaged)).collect();
     html! {
         @if is_damaged { (notice(Tone::Bad, &damage(report))) }
         (table("Copies by region", &["Region", "State", "Arrived", "Time left", "From"], &rows))
     }
 }
 
-fn row(region: &ImageRegion, is_damaged: bool) -> Vec<Markup> {
+fn row(region: &ImageRegion, is_damaged: bool) -> Vec<Html> {
     let (tone, word) = match region {
         ImageRegion { copies: 0, .. } => (Tone::Idle, "streamed"),
         ImageRegion { done: true, .. } => (Tone::Good, "there"),
@@ -46,7 +46,7 @@ fn percent(region: &ImageRegion) -> u64 {
     (arrived.saturating_mul(100) / total.max(1)).min(99)
 }
 
-fn damage(report: &ImageReport) -> Markup {
+fn damage(report: &ImageReport) -> Html {
     html! {
         p {
             strong { "Damaged: no node has a copy of " (report.lost_blobs) " of " (report.blobs) " blobs. " }

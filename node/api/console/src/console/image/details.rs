@@ -4,9 +4,9 @@ use super::lists::ShownLists;
 use super::text::{code, link, pair};
 use crate::console::address;
 use crate::console::artifacts::ArtifactKind;
-use crate::console::parts::{command, copyable, cut, digest, facts, section, size};
+use crate::console::parts::{command, copyable, cut, digest, facts, section, size, source_of};
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::{ConfigReport, ImageDetails, LayerReport, PlatformReport, ReferrerReport};
 use std::collections::BTreeMap;
 
@@ -14,15 +14,15 @@ use std::collections::BTreeMap;
 const MAX_TAGS: usize = 20;
 
 /// The commands that pull an image: by the name on this page, and by the digest, which never names another image.
-pub(super) fn pull(details: &ImageDetails, host: &str, name: &str) -> Markup {
+pub(super) fn pull(details: &ImageDetails, host: &str, name: &str) -> Html {
     let exact = format!("{}@{}", details.repository, details.digest);
     let kind = ArtifactKind::of(details.artifact_type.as_deref());
     let by = |name: &str| command(&kind.pull_command_for(&format!("{host}/{name}"), &details.digest, &details.layers));
-    html! { (by(name)) @if by(name).0 != by(&exact).0 { (by(&exact)) } }
+    html! { (by(name)) @if source_of(&by(name)) != source_of(&by(&exact)) { (by(&exact)) } }
 }
 
 /// The facts about an image. `name`: with the host, as in a manifest of Kubernetes.
-pub(super) fn summary(details: &ImageDetails, name: &str, now_ms: u64) -> Markup {
+pub(super) fn summary(details: &ImageDetails, name: &str, now_ms: u64) -> Html {
     let pulled = details.pulled_at.as_ref().map_or_else(|| html! { "none known" }, |at| time(at, now_ms));
     let artifact_type = details.artifact_type.as_deref();
     let kind = ArtifactKind::of(artifact_type).name().or(artifact_type).unwrap_or(&details.media_type);
@@ -41,7 +41,7 @@ pub(super) fn summary(details: &ImageDetails, name: &str, now_ms: u64) -> Markup
     facts(&rows)
 }
 
-fn tags(details: &ImageDetails) -> Markup {
+fn tags(details: &ImageDetails) -> Html {
     let ImageDetails { repository, tags, .. } = details;
     html! {
         @if tags.is_empty() { "none" }
@@ -60,7 +60,7 @@ pub(super) fn rows(details: &ImageDetails) -> usize {
 }
 
 /// The lists of an image.
-pub(super) fn contents(details: &ImageDetails, lists: &ShownLists) -> Markup {
+pub(super) fn contents(details: &ImageDetails, lists: &ShownLists) -> Html {
     let repo = details.repository.as_str();
     let platform = |platform: &PlatformReport| {
         let PlatformReport { platform, digest, bytes } = platform;
@@ -95,12 +95,12 @@ pub(super) fn contents(details: &ImageDetails, lists: &ShownLists) -> Markup {
     }
 }
 
-fn texts(lists: &ShownLists, name: (&str, &str), texts: &BTreeMap<String, String>) -> Markup {
+fn texts(lists: &ShownLists, name: (&str, &str), texts: &BTreeMap<String, String>) -> Html {
     lists.show(name, &["Name", "Value"], texts.iter(), |(name, value)| pair((name.as_str(), value.as_str())))
 }
 
 /// How the image runs.
-pub(super) fn configuration(config: &ConfigReport, now_ms: u64) -> Markup {
+pub(super) fn configuration(config: &ConfigReport, now_ms: u64) -> Html {
     let words = |words: &[String]| (!words.is_empty()).then(|| code(&serde_json::to_string(words).unwrap_or_default()));
     let word = |word: &Option<String>| word.as_deref().filter(|word| !word.is_empty()).map(code);
     let known = [
@@ -112,7 +112,7 @@ pub(super) fn configuration(config: &ConfigReport, now_ms: u64) -> Markup {
         ("Working directory", word(&config.working_dir)),
         ("Ports", (!config.ports.is_empty()).then(|| code(&config.ports.join(", ")))),
     ];
-    let rows: Vec<(&str, Markup)> = known.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let rows: Vec<(&str, Html)> = known.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     section("Configuration", &facts(&rows))
 }
 
@@ -120,7 +120,7 @@ pub(super) fn configuration(config: &ConfigReport, now_ms: u64) -> Markup {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{ImageDetails, ShownLists, configuration, contents, pull, rows, summary};
-    use maud::PreEscaped;
+    use maud::Html;
     use portolan_oci::Digest;
     use serde_json::json;
 
@@ -155,7 +155,7 @@ mod tests {
         let lists = ShownLists::all("/ui/images/team/app:v1".to_owned(), rows(&image));
         let facts = summary(&image, "eu.reg/team/app:v1", 0);
         let config = configuration(image.config.as_ref().unwrap(), 0);
-        for page in [facts, contents(&image, &lists), config].map(PreEscaped::into_string) {
+        for page in [facts, contents(&image, &lists), config].map(Html::into_string) {
             assert!(!page.contains("<script") && page.contains("&lt;script&gt;alert(1)"), "{page}");
             for attribute in ["href=\"", "class=\""] {
                 let mut values = page.split(attribute).skip(1).filter_map(|rest| rest.split('"').next());

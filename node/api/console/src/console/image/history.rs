@@ -3,14 +3,14 @@
 use super::lists::ShownLists;
 use super::text::link;
 use crate::console::address::{DELETE, image, with_query};
-use crate::console::parts::{Tone, cut, form, hidden, mark, notice, submit};
+use crate::console::parts::{Tone, cut, form, hidden, mark, notice, source_of, submit};
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_oci::Digest;
 use portolan_registry::{TagHistory, TagMove};
 
 /// The changes of the tag, newest first. `may_change`: each earlier image has a button.
-pub(super) fn changes(history: &TagHistory, lists: &ShownLists, may_change: bool, now_ms: u64) -> Markup {
+pub(super) fn changes(history: &TagHistory, lists: &ShownLists, may_change: bool, now_ms: u64) -> Html {
     let (current, address) = (current(history), address(history));
     let columns = if may_change {
         &["Change", "Image", "By", "Time", "Roll back"][..]
@@ -33,17 +33,17 @@ pub(super) fn changes(history: &TagHistory, lists: &ShownLists, may_change: bool
         cells
     };
     let list = lists.show(("history", "History of the tag"), columns, history.moves.iter(), row);
-    let is_incomplete = history.truncated && !list.0.is_empty();
+    let is_incomplete = history.truncated && !source_of(&list).is_empty();
     html! { (list) @if is_incomplete { p { small { "Older changes are no longer stored." } } } }
 }
 
-fn button(address: &str, revision: u64, earlier: &Digest) -> Markup {
+fn button(address: &str, revision: u64, earlier: &Digest) -> Html {
     let label = format!("Roll back to {revision}");
     form(address, &html! { (hidden("digest", &earlier.to_string())) (submit(&label)) })
 }
 
 /// What a roll back to an earlier image changes, with the button that does it.
-pub(super) fn question(history: &TagHistory, earlier: &Digest, now_ms: u64) -> Markup {
+pub(super) fn question(history: &TagHistory, earlier: &Digest, now_ms: u64) -> Html {
     let (current, address, repo) = (current(history), address(history), &history.repository);
     let is_done = current.as_ref() == Some(earlier);
     let before = current.map(|digest| digest.to_string()).unwrap_or_default();
@@ -76,7 +76,7 @@ pub(super) fn question(history: &TagHistory, earlier: &Digest, now_ms: u64) -> M
 
 /// After a roll back: what the tag points to now, and how to undo it. `before`: the image that it pointed to, or `None`
 /// if the tag had been removed.
-pub(super) fn done((repo, tag): (&str, &str), now: &Digest, before: Option<&Digest>) -> Markup {
+pub(super) fn done((repo, tag): (&str, &str), now: &Digest, before: Option<&Digest>) -> Html {
     let name = format!("{repo}:{tag}");
     let address = image(&name);
     html! {

@@ -2,7 +2,7 @@
 
 use crate::console::address::with_query;
 use crate::console::parts::{next_page, section, table};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Most rows of all lists on a page.
 const MAX_ROWS: usize = 60;
@@ -37,14 +37,14 @@ impl ShownLists {
         (name, title): (&str, &str),
         columns: &[&str],
         items: impl ExactSizeIterator<Item = T>,
-        row: impl Fn(T) -> Vec<Markup>,
-    ) -> Markup {
+        row: impl Fn(T) -> Vec<Html>,
+    ) -> Html {
         let (total, after) = (items.len(), self.only.as_ref().map_or(0, |(_, after)| *after));
         let is_elsewhere = self.only.as_ref().is_some_and(|(only, _)| only != name);
         if is_elsewhere || after >= total {
             return html! {};
         }
-        let rows: Vec<Vec<Markup>> = items.skip(after).take(self.limit).map(row).collect();
+        let rows: Vec<Vec<Html>> = items.skip(after).take(self.limit).map(row).collect();
         let end = after + rows.len();
         let next = if self.only.is_some() { end.to_string() } else { String::new() };
         let address = with_query(&self.address, &[("list", name), ("after", next.as_str())]);

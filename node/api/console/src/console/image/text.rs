@@ -3,24 +3,24 @@
 
 use crate::console::address::image;
 use crate::console::parts::cut;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::fmt::Display;
 
 /// Length of the beginning of a digest that people compare.
 const DIGEST_BYTES: usize = "sha256:".len() + 12;
 
 /// A name with its value in a table.
-pub(super) fn pair((name, value): (&str, &str)) -> Vec<Markup> {
+pub(super) fn pair((name, value): (&str, &str)) -> Vec<Html> {
     vec![html! { (cut(name)) }, html! { (cut(value)) }]
 }
 
 /// Code of an image, such as a command.
-pub(super) fn code(text: &str) -> Markup {
+pub(super) fn code(text: &str) -> Html {
     html! { code { (cut(text)) } }
 }
 
 /// A link to the page of an image, with the beginning of its digest.
-pub(super) fn link(repo: &str, digest: &impl Display) -> Markup {
+pub(super) fn link(repo: &str, digest: &impl Display) -> Html {
     let digest = digest.to_string();
     let shown = digest.get(..DIGEST_BYTES).unwrap_or(&digest);
     html! { a href=(image(&format!("{repo}@{digest}"))) title=(digest) { code { (shown) } } }

@@ -10,7 +10,7 @@ use crate::console::refusal::PageRefusal;
 use crate::console::repo_parts::listed;
 use crate::console::serve::PageResult;
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::gates::LIST_GATES;
 use portolan_api::endpoints::scan::{LIST_EXCEPTIONS, READ_SCAN, REMOVE_EXCEPTION, SET_EXCEPTION};
 use portolan_registry::RepoPrefix;
@@ -59,7 +59,7 @@ pub(super) async fn change(call: Arc<PageCall>) -> PageResult {
     Ok(page(&call, &finding, &FormOutcome::of(&call, message)?).await?.into())
 }
 
-async fn add(call: &PageCall, finding: &ExceptedFinding<'_>) -> Result<Markup, PageRefusal> {
+async fn add(call: &PageCall, finding: &ExceptedFinding<'_>) -> Result<Html, PageRefusal> {
     let wanted = ExceptionRequest {
         reason: required(call, "reason", "Reason")?.to_owned(),
         for_ms: duration(call, "for", "Ends after")?.ok_or_else(|| invalid("Ends after: give a time, such as 30d"))?,
@@ -109,7 +109,7 @@ async fn page(
 }
 
 /// Names the gates for which an exception on this prefix does not count.
-async fn gates_above(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup, PageRefusal> {
+async fn gates_above(call: &PageCall, prefix: &RepoPrefix) -> Result<Html, PageRefusal> {
     let gates = call.api.call(&LIST_GATES, &[("prefix", prefix.as_str())]).await?.gates;
     let is_above = |text: &str| RepoPrefix::parse(text).is_ok_and(|other| other != *prefix && other.contains(prefix));
     let above = gates.iter().filter(|gate| gate.severity.is_some() && is_above(&gate.prefix));
@@ -124,7 +124,7 @@ async fn gates_above(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup, Pag
     Ok(html! { @if !names.is_empty() { (notice(Tone::Warning, &text)) } })
 }
 
-fn row(call: &PageCall, finding: &ExceptedFinding<'_>, exception: &ExceptionReport) -> Vec<Markup> {
+fn row(call: &PageCall, finding: &ExceptedFinding<'_>, exception: &ExceptionReport) -> Vec<Html> {
     let only = exception.only.as_ref().unwrap_or(&exception.prefix);
     let name = [("prefix", exception.prefix.as_str()), ("id", &exception.id), ("only", only)];
     let fields = html! {

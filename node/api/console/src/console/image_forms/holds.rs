@@ -11,7 +11,7 @@ use crate::console::repo_parts::ROWS;
 use crate::console::serve::PageResult;
 use crate::console::times::time;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::holds::{HOLD_IMAGES, LIST_HOLDS, RELEASE_IMAGE};
 use portolan_registry::{ActiveHold, HoldRequest, HoldsReport};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) async fn change(call: Arc<PageCall>) -> PageResult {
     Ok(page(&call, &image, &FormOutcome::of(&call, message)?).await?.into())
 }
 
-async fn hold(call: &PageCall, image: &ShownImage) -> Result<Markup, PageRefusal> {
+async fn hold(call: &PageCall, image: &ShownImage) -> Result<Html, PageRefusal> {
     let wanted = HoldRequest {
         name: required(call, "name", "Name")?.to_owned(),
         images: vec![image.digest.to_string()],
@@ -53,7 +53,7 @@ async fn hold(call: &PageCall, image: &ShownImage) -> Result<Markup, PageRefusal
     Ok(changed(&html! { p { "The image is held. Neither clients nor retention rules can delete it." } }, &[]))
 }
 
-async fn release(call: &PageCall, image: &ShownImage) -> Result<Markup, PageRefusal> {
+async fn release(call: &PageCall, image: &ShownImage) -> Result<Html, PageRefusal> {
     let name = call.entered("name");
     let report = call.api.call(&RELEASE_IMAGE, &[("image", &image.pinned()), ("name", name)]).await?;
 
@@ -94,7 +94,7 @@ pub(crate) fn may_change(call: &PageCall, image: &ShownImage) -> bool {
 }
 
 /// The holds of an image. Empty if it has none, or the person may not list them.
-pub(crate) async fn holds(call: &PageCall, image: &ShownImage) -> Result<Markup, PageRefusal> {
+pub(crate) async fn holds(call: &PageCall, image: &ShownImage) -> Result<Html, PageRefusal> {
     if !may_list(call, image) {
         return Ok(html! {});
     }
@@ -126,7 +126,7 @@ async fn read(call: &PageCall, image: &ShownImage) -> Result<Vec<ActiveHold>, Pa
 }
 
 /// `release`: the address of the form that ends a hold.
-fn row(hold: &ActiveHold, release: Option<&str>, now_ms: u64) -> Vec<Markup> {
+fn row(hold: &ActiveHold, release: Option<&str>, now_ms: u64) -> Vec<Html> {
     let end = hold.until.as_ref().map_or_else(|| html! { "when it is released" }, |until| time(until, now_ms));
     let button = html! {
         (hidden("change", "release"))

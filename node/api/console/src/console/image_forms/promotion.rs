@@ -9,7 +9,7 @@ use crate::console::principals::forms::{FormOutcome, changed, invalid, required,
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::catalog::READ_IMAGES;
 use portolan_api::endpoints::promotion::PROMOTE_IMAGES;
 use portolan_oci::Digest;
@@ -93,7 +93,7 @@ fn page(call: &PageCall, image: &ShownImage, outcome: &FormOutcome) -> ConsolePa
 }
 
 /// What the promotion would change, with the button for it.
-fn question(image: &ShownImage, report: &PromotionReport) -> Markup {
+fn question(image: &ShownImage, report: &PromotionReport) -> Html {
     html! {
         @for moved in &report.images {
             @match moved.previous {
@@ -120,7 +120,7 @@ fn question(image: &ShownImage, report: &PromotionReport) -> Markup {
     }
 }
 
-fn done(report: &PromotionReport) -> Markup {
+fn done(report: &PromotionReport) -> Html {
     let text = html! {
         @for moved in &report.images {
             p { a href=(address::image(&moved.destination)) { (moved.destination) } " points to this image now." }

@@ -6,7 +6,7 @@ use crate::console::parts::short_digest;
 use crate::console::principals::forms::invalid;
 use crate::console::refusal::PageRefusal;
 use crate::console::repo_parts::path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_oci::{Digest, ParseError, Reference};
 use portolan_registry::ImageRef;
 
@@ -39,7 +39,7 @@ impl ShownImage {
     }
 
     /// The way to a page about this image, and the link back.
-    pub(super) fn header(&self, title: &str) -> Markup {
+    pub(super) fn header(&self, title: &str) -> Html {
         html! {
             (path(self.repo(), Some(title)))
             p {

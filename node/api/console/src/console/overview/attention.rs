@@ -4,7 +4,7 @@ use super::reports::{OverviewReports, known};
 use crate::console::activity::offered;
 use crate::console::address::{REGIONS, UPSTREAMS, image, repo, settings};
 use crate::console::parts::{Tone, counted, cut, mark, notice, panel, prefix_name, size, with_commands};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::stats::{SizeTrend, SizesReport};
 use portolan_registry::warnings::Severity;
 use portolan_registry::{HighlightsReport, IssueReport};
@@ -19,10 +19,10 @@ const SOON_DAYS: u64 = 30;
 const FORECAST_DAYS: u64 = 365;
 
 /// Severity, kind and description.
-type AttentionItem = (Tone, &'static str, Markup);
+type AttentionItem = (Tone, &'static str, Html);
 
 /// A banner while any node admits clients without a role.
-pub(super) fn open_access(reports: &OverviewReports) -> Markup {
+pub(super) fn open_access(reports: &OverviewReports) -> Html {
     let open =
         known(&reports.cluster).and_then(|report| report.issues.iter().find(|issue| issue.name == "open_access"));
     html! {
@@ -33,7 +33,7 @@ pub(super) fn open_access(reports: &OverviewReports) -> Markup {
 }
 
 /// Empty if nothing needs attention.
-pub(super) fn attention(reports: &OverviewReports, is_cut_off: bool) -> Markup {
+pub(super) fn attention(reports: &OverviewReports, is_cut_off: bool) -> Html {
     let (webhooks, upstreams) = (webhooks(reports), upstreams(reports));
     let is_shown = |issue: &&IssueReport| match issue.name.as_str() {
         "webhook_failing" => webhooks.is_empty(),
@@ -68,7 +68,7 @@ pub(super) fn attention(reports: &OverviewReports, is_cut_off: bool) -> Markup {
     panel("Needs attention", &content)
 }
 
-fn list(items: &[AttentionItem]) -> Markup {
+fn list(items: &[AttentionItem]) -> Html {
     html! { ul.problems { @for (tone, kind, text) in items { li { (mark(*tone, kind)) " " div { (text) } } } } }
 }
 

@@ -8,12 +8,12 @@ use crate::console::frame::ConsolePage;
 use crate::console::parts::{Tone, command, field, mark, notice, table};
 use crate::console::refusal::PageRefusal;
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::principals::CREATE_SECRET;
 use portolan_registry::{PrincipalChange, PrincipalReport, SecretReport, SecretRequest, SourceNetwork};
 
 /// Whether the credentials and the roles count.
-pub(crate) fn state(report: &PrincipalReport) -> Markup {
+pub(crate) fn state(report: &PrincipalReport) -> Html {
     if report.enabled { mark(Tone::Good, "enabled") } else { mark(Tone::Idle, "disabled") }
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn ways_to_sign_in(report: &PrincipalReport) -> String {
 
 /// Secrets with their ends and last uses. `revocation`: the address of the page that revokes them, if the person may do
 /// that.
-pub(crate) fn secrets_table(secrets: &[SecretReport], revocation: Option<&str>, now_ms: u64) -> Markup {
+pub(crate) fn secrets_table(secrets: &[SecretReport], revocation: Option<&str>, now_ms: u64) -> Html {
     if secrets.is_empty() {
         return html! { p { "There are no secrets." } };
     }
@@ -65,7 +65,7 @@ pub(crate) fn secrets_table(secrets: &[SecretReport], revocation: Option<&str>, 
 }
 
 /// The fields for a new secret. It may replace the others of its owner.
-pub(crate) fn secret_fields(call: &PageCall, outcome: &FormOutcome, others: &[SecretReport]) -> Markup {
+pub(crate) fn secret_fields(call: &PageCall, outcome: &FormOutcome, others: &[SecretReport]) -> Html {
     html! {
         (field("Purpose", "label", outcome.value(call, "label"), "Such as laptop, or nightly build."))
         (lifetime_field(call, outcome))
@@ -78,12 +78,12 @@ pub(crate) fn secret_fields(call: &PageCall, outcome: &FormOutcome, others: &[Se
 }
 
 /// The field for the end of a secret or a role.
-pub(crate) fn lifetime_field(call: &PageCall, outcome: &FormOutcome) -> Markup {
+pub(crate) fn lifetime_field(call: &PageCall, outcome: &FormOutcome) -> Html {
     field("Ends after", "ttl", outcome.value(call, "ttl"), "Such as 12h or 90d. Empty: it does not end.")
 }
 
 /// The field for the networks of a secret. It begins with those of the newest secret, which the new one may replace.
-pub(crate) fn networks_field(call: &PageCall, outcome: &FormOutcome, newest: Option<&SecretReport>) -> Markup {
+pub(crate) fn networks_field(call: &PageCall, outcome: &FormOutcome, newest: Option<&SecretReport>) -> Html {
     let known = newest.map(|secret| secret.networks.join(", ")).unwrap_or_default();
     let networks = outcome.entered(call, "networks").unwrap_or(&known);
     field("Works from", "networks", networks, "Networks such as 10.0.0.0/8, with commas. Empty: it works everywhere.")
@@ -118,7 +118,7 @@ pub(crate) async fn create_secret(
 }
 
 /// The text of a new secret.
-pub(crate) fn shown_once(secret: &str) -> Markup {
+pub(crate) fn shown_once(secret: &str) -> Html {
     html! {
         (notice(Tone::Warning, &html! { p { strong { "Copy it now. " } "No page shows it again." } }))
         (command(secret))
@@ -126,7 +126,7 @@ pub(crate) fn shown_once(secret: &str) -> Markup {
 }
 
 /// The only page with the text of a new secret. `back`: the address of its owner. `note`: what else the form has done.
-pub(crate) fn new_secret(call: &PageCall, change: &PrincipalChange, back: &str, note: &Markup) -> ConsolePage {
+pub(crate) fn new_secret(call: &PageCall, change: &PrincipalChange, back: &str, note: &Html) -> ConsolePage {
     let name = &change.name;
     let secret = change.secret.as_deref().unwrap_or_default();
     let kubectl = format!(

@@ -14,7 +14,7 @@ use crate::console::parts::{
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::audit::READ_AUDIT;
 use portolan_api::endpoints::principals::PrincipalEndpoints;
 use portolan_registry::{PrincipalKind, PrincipalReport, PrincipalSettings};
@@ -42,14 +42,14 @@ pub(crate) async fn change(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
     Ok(page(&call, kind, &name, &FormOutcome::of(&call, message)?).await?.into())
 }
 
-async fn apply(call: &PageCall, kind: PrincipalKind, name: &str) -> Result<Markup, PageRefusal> {
+async fn apply(call: &PageCall, kind: PrincipalKind, name: &str) -> Result<Html, PageRefusal> {
     let (settings, text) = wanted(call, kind, name)?;
     let change = call.api.call(&PrincipalEndpoints::of(kind).change, &[("name", name)]).body(&settings).await?;
     Ok(html! { (changed(&text, &change.unconfirmed)) (warned(&change.warnings)) })
 }
 
 /// The settings that a form describes, and what to say about them.
-fn wanted(call: &PageCall, kind: PrincipalKind, name: &str) -> Result<(PrincipalSettings, Markup), PageRefusal> {
+fn wanted(call: &PageCall, kind: PrincipalKind, name: &str) -> Result<(PrincipalSettings, Html), PageRefusal> {
     let same = PrincipalSettings::default();
     Ok(match call.form.get("change") {
         Some("enable") => {
@@ -132,7 +132,7 @@ pub(crate) async fn page(
     Ok(outcome.page(name, &content))
 }
 
-fn about(call: &PageCall, report: &PrincipalReport, now_ms: u64) -> Markup {
+fn about(call: &PageCall, report: &PrincipalReport, now_ms: u64) -> Html {
     // Others may not open the pages of their groups.
     let has_links = call.may_call(&READ_AUDIT.route, &[]);
     let groups = html! {
@@ -166,7 +166,7 @@ fn members_of(
     outcome: &FormOutcome,
     group: &PrincipalReport,
     (members, may_change): (&[String], bool),
-) -> Markup {
+) -> Html {
     let (here, after) = (address(PrincipalKind::Group, &group.name), call.query.get("after").unwrap_or_default());
     let may_change = may_change && group.provider.is_none();
     let shown: Vec<&String> = members.iter().filter(|name| name.as_str() > after).take(ROWS).collect();
@@ -203,7 +203,7 @@ fn members_of(
 }
 
 /// The other forms.
-fn changes(kind: PrincipalKind, report: &PrincipalReport) -> Markup {
+fn changes(kind: PrincipalKind, report: &PrincipalReport) -> Html {
     let (name, here) = (report.name.as_str(), address(kind, &report.name));
     let (change, verb) = if report.enabled { ("disable", "Disable") } else { ("enable", "Enable") };
     html! {

@@ -6,20 +6,20 @@ use crate::console::parts::{Tone, notice};
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::reasons;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_units::parse;
 
 /// The outcome of a form. By default, there was no form.
 #[derive(Debug, Default)]
 pub(crate) struct FormOutcome {
-    message: Markup,
+    message: Html,
     refused: Option<StatusCode>,
 }
 
 impl FormOutcome {
     /// The outcome of a change by somebody who has signed in. Everybody else has to do that first. `Ok` has the message
     /// of [`changed`].
-    pub(crate) fn of(call: &PageCall, result: Result<Markup, PageRefusal>) -> Result<Self, PageRefusal> {
+    pub(crate) fn of(call: &PageCall, result: Result<Html, PageRefusal>) -> Result<Self, PageRefusal> {
         match result {
             Ok(message) => Ok(Self { message, refused: None }),
             Err(refusal) if call.is_signed_in() => Ok(Self::refused(&refusal)),
@@ -33,7 +33,7 @@ impl FormOutcome {
 
     /// On a page with several forms: the outcome for the one whose field `change` has this value.
     pub(crate) fn of_form(&self, call: &PageCall, change: &str) -> Self {
-        Self { message: Markup::default(), refused: self.refused.filter(|_| call.entered("change") == change) }
+        Self { message: Html::default(), refused: self.refused.filter(|_| call.entered("change") == change) }
     }
 
     pub(crate) const fn is_refused(&self) -> bool {
@@ -51,7 +51,7 @@ impl FormOutcome {
     }
 
     /// A page with the message at its top.
-    pub(crate) fn page(&self, title: &str, content: &Markup) -> ConsolePage {
+    pub(crate) fn page(&self, title: &str, content: &Html) -> ConsolePage {
         let page = ConsolePage::new(title, html! { (self.message) (content) });
         match self.refused {
             Some(status) => page.with_status(status),
@@ -61,7 +61,7 @@ impl FormOutcome {
 }
 
 /// What has changed. `unconfirmed`: the nodes that may not know it yet.
-pub(crate) fn changed(text: &Markup, unconfirmed: &[String]) -> Markup {
+pub(crate) fn changed(text: &Html, unconfirmed: &[String]) -> Html {
     html! {
         (notice(Tone::Good, text))
         @if !unconfirmed.is_empty() {
@@ -76,7 +76,7 @@ pub(crate) fn changed(text: &Markup, unconfirmed: &[String]) -> Markup {
 }
 
 /// The warnings of the node about a change.
-pub(crate) fn warned(warnings: &[String]) -> Markup {
+pub(crate) fn warned(warnings: &[String]) -> Html {
     html! { @for warning in warnings { (notice(Tone::Warning, &html! { p { (warning) } })) } }
 }
 

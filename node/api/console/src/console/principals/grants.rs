@@ -10,7 +10,7 @@ use crate::console::parts::{Tone, choice, field, notice, submit, table};
 use crate::console::refusal::PageRefusal;
 use crate::console::times::time;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::roles::{GRANT_ROLE, LIST_ROLES};
 use portolan_registry::{GrantReport, GrantRequest, OpenEnum, ProviderKind, RepoPrefix, Role, UnknownRole};
@@ -19,7 +19,7 @@ use portolan_registry::{GrantReport, GrantRequest, OpenEnum, ProviderKind, RepoP
 pub(crate) const REVOKE_ROLE: &str = "/ui/roles/revoke";
 
 /// Roles with their ends.
-pub(crate) fn grants_table(grants: &[GrantReport], managed: &ManagedAccess, now_ms: u64) -> Markup {
+pub(crate) fn grants_table(grants: &[GrantReport], managed: &ManagedAccess, now_ms: u64) -> Html {
     if grants.is_empty() {
         return html! { p { "There are no roles." } };
     }
@@ -54,7 +54,7 @@ pub(crate) fn place(grant: &GrantReport) -> &str {
 }
 
 /// The link to the page that revokes a role.
-pub(crate) fn revoke_link(grant: &GrantReport) -> Markup {
+pub(crate) fn revoke_link(grant: &GrantReport) -> Html {
     let (principal, role) = (grant.principal.as_str(), grant.role.to_string());
     let parameters = [("principal", principal), ("role", role.as_str()), ("prefix", grant.prefix.as_str())];
     let address = with_query(REVOKE_ROLE, &parameters);
@@ -68,7 +68,7 @@ pub(crate) fn grant_fields(
     roles: &[Role],
     principal: &str,
     prefix: &str,
-) -> Markup {
+) -> Html {
     let value = |name, suggested| outcome.entered(call, name).unwrap_or(suggested);
     let roles: Vec<(&str, &str)> = roles.iter().map(|role| (role.name(), describe(*role))).collect();
     html! {
@@ -92,7 +92,7 @@ const fn describe(role: Role) -> &'static str {
 }
 
 /// Grants the role in that form, and returns the message about it.
-pub(crate) async fn grant_entered(call: &PageCall) -> Result<Markup, PageRefusal> {
+pub(crate) async fn grant_entered(call: &PageCall) -> Result<Html, PageRefusal> {
     let wanted = GrantRequest {
         prefix: RepoPrefix::parse(call.entered("prefix")).map_err(|error| invalid(error.to_string()))?,
         principal: call.entered("principal").to_owned(),
@@ -117,7 +117,7 @@ pub(crate) async fn grant_entered(call: &PageCall) -> Result<Markup, PageRefusal
 }
 
 /// Names the higher roles on the same prefix, because a grant looks as if it replaced them.
-async fn higher_roles(call: &PageCall, wanted: &GrantRequest) -> Markup {
+async fn higher_roles(call: &PageCall, wanted: &GrantRequest) -> Html {
     let parameters = non_empty(&[("principal", &wanted.principal), ("prefix", wanted.prefix.as_str())]);
     let grants = match call.api.call(&LIST_ROLES, &parameters).await {
         Ok(report) => report.grants,
@@ -143,7 +143,7 @@ async fn higher_roles(call: &PageCall, wanted: &GrantRequest) -> Markup {
 }
 
 /// Grants a role, and returns the message about it.
-pub(crate) async fn grant(call: &PageCall, wanted: &GrantRequest) -> Result<Markup, PageRefusal> {
+pub(crate) async fn grant(call: &PageCall, wanted: &GrantRequest) -> Result<Html, PageRefusal> {
     let change = call.api.call(&GRANT_ROLE, &[]).body(wanted).await?;
     let text = html! {
         @for grant in &change.grants {

@@ -5,7 +5,7 @@ use crate::console::call::PageCall;
 use crate::console::parts::{Tone, copyable, notice, tabs};
 use crate::console::refusal::PageRefusal;
 use futures::try_join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::principals::PrincipalEndpoints;
 use portolan_api::endpoints::roles::LIST_ROLES;
 use portolan_api::query::encode;
@@ -68,7 +68,7 @@ pub(crate) async fn read_with_roles(
 }
 
 /// The pages about access. `current`: the address of the list on this page.
-pub(crate) fn access_tabs(call: &PageCall, current: &str) -> Markup {
+pub(crate) fn access_tabs(call: &PageCall, current: &str) -> Html {
     let lists = KINDS.into_iter().map(|kind| (title(kind), list_address(kind)));
     let entry = |(text, address): (&'static str, &'static str)| (text, address.to_owned(), address == current);
     let entries: Vec<_> = lists.chain([("Roles", ROLES)]).map(entry).collect();
@@ -77,7 +77,7 @@ pub(crate) fn access_tabs(call: &PageCall, current: &str) -> Markup {
 }
 
 /// Says that the roles on these pages do not decide about images yet, and what to do about it if there is a leader.
-fn open_access(mode: AccessMode, is_cut_off: bool) -> Markup {
+fn open_access(mode: AccessMode, is_cut_off: bool) -> Html {
     let next = match mode {
         AccessMode::Open => "portolan access rehearse",
         AccessMode::Rehearse => "portolan access enforce",

@@ -12,7 +12,7 @@ use crate::console::frame::ConsolePage;
 use crate::console::parts::{choice, empty, field, form, next_page, password, section, submit, table};
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::access::READ_ACCESS;
 use portolan_api::endpoints::audit::READ_AUDIT;
 use portolan_api::endpoints::principals::PrincipalEndpoints;
@@ -100,7 +100,7 @@ async fn fields(
     kind: PrincipalKind,
     outcome: &FormOutcome,
     managed: &ManagedAccess,
-) -> Result<Markup, PageRefusal> {
+) -> Result<Html, PageRefusal> {
     let own = match kind {
         PrincipalKind::User => password("Password", "password", "new-password"),
         PrincipalKind::Robot => return Ok(robot_fields(call, outcome, managed.home())),
@@ -125,8 +125,8 @@ async fn fields(
 }
 
 /// The table of users, robots or groups.
-pub(crate) fn principals_table(kind: PrincipalKind, principals: &[PrincipalReport]) -> Markup {
-    let rows: Vec<Vec<Markup>> = principals.iter().map(|principal| row(kind, principal)).collect();
+pub(crate) fn principals_table(kind: PrincipalKind, principals: &[PrincipalReport]) -> Html {
+    let rows: Vec<Vec<Html>> = principals.iter().map(|principal| row(kind, principal)).collect();
     if rows.is_empty() { nobody(kind) } else { table(title(kind), &columns(kind), &rows) }
 }
 
@@ -138,7 +138,7 @@ const fn columns(kind: PrincipalKind) -> [&'static str; 4] {
     }
 }
 
-fn row(kind: PrincipalKind, report: &PrincipalReport) -> Vec<Markup> {
+fn row(kind: PrincipalKind, report: &PrincipalReport) -> Vec<Html> {
     let (third, fourth) = match kind {
         PrincipalKind::User => (ways_to_sign_in(report), some_of(&report.groups)),
         PrincipalKind::Robot => {
@@ -163,7 +163,7 @@ fn some_of(names: &[String]) -> String {
     }
 }
 
-fn nobody(kind: PrincipalKind) -> Markup {
+fn nobody(kind: PrincipalKind) -> Html {
     let advice = match kind {
         PrincipalKind::User => "Users are people who sign in with a password or at an identity provider.",
         PrincipalKind::Robot => {

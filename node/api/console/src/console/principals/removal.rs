@@ -12,7 +12,7 @@ use crate::console::frame::ConsolePage;
 use crate::console::parts::{form, hidden, remove as remove_button, section};
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::PageResult;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::principals::{PrincipalEndpoints, REVOKE_SECRETS};
 use portolan_registry::{PrincipalChange, PrincipalKind};
 use std::sync::Arc;
@@ -85,7 +85,7 @@ pub(crate) async fn revoke(call: Arc<PageCall>, kind: PrincipalKind) -> PageResu
 }
 
 /// What a revocation has done, also without a leader.
-fn revocation(change: &PrincipalChange) -> Markup {
+fn revocation(change: &PrincipalChange) -> Html {
     if !change.pending {
         return changed(&html! { p { "The revoked secrets are refused." } }, &change.unconfirmed);
     }

@@ -10,7 +10,7 @@ use crate::console::frame::ConsolePage;
 use crate::console::parts::{Tone, choice, field, notice, submit};
 use crate::console::refusal::PageRefusal;
 use crate::console::serve::reasons;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::principals::CREATE_ROBOT;
 use portolan_registry::{GrantRequest, PrincipalKind, PrincipalRequest, RepoPrefix, Role, SecretSettings};
 
@@ -18,7 +18,7 @@ const ROLE_CHOICES: [(&str, &str); 3] =
     [("reader", "reader: pull"), ("writer", "writer: also push, and delete tags"), ("", "none yet")];
 
 /// `home`: the prefix that the form suggests.
-pub(crate) fn robot_fields(call: &PageCall, outcome: &FormOutcome, home: &str) -> Markup {
+pub(crate) fn robot_fields(call: &PageCall, outcome: &FormOutcome, home: &str) -> Html {
     let hint = "A prefix such as team/app. Its maintainers manage the robot, and all of its roles are below it. Only \
                 admins may leave it empty, which means all repositories.";
     // Nobody should grant a role on all repositories by leaving the form as it is.

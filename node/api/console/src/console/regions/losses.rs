@@ -3,7 +3,7 @@
 use crate::console::address::IMAGES;
 use crate::console::parts::{Tone, counted, mark, notice, section, size};
 use crate::console::times::duration;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::query::encode;
 use portolan_registry::{RegionFailureReport, RegionRpo, RpoReport, name_prefixes};
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ pub(super) fn failure(
     accepts_pushes: bool,
     losses: Option<&RpoReport>,
     may_open: MayOpen<'_>,
-) -> Markup {
+) -> Html {
     let (row, blobs) = (row_of(region, losses), lost_blobs(region, losses));
     let pushes = match (accepts_pushes, region.stops_pushes) {
         (false, _) => None,
@@ -55,7 +55,7 @@ fn row_of<'r>(region: &RegionFailureReport, losses: Option<&'r RpoReport>) -> Op
 }
 
 /// The size of the blobs that depend on a region, and their images.
-fn images(row: &RegionRpo, may_open: MayOpen<'_>) -> Markup {
+fn images(row: &RegionRpo, may_open: MayOpen<'_>) -> Html {
     let more = row.images.len().saturating_sub(LISTED) as u64 + row.more_images;
     let more = match (more, row.all_named) {
         (0, true) => None,
@@ -79,7 +79,7 @@ fn images(row: &RegionRpo, may_open: MayOpen<'_>) -> Markup {
 }
 
 /// An image, with a link for those who may open its page.
-fn image_name(image: &str, may_open: MayOpen<'_>) -> Markup {
+fn image_name(image: &str, may_open: MayOpen<'_>) -> Html {
     html! {
         @if may_open(image) {
             a href={ (IMAGES) (encode(image)) } { code { (image) } }
@@ -90,7 +90,7 @@ fn image_name(image: &str, may_open: MayOpen<'_>) -> Markup {
 }
 
 /// The blobs without a copy, and those whose nodes do not answer. Empty if everything can be read.
-pub(super) fn unreadable(report: &RpoReport, may_open: MayOpen<'_>) -> Markup {
+pub(super) fn unreadable(report: &RpoReport, may_open: MayOpen<'_>) -> Html {
     html! {
         @if report.damaged_blobs > 0 {
             (section("Lost data", &notice(Tone::Bad, &damaged(report, may_open))))
@@ -101,7 +101,7 @@ pub(super) fn unreadable(report: &RpoReport, may_open: MayOpen<'_>) -> Markup {
     }
 }
 
-fn unreachable(report: &RpoReport, may_open: MayOpen<'_>) -> Markup {
+fn unreachable(report: &RpoReport, may_open: MayOpen<'_>) -> Html {
     html! {
         p {
             strong { (counted(report.unreachable_blobs, "blob")) " (" (size(report.unreachable_bytes)) ")" }
@@ -111,7 +111,7 @@ fn unreachable(report: &RpoReport, may_open: MayOpen<'_>) -> Markup {
     }
 }
 
-fn damaged(report: &RpoReport, may_open: MayOpen<'_>) -> Markup {
+fn damaged(report: &RpoReport, may_open: MayOpen<'_>) -> Html {
     // An image appears once for each of its lost blobs.
     let images: BTreeSet<&str> = report.damaged.iter().map(|damaged| damaged.image.as_str()).collect();
     let is_longer = images.len() > LISTED || !report.all_damaged_named;

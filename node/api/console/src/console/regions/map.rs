@@ -5,7 +5,7 @@
 //! page aloud gets the facts of the regions as one text; those of the connections are in the table below the picture.
 
 use crate::console::parts::{Tone, counted};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::f64::consts::PI;
 
 /// The largest number of regions that fit. One alone needs no picture.
@@ -88,12 +88,12 @@ impl MapArea {
 }
 
 /// Draws at most [`MOST_PLACES`] regions.
-pub(super) fn map(places: &[MapPlace<'_>], links: &[MapLink]) -> Markup {
+pub(super) fn map(places: &[MapPlace<'_>], links: &[MapLink]) -> Html {
     draw(places, links, &place_areas(places.len()), WIDTH)
 }
 
 /// Draws two or three regions closer together, so that they are readable in half of a page.
-pub(super) fn compact_map(places: &[MapPlace<'_>], links: &[MapLink]) -> Markup {
+pub(super) fn compact_map(places: &[MapPlace<'_>], links: &[MapLink]) -> Html {
     let centres: &[(f64, f64)] = match places.len() {
         2 => &[(245.0, 300.0), (715.0, 300.0)],
         3 => &[(245.0, 300.0), (715.0, 210.0), (715.0, 390.0)],
@@ -103,7 +103,7 @@ pub(super) fn compact_map(places: &[MapPlace<'_>], links: &[MapLink]) -> Markup 
     draw(places, links, &areas.collect::<Vec<_>>(), COMPACT_WIDTH)
 }
 
-fn draw(places: &[MapPlace<'_>], links: &[MapLink], areas: &[MapArea], width: f64) -> Markup {
+fn draw(places: &[MapPlace<'_>], links: &[MapLink], areas: &[MapArea], width: f64) -> Html {
     let top = areas.iter().map(|area| area.top()).fold(HEIGHT, f64::min) - MARGIN;
     let view = format!("{} {top} {width} {}", (WIDTH - width) / 2.0, HEIGHT - 2.0 * top);
     // Without a closing tag, a browser would put the next element of a picture into this one.
@@ -122,7 +122,7 @@ fn draw(places: &[MapPlace<'_>], links: &[MapLink], areas: &[MapArea], width: f6
     }
 }
 
-fn draw_place(place: &MapPlace<'_>, area: MapArea) -> Markup {
+fn draw_place(place: &MapPlace<'_>, area: MapArea) -> Html {
     let name: String = place.name.chars().take(LONGEST_NAME).collect();
     let width = (name.chars().count() > NORMAL_NAME).then_some(PLACE_WIDTH - 24.0);
     // Without the line of the leader, the others move to the middle.

@@ -4,10 +4,10 @@ use super::effective::{NAMES, values};
 use super::fields::LifecycleForm;
 use crate::console::address::SETTINGS;
 use crate::console::parts::{
-    Tone, command, digest, facts, form, hidden, mark, notice, prefix_name, section, size, submit, table,
+    Tone, command, digest, facts, form, hidden, mark, notice, prefix_name, section, size, source_of, submit, table,
 };
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::{LifecycleChange, LifecycleSettings, RetentionReport, TagRetention};
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const MAX_LISTED: usize = 40;
 
 /// The effect of settings that do not apply yet, with the button that saves them.
-pub(super) fn preview(change: &LifecycleChange, entered: &LifecycleForm, now_ms: u64) -> Markup {
+pub(super) fn preview(change: &LifecycleChange, entered: &LifecycleForm, now_ms: u64) -> Html {
     let address = format!("{SETTINGS}{}", change.prefix);
     let save = html! {
         (entered.hidden())
@@ -33,7 +33,7 @@ pub(super) fn preview(change: &LifecycleChange, entered: &LifecycleForm, now_ms:
 }
 
 /// The settings that apply now, and how to undo the change.
-pub(super) fn saved(change: &LifecycleChange, has_quota: bool) -> Markup {
+pub(super) fn saved(change: &LifecycleChange, has_quota: bool) -> Html {
     let address = format!("{SETTINGS}{}", change.prefix);
     let has_expiring = change.plan.as_ref().is_some_and(|plan| plan.expiring_tags + plan.expiring_images > 0);
     let prefix = change.prefix.as_argument();
@@ -53,7 +53,7 @@ pub(super) fn saved(change: &LifecycleChange, has_quota: bool) -> Markup {
 
 /// Above the form, after somebody else has changed the settings to `now`: what is different. `before`: the settings
 /// that the person has seen.
-pub(super) fn outdated(before: Option<&LifecycleSettings>, now: &LifecycleSettings) -> Markup {
+pub(super) fn outdated(before: Option<&LifecycleSettings>, now: &LifecycleSettings) -> Html {
     html! {
         (notice(Tone::Bad, &html! {
             p { strong { "Somebody else has changed these settings, so yours are not saved." } }
@@ -64,7 +64,7 @@ pub(super) fn outdated(before: Option<&LifecycleSettings>, now: &LifecycleSettin
 }
 
 /// The value of each setting, or else the one that the prefix inherits from those `above`.
-fn shown(own: &LifecycleSettings, above: &BTreeMap<String, LifecycleSettings>) -> impl Iterator<Item = Markup> {
+fn shown(own: &LifecycleSettings, above: &BTreeMap<String, LifecycleSettings>) -> impl Iterator<Item = Html> {
     let inherited = |position: usize| {
         above.iter().rev().find_map(|(prefix, settings)| {
             let value = values(settings).into_iter().nth(position)??;
@@ -80,11 +80,11 @@ fn differences(
     before: &LifecycleSettings,
     after: &LifecycleSettings,
     above: &BTreeMap<String, LifecycleSettings>,
-) -> Markup {
+) -> Html {
     let pairs = shown(before, above).zip(shown(after, above));
     let rows = NAMES.into_iter().zip(pairs).map(|(name, (before, after))| (name, before, after));
-    let rows: Vec<Vec<Markup>> = rows
-        .filter(|(_, before, after)| before.0 != after.0)
+    let rows: Vec<Vec<Html>> = rows
+        .filter(|(_, before, after)| source_of(before) != source_of(after))
         .map(|(name, before, after)| vec![html! { (name) }, before, after])
         .collect();
     html! {
@@ -96,7 +96,7 @@ fn differences(
     }
 }
 
-fn warnings(change: &LifecycleChange) -> Markup {
+fn warnings(change: &LifecycleChange) -> Html {
     let emptied = change.plan.as_ref().map_or(&[][..], |plan| plan.emptied_repositories.as_slice());
     html! {
         @for warning in &change.warnings { (notice(Tone::Warning, &html! { p { (warning) } })) }
@@ -110,7 +110,7 @@ fn warnings(change: &LifecycleChange) -> Markup {
     }
 }
 
-fn expiring(plan: &RetentionReport, now_ms: u64) -> Markup {
+fn expiring(plan: &RetentionReport, now_ms: u64) -> Html {
     let row = |tag: &TagRetention| {
         let pulled = tag.pulled_at.as_ref().map_or_else(|| html! { "none known" }, |at| time(at, now_ms));
         let name = format!("{}:{}", tag.repository, tag.tag);
@@ -122,7 +122,7 @@ fn expiring(plan: &RetentionReport, now_ms: u64) -> Markup {
             html! { (tag.reason) },
         ]
     };
-    let rows: Vec<Vec<Markup>> = plan.tags.iter().filter(|tag| tag.due).take(MAX_LISTED).map(row).collect();
+    let rows: Vec<Vec<Html>> = plan.tags.iter().filter(|tag| tag.due).take(MAX_LISTED).map(row).collect();
     let has_no_tags = plan.tags.is_empty() && plan.untagged_images == 0 && !plan.truncated;
     html! {
         (facts(&[

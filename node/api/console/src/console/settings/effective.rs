@@ -2,7 +2,7 @@
 
 use crate::console::address::SETTINGS;
 use crate::console::parts::{prefix_name, table};
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::{
     AckSetting, BlobChecks, LifecycleOrigin, LifecycleReport, LifecycleSettings, OpenEnum, RepoPrefix, RepoSettings,
     ReposReport, SettingsOrigin, TagReadsSetting,
@@ -13,7 +13,7 @@ use portolan_units::{exact, parse, rounded};
 pub(super) const NAMES: [&str; 4] = ["Retention rules", "Immutable tags", "Quota", "Restore window"];
 
 /// The values of retention, immutable tags, quota and restore window. `None`: not set.
-pub(super) fn values(settings: &LifecycleSettings) -> [Option<Markup>; 4] {
+pub(super) fn values(settings: &LifecycleSettings) -> [Option<Html>; 4] {
     let LifecycleSettings { retention, immutable, quota_bytes, restore_ms } = settings;
     [
         retention.as_ref().map(|rules| rules_list(rules)),
@@ -29,7 +29,7 @@ pub(super) fn quota_text(bytes: u64) -> String {
     if parse::size(&text) == Ok(bytes) { text } else { exact::size(bytes) }
 }
 
-fn rules_list(rules: &[String]) -> Markup {
+fn rules_list(rules: &[String]) -> Html {
     html! {
         @if rules.is_empty() {
             "none"
@@ -42,9 +42,9 @@ fn rules_list(rules: &[String]) -> Markup {
 /// A setting with its effective value.
 pub(super) struct ShownSetting {
     pub(super) name: &'static str,
-    pub(super) value: Markup,
+    pub(super) value: Html,
     /// Where the value comes from.
-    pub(super) origin: Markup,
+    pub(super) origin: Html,
 }
 
 /// What decides about the images below a prefix, in the order of [`NAMES`].
@@ -60,7 +60,7 @@ pub(super) fn lifecycle(report: &LifecycleReport) -> impl Iterator<Item = ShownS
 }
 
 /// Where the blobs of repositories below a prefix are, and what a push and a read wait for.
-pub(super) fn placement(report: &ReposReport, prefix: &RepoPrefix) -> Markup {
+pub(super) fn placement(report: &ReposReport, prefix: &RepoPrefix) -> Html {
     let (settings, from) = placement_of(report, prefix);
     let SettingsOrigin { regions, copies, ack, tag_reads, partition, blob_checks } = &from;
     let checks =
@@ -104,7 +104,7 @@ fn all_from(settings: &RepoSettings, prefix: &RepoPrefix) -> SettingsOrigin {
     }
 }
 
-fn origin(from: Option<&RepoPrefix>, prefix: &RepoPrefix) -> Markup {
+fn origin(from: Option<&RepoPrefix>, prefix: &RepoPrefix) -> Html {
     match from {
         None => html! { "default" },
         Some(from) if from == prefix => html! { "set here" },

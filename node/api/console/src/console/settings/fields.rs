@@ -4,7 +4,7 @@ use super::effective::quota_text;
 use crate::console::parts::{area, checkbox, field, hidden};
 use crate::console::refusal::PageRefusal;
 use http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::query::Query;
 use portolan_registry::LifecycleSettings;
 use portolan_units::{exact, parse};
@@ -115,21 +115,21 @@ impl LifecycleForm {
     }
 
     /// The fields with their texts.
-    pub(super) fn fields(&self) -> Markup {
+    pub(super) fn fields(&self) -> Html {
         self.with_visible(&LifecycleField::ALL)
     }
 
     /// One field. The form sends the other texts unchanged.
-    pub(super) fn only(&self, visible: LifecycleField) -> Markup {
+    pub(super) fn only(&self, visible: LifecycleField) -> Html {
         self.with_visible(&[visible])
     }
 
     /// The same texts in a form that only asks for an approval.
-    pub(super) fn hidden(&self) -> Markup {
+    pub(super) fn hidden(&self) -> Html {
         self.with_visible(&[])
     }
 
-    fn with_visible(&self, visible: &[LifecycleField]) -> Markup {
+    fn with_visible(&self, visible: &[LifecycleField]) -> Html {
         let line = |which, label, name, text: &str, hint| {
             if visible.contains(&which) { field(label, name, text, hint) } else { hidden(name, text) }
         };

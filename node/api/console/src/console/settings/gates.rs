@@ -4,12 +4,12 @@ use super::commands;
 use crate::console::call::PageCall;
 use crate::console::parts::{Tone, command, cut, disclosure, mark, panel, prefix_name, table};
 use crate::console::refusal::PageRefusal;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::gates::{LIST_GATES, LIST_SIGNERS, SET_GATE, SET_SIGNER};
 use portolan_registry::gates::{CacheMode, GateReport, SignerReport};
 use portolan_registry::{OpenEnum, RepoPrefix};
 
-pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup, PageRefusal> {
+pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Html, PageRefusal> {
     let parameters = [("prefix", prefix.as_str())];
     let (signers, gates) = futures::try_join!(
         call.api.call(&LIST_SIGNERS, &parameters).into_future(),
@@ -38,11 +38,11 @@ pub(super) async fn gates(call: &PageCall, prefix: &RepoPrefix) -> Result<Markup
     })
 }
 
-fn signer(signer: &SignerReport) -> Vec<Markup> {
+fn signer(signer: &SignerReport) -> Vec<Html> {
     vec![html! { (prefix_name(&signer.prefix)) }, html! { (signer.name) }, html! { (cut(&signer.trust())) }]
 }
 
-fn gate(gate: &GateReport) -> Vec<Markup> {
+fn gate(gate: &GateReport) -> Vec<Html> {
     let mode = if gate.rehearse { mark(Tone::Idle, "only warns") } else { mark(Tone::Good, "enforced") };
     vec![
         html! { (prefix_name(&gate.prefix)) },
@@ -53,7 +53,7 @@ fn gate(gate: &GateReport) -> Vec<Markup> {
     ]
 }
 
-fn caches(gate: &GateReport) -> Markup {
+fn caches(gate: &GateReport) -> Html {
     html! {
         @match &gate.caches {
             None => { "not checked" }

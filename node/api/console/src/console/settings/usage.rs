@@ -3,16 +3,16 @@
 use crate::console::address::SETTINGS;
 use crate::console::parts::{facts, meter, size, table};
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::{RepoUsage, UsageReport};
 
 /// Most repositories on the page.
 const MAX_LISTED: usize = 50;
 
 /// The size of the prefix, and of the largest repositories below it.
-pub(super) fn usage(report: &UsageReport, now_ms: u64) -> Markup {
+pub(super) fn usage(report: &UsageReport, now_ms: u64) -> Html {
     let Some((prefix, below)) = report.repositories.split_first() else { return html! { p { "No images." } } };
-    let rows: Vec<Vec<Markup>> = below.iter().take(MAX_LISTED).map(row).collect();
+    let rows: Vec<Vec<Html>> = below.iter().take(MAX_LISTED).map(row).collect();
     let is_incomplete = report.truncated || below.len() > MAX_LISTED;
     html! {
         (total(prefix, now_ms))
@@ -23,7 +23,7 @@ pub(super) fn usage(report: &UsageReport, now_ms: u64) -> Markup {
     }
 }
 
-fn total(usage: &RepoUsage, now_ms: u64) -> Markup {
+fn total(usage: &RepoUsage, now_ms: u64) -> Html {
     let RepoUsage { images, bytes, unique_bytes, untagged_bytes, trash_bytes, pulled_at, estimated, .. } = usage;
     let mut rows = vec![
         ("Images", html! { (images) }),
@@ -40,7 +40,7 @@ fn total(usage: &RepoUsage, now_ms: u64) -> Markup {
     facts(&rows)
 }
 
-fn row(usage: &RepoUsage) -> Vec<Markup> {
+fn row(usage: &RepoUsage) -> Vec<Html> {
     let sizes = [usage.bytes, usage.unique_bytes, usage.untagged_bytes, usage.trash_bytes];
     let name = html! { a href=(format!("{SETTINGS}{}", usage.name)) { (usage.name) } };
     [name, html! { (usage.images) }].into_iter().chain(sizes.map(|bytes| html! { (size(bytes)) })).collect()

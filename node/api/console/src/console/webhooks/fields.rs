@@ -5,7 +5,7 @@ use crate::console::parts::{area, boxes, checkbox, choice, field};
 use crate::console::principals::forms::invalid;
 use crate::console::refusal::PageRefusal;
 use crate::console::repo_parts::event_name;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_registry::{EventType, WebhookReport, WebhookSettings};
 
 /// In a list of types, adds the events of images that caches fetch.
@@ -82,7 +82,7 @@ impl WebhookForm {
         })
     }
 
-    pub(super) fn fields(&self, stored: Option<&WebhookReport>) -> Markup {
+    pub(super) fn fields(&self, stored: Option<&WebhookReport>) -> Html {
         let url_hint = stored.map_or_else(
             || "Such as https://ci.example.org/hooks/registry".to_owned(),
             |stored| format!("Empty: the stored URL at {} stays.", stored.origin),

@@ -12,7 +12,7 @@ use crate::console::principals::forms::FormOutcome;
 use crate::console::refusal::PageRefusal;
 use crate::console::repo_parts::{ROWS, event_name, header};
 use crate::console::times::time;
-use maud::{Markup, html};
+use maud::{Html, html};
 use portolan_api::endpoints::webhooks::{PAUSE_WEBHOOK, READ_WEBHOOK_LOG, SET_WEBHOOK};
 use portolan_registry::{WebhookAttempt, WebhookReport, WebhookState};
 
@@ -100,7 +100,7 @@ pub(super) async fn details(
     Ok(outcome.page(&format!("Webhook {}", webhook.name), &content))
 }
 
-fn buttons(call: &PageCall, webhook: &WebhookReport) -> Markup {
+fn buttons(call: &PageCall, webhook: &WebhookReport) -> Html {
     let may_set = may_set(call, &webhook.prefix);
     let may_pause = call.may_call(&PAUSE_WEBHOOK.route, &[("prefix", &webhook.prefix), ("name", &webhook.name)]);
     let is_paused = webhook.state == WebhookState::Paused;
@@ -130,7 +130,7 @@ pub(super) fn removal(call: &PageCall, webhook: &WebhookReport) -> ConsolePage {
     ConsolePage::new(format!("Remove the webhook {}", webhook.name), content)
 }
 
-pub(super) fn back(prefix: &str) -> Markup {
+pub(super) fn back(prefix: &str) -> Html {
     html! { p { a href=(of_prefix(WEBHOOKS, prefix)) { "Show the webhooks" } } }
 }
 
@@ -142,11 +142,11 @@ fn address(webhook: &WebhookReport) -> String {
     with_query(&of_prefix(WEBHOOKS, &webhook.prefix), &[("name", &webhook.name)])
 }
 
-fn form_of(webhook: &WebhookReport, change: &str, content: &Markup) -> Markup {
+fn form_of(webhook: &WebhookReport, change: &str, content: &Html) -> Html {
     form(&address(webhook), &html! { (hidden("change", change)) (hidden("name", &webhook.name)) (content) })
 }
 
-fn row(webhook: &WebhookReport) -> Vec<Markup> {
+fn row(webhook: &WebhookReport) -> Vec<Html> {
     vec![
         html! { a href=(address(webhook)) { (webhook.name) } },
         html! { (prefix_name(&webhook.prefix)) },
@@ -157,12 +157,12 @@ fn row(webhook: &WebhookReport) -> Vec<Markup> {
     ]
 }
 
-fn events(webhook: &WebhookReport) -> Markup {
+fn events(webhook: &WebhookReport) -> Html {
     let names: Vec<&str> = webhook.on.iter().map(|kind| event_name(kind)).collect();
     html! { (names.join(", ")) @if let Some(tags) = &webhook.tags { ", for the tags " code { (tags) } } }
 }
 
-fn state(webhook: &WebhookReport) -> Markup {
+fn state(webhook: &WebhookReport) -> Html {
     let state = match webhook.error {
         _ if webhook.needs_attention() => mark(Tone::Warning, "failing"),
         Some(_) => mark(Tone::Idle, "paused"),
@@ -171,11 +171,11 @@ fn state(webhook: &WebhookReport) -> Markup {
     html! { (state) @if let Some(error) = &webhook.error { " " (with_commands(error)) } }
 }
 
-fn missed(webhook: &WebhookReport) -> Markup {
+fn missed(webhook: &WebhookReport) -> Html {
     html! { (webhook.rejected) " rejected, " (webhook.lost) " lost" }
 }
 
-fn attempt(attempt: &WebhookAttempt, now_ms: u64) -> Vec<Markup> {
+fn attempt(attempt: &WebhookAttempt, now_ms: u64) -> Vec<Html> {
     vec![
         time(&attempt.at, now_ms),
         html! { code { (attempt.event) } },

@@ -23,7 +23,7 @@ use portolan_registry::{ChunkHeaders, Registry, WriteOrigin};
 use portolan_replication::{DirectContent, SendableFile};
 use portolan_testing::plain_http::http_builder;
 use portolan_testing::{Cluster, Setup, TIMEOUT};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use rustix::fs::{Advice, fadvise};
 use std::convert::Infallible;
 use std::fs::File;

@@ -6,7 +6,7 @@ use portolan_meta::level::BUCKET_OWNERS;
 use portolan_meta::storage::{self, BucketMarker, StorageCommand};
 use portolan_sabotage::Sabotage;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 
 const WALKS: u64 = 200;

@@ -13,7 +13,7 @@ use portolan_meta::storage::{self, BucketStage, StorageCommand};
 use portolan_oci::Digest;
 use portolan_sabotage::Sabotage;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 
 const WALKS: u64 = 400;

@@ -59,7 +59,7 @@ impl ChangeRight {
 
     /// The right to change the password and the secrets of a principal. Users may change their own.
     pub(crate) fn credentials((id, row): &KnownPrincipal) -> Self {
-        Self { owner: Some(*id).filter(|_| row.kind == PrincipalKind::User), ..Self::existing(row) }
+        Self { owner: (row.kind == PrincipalKind::User).then_some(*id), ..Self::existing(row) }
     }
 
     /// Whether the owner may make the change without a role. `None`: the client is not the owner.

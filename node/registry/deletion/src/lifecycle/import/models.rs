@@ -9,7 +9,7 @@ use crate::retention::{RetentionClock, RetentionPlan};
 use portolan_meta::query;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 const CASES: u64 = 1_000;
@@ -47,7 +47,7 @@ fn matches(glob: &str, tag: &str) -> bool {
 fn generate_images(rng: &mut StdRng) -> Vec<ModelImage> {
     let image = |number: u64| {
         let (pushed, count) = (number * 5 + rng.random_range(0..5), rng.random_range(0..=3));
-        let forms = ["live#", "build-#", "v#", "v#-rc", "pr-#", "4f2a#"].choose_multiple(rng, count);
+        let forms = ["live#", "build-#", "v#", "v#-rc", "pr-#", "4f2a#"].sample(rng, count);
         let tags = forms.map(|form| form.replace('#', &number.to_string())).collect();
         ModelImage { tags, pushed, pulled: rng.random_bool(0.4).then(|| rng.random_range(0..=pushed)) }
     };

@@ -14,7 +14,7 @@ use portolan_oci::{Digest, manifest};
 use portolan_registry_deletion::lifecycle::fixtures::DAY;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
