@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-/// `PORTOLAN_BIN`, or the binary next to this program, or in the parent folder of a test program.
+/// `PORTOLAN_BIN`, or the binary next to this program, or in the build folder that contains a test program.
 #[must_use]
 pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("PORTOLAN_BIN") {
         return path.into();
     }
     let program = std::env::current_exe().unwrap_or_default();
-    let mut beside = program.ancestors().skip(1).take(2).map(|folder| folder.join("portolan"));
+    // Test programs are in `build/CRATE/HASH/out`, four folders below the binary.
+    let mut beside = program.ancestors().skip(1).take(5).map(|folder| folder.join("portolan"));
     beside.find(|path| path.is_file()).unwrap_or_else(|| "portolan".into())
 }

@@ -31,8 +31,7 @@ const KILLED_WITHIN: Duration = Duration::from_secs(400);
 
 /// Folder for the reports of a setting. Removes those of an earlier run.
 fn reports(setting: &str, suite: Suite) -> Result<PathBuf> {
-    let test = std::env::current_exe()?;
-    let target = test.ancestors().nth(3).unwrap_or(Path::new(".")).join("conformance");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("conformance");
     let root = std::env::var_os("PORTOLAN_REPORTS").map_or(target, PathBuf::from);
     let folder = std::path::absolute(root)?.join(format!("{setting}-{}", suite.name()));
     if folder.exists() {
