@@ -19,14 +19,14 @@ const WITHIN: Duration = Duration::from_secs(60);
 fn create_client(folder: &Path, name: &str) -> Result<()> {
     let mut authority = CertificateParams::new(Vec::new())?;
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority_key = KeyPair::generate()?;
+    let authority_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     fs::write(folder.join(format!("{name}-ca.pem")), authority.self_signed(&authority_key)?.pem())?;
     // The name of the robot is the 17th, because a node must try all names of a certificate.
     let mut names: Vec<String> = (0..16).map(|number| format!("alias-{number}.example.org")).collect();
     names.push(format!("{name}.example.org"));
     let mut client = CertificateParams::new(names)?;
     client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate = client.signed_by(&key, &Issuer::from_params(&authority, &authority_key))?;
     fs::write(folder.join(format!("{name}.pem")), certificate.pem())?;
     Ok(fs::write(folder.join(format!("{name}.key")), key.serialize_pem())?)

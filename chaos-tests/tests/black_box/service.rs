@@ -26,7 +26,7 @@ fn create_certificate(folder: &Path, name: &str, expiry_year: i32) -> Result<()>
     let mut certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
     certificate.is_ca = IsCa::ExplicitNoCa;
     certificate.not_after = date_time_ymd(expiry_year, 1, 1);
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     fs::write(folder.join(format!("{name}.pem")), certificate.self_signed(&key)?.pem())?;
     Ok(fs::write(folder.join(format!("{name}.key")), key.serialize_pem())?)
 }

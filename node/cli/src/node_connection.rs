@@ -395,7 +395,7 @@ mod tests {
         });
         let folder = tempfile::tempdir().unwrap();
         let ca = folder.path().join("ca.pem");
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = rcgen::CertificateParams::new(Vec::new()).unwrap().self_signed(&key).unwrap();
         std::fs::write(&ca, certificate.pem()).unwrap();
         let connection = NodeConnection::open(&format!("https://{address}"), Some(&ca)).unwrap();

@@ -111,7 +111,7 @@ mod tests {
         let mut params = CertificateParams::new(["registry".to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2030, 1, 1));
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().into()
+        params.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().into()
     }
 
     #[test]

@@ -292,7 +292,7 @@ mod tests {
         let mut params = CertificateParams::new(vec!["ci.example.org".to_owned(), "10.0.0.7".to_owned()]).unwrap();
         params.subject_alt_names.push(SanType::URI("spiffe://example.org/ci".try_into().unwrap()));
         params.subject_alt_names.push(SanType::Rfc822Name("ci@example.org".try_into().unwrap()));
-        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let certificate = params.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap();
         assert_eq!(certificate_names(certificate.der()), ["ci.example.org", "spiffe://example.org/ci"]);
         assert!(certificate_names(b"no certificate").is_empty());
     }

@@ -175,7 +175,7 @@ mod tests {
     fn certificate(expiry_year: i32) -> String {
         let mut params = rcgen::CertificateParams::new(vec!["portolan-peer".to_owned()]).unwrap();
         params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
-        params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
+        params.self_signed(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().pem()
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl Authority {
     /// # Errors
     /// The operating system provides no random bytes.
     pub fn create(cluster_id: &str, now: SystemTime) -> Result<Self, TrustError> {
-        let key = KeyPair::generate().map_err(TrustError::Generate)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TrustError::Generate)?;
         let fingerprint = KeyFingerprint::of(&key.subject_public_key_info());
         let params = authority_params(cluster_id, fingerprint, now)?;
         let certificate = params.self_signed(&key).map_err(TrustError::Sign)?;

@@ -20,7 +20,7 @@ impl NodeKey {
     /// # Errors
     /// The operating system provides no random bytes.
     pub fn generate() -> Result<Self, TrustError> {
-        Self::new(&KeyPair::generate().map_err(TrustError::Generate)?)
+        Self::new(&KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TrustError::Generate)?)
     }
 
     /// Reads a private key.

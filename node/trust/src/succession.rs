@@ -165,7 +165,7 @@ mod tests {
         params.is_ca = IsCa::Ca(limit);
         params.use_authority_key_identifier_extension = true;
         params.not_after = date_time_ymd(2030, 1, 1);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         match above {
             Some(above) => CertifiedIssuer::signed_by(params, key, above).unwrap(),
             None => CertifiedIssuer::self_signed(params, key).unwrap(),

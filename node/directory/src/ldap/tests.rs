@@ -255,7 +255,7 @@ async fn problems_with_the_certificate_have_a_remedy() {
             settings.is_ca = is_ca;
             settings.self_signed(key).unwrap()
         };
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let own = certificate("directory", is_ca, &key);
         let ca = if is_trusted { own.pem() } else { certificate("another CA", IsCa::NoCa, &key).pem() };
         let tls = ServerConfig::builder_with_provider(Arc::new(tls_provider()))

@@ -10,7 +10,7 @@ use std::time::Duration;
 fn create_certificate(expiry_year: i32) -> (String, String) {
     let mut params = rcgen::CertificateParams::new(vec!["registry".to_owned()]).unwrap();
     params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }
 
@@ -222,7 +222,8 @@ async fn a_renewal_that_clients_would_refuse_is_neither_served_nor_saved() {
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
         params
     };
-    let [of_root, of_issuing, key] = [(); 3].map(|()| rcgen::KeyPair::generate().unwrap());
+    let [of_root, of_issuing, key] =
+        [(); 3].map(|()| rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
     let root = rcgen::CertifiedIssuer::self_signed(named("root"), of_root).unwrap();
     let issuing = rcgen::CertifiedIssuer::signed_by(named("issuing"), of_issuing, &root).unwrap();
     let valid_from = |year| {

@@ -230,7 +230,11 @@ fn a_signer_needs_roots_and_with_a_ca_an_identity() {
         (&NotationKey::new("own", "ES256").self_signed().certificate().pem(), "C=US,ST=a,O=b", "omit --subject"),
         (&issued, "*", "give its root"),
         (&pem.repeat(17), "*", "the limit is 16"),
-        (&format!("{pem}{}", rcgen::KeyPair::generate().unwrap().serialize_pem()), "*", "private key"),
+        (
+            &format!("{pem}{}", rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem()),
+            "*",
+            "private key",
+        ),
     ] {
         let error = signer(file, identity, None).err().unwrap().to_string();
         assert!(error.contains(expected), "{expected}: {error}");

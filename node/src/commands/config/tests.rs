@@ -62,14 +62,15 @@ fn scripts_get_the_value_and_the_origin_of_each_setting() {
 fn the_check_refuses_the_key_of_another_certificate_as_the_start_does() {
     let folder = tempfile::tempdir().unwrap();
     let [file, cert, key] = ["portolan.toml", "cert.pem", "key.pem"].map(|name| folder.path().join(name));
-    let own = rcgen::KeyPair::generate().unwrap();
+    let own = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap().self_signed(&own).unwrap();
     std::fs::write(&cert, certificate.pem()).unwrap();
     std::fs::write(&file, format!("{FILE}[public]\ntls_cert = '{}'\ntls_key = '{}'\n", cert.display(), key.display()))
         .unwrap();
     std::fs::write(&key, own.serialize_pem()).unwrap();
     load_as_at_start(&file).unwrap();
-    std::fs::write(&key, rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap();
+    std::fs::write(&key, rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem())
+        .unwrap();
     let error = load_as_at_start(&file).unwrap_err().to_string();
     assert!(error.contains("does not match"), "{error}");
 }

@@ -34,7 +34,7 @@ pub(crate) fn ensure(data: &Path, nodes: &[NodePlan]) -> Result<(), CommandError
     let key = if ca_exists {
         KeyPair::from_pem(&std::fs::read_to_string(&key_path).map_err(CommandError::file(&key_path))?)?
     } else {
-        KeyPair::generate()?
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?
     };
     let params = authority_params()?;
     if !ca_exists {
@@ -52,7 +52,7 @@ pub(crate) fn ensure(data: &Path, nodes: &[NodePlan]) -> Result<(), CommandError
         params.distinguished_name.push(DnType::CommonName, node.name.as_str());
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let node_key = KeyPair::generate()?;
+        let node_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.signed_by(&node_key, &issuer)?;
         write_private(&node_key_path, &node_key.serialize_pem())?;
         std::fs::write(&cert_path, certificate.pem()).map_err(CommandError::file(&cert_path))?;

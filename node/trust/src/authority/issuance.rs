@@ -23,7 +23,9 @@ impl Authority {
     pub fn check_issuance(&self, hosts: &[String], now: SystemTime) -> Result<(), TrustError> {
         self.check_validity(now)?;
 
-        let key = KeyPair::generate().map_err(TrustError::Generate)?.subject_public_key_info();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(TrustError::Generate)?
+            .subject_public_key_info();
         let params = node_params("Portolan node").map_err(TrustError::Sign)?;
         let issued = first_certificate(&self.sign(params, &key, now)?)?;
         verify(&issued, &[], &first_certificate(&self.certificate)?, now).map_err(|error| match error {
@@ -117,7 +119,7 @@ mod tests {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
 
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         Authority::of_operator(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap()
     }
 
@@ -156,8 +158,12 @@ mod tests {
         let permitted_subtrees = vec![GeneralSubtree::DnsName("example.com".to_owned())];
         of_root.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
 
-        let root = CertifiedIssuer::self_signed(of_root, KeyPair::generate().unwrap()).unwrap();
-        let issuing = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &root).unwrap();
+        let root =
+            CertifiedIssuer::self_signed(of_root, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+                .unwrap();
+        let issuing =
+            CertifiedIssuer::signed_by(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &root)
+                .unwrap();
         let authority = Authority::of_operator(&(issuing.pem() + &root.pem()), &issuing.key().serialize_pem()).unwrap();
 
         let hosts = ["registry.example.com", "registry.example.org"].map(str::to_owned);
