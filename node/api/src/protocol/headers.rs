@@ -35,7 +35,7 @@ const TAG_BYTES: usize = 73;
 /// Converts text to a header value. Invalid characters become question marks.
 pub fn text(value: impl AsRef<str>) -> HeaderValue {
     let value = value.as_ref();
-    HeaderValue::from_str(value).unwrap_or_else(|_| {
+    HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| {
         let plain: String = value.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect();
         HeaderValue::from_str(&plain).unwrap_or_else(|_| HeaderValue::from_static("?"))
     })
@@ -260,6 +260,7 @@ mod tests {
     #[test]
     fn invalid_characters_are_replaced_in_header_values() {
         assert_eq!(text("a\r\nb"), "a??b");
+        assert_eq!(text("Zürich").as_bytes(), "Zürich".as_bytes());
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub(crate) fn redirect(uri: &Uri, path: &str) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
     // Every character of a parsed URI is allowed in a header.
-    if let Ok(location) = HeaderValue::from_str(&location) {
+    if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         response.headers_mut().insert(LOCATION, location);
     }
     response
@@ -34,7 +34,14 @@ pub(crate) fn redirect(uri: &Uri, path: &str) -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
-    use super::without_extra_slashes;
+    use super::{LOCATION, redirect, without_extra_slashes};
+
+    #[test]
+    fn a_redirect_keeps_a_query_that_is_not_ascii() {
+        let response = redirect(&"//v2/?city=Zürich".parse().unwrap(), "/v2/");
+
+        assert_eq!(response.headers()[LOCATION].as_bytes(), "/v2/?city=Zürich".as_bytes());
+    }
 
     #[test]
     fn only_slashes_before_a_served_path_are_removed() {

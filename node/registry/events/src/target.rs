@@ -93,7 +93,8 @@ impl WebhookTarget {
     fn own_headers(&self) -> Result<HeaderMap, EventError> {
         let parse = |line: &str| -> Option<(HeaderName, HeaderValue)> {
             let (name, value) = line.split_once(':')?;
-            name.trim().parse().ok().zip(value.trim().parse().ok())
+            // From bytes, because the conversion from text accepts only ASCII.
+            name.trim().parse().ok().zip(HeaderValue::from_bytes(value.trim().as_bytes()).ok())
         };
         let checked = (1..).zip(&self.headers).map(|(number, line)| match parse(line) {
             _ if number > MAX_HEADERS => Err(format!("the limit is {MAX_HEADERS}")),
@@ -125,6 +126,11 @@ mod tests {
         for secrets in [&[][..], &[""], &["whsec_!"], &["a", "b", "c"]] {
             assert!(refusal(&[], secrets).starts_with("invalid secrets"), "{secrets:?}");
         }
+    }
+
+    #[test]
+    fn the_value_of_a_header_need_not_be_ascii() {
+        assert_eq!(refusal(&["X-City: Zürich"], &["s"]), "");
     }
 
     proptest::proptest! {
