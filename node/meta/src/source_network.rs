@@ -1,6 +1,7 @@
 //! Networks from which a secret works.
 
 use ipnet::IpNet;
+use portolan_units::network::without_leading_zeros;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -44,7 +45,7 @@ impl FromStr for SourceNetwork {
         let form = || InvalidNetwork::Form(text.to_owned());
         let network: IpNet = match text.parse::<IpAddr>() {
             Ok(address) => address.into(),
-            Err(_) => text.parse().map_err(|_| form())?,
+            Err(_) => without_leading_zeros(text).parse().map_err(|_| form())?,
         };
         let (address, plain) = (network.addr(), network.addr().to_canonical());
         // Nodes know clients with IPv4 by their IPv4 address only.
@@ -91,6 +92,7 @@ mod tests {
     fn networks_and_addresses_are_parsed() {
         for (text, expected) in [
             ("10.0.0.0/8", Some("10.0.0.0/8")),
+            ("010.001.000.000/16", Some("10.1.0.0/16")),
             ("203.0.113.7", Some("203.0.113.7/32")),
             ("0.0.0.0/0", Some("0.0.0.0/0")),
             ("2001:DB8::/32", Some("2001:db8::/32")),

@@ -8,9 +8,11 @@
 //! - [`exact`]: to text that parses to the same value;
 //! - [`rounded`]: to text for people, with about three digits;
 //! - [`time`]: dates and times of day;
+//! - [`network`]: networks such as `10.0.0.0/8`;
 //! - [`text`]: texts of other people, for terminals.
 
 pub mod exact;
+pub mod network;
 pub mod parse;
 pub mod rounded;
 pub mod text;

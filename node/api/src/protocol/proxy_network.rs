@@ -1,6 +1,7 @@
 //! Addresses of trusted proxies in the configuration.
 
 use ipnet::IpNet;
+use portolan_units::network::without_leading_zeros;
 use serde::Deserialize;
 use std::fmt;
 use std::net::IpAddr;
@@ -15,7 +16,7 @@ impl FromStr for ProxyNetwork {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        let network = without_leading_zeros(text).parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
         network.map(Self).map_err(|_| format!("{text:?} is not a network such as \"10.0.0.0/8\" or an IP address"))
     }
 }
@@ -46,9 +47,14 @@ mod tests {
 
     #[test]
     fn networks_and_single_addresses_are_valid() {
-        for (text, valid) in
-            [("10.0.0.0/8", true), ("::1", true), ("10.0.0.0/33", false), ("proxy", false), ("", false)]
-        {
+        for (text, valid) in [
+            ("10.0.0.0/8", true),
+            ("010.001.0.0/16", true),
+            ("::1", true),
+            ("10.0.0.0/33", false),
+            ("proxy", false),
+            ("", false),
+        ] {
             assert_eq!(text.parse::<ProxyNetwork>().is_ok(), valid, "{text:?}");
         }
     }

@@ -86,7 +86,7 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
     imports("node/trust", "portolan-trust", &["durable", "pem", "tls"]),
     imports("node/oci", "portolan-oci", &[]),
     imports("node/sabotage", "portolan-sabotage", &[]),
-    imports("node/meta", "portolan-meta", &["oci", "sabotage"]),
+    imports("node/meta", "portolan-meta", &["units", "oci", "sabotage"]),
     imports("node/meta/apply", "portolan-meta-apply", &["oci", "meta", "sabotage"]),
     imports("node/meta/archive", "portolan-meta-archive", &["meta"]),
     imports("node/keyring", "portolan-keyring", &["durable", "meta"]),
