@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 // Only their features matter: see Cargo.toml.
-use {chrono as _, nix as _, subtle as _};
+use {chrono as _, nix as _, rand09 as _, subtle as _};
 
 fn main() -> ExitCode {
     portolan::main()
