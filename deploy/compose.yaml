@@ -8,7 +8,7 @@
 name: portolan
 
 x-node: &node
-  image: ${PORTOLAN_IMAGE:-portolan:0.5.0}
+  image: ${PORTOLAN_IMAGE:-portolan:0.6.0}
   depends_on:
     secret:
       condition: service_completed_successfully
@@ -33,7 +33,7 @@ x-environment: &environment
 
 services:
   secret:
-    image: ${PORTOLAN_IMAGE:-portolan:0.5.0}
+    image: ${PORTOLAN_IMAGE:-portolan:0.6.0}
     command: cluster secret --file /run/portolan/secret
     network_mode: none
     read_only: true

@@ -1,4 +1,4 @@
-# Builds, tests, signs and publishes a release. The tag is the version in Cargo.toml, such as v0.5.0.
+# Builds, tests, signs and publishes a release. The tag is the version in Cargo.toml, such as v0.6.0.
 name: release
 on:
   push:

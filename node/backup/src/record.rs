@@ -13,7 +13,7 @@ pub const ENCRYPTED_FORMAT: u32 = 2;
 pub const AUTHENTICATED_FORMAT: u32 = backup_format(4);
 
 /// This software reads all versions of the format up to this one.
-pub(crate) const NEWEST_FORMAT: u32 = backup_format(5);
+pub(crate) const NEWEST_FORMAT: u32 = backup_format(6);
 
 /// Version of the format of a backup whose state has this committed level. The layout is the same, but software that
 /// does not know the level must refuse the backup: it would apply other rules to the state.

@@ -3,7 +3,7 @@
 //! During a rolling upgrade, nodes of two versions apply the same log and must hold the same state. So apply depends on
 //! the level, never on the binary: a command, row, limit or placement rule that the previous version does not know
 //! requires the level that introduces it. The leader raises the level when all members support it. After that, older
-//! versions are refused. Levels 1 to 4 are released, so their rules never change: new rules belong to level 5.
+//! versions are refused. Levels 1 to 5 are released, so their rules never change: new rules belong to level 6.
 //!
 //! | level | introduces |
 //! |---|---|
@@ -67,7 +67,7 @@ use crate::view::{View, ViewError};
 pub const RELEASED: u32 = 1;
 
 /// The highest level that this software supports. It also supports all earlier ones.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;
 
 /// Introduces [`crate::row::RetentionRule::WholeImages`].
 pub const WHOLE_IMAGES: u32 = 3;

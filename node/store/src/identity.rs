@@ -10,7 +10,7 @@ use std::path::Path;
 const FILE: &str = "identity.json";
 
 /// The first version that supports each level above 1.
-const FIRST_VERSIONS: [(u32, &str); 4] = [(2, "0.2.0"), (3, "0.3.0"), (4, "0.4.0"), (5, "0.5.0")];
+const FIRST_VERSIONS: [(u32, &str); 5] = [(2, "0.2.0"), (3, "0.3.0"), (4, "0.4.0"), (5, "0.5.0"), (6, "0.6.0")];
 
 /// Name of the field that closes a folder to the versions before this one. They refuse unknown fields before they
 /// change anything, and print their names: so the name is an instruction for the operator.
@@ -144,7 +144,7 @@ mod tests {
         let read = || serde_json::from_slice::<Released>(&std::fs::read(dir.path().join(FILE)).unwrap());
         let before = identity().next_incarnation(dir.path()).unwrap();
         assert_eq!(read().unwrap().incarnation, 1);
-        for (level, version) in [(2, "0.2.0"), (3, "0.3.0"), (4, "0.4.0"), (5, "0.5.0")] {
+        for (level, version) in [(2, "0.2.0"), (3, "0.3.0"), (4, "0.4.0"), (5, "0.5.0"), (6, "0.6.0")] {
             let upgraded = FolderIdentity { upgraded: Some(level), ..before.clone() };
             upgraded.save(dir.path()).unwrap();
             let error = read().unwrap_err().to_string();

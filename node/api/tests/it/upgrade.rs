@@ -11,11 +11,11 @@ async fn a_node_that_missed_the_upgrade_is_listed_until_it_confirms() {
     let report = client.report_until("cluster/upgrade", |report| report["waiting_for"] == json!([])).await;
     assert_eq!((&report["finished"], &report["unconfirmed"]), (&json!(false), &json!([])));
     server.cluster.cut(3);
-    for level in 2..=5 {
+    for level in 2..=6 {
         server.cluster.raise_level(level).await;
     }
     let report = client.report_until("cluster/upgrade", |report| report["unconfirmed"] == json!(["n3"])).await;
-    assert_eq!((&report["finished"], &report["level"]), (&json!(true), &json!(5)));
+    assert_eq!((&report["finished"], &report["level"]), (&json!(true), &json!(6)));
     server.cluster.heal(3);
     client.report_until("cluster/upgrade", |report| report["unconfirmed"] == json!([])).await;
     server.stop().await;
