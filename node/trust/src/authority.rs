@@ -6,6 +6,7 @@ use crate::certificate::{
 use crate::certified_node::CertifiedNode;
 use crate::error::TrustError;
 use crate::fingerprint::KeyFingerprint;
+use crate::key::generate_key_pair;
 use crate::random;
 use crate::succession::{GENERATED_NAME, MAX_CHAIN, path_to_root};
 use rcgen::string::Ia5String;
@@ -43,7 +44,7 @@ impl Authority {
     /// # Errors
     /// The operating system provides no random bytes.
     pub fn create(cluster_id: &str, now: SystemTime) -> Result<Self, TrustError> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TrustError::Generate)?;
+        let key = generate_key_pair()?;
         let fingerprint = KeyFingerprint::of(&key.subject_public_key_info());
         let params = authority_params(cluster_id, fingerprint, now)?;
         let certificate = params.self_signed(&key).map_err(TrustError::Sign)?;

@@ -171,10 +171,11 @@ mod tests {
         CertificateFacts, Duration, KeyFingerprint, SystemTime, UNIX_EPOCH, node_params, renewal_time, set_validity,
     };
     use crate::error::TrustError;
-    use rcgen::{KeyPair, PublicKeyData, SanType};
+    use crate::key::generate_key_pair;
+    use rcgen::{PublicKeyData, SanType};
 
     fn read(uris: &[&str], now: SystemTime) -> Result<CertificateFacts, TrustError> {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = generate_key_pair().unwrap();
         let mut params = node_params("test").unwrap();
         params.subject_alt_names.extend(uris.iter().map(|uri| SanType::URI((*uri).try_into().unwrap())));
         set_validity(&mut params, now, 1);
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_certificate_are_refused() {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = generate_key_pair().unwrap();
         let der = node_params("test").unwrap().self_signed(&key).unwrap().der().to_vec();
         let longer = [&der[..], &[0]].concat();
         for bytes in [&der[..0], &der[1..], &der[..der.len() - 1], &longer[..]] {

@@ -6,6 +6,11 @@ use crate::fingerprint::KeyFingerprint;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use std::fmt::{self, Debug, Formatter};
 
+/// Generates a key pair of the only kind that nodes accept, ECDSA P-256.
+pub(crate) fn generate_key_pair() -> Result<KeyPair, TrustError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TrustError::Generate)
+}
+
 /// The key pair of a node, ECDSA P-256. A node keeps it for life, and its certificates are renewed for the same key.
 #[derive(Clone)]
 pub struct NodeKey {
@@ -20,7 +25,7 @@ impl NodeKey {
     /// # Errors
     /// The operating system provides no random bytes.
     pub fn generate() -> Result<Self, TrustError> {
-        Self::new(&KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(TrustError::Generate)?)
+        Self::new(&generate_key_pair()?)
     }
 
     /// Reads a private key.

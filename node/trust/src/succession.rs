@@ -147,6 +147,7 @@ pub fn loss_by_import(chain: &str, next: &str) -> Option<TrustLoss> {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{TrustLoss, has_root, is_generated, loss_by_import, loss_by_successor};
+    use crate::key::generate_key_pair;
     use crate::{Authority, certified_keys};
     use rcgen::BasicConstraints::{self, Constrained, Unconstrained};
     use rcgen::{CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
@@ -165,7 +166,7 @@ mod tests {
         params.is_ca = IsCa::Ca(limit);
         params.use_authority_key_identifier_extension = true;
         params.not_after = date_time_ymd(2030, 1, 1);
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = generate_key_pair().unwrap();
         match above {
             Some(above) => CertifiedIssuer::signed_by(params, key, above).unwrap(),
             None => CertifiedIssuer::self_signed(params, key).unwrap(),

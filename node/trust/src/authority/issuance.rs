@@ -3,10 +3,11 @@
 use super::{Authority, PEM_BEGIN, PEM_END};
 use crate::certificate::{node_params, parse};
 use crate::error::TrustError;
+use crate::key::generate_key_pair;
 use data_encoding::BASE64;
 use der::asn1::BitStringRef;
 use der::{Any, Decode, Encode};
-use rcgen::{KeyPair, PublicKeyData, SigningKey};
+use rcgen::{PublicKeyData, SigningKey};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use std::time::{SystemTime, UNIX_EPOCH};
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted_cert};
@@ -23,9 +24,7 @@ impl Authority {
     pub fn check_issuance(&self, hosts: &[String], now: SystemTime) -> Result<(), TrustError> {
         self.check_validity(now)?;
 
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-            .map_err(TrustError::Generate)?
-            .subject_public_key_info();
+        let key = generate_key_pair()?.subject_public_key_info();
         let params = node_params("Portolan node").map_err(TrustError::Sign)?;
         let issued = first_certificate(&self.sign(params, &key, now)?)?;
         verify(&issued, &[], &first_certificate(&self.certificate)?, now).map_err(|error| match error {
@@ -108,18 +107,16 @@ fn replace_field(sequence: &[u8], position: usize, value: &[u8]) -> der::Result<
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{Authority, SystemTime, TrustError, first_certificate, parse};
+    use super::{Authority, SystemTime, TrustError, first_certificate, generate_key_pair, parse};
     use crate::PEER_NAME;
-    use rcgen::{
-        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, GeneralSubtree, IsCa, KeyPair, NameConstraints,
-    };
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, GeneralSubtree, IsCa, NameConstraints};
 
     fn authority(change: impl FnOnce(&mut CertificateParams)) -> Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
 
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = generate_key_pair().unwrap();
         Authority::of_operator(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap()
     }
 
@@ -158,12 +155,8 @@ mod tests {
         let permitted_subtrees = vec![GeneralSubtree::DnsName("example.com".to_owned())];
         of_root.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
 
-        let root =
-            CertifiedIssuer::self_signed(of_root, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
-                .unwrap();
-        let issuing =
-            CertifiedIssuer::signed_by(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &root)
-                .unwrap();
+        let root = CertifiedIssuer::self_signed(of_root, generate_key_pair().unwrap()).unwrap();
+        let issuing = CertifiedIssuer::signed_by(params, generate_key_pair().unwrap(), &root).unwrap();
         let authority = Authority::of_operator(&(issuing.pem() + &root.pem()), &issuing.key().serialize_pem()).unwrap();
 
         let hosts = ["registry.example.com", "registry.example.org"].map(str::to_owned);

@@ -3,7 +3,7 @@
 use super::{Authority, CertificateFacts, CertifiedNode, KeyPair, PublicKeyData, TrustError};
 use crate::certificate::certified_keys;
 use crate::host::PEER_NAME;
-use crate::key::NodeKey;
+use crate::key::{NodeKey, generate_key_pair};
 use portolan_tls::tls_provider;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -164,7 +164,7 @@ fn a_successor_is_accepted_by_peers_that_trust_only_an_earlier_authority() {
 
 /// Creates a root CA of an operator and an intermediate one, and returns both certificates and the key of the latter.
 fn intermediate(is_ca: bool) -> (String, String, String) {
-    let [root_key, key] = [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
+    let [root_key, key] = [(); 2].map(|()| generate_key_pair().unwrap());
     let params = |name: &str| {
         let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
