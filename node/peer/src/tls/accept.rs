@@ -1,6 +1,6 @@
 //! Connections that peers open to this node.
 
-use super::material::{RenewableTls, TlsError, TlsMaterial, provider};
+use super::material::{RenewableTls, TlsError, TlsMaterial};
 use super::newcomers::{ADMISSION_LIMIT, NewcomerConnections, TOKEN_LIMIT, expire};
 use super::verify::{PeerClientVerifier, VerifierSettings};
 use crate::certificate::{CommittedKeys, ConnectedPeer, MAX_NEWCOMERS};
@@ -11,6 +11,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, unfold};
 use parking_lot::Mutex;
+use portolan_tls::tls_provider;
 use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::CertificateDer;
@@ -140,7 +141,7 @@ impl PeerTlsAcceptor {
     fn config(material: &TlsMaterial, settings: &Arc<VerifierSettings>) -> Result<ServerTls, TlsError> {
         let parsed = material.parse()?;
         let verifier = PeerClientVerifier::new(parsed.roots, Arc::clone(settings))?;
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let mut config = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(Arc::clone(&verifier) as Arc<dyn ClientCertVerifier>)
             .with_single_cert(parsed.chain, parsed.key)?;

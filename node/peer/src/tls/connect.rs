@@ -1,10 +1,11 @@
 //! Connections to members of the cluster.
 
-use super::material::{RenewableTls, TlsError, TlsMaterial, provider, server_name};
+use super::material::{RenewableTls, TlsError, TlsMaterial, server_name};
 use super::verify::{PeerServerVerifier, STILL_JOINING, VerifierSettings, date, named_node};
 use crate::certificate::CommittedKeys;
 use crate::io::{Connector, IoStream};
 use futures::future::BoxFuture;
+use portolan_tls::tls_provider;
 use portolan_trust::CertifiedNode;
 use rustls::{CertificateError, ClientConfig};
 use rustls_pki_types::CertificateDer;
@@ -49,7 +50,7 @@ impl PeerTlsConnector {
         settings: &Arc<VerifierSettings>,
     ) -> Result<tokio_rustls::TlsConnector, TlsError> {
         let parsed = material.parse()?;
-        let mut config = ClientConfig::builder_with_provider(provider())
+        let mut config = ClientConfig::builder_with_provider(Arc::new(tls_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(PeerServerVerifier::new(parsed.roots, Arc::clone(settings))?)

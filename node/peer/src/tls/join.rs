@@ -2,13 +2,14 @@
 //! the new node can be reached at its address.
 
 use super::connect::describe_error;
-use super::material::{TlsError, certificates, private_key, provider, server_name};
+use super::material::{TlsError, certificates, private_key, server_name};
 use super::signatures::verify_signatures;
 use super::verify::{date, public_key};
 use crate::io::{Connector, IoStream};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use portolan_tls::tls_provider;
 use portolan_trust::{CertifiedNode, KeyFingerprint, NodeKey, is_uncertified};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
@@ -37,7 +38,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The key cannot be used for TLS.
 pub fn joining_connector(key: &NodeKey, pinned: KeyFingerprint) -> Result<Arc<dyn Connector>, TlsError> {
     let (chain, key) = self_signed(key)?;
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut config = ClientConfig::builder_with_provider(Arc::new(tls_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ExpectedKey::Authority(pinned)))
@@ -61,7 +62,7 @@ pub struct ProbedNode {
 /// # Errors
 /// The address cannot be reached within `limit`, or does not answer with TLS.
 pub async fn probe(address: &str, limit: Duration) -> io::Result<ProbedNode> {
-    let config = ClientConfig::builder_with_provider(provider())
+    let config = ClientConfig::builder_with_provider(Arc::new(tls_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?
         .dangerous()
@@ -83,7 +84,7 @@ pub async fn probe(address: &str, limit: Duration) -> io::Result<ProbedNode> {
 /// The key cannot be used for TLS.
 pub fn answer_probes(listener: TcpListener, key: &NodeKey) -> Result<BoxFuture<'static, Infallible>, TlsError> {
     let (chain, key) = self_signed(key)?;
-    let config = ServerConfig::builder_with_provider(provider())
+    let config = ServerConfig::builder_with_provider(Arc::new(tls_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
         .with_single_cert(chain, key)?;
@@ -180,7 +181,7 @@ impl ServerCertVerifier for ExpectedKey {
         let authority = intermediates.iter().find(is_pinned).ok_or(CertificateError::UnknownIssuer)?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone())?;
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
+        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(tls_provider()))
             .build()
             .map_err(|error| Error::General(error.to_string()))?
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)

@@ -1,9 +1,7 @@
 //! Certificates and keys for both ends of a connection.
 
 use parking_lot::RwLock;
-use portolan_tls::tls_provider;
 use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::sync::Arc;
 use thiserror::Error;
@@ -65,10 +63,6 @@ pub(super) fn certificates(what: &'static str, pem: &[u8]) -> Result<Vec<Certifi
 
 pub(super) fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
     portolan_pem::private_key(pem).map_err(|source| TlsError::Pem { what: "key", source })
-}
-
-pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(tls_provider())
 }
 
 pub(super) fn server_name() -> ServerName<'static> {

@@ -1,11 +1,11 @@
 //! Signatures in handshakes, which prove that the other side has the key of its certificate. All verifiers check them
 //! as rustls does by default.
 
-use super::material::provider;
+use portolan_tls::tls_provider;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 
 pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
-    provider().signature_verification_algorithms
+    tls_provider().signature_verification_algorithms
 }
 
 /// The methods that `ServerCertVerifier` and `ClientCertVerifier` have in common, although no trait has them.

@@ -1,11 +1,12 @@
 //! Verification of the certificates of both ends. It extends that of rustls by two cases: nodes whose key is committed,
 //! although their certificate is not valid now or is from an unknown CA, and nodes that join.
 
-use super::material::{TlsError, provider};
+use super::material::TlsError;
 use super::signatures::verify_signatures;
 use crate::certificate::{CommittedKeys, ConnectedPeer, Newcomer};
 use crate::rejection_log::Throttle;
 use portolan_meta::id::NodeId;
+use portolan_tls::tls_provider;
 use portolan_trust::{CertificateFacts, CertifiedNode, KeyFingerprint, TrustError, is_uncertified};
 use portolan_units::time;
 use rustls::client::WebPkiServerVerifier;
@@ -238,7 +239,7 @@ pub(super) struct PeerServerVerifier {
 
 impl PeerServerVerifier {
     pub(super) fn new(roots: Arc<RootCertStore>, settings: Arc<VerifierSettings>) -> Result<Arc<Self>, TlsError> {
-        let webpki = WebPkiServerVerifier::builder_with_provider(roots, provider()).build()?;
+        let webpki = WebPkiServerVerifier::builder_with_provider(roots, Arc::new(tls_provider())).build()?;
         Ok(Arc::new(Self { webpki, settings }))
     }
 }
@@ -278,7 +279,7 @@ enum CallerCertificate {
 
 impl PeerClientVerifier {
     pub(super) fn new(roots: Arc<RootCertStore>, settings: Arc<VerifierSettings>) -> Result<Arc<Self>, TlsError> {
-        let webpki = WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?;
+        let webpki = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(tls_provider())).build()?;
         Ok(Arc::new(Self { webpki, settings }))
     }
 
