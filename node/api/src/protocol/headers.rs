@@ -35,6 +35,7 @@ const TAG_BYTES: usize = 73;
 /// Converts text to a header value. Invalid characters become question marks.
 pub fn text(value: impl AsRef<str>) -> HeaderValue {
     let value = value.as_ref();
+    // From bytes, because the conversion from text accepts only ASCII.
     HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| {
         let plain: String = value.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect();
         HeaderValue::from_str(&plain).unwrap_or_else(|_| HeaderValue::from_static("?"))

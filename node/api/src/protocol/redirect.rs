@@ -25,7 +25,7 @@ pub(crate) fn redirect(uri: &Uri, path: &str) -> Response<Body> {
     };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
-    // Every character of a parsed URI is allowed in a header.
+    // Every character of a parsed URI is allowed in a header, but the conversion from text accepts only ASCII.
     if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         response.headers_mut().insert(LOCATION, location);
     }
