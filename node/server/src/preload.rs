@@ -151,7 +151,8 @@ mod tests {
     fn only_a_node_that_has_never_taken_part_in_raft_loads_a_state() {
         let root = tempfile::tempdir().unwrap();
         let folder = DataDir::lock(root.path()).unwrap();
-        let (cluster, now) = (ulid::Ulid::generate().to_string(), SystemTime::now());
+        let cluster = ulid::Ulid::generate().to_string();
+        let now = SystemTime::now();
         let later = now + Duration::from_secs(60);
         assert!(is_due(&folder, &identity(&cluster, 1), later));
         assert!(!is_due(&folder, &identity(&cluster, 1), now), "a cluster that is being created has no state");

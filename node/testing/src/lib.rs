@@ -278,7 +278,8 @@ impl Cluster {
         owner: u64,
         repo: &RepoName,
     ) -> [Result<UploadProgress, RegistryError>; 2] {
-        let (from, id) = (self.registry(from), UploadId { node: NodeId(owner), session: Ulid::generate() });
+        let from = self.registry(from);
+        let id = UploadId { node: NodeId(owner), session: Ulid::generate() };
         [from.uploads.begin_at_node(repo, id).await, from.uploads.begin_at_node(repo, id).await]
     }
 
