@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 /// Repository, name and policy options of each variant.
 const VARIANTS: [(&str, &str, &[&str]); 3] = [
-    ("acks/one", "the default: two copies in one region", &[]),
-    ("acks/two", "ack = { regions = 2, copies = 1 }", &["--ack-regions", "2", "--ack-copies", "1"]),
+    ("acks/one", "ack = { regions = 1, copies = 2 }", &["--ack-regions", "1", "--ack-copies", "2"]),
+    ("acks/two", "the default: one copy in each of two regions", &[]),
     ("acks/four", "ack = { regions = 2, copies = 2 }", &["--ack-regions", "2", "--ack-copies", "2"]),
 ];
 /// Interval between reads of the nodes' metrics.

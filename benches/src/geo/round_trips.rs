@@ -116,8 +116,6 @@ async fn start(shape: ClusterShape) -> Result<(Geo, Vec<String>)> {
     geo.cluster.command(0, &["cluster", "voters", "auto", "--count", &voters.to_string()]).await?;
     let names = geo.cluster.wait_voters(&[0], WITHIN, |names| names.len() == voters).await?;
 
-    // As after `cluster create`.
-    geo.cluster.command(0, &["repo", "set", "/", "--ack-regions", "2", "--ack-copies", "1"]).await?;
     for region in HOLDING_REGIONS {
         let settings = json!({"regions": {"only": [region]}, "ack": {"regions": 1, "copies": 1}});
         geo.set_repos(0, &format!("only-{region}"), &settings).await?;

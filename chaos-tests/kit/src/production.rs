@@ -139,7 +139,7 @@ impl Production {
             joins.map(async |(node, join)| node.run(&format!("{join} {options}; systemctl start portolan")).await),
         )
         .await?;
-        first.run("eventually prints 'ack_regions = 2' portolan settings export").await?;
+        first.run("eventually prints 'survives: any one region, ' portolan cluster status").await?;
 
         self.distribute_trust().await?;
         self.route_to("eu-west").await?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Bound in repositories with bounded staleness of tags, in seconds.
 pub const STALE_SECONDS: u64 = 2;
 
-/// Number of regions in which pushes must be durable, in repositories that require more than one.
+/// Number of regions that a push waits for by default. The invariants hold the repositories below `acked` to it.
 pub const ACK_REGIONS: usize = 2;
 
 /// Time after the last push at which most tags of repositories with retention rules expire, in seconds.
@@ -61,7 +61,7 @@ pub struct Plan {
     pub scale: f64,
     /// Number of repositories with bounded staleness; see [`Plan::settings`].
     pub stale_repos: usize,
-    /// Number of repositories whose pushes must be durable in [`ACK_REGIONS`] regions.
+    /// Number of repositories whose pushes must be durable in [`ACK_REGIONS`] regions without any setting.
     pub ack_repos: usize,
     /// Number of repositories with retention rules; see [`Plan::lifecycles`].
     pub ruled_repos: usize,
@@ -170,9 +170,6 @@ impl Plan {
         if self.regional_repos > 0 {
             settings.push(("regional", json!({"blob_checks": "regional"})));
         }
-        if self.ack_repos > 0 {
-            settings.push(("acked", json!({"ack": {"regions": ACK_REGIONS, "copies": 1}})));
-        }
         settings
     }
 
@@ -227,7 +224,7 @@ mod tests {
         assert_eq!((names.len(), count("plain/"), count("stale/"), count("acked/")), (9, 4, 2, 1));
         let mut bounds = Bounds::default();
         plan.add_bounds(&mut bounds);
-        assert_eq!((bounds.stale_repos.len(), bounds.ack_regions.len(), plan.settings().len()), (2, 1, 2));
+        assert_eq!((bounds.stale_repos.len(), bounds.ack_regions.len(), plan.settings().len()), (2, 1, 1));
         assert_eq!((bounds.ruled_repos.len(), bounds.immutable_repos.len(), plan.lifecycles().len()), (1, 1, 2));
         let rules = &bounds.ruled_repos["ruled/r3"];
         assert!(rules.always_keep("t1") && rules.always_keep(&kept_tag(7)) && !rules.always_keep("t10"));

@@ -53,6 +53,7 @@
 //! | 5 | regions that are out of the [`mod@crate::routing`] |
 //! | 5 | gates on caches: [`crate::cache_gate`] |
 //! | 5 | pushes into other registries: [`crate::downstream`] |
+//! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -156,6 +157,9 @@ pub const CACHE_GATES: u32 = 5;
 
 /// Introduces pushes into other registries.
 pub const DOWNSTREAMS: u32 = 5;
+
+/// Introduces the default that a push waits for a copy in each of two regions.
+pub const TWO_REGION_ACKS: u32 = 6;
 
 impl StorageCommand {
     /// The committed level that the command requires.

@@ -42,14 +42,11 @@ pub enum SetupTask {
     },
 }
 
-/// What `portolan cluster create` adds to a new cluster.
+/// What `portolan cluster create` adds to a new cluster. Stored files may have the further field `awaits_regions`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct FoundingSafeguards {
     /// Of the first admin.
     pub password_hash: String,
-    /// Whether pushes are to wait for two regions once there are three.
-    pub awaits_regions: bool,
 }
 
 /// A token that the first start creates.

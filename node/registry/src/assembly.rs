@@ -12,7 +12,6 @@ use portolan_registry_base::settings::ReplicatedSettings;
 use portolan_registry_base::state::{IntentWaits, StateServices};
 use portolan_registry_base::tasks::RequestTasks;
 use portolan_registry_cluster::admin::ClusterAdmin;
-use portolan_registry_cluster::deferred_ack::DeferredAck;
 use portolan_registry_cluster::members::{DepartureTracker, Members};
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
@@ -194,7 +193,6 @@ pub(crate) struct ClusterLayer {
     pub(crate) members: Members,
     pub(crate) trust: Arc<TrustAdmin>,
     pub(crate) tokens: JoinTokens,
-    pub(crate) deferred_ack: Arc<DeferredAck>,
     pub(crate) storage: StorageAdmin,
     pub(crate) recovery: RecoveryServices,
     pub(crate) admin: ClusterAdmin,
@@ -215,7 +213,6 @@ impl ClusterLayer {
         let trust = TrustAdmin::new(layers, state, &node.data_dir);
         let departures = DepartureTracker::new(Arc::clone(&layers.consensus));
         workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
-        let deferred_ack = DeferredAck::start(state, &node.data_dir, workers);
         let sources = StatusSources {
             load: LoadMeter::new(layers, &traffic, &content.shared.uploads),
             readiness: ReadinessCheck::new(layers, state, config.reads.clone(), leaving),
@@ -224,7 +221,6 @@ impl ClusterLayer {
             audit: Arc::clone(&access.audit),
             probes: vec![
                 FailureProbe::new(OWN_ACCESS, &access.control, AccessControl::own_mode),
-                FailureProbe::new("ack_deferred", &deferred_ack, DeferredAck::notice),
                 FailureProbe::new("users_missing", &access.people, People::missing_users),
                 FailureProbe::new("bucket_failing", &Arc::new(layers.clone()), LowerLayers::own_bucket_fault),
                 FailureProbe::new("credentials_unreadable", credentials, CredentialStore::failure),
@@ -246,7 +242,6 @@ impl ClusterLayer {
             members: Members::new(layers, state, &departures, &trust, credentials),
             trust,
             tokens: JoinTokens::new(layers, state, node.join_options),
-            deferred_ack,
             storage: StorageAdmin::new(layers, state, credentials),
             recovery: RecoveryServices::new(layers, state, workers, stop),
             admin: ClusterAdmin::new(Arc::clone(&layers.consensus), state),

@@ -78,7 +78,6 @@ pub use portolan_registry_base::{config, error, protections};
 pub use portolan_registry_cluster::admin::{
     ClusterAdmin, LeaderChange, LeaderChangeRequest, LeaderReport, UpgradeBlocker, UpgradeReport, UpgradeRequest,
 };
-pub use portolan_registry_cluster::deferred_ack::DeferredAck;
 pub use portolan_registry_cluster::members::{
     ChangeOptions, MemberAction, MemberChange, MemberReport, Members, MembersReport, VoterMode, VoterSettings,
     VotersReport,

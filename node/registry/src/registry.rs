@@ -17,7 +17,6 @@ use portolan_registry_base::settings::ReplicatedSettings;
 use portolan_registry_base::state::{ChangeFence, RegionalChecks};
 use portolan_registry_base::telemetry;
 use portolan_registry_cluster::admin::ClusterAdmin;
-use portolan_registry_cluster::deferred_ack::DeferredAck;
 use portolan_registry_cluster::members::Members;
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
@@ -98,7 +97,6 @@ pub struct Registry {
     /// Tokens for new members.
     pub tokens: JoinTokens,
     /// The ack policy that a new cluster gets once its regions have joined.
-    pub deferred_ack: Arc<DeferredAck>,
     /// The CA that signs the certificates of the nodes.
     pub trust: Arc<TrustAdmin>,
     /// Who sends a request, and what they may do.
@@ -175,7 +173,6 @@ impl Registry {
             members: cluster.members,
             storage: cluster.storage,
             tokens: cluster.tokens,
-            deferred_ack: cluster.deferred_ack,
             trust: cluster.trust,
             access: access.control,
             principals: access.principals,

@@ -14,7 +14,6 @@ use portolan_meta::view::ViewError;
 use portolan_peer::{IdentityTable, Peers};
 use portolan_process::error::CommandError;
 use portolan_process::setup::{ExpectedToken, FoundingSafeguards, NodeSetup, SetupTask};
-use portolan_registry::Registry;
 use portolan_store::{FolderIdentity, StateDatabase};
 use portolan_trust::KeyFingerprint;
 use portolan_units::time;
@@ -72,14 +71,11 @@ impl StartProposal {
     }
 
     /// Closes a cluster of `portolan cluster create`. It has no other member yet, so this waits for nobody.
-    pub(crate) async fn secure(self, consensus: &Consensus, registry: &Registry) -> Result<Self, CommandError> {
+    pub(crate) async fn secure(self, consensus: &Consensus) -> Result<Self, CommandError> {
         const STEP: &str = "securing the new cluster";
         let own =
             consensus.local().read(|view| query::node(view, consensus.node())).map_err(CommandError::start(STEP))?;
         let Some(wanted) = self.safeguards.as_ref().filter(|_| own.is_none()) else { return Ok(self) };
-        if wanted.awaits_regions {
-            registry.deferred_ack.begin().map_err(CommandError::start(STEP))?;
-        }
         let mut commands = Vec::from_iter(self.init.clone());
         while !commands.is_empty() {
             for command in &commands {

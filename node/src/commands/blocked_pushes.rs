@@ -1,5 +1,4 @@
-//! After a recovery or a restore, too few nodes may be left for the copies that pushes wait for. That is the rule in a
-//! cluster from `cluster create`, whose pushes wait for two regions.
+//! After a recovery or a restore, too few nodes may be left for the copies that a stored ack policy requires.
 
 use portolan_registry::PrefixReport;
 

@@ -70,9 +70,7 @@ async fn with_an_ack_in_two_regions() -> Result<()> {
         return Ok(());
     }
     let cluster = Cluster::start(Options { regions: vec!["eu", "us", "ap"], ..Options::patient() }).await?;
-    cluster
-        .command(0, &["repo", "set", "team", "--regions", "eu,us", "--ack-regions", "2", "--ack-copies", "1"])
-        .await?;
+    cluster.command(0, &["repo", "set", "team", "--regions", "eu,us"]).await?;
     cluster.command(1, &["bandwidth", "set", "3MB"]).await?;
     // The config has a mirror too.
     push_with_all(&cluster, LAYER_BYTES, 2).await

@@ -52,27 +52,25 @@ async fn each_node_needs_a_login_and_pushes_wait_for_two_regions_once_three_have
     check_pushes(&first).await?;
     wait_for(&first, "audit", |log| log.contains("manifest.put")).await?;
     on_machine(&first, "repo set near --regions eu").await?;
-    on_machine(&first, "repo set near/wide --regions all").await?;
     first.kill().await?;
     first.start_until_ready().await?;
+    wait_for(&first, "status --json", |status| status.contains("a push waits for only one region")).await?;
     let mut others = Vec::new();
     for (command, name) in join_commands(&output).iter().zip(["us1", "ap1"]) {
-        wait_for(&first, "status --json", |status| status.contains("ack_deferred")).await?;
         others.push(start(root.path(), name, command).await?.0);
     }
     assert_eq!(others.len(), 2, "{output}");
     for node in &others {
-        wait_for(node, "settings export", |file| file.contains("ack_regions = 2") && file.contains("enforce")).await?;
+        wait_for(node, "settings export", |file| file.contains("enforce")).await?;
         check_pushes(node).await?;
         let token = on_machine(node, "cluster token --region eu").await?;
         assert!(token.contains("--https --https-names registry.test --auth enforce --public "), "{token}");
     }
     assert!(!first.log()?.contains(password));
-    let is_quiet = |status: &str| !status.contains("ack_deferred") && !status.contains("open_access");
+    let is_quiet = |status: &str| !status.contains("a push waits for only") && !status.contains("open_access");
     wait_for(&first, "status --json", |status| status.contains("ap1") && is_quiet(status)).await?;
     let settings = on_machine(&first, "settings export").await?;
-    let acks: Vec<_> = settings.lines().filter_map(|line| line.strip_prefix("ack_regions = ")).collect();
-    assert_eq!(acks, ["2", "1", "2"], "only the prefix with one region waits for one: {settings}");
+    assert!(!settings.contains("ack_regions"), "the default needs no setting: {settings}");
     Ok(())
 }
 

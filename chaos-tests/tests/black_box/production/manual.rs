@@ -6,8 +6,6 @@ use portolan_test_kit::production::{AP, Certificates, EU, Production, SECOND_EU,
 use portolan_test_kit::{Result, wait};
 use std::time::Duration;
 
-/// The advice after the loss of all other regions.
-const ONE_COPY: &str = "portolan repo set / --ack-regions 1 --ack-copies 1";
 const SERVES: &str = "eventually push team/app:next; pull team/app:v1";
 
 #[tokio::test]
@@ -49,8 +47,7 @@ async fn follow_checklist(certificates: Certificates, options: &str) -> Result<(
     let output = production.nodes[EU].run(&format!("{restore}; systemctl start portolan")).await?;
     assert_eq!(output.contains("has a new CA"), certificates != Certificates::Company, "{output}");
     assert!(output.contains("each client needs a role"), "{output}");
-    assert!(output.contains(ONE_COPY), "{output}");
-    production.nodes[EU].run(&format!("eventually {ONE_COPY}")).await?;
+    assert!(!output.contains("--ack-regions"), "the default blocks no push: {output}");
 
     if certificates == Certificates::Intermediate {
         let import = "cd /mnt/company
@@ -143,9 +140,7 @@ async fn a_survivor_continues_without_the_majority() -> Result<()> {
             production.workstation.run(&format!("eventually {}", command.text)).await?
         };
         if command.text.contains("--force-new-cluster") {
-            assert!(output.contains(ONE_COPY), "{output}");
-        }
-        if command.text == ONE_COPY {
+            assert!(!output.contains("--ack-regions"), "the default blocks no push: {output}");
             production.workstation.run(SERVES).await?;
         }
     }

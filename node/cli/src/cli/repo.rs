@@ -85,7 +85,8 @@ pub struct RepoSetArgs {
     /// Number of copies of each blob in each region that stores the repository
     #[arg(long, value_name = "N")]
     pub(crate) copies: Option<u32>,
-    /// Number of regions that must have stored the blobs before a push succeeds
+    /// Number of regions that must have stored the blobs before a push succeeds [default: 2, or 1 while only one
+    /// region can store them]
     #[arg(long, value_name = "N")]
     pub(crate) ack_regions: Option<u32>,
     /// Number of copies of each blob that a push waits for in each region that counts toward --ack-regions

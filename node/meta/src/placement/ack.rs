@@ -3,7 +3,7 @@
 use super::rendezvous;
 use super::topology::{Topology, can_serve};
 use crate::id::{NodeId, StoreId};
-use crate::level::MEMBERS;
+use crate::level::{MEMBERS, TWO_REGION_ACKS};
 use crate::policy::{Policy, Regions};
 use crate::query;
 use crate::row::{AckPolicy, BlobState, NodeRole, NodeRow};
@@ -17,25 +17,42 @@ pub const BUCKET_COPIES: u32 = u32::MAX;
 /// A bucket that has not taken a blob of this length during the whole wait of a push is broken, not slow.
 pub const QUICK_OBJECT_BYTES: u64 = 1 << 20;
 
-/// Default ack policy for a push in a region with this number of full nodes that are up: two copies if there are two
-/// nodes, else one. They may be in a single region.
+/// Default ack policy while two regions can store a push. The push then survives the loss of any one region.
+pub const DEFAULT_ACK: AckPolicy = AckPolicy { regions: 2, copies: 1 };
+
+/// Returns the ack policy of a repository if its pushes wait for several regions now.
+///
+/// The default counts only regions with a full node that is up and can store. So a lost region, a restore or a prefix
+/// that is stored in one region blocks no push. A repository whose pushes should fail instead needs an ack policy.
+#[must_use]
+pub fn ack_across_regions(topology: &Topology, policy: &Policy) -> Option<AckPolicy> {
+    if let Some(stored) = policy.ack {
+        return (stored.regions > 1).then_some(stored);
+    }
+
+    let can_store = |region: &&str| policy.regions.places_copies_in(region) && topology.full_nodes_up(region) > 0;
+    let has_enough_regions = topology.regions().filter(can_store).count() >= DEFAULT_ACK.regions as usize;
+    (has_enough_regions && topology.level() >= TWO_REGION_ACKS).then_some(DEFAULT_ACK)
+}
+
+/// Default ack policy while a push can wait for only one region, which has this number of full nodes that are up: two
+/// copies if there are two nodes, else one.
 ///
 /// Nodes that are down do not count, because their copies would not count either: a region of two nodes would refuse
 /// pushes until the failed node is out. Instead it accepts them with one copy, and the second copy follows when the
-/// node returns. The same holds for nodes that cannot store. A repository whose pushes should fail instead needs an ack
-/// policy.
+/// node returns. The same holds for nodes that cannot store.
 #[must_use]
 pub const fn default_ack(full_nodes_up: usize) -> AckPolicy {
     AckPolicy { regions: 1, copies: if full_nodes_up >= 2 { 2 } else { 1 } }
 }
 
-/// Returns the ack policy for a put through this node: that of the repository, or the default of the node's region. If
-/// the repository places no copies there, or no full node is there, the default is that of the largest region with
-/// copies: a push through a witness or an edge node is as durable as any other. The default never requires more copies
-/// than the repository keeps.
+/// Returns the ack policy for a put through this node: that of the repository, or [`DEFAULT_ACK`] if the regions can
+/// satisfy it, or else the default of the node's region. If the repository places no copies there, or no full node is
+/// there, that default is the one of the largest region with copies: a push through a witness or an edge node is as
+/// durable as any other. The default never requires more copies than the repository keeps.
 #[must_use]
 pub fn ack_policy(topology: &Topology, policy: &Policy, proposer: NodeId) -> AckPolicy {
-    policy.ack.unwrap_or_else(|| {
+    policy.ack.or_else(|| ack_across_regions(topology, policy)).unwrap_or_else(|| {
         let own_region = topology.node(proposer).map_or("", |node| node.region.as_str());
         // Below level 2, a region without full nodes has a default of its own, as in the first release.
         let stores_blobs = topology.level() < MEMBERS || topology.all_regions().any(|region| region == own_region);

@@ -25,8 +25,8 @@ mod union;
 mod voters;
 
 pub use ack::{
-    BUCKET_COPIES, QUICK_OBJECT_BYTES, ack_policy, counted_copies, counts_for_acks, default_ack, durability, durable,
-    late_copies,
+    BUCKET_COPIES, DEFAULT_ACK, QUICK_OBJECT_BYTES, ack_across_regions, ack_policy, counted_copies, counts_for_acks,
+    default_ack, durability, durable, late_copies,
 };
 pub use capacity::{AckCapacity, AckShortfall};
 pub use desired::{DesiredPlacement, desired_placement, may_cache, may_store, targets};

@@ -7,7 +7,7 @@ use crate::codec::encode;
 use crate::family::Family;
 use crate::id::{NodeId, RepoId, StoreId};
 use crate::key;
-use crate::level::{MEMBERS, NEWEST};
+use crate::level::{MEMBERS, NEWEST, TWO_REGION_ACKS};
 use crate::memory::{CountingView, MemoryState};
 use crate::policy::{COPIES_PER_REGION, Policy, PolicyRow, Regions, RepoPrefix};
 use crate::row::{AckPolicy, ChildKind, NodeRole, NodeRow, NodeState, RepoRow, StoreRow};
@@ -197,6 +197,33 @@ fn the_default_ack_policy_follows_the_placement_policy() {
     for (policy, proposer, expected) in cases {
         assert_eq!(ack_policy(&topology, &policy, NodeId(proposer)), expected, "{policy:?} at {proposer}");
     }
+}
+
+#[test]
+fn by_default_a_push_waits_for_two_regions_while_two_can_store_it() {
+    let ack = |level: u32, states: [NodeState; 3], policy: &Policy| {
+        let mut state = MemoryState::new();
+        state.put(Family::Sys, key::LEVEL.to_vec(), encode(&level));
+        for ((id, region), node_state) in [(1, "eu"), (2, "eu"), (3, "us")].into_iter().zip(states) {
+            state.put(Family::Nodes, key::node(NodeId(id)), encode(&NodeRow { state: node_state, ..node(id, region) }));
+            state.put(Family::Stores, key::store(StoreId(id)), encode(&disk(id, 100).1));
+        }
+        state.put(Family::Nodes, key::node(NodeId(4)), encode(&NodeRow { role: NodeRole::Witness, ..node(4, "ap") }));
+
+        let AckPolicy { regions, copies } = ack_policy(&Topology::read(&state).unwrap(), policy, NodeId(1));
+        (regions, copies)
+    };
+    let all_up = [NodeState::Up; 3];
+    let default = Policy::default();
+    let only_eu = Policy { regions: Regions::Only(["eu".to_owned()].into()), ..Policy::default() };
+    let stored = Policy { ack: Some(AckPolicy { regions: 1, copies: 1 }), ..Policy::default() };
+
+    assert_eq!(ack(NEWEST, all_up, &default), (2, 1));
+    assert_eq!(ack(NEWEST, [NodeState::Up, NodeState::Down, NodeState::Up], &default), (2, 1));
+    assert_eq!(ack(NEWEST, [NodeState::Up, NodeState::Up, NodeState::Down], &default), (1, 2), "us is lost");
+    assert_eq!(ack(NEWEST, all_up, &only_eu), (1, 2));
+    assert_eq!(ack(NEWEST, all_up, &stored), (1, 1));
+    assert_eq!(ack(TWO_REGION_ACKS - 1, all_up, &default), (1, 2), "the upgrade is not finished");
 }
 
 #[test]

@@ -7,11 +7,9 @@
 //! - [`status`]: the status of the cluster, warnings, readiness, and the data that the loss of a region would destroy.
 //! - [`admin`]: leadership transfer, and the end of an upgrade.
 //! - [`routing`]: the regions to which DNS and load balancers should lead clients.
-//! - [`deferred_ack`]: the ack policy of a cluster whose regions are still joining.
 //! - [`recovery`]: backups, tags of the past, the scrub, drills, and recoveries from a lost majority.
 
 pub mod admin;
-pub mod deferred_ack;
 pub mod members;
 pub mod node_maintenance;
 pub mod recovery;

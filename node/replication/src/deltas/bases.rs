@@ -144,7 +144,7 @@ impl NearbyBlobs {
     pub(super) fn delays_push(&self, digest: &Digest, repos: &[RepoName]) -> bool {
         self.read(|view, topology| {
             for policy in repos.iter().map(|repo| topology.policies().of(repo)) {
-                if let Some(ack) = policy.ack.filter(|ack| ack.regions > 1)
+                if let Some(ack) = placement::ack_across_regions(topology, &policy)
                     && !placement::durable(view, topology, digest, &policy.regions, ack)?
                 {
                     return Ok(true);

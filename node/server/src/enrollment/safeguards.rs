@@ -15,9 +15,9 @@ const PASSWORD_CHARS: usize = 32;
 /// Also returns the password of the admin. It is no secret of the usual form, because that contains the id of its user,
 /// which does not exist yet.
 #[must_use]
-pub fn generate(awaits_regions: bool) -> (FoundingSafeguards, String) {
+pub fn generate() -> (FoundingSafeguards, String) {
     let password = Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_CHARS);
-    (FoundingSafeguards { password_hash: PasswordHash::new(&password).as_str().to_owned(), awaits_regions }, password)
+    (FoundingSafeguards { password_hash: PasswordHash::new(&password).as_str().to_owned() }, password)
 }
 
 /// The next commands that close the cluster; none if it is closed. So an interrupted start continues.

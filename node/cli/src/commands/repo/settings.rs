@@ -82,7 +82,7 @@ pub(super) fn own_or_inherited<S>(
 /// Text for a setting that no prefix defines and whose default is not a fixed value.
 pub(super) const fn default_text(field: InheritableSetting) -> &'static str {
     match field {
-        InheritableSetting::Ack => "2 copies, or 1 while one node is up",
+        InheritableSetting::Ack => "1 copy in each of 2 regions, if 2 can store it",
         InheritableSetting::WithoutLeader => "default of the node",
         InheritableSetting::BlobChecks => "linearizable",
         _ => "-",

@@ -125,7 +125,6 @@ const ALLOWED_IMPORTS: &[CrateImports] = &[
         "registry-deletion",
     ]),
     imports("node/registry/cluster", "portolan-registry-cluster", BELOW_REGISTRY).and(&[
-        "durable",
         "meta-archive",
         "bucket",
         "registry-base",

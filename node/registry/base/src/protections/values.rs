@@ -1,6 +1,7 @@
 //! The effective values of one setting, spelled as in the settings file.
 
 use portolan_meta::limits::RESTORE_MS;
+use portolan_meta::placement::DEFAULT_ACK;
 use portolan_meta::policy::{COPIES_PER_REGION, RepoPrefix};
 use portolan_oci::Digest;
 use portolan_units::time::{parse_moment, rfc3339};
@@ -33,8 +34,8 @@ impl SettingValues {
         let mut effective = Self::new(&json!({
             "regions": "all",
             "copies": COPIES_PER_REGION,
-            "ack_regions": 1,
-            "ack_copies": COPIES_PER_REGION,
+            "ack_regions": DEFAULT_ACK.regions,
+            "ack_copies": DEFAULT_ACK.copies,
             "tag_reads": "linearizable",
             "blob_checks": "linearizable",
             "restore": duration_text(RESTORE_MS),

@@ -3,8 +3,8 @@
 use super::copies;
 use portolan_consensus::StateView;
 use portolan_meta::id::{NodeId, StoreId};
-use portolan_meta::placement::{Topology, placement_status};
-use portolan_meta::policy::Regions;
+use portolan_meta::placement::{Topology, ack_across_regions, placement_status};
+use portolan_meta::policy::{Regions, RepoPrefix};
 use portolan_meta::row::NodeRole;
 use portolan_meta::storage::BucketStage;
 use portolan_meta::view::ViewError;
@@ -75,13 +75,17 @@ impl TopologyChange {
 
     /// Consequences for the region of the node.
     pub(crate) fn warning(&self) -> Option<String> {
-        let (region, left) = (&self.region, self.after.full_nodes(&self.region));
+        let region = &self.region;
+        let left = self.after.full_nodes(region);
         if left == self.before.full_nodes(region) {
             return None;
         }
+
+        let policy = self.after.policies().below(&RepoPrefix::default());
+        let waits_for_one_region = ack_across_regions(&self.after, &policy).is_none();
         match left {
             0 => Some(format!("no node in {region} will store blobs any more")),
-            1 if self.after.active_bucket(region).is_none() => {
+            1 if waits_for_one_region && self.after.active_bucket(region).is_none() => {
                 Some(format!("one node that stores blobs is left in {region}: pushes there get only one copy at first"))
             }
             _ => None,

@@ -31,6 +31,8 @@ pub(crate) struct ClusterFacts<'a> {
     pub(crate) rows: &'a [NodeRow],
     /// Regions whose pushes wait for a bucket instead of disks.
     pub(crate) bucket_regions: &'a [&'a str],
+    /// Whether the pushes of repositories without settings of their own wait for several regions.
+    pub(crate) waits_for_regions: bool,
     /// Members that drain or leave the cluster.
     pub(crate) departures: &'a [Departure],
     /// The planned stop that is in progress.
@@ -399,6 +401,10 @@ impl ClusterFacts<'_> {
 
 /// Regions in which pushes are acknowledged with one copy, by reason (`portolan_meta::placement::default_ack`).
 fn single_copies(facts: &ClusterFacts<'_>) -> Vec<Warning> {
+    if facts.waits_for_regions {
+        return Vec::new();
+    }
+
     let mut regions: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for row in facts.rows.iter().filter(|row| row.role == NodeRole::Full) {
         let state = facts.status.state_of(row);
@@ -414,7 +420,8 @@ fn single_copies(facts: &ClusterFacts<'_>) -> Vec<Warning> {
         let wanted = regions.iter().filter(|(_, (full, up))| is_wanted(*full, *up));
         wanted.map(|(region, _)| (*region).to_owned()).collect()
     };
-    let (single_node, single_up) = (regions_where(|full, _| full == 1), regions_where(|full, up| full > 1 && up == 1));
+    let single_node = regions_where(|full, _| full == 1);
+    let single_up = regions_where(|full, up| full > 1 && up == 1);
     let single_node =
         (!single_node.is_empty()).then_some(Warning::OneFullNode { regions: single_node, joins: facts.joins });
     let single_up = (!single_up.is_empty()).then_some(Warning::OneFullNodeLeft(single_up));

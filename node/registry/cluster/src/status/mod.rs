@@ -42,7 +42,8 @@ use portolan_consensus::{Consensus, ConsensusStatus};
 use portolan_meta::id::NodeId;
 use portolan_meta::level::{NEWEST, TRUST, level};
 use portolan_meta::membership::{replacements, tokens};
-use portolan_meta::placement::Topology;
+use portolan_meta::placement::{Topology, ack_across_regions};
+use portolan_meta::policy::RepoPrefix;
 use portolan_meta::recovery::{backups, drill, recovery};
 use portolan_meta::routing::unrouted_regions;
 use portolan_meta::row::{AccessMode, BackupRow, DrillRow, NodeRole, NodeRow, RecoveryRow, ReplacementRow, TokenRow};
@@ -176,8 +177,7 @@ impl StatusReports {
         let (warnings, operations) = (self.warnings(&known, &status), self.operations(&known, &status)?);
         let StatusRows { nodes: rows, departures, members, topology, unrouted_regions, .. } = known;
         let exposed = self.replication.exposure().regions;
-        let dependent = prefixes::by_critical_region(&topology);
-        let tolerance = tolerance_report(&status, &rows, &members.tolerance.regions, &dependent, &exposed);
+        let tolerance = tolerance_report(&status, &members.tolerance.regions, &topology, &exposed);
         let lags = self.replication.status().lags;
         let links = links(&rows, &status);
         let region_links = region_links(&rows, &links);
@@ -347,6 +347,8 @@ impl StatusReports {
             own_failures: &self.failures(),
             rows,
             bucket_regions: &topology.all_regions().filter(uses_bucket).collect::<Vec<_>>(),
+            waits_for_regions: ack_across_regions(topology, &topology.policies().below(&RepoPrefix::default()))
+                .is_some(),
             departures: &known.departures,
             maintenance: known.maintenance,
             recovery: known.recovery.as_ref(),

@@ -1,8 +1,9 @@
-//! The prefixes that accept no pushes now, or would not after the loss of a region. Pure.
+//! The prefixes that accept no pushes now, or would not after the loss of a region, and the copies that their pushes
+//! wait for. Pure.
 
 use super::warnings::Warning;
-use portolan_meta::placement::{AckCapacity, Topology};
-use portolan_meta::policy::{Policy, RepoPrefix};
+use portolan_meta::placement::{AckCapacity, Topology, ack_policy};
+use portolan_meta::policy::{Policy, PolicyRow, RepoPrefix};
 use portolan_meta::row::{NodeRole, NodeRow, NodeState};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +11,22 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Number of names in a sentence.
 const NAMED: usize = 3;
 
+/// The failures that cannot lose the next push to a prefix, through any node.
+pub(super) struct PushRedundancy {
+    pub(super) prefix: String,
+    pub(super) survives_region: bool,
+    /// Number of nodes that may be lost.
+    pub(super) spare_nodes: usize,
+}
+
 /// The empty prefix, and those that decide where pushes are acknowledged, each with its policy.
 fn policies(topology: &Topology) -> impl Iterator<Item = (String, Policy)> {
-    let deciding = topology.policies().iter().filter(|(_, row)| row.regions.is_some() || row.ack.is_some());
+    policies_where(topology, |row| row.regions.is_some() || row.ack.is_some())
+}
+
+/// The empty prefix first, then those whose own settings match.
+fn policies_where(topology: &Topology, matches: fn(&PolicyRow) -> bool) -> impl Iterator<Item = (String, Policy)> {
+    let deciding = topology.policies().iter().filter(|(_, row)| matches(row));
     let prefixes: BTreeSet<RepoPrefix> =
         deciding.map(|(prefix, _)| prefix.clone()).chain([RepoPrefix::default()]).collect();
     prefixes.into_iter().map(|prefix| (prefix.as_str().to_owned(), topology.policies().below(&prefix)))
@@ -52,6 +66,29 @@ pub(super) fn by_critical_region(topology: &Topology) -> BTreeMap<String, Vec<St
         }
     }
     regions
+}
+
+/// Returns the redundancy of the empty prefix, followed by that of each prefix whose settings can change it.
+pub(super) fn redundancies(topology: &Topology) -> Vec<PushRedundancy> {
+    // The default depends on the region of the node that takes the push, so one node stands for each region.
+    let up = topology.nodes().filter(|node| node.state == NodeState::Up);
+    let proposers: BTreeMap<&str, _> = up.map(|node| (node.region.as_str(), node.id)).collect();
+    let has_bucket = |region: &str| topology.active_bucket(region).is_some_and(|(id, _)| topology.serves(id));
+
+    let redundancy = |(prefix, policy): (String, Policy)| {
+        let acks = proposers.values().map(|node| ack_policy(topology, &policy, *node));
+        let weakest = acks.min_by_key(|ack| ack.copies);
+        let copies = weakest.map_or(0, |ack| (ack.regions as usize).saturating_mul(ack.copies as usize));
+        let is_in_buckets = topology.regions().filter(|region| policy.regions.places_copies_in(region)).all(has_bucket);
+        PushRedundancy {
+            prefix,
+            survives_region: weakest.is_some_and(|ack| ack.regions > 1),
+            spare_nodes: if is_in_buckets { usize::MAX } else { copies.saturating_sub(1) },
+        }
+    };
+    policies_where(topology, |row| row.regions.is_some() || row.ack.is_some() || row.copies.is_some())
+        .map(redundancy)
+        .collect()
 }
 
 /// Names some prefixes in a sentence.

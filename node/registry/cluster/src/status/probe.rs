@@ -17,7 +17,6 @@ pub(super) const PROBED: &[fn(String) -> Warning] = &[
     Warning::SiteFailing,
     Warning::DownstreamFailing,
     Warning::DownstreamWithdrawn,
-    Warning::AckDeferred,
 ];
 
 /// Under this name a node reports its own mode of access, unless the whole cluster enforces roles.

@@ -87,7 +87,8 @@ pub struct ClusterReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Tolerance")]
 pub struct ToleranceReport {
-    /// Failures after which pushes continue, for example `any one region, or any two nodes`.
+    /// Failures after which pushes continue, and which do not lose the next push, for example `any one region, or any
+    /// one node`.
     pub summary: String,
     /// All regions, in lexical order.
     pub regions: Vec<RegionFailureReport>,

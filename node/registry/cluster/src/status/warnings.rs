@@ -387,8 +387,6 @@ pub enum Warning {
     NoBackup,
     /// These nodes admit clients without a role.
     OpenAccess(Vec<String>),
-    /// A new cluster waits for its regions before its pushes do.
-    AckDeferred(String),
     /// A node answers, but serves no pulls.
     NodeNotReady(NodeFault),
     /// A node answers, but the leader does not confirm its state.
@@ -482,7 +480,6 @@ kinds! {
     BackupOverdue "backup_overdue" Warning,
     NoBackup "no_backup" Notice,
     OpenAccess "open_access" Notice,
-    AckDeferred "ack_deferred" Notice,
     NodeNotReady "node_not_ready" Critical,
     NodeStale "node_stale" Critical,
     DiskFailing "disk_failing" Critical,
@@ -562,7 +559,6 @@ impl Warning {
             | Self::BackupOverdue { .. }
             | Self::NoBackup
             | Self::OpenAccess(_)
-            | Self::AckDeferred(_)
             | Self::PushesBlocked { .. }
             | Self::UnboundCertificates => None,
         }

@@ -14,9 +14,9 @@
 use super::mirrors::UploadMirrors;
 use lru::LruCache;
 use parking_lot::Mutex;
-use portolan_meta::placement::{AckCapacity, Topology};
+use portolan_meta::placement::{AckCapacity, Topology, ack_across_regions};
+use portolan_meta::query;
 use portolan_meta::view::ViewError;
-use portolan_meta::{policies, query};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
 use portolan_registry_base::layers::LowerLayers;
@@ -104,8 +104,11 @@ impl CopyWaits {
     /// The blobs for whose copies an upload waits; none if too few nodes can store them now.
     fn awaited(&self, repo: &RepoName, digest: Digest) -> Result<Vec<Digest>, ViewError> {
         self.layers.consensus.local().read(|view| {
-            let (policy, mut awaited) = (policies::effective(view, repo)?, Vec::new());
-            if policy.ack.is_some_and(|ack| ack.regions > 1) {
+            let topology = Topology::read(view)?;
+            let policy = topology.policies().of(repo);
+
+            let mut awaited = Vec::new();
+            if ack_across_regions(&topology, &policy).is_some() {
                 awaited.push(digest);
             } else if let Some(row) = query::blob(view, &digest)? {
                 for earlier in self.displace(repo, RecentUpload { digest, size: row.size }) {
@@ -113,8 +116,8 @@ impl CopyWaits {
                     awaited.extend(query::repos_showing(view, &earlier, 1)?.first().map(|_| earlier));
                 }
             }
-            // Most uploads need not read all nodes and stores.
-            let is_possible = awaited.is_empty() || AckCapacity::of(&Topology::read(view)?, &policy).is_sufficient();
+
+            let is_possible = awaited.is_empty() || AckCapacity::of(&topology, &policy).is_sufficient();
             Ok(if is_possible { awaited } else { Vec::new() })
         })
     }

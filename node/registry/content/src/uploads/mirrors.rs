@@ -15,8 +15,7 @@ use super::mirror_connections::MirrorConnections;
 use super::mirror_sender::{MirrorFeed, MirrorProgress, MirrorSender, MirrorStage, MirroredFile};
 use portolan_meta::id::NodeId;
 use portolan_meta::level::QUICK_MIRRORS;
-use portolan_meta::placement::{Topology, durable, mirror_nodes, rendezvous_rank, targets};
-use portolan_meta::policies;
+use portolan_meta::placement::{Topology, ack_across_regions, durable, mirror_nodes, rendezvous_rank, targets};
 use portolan_meta::row::NodeRow;
 use portolan_meta::view::ViewError;
 use portolan_oci::{Algorithm, Digest, RepoName};
@@ -123,9 +122,10 @@ impl MirrorStarter {
 
     fn plan_whole(&self, repo: &RepoName, digest: &Digest) -> Result<MirrorPlan, ViewError> {
         let lacks_region = self.layers.consensus.local().read(|view| {
-            let policy = policies::effective(view, repo)?;
-            let Some(ack) = policy.ack.filter(|ack| ack.regions > 1) else { return Ok(false) };
-            durable(view, &Topology::read(view)?, digest, &policy.regions, ack).map(|is_durable| !is_durable)
+            let topology = Topology::read(view)?;
+            let policy = topology.policies().of(repo);
+            let Some(ack) = ack_across_regions(&topology, &policy) else { return Ok(false) };
+            durable(view, &topology, digest, &policy.regions, ack).map(|is_durable| !is_durable)
         })?;
         if lacks_region { self.plan(repo, Ulid::generate(), Some(digest)) } else { Ok(MirrorPlan::default()) }
     }
@@ -154,7 +154,7 @@ impl MirrorStarter {
             |node: &NodeId| topology.node(*node).is_some_and(|node| topology.active_bucket(&node.region).is_some());
         let needs_object = has_bucket(&own) || nodes.iter().any(has_bucket);
         let is_quick = topology.level() >= QUICK_MIRRORS;
-        let waits_for_regions = policy.ack.is_some_and(|ack| ack.regions > 1);
+        let waits_for_regions = ack_across_regions(&topology, &policy).is_some();
         let completes_ack = is_quick && waits_for_regions && !nodes.is_empty() && !needs_object;
         Ok(MirrorPlan { session, nodes, is_quick, completes_ack })
     }

@@ -123,7 +123,7 @@ fn regions_text(settings: &RepoSettings) -> String {
 
 fn ack_text(ack: Option<AckSetting>) -> String {
     match ack {
-        None => "2 copies, or 1 while one node is up".to_owned(),
+        None => "1 copy in each of 2 regions, if 2 can store it".to_owned(),
         Some(AckSetting { regions: 1, copies: 1 }) => "1 copy".to_owned(),
         Some(AckSetting { regions: 1, copies }) => format!("{copies} copies"),
         Some(AckSetting { regions, copies: 1 }) => format!("1 copy in each of {regions} regions"),

@@ -89,6 +89,7 @@ impl ClusterFixture {
             own_failures: &[].into(),
             rows: &self.rows,
             bucket_regions: &[],
+            waits_for_regions: false,
             departures: &self.departures,
             maintenance: self.maintenance,
             recovery: self.recovery.as_ref(),

@@ -91,7 +91,6 @@ impl Warning {
             | Self::NoSpareVoter { joins: JoinMethod::MemberList, .. }
             | Self::CriticalRegion { is_avoidable: false, joins: JoinMethod::MemberList, .. }
             | Self::OneFullNode { joins: JoinMethod::MemberList, .. }
-            | Self::AckDeferred(_)
             | Self::TimeAhead(_)
             | Self::OneFullNodeLeft(_) => return None,
         };

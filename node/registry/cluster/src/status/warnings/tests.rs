@@ -101,7 +101,6 @@ fn all(joins: JoinMethod) -> Vec<Warning> {
         Warning::BackupOverdue { target: "/mnt".to_owned(), last_ms: 1, every_ms: 1 },
         Warning::NoBackup,
         Warning::OpenAccess(vec!["us-1".to_owned()]),
-        Warning::AckDeferred("pushes wait for one region".to_owned()),
         Warning::NodeNotReady(fault()),
         Warning::NodeStale(fault()),
         Warning::DiskFailing(fault()),

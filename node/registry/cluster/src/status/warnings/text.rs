@@ -88,7 +88,7 @@ fn text(warning: &Warning) -> String {
         Warning::SecretsEnd(secrets) => secrets_end(secrets, &command),
         Warning::CertificateEnded(certificate) => certificate_ends(certificate, "expired", &command),
         Warning::CertificateEnds(certificate) => certificate_ends(certificate, "expires", &command),
-        Warning::BlobsLost(text) | Warning::BlobsUnreachable(text) | Warning::AckDeferred(text) => text.clone(),
+        Warning::BlobsLost(text) | Warning::BlobsUnreachable(text) => text.clone(),
         Warning::OneFullNode { regions, .. } => one_full_node(regions, &command),
         Warning::UnboundCertificates => unbound_certificates(&command),
         Warning::OneFullNodeLeft(regions) => one_full_node_left(regions),
