@@ -48,6 +48,7 @@ mod operator_cli;
 mod outgoing_proxy;
 mod packages;
 mod pages;
+mod partial_jobs;
 mod past_tags;
 mod plain_balancer;
 mod platforms;

@@ -69,6 +69,7 @@ pub use portolan_registry_base::image::{ImageAnswer, ImageRef, ImageRegion, Imag
 pub use portolan_registry_base::inventory;
 pub use portolan_registry_base::layers::LowerLayers;
 pub use portolan_registry_base::open_enum::OpenEnum;
+pub use portolan_registry_base::remaining::RemainingCopies;
 pub use portolan_registry_base::settings::{
     AckSetting, BandwidthSetting, BandwidthSettings, PrefixReport, ReplicatedSettings, RepoReport, RepoSettings,
     ReposAnswer, ReposReport, SettingsChange, SettingsOrigin, TagReadsSetting,

@@ -1,5 +1,7 @@
 //! `/api/v1/gc` and `/api/v1/purge`: the garbage collection, the trash, and permanent removals.
 
+use super::catalog::readable;
+use super::gates::prefixes_of;
 use super::images::timeout;
 use super::shared::{BAD_DELETION, BAD_REQUEST, DELETION_KEPT, DRY_RUN, NOT_IN_TRASH, WAIT_TIMEOUT};
 use crate::endpoint::ParameterKind::{Flag, Text, TextUpTo};
@@ -12,7 +14,7 @@ use crate::protocol::query::Query;
 use http::Method;
 use portolan_registry::{
     ExplainReport, ExplainSubject, GcPauseRequest, GcReport, GcRunReport, ImageRef, PurgeReport, PurgeRequest,
-    RestoreReport, RestoreRequest, TrashTarget,
+    RepoPrefix, RestoreReport, RestoreRequest, TrashTarget,
 };
 use tokio::time::Instant;
 
@@ -145,7 +147,11 @@ async fn purge_images(call: AdminCall, target: TrashTarget, mut wanted: PurgeReq
     if wanted.dry_run {
         call.detail.add(&[("dry_run", "true")]);
     }
-    let mut report = call.registry.gc.purge(&target, &wanted, &call.by()).await?;
+
+    let cluster_wide = AdminRight::READERS_OR_OBSERVERS.need(&SubjectScope::Cluster);
+    let sees_all = call.registry.access.has(&call.identity, &cluster_wide)?;
+    let visible = if sees_all { vec![RepoPrefix::default()] } else { prefixes_of(readable(&call)?) };
+    let mut report = call.registry.gc.purge_and_find_copies(&target, &wanted, &call.by(), visible).await?;
     call.detail.set_affected(report.digest);
     hide_others(&mut report, |repo| {
         let scope = SubjectScope::Repository(repo.parse()?);

@@ -1,5 +1,7 @@
 //! `/api/v1/holds`: protection of images from deletion.
 
+use super::catalog::readable;
+use super::gates::prefixes_of;
 use super::shared::{AFTER, BAD_ACCESS, BAD_DELETION, DELETION_KEPT, ENTRIES, IMAGE, NOT_IN_TRASH, PREFIX_BELOW};
 use crate::endpoint::ParameterKind::{Flag, Text, TextUpTo};
 use crate::endpoint::{
@@ -90,5 +92,5 @@ async fn hold(call: AdminCall, repo: Option<RepoName>, wanted: HoldRequest) -> R
         Ok(matches!(identity.who, Who::AdminToken)
             || access.may_need(&identity, &AdminRight::MAINTAINERS_OR_OPERATORS.need(&repo.scope()))?)
     };
-    Ok(call.registry.holds.hold_everywhere(&wanted, &call.by(), may_hold).await?)
+    Ok(call.registry.holds.hold_everywhere(&wanted, &call.by(), prefixes_of(readable(&call)?), may_hold).await?)
 }

@@ -210,6 +210,9 @@ async fn a_digest_is_held_only_where_the_client_may_hold_images() {
     }
     let refused = server.as_user(1, "alice").change("POST", "holds?everywhere=true", &hold).await;
     assert_eq!((&refused["images"], &refused["missing"]), (&json!([]), &json!([])));
+    assert_eq!(refused["denied"], json!([digest]), "alice may read the image, but not hold it");
+    let hidden = server.as_user(1, "eve").change("POST", "holds?everywhere=true", &hold).await;
+    assert_eq!((&hidden["unknown"], &hidden["denied"]), (&json!([digest]), &json!([])));
     for (method, target) in [
         ("POST", "holds?everywhere=true&prefix=secret/x"),
         ("DELETE", "holds?everywhere=true&image=secret/x:1&name=prod-eu"),
@@ -217,6 +220,28 @@ async fn a_digest_is_held_only_where_the_client_may_hold_images() {
         assert_eq!(status(&server.as_user(1, "mona"), method, target, &hold).await, 403, "{target}");
     }
     assert_eq!(status(&server.client(1), "POST", "holds?everywhere=true", &hold).await, 401);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_remaining_copy_is_named_only_to_a_client_that_may_see_its_repository() {
+    let server = Server::with_access(Setup::default()).await;
+    let mona = server.as_user(1, "mona");
+    // `secret/x` has the same image.
+    let (digest, _) = mona.push_image("team/app", "same", 3).await;
+    let reason = json!({"reason": "a leak"});
+    let unnamed = json!({"images": [], "unnamed": 1});
+
+    let purge = "purge?image=team/app:same&dry_run=true";
+    assert_eq!(mona.change("POST", purge, &reason).await["remaining"], unnamed);
+    let named = json!({"images": [format!("secret/x@{digest}")], "unnamed": 0});
+    assert_eq!(server.as_user(1, "olga").change("POST", purge, &reason).await["remaining"], named);
+    let quarantine = "quarantine?image=team/app:same&dry_run=true";
+    assert_eq!(mona.change("PUT", quarantine, &reason).await["remaining"], unnamed);
+
+    mona.change("POST", "purge?image=team/app:same", &reason).await;
+    let probe = mona.change("PUT", &format!("quarantine?image=team/app@{digest}&dry_run=true"), &reason).await;
+    assert_eq!(probe["remaining"], json!({"images": [], "unnamed": 0}), "a digest alone reveals nothing");
     server.stop().await;
 }
 

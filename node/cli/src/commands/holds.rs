@@ -1,7 +1,7 @@
 //! `portolan image hold`, `holds` and `release`: protection of images from deletion.
 
 use super::formatting::{counted, day, day_and_minute, milliseconds, now_ms, short_digest};
-use super::image_query::{ImageQuery, check_host, interpret};
+use super::image_query::{ImageQuery, ReferenceHost, check_host, interpret};
 use super::paged_report::read_all;
 use super::terminal::{print_line, print_report, render_table, table};
 use crate::cli::{HoldArgs, HoldListArgs, ReleaseArgs};
@@ -45,8 +45,8 @@ struct HoldTargets {
 /// Holds images. Those on standard input may be of other registries.
 ///
 /// # Errors
-/// Fails if the node refuses the change or does not answer, or if an image on the command line or all those on standard
-/// input are unknown.
+/// Fails if the node refuses the change or does not answer, if the client may not hold an image of this registry, or if
+/// an image on the command line or all those on standard input are unknown.
 pub async fn hold(args: &HoldArgs) -> Result<(), CommandError> {
     // With --password-stdin, this reads the first line of standard input. The names follow.
     let client = NodeClient::from_args(&args.query.server)?;
@@ -78,8 +78,11 @@ pub async fn hold(args: &HoldArgs) -> Result<(), CommandError> {
         render(&report, now_ms())
     };
     print_line(&text)?;
+
     let may_skip = args.images.iter().all(|name| name == STDIN) && !report.images.is_empty();
-    if may_skip || report.unknown.is_empty() {
+    if !report.denied.is_empty() {
+        Err(UnfinishedDeletion::HoldDenied(report.denied.len()).into())
+    } else if may_skip || report.unknown.is_empty() {
         Ok(())
     } else {
         Err(UnfinishedDeletion::Hold(report.unknown.len()).into())
@@ -184,6 +187,8 @@ async fn hold_digests(
         };
         let known = part.iter().filter(|digest| !held.unknown.contains(&digest.to_string()));
         names.extend(known.flat_map(|digest| digests[*digest].iter().cloned()));
+        let denied = part.iter().filter(|digest| held.denied.contains(&digest.to_string()));
+        report.denied.extend(denied.flat_map(|digest| digests[*digest].iter().cloned()));
         report.images.extend(held.images);
         report.until = held.until.or(report.until.take());
     }
@@ -202,6 +207,7 @@ async fn hold_images(
         images: Vec::new(),
         unknown: Vec::new(),
         missing: Vec::new(),
+        denied: Vec::new(),
         until: None,
     };
     let held = hold_digests(client, &digests, wanted, &mut report).await?;
@@ -229,6 +235,9 @@ async fn hold_images(
     report.images.sort_unstable();
     report.images.dedup();
     report.missing.retain(|name| report.unknown.contains(name));
+    report.denied.sort_unstable();
+    report.denied.dedup();
+    report.denied.retain(|name| report.unknown.contains(name));
     Ok(report)
 }
 
@@ -253,7 +262,12 @@ async fn hold_part(
             let is_unknown = |target: &HoldTarget| unknown.contains(&target.image.reference.to_string());
             Ok(targets.into_iter().filter(is_unknown).collect())
         }
-        Err(error) if is_of_others(&error) => Ok(targets),
+        Err(error) if is_of_others(&error) => {
+            // The node does not reveal whether it has these images. Only the host in a name says that it should.
+            let is_own = |name: &&String| matches!(ReferenceHost::of(name, client), ReferenceHost::Server { .. });
+            report.denied.extend(targets.iter().map(|target| &target.name).filter(is_own).cloned());
+            Ok(targets)
+        }
         Err(error) => Err(error.into()),
     }
 }
@@ -274,6 +288,9 @@ fn render(report: &HoldReport, now_ms: u64) -> String {
     }
     for name in &report.missing {
         text.push_str(&format!("\nmissing  {name}: its repository is here, but not the image"));
+    }
+    for name in &report.denied {
+        text.push_str(&format!("\ndenied   {name}: you lack the role maintainer on its repository"));
     }
     text
 }
@@ -331,17 +348,15 @@ mod tests {
         }
     }
 
+    fn request() -> HoldRequest {
+        HoldRequest { name: "prod-eu".to_owned(), images: Vec::new(), for_ms: Some(604_800_000), reason: String::new() }
+    }
+
     async fn held(names: &str) -> Result<(Vec<String>, Vec<String>, String), String> {
         let client = NodeClient::new(&serve(node)).unwrap();
         let mut targets = HoldTargets::default();
         targets.add_all(names, &client);
-        let wanted = HoldRequest {
-            name: "prod-eu".to_owned(),
-            images: Vec::new(),
-            for_ms: Some(604_800_000),
-            reason: String::new(),
-        };
-        let report = hold_images(&client, targets, &wanted).await.map_err(|error| error.to_string())?;
+        let report = hold_images(&client, targets, &request()).await.map_err(|error| error.to_string())?;
         let text = render(&report, NOW_MS);
         Ok((report.images, report.unknown, text))
     }
@@ -358,6 +373,18 @@ mod tests {
                     unknown  4 images, such as Invalid/Name: not in this registry, or you have no right to hold them\n\
                     missing  team/app:gone: its repository is here, but not the image";
         assert_eq!(text, want);
+    }
+
+    #[tokio::test]
+    async fn an_image_of_this_registry_is_denied_without_the_role() {
+        let client = NodeClient::new(&serve(node)).unwrap();
+        let (host, port) = client.host();
+        let own = format!("{host}:{port}/secret:v1");
+        let mut targets = HoldTargets::default();
+        targets.add_all(&format!("{own} team/app:v1 docker.io/library/nginx:1"), &client);
+
+        let report = hold_images(&client, targets, &request()).await.unwrap();
+        assert_eq!((report.images, report.denied), (vec!["team/app:v1".to_owned()], vec![own]));
     }
 
     #[test]

@@ -35,6 +35,7 @@ pub mod promote;
 pub mod providers;
 pub mod purge;
 pub mod quarantine;
+mod remaining;
 mod replacement;
 pub mod repo;
 mod retention;

@@ -4,6 +4,7 @@ use super::downstream::warn_about_copies;
 use super::formatting::{bytes, counted};
 use super::gc::render::{describe_reference, pending_lines};
 use super::image_query::ImageQuery;
+use super::remaining::remaining_lines;
 use super::terminal::{confirm, print_report};
 use crate::cli::PurgeArgs;
 use crate::client::NodeClient;
@@ -25,8 +26,8 @@ const SITE_WARNING: &str = "sites also remove their earlier images with one of t
 /// Removes an image, or the trash below a prefix. On a terminal, the user confirms that.
 ///
 /// # Errors
-/// Fails if the user does not confirm it, the node refuses the request or does not answer, or a node may still have
-/// bytes of an image.
+/// Fails if the user does not confirm it, the node refuses the request or does not answer, a node may still have
+/// bytes of an image, or another repository has a copy of it.
 pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
     let prefix = args.trash.as_ref().map_or("", RepoPrefix::as_str);
     let what = match &args.image {
@@ -58,7 +59,7 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
         }
     };
     print_report(&report, args.query.json, render)?;
-    if !report.data.shared.is_empty() {
+    if !report.data.shared.is_empty() && report.data.remaining.count() == 0 {
         let blobs = counted(report.data.shared.len() as u64, "blob");
         eprintln!("warning: other images keep {blobs} readable; if a secret may be there, purge these images too");
     }
@@ -69,7 +70,11 @@ pub async fn run(args: &PurgeArgs) -> Result<(), CommandError> {
     warn_about_copies(&client, repository.unwrap_or(prefix), repository.as_slice(), "purge").await;
 
     match &report.data {
-        PurgeReport { done, .. } if *done || args.dry_run => Ok(()),
+        _ if args.dry_run => Ok(()),
+        PurgeReport { done: true, remaining, .. } if remaining.count() > 0 => {
+            Err(UnfinishedDeletion::PurgedCopies.into())
+        }
+        PurgeReport { done: true, .. } => Ok(()),
         PurgeReport { sites_only: true, .. } => Err(UnfinishedDeletion::UncheckedDigest.into()),
         _ => Err(UnfinishedDeletion::Purge.into()),
     }
@@ -89,6 +94,7 @@ fn render(report: &PurgeReport) -> String {
         let references = if references.is_empty() { "other repositories" } else { &references };
         text.push_str(&format!("\nshared   {digest} stays, because it is needed in {references}"));
     }
+    text.push_str(&remaining_lines(&report.remaining));
     text.push_str(&pending_lines(&report.pending_files));
     if !report.pending_metadata.is_empty() {
         text.push_str(&format!("\npending  manifests in the metadata of {}", report.pending_metadata.join(", ")));
@@ -115,7 +121,9 @@ fn render(report: &PurgeReport) -> String {
 mod tests {
     use super::render;
     use portolan_oci::Digest;
-    use portolan_registry::{BlobReferenceKind, BlobReferenceReport, PendingFiles, PurgeReport, SharedBlob};
+    use portolan_registry::{
+        BlobReferenceKind, BlobReferenceReport, PendingFiles, PurgeReport, RemainingCopies, SharedBlob,
+    };
 
     #[test]
     fn the_output_names_what_stays_and_what_waits() {
@@ -139,6 +147,7 @@ mod tests {
                 SharedBlob { digest, referenced_by: vec![reference] },
                 SharedBlob { digest, referenced_by: Vec::new() },
             ],
+            remaining: RemainingCopies { images: vec![format!("prod/app@{digest}")], unnamed: 2 },
             pending_files: vec![PendingFiles {
                 node: "ap-2".to_owned(),
                 files: 1,
@@ -155,6 +164,8 @@ mod tests {
 purged   1 image, 2 blobs, 48 MB
 shared   {digest} stays, because it is needed in team/base (v3)
 shared   {digest} stays, because it is needed in other repositories
+remains  prod/app@{digest}
+remains  2 images that the node does not name; ask an admin to search for the digest
 pending  1 file (24 MB) on ap-2, which does not answer
 pending  manifests in the metadata of ap-1, ap-2
 unknown  versions or soft-deleted copies may remain in the bucket of us; check at its provider"

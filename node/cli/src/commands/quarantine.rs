@@ -5,11 +5,12 @@ use super::formatting::{minute, prefix_label, short_digest};
 use super::gates::VERIFY_TIMEOUT;
 use super::image_query::ImageQuery;
 use super::paged_report::{PagedReport, read_all};
+use super::remaining::remaining_lines;
 use super::terminal::{confirm, print_line, print_report, render_table, table};
 use crate::cli::{BelowPrefixArgs, QuarantineArgs};
 use crate::client::{NodeClient, ReportResponse};
 use portolan_api::endpoints::quarantine::{LIFT_QUARANTINE, LIST_QUARANTINES, QUARANTINE_IMAGE};
-use portolan_process::error::{CommandError, UsageError};
+use portolan_process::error::{CommandError, UnfinishedDeletion, UsageError};
 use portolan_registry::ImageRef;
 use portolan_registry::gates::{QuarantineChange, QuarantineRequest, QuarantinesReport};
 use std::io::{self, IsTerminal};
@@ -25,7 +26,8 @@ impl PagedReport for QuarantinesReport {
     }
 }
 
-/// Orders or lifts a quarantine. Fails if a node has not confirmed it.
+/// Orders or lifts a quarantine. Fails if a node has not confirmed it, or if another repository still serves the image
+/// although the user has named no prefix.
 pub async fn run(args: &QuarantineArgs) -> Result<(), CommandError> {
     let asks = !args.yes && !args.lift;
     if asks && !io::stdin().is_terminal() {
@@ -59,6 +61,10 @@ pub async fn run(args: &QuarantineArgs) -> Result<(), CommandError> {
         let QuarantineChange { quarantine, images, truncated, .. } = &report.data;
         let repositories = Vec::from_iter(images.iter().filter(|_| !truncated).map(|image| image.repository.as_str()));
         warn_about_copies(&query.client, &quarantine.prefix, &repositories, "quarantine").await;
+    }
+
+    if args.prefix.is_none() && report.data.remaining.count() > 0 {
+        return Err(UnfinishedDeletion::QuarantinedCopies.into());
     }
     if report.data.unconfirmed.is_empty() { Ok(()) } else { Err(CommandError::NeedsAttention) }
 }
@@ -110,7 +116,7 @@ fn render(change: &QuarantineChange, is_lifted: bool, lists_images: bool) -> Str
         names if names.is_empty() => "all nodes have confirmed".to_owned(),
         names => format!("no answer from {names}; they may {late} the image until they reach the leader"),
     };
-    format!("{images}{done} {}\n{nodes}", subject(change))
+    format!("{images}{done} {}\n{nodes}{}", subject(change), remaining_lines(&change.remaining))
 }
 
 /// Lists the quarantines.

@@ -21,6 +21,18 @@ pub enum UnfinishedDeletion {
     /// Some images on the command line are not held, or none of those on standard input.
     #[error("images that are not held: {0}")]
     Hold(usize),
+    /// The client lacks the role to hold some images of this registry.
+    #[error("images of this registry that are not held, because you lack a role: {0}; get the role, and try again")]
+    HoldDenied(usize),
+    /// Other repositories have copies of a purged image.
+    #[error("clients can still pull the image from other repositories; purge each remaining copy too")]
+    PurgedCopies,
+    /// Other repositories have copies of a quarantined image.
+    #[error(
+        "clients can still pull the image from other repositories; quarantine it everywhere with `--prefix /`, or name \
+         this repository with --prefix to leave the other ones"
+    )]
+    QuarantinedCopies,
     /// Standard input has no names. The program that should write them may have failed.
     #[error("standard input has no names of images, so none is held")]
     NoImages,

@@ -5,6 +5,7 @@
 //! - [`state`]: reads of the required freshness, responses without a leader, and proposals.
 //! - [`contents`]: the manifests and blobs of an image, and the images that contain a blob.
 //! - [`image`]: the durability of an image in each region, and requests that wait for it.
+//! - [`remaining`]: the copies of an image that a purge or a quarantine leaves in other repositories.
 //! - [`member_reports`]: reports that only one node has.
 //! - [`inventory`]: the messages between a site and its hub.
 //! - [`settings`]: settings of repositories, and bandwidth limits between regions.
@@ -24,6 +25,7 @@ pub mod layers;
 pub mod member_reports;
 pub mod open_enum;
 pub mod protections;
+pub mod remaining;
 pub mod settings;
 pub mod state;
 pub mod tasks;

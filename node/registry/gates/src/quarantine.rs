@@ -16,6 +16,7 @@ use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, Reference, RepoName, manifest};
 use portolan_registry_base::error::{GateError, RegistryError};
 use portolan_registry_base::image::ImageRef;
+use portolan_registry_base::remaining::RemainingCopies;
 use portolan_registry_base::state::{Staleness, StateServices};
 use portolan_registry_upstreams::Upstreams;
 use portolan_units::time::rfc3339;
@@ -49,7 +50,7 @@ impl Quarantines {
     }
 
     /// Quarantines an image below a prefix, and waits for all nodes. A digest need not exist yet. `readable` has the
-    /// prefixes whose images an error may name.
+    /// prefixes whose images the answer may name.
     pub async fn order(
         &self,
         (image, prefix): (&ImageRef, &RepoPrefix),
@@ -64,8 +65,11 @@ impl Quarantines {
 
         let digest = self.digest_of(image, prefix).await?;
         let state = self.state.reader.local();
-        if !state.read(|view| is_stored(view, &image.repo, ChildKind::Manifest, &digest))? {
-            let (repo, prefix) = (image.repo.clone(), prefix.clone());
+        let is_in_repository = state.read(|view| is_stored(view, &image.repo, ChildKind::Manifest, &digest))?;
+        if !is_in_repository {
+            let repo = image.repo.clone();
+            let prefix = prefix.clone();
+            let readable = readable.clone();
             let search = move || state.read(|view| mistake(view, (&repo, &digest), &prefix, &readable));
             if let Some(reason) = self.state.long_reads.run(search).await?? {
                 return Err(invalid(reason));
@@ -76,17 +80,21 @@ impl Quarantines {
             let what = "platforms in a quarantined index".to_owned();
             return Err(RegistryError::TooMany { what, limit: QUARANTINED_PLATFORMS });
         }
-        let (prefix, repo, at_ms) = (prefix.clone(), image.repo.clone(), self.state.reader.now_ms());
+
         let row = QuarantineRow {
-            prefix,
-            repo,
+            prefix: prefix.clone(),
+            repo: image.repo.clone(),
             image: digest,
             platforms,
             reason: reason.to_owned(),
             by: edit.by.clone(),
-            at_ms,
+            at_ms: self.state.reader.now_ms(),
         };
-        self.finish(row.clone(), GateChange::Quarantine(row), edit).await
+        let change = self.finish(row.clone(), GateChange::Quarantine(row.clone()), edit).await?;
+
+        let state = self.state.reader.local();
+        let search = move || state.read(|view| uncovered_copies(view, &row, &readable, is_in_repository));
+        Ok(QuarantineChange { remaining: self.state.long_reads.run(search).await??, ..change })
     }
 
     /// Lifts a quarantine, and waits for all nodes.
@@ -154,8 +162,30 @@ impl Quarantines {
         let (mut images, sites) = self.state.long_reads.run(move || state.read(read)).await??;
         let truncated = images.len() > MAX_LISTED;
         images.truncate(MAX_LISTED);
-        Ok(QuarantineChange { quarantine, images, truncated, unconfirmed, sites, covers_cache })
+        Ok(QuarantineChange {
+            quarantine,
+            images,
+            truncated,
+            unconfirmed,
+            sites,
+            covers_cache,
+            remaining: RemainingCopies::default(),
+        })
     }
+}
+
+/// The copies that clients can pull although the quarantine is in force. A client that only knows a digest must not learn
+/// from their number whether unreadable repositories have it.
+fn uncovered_copies(
+    view: &dyn View,
+    row: &QuarantineRow,
+    readable: &[RepoPrefix],
+    is_in_repository: bool,
+) -> Result<RemainingCopies, ViewError> {
+    RemainingCopies::find(view, &row.image, &row.platforms, readable, |name, digest| {
+        let is_hidden = !is_in_repository && !readable.iter().any(|prefix| prefix.covers(name));
+        Ok(is_hidden || row.prefix.covers(name) || gate::quarantine(view, name, digest)?.is_some())
+    })
 }
 
 /// Returns the image that the client means, if a quarantine would cover nothing: it has given the image ID of

@@ -9,6 +9,7 @@ use portolan_meta::gate::{QuarantineRow, SignerTrust};
 use portolan_meta::policy::RepoPrefix;
 use portolan_oci::Digest;
 use portolan_registry_base::open_enum::OpenEnum;
+use portolan_registry_base::remaining::RemainingCopies;
 use portolan_registry_scanning::report::SeveritySettings;
 use portolan_signing::{SignerError, key_trust, keyless_trust};
 use portolan_units::exact;
@@ -472,6 +473,9 @@ pub struct QuarantineChange {
     /// Whether it covers a cache. Clients that use that cache as a mirror may turn to the original registry.
     #[serde(default)]
     pub covers_cache: bool,
+    /// Copies of the image outside the prefix that no quarantine covers. Empty after a quarantine is lifted.
+    #[serde(default)]
+    pub remaining: RemainingCopies,
 }
 
 /// An image that a quarantine affects.

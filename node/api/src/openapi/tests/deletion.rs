@@ -169,6 +169,7 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
     };
     let hold = HoldReport {
         missing: vec!["v2".to_owned()],
+        denied: Vec::new(),
         name: text("prod-eu"),
         images: vec![text("a:v1")],
         unknown: vec![text("v2")],

@@ -44,6 +44,7 @@ use portolan_meta::deletion;
 use portolan_meta::level::DOWNTIME;
 use portolan_meta::limits::GC_PAUSE_MS;
 use portolan_meta::outcome::Outcome;
+use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::GcPauseRow;
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::config::{RegistryConfig, ms};
@@ -359,6 +360,28 @@ impl GarbageCollection {
         }
         tracing::info!(?target, by, reason = request.reason, "purging");
         self.purges.purge(target, by).await
+    }
+
+    /// As [`Self::purge`], and then searches the other repositories for copies of the image. The report names those below the
+    /// `readable` prefixes.
+    ///
+    /// # Errors
+    /// As [`Self::purge`].
+    pub async fn purge_and_find_copies(
+        &self,
+        target: &TrashTarget,
+        request: &PurgeRequest,
+        by: &str,
+        readable: Vec<RepoPrefix>,
+    ) -> Result<PurgeReport, RegistryError> {
+        let TrashTarget::Image(image) = target else { return self.purge(target, request, by).await };
+
+        let platforms = self.purges.platforms_of(image).await?;
+        let report = self.purge(target, request, by).await?;
+        let Some(digest) = report.digest.filter(|_| !report.sites_only) else { return Ok(report) };
+
+        let remaining = self.purges.find_copies(&image.repo, digest, platforms, readable).await?;
+        Ok(PurgeReport { remaining, ..report })
     }
 
     /// Repeats the purge of the trash for one image. Unlike [`Self::purge`], that is no order to sites.

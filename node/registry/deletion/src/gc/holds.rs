@@ -19,6 +19,7 @@ use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::state::{LongReads, StateReader, StateServices, refused};
 use portolan_registry_base::tasks::outcome;
 use portolan_units::time::rfc3339;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
@@ -82,11 +83,12 @@ impl ImageHolds {
         let (HeldImages { names, digests, unknown }, row) = outcome(spawn_blocking(find)).await??;
         let until = self.hold_all(repo, &digests, request, by).await?;
         let missing = if row.is_some() { unknown.clone() } else { Vec::new() };
-        Ok(HoldReport { name: request.name.clone(), images: names, unknown, missing, until })
+        Ok(HoldReport { name: request.name.clone(), images: names, unknown, missing, denied: Vec::new(), until })
     }
 
     /// Protects the images with these digests of a manifest, a platform or a configuration, in each repository that
     /// `may_hold` permits. Container runtimes report an image by any of them, and under any name that it ever had there.
+    /// A digest that only other repositories below the `readable` prefixes have is reported as denied.
     ///
     /// # Errors
     /// As [`Self::hold`].
@@ -94,14 +96,25 @@ impl ImageHolds {
         &self,
         request: &HoldRequest,
         by: &str,
+        readable: Vec<RepoPrefix>,
         may_hold: impl Fn(&RepoName) -> Result<bool, RegistryError> + Send + 'static,
     ) -> Result<HoldReport, RegistryError> {
         check(&request.name, request.for_ms, &request.reason)?;
-        let wanted = request.images.iter().filter_map(|text| text.parse().ok()).collect();
+        let wanted: BTreeSet<Digest> = request.images.iter().filter_map(|text| text.parse().ok()).collect();
         let state = self.reader.linearizable().await?;
-        let find = move || state.read(|view| find_everywhere(view, &wanted, may_hold));
-        let DigestMatches { images: repos, known } = self.long_reads.run(find).await??;
-        let (mut images, mut until) = (Vec::new(), None);
+        let find = move || {
+            state.read(|view| {
+                let permitted = find_everywhere(view, &wanted, &may_hold)?;
+                let rest = wanted.difference(&permitted.known).copied().collect();
+                let is_only_readable =
+                    |repo: &RepoName| Ok(readable.iter().any(|prefix| prefix.covers(repo)) && !may_hold(repo)?);
+                Ok::<_, RegistryError>((permitted, find_everywhere(view, &rest, is_only_readable)?.known))
+            })
+        };
+        let (DigestMatches { images: repos, known }, denied) = self.long_reads.run(find).await??;
+
+        let mut images = Vec::new();
+        let mut until = None;
         for (repo, digests) in repos {
             until = self.hold_all(&repo, &digests, request, by).await?;
             images.extend(digests.iter().map(|digest| format!("{repo}@{digest}")));
@@ -112,6 +125,7 @@ impl ImageHolds {
             images,
             unknown: unknown.cloned().collect(),
             missing: Vec::new(),
+            denied: denied.iter().map(ToString::to_string).collect(),
             until,
         })
     }
@@ -156,7 +170,14 @@ impl ImageHolds {
         } else {
             unknown.push(image.reference.to_string());
         }
-        Ok(HoldReport { name: name.to_owned(), images, missing: unknown.clone(), unknown, until: None })
+        Ok(HoldReport {
+            name: name.to_owned(),
+            images,
+            missing: unknown.clone(),
+            unknown,
+            denied: Vec::new(),
+            until: None,
+        })
     }
 
     async fn change(&self, command: DeletionCommand) -> Result<(), RegistryError> {

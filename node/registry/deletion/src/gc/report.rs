@@ -5,6 +5,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::open_enum::OpenEnum;
+use portolan_registry_base::remaining::RemainingCopies;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -333,6 +334,9 @@ pub struct PurgeReport {
     pub freed_bytes: u64,
     /// Blobs of the image that stay, because other images reference them. Empty for the trash below a prefix.
     pub shared: Vec<SharedBlob>,
+    /// Copies of the image in other repositories, which clients can still pull.
+    #[serde(default)]
+    pub remaining: RemainingCopies,
     /// Files of removed blobs that nodes have not deleted yet.
     pub pending_files: Vec<PendingFiles>,
     /// Nodes whose databases may still have bytes of the removed manifests. Empty for the trash below a prefix.
@@ -426,6 +430,9 @@ pub struct HoldReport {
     /// Those of the unknown ones whose repository exists.
     #[serde(default)]
     pub missing: Vec<String>,
+    /// Those of the unknown ones that belong to this registry, but that the client may not hold.
+    #[serde(default)]
+    pub denied: Vec<String>,
     /// End of the hold; `null` if only a client ends it, or if it has ended.
     #[schemars(extend("format" = "date-time"))]
     pub until: Option<String>,

@@ -12,6 +12,7 @@ use crate::gc::{PendingFiles, PurgeReport, SharedBlob, TrashTarget};
 use futures::future::BoxFuture;
 use portolan_meta::command::{Command, DeletionCommand};
 use portolan_meta::deletion::{self, PURGED_WITH_IMAGE, TrashEntry};
+use portolan_meta::gate::platforms;
 use portolan_meta::id::RepoId;
 use portolan_meta::level::{FLEETS, level};
 use portolan_meta::limits::{BLOBS_PER_COLLECT, TRASH_PER_FORGET};
@@ -28,6 +29,7 @@ use portolan_oci::{Digest, Reference, RepoName};
 use portolan_registry_base::error::{DeletionError, RegistryError};
 use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::layers::LowerLayers;
+use portolan_registry_base::remaining::RemainingCopies;
 use portolan_registry_base::state::{ChangeFence, StateReader, StateWriter, refused};
 use portolan_registry_base::tasks::outcome;
 use portolan_units::time::rfc3339;
@@ -110,6 +112,29 @@ impl Purges {
             tokio::try_join!(self.erase(&gone), self.erase_manifests(&image.repo))?;
         let done = is_complete && report.pending_files.is_empty() && report.pending_metadata.is_empty();
         Ok(PurgeReport { images, done, ..report })
+    }
+
+    /// The platforms of an index, which only its row lists. So this has to precede the purge.
+    pub(super) async fn platforms_of(&self, image: &ImageRef) -> Result<Vec<Digest>, RegistryError> {
+        let (Some(PurgedImage { repo, digest, .. }), _) = self.find(image).await? else { return Ok(Vec::new()) };
+        self.steps.read(move |view| platforms(view, repo, &digest).map(Vec::from_iter)).await
+    }
+
+    /// Finds a purged image, or its platforms, outside the repositories that its purge covers.
+    pub(super) async fn find_copies(
+        &self,
+        repo: &RepoName,
+        image: Digest,
+        platforms: Vec<Digest>,
+        readable: Vec<RepoPrefix>,
+    ) -> Result<RemainingCopies, RegistryError> {
+        let repo = repo.clone();
+        let search = move |view: &dyn View| {
+            let other = other_name(view, &repo)?;
+            let is_purged = |name: &RepoName, _: &Digest| Ok(*name == repo || Some(name) == other.as_ref());
+            RemainingCopies::find(view, &image, &platforms, &readable, is_purged)
+        };
+        self.steps.read(search).await
     }
 
     /// Sites keep images longer than their hub. So the purge of a digest that it no longer has is an order to them.
