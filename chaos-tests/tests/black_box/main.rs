@@ -19,6 +19,7 @@ mod conformance;
 mod console;
 mod crowd;
 mod dashboards;
+mod default_ack;
 mod deltas;
 mod dev;
 mod disk;
