@@ -201,7 +201,7 @@ impl MatchOutput {
             None => UncheckedCause::Unsupported,
             Some(0) if is_only_listed(family, name) => UncheckedCause::Unsupported,
             Some(0) if !has_os_packages => UncheckedCause::NoPackageList,
-            Some(0) if lacks_source && (other_release.is_some() || !has_ended) => UncheckedCause::NoAdvisories,
+            Some(0) if lacks_source => UncheckedCause::NoAdvisories,
             _ if *has_ended => UncheckedCause::Ended,
             Some(_) => return None,
         };

@@ -131,8 +131,8 @@ async fn an_unchecked_system_is_clean_nowhere_and_needs_an_exception() -> Result
         (&[FEDORA, RPM], "os:fedora", "unsupported"),
         (&[DPKG], "os:none", "unsupported"),
         (&[(DEBIAN.0, "forky/sid\n"), DPKG], "os:debian", "no-advisories"),
-        (&[BIONIC], "os:ubuntu", "no-package-list"),
-        (&[("etc/alpine-release", "3.8.5\n"), APK], "os:alpine", "ended"),
+        (&[("etc/alpine-release", "3.20.3\n")], "os:alpine", "no-package-list"),
+        (&[BIONIC, DPKG], "os:ubuntu", "ended"),
     ];
     for (files, id, cause) in cases {
         push(&cluster, id, &image_of(files)?).await?;
@@ -175,12 +175,13 @@ async fn a_system_about_which_the_output_of_trivy_is_silent_is_unchecked() -> Re
     };
     run(&cluster, "gate set prod --deny-severity critical").await?;
     let branch = ("etc/apk/repositories", "https://mirror.example.org/alpine/latest-stable/main\n");
-    let cases: [(&str, &[LayerFile], Option<&str>); 3] = [
+    let cases: [(&str, &[LayerFile], Option<&str>); 4] = [
         (
             "os:alpine",
             &[("etc/alpine-release", "3.20.3\n"), branch, APK],
             Some("no advisories for alpine latest-stable"),
         ),
+        ("os:ended", &[("etc/alpine-release", "3.8.5\n"), APK], Some("no advisories for alpine 3.8")),
         ("os:arch", &[("usr/lib/os-release", "NAME=\"Arch Linux\"\nID=arch\n")], Some("a system that Trivy knows")),
         ("os:scratch", &[("app/os-release", "ID=arch\n")], None),
     ];
