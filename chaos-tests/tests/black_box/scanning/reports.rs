@@ -87,8 +87,8 @@ async fn no_packages_and_a_failure_never_look_like_no_vulnerabilities() -> Resul
     assert_fails(run(&cluster, &format!("scan run {DATABASE}")).await, &["no container image"]);
     report(&cluster, "team/app:v1").await?;
     assert_eq!(get(&cluster, "scan").await?["images"], json!({"failed": 1, "no-packages": 1, "scanned": 1}));
-    let text = run(&cluster, "scan find --cve CVE-2099-0006").await?;
-    assert!(text.contains("in 0 images") && text.contains("not scanned with the current database: 1 image"), "{text}");
+    let incomplete = run(&cluster, "scan find --cve CVE-2099-0006").await;
+    assert_fails(incomplete, &["exit status: 1", "in 0 images", "not scanned with the current database: 1 image"]);
 
     let enable = format!("scan enable --database {DATABASE} --exclude old --java-database tools/java:1");
     assert_fails(run(&cluster, &enable).await, &["tools/java:1 does not exist"]);

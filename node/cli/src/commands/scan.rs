@@ -157,6 +157,7 @@ async fn run_again(args: &ScannedImageArgs) -> Result<(), CommandError> {
 }
 
 /// Reads all pages, and prints them as one.
+/// Fails if an image lacks a current report, because the result may then lack that image.
 async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&below.query.server)?;
     let [cve, package] = [cve, package].map(|text| text.as_deref().unwrap_or_default());
@@ -165,7 +166,8 @@ async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(),
         let given: Vec<_> = parameters.into_iter().filter(|(_, value)| !value.is_empty()).collect();
         client.call(&FIND_IMAGES, &given).within(READ_TIMEOUT).await
     };
-    let (mut all, progress) = (page("").await?, ProgressBar::new_spinner());
+    let mut all = page("").await?;
+    let progress = ProgressBar::new_spinner();
     while let Some(after) = all.data.next.take() {
         progress.set_message(format!("found {}, up to {after}", counted(all.data.images.len() as u64, "image")));
         let next = page(&after).await?;
@@ -183,9 +185,9 @@ async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(),
         }
     }
     all.json = serde_json::to_string(&all.data).map_err(std::io::Error::other)?;
-    Ok(print_report(&all, below.query.json, |report| {
-        render::search(if cve.is_empty() { package } else { cve }, report)
-    })?)
+    print_report(&all, below.query.json, |report| render::search(if cve.is_empty() { package } else { cve }, report))?;
+
+    if all.data.not_scanned > all.data.unchecked { Err(CommandError::NeedsAttention) } else { Ok(()) }
 }
 
 async fn exception(command: &ExceptionCommand) -> Result<(), CommandError> {
