@@ -14,9 +14,15 @@ use portolan_meta::view::{View, ViewError};
 /// Number of undone decisions that each status checks. With more, it warns in any case.
 const CHECKED_DECISIONS: usize = 64;
 
+/// Age up to which a backup counts as recent: eight days, so that a weekly one may be late.
+const RECENT_BACKUP_MS: u64 = 8 * 86_400_000;
+
 pub(super) fn warnings(view: &dyn View, nodes: &[NodeRow], now_ms: u64) -> Result<Vec<Warning>, ViewError> {
-    let (mut found, targets) = (Vec::new(), backups(view)?);
-    if targets.is_empty() && level(view)? >= DECISIONS && !query::catalog(view, None, 1)?.is_empty() {
+    let mut found = Vec::new();
+    let targets = backups(view)?;
+    // A timer that starts the backups has no known interval. A service has one, and a warning of its own.
+    let is_in_use = |row: &BackupRow| row.every_ms.is_some() || now_ms.saturating_sub(row.at_ms) <= RECENT_BACKUP_MS;
+    if !targets.iter().any(is_in_use) && level(view)? >= DECISIONS && !query::catalog(view, None, 1)?.is_empty() {
         found.push(Warning::NoBackup);
     }
     for BackupRow { target, at_ms, every_ms } in targets {
@@ -89,6 +95,16 @@ mod tests {
         assert_eq!(names(&registry, 2 * DAY + 2), ["backup_overdue"]);
         registry.run(Command::Recovery(RecoveryCommand::EndBackups { target: "daily".to_owned() }));
         assert!(names(&registry, 3 * DAY).is_empty());
+    }
+
+    #[test]
+    fn backups_from_a_timer_are_missed_after_eight_days() {
+        let mut registry = TestRegistry::new();
+        registry.push("app", "image", &[], &["v1"]);
+        registry.run(Command::Recovery(RecoveryCommand::RecordBackup { target: "nightly".to_owned(), every_ms: None }));
+
+        assert!(names(&registry, 7 * DAY).is_empty());
+        assert_eq!(names(&registry, 9 * DAY), ["no_backup"]);
     }
 
     #[test]

@@ -383,7 +383,7 @@ pub enum Warning {
     OutsideRegions { prefix: String, regions: Vec<String> },
     /// Two intervals have passed without a complete backup.
     BackupOverdue { target: String, last_ms: u64, every_ms: u64 },
-    /// The cluster has images, but knows no backup.
+    /// The cluster has images, but knows no recent backup.
     NoBackup,
     /// These nodes admit clients without a role.
     OpenAccess(Vec<String>),
