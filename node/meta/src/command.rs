@@ -128,6 +128,8 @@ pub enum Command {
     SetPolicy { prefix: RepoPrefix, policy: PolicyRow },
     /// Replaces the bandwidth limits between regions.
     SetBandwidth(BandwidthRow),
+    /// Replaces the bandwidth limits only if they are still `old`. Requires level 6.
+    ReplaceBandwidth { old: BandwidthRow, new: BandwidthRow },
     /// Shows a blob in a repository because another repository shows it. The proposer has checked that the client may
     /// pull from that one.
     MountBlob {
@@ -288,6 +290,7 @@ impl Command {
             Self::Unlinked { .. } => "Unlinked",
             Self::SetPolicy { .. } => "SetPolicy",
             Self::SetBandwidth(_) => "SetBandwidth",
+            Self::ReplaceBandwidth { .. } => "ReplaceBandwidth",
             Self::MountBlob { .. } => "MountBlob",
             Self::PutManifestPart { .. } => "PutManifestPart",
             Self::PutManifest(_) => "PutManifest",

@@ -54,6 +54,7 @@
 //! | 5 | gates on caches: [`crate::cache_gate`] |
 //! | 5 | pushes into other registries: [`crate::downstream`] |
 //! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
+//! | 6 | two changes of a setting at once lose neither: [`EXCLUSIVE_CHANGES`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -128,6 +129,9 @@ pub const LISTED_ATTESTATIONS: u32 = 5;
 pub const DISABLED_ACCOUNTS: u32 = 5;
 /// Introduces changes of upstreams and providers that name the revision that they replace.
 pub const CONDITIONAL_SETTINGS: u32 = 5;
+/// Introduces the expected revision 0 for a gate, a signer and the scan settings, which means that they must not exist.
+/// Also introduces [`crate::command::Command::ReplaceBandwidth`].
+pub const EXCLUSIVE_CHANGES: u32 = 6;
 /// Introduces the role that a longer prefix needs to widen an inherited `never-outside`.
 pub const GUARDED_RESIDENCY: u32 = 5;
 

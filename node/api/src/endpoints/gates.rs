@@ -2,7 +2,8 @@
 
 use super::catalog::readable;
 use super::shared::{
-    AFTER, BAD_ACCESS, BAD_DELETION, DRY_RUN, IF_MATCH, IMAGE, NO_SUCH_IMAGE, PREFIX, PREFIX_BELOW, SETTINGS_CHANGED,
+    AFTER, BAD_ACCESS, BAD_DELETION, DRY_RUN, IF_MATCH, IF_REVISION, IMAGE, NO_SUCH_IMAGE, PREFIX, PREFIX_BELOW,
+    SETTINGS_CHANGED,
 };
 use crate::endpoint::ParameterKind::{Flag, TextUpTo};
 use crate::endpoint::{
@@ -83,7 +84,7 @@ pub const LIST_SIGNERS: AdminEndpoint<AgedReply<SignersReport>> =
 pub const SET_SIGNER: AdminEndpoint<RevisedReply<SignerReport>, SignerSettings, SignerName> =
     AdminRoute::new(&Method::PUT, "signers", "setSigner", AdminRight::MAINTAINERS)
         .summary("Create or replace a signer.")
-        .takes(&[PREFIX, SIGNER, DRY_RUN, IF_MATCH])
+        .takes(&[PREFIX, SIGNER, DRY_RUN, IF_REVISION])
         .accepts("SignerWanted")
         .up_to(SIGNER_BODY_BYTES)
         .returns(&[(200, "The signer.")])
@@ -122,7 +123,7 @@ pub const LIST_GATES: AdminEndpoint<AgedReply<GatesReport>> =
 pub const SET_GATE: AdminEndpoint<RevisedReply<GateReport>, GateSettings, RepoPrefix> =
     AdminRoute::new(&Method::PUT, "gates", "setGate", AdminRight::MAINTAINERS)
         .summary("Create or replace the gate of a prefix. It refuses no pull of an image that has been served.")
-        .takes(&[PREFIX, TRY_GATE, AFTER, IF_MATCH])
+        .takes(&[PREFIX, TRY_GATE, AFTER, IF_REVISION])
         .accepts("GateWanted")
         .returns(&[(200, "The gate.")])
         .refuses(&[BAD_ACCESS, GATE_CONFLICT, SETTINGS_CHANGED])

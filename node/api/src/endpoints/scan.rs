@@ -3,8 +3,8 @@
 use super::catalog::readable;
 use super::gates::{is_observer, listed, prefixes_of};
 use super::shared::{
-    AFTER, BAD_ACCESS, DRY_RUN, ENTRIES, IF_MATCH, IMAGE, NO_SUCH_IMAGE, PREFIX, PREFIX_BELOW, PREFIX_PATTERN,
-    SETTINGS_CHANGED,
+    AFTER, BAD_ACCESS, DRY_RUN, ENTRIES, IF_MATCH, IF_REVISION, IMAGE, NO_SUCH_IMAGE, PREFIX, PREFIX_BELOW,
+    PREFIX_PATTERN, SETTINGS_CHANGED,
 };
 use crate::endpoint::ParameterKind::{Flag, Matching, NameMatching, TextUpTo};
 use crate::endpoint::{
@@ -78,7 +78,7 @@ pub const READ_SCANNING: AdminEndpoint<AgedReply<ScanningReport>> =
 pub const ENABLE_SCANNING: AdminEndpoint<RevisedReply<ScanningReport>, ScanningRequest> =
     AdminRoute::new(&Method::PUT, "scan", "enableScanning", AdminRight::OPERATORS)
         .summary("Enable scanning, or replace its settings. Failed scans are repeated.")
-        .takes(&[IF_MATCH])
+        .takes(&[IF_REVISION])
         .accepts("ScanningWanted")
         .returns(&[(200, "The state.")])
         .refuses(&[BAD_ACCESS, SCAN_CONFLICT, SETTINGS_CHANGED])

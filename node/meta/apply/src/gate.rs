@@ -1,5 +1,6 @@
 //! Changes of signers, gates and quarantines, and the check of evidence before a tag moves.
 
+use super::level::has_revision;
 use super::tx::{ApplyTransaction, refused};
 use super::{cache_marks, events, scanned};
 use portolan_meta::deletion::attached_tag;
@@ -33,7 +34,7 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &GateCommand) -> Re
         }
         GateChange::Quarantine(_) | GateChange::Lift { .. } => None,
     };
-    if expected.is_some() && *expected != known {
+    if !has_revision(tx.view(), *expected, known)? {
         return refused(Refusal::Gate(GateRefusal::Changed));
     }
     let (revision, by, at_ms) = (tx.index, by.clone(), tx.now_ms);

@@ -6,13 +6,24 @@ use super::{keyring, member, recovery};
 use portolan_meta::codec::corrupt;
 use portolan_meta::family::Family;
 use portolan_meta::key;
-use portolan_meta::level::{CONDITIONAL_SETTINGS, DELETION, KEYRING, MEMBERS, NEWEST, RECOVERY, level};
+use portolan_meta::level::{
+    CONDITIONAL_SETTINGS, DELETION, EXCLUSIVE_CHANGES, KEYRING, MEMBERS, NEWEST, RECOVERY, level,
+};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::view::{View, ViewError};
 
 /// Whether a command expects another revision than the current one. Earlier versions do not see the condition.
 pub(crate) fn is_outdated(view: &dyn View, expected: Option<u64>, current: u64) -> Result<bool, ViewError> {
     Ok(expected.is_some_and(|expected| expected != current) && level(view)? >= CONDITIONAL_SETTINGS)
+}
+
+/// Whether a row that may be absent has the expected revision. From level 6 on, an absent row has the revision 0.
+pub(crate) fn has_revision(view: &dyn View, expected: Option<u64>, current: Option<u64>) -> Result<bool, ViewError> {
+    Ok(match (expected, current) {
+        (None, _) => true,
+        (Some(0), None) => level(view)? >= EXCLUSIVE_CHANGES,
+        _ => expected == current,
+    })
 }
 
 /// Raises the level by one. A level that has been reached already has no effect.

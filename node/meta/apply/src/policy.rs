@@ -4,11 +4,12 @@ use super::tx::{ApplyTransaction, refused};
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::lease::ALL_REPOS;
-use portolan_meta::level::{SETTINGS_FILES, level};
+use portolan_meta::level::{EXCLUSIVE_CHANGES, SETTINGS_FILES, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::{PolicyRow, Regions, RepoPrefix, TagReads};
+use portolan_meta::query;
 use portolan_meta::row::BandwidthRow;
 use portolan_meta::view::{View, ViewError};
 use portolan_sabotage::Sabotage;
@@ -50,6 +51,20 @@ pub(super) fn set(
 /// Maximum number of prefixes with a policy, and of those with lifecycle settings.
 pub(crate) fn prefix_limit(view: &dyn View) -> Result<usize, ViewError> {
     Ok(if level(view)? >= SETTINGS_FILES { limits::POLICIES } else { limits::EARLY_PREFIXES })
+}
+
+/// Replaces the bandwidth limits, unless another command has changed them since the client read `old`.
+pub(super) fn replace_bandwidth(
+    tx: &mut ApplyTransaction<'_>,
+    old: &BandwidthRow,
+    new: &BandwidthRow,
+) -> Result<Outcome, ViewError> {
+    super::level::from(tx, EXCLUSIVE_CHANGES, |tx| {
+        if query::bandwidth(tx.view())? != *old {
+            return refused(Refusal::RevisionChanged);
+        }
+        set_bandwidth(tx, new)
+    })
 }
 
 /// Replaces the bandwidth limits. A limit of 0 is refused, because transfers would wait forever.

@@ -1,6 +1,7 @@
 //! Records the results of scans. A proposer may have read any earlier state, so an outdated result changes nothing.
 
 use super::deletion::trash;
+use super::level::has_revision;
 use super::tx::{ApplyTransaction, refused, too_many};
 use super::{manifest, scanned};
 use bytes::Bytes;
@@ -27,7 +28,8 @@ const OUTDATED: Applied = Ok(Outcome::Refused(Refusal::ScanOutdated));
 pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &ScanCommand) -> Applied {
     match command {
         ScanCommand::SetSettings { settings, expected } => {
-            if expected.is_some() && *expected != scan::settings(tx.view())?.map(|row| row.revision) {
+            let known = scan::settings(tx.view())?.map(|row| row.revision);
+            if !has_revision(tx.view(), *expected, known)? {
                 return OUTDATED;
             }
             let row = settings.clone().map(|row| ScanSettingsRow { revision: tx.index, ..row });

@@ -76,6 +76,7 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         | Command::NodeBoot(_)
         | Command::SetNodeState { .. }
         | Command::SetBandwidth(_)
+        | Command::ReplaceBandwidth { .. }
         | Command::SetRouting { .. }
         | Command::CommitBlob { .. }
         | Command::MountBlob { .. }

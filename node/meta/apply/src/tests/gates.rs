@@ -190,6 +190,22 @@ fn no_tag_moves_to_a_quarantined_manifest_or_to_an_index_above_it() {
 }
 
 #[test]
+fn from_level_6_on_only_the_first_of_two_creations_succeeds() {
+    let create = || {
+        let change = GateChange::SetGate(GateRow { prefix: prefix("app"), ..GateRow::default() });
+        Command::Gate(Box::new(GateCommand { change, expected: Some(0), by: "mona".to_owned() }))
+    };
+    let changed = Outcome::Refused(Refusal::Gate(GateRefusal::Changed));
+
+    let mut world = raised(World::at_level_3(), 5);
+    assert_eq!(world.run(1, create()), changed);
+
+    let mut world = raised(world, 6);
+    revision(&mut world, create());
+    assert_eq!(world.run(1, create()), changed);
+}
+
+#[test]
 fn quarantines_have_limits_and_everything_needs_level_3() {
     let mut world = World::at_level_3();
     let is_refused = |outcome| matches!(outcome, Outcome::Refused(Refusal::Gate(GateRefusal::Conflict(_))));

@@ -240,6 +240,22 @@ fn the_first_reported_checksum_table_is_kept() {
 }
 
 #[test]
+fn from_level_6_on_only_the_first_of_two_changes_replaces_the_bandwidth_limits() {
+    let limits = |bytes_per_second| BandwidthRow {
+        limits: vec![BandwidthLimit { from: None, to: None, class: None, bytes_per_second }],
+    };
+    let replace = |rate| Command::ReplaceBandwidth { old: BandwidthRow::default(), new: limits(rate) };
+
+    let mut world = super::world::raised(World::at_level_3(), 5);
+    assert!(matches!(world.run(1, replace(5)), Outcome::Refused(Refusal::LevelTooLow { .. })));
+
+    let mut world = super::world::raised(world, 6);
+    assert_eq!(world.run(1, replace(5)), Outcome::Done);
+    assert_eq!(world.run(1, replace(9)), Outcome::Refused(Refusal::RevisionChanged));
+    assert_eq!(query::bandwidth(&world.state).unwrap(), limits(5));
+}
+
+#[test]
 fn the_first_matching_bandwidth_limit_applies_and_zero_is_refused() {
     let mut world = World::new();
     let limit = |from: &str, to: &str, class, bytes_per_second| {

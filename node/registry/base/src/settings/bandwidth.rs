@@ -5,6 +5,7 @@ use crate::open_enum::OpenEnum;
 use portolan_meta::limits::BANDWIDTH_LIMITS;
 use portolan_meta::placement::Topology;
 use portolan_meta::row::{BandwidthLimit, BandwidthRow, TrafficClass};
+use portolan_oci::Digest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -46,6 +47,12 @@ pub struct BandwidthSetting {
 }
 
 impl BandwidthSettings {
+    /// Identifies these limits in the condition of a change.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        Digest::sha256_of(&portolan_meta::codec::encode(self))
+    }
+
     /// Validates the limits against the regions of the cluster.
     pub(crate) fn validate(&self, topology: &Topology) -> Result<(), PolicyError> {
         let (count, limit) = (self.limits.len(), BANDWIDTH_LIMITS);

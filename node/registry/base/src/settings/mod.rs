@@ -219,15 +219,31 @@ impl ReplicatedSettings {
         Ok(self.reader.linearizable().await?.read(query::bandwidth)?.into())
     }
 
-    /// Replaces all bandwidth limits.
+    /// Replaces all bandwidth limits. With `only_if`, the current limits must have one of these digests.
     ///
     /// # Errors
-    /// `Policy`, `NotConfirmed`, `NoQuorum`.
-    pub async fn set_bandwidth(&self, bandwidth: BandwidthSettings) -> Result<BandwidthSettings, RegistryError> {
+    /// `Policy`, `SettingsChanged`, `NotConfirmed`, `NoQuorum`.
+    pub async fn set_bandwidth(
+        &self,
+        bandwidth: BandwidthSettings,
+        only_if: Option<Vec<portolan_oci::Digest>>,
+    ) -> Result<BandwidthSettings, RegistryError> {
         let view = self.reader.linearizable().await?;
         view.read(|view| Ok::<_, RegistryError>(bandwidth.validate(&Topology::read(view)?)?))?;
-        let row = BandwidthRow::from(bandwidth.clone());
-        match self.writer.propose(Command::SetBandwidth(row)).await? {
+
+        let old = view.read(query::bandwidth)?;
+        let new = BandwidthRow::from(bandwidth.clone());
+        let command = match only_if {
+            Some(digests) if !digests.contains(&BandwidthSettings::from(old.clone()).digest()) => {
+                return Err(RegistryError::SettingsChanged);
+            }
+            Some(_) if view.read(level)? >= portolan_meta::level::EXCLUSIVE_CHANGES => {
+                Command::ReplaceBandwidth { old, new }
+            }
+            _ => Command::SetBandwidth(new),
+        };
+
+        match self.writer.propose(command).await? {
             Outcome::Done => {
                 tracing::info!(?bandwidth, "bandwidth limits changed");
                 Ok(bandwidth)
