@@ -366,7 +366,7 @@ async fn only_people_of_a_domain_sign_in_and_each_gets_a_name() {
     let (server, issuer) = (Server::with_access(Setup::default()).await, Issuer::start().await);
     let settings = json!({"issuer": issuer.url(), "client_id": "registry", "required_claims": {"hd": "a.org"}});
     server.as_user(1, "root").change("PUT", "providers/id", &json!({"oidc": settings})).await;
-    for stranger in [json!({"sub": "s"}), json!({"sub": "s", "hd": "b.org"})] {
+    for stranger in [json!({"sub": "s"}), json!({"sub": "s", "hd": "b.org"}), json!({"sub": "s", "hd": ["b.org"]})] {
         assert_eq!(sign_in_with(&server, &stranger).await["errors"][0]["code"], "DENIED", "{stranger}");
     }
     for (sub, (is_verified, name)) in
@@ -377,6 +377,9 @@ async fn only_people_of_a_domain_sign_in_and_each_gets_a_name() {
         let answer = sign_in_with(&server, &claims).await;
         assert!(answer["name"].as_str().is_some_and(|given| given.starts_with(name)), "{answer}");
     }
+
+    let listed = json!({"sub": "l", "hd": ["b.org", "a.org"], "preferred_username": "lee"});
+    assert_eq!(sign_in_with(&server, &listed).await["name"], "lee");
     server.stop().await;
 }
 

@@ -333,7 +333,12 @@ impl People {
         if nonce.is_some() && claims.get("nonce").as_deref() != nonce {
             return Err(issuer.refused("the ID token belongs to another sign-in; begin again"));
         }
-        if let Some(difference) = claims::differences(&issuer.row.required_claims, |name| claims.get(name)).next() {
+        let required = &issuer.row.required_claims;
+        // A list, such as the groups at GitLab, has to contain the required value.
+        let claim = |name: &str| {
+            claims.list(name).into_iter().find(|value| required.get(name) == Some(value)).or_else(|| claims.get(name))
+        };
+        if let Some(difference) = claims::differences(required, claim).next() {
             return Err(issuer.wrong_claims(format!("this account may not sign in here, because {difference}")));
         }
         let person = claims::person(&claims, issuer.groups(&claims, tokens).await?);

@@ -4,6 +4,7 @@
 //!   other parts.
 //! - `changes`: who may make a change, and its proposal. `viewer`: who may see what.
 //! - `new_principal`: checks of new principals. `explain`: reasons for decisions. `reports`: rows as clients see them.
+//! - `public_issuers`: the issuers at which anybody can get an account.
 
 mod changes;
 mod explain;
@@ -11,6 +12,7 @@ mod grants;
 mod new_principal;
 mod principals;
 mod providers;
+mod public_issuers;
 mod reports;
 mod secrets;
 mod service;

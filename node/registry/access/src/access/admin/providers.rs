@@ -1,6 +1,7 @@
 //! Identity providers.
 
 use super::changes::{ChangeRight, invalid};
+use super::public_issuers::admits_strangers;
 use super::reports::provider_report;
 use super::service::AccessAdmin;
 use crate::access::people::{ProviderError, with_secret};
@@ -65,6 +66,9 @@ impl AccessAdmin {
                 }
 
                 let mut row = provider_row(settings, None);
+                let stored = state.read(access::providers)?.into_iter().find(|(stored, _)| stored == name);
+                check_admission(&row, stored.map(|(_, stored)| stored).as_ref())?;
+
                 // A new secret also replaces one whose key is lost.
                 if row.secret_mut().is_none() {
                     row = provider_row(settings, state.read(|view| with_secret(view, &self.credentials, name))?);
@@ -114,6 +118,16 @@ impl AccessAdmin {
             [old, Some(new)].map(|row| row.and_then(|mut row| row.secret_mut().take()).unwrap_or_default());
         secret_changes(option, old, new)
     }
+}
+
+/// Refuses a provider that lets strangers sign in. A stored one keeps working while its people stay the same, so that
+/// an admin can still replace its secret.
+fn check_admission(new: &ProviderRow, stored: Option<&ProviderRow>) -> Result<(), AccessChangeError> {
+    let ProviderRow::Oidc(new) = new else { return Ok(()) };
+    let is_stored = matches!(stored, Some(ProviderRow::Oidc(old))
+        if old.issuer == new.issuer && old.client_id == new.client_id && old.required_claims == new.required_claims);
+
+    admits_strangers(new).filter(|_| !is_stored).map_or(Ok(()), |reason| Err(invalid("provider", reason)))
 }
 
 /// The provider has refused a test, or did not answer.
@@ -170,7 +184,7 @@ fn search(SearchSettings { base, filter }: SearchSettings) -> LdapSearch {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::provider_row;
+    use super::{check_admission, provider_row};
     use crate::access::admin::reports::provider_report;
     use crate::access::report::ProviderSettings;
     use portolan_meta::row::ProviderRow;
@@ -213,6 +227,21 @@ mod tests {
             assert!(!serde_json::to_string(&report).unwrap().contains("s3cret"));
             assert_eq!(provider_row(&report.settings, Some(first.clone())), first, "a report can be sent back");
         }
+    }
+
+    #[test]
+    fn only_a_stored_provider_may_admit_every_google_account() {
+        let google = |claims: Value| {
+            let issuer = "https://accounts.google.com";
+            row(json!({"oidc": {"issuer": issuer, "client_id": "x", "required_claims": claims}}), None)
+        };
+        let open = google(json!({}));
+        let limited = google(json!({"hd": "example.org"}));
+
+        assert!(check_admission(&open, None).is_err());
+        assert!(check_admission(&open, Some(&limited)).is_err());
+        assert!(check_admission(&open, Some(&open)).is_ok());
+        assert!(check_admission(&limited, Some(&open)).is_ok());
     }
 
     #[test]
