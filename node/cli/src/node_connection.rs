@@ -38,24 +38,29 @@ pub struct NodeConnection {
     /// The address that the user has given for the cluster, and the file with its CA certificates.
     given: Url,
     ca: Option<PathBuf>,
-    /// The route that `server` describes. Without a scheme, it has plain HTTP.
+    /// The route that `server` describes. On loopback without a scheme, it has plain HTTP.
     assumed: NodeRoute,
     /// The route once its scheme is known.
     confirmed: Arc<OnceLock<NodeRoute>>,
 }
 
 impl NodeConnection {
-    /// Prepares requests to the node at `server`: `host:port` or a URL. An address without a scheme changes to HTTPS if
-    /// its port speaks TLS, and never back. `ca` has the CA certificates.
+    /// Prepares requests to the node at `server`: `host:port` or a URL. `ca` has the CA certificates.
+    ///
+    /// An address without a scheme means HTTPS, because somebody on the network could answer in plain HTTP to get the
+    /// credentials. Only on loopback and without `ca`, the port decides.
     ///
     /// # Errors
     /// Fails if the address is invalid, there are no CA certificates, or the HTTP client cannot be created.
     pub fn open(server: &str, ca: Option<&Path>) -> Result<Self, ClientError> {
         let server = server.to_owned();
         let Some(given) = address(&server) else { return Err(ClientError::Address { server }) };
-        let assumed = NodeRoute::open(given.clone(), &given, ca)?;
-        let has_scheme = server.contains("://") || assumed.is_secure();
-        let confirmed = if has_scheme { OnceLock::from(assumed.clone()) } else { OnceLock::new() };
+        let has_scheme = server.contains("://");
+        let needs_tls = !has_scheme && (ca.is_some() || !is_loopback(&server));
+
+        let assumed = NodeRoute::open(if needs_tls { with_tls(&given) } else { given.clone() }, &given, ca)?;
+        let confirmed =
+            if has_scheme || assumed.is_secure() { OnceLock::from(assumed.clone()) } else { OnceLock::new() };
         Ok(Self { server, given, ca: ca.map(Path::to_owned), assumed, confirmed: Arc::new(confirmed) })
     }
 
@@ -99,37 +104,15 @@ impl NodeConnection {
 
         let secure = with_tls(&self.assumed.base);
         // Without any trust, each handshake ends at the certificate.
-        match NodeRoute::trusting(secure.clone(), TrustStore::empty())?.probe(within).await {
-            Some(error) if error.is_refused_certificate() => {
-                let route = NodeRoute::open(secure, &self.given, self.ca.as_deref())?;
-                self.confirmed.get_or_init(|| route);
-            }
-            // Credentials cross a network as plain text only if the port has shown that it has no TLS.
-            Some(error) if !is_loopback(&self.server) => {
-                if !self.speaks_plain_http(&error, within).await {
-                    return Err(self.connection_error(error));
-                }
-                self.confirmed.get_or_init(|| self.assumed.clone());
-            }
-            _ => {}
+        if NodeRoute::trusting(secure.clone(), TrustStore::empty())?
+            .probe(within)
+            .await
+            .is_some_and(|error| error.is_refused_certificate())
+        {
+            let route = NodeRoute::open(secure, &self.given, self.ca.as_deref())?;
+            self.confirmed.get_or_init(|| route);
         }
         Ok(())
-    }
-
-    /// Whether the handshake has failed because the port has no TLS. A port that is slow or that closes the connection
-    /// may have it.
-    async fn speaks_plain_http(&self, handshake: &SendError, within: Duration) -> bool {
-        if handshake.is_timeout() {
-            return false;
-        }
-        if handshake.root_cause().to_string().contains(NOT_TLS) {
-            return true;
-        }
-
-        // Some plain balancers close the connection without an answer, and some proxies refuse tunnels.
-        let anonymous = NodeRequest { timeout: within, ..NodeRequest::get("/readyz") };
-        let result = self.send_and_redirect(&anonymous).await;
-        result.is_ok() && !may_be_tls_port(&result)
     }
 
     /// Address of the node, as given.
@@ -150,10 +133,6 @@ impl NodeConnection {
     pub fn send<'a>(&'a self, request: &'a NodeRequest<'_>) -> BoxFuture<'a, Result<NodeResponse, ClientError>> {
         // Not an `async fn`: the compiler repeats the body of one beside each command that awaits it.
         Box::pin(async move {
-            // On a network, a plain request to a port with TLS would reveal its credentials.
-            if !is_loopback(&self.server) {
-                self.detect_tls(request.timeout).await?;
-            }
             let is_confirmed = self.confirmed.get().is_some();
             let result = self.send_and_redirect(request).await;
             if is_confirmed {
@@ -353,27 +332,27 @@ mod tests {
 
     #[test]
     fn errors_show_the_request_id_and_5xx_may_have_been_applied() {
-        let connection = NodeConnection::open("node-a:5000", None).unwrap();
+        let connection = NodeConnection::open("localhost:5000", None).unwrap();
         for (status, body, message, may_have_applied) in [
             (
                 500,
                 r#"{"errors":[{"code":"UNKNOWN","message":"it failed","detail":{"request_id":"01K"}}]}"#,
-                "node-a:5000 returned an error: it failed (UNKNOWN, request 01K)",
+                "localhost:5000 returned an error: it failed (UNKNOWN, request 01K)",
                 true,
             ),
             (
                 409,
                 r#"{"errors":[{"code":"POLICY_INVALID","message":"no","detail":{"known":["eu"]}}]}"#,
-                "node-a:5000 returned an error: no (POLICY_INVALID)",
+                "localhost:5000 returned an error: no (POLICY_INVALID)",
                 false,
             ),
             (
                 409,
                 r#"{"errors":[{"code":"NODE_UNFIT","message":"no","detail":{"reasons":["a","b"]}}]}"#,
-                "node-a:5000 returned an error: no (NODE_UNFIT)\n  a\n  b",
+                "localhost:5000 returned an error: no (NODE_UNFIT)\n  a\n  b",
                 false,
             ),
-            (502, "a proxy's  page", "node-a:5000 returned 502: a proxy's page", true),
+            (502, "a proxy's  page", "localhost:5000 returned 502: a proxy's page", true),
         ] {
             let (body, warnings) = (body.to_owned(), ResponseWarnings::default());
             let response = NodeResponse { status, body, etag: None, warnings };
@@ -426,50 +405,22 @@ mod tests {
         assert_eq!(redirected_to(&NodeRequest { method: Method::PUT, ..NodeRequest::get("/") }, 301, "/x"), None);
     }
 
-    #[tokio::test]
-    async fn no_plain_request_follows_a_handshake_without_an_answer() {
-        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut connection = NodeConnection::open(&silent.local_addr().unwrap().to_string(), None).unwrap();
-        // The route stays on loopback, but the address now looks like that of another machine.
-        connection.server = "node-a:5000".to_owned();
+    #[test]
+    fn plain_http_needs_its_scheme_or_loopback_without_a_ca() {
+        let ca = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&ca, rcgen::generate_simple_self_signed(Vec::new()).unwrap().cert.pem()).unwrap();
 
-        let request = NodeRequest { timeout: std::time::Duration::from_millis(200), ..NodeRequest::get("/v2/") };
-        assert!(connection.send(&request).await.is_err_and(|error| error.is_silence()));
-
-        silent.set_nonblocking(true).unwrap();
-        assert!(silent.incoming().map_while(Result::ok).count() <= 1, "only the handshake may connect");
-    }
-
-    /// Sends credentials to a port on a network that closes each handshake, and gives `answer` to plain requests.
-    /// Returns whether they have arrived.
-    async fn reveals_credentials(answer: &'static str) -> bool {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut connection = NodeConnection::open(&port.local_addr().unwrap().to_string(), None).unwrap();
-        connection.server = "node-a:5000".to_owned();
-
-        let (sender, received) = std::sync::mpsc::channel();
-        std::thread::spawn(move || {
-            for mut client in port.incoming().map_while(Result::ok) {
-                let mut request = [0; 4_096];
-                let length = client.read(&mut request).unwrap();
-                sender.send(String::from_utf8_lossy(&request[..length]).into_owned()).unwrap();
-                if request.starts_with(b"GET ") {
-                    client.write_all(answer.as_bytes()).unwrap();
-                }
-            }
-        });
-
-        let request = NodeRequest { authorization: Some("Bearer secret"), ..NodeRequest::get("/v2/") };
-        let result = connection.send(&request).await;
-        let has_arrived = received.try_iter().any(|request| request.contains("Bearer secret"));
-        assert_eq!(result.is_ok(), has_arrived);
-        has_arrived
-    }
-
-    #[tokio::test]
-    async fn after_a_closed_handshake_only_a_plain_port_gets_credentials() {
-        assert!(!reveals_credentials("").await);
-        assert!(!reveals_credentials("HTTP/1.1 400 Bad Request\r\n\r\n").await);
-        assert!(reveals_credentials("HTTP/1.1 200 OK\r\n\r\n").await);
+        // No request is sent to these addresses.
+        for (server, has_ca, is_secure) in [
+            ("192.0.2.1:5000", false, true),
+            ("192.0.2.1:80", true, true),
+            ("127.0.0.1:5000", true, true),
+            ("127.0.0.1:5000", false, false),
+            ("http://192.0.2.1:5000", false, false),
+            ("http://127.0.0.1:5000", true, false),
+        ] {
+            let connection = NodeConnection::open(server, has_ca.then_some(ca.path())).unwrap();
+            assert_eq!(connection.route().is_secure(), is_secure, "{server} {has_ca}");
+        }
     }
 }

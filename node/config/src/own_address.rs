@@ -24,6 +24,11 @@ pub fn is_loopback(address: &str) -> bool {
     })
 }
 
+/// The address at which commands reach a port without TLS. Beyond loopback, they use plain HTTP only after `http://`.
+pub fn plain_server(address: SocketAddr) -> String {
+    if address.ip().is_loopback() { address.to_string() } else { format!("http://{address}") }
+}
+
 /// Whether an address belongs to this machine: the kernel then chooses it as the source, too.
 pub fn is_own_address(address: IpAddr) -> bool {
     let address = address.to_canonical();

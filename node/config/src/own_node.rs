@@ -3,7 +3,7 @@
 use crate::config::master_key::MasterKeySource;
 use crate::config::{OPS_ADDRESS, decode, variable_of};
 use crate::data_dir::{DEFAULT_CONFIG, DEFAULT_DATA_DIR};
-use crate::own_address::leads_to;
+use crate::own_address::{leads_to, plain_server};
 use crate::service_variables::service_variables;
 use portolan_trust::TrustFolder;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub const SERVED_CERTIFICATE: &str = "served-certificate.pem";
 /// The addresses of the node, for clients on this machine.
 #[derive(Debug, PartialEq, Eq)]
 struct OwnNode {
-    /// Registry address, with `https://` if the node has a certificate.
+    /// Registry address, with `https://` if the node has a certificate, and with `http://` if commands need that.
     server: String,
     /// Address on which the registry listens.
     public: SocketAddr,
@@ -66,9 +66,13 @@ impl OwnNode {
         let has_names = names.is_some_and(|names| names.as_array().is_some_and(|names| !names.is_empty()));
         let is_issued = has_names || certificate.as_ref() == Some(&trust.paths().server_certificate);
         let command = setting("encryption", "key_command").and_then(|value| value.as_str().map(str::to_owned));
-        let server = local_address(public);
+        let server = match local_address(public) {
+            address if certificate.is_some() || has_names => format!("https://{address}"),
+            address if setting("public", "plain_http") == Some(true.into()) => plain_server(address),
+            address => address.to_string(),
+        };
         Some(Self {
-            server: if certificate.is_some() || has_names { format!("https://{server}") } else { server.to_string() },
+            server,
             public,
             ops: address("ops").unwrap_or(OPS_ADDRESS),
             ca: is_issued.then(|| trust.paths().roots.clone()),
@@ -183,6 +187,7 @@ mod tests {
                 own_ca,
             ),
             ("[public]\ntls_names = []\nplain_http = true", "127.0.0.1:5000", "127.0.0.1:9100", None),
+            ("[public]\nlisten = \"10.0.0.7:80\"\nplain_http = true", "http://10.0.0.7:80", "127.0.0.1:9100", None),
             // The system trusts the CA of this certificate.
             (
                 "[public]\nlisten = \"10.0.0.7:443\"\ntls_cert = \"/etc/ssl/registry.pem\"",

@@ -70,7 +70,10 @@ impl Cluster {
             }
             None => vec![("PORTOLAN_ADMIN_TOKEN_FILE", node.data.join("admin.token").display().to_string())],
         };
-        let args = [args, &["--server", &node.registry]].concat();
+        // Beyond loopback, as in the emulated WAN, commands use plain HTTP only with its scheme.
+        let scheme = if node.registry.starts_with("127.") { "" } else { "http://" };
+        let server = format!("{scheme}{}", node.registry);
+        let args = [args, &["--server", &server]].concat();
         tool::run_with(COMMAND_WITHIN, &variables, &self.program.to_string_lossy(), &args).await
     }
 

@@ -7,6 +7,7 @@ use crate::commands::local_cluster::{NodePlan, NodeProcesses, wait_ready};
 use futures::future::try_join_all;
 use portolan_cli::client::NodeClient;
 use portolan_cli::commands::status::leader;
+use portolan_config::own_address::plain_server;
 use portolan_meta::row::NodeState;
 use portolan_process::error::CommandError;
 use portolan_units::rounded;
@@ -130,7 +131,7 @@ impl<'a> Demo<'a> {
     }
 
     async fn kill(&mut self, region: &str) -> Result<Instant, CommandError> {
-        let cluster = NodeClient::new(&self.nodes[0].public.to_string())?.cluster().await?.data;
+        let cluster = NodeClient::new(&plain_server(self.nodes[0].public))?.cluster().await?.data;
         let leader = leader(&cluster).map(|node| node.name.as_str());
         let killed = Instant::now();
         for at in self.nodes_in(region) {
@@ -197,7 +198,7 @@ impl<'a> Demo<'a> {
 
     async fn wait_caught_up(&self, plan: &NodePlan) -> Result<(), CommandError> {
         let observer = self.nodes.last().unwrap_or(plan);
-        let client = NodeClient::new(&observer.public.to_string())?;
+        let client = NodeClient::new(&plain_server(observer.public))?;
         let since = Instant::now();
         loop {
             let cluster = client.cluster().await?.data;

@@ -6,6 +6,7 @@ use portolan_api::endpoints::principals::{CREATE_SECRET, CREATE_USER};
 use portolan_cli::client::{ClientError, NodeClient};
 use portolan_cli::commands::roles::grant_everywhere;
 use portolan_cli::credentials::ClientCredential;
+use portolan_config::own_address::plain_server;
 use portolan_process::error::CommandError;
 use portolan_registry::{AccessMode, AccessSettings, PrincipalRequest, Role, SecretRequest, SecretSettings};
 use serde::{Deserialize, Serialize};
@@ -71,7 +72,7 @@ pub(crate) async fn enforce(data: &Path, node: &NodePlan) -> Result<DevAdmin, Co
 
 /// One attempt. It continues where an interrupted one has ended.
 async fn try_enforce(data: &Path, node: &NodePlan) -> Result<DevAdmin, CommandError> {
-    let client = NodeClient::signed_in(&node.public.to_string(), admin_token(node)?)?;
+    let client = NodeClient::signed_in(&plain_server(node.public), admin_token(node)?)?;
     let known = DevAdmin::load(data)?;
     let access = client.call(&READ_ACCESS, &[]).strict().await?.data;
     let admin = match known {

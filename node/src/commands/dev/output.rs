@@ -5,6 +5,7 @@ use crate::commands::local_cluster::NodePlan;
 use portolan_cli::client::NodeClient;
 use portolan_cli::commands::status::leader;
 use portolan_cli::commands::terminal::{Colour, paint, table};
+use portolan_config::own_address::plain_server;
 use serde::Serialize;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -50,7 +51,7 @@ pub(crate) fn json(nodes: &[NodePlan], pids: &[u32], admin: Option<&DevAdmin>) -
 /// unknown here.
 pub(crate) async fn ready_table(nodes: &[NodePlan], took: Duration, admin: Option<&DevAdmin>) -> String {
     let client = |node: &NodePlan| {
-        let address = node.public.to_string();
+        let address = plain_server(node.public);
         match admin.map(DevAdmin::credential).or_else(|| admin_token(node).ok()) {
             Some(credential) => NodeClient::signed_in(&address, credential),
             None => NodeClient::new(&address),
@@ -83,7 +84,9 @@ pub(crate) fn hints(nodes: &[NodePlan], data: &Path, demo_image: Option<&str>, a
         return String::new();
     };
     let sign_in = if admin.is_some() { "        (sign in with the name and secret below)" } else { "" };
-    let (first, last, last_name) = (docker_host(first), docker_host(last), &last.name);
+    let scheme = if first.public.ip().is_loopback() { "" } else { "http://" };
+    let last_name = &last.name;
+    let [first, last] = [first, last].map(docker_host);
     let demo = demo_image
         .map_or_else(String::new, |image| format!("  docker pull {last}/{image} && docker run --rm {last}/{image}\n"));
     let mut login = String::new();
@@ -100,7 +103,7 @@ pub(crate) fn hints(nodes: &[NodePlan], data: &Path, demo_image: Option<&str>, a
          Try:\n{login}{demo}  docker pull busybox && docker tag busybox {first}/try/busybox && \
          docker push {first}/try/busybox\n  \
          docker pull {last}/try/busybox        (from {last_name})\n  \
-         portolan cluster status --server {first}\n\n\
+         portolan cluster status --server {scheme}{first}\n\n\
          Logs and configuration files are in {}. Ctrl-C stops the cluster; the next start keeps its data.",
         data.display()
     )

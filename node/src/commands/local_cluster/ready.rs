@@ -3,6 +3,7 @@
 use super::layout::NodePlan;
 use portolan_cli::client::{ClientError, NodeClient};
 use portolan_cli::commands::status::leader;
+use portolan_config::own_address::plain_server;
 use portolan_process::error::CommandError;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,10 +33,10 @@ pub(crate) async fn wait(nodes: &[NodePlan], limit: Duration) -> Result<(), Comm
 /// Checks that a node accepts pulls and pushes, and knows a leader and all members.
 async fn is_ready(node: &NodePlan, members: usize) -> Result<(), String> {
     let message = |error: ClientError| error.to_string();
-    let ops = NodeClient::new(&node.ops.to_string()).map_err(message)?;
+    let ops = NodeClient::new(&plain_server(node.ops)).map_err(message)?;
     ops.get("/readyz").await.map_err(message)?;
     ops.get("/readyz/write").await.map_err(message)?;
-    match NodeClient::new(&node.public.to_string()).map_err(message)?.cluster().await.map(|status| status.data) {
+    match NodeClient::new(&plain_server(node.public)).map_err(message)?.cluster().await.map(|status| status.data) {
         Ok(cluster) if cluster.nodes.len() < members => {
             Err(format!("it knows {} of {members} nodes", cluster.nodes.len()))
         }
