@@ -112,7 +112,7 @@ async fn commands_name_the_gaps_that_their_change_leaves() -> Result<()> {
         // The admin token has created these accounts under this name.
         ("user set admin --disable", "stay enabled: ann, bot"),
         ("client-config podman --mirror docker.io=hbu --no-fallback --output etc", "hbu is no cache"),
-        ("client-config podman --mirror docker.io=hbu --output etc", "original registry again"),
+        ("client-config podman --output etc", "original registry again"),
     ] {
         let errors = managed.output(line).await?.stderr;
         assert!(errors.contains(warning), "{line}: {errors}");

@@ -35,8 +35,12 @@ pub struct ClientConfigArgs {
     #[arg(long, value_name = "HOST=PREFIX", value_parser = cache)]
     pub(crate) mirror: Vec<(String, String)>,
     /// Never fall back to the original registry of a --mirror, so that clients cannot bypass a gate or a quarantine
+    /// [default: if a gate with `--caches all` covers the cache, or if the old files have no fallback]
     #[arg(long, requires = "mirror")]
     pub(crate) no_fallback: bool,
+    /// Fall back to the original registry of each --mirror, even if clients then bypass a gate
+    #[arg(long, conflicts_with = "no_fallback")]
+    pub(crate) fallback: bool,
     /// Also write the credentials with which you run this command into the tool's files, so that the tool can pull
     /// private images
     #[arg(long)]

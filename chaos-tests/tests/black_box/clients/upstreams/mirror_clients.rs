@@ -83,9 +83,12 @@ async fn without_the_fallback_a_quarantine_stops_containerd_and_podman() -> Resu
     let containerd = start_containerd().await?;
     let podman = portolan_test_kit::podman::Podman::new()?;
     let folders = [containerd.home().path().join("hosts"), podman.home().path().join(".config/containers")];
-    for (option, repo, is_pulled) in
-        [(" --no-fallback", "bad", false), (" --no-fallback", "good", true), ("", "bad", true)]
-    {
+    for (option, repo, is_pulled) in [
+        (" --no-fallback", "bad", false),
+        (" --no-fallback", "good", true),
+        ("", "bad", false),
+        (" --fallback", "bad", true),
+    ] {
         for (tool, folder) in ["containerd", "podman"].iter().zip(&folders) {
             let mirror = format!("--region ap-south --mirror {host}=hub{option}");
             run(&cluster, &format!("client-config {tool} {mirror} --output {}", folder.display())).await?;

@@ -1,6 +1,6 @@
 //! `hosts.toml` of containerd, which docker reads as well.
 
-use super::files::{NO_FALLBACK, ToolConfig, ToolFile};
+use super::files::{FallbackEntry, NO_FALLBACK, ToolConfig, ToolFile};
 use super::mirrors::{ClientRegistry, RegistryAddress};
 use std::fmt::Write;
 
@@ -15,11 +15,21 @@ pub(super) const MIRROR: &str = "capabilities = [\"pull\", \"resolve\"]\ndial_ti
 pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
     let mut files = files(registry, "containerd", HOST);
     // Without `server`, containerd turns to the other registry after all nodes have failed or refused a pull.
-    let last = registry.sources().last().filter(|_| !registry.falls_back);
-    let server = last.map(|address| NO_FALLBACK.to_owned() + &last_resort(registry, address)).unwrap_or_default();
-    for (host, _) in &registry.caches {
-        let text = format!("# Written by `portolan client-config`.\n{server}{}", host_entries(registry, MIRROR));
-        files.extend(folder_with(registry, &format!("containerd/certs.d/{host}"), text));
+    let server = registry.sources().last().map(|address| last_resort(registry, address)).unwrap_or_default();
+    let entries = host_entries(registry, MIRROR);
+
+    for cache in &registry.caches {
+        let head = "# Written by `portolan client-config`.\n".to_owned();
+        let mut own = folder_with(registry, &format!("containerd/certs.d/{}", cache.host), head);
+        let entry = FallbackEntry {
+            marker: NO_FALLBACK.to_owned(),
+            with_fallback: entries.clone(),
+            without_fallback: format!("{NO_FALLBACK}{server}{entries}"),
+        };
+        if let Some(hosts) = own.last_mut() {
+            hosts.add(entry, cache.falls_back);
+        }
+        files.extend(own);
     }
     ToolConfig { note: NOTE, files }
 }

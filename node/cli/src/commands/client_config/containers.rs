@@ -1,9 +1,8 @@
 //! The files of podman, buildah, skopeo and CRI-O.
 
-use super::files::{NO_FALLBACK, ToolConfig, ToolFile};
-use super::mirrors::{ClientRegistry, RegistryAddress};
+use super::files::{FallbackEntry, NO_FALLBACK, ToolConfig, ToolFile, prefix_line};
+use super::mirrors::{ClientRegistry, MirroredRegistry, RegistryAddress};
 use serde_json::{Map, Value, json};
-use std::fmt::Write;
 
 const NOTE: &str = "podman finds the login of --with-login at --authfile=/etc/containers/portolan-NAME.json.";
 
@@ -21,37 +20,46 @@ pub(super) fn config(registry: &ClientRegistry) -> ToolConfig {
         files.push(ToolFile::new(format!("containers/portolan-{name}.json"), format!("{login:#}\n"), true));
     }
     let path = format!("containers/registries.conf.d/portolan-{name}.conf");
-    files.push(ToolFile::new(path, registries(registry), false));
+    let mut file = ToolFile::new(path, registries(registry), false);
+    for cache in &registry.caches {
+        file.add(cache_entry(registry, cache), cache.falls_back);
+    }
+    if registry.falls_back != Some(true) {
+        file.mirrored = Some(registry.caches.iter().map(|cache| cache.host.clone()).collect());
+    }
+
+    files.push(file);
     ToolConfig { note: NOTE, files }
+}
+
+fn location(address: &RegistryAddress) -> String {
+    let insecure = if address.is_secure { "" } else { "insecure = true\n" };
+    format!("location = \"{}\"\n{insecure}", address.host)
+}
+
+fn mirrors(addresses: &[RegistryAddress]) -> String {
+    addresses.iter().map(|address| format!("\n[[registry.mirror]]\n{}", location(address))).collect()
 }
 
 /// The registry, and the mirrors in the order of the attempts.
 fn registries(registry: &ClientRegistry) -> String {
-    let entry = |address: &RegistryAddress| {
-        let insecure = if address.is_secure { "" } else { "insecure = true\n" };
-        format!("location = \"{}\"\n{insecure}", address.host)
+    let head = "# Written by `portolan client-config`.\n[[registry]]\n";
+    format!("{head}{}{}", location(&registry.name), mirrors(&registry.mirrors))
+}
+
+/// The tools try the location after all mirrors. Without the fallback, the last cache is that location.
+fn cache_entry(registry: &ClientRegistry, MirroredRegistry { host, prefix, .. }: &MirroredRegistry) -> FallbackEntry {
+    let cache_at = |source: &RegistryAddress| {
+        let host = format!("{}/{prefix}", source.host).trim_end_matches('/').to_owned();
+        RegistryAddress { host, ..*source }
     };
-    let mut text = format!("# Written by `portolan client-config`.\n[[registry]]\n{}", entry(&registry.name));
-    for mirror in &registry.mirrors {
-        let _ = write!(text, "\n[[registry.mirror]]\n{}", entry(mirror));
-    }
-    for (host, prefix) in &registry.caches {
-        let mut caches = registry.sources().iter().map(|source| {
-            let host = format!("{}/{prefix}", source.host).trim_end_matches('/').to_owned();
-            entry(&RegistryAddress { host, ..*source })
-        });
-        // The tools try the location after all mirrors.
-        let location = if registry.falls_back {
-            format!("location = \"{host}\"\n")
-        } else {
-            format!("{NO_FALLBACK}prefix = \"{host}\"\n{}", caches.next_back().unwrap_or_default())
-        };
-        let _ = write!(text, "\n[[registry]]\n{location}");
-        for cache in caches {
-            let _ = write!(text, "\n[[registry.mirror]]\n{cache}");
-        }
-    }
-    text
+    let mut caches: Vec<RegistryAddress> = registry.sources().iter().map(cache_at).collect();
+    let with_fallback = format!("\n[[registry]]\nlocation = \"{host}\"\n{}", mirrors(&caches));
+
+    let marker = format!("{NO_FALLBACK}{}\n", prefix_line(host));
+    let last = caches.pop().as_ref().map(location).unwrap_or_default();
+    let without_fallback = format!("\n[[registry]]\n{marker}{last}{}", mirrors(&caches));
+    FallbackEntry { marker, with_fallback, without_fallback }
 }
 
 /// A login for several registries, in the format of `docker login`.

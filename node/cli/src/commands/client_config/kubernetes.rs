@@ -114,8 +114,10 @@ fn daemon_set(registry: &ClientRegistry, machines: &RegionMachines<'_>, image: &
     let login = if registry.login.is_some() { LOGIN_VARIABLES } else { "" };
     let settings = format!("{}{login}", ca(CA_VARIABLE));
     let mut caches: Vec<String> =
-        registry.caches.iter().map(|(host, prefix)| format!("\n        - --mirror={host}={prefix}")).collect();
-    caches.extend((!registry.falls_back).then(|| "\n        - --no-fallback".to_owned()));
+        registry.caches.iter().map(|cache| format!("\n        - --mirror={}={}", cache.host, cache.prefix)).collect();
+    // Without an option, each pod asks for the gates whenever it updates the files.
+    let option = registry.falls_back.map(|falls_back| if falls_back { "--fallback" } else { "--no-fallback" });
+    caches.extend(option.map(|option| format!("\n        - {option}")));
     let replacements = [
         ("<settings>", settings.as_str()),
         ("<caches>", &caches.concat()),

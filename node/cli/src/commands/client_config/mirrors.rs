@@ -50,10 +50,19 @@ pub(super) struct ClientRegistry {
     pub(super) ca: Option<String>,
     /// `Authorization` header for the pulls.
     pub(super) login: Option<String>,
-    /// Other registries, each with the prefix that caches it.
-    pub(super) caches: Vec<(String, String)>,
-    /// Whether a pull turns to such a registry if the cluster refuses it or does not answer.
-    pub(super) falls_back: bool,
+    pub(super) caches: Vec<MirroredRegistry>,
+    /// What `--fallback` or `--no-fallback` says for all of them.
+    pub(super) falls_back: Option<bool>,
+}
+
+/// Another registry whose images the machines pull through a cache.
+pub(super) struct MirroredRegistry {
+    pub(super) host: String,
+    /// The prefix of its cache.
+    pub(super) prefix: String,
+    /// Whether a pull turns to that registry if the cluster refuses it or does not answer. `None`: it does, unless the
+    /// old file has ruled that out.
+    pub(super) falls_back: Option<bool>,
 }
 
 impl ClientRegistry {

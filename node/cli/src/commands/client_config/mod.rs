@@ -19,7 +19,8 @@ use crate::client::NodeClient;
 use crate::known_servers::KnownServers;
 use files::{ToolConfig, script, write_changed};
 use kubernetes::{RegionMachines, manifest};
-use mirrors::{ClientRegistry, RegistryAddress, regions, select};
+use mirrors::{ClientRegistry, MirroredRegistry, RegistryAddress, regions, select};
+use portolan_api::endpoints::gates::LIST_GATES;
 use portolan_api::endpoints::upstreams::LIST_UPSTREAMS;
 use portolan_config::own_address::is_loopback;
 use portolan_config::own_node::authorities_of;
@@ -27,6 +28,8 @@ use portolan_config::text_file::read_text;
 use portolan_process::docker_config::registry_names;
 use portolan_process::error::{CommandError, UsageError};
 use portolan_process::shutdown::StopSignal;
+use portolan_registry::OpenEnum;
+use portolan_registry::gates::{CacheMode, GateReport};
 use portolan_trust::CertificateFacts;
 use std::io;
 use std::path::Path;
@@ -133,7 +136,7 @@ impl<'a> RegistrySource<'a> {
         }
         let server = args.server.server.as_str();
         let ca = args.server.ca.as_deref().or_else(|| authorities_of(server));
-        // Without a scheme, a CA says that the registry has HTTPS. The command may not need the server at all.
+        // Without a scheme, the CA of this machine's node says that it has HTTPS. The node may not run yet.
         let is_secure = !server.contains("://") && ca.is_some() || client.speaks_tls().await;
         let (host, port) = client.host();
         let host = args.name.clone().or_else(|| registry_names(&host, port).into_iter().next()).unwrap_or(host);
@@ -145,7 +148,12 @@ impl<'a> RegistrySource<'a> {
     /// The registry with its present mirrors, if the command has a region.
     async fn read(&mut self) -> Result<ClientRegistry, CommandError> {
         let mirrors = self.mirrors().await?;
-        let registry = self.registry(mirrors)?;
+        let mut registry = self.registry(mirrors)?;
+        for cache in registry.caches.iter_mut().filter(|cache| cache.falls_back.is_none()) {
+            if self.is_gated(cache).await? {
+                cache.falls_back = Some(false);
+            }
+        }
 
         if !self.has_warned {
             self.has_warned = true;
@@ -154,6 +162,26 @@ impl<'a> RegistrySource<'a> {
             }
         }
         Ok(registry)
+    }
+
+    /// Whether a gate may refuse pulls through a cache, which a fallback would then get from the original registry.
+    async fn is_gated(&self, MirroredRegistry { host, prefix, .. }: &MirroredRegistry) -> Result<bool, CommandError> {
+        let refuses_pulls = |gate: &GateReport| {
+            !gate.rehearse
+                && gate.caches.as_ref().is_some_and(|mode| !matches!(mode, OpenEnum::Known(CacheMode::Moves)))
+        };
+        let reason = match self.client.current().call(&LIST_GATES, &[("prefix", prefix)]).await {
+            Ok(listed) if listed.data.gates.iter().any(refuses_pulls) => format!("a gate checks all pulls of {prefix}"),
+            Ok(_) => return Ok(false),
+            // The next update asks again.
+            Err(error) if error.is_temporary() && self.args.every.is_some() => return Err(error.into()),
+            Err(error) => format!("the gates of {prefix} are unknown ({})", error.reason()),
+        };
+
+        if !self.has_warned {
+            eprintln!("note: containerd and podman get no fallback to {host}, because {reason}; --fallback adds it");
+        }
+        Ok(true)
     }
 
     async fn mirrors(&mut self) -> Result<Vec<RegistryAddress>, CommandError> {
@@ -168,14 +196,11 @@ impl<'a> RegistrySource<'a> {
         let is_secure = mirrors.first().map_or(self.name.is_secure, |nearest| nearest.is_secure);
         let name = RegistryAddress { is_secure, host: self.name.host.clone() };
         let ca = self.ca.map(read_authorities).transpose()?.or_else(|| self.remembered_ca.map(str::to_owned));
-        Ok(ClientRegistry {
-            name,
-            mirrors,
-            ca,
-            login: self.login.clone(),
-            caches: self.args.mirror.clone(),
-            falls_back: !self.args.no_fallback,
-        })
+
+        let falls_back = (self.args.fallback || self.args.no_fallback).then_some(self.args.fallback);
+        let caches =
+            self.args.mirror.iter().cloned().map(|(host, prefix)| MirroredRegistry { host, prefix, falls_back });
+        Ok(ClientRegistry { name, mirrors, ca, login: self.login.clone(), caches: caches.collect(), falls_back })
     }
 
     /// Updates the files for ever. While no node answers, they stay as they are.
@@ -228,7 +253,7 @@ async fn warn_about_missing_caches(client: &NodeClient, args: &ClientConfigArgs)
                 eprintln!("warning: {prefix} is no cache, so pulls from {host} may fail; see `portolan upstream ls`");
             }
             Some(cache) if args.tool != ContainerTool::Podman && cache.mirror_of.as_ref() != Some(host) => {
-                eprintln!("warning: containerd needs `portolan upstream set {prefix} --merge --mirror-of {host}`");
+                eprintln!("warning: containerd needs `portolan upstream set {prefix} --mirror-of {host}`");
             }
             Some(_) => {}
         }

@@ -1,4 +1,5 @@
-use super::{ClientRegistry, ContainerTool, RegionMachines, RegistryAddress, configs, manifest};
+use super::files::{script, write_changed};
+use super::{ClientRegistry, ContainerTool, MirroredRegistry, RegionMachines, RegistryAddress, configs, manifest};
 use crate::credentials::ClientCredential;
 
 const CA: &str = "-----BEGIN CERTIFICATE-----\nMII\n-----END CERTIFICATE-----\n";
@@ -11,7 +12,7 @@ fn address(is_secure: bool, host: &str) -> RegistryAddress {
 fn registry() -> ClientRegistry {
     ClientRegistry {
         caches: Vec::new(),
-        falls_back: true,
+        falls_back: None,
         name: address(true, "registry.example"),
         mirrors: vec![address(true, "10.0.1.10:5000"), address(true, "10.0.2.10")],
         ca: Some(CA.to_owned()),
@@ -104,10 +105,49 @@ location = "10.0.1.10:5000"
     );
 }
 
+fn cache(host: &str, falls_back: Option<bool>) -> MirroredRegistry {
+    MirroredRegistry { host: host.to_owned(), prefix: "hub".to_owned(), falls_back }
+}
+
+#[test]
+fn a_later_run_restores_a_fallback_only_with_the_option() {
+    for is_script in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let write = |caches: Vec<MirroredRegistry>, falls_back| {
+            let configs = configs(ContainerTool::All, &ClientRegistry { caches, falls_back, ..registry() });
+            if !is_script {
+                return write_changed(root.path(), "", &configs).is_ok();
+            }
+            // The folders of this machine stay as they are.
+            let script =
+                script("registry.example", &configs).replace("\"/etc/", &format!("\"{}/", root.path().display()));
+            std::process::Command::new("sh").args(["-c", &script]).output().unwrap().status.success()
+        };
+        let counts = || {
+            let podman = "containers/registries.conf.d/portolan-registry.example.conf";
+            [podman, "containerd/certs.d/docker.io/hosts.toml", "containerd/certs.d/quay.io/hosts.toml"].map(|path| {
+                let text = std::fs::read_to_string(root.path().join(path)).unwrap();
+                assert!(text.parse::<toml::Table>().is_ok(), "{text}");
+                text.matches("# --no-fallback").count()
+            })
+        };
+
+        for first in [Some(false), None, None] {
+            assert!(write(vec![cache("quay.io", None), cache("docker.io", first)], None));
+            assert_eq!(counts(), [1, 1, 0], "{is_script} {first:?}");
+        }
+
+        assert!(!write(vec![cache("quay.io", None)], None));
+        assert_eq!(counts(), [1, 1, 0], "{is_script}");
+
+        assert!(write(vec![cache("docker.io", Some(true))], Some(true)));
+        assert_eq!(counts(), [0, 0, 0], "{is_script}");
+    }
+}
+
 /// The content of the file whose path ends so, for a mirror of Docker Hub.
 fn mirror_file(tool: ContainerTool, falls_back: bool, end: &str) -> toml::Table {
-    let caches = vec![("docker.io".to_owned(), "hub".to_owned())];
-    let all = files(tool, &ClientRegistry { caches, falls_back, ..registry() });
+    let all = files(tool, &ClientRegistry { caches: vec![cache("docker.io", Some(falls_back))], ..registry() });
     let (_, text) = all.iter().find(|(path, _)| path.ends_with(end)).expect("the tool has the file");
     text.parse().expect("the file is TOML")
 }

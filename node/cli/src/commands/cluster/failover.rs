@@ -36,6 +36,11 @@ impl FailoverClient {
         Self { client, given, cluster_id: String::new(), others: Vec::new() }
     }
 
+    /// The client of the node that has answered last.
+    pub(crate) const fn current(&self) -> &NodeClient {
+        &self.client
+    }
+
     /// Requests the status once per interval, for ever.
     pub(super) fn updates(self, interval: Duration) -> impl Stream<Item = Result<StatusUpdate, ClientError>> + Send {
         stream::unfold(self, move |mut client| async move {
