@@ -59,7 +59,9 @@ impl RunPipeline {
         let key = CosignKey::generate();
         let signer = json!({"key": key.public()});
         nodes[0].admin(Method::PUT, "signers?prefix=prod&name=release", Some(&signer)).await?.error_for_status()?;
-        cluster.command(0, &["gate", "set", "prod", "--signed-by", "release", "--deny-severity", "critical"]).await?;
+        // The database of the tests is old.
+        let gate = "gate set prod --signed-by release --deny-severity critical --max-database-age 3650d";
+        cluster.command(0, &Vec::from_iter(gate.split(' '))).await?;
 
         let pipeline = Pipeline { nodes, upstream: upstream.registry(0), key, attempts: AtomicUsize::new(0) };
         let releases = Releases { blobs: digests(&database).collect(), ..Releases::default() };

@@ -42,7 +42,7 @@ async fn the_message_the_audit_log_and_the_list_name_the_image_and_its_vulnerabi
     let Some(mut cache) = GatedCache::start(options, &[]).await? else { return Ok(()) };
     enable(&cache.cluster).await?;
     cache.run("role grant hub anyone reader").await?;
-    cache.run("gate set hub --caches all --deny-severity critical").await?;
+    cache.run("gate set hub --caches all --deny-severity critical --max-database-age 3650d").await?;
 
     let digest = cache.publish("app:v1", &vulnerable()?).await?;
     let registry = &cache.cluster.nodes()[0].registry;
@@ -86,7 +86,7 @@ async fn only_without_the_fallback_do_containerd_and_skopeo_stop_at_a_refusal() 
     cache.publish("young:v1", &build(2)).await?;
 
     let gate: Value = serde_json::from_str(&cache.run("gate set hub --caches all --min-age 1h --json").await?)?;
-    assert!(gate["warnings"].to_string().contains("--no-fallback"), "{gate}");
+    assert!(gate["warnings"].to_string().contains("client-config"), "{gate}");
 
     let docker = CurrentDocker::start(&system, cache.cluster.nodes()[0].registry.parse()?).await?;
     let machine = docker.machine();
@@ -101,13 +101,13 @@ async fn only_without_the_fallback_do_containerd_and_skopeo_stop_at_a_refusal() 
     let served = format!("{host}/served:v1");
     let young = format!("{host}/young:v1");
 
-    configure("--no-fallback").await?;
+    configure("").await?;
     assert_fails(machine.run(&containerd_pull(&young)).await, &["403"]);
     assert_fails(machine.run(&skopeo_pull(&young)).await, &["is withheld"]);
     machine.run(&containerd_pull(&served)).await?;
     machine.run(&skopeo_pull(&served)).await?;
 
-    configure("").await?;
+    configure("--fallback").await?;
     machine.run(&containerd_pull(&young)).await?;
     machine.run(&skopeo_pull(&young)).await?;
     // So they have got it from the original registry.

@@ -13,7 +13,7 @@ use serde_json::json;
 use std::os::unix::fs::symlink;
 use tempfile::TempDir;
 
-const GATE: &str = "gate set hub --caches all --deny-severity critical";
+const GATE: &str = "gate set hub --caches all --deny-severity critical --max-database-age 3650d";
 /// The critical finding of the vulnerable image.
 const OLD_CVE: &str = "CVE-2099-0001";
 /// The critical finding that the second database adds to each image.

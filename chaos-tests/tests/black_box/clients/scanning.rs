@@ -106,7 +106,7 @@ async fn the_platform_that_a_cache_has_fetched_is_scanned() -> Result<()> {
     assert_eq!(findings(&report(&cluster, "hub/library/app:v1").await?), "2");
     assert_eq!(sboms(&cluster, "hub/library/app", &images[0].0).await?.len(), 1);
     // A promotion fetches the other platform, which the gate must not overlook.
-    run(&cluster, "gate set prod --deny-severity critical").await?;
+    run(&cluster, "gate set prod --deny-severity critical --max-database-age 3650d").await?;
     assert!(run(&cluster, "image promote hub/library/app:v1 prod/app:v1").await.is_err());
     assert_eq!(findings(&report(&cluster, "hub/library/app:v1").await?), "1,2,3");
     Ok(())

@@ -126,7 +126,7 @@ async fn an_unchecked_system_is_clean_nowhere_and_needs_an_exception() -> Result
     let Some(cluster) = start("an_unchecked_system_is_clean_nowhere_and_needs_an_exception").await? else {
         return Ok(());
     };
-    run(&cluster, "gate set prod --deny-severity critical").await?;
+    run(&cluster, "gate set prod --deny-severity critical --max-database-age 3650d").await?;
     let cases: [(&[LayerFile], &str, &str); 5] = [
         (&[FEDORA, RPM], "os:fedora", "unsupported"),
         (&[DPKG], "os:none", "unsupported"),
@@ -173,7 +173,7 @@ async fn a_system_about_which_the_output_of_trivy_is_silent_is_unchecked() -> Re
     let Some(cluster) = start("a_system_about_which_the_output_of_trivy_is_silent_is_unchecked").await? else {
         return Ok(());
     };
-    run(&cluster, "gate set prod --deny-severity critical").await?;
+    run(&cluster, "gate set prod --deny-severity critical --max-database-age 3650d").await?;
     let branch = ("etc/apk/repositories", "https://mirror.example.org/alpine/latest-stable/main\n");
     let cases: [(&str, &[LayerFile], Option<&str>); 4] = [
         (
@@ -213,7 +213,7 @@ async fn the_id_of_a_vendor_counts_and_no_gate_blocks_other_artifacts() -> Resul
         );
     }
     for prefix in ["prod", "tools"] {
-        run(&cluster, &format!("gate set {prefix} --deny-severity critical")).await?;
+        run(&cluster, &format!("gate set {prefix} --deny-severity critical --max-database-age 3650d")).await?;
     }
     assert_fails(run(&cluster, "image promote app:v1 prod:v1").await, &["CVE-2099-0001"]);
     run(&cluster, "scan exception set prod DSA-9999-1 --for 1d --reason known").await?;

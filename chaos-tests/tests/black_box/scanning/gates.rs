@@ -12,7 +12,7 @@ use serde_json::json;
 async fn gated(test: &str, options: &str) -> Result<Option<Cluster>> {
     let Some(trivy) = trivy_or_skip(test) else { return Ok(None) };
     let cluster = start(Options { regions: vec!["eu"], ..Options::patient() }, &trivy).await?;
-    run(&cluster, &format!("gate set prod --deny-severity {options}")).await?;
+    run(&cluster, &format!("gate set prod --deny-severity {options} --max-database-age none")).await?;
     Ok(Some(cluster))
 }
 
@@ -88,9 +88,10 @@ async fn a_gate_needs_a_report_of_each_platform_and_a_new_finding_stops_no_pull(
 
     // The findings are from January 2026.
     for (number, (options, refusal)) in [
-        ("medium", None),
+        ("medium --max-database-age none", None),
+        ("medium", Some("the limit is 30d")),
         ("medium --include-unfixed", Some("CVE-2099-0002 (medium) in demo-zip 1.2-1, no fix")),
-        ("medium=3650d --include-unfixed", None),
+        ("medium=3650d --include-unfixed --max-database-age none", None),
         ("critical,low=30d --include-unfixed", Some("CVE-2099-0002")),
         ("critical --max-database-age 7d", Some("the limit is 7d")),
         ("critical --max-database-age 3650d", None),
@@ -98,7 +99,7 @@ async fn a_gate_needs_a_report_of_each_platform_and_a_new_finding_stops_no_pull(
     .into_iter()
     .enumerate()
     {
-        run(&cluster, &format!("gate set prod --deny-severity {options}")).await?;
+        run(&cluster, &format!("gate set prod --replace --deny-severity {options}")).await?;
         let promoted = run(&cluster, &format!("image promote prod/app:v1 prod/copy:{number}")).await;
         match refusal {
             Some(text) => assert_fails(promoted, &[text]),

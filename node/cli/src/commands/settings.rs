@@ -16,6 +16,7 @@ pub(super) mod comparison;
 mod entry;
 mod export;
 mod file;
+mod gate_defaults;
 mod keys;
 mod live;
 mod ownership;
@@ -54,7 +55,8 @@ pub async fn run(command: &SettingsCommand) -> Result<(), CommandError> {
 async fn print_export(args: &SettingsExportArgs) -> Result<(), CommandError> {
     let live = LiveSettings::read(&NodeClient::from_args(&args.query.server)?).await?;
     let file = SettingsDocument { unmanaged: args.unmanaged.iter().cloned().collect(), ..SettingsDocument::default() };
-    let mut text = export::render(&SettingsPlan::new(&file, &live, false).current, &file.unmanaged);
+    let entries = gate_defaults::spelled_out(SettingsPlan::new(&file, &live, false).current, &live);
+    let mut text = export::render(&entries, &file.unmanaged);
     if args.query.json {
         text = toml::from_str::<serde_json::Value>(&text).map_err(io::Error::other)?.to_string();
     }

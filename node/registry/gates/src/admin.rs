@@ -202,7 +202,7 @@ impl GateAdmin {
             return Err(invalid(mistake));
         }
         let severity = wanted.severity.as_ref().map(parse_severity_rule).transpose().map_err(invalid)?;
-        let caches = self.cache_rule(wanted).await?;
+        let caches = self.cache_rule(prefix, wanted).await?;
         let needs_requirement = severity.is_none() && wanted.min_age_ms.is_none();
         if !(usize::from(needs_requirement)..=MAX_REQUIREMENTS).contains(&wanted.requirements.len()) {
             return Err(invalid(format_args!(
@@ -228,12 +228,16 @@ impl GateAdmin {
         })
     }
 
-    async fn cache_rule(&self, wanted: &GateSettings) -> Result<Option<CacheRule>, RegistryError> {
+    async fn cache_rule(&self, prefix: &RepoPrefix, wanted: &GateSettings) -> Result<Option<CacheRule>, RegistryError> {
         if let Some(ms) = wanted.min_age_ms.filter(|ms| !MIN_AGES_MS.contains(ms)) {
             let age = portolan_units::exact::milliseconds(ms);
             return Err(invalid(format_args!("a minimum age of {age} is out of range; give 1s to 90d")));
         }
-        let mode = match wanted.caches {
+
+        let is_within =
+            |cache: &UpstreamRow| !cache.migrates && cache.follow.is_none() && cache.prefix.contains(prefix);
+        let is_cached = self.state.reader.at_level(SIGNING, "gates").await?.read(upstreams)?.iter().any(is_within);
+        let mode = match wanted.caches.unwrap_or(is_cached.then_some(CacheMode::Moves)) {
             None if wanted.min_age_ms.is_some() => {
                 return Err(invalid("--min-age concerns only caches; add --caches moves or --caches all"));
             }
@@ -314,7 +318,7 @@ fn trust_of(wanted: &SignerSettings) -> Result<(SignerTrust, Option<String>), Si
         }
         _ => {
             return Err(SignerError::Identities(
-                "give either a key, or an issuer and an identity, or certificates; omit --merge to change the kind",
+                "give either a key, or an issuer and an identity, or certificates; add --replace to change the kind",
             ));
         }
     };
@@ -389,8 +393,8 @@ fn cache_warning(gate: &GateRow, cache: &UpstreamRow) -> Option<String> {
         Some(format!("pulls through the cache {name:?} do not pass this gate; add --caches moves or --caches all"))
     } else if gate.checks_first_pulls() && !gate.rehearses {
         Some(format!(
-            "a client that uses {name:?} as a mirror pulls a refused image from the original registry; configure it \
-             with `portolan client-config --no-fallback`"
+            "a client that already uses {name:?} as a mirror pulls a refused image from the original registry; run \
+             `portolan client-config` for it again"
         ))
     } else {
         None

@@ -197,16 +197,22 @@ pub struct GateSettings {
     #[serde(default)]
     pub severity: Option<SeveritySettings>,
     /// What it checks in caches. `moves`: a stored tag follows its upstream only to an image that passes. `all`: in
-    /// addition, the first pull of an image is refused until it passes; this excludes `tags`. By default, pulls pass.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// addition, the first pull of an image is refused until it passes; this excludes `tags`. `null`: pulls pass.
+    /// The default is `moves` if the prefix is within a cache, and otherwise `null`.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<OpenEnum<CacheMode>>")]
-    pub caches: Option<CacheMode>,
+    pub caches: Option<Option<CacheMode>>,
     /// The time for which a cache must have known an image, from a second to 90 days. It needs `caches`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_age_ms: Option<u64>,
     /// Whether it only warns.
     #[serde(default)]
     pub rehearse: bool,
+}
+
+/// Distinguishes `null` from an omitted field.
+fn given<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Option<CacheMode>>, D::Error> {
+    Option::deserialize(field).map(Some)
 }
 
 /// A signature or an attestation that a gate requires.

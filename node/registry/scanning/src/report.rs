@@ -330,9 +330,17 @@ pub struct SeveritySettings {
     /// Whether findings without a fix count too.
     #[serde(default)]
     pub include_unfixed: bool,
-    /// Maximum age of the database of a report, in milliseconds; `null` for any.
-    #[serde(default)]
+    /// Maximum age of the database of a report, in milliseconds; `null` for any. The default is 30 days.
+    #[serde(default = "SeveritySettings::default_database_age_ms")]
     pub max_database_age_ms: Option<u64>,
+}
+
+impl SeveritySettings {
+    /// A database that nobody updates knows no new vulnerability, so a gate stops trusting it after this time.
+    #[must_use]
+    pub const fn default_database_age_ms() -> Option<u64> {
+        Some(30 * portolan_units::time::DAY_MS)
+    }
 }
 
 /// A severity that a gate refuses.

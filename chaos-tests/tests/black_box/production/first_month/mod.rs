@@ -185,7 +185,7 @@ impl<'a> FirstMonth<'a> {
             (DEPLOY, "curl -fsS https://$HOST/v2/prod/app/manifests/v2", "error: 401"),
             (DEPLOY, "docker pull $HOST/team/app:v2", "you lack the role reader"),
             (DEPLOY, "portolan image promote prod/app:v1 prod/app:v2", "you lack the role writer"),
-            (CI, "portolan gate set prod --signed-by release --rehearse", "you lack the role maintainer"),
+            (CI, "portolan gate set prod --signed-by release --rehearse --yes", "you lack the role maintainer"),
             (CI, "docker pull $HOST/team/app:bad", "is quarantined: INC-42"),
         ] {
             assert_fails(self.team.run(account, line).await, &[reason]);

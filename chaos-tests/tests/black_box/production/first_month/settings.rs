@@ -30,6 +30,7 @@ key = { file = "cosign.pub" }
 [prefixes.prod.gate]
 signed_by = ["release"]
 deny_severity = ["critical"]
+max_database_age = "3650d"
 
 [prefixes.prod.webhooks.deploy]
 url = { file = "webhook.url" }

@@ -29,6 +29,7 @@ roles.maintainer = ["shop-leads"]
 
 [prefixes."shop/prod"]
 gate.deny_severity = ["critical"]
+gate.max_database_age = "3650d"
 
 [prefixes.rival]
 quota = "1GB"

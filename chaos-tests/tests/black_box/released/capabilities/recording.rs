@@ -120,7 +120,7 @@ async fn release(cluster: &Cluster) -> Result<Vec<String>> {
     for line in [
         "scan enable --database tools/trivy-db:2 --exclude hub --exclude counted --exclude builds",
         &format!("signer set prod release --key {}", public.path().display()),
-        "gate set prod --signed-by release --deny-severity critical",
+        "gate set prod --signed-by release --deny-severity critical --max-database-age 3650d",
         "scan exception set prod CVE-2099-0002 --for 30d --reason unreachable",
         "image promote staging/app:patched prod/app:v1",
         "image quarantine staging/app:quarantined --reason backdoor --yes",

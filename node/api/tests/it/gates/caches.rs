@@ -288,10 +288,29 @@ async fn readers_see_their_own_withheld_images_and_only_the_maintainer_of_every_
 }
 
 #[tokio::test]
+async fn only_an_explicit_null_ends_the_check_of_moves_and_the_limit_of_the_database_age() {
+    let cache = Cache::eager().await;
+    let deny = json!([{"severity": "critical"}]);
+    let omitted = json!({"severity": {"deny": deny}});
+    let ended = json!({"severity": {"deny": deny, "max_database_age_ms": null}, "caches": null});
+
+    for (prefix, settings, expected) in [
+        ("team/hub", &omitted, json!(["moves", 720 * HOUR_MS])),
+        ("team/hub/library", &omitted, json!(["moves", 720 * HOUR_MS])),
+        ("team", &omitted, json!([null, 720 * HOUR_MS])),
+        ("team/hub", &ended, json!([null, null])),
+    ] {
+        let gate = cache.admin.change("PUT", &format!("gates?prefix={prefix}"), settings).await;
+        assert_eq!(json!([gate["caches"], gate["severity"]["max_database_age_ms"]]), expected, "{prefix}");
+    }
+    cache.stop().await;
+}
+
+#[tokio::test]
 async fn mistakes_are_refused_with_their_remedy() {
     let cache = Cache::eager().await;
     for (settings, text) in [
-        (json!({"min_age_ms": HOUR_MS}), "add --caches"),
+        (json!({"caches": null, "min_age_ms": HOUR_MS}), "add --caches"),
         (json!({"caches": "moves"}), "or --min-age"),
         (json!({"caches": "moves", "min_age_ms": 999}), "give 1s to 90d"),
         (json!({"caches": "moves", "min_age_ms": u64::MAX}), "give 1s to 90d"),
@@ -305,7 +324,7 @@ async fn mistakes_are_refused_with_their_remedy() {
     let (digest, _) = cache.publisher.push_image("app", "v1", 1).await;
     assert_error(cache.override_gates(&cache.admin, &format!("app@{digest}")).await, 404, "GATE_UNFIT").await;
     let warnings = cache.set_age("team/hub", "all", HOUR_MS).await["warnings"].to_string();
-    assert!(warnings.contains("--no-fallback"), "{warnings}");
+    assert!(warnings.contains("client-config"), "{warnings}");
     let warnings = cache.set_age("teem/hub", "all", HOUR_MS).await["warnings"].to_string();
     assert!(warnings.contains("has no cache"), "{warnings}");
 

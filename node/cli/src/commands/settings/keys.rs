@@ -154,8 +154,13 @@ const GATE: &[SettingKey] = &[
     key("attested", Set(spellings::attested), "Required attestations, as TYPE=A,B"),
     key("deny_severity", Set(spellings::severity), "Refused findings, such as critical or high=30d"),
     key("include_unfixed", Flag, "Also refuse findings without a fix").needs(&["deny_severity"]),
-    key("max_database_age", Text(duration), "Refuse reports of an older database").needs(&["deny_severity"]),
-    key("caches", Choice(&["moves", "all"]), "Check the moves of cached tags; with all, also first pulls"),
+    key("max_database_age", Text(spellings::duration_or_none), "Refuse reports of an older database; at first 30d")
+        .needs(&["deny_severity"]),
+    key(
+        "caches",
+        Choice(&["moves", "all", "none"]),
+        "Check moves of tags, or also first pulls; at first moves in a cache",
+    ),
     key("min_age", Text(duration), "Time for which a cache withholds an image that is new to it").needs(&["caches"]),
     key("rehearse", Flag, "Only warn"),
 ];

@@ -63,6 +63,8 @@ impl SettingsPlan {
             }
         }
         target.extend(wanted.clone());
+        super::gate_defaults::resolve(&mut wanted, live, &target);
+        target.extend(wanted.clone());
         for (name, gate) in current.iter_mut().chain(&mut wanted).filter(|(name, _)| name.kind == SettingKind::Gate) {
             shorten_signers(&target, &name.prefix, gate);
         }

@@ -158,7 +158,7 @@ pub(super) fn gate(entry: &SettingEntry, prefix: &RepoPrefix, target: &SettingEn
         tags: entry.text("tags"),
         requirements,
         severity,
-        caches: entry.parsed("caches", str::parse),
+        caches: Some(entry.parsed("caches", str::parse)),
         min_age_ms: entry.parsed("min_age", milliseconds),
         rehearse: entry.has("rehearse"),
     }

@@ -187,6 +187,32 @@ async fn a_node_without_the_endpoint_has_no_downstreams_and_accepts_none() {
 }
 
 #[test]
+fn a_new_gate_gets_the_defaults_and_a_stored_one_keeps_none() {
+    let cache = "prefixes.hub.upstream.url = 'https://docker.io'\n";
+    let gate = "prefixes.'hub/a'.gate.deny_severity = ['high']\n";
+    let both = format!("{cache}{gate}");
+    let strict = format!("{both}prefixes.'hub/a'.gate.caches = 'all'\nprefixes.'hub/a'.gate.max_database_age = '7d'");
+    let unchecked = strict.replace("'all'", "'none'").replace("'7d'", "'none'");
+    let name = SettingKind::Gate.at(&RepoPrefix::parse("hub/a").unwrap(), "");
+
+    for (before, after, expected) in [
+        ("", gate, [None, Some("30d")]),
+        ("", &both, [Some("moves"), Some("30d")]),
+        (&strict, &both, [Some("moves"), Some("30d")]),
+        (gate, &both, [Some("moves"), None]),
+        (&both, &both, [None, None]),
+        (&strict, &unchecked, [None, None]),
+    ] {
+        let plan = SettingsPlan::new(&file(after), &cluster(before), false);
+        let found = ["caches", "max_database_age"].map(|key| plan.wanted[&name].text(key));
+        assert_eq!(found, expected.map(|value| value.map(str::to_owned)), "{before} -> {after}");
+    }
+
+    let exported = super::gate_defaults::spelled_out(cluster(&both).entries, &cluster(&both));
+    assert_eq!(exported[&name].values, file(&unchecked).entries[&name].values);
+}
+
+#[test]
 fn only_the_weaker_direction_of_a_change_has_a_warning() {
     let warnings = |before: &str, after: &str| {
         let live = cluster(before);
