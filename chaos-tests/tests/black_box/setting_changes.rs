@@ -1,4 +1,6 @@
-//! Each command that replaces a setting says what it drops, and keeps it with `--merge`.
+//! Each command that changes a setting keeps the omitted options, and says what `--replace` drops.
+
+mod every_command;
 
 use crate::operator_cli::{CommandOutput, portolan};
 use crate::scanning::fixtures::{database, java_database, push};
@@ -90,7 +92,7 @@ fn changes(output: &CommandOutput) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_set_names_what_it_drops_and_a_merge_keeps_it() -> Result<()> {
+async fn a_replacement_names_what_it_drops_and_a_merge_keeps_it() -> Result<()> {
     let start = || Cluster::start(Options { regions: vec!["eu"], ..Options::patient() });
     let (cluster, other, files) = (start().await?, start().await?, TempDir::new()?);
     let root = NotationKey::authority("root").self_signed();
@@ -125,7 +127,7 @@ async fn a_second_set_names_what_it_drops_and_a_merge_keeps_it() -> Result<()> {
             assert!(changes(&output).is_empty() && !output.stderr.contains("warning"), "{subject}: {}", output.stderr);
         }
         assert_eq!(changes(&run(&format!("{subject} --merge {option}")).await?), [change]);
-        let output = run(&format!("{subject} {required} --json")).await?;
+        let output = run(&format!("{subject} {required} --replace --json")).await?;
         for text in named {
             let is_named = output.stderr.lines().any(|line| line.starts_with("warning: ") && line.contains(text));
             assert!(is_named, "{subject}: {text} in {}", output.stderr);
@@ -137,7 +139,7 @@ async fn a_second_set_names_what_it_drops_and_a_merge_keeps_it() -> Result<()> {
 }
 
 async fn check_warnings(run: impl AsyncFn(&str) -> Result<CommandOutput>) -> Result<()> {
-    let weaker = run("gate set tools --merge --rehearse --tags v*").await?.stderr;
+    let weaker = run("gate set tools --rehearse --yes --tags v*").await?.stderr;
     assert!(weaker.contains("no longer enforced") && weaker.contains("--tags * -> v*"), "{weaker}");
     let stricter = run("gate set tools --merge --enforce --deny-severity high --tags r*,v*").await?;
     assert_eq!((changes(&stricter).len(), stricter.stderr.as_str()), (3, ""));

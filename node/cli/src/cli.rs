@@ -91,8 +91,8 @@ pub use recovery::{
 pub(crate) use repo::{InheritableSetting, blob_checks, partition, tag_reads};
 pub use repo::{RepoCommand, RepoSetArgs, RepoShowArgs, RepoStatsArgs};
 pub use scan::{
-    ExceptionArgs, ExceptionCommand, SandboxArgs, ScanAction, ScanEnableArgs, ScanFindArgs, ScanShowArgs,
-    ScannedImageArgs,
+    ExceptionArgs, ExceptionCommand, ExceptionSetArgs, SandboxArgs, ScanAction, ScanEnableArgs, ScanFindArgs,
+    ScanShowArgs, ScannedImageArgs,
 };
 pub use settings::{SettingsApplyArgs, SettingsCommand, SettingsExportArgs, SettingsFileArgs};
 pub use site::{SiteCommand, SiteListArgs};

@@ -113,7 +113,7 @@ async fn fifty_refused_pulls_at_three_nodes_cost_the_upstream_one_lookup() -> Re
     let cases = [("--min-age 1h", "minimum age"), ("--signed-by vendor", UNSIGNED)];
     let cases = cases.into_iter().flat_map(|case| [(case, true), (case, false)]);
     for (number, ((gate, reason), is_by_tag)) in cases.enumerate() {
-        cache.run(&format!("gate set hub --caches all {gate}")).await?;
+        cache.run(&format!("gate set hub --replace --caches all {gate}")).await?;
         let repo = format!("app-{number}");
         let digest = cache.publish(&format!("{repo}:v1"), &build(number as u64)).await?;
         let name = if is_by_tag { format!("hub/{repo}:v1") } else { format!("hub/{repo}@{digest}") };

@@ -168,7 +168,7 @@ async fn the_offered_commands_have_the_current_settings_and_so_change_nothing() 
     let text = page(&Visitor::admin(&cluster)?, "settings/prod", &[]).await?;
     let offered: Vec<_> =
         text.split("data-copy=\"portolan ").skip(1).filter_map(|rest| rest.split('"').next()).collect();
-    let signer = format!("signer set prod ci --merge {identity}");
+    let signer = format!("signer set prod ci {identity}");
     assert_eq!(offered, [&placement, gate, &signer]);
     for line in offered {
         shell(&cluster, line).await?;

@@ -61,7 +61,7 @@ async fn a_merge_keeps_the_mode_and_the_age_and_the_console_shows_both() -> Resu
     assert!(html.contains("first pulls") && html.contains("at least 7d old"), "{html}");
 
     for (line, advice) in [
-        ("gate set hub --min-age 3d", "--caches"),
+        ("gate set hub --replace --caches all", "--min-age"),
         ("gate set hub --caches tags --min-age 3d", "moves, all"),
         ("client-config docker --mirror docker.io=hub --no-fallback", "docker always falls back"),
     ] {

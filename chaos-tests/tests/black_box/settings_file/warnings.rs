@@ -64,6 +64,10 @@ impl Section<'_> {
         let omitted =
             INHERITED.split(' ').filter(|name| line.starts_with("repo") && !line.contains(&format!("--{name}")));
         words.extend(omitted.map(|name| format!("--inherit {name}")));
+        if !["repo", "robot", "access"].iter().any(|noun| line.starts_with(noun)) {
+            words.push("--replace".to_owned());
+        }
+        words.extend(line.starts_with("gate").then(|| "--yes".to_owned()));
         words.join(" ")
     }
 }
@@ -260,7 +264,7 @@ async fn accounts_roles_and_imports_have_the_same_warnings_in_each_way() -> Resu
         ("groups.ops.members = ['root']", "group set ops --add root", 0),
         ("groups.ops.members = []", "group set ops --remove root", 0),
         (&repeated, "upstream import hub --from images --every 1d", 0),
-        (&import, "upstream import hub --from images", 1),
+        (&import, "upstream import hub --from images --replace", 1),
         (limited, "role grant team ci reader --ttl 1d", 0),
         ("prefixes.team.roles.reader = ['ci']", "role grant team ci reader", 1),
         (limited, "role grant team ci reader --ttl 1d", 0),

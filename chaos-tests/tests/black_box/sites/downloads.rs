@@ -94,7 +94,7 @@ async fn a_broken_download_resumes_at_a_site_and_in_a_cache_also_after_a_crash()
         let mut fleet = Fleet::start(&[]).await?;
         fleet.site.link.set(Faults { rate: 8_000_000, ..Faults::default() });
         if !is_site {
-            let plain = format!("upstream set fleet --url http://{}/fleet", fleet.site.link.address());
+            let plain = format!("upstream set fleet --replace --url http://{}/fleet", fleet.site.link.address());
             fleet.at_site(&plain).await?;
         }
         let image = fleet.push(APP, "v1", 8 * MB).await?;

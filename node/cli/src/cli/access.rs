@@ -3,7 +3,7 @@
 use super::arguments::{MergeArgs, QueryArgs, duration, explicit_prefix, repo_prefix};
 use super::audit::AccessReportArgs;
 use super::principals::{principal, principal_or_everybody};
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 use portolan_registry::{RepoAction, RepoPrefix, Role};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -187,12 +187,6 @@ pub enum ProviderCommand {
 
 /// Arguments of `portolan provider set`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("address").args(["oidc", "ldap", "merge"]).required(true).multiple(true)))]
-#[command(group(ArgGroup::new("has_oidc").args(["oidc", "merge"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_client_id").args(["client_id", "merge"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_ldap").args(["ldap", "merge"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_users").args(["users", "merge"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_bind_dn").args(["bind_dn", "merge"]).multiple(true)))]
 pub struct ProviderSetArgs {
     /// Name of the provider in this cluster
     #[arg(value_name = "NAME", value_parser = principal)]
@@ -201,37 +195,37 @@ pub struct ProviderSetArgs {
     #[arg(long, value_name = "URL")]
     pub(crate) oidc: Option<String>,
     /// OAuth client id of this cluster at the issuer; required for people to sign in, but not for CI jobs
-    #[arg(long, value_name = "ID", requires = "has_oidc", conflicts_with = "ldap")]
+    #[arg(long, value_name = "ID", conflicts_with = "ldap")]
     pub(crate) client_id: Option<String>,
     /// File with the OAuth client secret for --client-id
-    #[arg(long, value_name = "FILE", requires = "has_client_id", conflicts_with = "ldap")]
+    #[arg(long, value_name = "FILE", conflicts_with = "ldap")]
     pub(crate) client_secret_file: Option<PathBuf>,
     /// Audience that the identity tokens of CI jobs must have [default: portolan]
     #[arg(long, value_name = "TEXT", conflicts_with = "ldap")]
     pub(crate) audience: Option<String>,
     /// Claim with the groups of a person [default: groups are not used]
-    #[arg(long, value_name = "CLAIM", requires = "has_oidc", conflicts_with = "ldap")]
+    #[arg(long, value_name = "CLAIM", conflicts_with = "ldap")]
     pub(crate) groups_claim: Option<String>,
     /// Claim that a person must have, such as hd=example.org at Google; repeat it for further claims
-    #[arg(long, value_name = "CLAIM=VALUE", value_parser = claim, requires = "has_client_id", conflicts_with = "ldap")]
+    #[arg(long, value_name = "CLAIM=VALUE", value_parser = claim, conflicts_with = "ldap")]
     pub(crate) require: Vec<(String, String)>,
     /// File with the public keys of the issuer (JWKS) [default: the nodes fetch the keys from the issuer]
-    #[arg(long, value_name = "FILE", requires = "has_oidc", conflicts_with = "ldap")]
+    #[arg(long, value_name = "FILE", conflicts_with = "ldap")]
     pub(crate) keys: Option<PathBuf>,
     /// URL of an LDAP directory: ldaps://HOST, or ldap://HOST for StartTLS
-    #[arg(long, value_name = "URL", requires = "has_users", conflicts_with = "oidc")]
+    #[arg(long, value_name = "URL", conflicts_with = "oidc")]
     pub(crate) ldap: Option<String>,
     /// Base DN of the LDAP search for people
-    #[arg(long, value_name = "DN", requires = "has_ldap", conflicts_with = "oidc")]
+    #[arg(long, value_name = "DN", conflicts_with = "oidc")]
     pub(crate) users: Option<String>,
     /// LDAP filter that finds a person [default: (uid={name})]
     #[arg(long, value_name = "FILTER", conflicts_with = "oidc")]
     pub(crate) users_filter: Option<String>,
     /// LDAP attribute with the name of a person [default: the attribute that --users-filter compares with {name}]
-    #[arg(long, value_name = "NAME", requires = "has_ldap", conflicts_with = "oidc")]
+    #[arg(long, value_name = "NAME", conflicts_with = "oidc")]
     pub(crate) name_attribute: Option<String>,
     /// Base DN of the LDAP search for groups [default: groups are not used]
-    #[arg(long, value_name = "DN", requires = "has_ldap", conflicts_with = "oidc")]
+    #[arg(long, value_name = "DN", conflicts_with = "oidc")]
     pub(crate) groups: Option<String>,
     /// LDAP filter that finds the groups of a person or group [default: (member={dn})]
     #[arg(long, value_name = "FILTER", conflicts_with = "oidc")]
@@ -240,7 +234,7 @@ pub struct ProviderSetArgs {
     #[arg(long, value_name = "DN", conflicts_with = "oidc", requires = "bind_password_file")]
     pub(crate) bind_dn: Option<String>,
     /// File with the password of --bind-dn
-    #[arg(long, value_name = "FILE", requires = "has_bind_dn", conflicts_with = "oidc")]
+    #[arg(long, value_name = "FILE", conflicts_with = "oidc")]
     pub(crate) bind_password_file: Option<PathBuf>,
     /// CA certificates of the provider (PEM) [default: system store of each node]
     #[arg(long, value_name = "FILE")]

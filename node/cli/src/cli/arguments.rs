@@ -26,18 +26,22 @@ pub struct QueryArgs {
     pub json: bool,
 }
 
-/// The option of each command that replaces a whole setting.
+/// The options that say what a command does with the omitted options of a stored setting.
 #[derive(Debug, Args)]
 pub struct MergeArgs {
-    /// Keep the current values of the options that you omit, instead of resetting them to their defaults
+    /// Keep the stored values of the options that you omit; this is the default
+    #[arg(long, conflicts_with = "replace")]
+    merge: bool,
+    /// Reset the options that you omit to their defaults; stored secrets are kept
     #[arg(long)]
-    pub(crate) merge: bool,
+    pub(crate) replace: bool,
 }
 
 /// Server of a command, and the identity of the client.
 #[derive(Clone, Debug, Args)]
 pub struct ServerArgs {
-    /// Address of any node or load balancer: HOST:PORT or http(s)://HOST:PORT
+    /// Address of any node or load balancer: HOST:PORT for HTTPS, or http://HOST:PORT. On loopback without --ca,
+    /// HOST:PORT also accepts plain HTTP
     #[arg(long, value_name = "ADDRESS", env = "PORTOLAN_SERVER", default_value = default_server())]
     pub server: String,
     /// CA certificates (PEM) that verify an https:// server [default: the CA of the node on this machine, or the --ca

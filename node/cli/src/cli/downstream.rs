@@ -35,13 +35,13 @@ pub struct DownstreamArgs {
 
 /// Arguments of `portolan downstream set`.
 #[derive(Debug, Args)]
-#[command(after_help = "Without --merge, omitted options return to their defaults.
-You need not repeat the credentials or the credential helper, unless you change the host in --url.
+#[command(after_help = "Omitted options keep their stored values.
+If you change the host in --url, give the credentials or the credential helper again.
 Portolan never deletes a tag or an image in the other registry.
 
 Examples:
   portolan downstream set prod customer --url https://harbor.example.org/vendor --credentials-file login --tags 'v*'
-  portolan downstream set prod customer --merge --only 'app,tools/*' --dry-run")]
+  portolan downstream set prod customer --only 'app,tools/*' --dry-run")]
 pub struct DownstreamSetArgs {
     #[command(flatten)]
     pub(crate) remote: RemoteRegistryArgs,
@@ -61,20 +61,20 @@ pub struct DownstreamSetArgs {
     /// Also overwrite tags that somebody else has pushed to the other registry
     #[arg(long)]
     pub(crate) overwrite: bool,
-    /// With --merge, turn off --overwrite
+    /// Turn off --overwrite
     #[arg(long, conflicts_with = "overwrite")]
     pub(crate) no_overwrite: bool,
     /// Do not push the signatures, SBOMs or other artifacts that are attached to the images
     #[arg(long)]
     pub(crate) no_attachments: bool,
-    /// With --merge, turn off --no-attachments
+    /// Turn off --no-attachments
     #[arg(long, conflicts_with = "no_attachments")]
     pub(crate) attachments: bool,
     /// Also push repositories that `repo set --never-outside` restricts to certain regions. Without this option, the
     /// cluster reports their tags as failed
     #[arg(long)]
     pub(crate) ignore_never_outside: bool,
-    /// With --merge, turn off --ignore-never-outside
+    /// Turn off --ignore-never-outside
     #[arg(long, conflicts_with = "ignore_never_outside")]
     pub(crate) respect_never_outside: bool,
     #[command(flatten)]

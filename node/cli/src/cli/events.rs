@@ -87,11 +87,10 @@ pub struct WebhookArgs {
 #[derive(Debug, Args)]
 #[command(after_help = format!("{TYPES}
 
-Without --merge, omitted options return to their defaults. You need not repeat the secret. You need not repeat the
-headers either, unless you change the URL."))]
+Omitted options keep their stored values. If you change the URL, give the headers again."))]
 pub struct WebhookSetArgs {
     /// Address of the receiver, or - to read it from standard input
-    #[arg(long, value_name = "URL", required_unless_present = "merge")]
+    #[arg(long, value_name = "URL")]
     pub(crate) url: Option<String>,
     /// Types of events; `upstream` adds cached and imported images [default: image.pushed]
     #[arg(long, value_name = "TYPES", value_delimiter = ',')]

@@ -3,13 +3,18 @@
 use super::arguments::{MergeArgs, QueryArgs, explicit_prefix, repo_prefix};
 use super::events::BelowPrefixArgs;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{ArgGroup, Args, Subcommand};
+use clap::{Args, Subcommand};
 use portolan_oci::Digest;
 use portolan_registry::RepoPrefix;
 use portolan_registry::gates::{CacheMode, RequirementSettings};
 use portolan_registry::scanning::{DeniedSeverity, FindingSeverity};
 use portolan_units::parse;
 use std::path::PathBuf;
+
+/// In milliseconds. `None` accepts any age.
+type DatabaseAge = Option<u64>;
+/// `None` leaves caches unchecked.
+type CacheChoice = Option<CacheMode>;
 
 /// The subcommands of `portolan signer`.
 #[derive(Debug, Subcommand)]
@@ -36,38 +41,34 @@ pub struct SignerArgs {
 
 /// Arguments of `portolan signer set`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("has_issuer").args(["issuer", "merge"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_identity").args(["identity", "merge"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_certificates").args(["certificates", "merge"]).multiple(true)))]
 pub struct SignerSetArgs {
     #[command(flatten)]
     pub(crate) signer: SignerArgs,
     /// Public key in PEM, such as cosign.pub
-    #[arg(long, value_name = "FILE", required_unless_present_any = ["issuer", "identity", "certificates", "merge"])]
-    #[arg(conflicts_with_all = ["issuer", "identity", "trusted_root"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["issuer", "identity", "trusted_root"])]
     pub(crate) key: Option<PathBuf>,
     /// OpenID Connect issuer of keyless signatures
-    #[arg(long, value_name = "URL", requires = "has_identity")]
+    #[arg(long, value_name = "URL")]
     pub(crate) issuer: Option<String>,
     /// Identity that the certificate of a keyless signature must name; * matches any text
-    #[arg(long, value_name = "GLOB", requires = "has_issuer")]
+    #[arg(long, value_name = "GLOB")]
     pub(crate) identity: Option<String>,
     /// trusted_root.json of a Sigstore instance [default: the public Sigstore instance]
-    #[arg(long, value_name = "FILE", requires = "has_issuer")]
+    #[arg(long, value_name = "FILE")]
     pub(crate) trusted_root: Option<PathBuf>,
     /// For Notation: CA certificates or self-signed signing certificates, in PEM or DER
     #[arg(long, value_name = "FILE", conflicts_with_all = ["key", "issuer", "identity", "trusted_root"])]
     pub(crate) certificates: Option<PathBuf>,
     /// Subject that a signing certificate from the CA must have, such as 'C=DE, ST=Berlin, O=Example', or '*' for any
     /// subject; repeatable
-    #[arg(long, value_name = "DN", requires = "has_certificates")]
+    #[arg(long, value_name = "DN")]
     pub(crate) subject: Vec<String>,
     /// Root certificates of timestamp authorities; a signature with their timestamp remains valid after its
     /// certificates expire
-    #[arg(long, value_name = "FILE", requires = "has_certificates")]
+    #[arg(long, value_name = "FILE")]
     pub(crate) timestamp_ca: Option<PathBuf>,
     /// Signing profile of AWS Signer, or one of its versions; repeatable
-    #[arg(long, value_name = "ARN", requires = "has_certificates", conflicts_with_all = ["subject", "timestamp_ca"])]
+    #[arg(long, value_name = "ARN", conflicts_with_all = ["subject", "timestamp_ca"])]
     pub(crate) aws_profile: Vec<String>,
     #[command(flatten)]
     pub(crate) merging: MergeArgs,
@@ -103,14 +104,12 @@ pub struct GateArgs {
 
 /// Arguments of `portolan gate set`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("has_deny_severity").args(["deny_severity", "merge"]).multiple(true)))]
-#[command(group(ArgGroup::new("has_caches").args(["caches", "merge"]).multiple(true)))]
 #[command(after_help = "\
 Examples:
   portolan gate set prod --signed-by release
   portolan gate set prod --tags 'v*' --deny-severity critical,high=30d --rehearse
-  portolan gate set prod --merge --enforce
-  portolan gate set hub --caches moves --min-age 3d")]
+  portolan gate set prod --enforce
+  portolan gate set hub --min-age 3d")]
 pub struct GateSetArgs {
     #[command(flatten)]
     pub(crate) gate: GateArgs,
@@ -120,7 +119,6 @@ pub struct GateSetArgs {
     /// Require a signature by any one of these signers, as `portolan signer set` names them. Repeat the option to
     /// require several signatures
     #[arg(long, value_name = "A,B", value_parser = signed_by)]
-    #[arg(required_unless_present_any = ["attested", "deny_severity", "caches", "min_age", "merge"])]
     pub(crate) signed_by: Vec<RequirementSettings>,
     /// Require an attestation whose predicate type is the URI TYPE, signed by any one of the signers A,B; repeatable
     #[arg(long, value_name = "TYPE=A,B", value_parser = attested)]
@@ -130,29 +128,34 @@ pub struct GateSetArgs {
     #[arg(long, value_name = "SEVERITY[=TIME],…", value_delimiter = ',', value_parser = denied)]
     pub(crate) deny_severity: Vec<DeniedSeverity>,
     /// With --deny-severity, also refuse images with vulnerabilities for which no fix exists
-    #[arg(long, requires = "has_deny_severity")]
+    #[arg(long)]
     pub(crate) include_unfixed: bool,
-    /// With --merge, turn off --include-unfixed
+    /// Turn off --include-unfixed
     #[arg(long, conflicts_with = "include_unfixed")]
     pub(crate) exclude_unfixed: bool,
-    /// Refuse an image if its scan used a vulnerability database that is now older than this time, such as 7d
-    #[arg(long, value_name = "TIME", requires = "has_deny_severity", value_parser = parse::milliseconds)]
-    pub(crate) max_database_age: Option<u64>,
-    /// Also apply the gate to caches of other registries. With moves, a cached tag keeps its old image until the new
+    /// Refuse an image if its scan used a vulnerability database that is now older than this time, such as 7d; none
+    /// accepts any age [default: 30d]
+    #[arg(long, value_name = "TIME|none", value_parser = database_age)]
+    pub(crate) max_database_age: Option<DatabaseAge>,
+    /// What the gate checks in caches of other registries. With moves, a cached tag keeps its old image until the new
     /// image passes the gate. With all, the cache also refuses the first pull of an image until the image passes
+    /// [default: moves if the prefix is within a cache, else none]
     #[arg(long, value_name = "MODE")]
-    #[arg(value_parser = PossibleValuesParser::new(["moves", "all"]).try_map(|mode| mode.parse::<CacheMode>()))]
-    pub(crate) caches: Option<CacheMode>,
-    /// With --caches, let an image pass only when this time has elapsed since the cache first saw the image, from 1s to
+    #[arg(value_parser = PossibleValuesParser::new(["moves", "all", "none"]).map(|mode| mode.parse::<CacheMode>().ok()))]
+    pub(crate) caches: Option<CacheChoice>,
+    /// In a cache, let an image pass only when this time has elapsed since the cache first saw the image, from 1s to
     /// 90d
-    #[arg(long, value_name = "TIME", requires = "has_caches", value_parser = parse::milliseconds)]
+    #[arg(long, value_name = "TIME", value_parser = parse::milliseconds)]
     pub(crate) min_age: Option<u64>,
     /// Refuse nothing; if an image does not pass, only add a warning to the response and to the audit log
     #[arg(long)]
     pub(crate) rehearse: bool,
-    /// With --merge, turn off --rehearse, so that the gate refuses images that do not pass
+    /// Turn off --rehearse, so that the gate refuses images that do not pass. A gate that rehearses needs either option
     #[arg(long, conflicts_with = "rehearse")]
     pub(crate) enforce: bool,
+    /// Do not ask for confirmation when --rehearse stops an enforcing gate
+    #[arg(long)]
+    pub(crate) yes: bool,
     /// List the existing tags that would not pass the gate, and change nothing; exit with 1 if there are any
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -238,6 +241,10 @@ pub(crate) fn denied(text: &str) -> Result<DeniedSeverity, String> {
     let severity = FindingSeverity::parse(name.trim()).ok_or("expected critical, high, medium, low or unknown")?;
     let grace_ms = parse::milliseconds(grace.trim()).map_err(|error| error.to_string())?;
     Ok(DeniedSeverity { severity: severity.into(), grace_ms })
+}
+
+fn database_age(text: &str) -> Result<DatabaseAge, String> {
+    (text != "none").then(|| parse::milliseconds(text)).transpose().map_err(|error| format!("{error}, or none"))
 }
 
 fn condition(text: &str) -> Result<(String, Digest), String> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The subcommands of `portolan scan`.
 #[derive(Debug, Subcommand)]
 pub enum ScanAction {
-    /// Turn on the vulnerability scans of all images, or replace the scan settings; failed scans are retried
+    /// Turn on the vulnerability scans of all images, or change the scan settings; failed scans are retried
     Enable(ScanEnableArgs),
     /// Stop scanning, and keep the reports
     Disable(QueryArgs),
@@ -33,7 +33,7 @@ pub enum ScanAction {
 #[derive(Debug, Args)]
 pub struct ScanEnableArgs {
     /// Tag of Trivy's database in this registry, such as tools/trivy-db:2
-    #[arg(long, value_name = "REF", required_unless_present = "merge")]
+    #[arg(long, value_name = "REF")]
     pub(crate) database: Option<String>,
     /// Tag of Trivy's Java database; without it, the scan of an image with a Java archive fails
     #[arg(long, value_name = "REF")]

@@ -1,6 +1,6 @@
 //! Arguments of `portolan storage`.
 
-use super::arguments::{QueryArgs, region};
+use super::arguments::{MergeArgs, QueryArgs, region};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
@@ -56,7 +56,7 @@ pub struct BucketArgs {
 #[command(group = ArgGroup::new("store").args(["bucket", "disks"]).required(true))]
 #[command(after_help = "The credentials file sets AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY,
 or AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY.
-If the region already has the bucket, omitted options keep their values.
+If the region already has the bucket, omitted options keep their values. A new S3 bucket keeps only --sse and its key.
 
 Examples:
   portolan storage set eu-west --bucket s3://images/eu-west --credentials-file keys --wait
@@ -93,6 +93,8 @@ pub struct StorageSetArgs {
     /// Show the progress until all blobs have moved off the previous bucket or disks
     #[arg(long)]
     pub(crate) wait: bool,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }

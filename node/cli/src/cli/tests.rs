@@ -328,12 +328,9 @@ fn invalid_usage_of_the_commands_about_access_has_exit_code_2() {
         &["portolan", "role", "grant", "team/*", "ci", "writer"],
         &["portolan", "role", "explain", "ci", "eat", "team/app"],
         &["portolan", "access", "closed"],
-        &["portolan", "provider", "set", "corp"],
-        &["portolan", "provider", "set", "corp", "--ldap", "ldaps://dc"],
         &["portolan", "provider", "set", "corp", "--oidc", "https://id", "--users", "dc=corp"],
         &["portolan", "provider", "set", "corp", "--oidc", "https://id", "--ldap", "ldaps://dc", "--users", "dc=corp"],
         &["portolan", "provider", "set", "corp", "--ldap", "ldaps://dc", "--users", "dc=corp", "--client-id", "r"],
-        &["portolan", "provider", "set", "corp", "--oidc", "https://id", "--client-secret-file", "secret"],
         &["portolan", "dev", "--access", "--demo"],
     ] {
         check_invalid(arguments);

@@ -32,7 +32,7 @@ pub enum UpstreamCommand {
 pub(crate) struct RemoteRegistryArgs {
     /// URL of the other registry. In repository names there, NAMESPACE replaces PREFIX: PREFIX/app in this cluster is
     /// NAMESPACE/app in the other registry
-    #[arg(long, value_name = "URL[/NAMESPACE]", required_unless_present = "merge")]
+    #[arg(long, value_name = "URL[/NAMESPACE]")]
     pub(crate) url: Option<String>,
     /// File with the USER:PASSWORD for the other registry; an empty file removes the stored credentials
     #[arg(long, value_name = "FILE")]
@@ -52,8 +52,8 @@ pub(crate) struct RemoteRegistryArgs {
 
 /// Arguments of `portolan upstream set`.
 #[derive(Debug, Args)]
-#[command(after_help = "Without --merge, omitted options return to their defaults.
-You need not repeat the credentials or the credential helper, unless you change the host in --url.
+#[command(after_help = "Omitted options keep their stored values.
+If you change the host in --url, give the credentials or the credential helper again.
 
 Examples:
   portolan upstream set hub --url https://docker.io --mirror-of docker.io
@@ -122,7 +122,7 @@ pub struct UpstreamImportArgs {
     /// a host [default: all repositories in the catalog of the upstream]
     #[arg(long, value_name = "FILE")]
     pub(crate) from: Option<PathBuf>,
-    /// Repeat the import at this interval
+    /// Repeat the import at this interval; later commands keep its interval and its list, unless you give --replace
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) every: Option<Duration>,
     /// Show the progress until the import has finished; exit with 1 if an image could not be imported
@@ -131,6 +131,8 @@ pub struct UpstreamImportArgs {
     /// Cancel the import
     #[arg(long, conflicts_with_all = ["from", "every", "wait"])]
     pub(crate) cancel: bool,
+    #[command(flatten)]
+    pub(crate) merging: MergeArgs,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }

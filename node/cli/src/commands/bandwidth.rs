@@ -2,13 +2,16 @@
 
 use super::admin_api::print_result;
 use super::formatting;
+use super::replacement::print_changes;
 use super::terminal::{align_right, print_report, render_table, table};
 use crate::cli::{BandwidthRate, BandwidthSetArgs, QueryArgs};
 use crate::client::NodeClient;
 use portolan_api::endpoints::bandwidth::{READ_BANDWIDTH, SET_BANDWIDTH};
 use portolan_meta::row::TrafficClass;
 use portolan_process::error::CommandError;
+use portolan_registry::protections::size_text;
 use portolan_registry::{BandwidthSetting, BandwidthSettings};
+use serde_json::json;
 
 /// Prints the limits.
 ///
@@ -25,18 +28,29 @@ pub async fn ls(args: &QueryArgs) -> Result<(), CommandError> {
 /// Fails if the node refuses the change or does not answer.
 pub async fn set(args: &BandwidthSetArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let before = client.call(&READ_BANDWIDTH, &[]).strict().await?.data;
-    print_result(&args.query, &client.call(&SET_BANDWIDTH, &[]).body(&apply_arguments(before, args)).await?, render)
+    let before = client.call(&READ_BANDWIDTH, &[]).strict().await?;
+    let wanted = apply_arguments(before.data.clone(), args);
+
+    let report = client.call(&SET_BANDWIDTH, &[]).body(&wanted).if_match(before.etag).await?;
+
+    let [old, new] = [&before.data, &report.data].map(|all| {
+        let own = all.limits.iter().find(|limit| is_meant(limit, args));
+        json!({ "limit": own.map(|limit| format!("{}/s", size_text(limit.bytes_per_second))) })
+    });
+    print_changes(&args.query, &old, &new)?;
+    print_result(&args.query, &report, render)
+}
+
+fn is_meant(limit: &BandwidthSetting, args: &BandwidthSetArgs) -> bool {
+    limit.from == args.from && limit.to == args.to && limit.class == args.class
 }
 
 /// The limits after a command, the most specific ones first, because the first match applies.
 fn apply_arguments(before: BandwidthSettings, args: &BandwidthSetArgs) -> BandwidthSettings {
-    let is_replaced =
-        |limit: &BandwidthSetting| limit.from == args.from && limit.to == args.to && limit.class == args.class;
-    let mut limits: Vec<BandwidthSetting> = before.limits.into_iter().filter(|limit| !is_replaced(limit)).collect();
+    let mut limits: Vec<BandwidthSetting> = before.limits.into_iter().filter(|limit| !is_meant(limit, args)).collect();
     if let BandwidthRate::Limited(bytes_per_second) = args.rate {
-        let (from, to, class) = (args.from.clone(), args.to.clone(), args.class);
-        limits.push(BandwidthSetting { from, to, class, bytes_per_second });
+        let BandwidthSetArgs { from, to, class, .. } = args;
+        limits.push(BandwidthSetting { from: from.clone(), to: to.clone(), class: *class, bytes_per_second });
     }
     let specificity = |limit: &BandwidthSetting| {
         [limit.from.is_some(), limit.to.is_some(), limit.class.is_some()].into_iter().filter(|is_set| *is_set).count()

@@ -5,7 +5,7 @@ mod render;
 use super::admin_api::{finish, print_result, read_file, wait_for_report};
 use super::formatting::{counted, prefix_label};
 use super::image_query::ImageQuery;
-use super::replacement::SettingReplacement;
+use super::replacement::{SettingReplacement, incomplete};
 use super::terminal::print_warnings;
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{DownstreamAction, DownstreamArgs, DownstreamListArgs, DownstreamSetArgs};
@@ -66,8 +66,8 @@ fn find<'r>(report: &'r DownstreamsReport, args: &DownstreamArgs) -> Option<&'r 
 async fn set(args: &DownstreamSetArgs) -> Result<(), CommandError> {
     let named = &args.downstream;
     let client = NodeClient::from_args(&named.query.server)?;
-    let listed = client.call(&LIST_DOWNSTREAMS, &[("prefix", named.prefix.as_str())]).strict().await;
-    let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data, named).cloned()))?;
+    let listed = client.call(&LIST_DOWNSTREAMS, &[("prefix", named.prefix.as_str())]).strict().await?;
+    let old = SettingReplacement::new(&args.merging, find(&listed.data, named).cloned());
     let wanted = settings(args, &old)?;
     print_warnings(&Vec::from_iter(args.tags.iter().flat_map(TagPattern::mistakes)));
 
@@ -98,7 +98,7 @@ fn settings(
 ) -> Result<DownstreamSettings, CommandError> {
     let remote = &args.remote;
     Ok(DownstreamSettings {
-        url: old.value(remote.url.clone(), |old| Some(old.url.clone())).unwrap_or_default(),
+        url: old.value(remote.url.clone(), |old| Some(old.url.clone())).ok_or_else(|| incomplete("--url"))?,
         credentials: read_file(remote.credentials_file.as_deref())?.map(|login| login.trim().to_owned()),
         credential_helper: remote.credential_helper.clone(),
         ca: old.value(read_file(remote.ca_file.as_deref())?, |old| old.ca.clone()),

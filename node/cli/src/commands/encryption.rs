@@ -4,6 +4,7 @@ mod progress;
 
 use super::admin_api::print_result;
 use super::formatting::{bytes, minute};
+use super::replacement::print_changes;
 use super::terminal::{print_line, print_report, render_marked_table, require_confirmation, table};
 use crate::cli::{EncryptionCommand, QueryArgs};
 use crate::client::{NodeClient, ReportResponse};
@@ -50,8 +51,15 @@ pub async fn run(command: &EncryptionCommand) -> Result<(), CommandError> {
             {
                 eprintln!("portolan: with encrypted disks, only nodes that have scan.work_dir scan images");
             }
-            approve_first_use(&client, scopes, *yes).await?;
+
+            let before = read(&client).await?.data;
+            if before.master_key.is_none() {
+                approve_first_use(&client, scopes, *yes).await?;
+            }
+
             let change = client.call(&SET_ENCRYPTION, &[]).body(scopes).await?;
+            let [old, new] = [&before, &change.data].map(|report| serde_json::json!({ "scopes": report.scopes }));
+            print_changes(query, &old, &new)?;
             finish(&client, query, &change, wait.then_some(RotationTarget::AllFiles)).await
         }
         EncryptionCommand::Rotate { master, rewrite, wait, query } => {
@@ -88,9 +96,6 @@ fn write_key(path: &Path) -> io::Result<String> {
 
 /// Warns and asks before the cluster begins to depend on a master key.
 async fn approve_first_use(client: &NodeClient, wanted: &EncryptionRequest, yes: bool) -> Result<(), CommandError> {
-    if read(client).await?.data.master_key.is_some() {
-        return Ok(());
-    }
     let preview = client.call(&SET_ENCRYPTION, &[("dry_run", "true")]).body(wanted).await?.data;
     let Some(key) = preview.master_key else { return Ok(()) };
     eprintln!("After this change, no node starts without the master key {key}, even after `set none`.\n{KEY_LOSS}");

@@ -5,17 +5,17 @@ mod withheld;
 use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{counted, minute, now_ms, prefix_label, short_digest};
 use super::image_query::ImageQuery;
-use super::replacement::SettingReplacement;
-use super::terminal::{print_report, render_table, table};
+use super::replacement::{SettingReplacement, incomplete};
+use super::terminal::{print_report, render_table, require_confirmation, table};
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{GateAction, GateArgs, GateSetArgs, SignerArgs, SignerCommand, SignerSetArgs, VerifyArgs};
-use crate::client::NodeClient;
+use crate::client::{ClientError, NodeClient};
 use indicatif::ProgressBar;
 use portolan_api::endpoints::gates::{
     CHECK_GATES, LIST_GATES, LIST_SIGNERS, REMOVE_GATE, REMOVE_SIGNER, SET_GATE, SET_SIGNER, VERIFY_SIGNATURES,
 };
 use portolan_config::text_file::read_text;
-use portolan_process::error::CommandError;
+use portolan_process::error::{CommandError, UsageError};
 use portolan_registry::ImageRef;
 use portolan_registry::gates::{
     CacheMode, GateCheckReport, GateReport, GateSettings, RequirementReport, RequirementSettings, SignatureState,
@@ -69,10 +69,16 @@ async fn set_signer(args: &SignerSetArgs) -> Result<(), CommandError> {
     if let Some(path) = args.key.as_ref().or(args.trusted_root.as_ref()) {
         files.keep_public().map_err(|error| CommandError::file(path)(io::Error::other(error)))?;
     }
-    let (client, named) = (NodeClient::from_args(&query.server)?, [("prefix", prefix.as_str()), ("name", name)]);
+
+    let client = NodeClient::from_args(&query.server)?;
+    let named = [("prefix", prefix.as_str()), ("name", name)];
     let is_meant = |one: &SignerReport| one.prefix == prefix.as_str() && one.name == *name;
-    let listed = client.call(&LIST_SIGNERS, &named[..1]).strict().await;
-    let old = SettingReplacement::new(&args.merging, listed.map(|all| all.data.signers.into_iter().find(is_meant)))?;
+    let read = async || {
+        let listed = client.call(&LIST_SIGNERS, &named[..1]).strict().await?;
+        Ok::<_, ClientError>(listed.data.signers.into_iter().find(is_meant))
+    };
+
+    let old = SettingReplacement::new(&args.merging, read().await?);
     let wanted = SignerSettings {
         key: old.value(files.key, |old| old.key.clone()),
         issuer: old.value(args.issuer.clone(), |old| old.issuer.clone()),
@@ -83,7 +89,11 @@ async fn set_signer(args: &SignerSetArgs) -> Result<(), CommandError> {
         timestamp_ca: old.value(files.timestamp_ca, |old| old.timestamp_ca.clone()),
         aws_profiles: old.list(&args.aws_profile, |old| old.aws_profiles.clone()),
     };
-    let report = client.call(&SET_SIGNER, &named).body(&wanted).if_match(old.etag(|old| old.revision)).await?;
+    if wanted.key.is_none() && wanted.certificates.is_none() && (wanted.issuer.is_none() || wanted.identity.is_none()) {
+        return Err(incomplete("--key, or --issuer and --identity, or --certificates"));
+    }
+
+    let report = old.send(|old| old.revision, || client.call(&SET_SIGNER, &named).body(&wanted), read()).await?;
     old.print(query, Some(&report.data))?;
     warn_if_unused(&client, prefix.as_str()).await;
     if let Some(end) = report.data.certificates_end.as_ref().filter(|end| parse_moment(end) < Some(now_ms())) {
@@ -152,13 +162,17 @@ pub async fn gate(command: &GateAction) -> Result<(), CommandError> {
 }
 
 async fn set_gate(args: &GateSetArgs) -> Result<(), CommandError> {
-    let (client, prefix) = (NodeClient::from_args(&args.gate.query.server)?, ("prefix", args.gate.prefix.as_str()));
-    let (listed, is_meant) =
-        (client.call(&LIST_GATES, &[prefix]).strict().await, |one: &GateReport| one.prefix == prefix.1);
-    let old = SettingReplacement::new(&args.merging, listed.map(|all| all.data.gates.into_iter().find(is_meant)))?;
-    let signers =
-        if args.merging.merge { client.call(&LIST_SIGNERS, &[prefix]).await?.data.signers } else { Vec::new() };
+    let client = NodeClient::from_args(&args.gate.query.server)?;
+    let prefix = ("prefix", args.gate.prefix.as_str());
+    let read = async || {
+        let listed = client.call(&LIST_GATES, &[prefix]).strict().await?;
+        Ok::<_, ClientError>(listed.data.gates.into_iter().find(|one| one.prefix == prefix.1))
+    };
+
+    let old = SettingReplacement::new(&args.merging, read().await?);
+    let signers = client.call(&LIST_SIGNERS, &[prefix]).await?.data.signers;
     let wanted = gate_settings(args, &old, &signers)?;
+
     let print_changes = |new: &GateReport| {
         old.print(&args.gate.query, Some(new))?;
         for warning in &new.warnings {
@@ -167,7 +181,8 @@ async fn set_gate(args: &GateSetArgs) -> Result<(), CommandError> {
         Ok::<_, CommandError>(())
     };
     if !args.dry_run {
-        let report = client.call(&SET_GATE, &[prefix]).body(&wanted).if_match(old.etag(|old| old.revision)).await?;
+        check_mode(args, &old)?;
+        let report = old.send(|old| old.revision, || client.call(&SET_GATE, &[prefix]).body(&wanted), read()).await?;
         print_changes(&report.data)?;
         return finish(&args.gate.query, &report.json, &[render_gates(&[report.data])], true);
     }
@@ -182,36 +197,66 @@ async fn set_gate(args: &GateSetArgs) -> Result<(), CommandError> {
     .await
 }
 
+/// A gate that rehearses refuses nothing, so no command may leave it in that mode, or put it there, by accident.
+fn check_mode(args: &GateSetArgs, old: &SettingReplacement<GateReport>) -> Result<(), CommandError> {
+    let prefix = args.gate.prefix.as_argument();
+    if old.kept().is_some_and(|old| old.rehearse) && !args.rehearse && !args.enforce {
+        return Err(CommandError::Usage(UsageError::RehearsingGate(prefix.to_owned())));
+    }
+
+    if old.stored().is_some_and(|old| !old.rehearse) && args.rehearse && !args.yes {
+        eprintln!("With --rehearse, the gate of {prefix} refuses no image any more. --dry-run tries a change safely.");
+        require_confirmation("Stop enforcing the gate?")?;
+    }
+    Ok(())
+}
+
 fn gate_settings(
     args: &GateSetArgs,
     old: &SettingReplacement<GateReport>,
     signers: &[SignerReport],
-) -> io::Result<GateSettings> {
+) -> Result<GateSettings, CommandError> {
     let settings = |one: &RequirementReport| one.settings(&args.gate.prefix, signers);
     let required = |given: &[RequirementSettings], is_attestation: bool| {
         let is_meant = |one: &&RequirementReport| one.predicate_type.is_some() == is_attestation;
         old.list(given, |old| old.requirements.iter().filter(is_meant).map(settings).collect())
     };
-    let severity = SeveritySettings {
-        deny: old.list(&args.deny_severity, |old| old.severity.iter().flat_map(|rule| rule.deny.clone()).collect()),
-        include_unfixed: old.flag(args.include_unfixed, args.exclude_unfixed, |old| {
-            old.severity.as_ref().is_some_and(|rule| rule.include_unfixed)
-        }),
-        max_database_age_ms: old.value(args.max_database_age, |old| old.severity.as_ref()?.max_database_age_ms),
-    };
-    // A newer node may report a mode that this program does not know. A merge must not drop it.
-    let kept_caches = old.kept().and_then(|old| old.caches.as_ref()).map(|mode| mode.to_string().parse::<CacheMode>());
-    let caches = args.caches.map(Ok).or(kept_caches).transpose().map_err(io::Error::other)?;
 
-    Ok(GateSettings {
+    // A newer node may report a mode that this program does not know. A merge must not drop it.
+    let kept_caches = old.kept().map(|old| {
+        old.caches.as_ref().map(|mode| mode.to_string().parse::<CacheMode>()).transpose().map_err(io::Error::other)
+    });
+    let wanted = GateSettings {
         tags: old.value(args.tags.clone(), |old| old.tags.clone()),
         requirements: [required(&args.signed_by, false), required(&args.attested, true)].concat(),
-        severity: Some(severity)
-            .filter(|rule| !rule.deny.is_empty() || rule.include_unfixed || rule.max_database_age_ms.is_some()),
-        caches,
+        severity: severity_settings(args, old)?,
+        caches: args.caches.map(Ok).or(kept_caches).transpose()?,
         min_age_ms: old.value(args.min_age, |old| old.min_age_ms),
         rehearse: old.flag(args.rehearse, args.enforce, |old| old.rehearse),
-    })
+    };
+
+    if wanted.requirements.is_empty() && wanted.severity.is_none() && wanted.min_age_ms.is_none() {
+        return Err(incomplete("--signed-by, --attested, --deny-severity or --min-age"));
+    }
+    Ok(wanted)
+}
+
+fn severity_settings(
+    args: &GateSetArgs,
+    old: &SettingReplacement<GateReport>,
+) -> Result<Option<SeveritySettings>, CommandError> {
+    let deny = old.list(&args.deny_severity, |old| old.severity.iter().flat_map(|rule| rule.deny.clone()).collect());
+    if deny.is_empty() {
+        let needs_severity = args.include_unfixed || args.max_database_age.is_some();
+        return if needs_severity { Err(incomplete("--deny-severity")) } else { Ok(None) };
+    }
+
+    let include_unfixed = old.flag(args.include_unfixed, args.exclude_unfixed, |old| {
+        old.severity.as_ref().is_some_and(|rule| rule.include_unfixed)
+    });
+    let age = old.value(args.max_database_age, |old| Some(old.severity.as_ref()?.max_database_age_ms));
+    let max_database_age_ms = age.unwrap_or_else(SeveritySettings::default_database_age_ms);
+    Ok(Some(SeveritySettings { deny, include_unfixed, max_database_age_ms }))
 }
 
 /// Reads all pages of a check, and prints them as one.
@@ -270,7 +315,7 @@ pub(super) fn suspension(prefix: &str) -> String {
     let prefix = if prefix.is_empty() { "/" } else { prefix };
     format!(
         "the gate of {prefix} is suspended after a restore or recovery, and refuses no first pull; when the images in use \
-         are in the cache again, resume it with `portolan gate set {prefix} --merge`"
+         are in the cache again, resume it with `portolan gate set {prefix}`"
     )
 }
 

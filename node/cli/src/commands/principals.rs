@@ -1,5 +1,6 @@
 //! `portolan user`, `portolan robot` and `portolan group`.
 
+mod changes;
 mod render;
 mod robot_roles;
 
@@ -229,8 +230,10 @@ async fn change(
         let example = if kind == PrincipalKind::Group { "--add NAME" } else { "--disable" };
         return Err(CommandError::Usage(UsageError::NothingToChange { example }));
     }
+    let former = changes::FormerPrincipal::read(client, kind, name).await;
     let request = client.call(&PrincipalEndpoints::of(kind).change, &[("name", name)]).body(wanted);
     let change = if wanted.enabled == Some(false) { revoke(request).await? } else { request.await? };
+    former.print(args, wanted, &change.data.principal)?;
     print_warnings(&change.data.warnings);
     if wanted.enabled == Some(false) {
         warn_about_created_accounts(client, name).await;

@@ -1,7 +1,7 @@
 //! `portolan provider`: identity providers.
 
 use super::admin_api::print_result;
-use super::replacement::SettingReplacement;
+use super::replacement::{SettingReplacement, incomplete};
 use super::settings::spellings::compared_attribute;
 use super::terminal::{print_report, render_table, table};
 use crate::cli::{ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, QueryArgs};
@@ -17,8 +17,6 @@ use std::path::Path;
 const TRIAL_FACTOR: u32 = 6;
 /// Attribute with the name of a person, if the filter does not say it.
 const NAME_ATTRIBUTE: &str = "uid";
-/// The one issuer of all Google accounts.
-const GOOGLE: &str = "https://accounts.google.com";
 
 /// Adds, changes, removes or lists identity providers.
 ///
@@ -35,15 +33,10 @@ pub async fn run(command: &ProviderCommand) -> Result<(), CommandError> {
 async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let find = |all: &ProvidersReport| all.providers.iter().find(|one| one.name == args.name).cloned();
-    let listed = client.call(&LIST_PROVIDERS, &[]).strict().await;
-    let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data)))?;
+    let listed = client.call(&LIST_PROVIDERS, &[]).strict().await?;
+    let old = SettingReplacement::new(&args.merging, find(&listed.data));
     let wanted = settings(args, old.kept().map(|old| old.settings.clone()))?;
-    if let ProviderSettings::Oidc(OidcSettings { issuer, client_id: Some(_), required_claims, .. }) = &wanted
-        && issuer == GOOGLE
-        && !required_claims.contains_key("hd")
-    {
-        eprintln!("warning: every Google account may be able to sign in; limit that with --require hd=YOUR-DOMAIN");
-    }
+
     let checked = if args.unchecked { "saved without a check" } else { "saved; this node can use it" };
     let request = client.call(&SET_PROVIDER, &parameters(&args.name, args.unchecked)).body(&wanted);
     let request = request.if_match(old.etag_or_absent(|old| old.revision));
@@ -77,13 +70,26 @@ fn settings(args: &ProviderSetArgs, kept: Option<ProviderSettings>) -> Result<Pr
     let of_ldap =
         [&args.ldap, &args.users, &args.users_filter, &args.name_attribute, &args.groups, &args.groups_filter];
     let is_ldap = of_ldap.iter().any(|text| text.is_some()) || args.bind_password_file.is_some();
-    Ok(match kept {
+    let wanted = match kept {
         None if is_ldap => ProviderSettings::Ldap(ldap_settings(args, None)?),
         None => ProviderSettings::Oidc(oidc_settings(args, None)?),
         Some(ProviderSettings::Ldap(kept)) if !is_oidc => ProviderSettings::Ldap(ldap_settings(args, Some(&kept))?),
         Some(ProviderSettings::Oidc(kept)) if !is_ldap => ProviderSettings::Oidc(oidc_settings(args, Some(&kept))?),
-        Some(_) => return Err(CommandError::Usage(UsageError::Merge("the options are for another kind of provider"))),
-    })
+        Some(_) => return Err(CommandError::Usage(UsageError::OtherProviderKind)),
+    };
+    missing_option(&wanted).map_or(Ok(wanted), |option| Err(incomplete(option)))
+}
+
+fn missing_option(wanted: &ProviderSettings) -> Option<&'static str> {
+    match wanted {
+        ProviderSettings::Oidc(own) if own.issuer.is_empty() => Some("--oidc or --ldap"),
+        ProviderSettings::Oidc(own) if own.client_id.is_none() => {
+            (own.client_secret.is_some() || !own.required_claims.is_empty()).then_some("--client-id")
+        }
+        ProviderSettings::Ldap(own) if own.url.is_empty() => Some("--ldap"),
+        ProviderSettings::Ldap(own) if own.users.base.is_empty() => Some("--users"),
+        _ => None,
+    }
 }
 
 /// The given value, or else the kept one, or else the default.
@@ -196,6 +202,20 @@ mod tests {
         );
         assert_eq!(directory["groups"], json!({"base": "dc=corp", "filter": "(member={dn})"}));
         assert_eq!(wanted(&["--ldap", "ldaps://dc", "--users", "dc=corp"])["ldap"]["name_attribute"], "uid");
+    }
+
+    #[test]
+    fn a_new_provider_needs_its_address_and_what_its_options_depend_on() {
+        for (arguments, missing) in [
+            (&[][..], "--oidc or --ldap"),
+            (&["--ldap", "ldaps://dc"], "--users"),
+            (&["--users", "dc=corp"], "--ldap"),
+            (&["--oidc", "https://id", "--client-secret-file", "/dev/null"], "--client-id"),
+            (&["--oidc", "https://id", "--require", "hd=example.org"], "--client-id"),
+        ] {
+            let error = settings(&args(arguments), None).err().unwrap().to_string();
+            assert!(error.ends_with(missing), "{arguments:?}: {error}");
+        }
     }
 
     #[test]

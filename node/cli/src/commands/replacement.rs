@@ -1,35 +1,31 @@
-//! What all commands do that replace a setting as a whole: they print `old -> new`, warn about each protection that
-//! ends, and keep omitted options with `--merge`.
+//! What all commands do that change a stored setting: they keep the omitted options unless `--replace` is given, undo no
+//! concurrent change, print `old -> new`, and warn about each protection that ends.
 
 use super::settings::comparison::{ReplacedSetting, option_of};
 use super::terminal::{print_line, print_warnings};
 use crate::cli::{MergeArgs, QueryArgs};
+use crate::client::{ClientError, ReportResponse};
+use crate::endpoint_request::EndpointRequest;
 use portolan_process::error::{CommandError, UsageError};
-use portolan_registry::protections::{SettingValues, Weakening, weakenings};
+use portolan_registry::protections::{SettingValues, weakenings};
 use portolan_registry::{SecretChange, SecretChanges};
 use portolan_units::text::printable;
+use serde_json::Value;
+use std::io;
+
+/// Number of characters after which a printed value is cut. The list of an import may have thousands of lines.
+const SHOWN_CHARACTERS: usize = 1_000;
 
 pub(super) struct SettingReplacement<T> {
-    /// Without `--merge`, the change does not depend on it, so it may be unreadable.
-    old: Result<Option<T>, CommandError>,
-    merges: bool,
+    /// `None` if the setting does not exist yet.
+    old: Option<T>,
+    replaces: bool,
     secrets: SecretChanges,
 }
 
-impl<T: ReplacedSetting> SettingReplacement<T> {
-    pub(super) fn new(args: &MergeArgs, old: Result<Option<T>, impl Into<CommandError>>) -> Result<Self, CommandError> {
-        match old.map_err(Into::into) {
-            Err(error) if args.merge => Err(error),
-            Ok(Some(old)) if args.merge && !old.is_whole() => {
-                Err(CommandError::Usage(UsageError::Merge("this node is too old to report the whole setting")))
-            }
-            old => {
-                if args.merge && matches!(old, Ok(None)) {
-                    eprintln!("the setting does not exist yet, so --merge keeps nothing");
-                }
-                Ok(Self { old, merges: args.merge, secrets: SecretChanges::new() })
-            }
-        }
+impl<T> SettingReplacement<T> {
+    pub(super) fn new(args: &MergeArgs, old: Option<T>) -> Self {
+        Self { old, replaces: args.replace, secrets: SecretChanges::new() }
     }
 
     /// Adds what the node has said about the secrets.
@@ -37,9 +33,14 @@ impl<T: ReplacedSetting> SettingReplacement<T> {
         Self { secrets: secrets.clone(), ..self }
     }
 
+    /// The setting before the change, even with `--replace`.
+    pub(super) const fn stored(&self) -> Option<&T> {
+        self.old.as_ref()
+    }
+
     /// The setting whose options stay.
     pub(super) fn kept(&self) -> Option<&T> {
-        self.old.as_ref().ok()?.as_ref().filter(|_| self.merges)
+        self.stored().filter(|_| !self.replaces)
     }
 
     /// The value of an option, or else the one that stays.
@@ -57,64 +58,90 @@ impl<T: ReplacedSetting> SettingReplacement<T> {
         is_on || !is_off && self.kept().is_some_and(old)
     }
 
-    /// The condition that keeps a merge from undoing a concurrent change.
-    pub(super) fn etag(&self, revision: impl FnOnce(&T) -> u64) -> Option<String> {
-        self.kept().map(|old| format!("\"{}\"", revision(old)))
+    /// The same for an endpoint that keeps an omitted field itself, and resets an empty one.
+    pub(super) fn field<V: Default>(&self, given: Option<V>) -> Option<V> {
+        given.or_else(|| self.replaces.then(V::default))
     }
 
-    /// The same for endpoints at which the revision 0 means that the setting must not exist. Version 0.4 reports no
-    /// revision of their settings.
+    /// The condition that keeps a command from undoing a concurrent change. The revision 0 means that the setting must
+    /// not exist.
     pub(super) fn etag_or_absent(&self, revision: impl FnOnce(&T) -> Option<u64>) -> Option<String> {
-        let revision = self.kept().map_or(self.merges.then_some(0), revision)?;
+        let revision = self.stored().map_or(Some(0), revision)?;
         Some(format!("\"{revision}\""))
     }
 
-    /// Prints what has changed. With `--json`, standard output has only the response.
-    pub(super) fn print(&self, query: &QueryArgs, new: Option<&T>) -> Result<(), CommandError> {
-        if let Err(error) = &self.old {
-            print_warnings(&[format!("options that were not given may have ended: {error}")]);
-        }
-        let Ok(Some(old)) = &self.old else { return Ok(()) };
-        let Some(new) = new else { return Ok(()) };
+    /// Sends the change of a gate, a signer or the scan settings with that condition. Below level 6, these endpoints
+    /// refuse the revision 0 even if the setting is absent. `current` reads the setting again to recognize that case.
+    pub(super) async fn send<'a, R: 'a>(
+        &self,
+        revision: impl FnOnce(&T) -> u64,
+        request: impl Fn() -> EndpointRequest<'a, R>,
+        current: impl Future<Output = Result<Option<T>, ClientError>>,
+    ) -> Result<ReportResponse<R>, ClientError> {
+        let result = request().if_match(self.etag_or_absent(|old| Some(revision(old)))).await;
 
-        for line in self.changed_options(old, new) {
-            if query.json {
-                eprintln!("{line}");
-            } else {
-                print_line(&line)?;
-            }
-        }
-
-        let weakened = warn_if_weaker(old, new);
-        if !old.is_whole() {
-            eprintln!("warning: this node is too old to report all options; those not given have ended");
-        }
-        if weakened.iter().any(|one| one.is_dropped) && !self.merges {
-            eprintln!("this command replaces all options; with --merge, it keeps those that you omit");
-        }
-        Ok(())
-    }
-
-    fn changed_options(&self, old: &T, new: &T) -> Vec<String> {
-        let [old, new] = T::values([old, new]).map(|values| SettingValues::new(&values));
-        let lines = T::KEYS.iter().filter_map(|key| {
-            let [before, after] = [&old, &new].map(|values| values.shown(key.name));
-            let change = match self.secrets.get(key.name) {
-                Some(change) if *change == SecretChange::Added => "(none) -> (new secret)".to_owned(),
-                _ if before != after => format!("{before} -> {after}"),
-                Some(_) => "(secret) -> (new secret)".to_owned(),
-                None => return None,
-            };
-            Some(printable(&format!("{}: {change}", option_of(key.name))))
-        });
-        lines.collect()
+        let is_refused = matches!(result, Err(ClientError::Refused { status: 412, .. }));
+        if is_refused && self.old.is_none() && current.await?.is_none() { request().await } else { result }
     }
 }
 
-/// Prints a warning about each protection that the new version of a setting weakens, and returns them.
-pub(super) fn warn_if_weaker<T: ReplacedSetting>(old: &T, new: &T) -> Vec<Weakening> {
+impl<T: ReplacedSetting> SettingReplacement<T> {
+    /// Prints what has changed. With `--json`, standard output has only the response.
+    pub(super) fn print(&self, query: &QueryArgs, new: Option<&T>) -> Result<(), CommandError> {
+        let Some((old, new)) = self.stored().zip(new) else { return Ok(()) };
+
+        let [before, after] = T::values([old, new]).map(|values| SettingValues::new(&values));
+        for key in T::KEYS {
+            let option = option_of(key.name);
+            let [before, after] = [&before, &after].map(|values| values.shown(key.name));
+            match self.secrets.get(key.name) {
+                Some(change) if *change == SecretChange::Added => {
+                    print_change(query, &option, "(none)", "(new secret)")?;
+                }
+                Some(_) if before == after => print_change(query, &option, "(secret)", "(new secret)")?,
+                _ => print_change(query, &option, &before, &after)?,
+            }
+        }
+
+        warn_if_weaker(old, new);
+        Ok(())
+    }
+}
+
+/// The error about a setting that lacks these options.
+pub(super) const fn incomplete(options: &'static str) -> CommandError {
+    CommandError::Usage(UsageError::IncompleteSetting(options))
+}
+
+/// Prints the changes of a setting that no settings file has. Both objects have the same labels as their keys.
+pub(super) fn print_changes(query: &QueryArgs, old: &Value, new: &Value) -> io::Result<()> {
+    let [before, after] = [old, new].map(SettingValues::new);
+    for label in new.as_object().into_iter().flat_map(|fields| fields.keys()) {
+        print_change(query, label, &before.shown(label), &after.shown(label))?;
+    }
+    Ok(())
+}
+
+fn print_change(query: &QueryArgs, label: &str, before: &str, after: &str) -> io::Result<()> {
+    if before == after {
+        return Ok(());
+    }
+
+    let [before, after] = [before, after].map(|value| {
+        let rest = if value.chars().count() > SHOWN_CHARACTERS { "…" } else { "" };
+        format!("{value:.SHOWN_CHARACTERS$}{rest}")
+    });
+    let line = printable(&format!("{label}: {before} -> {after}"));
+    if query.json {
+        eprintln!("{line}");
+        return Ok(());
+    }
+    print_line(&line)
+}
+
+/// Prints a warning about each protection that the new version of a setting weakens.
+pub(super) fn warn_if_weaker<T: ReplacedSetting>(old: &T, new: &T) {
     let [old, new] = T::values([old, new]).map(|values| SettingValues::new(&values));
     let weakened = weakenings(T::KEYS, &old, &new);
     print_warnings(&Vec::from_iter(weakened.iter().map(|one| format!("{} {}", option_of(one.key), one.text))));
-    weakened
 }

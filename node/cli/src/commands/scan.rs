@@ -5,14 +5,14 @@ mod render;
 use super::admin_api::{finish, print_result};
 use super::formatting::{counted, milliseconds};
 use super::image_query::ImageQuery;
-use super::replacement::SettingReplacement;
+use super::replacement::{SettingReplacement, incomplete, print_changes};
 use super::terminal::{print_line, print_report};
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{
-    ExceptionArgs, ExceptionCommand, QueryArgs, ScanAction, ScanEnableArgs, ScanFindArgs, ScanShowArgs,
-    ScannedImageArgs,
+    ExceptionArgs, ExceptionCommand, ExceptionSetArgs, QueryArgs, ScanAction, ScanEnableArgs, ScanFindArgs,
+    ScanShowArgs, ScannedImageArgs,
 };
-use crate::client::{NodeClient, ReportResponse};
+use crate::client::{ClientError, NodeClient, ReportResponse};
 use indicatif::ProgressBar;
 use portolan_api::endpoints::gates::LIST_GATES;
 use portolan_api::endpoints::scan::{
@@ -20,8 +20,9 @@ use portolan_api::endpoints::scan::{
     REMOVE_EXCEPTION, RUN_SCAN, SET_EXCEPTION,
 };
 use portolan_process::error::CommandError;
-use portolan_registry::scanning::{ExceptionRequest, ScanReport, ScanState, ScanningRequest};
+use portolan_registry::scanning::{ExceptionReport, ExceptionRequest, ScanReport, ScanState, ScanningRequest};
 use portolan_registry::{ImageRef, RepoPrefix};
+use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -49,15 +50,21 @@ pub async fn run(command: &ScanAction) -> Result<(), CommandError> {
 
 async fn enable(args: &ScanEnableArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
-    let known = client.call(&READ_SCANNING, &[("uncounted", "true")]).within(READ_TIMEOUT).strict().await;
-    let old = SettingReplacement::new(&args.merging, known.map(|known| Some(known.data).filter(|old| old.enabled)))?;
+    let read = async || {
+        let known = client.call(&READ_SCANNING, &[("uncounted", "true")]).within(READ_TIMEOUT).strict().await?;
+        Ok::<_, ClientError>(Some(known.data).filter(|old| old.enabled))
+    };
+
+    let old = SettingReplacement::new(&args.merging, read().await?);
+    let database = old.value(args.database.clone(), |old| Some(old.settings.clone()?.database));
     let exclude: Vec<String> = args.exclude.iter().map(ToString::to_string).collect();
     let wanted = ScanningRequest {
-        database: old.value(args.database.clone(), |old| Some(old.settings.clone()?.database)).unwrap_or_default(),
+        database: database.ok_or_else(|| incomplete("--database"))?,
         java_database: old.value(args.java_database.clone(), |old| old.settings.clone()?.java_database),
         exclude: old.list(&exclude, |old| old.settings.iter().flat_map(|own| own.exclude.clone()).collect()),
     };
-    let report = client.call(&ENABLE_SCANNING, &[]).body(&wanted).if_match(old.etag(|old| old.revision)).await?;
+
+    let report = old.send(|old| old.revision, || client.call(&ENABLE_SCANNING, &[]).body(&wanted), read()).await?;
     old.print(&args.query, Some(&report.data))?;
     if wanted.exclude.iter().any(String::is_empty) {
         eprintln!("warning: --exclude '' leaves out all repositories");
@@ -190,24 +197,33 @@ async fn find(ScanFindArgs { cve, package, below }: &ScanFindArgs) -> Result<(),
     if all.data.not_scanned > all.data.unchecked { Err(CommandError::NeedsAttention) } else { Ok(()) }
 }
 
-async fn exception(command: &ExceptionCommand) -> Result<(), CommandError> {
-    fn named(args: &ExceptionArgs) -> [(&'static str, &str); 3] {
-        [
-            ("prefix", args.prefix.as_str()),
-            ("id", &args.id),
-            ("only", args.only.as_ref().map_or("", RepoPrefix::as_str)),
-        ]
+fn named(args: &ExceptionArgs) -> [(&'static str, &str); 3] {
+    [("prefix", args.prefix.as_str()), ("id", &args.id), ("only", args.only.as_ref().map_or("", RepoPrefix::as_str))]
+}
+
+async fn set_exception(
+    ExceptionSetArgs { exception: args, time, reason }: &ExceptionSetArgs,
+) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let before = client.call(&LIST_EXCEPTIONS, &[("prefix", args.prefix.as_str())]).await?.data.exceptions;
+
+    let wanted = ExceptionRequest { for_ms: milliseconds(*time), reason: reason.clone() };
+    let report = client.call(&SET_EXCEPTION, &named(args)).body(&wanted).await?;
+
+    let new = &report.data;
+    let values = |one: &ExceptionReport| json!({ "until": one.until, "--reason": one.reason });
+    if let Some(old) = before.iter().find(|old| old.prefix == new.prefix && old.id == new.id && old.only == new.only) {
+        print_changes(&args.query, &values(old), &values(new))?;
     }
+
+    warn_if_misspelt(&args.id);
+    warn_about_gates_above(&client, args.prefix.as_str()).await;
+    finish(&args.query, &report.json, &[render::exceptions(&[report.data])], true)
+}
+
+async fn exception(command: &ExceptionCommand) -> Result<(), CommandError> {
     match command {
-        ExceptionCommand::Set(set) => {
-            let (args, wanted) =
-                (&set.exception, ExceptionRequest { for_ms: milliseconds(set.time), reason: set.reason.clone() });
-            let client = NodeClient::from_args(&args.query.server)?;
-            let report = client.call(&SET_EXCEPTION, &named(args)).body(&wanted).await?;
-            warn_if_misspelt(&args.id);
-            warn_about_gates_above(&client, args.prefix.as_str()).await;
-            finish(&args.query, &report.json, &[render::exceptions(&[report.data])], true)
-        }
+        ExceptionCommand::Set(args) => set_exception(args).await,
         ExceptionCommand::Ls(args) => {
             let client = NodeClient::from_args(&args.query.server)?;
             let report = client.call(&LIST_EXCEPTIONS, &[("prefix", args.prefix.as_str())]).await?;

@@ -2,6 +2,7 @@
 
 use super::admin_api::{finish, read_file};
 use super::formatting::{age, bytes, counted, grouped};
+use super::replacement::{SettingReplacement, print_changes};
 use super::terminal::{align_right, print_report, render_marked_table, require_confirmation, table};
 use crate::cli::{StorageAction, StorageSetArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
@@ -9,6 +10,7 @@ use portolan_api::endpoints::storage::{READ_STORAGE, SET_STORAGE};
 use portolan_process::error::CommandError;
 use portolan_registry::{RegionStorage, StorageChange, StorageKind, StorageReport, StorageRequest};
 use portolan_units::time::{minute, now_ms, parse_moment};
+use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// The node may have to read the rows of all blobs.
@@ -39,25 +41,69 @@ async fn read(client: &NodeClient) -> Result<ReportResponse<StorageReport>, Clie
     client.call(&READ_STORAGE, &[]).within(TIMEOUT).await
 }
 
-async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
-    let (client, region, target) = (NodeClient::from_args(&args.query.server)?, &args.region, args.target.clone());
-    let mut wanted = StorageRequest {
-        kind: if args.disks { StorageKind::Disks } else { StorageKind::Bucket },
-        url: target.bucket,
-        credentials: read_file(target.credentials_file.as_deref())?,
+async fn read_region(client: &NodeClient, region: &str) -> Result<Option<RegionStorage>, ClientError> {
+    let report = client.call(&READ_STORAGE, &[("brief", "true")]).await?;
+    Ok(report.data.regions.into_iter().find(|found| found.region == region))
+}
+
+/// The node keeps the omitted options of a bucket that it knows.
+fn request(args: &StorageSetArgs, old: &SettingReplacement<RegionStorage>) -> Result<StorageRequest, CommandError> {
+    let target = args.target.clone();
+    let flags = StorageRequest {
+        kind: StorageKind::Disks,
         machine_credentials: args.machine_credentials,
-        endpoint: target.endpoint,
-        bucket_region: target.bucket_region,
-        ca: read_file(target.ca_file.as_deref())?,
-        redirect: target.redirect,
-        virtual_hosted: target.virtual_hosted,
-        sse: target.sse,
-        sse_kms_key: target.sse_kms_key,
         take_over: args.take_over,
         accept_loss: args.accept_loss,
         abandon: args.abandon,
-        abandoned: None,
+        ..StorageRequest::default()
     };
+    let Some(url) = target.bucket else { return Ok(flags) };
+
+    // A move to another bucket must not end the server-side encryption by omission.
+    let keeps_encryption = |old: &&RegionStorage| {
+        target.sse.is_none() && url.starts_with("s3://") && old.url.as_deref() != Some(url.as_str())
+    };
+    let former = old.kept().filter(keeps_encryption);
+
+    Ok(StorageRequest {
+        kind: StorageKind::Bucket,
+        url: Some(url),
+        credentials: read_file(target.credentials_file.as_deref())?,
+        endpoint: old.field(target.endpoint),
+        bucket_region: old.field(target.bucket_region),
+        ca: old.field(read_file(target.ca_file.as_deref())?),
+        redirect: old.field(target.redirect),
+        virtual_hosted: old.field(target.virtual_hosted),
+        sse: old.field(target.sse).or_else(|| former?.sse.clone()),
+        sse_kms_key: old.field(target.sse_kms_key).or_else(|| former?.sse_kms_key.clone()),
+        ..flags
+    })
+}
+
+/// The storage of a region as the options that set it.
+fn values(storage: Option<&RegionStorage>, has_new_keys: bool) -> Value {
+    let storage = storage.cloned().unwrap_or_default();
+    let has_keys = storage.url.is_some() && !storage.machine_credentials;
+    json!({
+        "--bucket": storage.url,
+        "--credentials-file": has_keys.then_some(if has_new_keys { "(new secret)" } else { "(secret)" }),
+        "--machine-credentials": storage.machine_credentials,
+        "--endpoint": storage.endpoint,
+        "--bucket-region": storage.bucket_region,
+        "--ca-file": storage.ca,
+        "--redirect": storage.redirect,
+        "--addressing": if storage.virtual_hosted { "virtual" } else { "path" },
+        "--sse": storage.sse,
+        "--sse-kms-key": storage.sse_kms_key,
+    })
+}
+
+async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
+    let client = NodeClient::from_args(&args.query.server)?;
+    let region = &args.region;
+    let old = SettingReplacement::new(&args.merging, read_region(&client, region).await?);
+    let mut wanted = request(args, &old)?;
+
     let send = async |wanted: &StorageRequest, dry_run: bool| {
         let request = client.call(&SET_STORAGE, &[("region", region), ("dry_run", &dry_run.to_string())]);
         request.body(wanted).within(TIMEOUT).await
@@ -70,9 +116,17 @@ async fn set(args: &StorageSetArgs) -> Result<(), CommandError> {
     }
     let before = if args.wait && !args.dry_run { Some(read(&client).await?.data) } else { None };
     let ReportResponse { data: change, json, .. } = send(&wanted, args.dry_run).await?;
+    if !args.dry_run
+        && let Ok(new) = read_region(&client, region).await
+    {
+        let has_new_keys = wanted.credentials.is_some();
+        print_changes(&args.query, &values(old.stored(), false), &values(new.as_ref(), has_new_keys))?;
+    }
+
     change.warnings.iter().for_each(|text| eprintln!("portolan: warning: {}", text.replace(char::is_control, " ")));
     let place = change.url.as_ref().map_or_else(|| "on its disks".to_owned(), |url| format!("in {url}"));
-    let (mut lines, mut is_ok) = (losses(&change), true);
+    let mut lines = losses(&change);
+    let mut is_ok = true;
     match before {
         _ if args.dry_run => lines.push(format!("{region} can store its blobs {place}; nothing has changed")),
         None => lines.push(format!(
@@ -180,9 +234,40 @@ fn render(report: &StorageReport) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
-    use super::{NodeClient, RegionStorage, StorageReport, render, wait};
+    use super::{NodeClient, RegionStorage, SettingReplacement, StorageAction, StorageReport, render, request, wait};
+    use crate::cli::{Cli, CliCommand};
     use crate::fake_node::{error_body, serve};
+    use clap::Parser;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[test]
+    fn a_new_bucket_keeps_the_encryption_and_only_a_replacement_resets_options() {
+        let stored = RegionStorage {
+            url: Some("s3://old".to_owned()),
+            sse: Some("aws:kms".to_owned()),
+            sse_kms_key: Some("images".to_owned()),
+            ..RegionStorage::default()
+        };
+
+        for (options, sse, key, redirect) in [
+            ("--bucket s3://old", None, None, None),
+            ("--bucket s3://old --replace", Some(""), Some(""), Some(false)),
+            ("--bucket s3://new", Some("aws:kms"), Some("images"), None),
+            ("--bucket s3://new --sse AES256", Some("AES256"), None, None),
+            ("--bucket gs://new", None, None, None),
+            ("--disks --replace", None, None, None),
+        ] {
+            let line = format!("portolan storage set eu {options}");
+            let CliCommand::Storage(StorageAction::Set(args)) = Cli::parse_from(line.split(' ')).command else {
+                panic!("{line}");
+            };
+
+            let wanted = request(&args, &SettingReplacement::new(&args.merging, Some(stored.clone()))).unwrap();
+
+            assert_eq!([wanted.sse.as_deref(), wanted.sse_kms_key.as_deref()], [sse, key], "{options}");
+            assert_eq!(wanted.redirect, redirect, "{options}");
+        }
+    }
 
     #[test]
     fn a_missing_count_is_not_zero_and_an_old_one_has_its_time() {

@@ -2,7 +2,7 @@
 
 use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{bytes, counted, distance, milliseconds, now_ms, prefix_label};
-use super::replacement::{SettingReplacement, warn_if_weaker};
+use super::replacement::{SettingReplacement, incomplete};
 use super::terminal::{render_table, require_confirmation, table};
 use crate::cli::{UpstreamCommand, UpstreamImportArgs, UpstreamRemoveArgs, UpstreamSetArgs};
 use crate::client::{NodeClient, ReportResponse};
@@ -64,23 +64,23 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let prefix = args.prefix.as_str();
     let credentials = read_file(args.remote.credentials_file.as_deref())?.map(|login| login.trim().to_owned());
-    let listed = client.call(&LIST_UPSTREAMS, &[]).strict().await;
-    let old = SettingReplacement::new(&args.merging, listed.map(|all| find(&all.data, prefix).cloned()))?;
+    let listed = client.call(&LIST_UPSTREAMS, &[]).strict().await?;
+    let old = SettingReplacement::new(&args.merging, find(&listed.data, prefix).cloned());
     let platforms: Option<Vec<_>> = args.platforms.iter().map(|one| one.as_ref().map(Platform::to_string)).collect();
     let wanted = UpstreamSettings {
-        url: old.value(args.remote.url.clone(), |old| Some(old.url.clone())).unwrap_or_default(),
+        url: old.value(args.remote.url.clone(), |old| Some(old.url.clone())).ok_or_else(|| incomplete("--url"))?,
         credentials,
         credential_helper: args.remote.credential_helper.clone(),
         ca: old.value(read_file(args.remote.ca_file.as_deref())?, |old| old.ca.clone()),
         allow_hosts: old.list(&args.remote.allow_host, |old| old.allow_hosts.clone()),
         check_ms: old.value(args.check.map(milliseconds), |old| old.check_ms),
         keep_ms: old.value(args.keep.map(milliseconds), |old| old.keep_ms),
-        migrate: args.migrate || old.kept().is_some_and(|old| old.migrate),
+        migrate: old.flag(args.migrate, args.follow, |old| old.migrate),
         via: old.list(&args.via, |old| old.via.clone()),
         only: old.list(&args.only, |old| old.only.clone()),
         mirror_of: old.value(args.mirror_of.clone(), |old| old.mirror_of.clone()),
         mirror_host: old.value(args.mirror_host.clone(), |old| old.mirror_host.clone()),
-        follow: (args.follow || old.kept().is_some_and(|old| old.follow)).then_some(true),
+        follow: old.flag(args.follow, args.migrate, |old| old.follow).then_some(true),
         tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone()),
         bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
         platforms: platforms.map_or(Vec::new(), |given| old.list(&given, |old| old.platforms.clone())),
@@ -129,7 +129,7 @@ async fn warn_about_gates(client: &NodeClient, prefix: &str, is_site: bool) {
     } else if gates.iter().any(|gate| gate.caches.is_none()) {
         eprintln!(
             "warning: the prefix has a gate that does not check pulls through a cache; add --caches with `portolan gate \
-             set --merge`, or promote from the cache"
+             set`, or promote from the cache"
         );
     }
 }
@@ -182,12 +182,18 @@ async fn import(args: &UpstreamImportArgs) -> Result<(), CommandError> {
     if let Some(path) = args.from.as_deref().filter(|_| from.is_empty()) {
         return Err(CommandError::file(path)(io::Error::other("it lists no image")));
     }
-    let wanted = ImportRequest { from, every_ms: args.every.map(milliseconds) };
-    let before = client.call(&LIST_UPSTREAMS, &[]).await;
+
+    // Only a repeated import is a setting. A single one is a job, which the next command does not continue.
+    let listed = client.call(&LIST_UPSTREAMS, &[]).strict().await?;
+    let stored = find(&listed.data, prefix).and_then(|upstream| upstream.import_settings.clone());
+    let old = SettingReplacement::new(&args.merging, stored.filter(|import| import.every_ms.is_some()));
+    let wanted = ImportRequest {
+        from: old.list(&from, |old| old.from.clone()),
+        every_ms: old.value(args.every.map(milliseconds), |old| old.every_ms),
+    };
+
     let started = client.call(&START_IMPORT, &[("prefix", prefix)]).body(&wanted).await?;
-    if let Some(old) = before.iter().find_map(|all| find(&all.data, prefix)?.import_settings.as_ref()) {
-        warn_if_weaker(old, &wanted);
-    }
+    old.print(&args.query, Some(&wanted))?;
     if !args.wait {
         let line = "the import runs; `portolan upstream ls` shows its progress";
         return print_result(&args.query, &started, |_| line.to_owned());

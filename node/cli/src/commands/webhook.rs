@@ -2,7 +2,7 @@
 
 use super::admin_api::{finish, print_result, read_file};
 use super::formatting::{age, now_ms, prefix_label};
-use super::replacement::SettingReplacement;
+use super::replacement::{SettingReplacement, incomplete};
 use super::terminal::{render_table, table};
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{RedeliverArgs, WebhookArgs, WebhookCommand, WebhookSetArgs};
@@ -99,8 +99,13 @@ async fn set(args: &WebhookSetArgs) -> Result<(), CommandError> {
     };
     let WebhookArgs { prefix, name, query } = &args.webhook;
     let is_meant = |one: &WebhookReport| one.prefix == prefix.as_str() && one.name == *name;
-    let listed = client.call(&LIST_WEBHOOKS, &[("prefix", prefix.as_str())]).strict().await;
-    let old = SettingReplacement::new(&args.merging, listed.map(|all| all.data.webhooks.into_iter().find(is_meant)))?;
+    let listed = client.call(&LIST_WEBHOOKS, &[("prefix", prefix.as_str())]).strict().await?;
+    let old = SettingReplacement::new(&args.merging, listed.data.webhooks.into_iter().find(is_meant));
+    // No report has the URL, so the node keeps it.
+    if url.is_none() && old.kept().is_none() {
+        return Err(incomplete("--url"));
+    }
+
     let headers = read_lines(args.headers_file.as_deref())?;
     let wanted = WebhookSettings {
         url: url.map(|url| url.trim_start_matches('\u{feff}').trim().to_owned()),

@@ -5,8 +5,15 @@ use std::path::PathBuf;
 /// Invalid arguments.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UsageError {
-    #[error("--merge: {0}; give all options without it")]
-    Merge(&'static str),
+    /// A new or replaced setting lacks an option, or an option lacks another one.
+    #[error("the setting is incomplete; give {0}")]
+    IncompleteSetting(&'static str),
+    /// The options do not fit the stored provider.
+    #[error("the options are for another kind of provider; add --replace, and give all options of the new kind")]
+    OtherProviderKind,
+    /// The command does not say whether a gate that rehearses begins to refuse images.
+    #[error("the gate of {0} only rehearses; add --enforce so that it refuses images, or --rehearse to keep it so")]
+    RehearsingGate(String),
     /// A region has an invalid name.
     #[error("--regions: invalid name {0:?}; use 1 to 58 lower-case letters, digits and inner hyphens")]
     RegionName(String),

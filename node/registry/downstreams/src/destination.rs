@@ -100,7 +100,7 @@ impl RemoteRepository<'_> {
     /// A registry with anonymous pulls accepts a downstream without a login, and refuses only its pushes.
     const fn rights_advice(&self) -> &'static str {
         if self.client.logins.is_missing() {
-            "; give a login with `portolan downstream set --merge --credentials-file`"
+            "; give a login with `portolan downstream set --credentials-file`"
         } else {
             "; check that the repository or its project exists there, and that the login may push to it"
         }

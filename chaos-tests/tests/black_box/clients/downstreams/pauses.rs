@@ -44,7 +44,7 @@ async fn check_pause(cluster: &Cluster, target: &TargetRegistry) -> Result<()> {
     expect(cluster, 0, "downstream ls --image prod/app:new --wait 3s", 1, &[]).await?;
     let differences = ["prod/app:stable", "prod/app:latest", "prod/app:new"];
     expect(cluster, 0, "downstream sync prod other --dry-run", 1, &differences).await?;
-    expect(cluster, 0, &target.set_command(), 0, &[]).await?;
+    expect(cluster, 0, &format!("{} --no-overwrite", target.set_command()), 0, &[]).await?;
     expect(cluster, 0, "downstream ls", 1, &["paused", "downstream sync"]).await?;
     assert_eq!(writes()?, before);
     target.client.pull_and_compare(COPY, "stable", &build(GOOD)).await?;

@@ -22,7 +22,7 @@ async fn a_gate_applies_to_imports_and_promotions_but_not_to_pulls() -> Result<(
     for prefix in ["hub", "mirror", "prod"] {
         run(&cluster, &format!("signer set {prefix} release --key {}", home.path().join("cosign.pub").display()))
             .await?;
-        run(&cluster, &format!("gate set {prefix} --signed-by release")).await?;
+        run(&cluster, &format!("gate set {prefix} --signed-by release --caches none")).await?;
     }
 
     for tag in ["bundle", "legacy"] {
@@ -47,9 +47,9 @@ async fn a_gate_applies_to_imports_and_promotions_but_not_to_pulls() -> Result<(
 
     let migrate = |prefix| format!("upstream set {prefix} --url http://{} --migrate", origin.address);
     assert_fails(run(&cluster, &migrate("prod/old")).await, "with --rehearse");
-    run(&cluster, "gate set prod --signed-by release --rehearse").await?;
+    run(&cluster, "gate set prod --signed-by release --rehearse --yes").await?;
     run(&cluster, &migrate("prod/old")).await?;
-    assert_fails(run(&cluster, "gate set prod --signed-by release").await, "during the migration");
+    assert_fails(run(&cluster, "gate set prod --enforce").await, "during the migration");
     cluster.stop().await?;
     Ok(())
 }

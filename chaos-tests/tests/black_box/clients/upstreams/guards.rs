@@ -38,7 +38,7 @@ async fn redirects_and_realms_stay_within_what_the_admin_has_allowed() -> Result
     );
     std::fs::write(&login, "\u{feff}robot:upstream-password\r\n")?;
     let set = async |options: &str| {
-        run(&cluster, &format!("upstream set hub --url http://{} {options}", proxy.address)).await
+        run(&cluster, &format!("upstream set hub --replace --url http://{} {options}", proxy.address)).await
     };
     set(&format!("--credentials-file {}", login.display())).await?;
     origin.client.push("app", "v1", &image).await?;

@@ -9,7 +9,6 @@ use crate::fake_node::{error_body, serve};
 use clap::Parser;
 use portolan_api::endpoints::downstreams::LIST_DOWNSTREAMS;
 use portolan_oci::Digest;
-use portolan_process::error::CommandError;
 use portolan_registry::DownstreamsReport;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -69,7 +68,8 @@ fn wrong_usage_is_refused_without_a_request() {
     for (line, is_valid) in [
         ("set / all --url https://a --overwrite --no-attachments --ignore-never-outside --dry-run", true),
         ("set prod a --merge", true),
-        ("set prod a", false),
+        ("set prod a", true),
+        ("set prod a --merge --replace", false),
         ("set prod a --merge --overwrite --no-overwrite", false),
         ("set prod a --url https://a --credentials-file login --credential-helper own", false),
         ("set prod a --url https://a --tags v[0-9]", false),
@@ -82,19 +82,20 @@ fn wrong_usage_is_refused_without_a_request() {
 }
 
 #[test]
-fn only_a_merge_keeps_the_omitted_options() {
+fn only_a_replacement_resets_the_omitted_options() {
     let own = json!({
         "ca": "PEM", "allow_hosts": ["a:443"], "via": ["eu"], "only": ["app"], "tags": "v*", "bytes_per_second": 5_000,
         "overwrite": true, "no_attachments": true, "ignore_never_outside": true,
     });
     let wanted = |options: &str| {
         let Ok(DownstreamAction::Set(args)) = parse(&format!("set prod lambda {options}")) else { panic!("{options}") };
-        let old = Ok::<_, CommandError>(report(std::slice::from_ref(&own)).downstreams.pop());
-        json!(settings(&args, &SettingReplacement::new(&args.merging, old).unwrap()).unwrap())
+        let old = report(std::slice::from_ref(&own)).downstreams.pop();
+        json!(settings(&args, &SettingReplacement::new(&args.merging, old)).unwrap())
     };
 
-    let merged = wanted("--merge");
-    let replaced = wanted("--url https://other");
+    let merged = wanted("--dry-run");
+    let replaced = wanted("--replace --url https://other");
+    assert_eq!(wanted("--merge"), merged);
     for (key, value) in own.as_object().unwrap() {
         assert_eq!(merged[key], *value, "{key}");
         assert_ne!(replaced[key], *value, "{key}");
@@ -108,7 +109,7 @@ fn only_a_merge_keeps_the_omitted_options() {
     ] {
         let mut expected = merged.clone();
         expected[key] = json!(false);
-        assert_eq!(wanted(&format!("--merge {option}")), expected, "{option}");
+        assert_eq!(wanted(option), expected, "{option}");
     }
 }
 

@@ -48,11 +48,6 @@ pub(in crate::commands) trait ReplacedSetting {
 
     /// The values of the old and of the new version.
     fn values(both: [&Self; 2]) -> [Value; 2];
-
-    /// Version 0.3 leaves some options out of its reports.
-    fn is_whole(&self) -> bool {
-        true
-    }
 }
 
 impl ReplacedSetting for AccessReport {
@@ -79,10 +74,6 @@ impl ReplacedSetting for SignerReport {
 
     fn values(both: [&Self; 2]) -> [Value; 2] {
         both.map(|report| spelled(SettingKind::Signer, &live::signer(report)))
-    }
-
-    fn is_whole(&self) -> bool {
-        self.trusted_root.is_none() || self.trusted_root_json.is_some()
     }
 }
 
@@ -112,10 +103,6 @@ impl ReplacedSetting for UpstreamReport {
             values
         })
     }
-
-    fn is_whole(&self) -> bool {
-        self.check_ms.is_some()
-    }
 }
 
 impl ReplacedSetting for DownstreamReport {
@@ -144,10 +131,6 @@ impl ReplacedSetting for WebhookReport {
             values["url"] = json!(report.origin);
             values
         })
-    }
-
-    fn is_whole(&self) -> bool {
-        self.registry.is_some()
     }
 }
 

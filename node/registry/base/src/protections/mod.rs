@@ -31,8 +31,6 @@ pub struct Weakening {
     pub key: &'static str,
     /// The part of the warning after the name of the key or its option.
     pub text: String,
-    /// Whether the key has no value any more.
-    pub is_dropped: bool,
 }
 
 impl fmt::Display for Weakening {
@@ -97,7 +95,7 @@ fn weakening(key: &ProtectedKey, old: &SettingValues, new: &SettingValues) -> Op
         None if is_dropped && key.is_missed() => format!("{before} no longer applies"),
         None => return None,
     };
-    Some(Weakening { key: key.name, text, is_dropped })
+    Some(Weakening { key: key.name, text })
 }
 
 #[cfg(test)]

@@ -116,6 +116,15 @@ pub struct RegionStorage {
     pub url: Option<String>,
     /// Address of its server; `null` for that of the provider.
     pub endpoint: Option<String>,
+    /// The provider's name for the region of the bucket; `null` for the default.
+    #[serde(default)]
+    pub bucket_region: Option<String>,
+    /// CA certificates of its server in PEM; `null` for those of the system.
+    #[serde(default)]
+    pub ca: Option<String>,
+    /// Whether each node uses the credentials of its machine.
+    #[serde(default)]
+    pub machine_credentials: bool,
     /// Whether its name is a part of the host name.
     #[serde(default)]
     pub virtual_hosted: bool,

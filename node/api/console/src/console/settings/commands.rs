@@ -83,11 +83,10 @@ pub(super) fn gate(prefix: &RepoPrefix, gate: &GateReport, signers: &[SignerRepo
     command.finish()
 }
 
-/// `--merge` keeps the certificates and the trusted root, which are files. A key is all that its signer has.
+/// The command keeps the certificates and the trusted root, which are files. A key is all that its signer has.
 pub(super) fn signer(signer: &SignerReport) -> String {
     let mut command = SetCommand::new("signer", &signer.prefix);
     command.word(&signer.name);
-    command.word("--merge");
     command.option("key", signer.key.as_ref().map(|_| "FILE"));
     command.option("issuer", &signer.issuer);
     command.option("identity", &signer.identity);

@@ -19,7 +19,7 @@ pub(super) fn objection(
     progress: &FollowProgress,
     inventory: &Inventory,
 ) -> Result<Option<String>, ViewError> {
-    let command = format!("portolan upstream set {} --merge", site.row.prefix.as_argument());
+    let command = format!("portolan upstream set {}", site.row.prefix.as_argument());
     if let Some(hub) = &progress.hub {
         if hub.cluster != inventory.cluster {
             return Ok(Some(format!("another cluster answers at its URL (to accept that, run `{command}`)")));
