@@ -204,6 +204,14 @@ fn access_change(
             let details = format!("number={number} by={by}");
             principal(*id)?.map(|row| AutomaticChange::of_account("secret.revoke", row.name, &details))
         }
+        AccessChange::EndSessions { principal: id, .. }
+            if value(writes, &key::access::session_epoch(*id)).is_some() =>
+        {
+            let name = principal_name(view, *id)?;
+            name.map(|name| AutomaticChange::of_account("session.revoke", name, &format!("by={by}")))
+        }
+        AccessChange::EnforceAsConfigured => value(writes, key::access::SETTINGS)
+            .map(|_| AutomaticChange::of_cluster("access.enforce", format!("by={by}"))),
         AccessChange::AnnounceTokenKey { .. } => value(writes, &key::access::token_keys(node))
             .map(|_| AutomaticChange::of_cluster("token_key.replace", format!("by={by}"))),
         AccessChange::StoreProviderKeys { provider, .. } => value(writes, &key::access::provider(provider))

@@ -42,6 +42,9 @@
 //!                   "meta.access.provider" name                      ProviderRow
 //!                   "meta.access.key" node:8                         TokenKeysRow
 //!                   "meta.access.disabled" principal:8               -
+//!                   "meta.access.session" principal:8                u64
+//!                   "meta.access.revoked" principal:8                SecretRow
+//!                   "meta.access.chosen"                             -
 //!                   "meta.activity" principal:8                      PrincipalActivityRow
 //!                   "meta.audit.head" node:8                         AuditHeadRow
 //!                   "meta.gc"                                        GcRow

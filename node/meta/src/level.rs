@@ -55,6 +55,7 @@
 //! | 5 | pushes into other registries: [`crate::downstream`] |
 //! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
 //! | 6 | two changes of a setting at once lose neither: [`EXCLUSIVE_CHANGES`] |
+//! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`REVOKED_SECRETS`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -164,6 +165,18 @@ pub const DOWNSTREAMS: u32 = 5;
 
 /// Introduces the default that a push waits for a copy in each of two regions.
 pub const TWO_REGION_ACKS: u32 = 6;
+
+/// Introduces the refusal of changes that give access for longer than the role of their author lasts.
+pub const LIMITED_DELEGATION: u32 = 6;
+
+/// Introduces the revocation of an account's sessions in the console.
+pub const CONSOLE_SESSIONS: u32 = 6;
+
+/// Introduces the mode `enforce` for a cluster whose nodes enforce roles by their configuration.
+pub const CONFIGURED_ACCESS: u32 = 6;
+
+/// Introduces the record of the secret that an account had last, whose limits a rotation keeps.
+pub const REVOKED_SECRETS: u32 = 6;
 
 impl StorageCommand {
     /// The committed level that the command requires.

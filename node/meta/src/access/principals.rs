@@ -5,9 +5,10 @@ use crate::family::Family;
 use crate::id::PrincipalId;
 use crate::key::access as key;
 use crate::key::split_number;
+use crate::level::{CONSOLE_SESSIONS, level};
 use crate::limits;
 use crate::query::list;
-use crate::row::{BUILT_IN, ExternalId, PrincipalActivityRow, PrincipalKind, PrincipalRow};
+use crate::row::{BUILT_IN, ExternalId, PrincipalActivityRow, PrincipalKind, PrincipalRow, SecretRow};
 use crate::view::{View, ViewError};
 
 /// Whether a principal is disabled only because a settings file says so.
@@ -16,6 +17,24 @@ use crate::view::{View, ViewError};
 /// See [`ViewError`].
 pub fn is_disabled_by_file(view: &dyn View, id: PrincipalId) -> Result<bool, ViewError> {
     Ok(view.get(Family::Sys, &key::disabled_by_file(id))?.is_some())
+}
+
+/// The epoch that a session of this principal in the console must have. Each sign-out raises it. So does the finish of
+/// the upgrade, because a sign-out could not revoke the sessions that began before it.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn session_epoch(view: &dyn View, id: PrincipalId) -> Result<u64, ViewError> {
+    let first = u64::from(level(view)? >= CONSOLE_SESSIONS);
+    Ok(read(view, Family::Sys, &key::session_epoch(id))?.unwrap_or(first))
+}
+
+/// The newest secret that a principal had when a revocation last left it without any.
+///
+/// # Errors
+/// See [`ViewError`].
+pub fn revoked_secret(view: &dyn View, id: PrincipalId) -> Result<Option<SecretRow>, ViewError> {
+    read(view, Family::Sys, &key::revoked_secret(id))
 }
 
 /// A principal, by its id. The built-in principals have no row.

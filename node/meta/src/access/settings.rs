@@ -6,9 +6,10 @@ use crate::id::NodeId;
 use crate::key::access as key;
 use crate::key::split_number;
 use crate::keyring::sealed;
+use crate::level::{CONFIGURED_ACCESS, level};
 use crate::limits;
 use crate::query::list;
-use crate::row::{AccessRow, AuditHeadRow, ProviderRow, TokenKeysRow};
+use crate::row::{AccessMode, AccessRow, AuditHeadRow, ProviderRow, TokenKeysRow};
 use crate::view::{View, ViewError};
 use portolan_oci::Digest;
 
@@ -18,6 +19,17 @@ use portolan_oci::Digest;
 /// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
 pub fn settings(view: &dyn View) -> Result<AccessRow, ViewError> {
     Ok(read(view, Family::Sys, key::SETTINGS)?.unwrap_or_default())
+}
+
+/// Whether the configuration of the nodes may still close the cluster. It never overrides a mode that a client has set
+/// at level 6 or later.
+///
+/// # Errors
+/// See [`settings`].
+pub fn follows_configuration(view: &dyn View) -> Result<bool, ViewError> {
+    Ok(level(view)? >= CONFIGURED_ACCESS
+        && settings(view)?.mode != AccessMode::Enforce
+        && view.get(Family::Sys, key::MODE_CHOSEN)?.is_none())
 }
 
 /// An identity provider.

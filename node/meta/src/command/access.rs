@@ -191,6 +191,16 @@ pub enum AccessChange {
         #[serde(with = "crate::hash_bytes")]
         hash: [u8; 32],
     },
+    /// Revokes the sessions of a principal in the console that have an earlier epoch. Only for nodes. Level 6.
+    EndSessions {
+        /// The user or robot.
+        principal: PrincipalId,
+        /// See [`crate::access::session_epoch`].
+        epoch: u64,
+    },
+    /// Sets the mode `enforce` if the cluster [follows](crate::access::follows_configuration) the configuration of its
+    /// nodes. It needs no admin, because the admin token creates one. Only for nodes. Level 6.
+    EnforceAsConfigured,
 }
 
 /// A secret that a node has generated.
@@ -241,6 +251,13 @@ impl AccessChange {
             Self::AnnounceTokenKey { .. } => "AnnounceTokenKey",
             Self::StoreProviderKeys { .. } => "StoreProviderKeys",
             Self::CommitAuditHead { .. } => "CommitAuditHead",
+            Self::EndSessions { .. } => "EndSessions",
+            Self::EnforceAsConfigured => "EnforceAsConfigured",
         }
+    }
+
+    /// Whether a node makes this change only once, so that a recovery has to repeat it.
+    pub(crate) const fn is_made_once(&self) -> bool {
+        matches!(self, Self::EndSessions { .. } | Self::EnforceAsConfigured)
     }
 }

@@ -1,7 +1,7 @@
 //! What each command decides. No `match` here has a wildcard: a new command does not compile until it is classified.
 #![deny(clippy::wildcard_enum_match_arm)]
 
-use crate::access::{principal, settings};
+use crate::access::{principal, session_epoch, settings};
 use crate::codec::read;
 use crate::command::{
     AccessChange, Author, AuthorityCommand, Command, DeletionCommand, JoinCommand, MaintenanceCommand,
@@ -33,7 +33,7 @@ type Decisions = Result<Vec<Decision>, ViewError>;
 pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> Decisions {
     match command {
         // Nodes follow the providers and their own schedules again.
-        Command::Access(command) if command.author == Author::Node => Ok(Vec::new()),
+        Command::Access(command) if command.author == Author::Node && !command.change.is_made_once() => Ok(Vec::new()),
         Command::Access(command) => of_access(&command.change, before, after),
         Command::Deletion(command) => of_deletion(command, before, after),
         Command::SetPolicy { prefix, .. } => changed(before, after, |view| residency(view, prefix)),
@@ -116,7 +116,12 @@ fn of_enabling(id: PrincipalId, is_enabled: bool, before: &dyn View, after: &dyn
 
 fn of_access(change: &AccessChange, before: &dyn View, after: &dyn View) -> Decisions {
     let decision = match change.clone() {
-        AccessChange::SetSettings { .. } => return changed(before, after, access_settings),
+        AccessChange::SetSettings { .. } | AccessChange::EnforceAsConfigured => {
+            return changed(before, after, access_settings);
+        }
+        AccessChange::EndSessions { principal, .. } => {
+            Decision::SessionEpoch { principal, epoch: session_epoch(after, principal)? }
+        }
         AccessChange::AddSecret { principal, .. } | AccessChange::RevokeSecrets { principal, .. } => {
             return ended_secrets(before, after, principal);
         }

@@ -2,7 +2,7 @@
 //! been restored to undo exactly that.
 
 use super::gates::{self, GateLack};
-use crate::access::{principal, principal_name, provider, settings};
+use crate::access::{principal, principal_name, provider, session_epoch, settings};
 use crate::codec::read;
 use crate::command::{AccessChange, AccessCommand, Author, Command, DeletionCommand};
 use crate::deletion::{gc, holds, stored_manifest};
@@ -11,6 +11,7 @@ use crate::gate::GateCommand;
 use crate::id::PrincipalId;
 use crate::key;
 use crate::keyring::{EncryptionRow, keyring};
+use crate::level::{CONSOLE_SESSIONS, level};
 use crate::lifecycle::Lifecycles;
 use crate::membership::member;
 use crate::policies;
@@ -59,6 +60,7 @@ pub(super) fn remedy(view: &dyn View, row: &DecisionRow) -> Lack {
         Decision::Removal(principal)
         | Decision::Enabled { principal, .. }
         | Decision::TokenEpoch { principal, .. }
+        | Decision::SessionEpoch { principal, .. }
         | Decision::Password { principal, .. }
         | Decision::SecretEnd { principal, .. }
         | Decision::Workloads { principal, .. }
@@ -171,7 +173,8 @@ fn of_removed_provider(view: &dyn View, name: &str) -> Lack {
 
 fn of_principal(view: &dyn View, id: PrincipalId, decision: &Decision) -> Lack {
     let Some(mut row) = principal(view, id)? else { return Ok(None) };
-    let (principal, name) = (id, row.name.clone());
+    let principal = id;
+    let name = row.name.clone();
     let (text, change) = match decision {
         Decision::Removal(_) => (format!("remove the {} {name}", row.kind), AccessChange::Remove { principal }),
         Decision::Enabled { is_enabled: false, .. } if row.is_enabled => {
@@ -180,6 +183,12 @@ fn of_principal(view: &dyn View, id: PrincipalId, decision: &Decision) -> Lack {
         Decision::TokenEpoch { epoch, .. } if row.epoch < *epoch => {
             row.epoch = *epoch;
             return Ok(Some((format!("revoke the tokens of {name}"), Remedy::Principal(id, Box::new(row)))));
+        }
+        // Below that level, all sessions with such an epoch are invalid.
+        Decision::SessionEpoch { epoch, .. }
+            if level(view)? >= CONSOLE_SESSIONS && session_epoch(view, id)? < *epoch =>
+        {
+            (format!("sign {name} out of the console"), AccessChange::EndSessions { principal, epoch: *epoch })
         }
         Decision::Password { hash, .. } if row.password.is_some() && row.password != *hash => {
             (format!("replace the password of {name}"), AccessChange::SetPassword { principal, password: hash.clone() })

@@ -28,6 +28,15 @@ pub const ADMINS: &[u8] = b"meta.access.admin";
 /// Prefix of the disabled principals that a settings file has disabled.
 const DISABLED_BY_FILE: &[u8] = b"meta.access.disabled";
 
+/// Prefix of the epochs of the sessions in the console, by principal.
+const SESSION_EPOCHS: &[u8] = b"meta.access.session";
+
+/// Prefix of the newest revoked secrets of principals that had no secret left, by principal.
+const REVOKED_SECRETS: &[u8] = b"meta.access.revoked";
+
+/// Key that exists once a client has set the mode at level 6 or later.
+pub const MODE_CHOSEN: &[u8] = b"meta.access.chosen";
+
 /// Key of the numbers of principals and grants.
 pub const COUNTS: &[u8] = b"meta.access.count";
 
@@ -111,6 +120,18 @@ pub fn disabled_by_file(id: PrincipalId) -> Vec<u8> {
     [DISABLED_BY_FILE, &id.0.to_be_bytes()].concat()
 }
 
+/// Key of the epoch of a principal's sessions in the console.
+#[must_use]
+pub fn session_epoch(id: PrincipalId) -> Vec<u8> {
+    [SESSION_EPOCHS, &id.0.to_be_bytes()].concat()
+}
+
+/// Key of the secret that a principal had last.
+#[must_use]
+pub fn revoked_secret(id: PrincipalId) -> Vec<u8> {
+    [REVOKED_SECRETS, &id.0.to_be_bytes()].concat()
+}
+
 /// Key of the head of a node's audit log.
 #[must_use]
 pub fn audit_head(node: NodeId) -> Vec<u8> {
@@ -120,7 +141,8 @@ pub fn audit_head(node: NodeId) -> Vec<u8> {
 /// Whether a row of `sys` decides about access. Caches of decisions end when such a row changes.
 #[must_use]
 pub fn is_access(key: &[u8]) -> bool {
-    key.starts_with(ACCESS)
+    // The level decides which sessions are valid.
+    key.starts_with(ACCESS) || key == super::LEVEL
 }
 
 #[cfg(test)]

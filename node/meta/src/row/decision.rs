@@ -133,6 +133,11 @@ pub enum Decision {
         principal: PrincipalId,
         epoch: u64,
     },
+    /// The sessions of a principal in the console with an earlier epoch are revoked. Level 6.
+    SessionEpoch {
+        principal: PrincipalId,
+        epoch: u64,
+    },
 }
 
 impl Decision {
@@ -145,6 +150,7 @@ impl Decision {
             Self::Removal(principal) => format!("removal {}", principal.0),
             Self::Enabled { principal, .. } => format!("enabled {}", principal.0),
             Self::TokenEpoch { principal, .. } => format!("tokens {}", principal.0),
+            Self::SessionEpoch { principal, .. } => format!("sessions {}", principal.0),
             Self::Password { principal, .. } => format!("password {}", principal.0),
             Self::SecretEnd { hash, .. } => format!("secret {}", Digest::sha256_of(hash)),
             Self::Workloads { principal, .. } => format!("workloads {}", principal.0),

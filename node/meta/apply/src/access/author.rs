@@ -1,12 +1,13 @@
 //! Checks that the author of a change may make it, with a few reads.
 
 use crate::tx::ApplyTransaction;
-use portolan_meta::access::{active_until_ms, is_enabled, lasts, principal, subjects};
+use portolan_meta::access::{active_until_ms, find_grant, given_until_ms, is_enabled, lasts, principal, subjects};
 use portolan_meta::codec::read;
 use portolan_meta::command::{AccessChange, AccessCommand, Author};
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key::access as key;
+use portolan_meta::level::{LIMITED_DELEGATION, level};
 use portolan_meta::outcome::AccessRefusal;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{GrantPlace, GrantRow, PrincipalKind, PrincipalRow, Role};
@@ -24,7 +25,10 @@ pub(super) fn check(tx: &ApplyTransaction<'_>, command: &AccessCommand) -> Resul
         Some(row) if row.kind == PrincipalKind::User && is_about_own_credentials(&command.change, *id) => true,
         Some(row) => match grant {
             Some(place) if place.role.includes(needed) && place.prefix.contains(&prefix) => {
-                subjects(*id, &row).contains(&place.holder) && exists(tx, place)?
+                let subjects = subjects(*id, &row);
+                subjects.contains(&place.holder)
+                    && exists(tx, place)?
+                    && !outlasts_role(tx, (*id, subjects.as_slice()), (needed, &prefix), &command.change)?
             }
             _ => false,
         },
@@ -42,6 +46,24 @@ fn is_signed_in(
 ) -> Result<bool, ViewError> {
     let is_known = |number| row.secrets.iter().any(|known| known.number == number && lasts(known.until_ms, tx.now_ms));
     Ok(row.epoch == epoch && secret.is_none_or(is_known) && active_until_ms(tx.view(), (id, row), tx.now_ms)?.is_some())
+}
+
+/// Whether a change gives access for longer than the author has the needed role. An admin may have shortened that role
+/// since the proposer has checked it.
+fn outlasts_role(
+    tx: &ApplyTransaction<'_>,
+    (author, subjects): (PrincipalId, &[PrincipalId]),
+    (needed, prefix): (Role, &RepoPrefix),
+    change: &AccessChange,
+) -> Result<bool, ViewError> {
+    if level(tx.view())? < LIMITED_DELEGATION {
+        return Ok(false);
+    }
+
+    match find_grant(tx.view(), subjects, prefix, needed, tx.now_ms)?.and_then(|own| own.until_ms) {
+        Some(own_end_ms) => Ok(given_until_ms(tx.view(), author, change)? > own_end_ms),
+        None => Ok(false),
+    }
 }
 
 /// Users manage their own password and secrets.
@@ -93,7 +115,9 @@ fn needed_role(view: &dyn View, change: &AccessChange) -> Result<Result<(Role, R
         | AccessChange::RecordUses { .. }
         | AccessChange::AnnounceTokenKey { .. }
         | AccessChange::StoreProviderKeys { .. }
-        | AccessChange::CommitAuditHead { .. } => {
+        | AccessChange::CommitAuditHead { .. }
+        | AccessChange::EndSessions { .. }
+        | AccessChange::EnforceAsConfigured => {
             let (needed, prefix) = admin();
             Err(AccessRefusal::NotPermitted { needed, prefix })
         }

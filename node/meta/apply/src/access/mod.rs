@@ -14,14 +14,14 @@ mod rows;
 mod texts;
 
 use super::tx::{ApplyTransaction, refused, too_many};
-use crate::level::is_outdated;
+use crate::level::{from, is_outdated};
 use grants::is_lasting_admin;
 use portolan_meta::access::{has_admin, provider_revision, settings};
 use portolan_meta::command::{AccessChange, AccessCommand, Author};
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key::access as key;
-use portolan_meta::level::{ACCESS, level};
+use portolan_meta::level::{ACCESS, CONFIGURED_ACCESS, CONSOLE_SESSIONS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome, Refusal};
 use portolan_meta::row::{AccessMode, PrincipalRow};
@@ -141,5 +141,9 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &AccessCommand) -> Result<Ou
         AccessChange::AnnounceTokenKey { public } => nodes::announce_token_key(tx, public),
         AccessChange::RotateTokenKeys { now } => nodes::rotate_token_keys(tx, *now),
         AccessChange::CommitAuditHead { sequence, hash } => nodes::commit_audit_head(tx, *sequence, *hash),
+        AccessChange::EndSessions { principal, epoch } => {
+            from(tx, CONSOLE_SESSIONS, |tx| principals::end_sessions(tx, *principal, *epoch))
+        }
+        AccessChange::EnforceAsConfigured => from(tx, CONFIGURED_ACCESS, |tx| providers::enforce_as_configured(tx, by)),
     }
 }

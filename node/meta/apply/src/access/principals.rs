@@ -3,12 +3,12 @@
 use super::grants;
 use super::rows::{counts, insert_principal, put_confirmation, put_counts, put_principal, refused_access};
 use crate::tx::{ApplyTransaction, refused, too_many};
-use portolan_meta::access::{external, is_disabled_by_file, lasts, principal, principal_name, provider};
+use portolan_meta::access::{external, is_disabled_by_file, lasts, principal, principal_name, provider, session_epoch};
 use portolan_meta::command::NewSecret;
 use portolan_meta::family::Family;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::key::access as key;
-use portolan_meta::level::{DISABLED_ACCOUNTS, level};
+use portolan_meta::level::{DISABLED_ACCOUNTS, REVOKED_SECRETS, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome};
 use portolan_meta::row::{AccessCountRow, ExternalId, PrincipalKind, PrincipalRow, SecretRow, WorkloadRow};
@@ -74,6 +74,11 @@ pub(super) fn remove(tx: &mut ApplyTransaction<'_>, id: PrincipalId) -> Result<O
     grants::remove_all(tx, id)?;
     crate::hub::remove_sites(tx, id)?;
     forget_file(tx, id)?;
+    for key in [key::session_epoch(id), key::revoked_secret(id)] {
+        if tx.view().get(Family::Sys, &key)?.is_some() {
+            tx.delete(Family::Sys, key);
+        }
+    }
     tx.delete(Family::Sys, key::principal(id));
     tx.delete(Family::Sys, key::activity(id));
     tx.delete(Family::Sys, key::name(&row.name));
@@ -116,6 +121,18 @@ fn forget_file(tx: &mut ApplyTransaction<'_>, id: PrincipalId) -> Result<(), Vie
         tx.delete(Family::Sys, key::disabled_by_file(id));
     }
     Ok(())
+}
+
+/// The epoch never falls, so that a late command cannot revive a session.
+pub(super) fn end_sessions(tx: &mut ApplyTransaction<'_>, id: PrincipalId, epoch: u64) -> Result<Outcome, ViewError> {
+    if principal(tx.view(), id)?.is_none() {
+        return refused_access(AccessRefusal::UnknownPrincipal);
+    }
+
+    if session_epoch(tx.view(), id)? < epoch {
+        tx.put(Family::Sys, key::session_epoch(id), &epoch);
+    }
+    Ok(Outcome::Done)
 }
 
 pub(super) fn set_password(
@@ -176,7 +193,16 @@ pub(super) fn revoke_secrets(
 ) -> Result<Outcome, ViewError> {
     let Some(mut row) = principal(tx.view(), id)? else { return refused_access(AccessRefusal::UnknownPrincipal) };
     let known = row.secrets.len();
+    let newest = row.secrets.last().cloned();
     row.secrets.retain(|secret| number.is_some_and(|number| secret.number != number));
+
+    // After a leak, a rotation follows the revocation, and has to keep the lifetime and the networks.
+    if let Some(newest) = newest.filter(|_| row.secrets.is_empty())
+        && level(tx.view())? >= REVOKED_SECRETS
+    {
+        tx.put(Family::Sys, key::revoked_secret(id), &newest);
+    }
+
     match number {
         Some(number) if row.secrets.len() == known => refused_access(AccessRefusal::UnknownSecret(number)),
         _ => {

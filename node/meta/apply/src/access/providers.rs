@@ -3,12 +3,12 @@
 use super::rows::refused_access;
 use crate::keyring::{erase_plain, set_sealed};
 use crate::tx::{ApplyTransaction, refused, too_many};
-use portolan_meta::access::{has_admin, provider, providers};
+use portolan_meta::access::{follows_configuration, has_admin, provider, providers, settings};
 use portolan_meta::codec::encode;
 use portolan_meta::family::Family;
 use portolan_meta::key::access as key;
 use portolan_meta::keyring::Sealed;
-use portolan_meta::level::{KEYRING, level};
+use portolan_meta::level::{CONFIGURED_ACCESS, KEYRING, level};
 use portolan_meta::limits;
 use portolan_meta::outcome::{AccessRefusal, Outcome};
 use portolan_meta::row::{AccessMode, AccessRow, ExternalId, OidcRow, ProviderRow};
@@ -25,6 +25,18 @@ pub(super) fn set_settings(
     }
     let row = AccessRow { mode, cut_off_limit_ms, changed_ms: tx.now_ms, changed_by: by.to_owned() };
     tx.put(Family::Sys, key::SETTINGS.to_vec(), &row);
+    if level(tx.view())? >= CONFIGURED_ACCESS {
+        tx.put(Family::Sys, key::MODE_CHOSEN.to_vec(), &());
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) fn enforce_as_configured(tx: &mut ApplyTransaction<'_>, by: &str) -> Result<Outcome, ViewError> {
+    if follows_configuration(tx.view())? {
+        let old = settings(tx.view())?;
+        let row = AccessRow { mode: AccessMode::Enforce, changed_ms: tx.now_ms, changed_by: by.to_owned(), ..old };
+        tx.put(Family::Sys, key::SETTINGS.to_vec(), &row);
+    }
     Ok(Outcome::Done)
 }
 

@@ -28,7 +28,9 @@ pub(super) fn longest_text(change: &AccessChange) -> usize {
         | AccessChange::RecordUses { .. }
         | AccessChange::AnnounceTokenKey { .. }
         | AccessChange::StoreProviderKeys { .. }
-        | AccessChange::CommitAuditHead { .. } => 0,
+        | AccessChange::CommitAuditHead { .. }
+        | AccessChange::EndSessions { .. }
+        | AccessChange::EnforceAsConfigured => 0,
     }
 }
 

@@ -209,6 +209,16 @@ fn each_protective_command_is_listed_and_repeated_once() {
 }
 
 #[test]
+fn a_sign_out_and_the_mode_from_the_configuration_are_repeated() {
+    let changes = [AccessChange::EndSessions { principal: ALICE, epoch: 2 }, AccessChange::EnforceAsConfigured];
+    let of_node = |change| Command::Access(Box::new(AccessCommand { author: Author::Node, by: String::new(), change }));
+    let (mut recovered, lost) = History::fork(6, changes.map(of_node));
+
+    assert_eq!(recovered.repeat(&lost), ["sign alice out of the console", "enforce access control"]);
+    assert_eq!(access::session_epoch(&recovered.state, ALICE).unwrap(), 2);
+}
+
+#[test]
 fn a_wrong_rule_and_fewer_immutable_tags_are_not_repeated() {
     for (later, expected) in [(&[("pr-*", 1), ("*", 1)][..], 30), (&[("*", 1), ("pr-*", 60)], 60)] {
         let (mut recovered, lost) = History::fork(3, [rules(later, Some("v*"))]);

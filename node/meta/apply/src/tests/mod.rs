@@ -11,6 +11,7 @@ mod children;
 mod conditions;
 mod decisions;
 mod dedupe;
+mod delegation;
 mod delete;
 mod deletion;
 mod events;

@@ -1,0 +1,73 @@
+//! How long the access lasts that a change gives. An author whose role expires must not give more.
+
+use super::grants::grants;
+use super::principals::principal;
+use crate::codec::read;
+use crate::command::AccessChange;
+use crate::family::Family;
+use crate::id::PrincipalId;
+use crate::key::access as key;
+use crate::limits::GRANTS_PER_PRINCIPAL;
+use crate::row::{GrantRow, PrincipalKind};
+use crate::view::{View, ViewError};
+
+/// The end of a change that gives no access.
+const NOTHING: u64 = 0;
+
+/// Returns the time until which a change of `author` gives somebody access: 0 if it gives none, `u64::MAX` if the access
+/// never expires. A new way to sign in as an account, or a new member of a group, gets all roles of that principal.
+///
+/// # Errors
+/// [`ViewError::Read`] if a read fails, [`ViewError::Corrupt`] if a row is invalid.
+pub fn given_until_ms(view: &dyn View, author: PrincipalId, change: &AccessChange) -> Result<u64, ViewError> {
+    match change {
+        AccessChange::Grant { principal: holder, prefix, role, until_ms } => {
+            let row: Option<GrantRow> = read(view, Family::Sys, &key::grant(*holder, prefix))?;
+            let mut held = row.iter().flat_map(|row| &row.roles);
+            let is_held = held.any(|old| old.role == *role && end(old.until_ms) >= end(*until_ms));
+            Ok(if is_held { NOTHING } else { end(*until_ms) })
+        }
+        AccessChange::Create { secret: Some(secret), .. } => Ok(end(secret.until_ms)),
+        AccessChange::AddSecret { principal: owner, secret, .. } => {
+            // Users need no role for their own secrets, which can never do more than the user.
+            let is_own =
+                *owner == author && principal(view, author)?.is_some_and(|row| row.kind == PrincipalKind::User);
+            Ok(if is_own { NOTHING } else { end(secret.until_ms) })
+        }
+        AccessChange::SetPassword { principal: user, password: Some(_) } if *user != author => {
+            let groups = principal(view, *user)?.map(|row| row.groups).unwrap_or_default();
+            last_role_end(view, groups.into_iter().chain([*user]))
+        }
+        AccessChange::SetWorkloads { principal: robot, workloads } => {
+            let known = principal(view, *robot)?.map(|row| row.workloads).unwrap_or_default();
+            let adds_identity = workloads.iter().any(|workload| !known.contains(workload));
+            last_role_end(view, adds_identity.then_some(*robot))
+        }
+        AccessChange::SetMember { group, user, is_member: true } => {
+            let joins = principal(view, *user)?.is_some_and(|row| !row.groups.contains(group));
+            last_role_end(view, joins.then_some(*group))
+        }
+        AccessChange::SetEnabled { principal: id, is_enabled: true, .. } => {
+            // The author may be a member of the group.
+            let is_disabled_group =
+                principal(view, *id)?.is_some_and(|row| row.kind == PrincipalKind::Group && !row.is_enabled);
+            last_role_end(view, is_disabled_group.then_some(*id))
+        }
+        _ => Ok(NOTHING),
+    }
+}
+
+/// The time at which the last role of these principals expires.
+fn last_role_end(view: &dyn View, holders: impl IntoIterator<Item = PrincipalId>) -> Result<u64, ViewError> {
+    let mut last_ms = NOTHING;
+    for holder in holders {
+        for entry in grants(view, Some(holder), None, GRANTS_PER_PRINCIPAL)? {
+            last_ms = entry.row.roles.iter().map(|grant| end(grant.until_ms)).fold(last_ms, u64::max);
+        }
+    }
+    Ok(last_ms)
+}
+
+fn end(until_ms: Option<u64>) -> u64 {
+    until_ms.unwrap_or(u64::MAX)
+}
