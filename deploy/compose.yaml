@@ -2,7 +2,6 @@
 #
 #   docker compose --file deploy/compose.yaml up --detach --wait
 #   docker compose --file deploy/compose.yaml exec eu-west portolan user add admin --role admin
-#   docker compose --file deploy/compose.yaml exec eu-west portolan access enforce
 #
 # The second command prints the secret with which the admin signs in. docs/containers.md has the next steps.
 name: portolan

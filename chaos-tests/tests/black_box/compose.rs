@@ -82,7 +82,8 @@ async fn two_commands_create_three_regions_with_https_and_an_admin() -> Result<(
     let admin: Value = serde_json::from_str(&engine.compose(&admin).await?)?;
     let login = format!("admin:{}", admin["secret"].as_str().ok_or("the admin has no secret")?);
 
-    engine.compose(&["exec", "-T", "eu-west", "portolan", "access", "enforce"]).await?;
+    let access = engine.compose(&["exec", "-T", "eu-west", "portolan", "access", "--json"]).await?;
+    assert_eq!(serde_json::from_str::<Value>(&access)?["mode"], "enforce");
 
     let home = engine.daemon.home();
     std::fs::create_dir(home.path().join("ca"))?;

@@ -18,8 +18,9 @@ pub enum AuthMode {
 pub struct AuthConfig {
     /// Who may use the registry through this node. `open`: everybody may read, write and delete images, until `portolan
     /// access` sets another access mode for the cluster. `enforce`: this node checks roles, regardless of the access
-    /// mode of the cluster. If this key is not set, the node listens for clients on loopback only. In every mode, a
-    /// change to the cluster itself requires the admin token or a role.
+    /// mode of the cluster, and a cluster that it creates has the access mode `enforce`. If this key is not set, the
+    /// node listens for clients on loopback only. In every mode, a change to the cluster itself requires the admin
+    /// token or a role.
     pub mode: Option<AuthMode>,
     /// Lifetime of the access token that a client gets when it signs in. Clients request new tokens automatically.
     pub token_ms: u64,
@@ -36,6 +37,12 @@ impl AuthConfig {
     #[must_use]
     pub const fn is_explicit(&self) -> bool {
         self.mode.is_some()
+    }
+
+    /// Whether this node checks roles in every mode of the cluster.
+    #[must_use]
+    pub const fn enforces(&self) -> bool {
+        matches!(self.mode, Some(AuthMode::Enforce))
     }
 }
 

@@ -12,6 +12,7 @@ use portolan_registry_base::settings::ReplicatedSettings;
 use portolan_registry_base::state::{IntentWaits, StateServices};
 use portolan_registry_base::tasks::RequestTasks;
 use portolan_registry_cluster::admin::ClusterAdmin;
+use portolan_registry_cluster::configured_access::ConfiguredAccess;
 use portolan_registry_cluster::members::{DepartureTracker, Members};
 use portolan_registry_cluster::node_maintenance::NodeMaintenance;
 use portolan_registry_cluster::recovery::RecoveryServices;
@@ -210,6 +211,7 @@ impl ClusterLayer {
         let StateLayer { config, layers, state, credentials, stop, leaving, workers, .. } = base;
         let traffic = Arc::default();
         let maintenance = NodeMaintenance::new(Arc::clone(&layers.consensus));
+        let configured_access = ConfiguredAccess::start(&layers.consensus, state, node.auth.enforces(), workers);
         let trust = TrustAdmin::new(layers, state, &node.data_dir);
         let departures = DepartureTracker::new(Arc::clone(&layers.consensus));
         workers.spawn("departures", Arc::clone(&departures).run_until(stop.clone()));
@@ -244,7 +246,7 @@ impl ClusterLayer {
             tokens: JoinTokens::new(layers, state, node.join_options),
             storage: StorageAdmin::new(layers, state, credentials),
             recovery: RecoveryServices::new(layers, state, workers, stop),
-            admin: ClusterAdmin::new(Arc::clone(&layers.consensus), state),
+            admin: ClusterAdmin::new(Arc::clone(&layers.consensus), state, configured_access),
             routing: RoutingAdmin::new(state),
         }
     }

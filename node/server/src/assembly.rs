@@ -125,7 +125,8 @@ impl RunningNode {
 
         let (layers, registry) = start_layers(&config, admin, (&net, &storage), &local, setup.as_ref()).await?;
         let LowerLayers { consensus, replication, .. } = layers;
-        let proposal = StartProposal::new(&consensus, answers.founding_level(), &net.peers, folder.path(), setup);
+        let level = answers.founding_level();
+        let proposal = StartProposal::new(&consensus, level, config.auth.enforces(), &net.peers, folder.path(), setup);
         let proposal = proposal.secure(&consensus).await?;
         let fence = VersionFence::new(folder.path(), identity, Arc::clone(&net.peers));
         let mut background = start_background(&config, &local, &storage, metrics);

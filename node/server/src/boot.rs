@@ -3,6 +3,7 @@
 
 use crate::enrollment::safeguards::next_commands;
 use portolan_consensus::{AppliedChange, Consensus, ProposeError};
+use portolan_meta::access::follows_configuration;
 use portolan_meta::command::{AuthorityCommand, Command, JoinCommand};
 use portolan_meta::id::NodeId;
 use portolan_meta::level::{RELEASED, level};
@@ -14,6 +15,7 @@ use portolan_meta::view::ViewError;
 use portolan_peer::{IdentityTable, Peers};
 use portolan_process::error::CommandError;
 use portolan_process::setup::{ExpectedToken, FoundingSafeguards, NodeSetup, SetupTask};
+use portolan_registry::ConfiguredAccess;
 use portolan_store::{FolderIdentity, StateDatabase};
 use portolan_trust::KeyFingerprint;
 use portolan_units::time;
@@ -35,6 +37,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct StartProposal {
     /// Commits the id of the cluster. Only its first node proposes this, and it changes nothing in an existing cluster.
     init: Option<Command>,
+    /// Closes a new cluster, if its first node has `auth.mode = "enforce"`.
+    enforce: Option<Command>,
     /// Records the CA of a new cluster. Join tokens name it, so it is there before the node is ready.
     authority: Option<Command>,
     /// Creates the join tokens of a new cluster. They are there before its first node, because nodes with these tokens
@@ -52,12 +56,15 @@ impl StartProposal {
     pub(crate) fn new(
         consensus: &Consensus,
         founding_level: u32,
+        enforces_roles: bool,
         peers: &Arc<Peers>,
         data_dir: &Path,
         setup: Option<NodeSetup>,
     ) -> Self {
         let [init, boot] = consensus.boot_commands(founding_level);
         let init = (consensus.node() == NodeId(1)).then_some(init);
+        let is_first_start = matches!(consensus.local().read(|view| query::node(view, consensus.node())), Ok(None));
+        let enforce = (enforces_roles && init.is_some() && is_first_start).then(ConfiguredAccess::command);
         let authority = setup.as_ref().and_then(NodeSetup::authority).cloned();
         let authority = authority.map(|authority| Command::Authority(Box::new(AuthorityCommand::Record(authority))));
         let now_ms = consensus.time().at_ms;
@@ -67,7 +74,7 @@ impl StartProposal {
             Some(SetupTask::Found { safeguards, .. }) => safeguards,
             Some(SetupTask::Join { .. }) | None => None,
         };
-        Self { init, authority, tokens, boot, safeguards, peers: Arc::clone(peers), setup_folder }
+        Self { init, enforce, authority, tokens, boot, safeguards, peers: Arc::clone(peers), setup_folder }
     }
 
     /// Closes a cluster of `portolan cluster create`. It has no other member yet, so this waits for nobody.
@@ -98,8 +105,12 @@ pub(crate) async fn propose_start(
     proposal: &StartProposal,
     stop: &CancellationToken,
 ) -> Result<(), CommandError> {
-    let creation = proposal.init.iter().chain(&proposal.authority).chain(&proposal.tokens);
+    let creation = proposal.init.iter().chain(&proposal.enforce).chain(&proposal.authority).chain(&proposal.tokens);
     for command in creation.chain([&proposal.boot]) {
+        // Members of a list may run an earlier version, which cannot decode this command.
+        if matches!(command, Command::Access(_)) && !matches!(consensus.local().read(follows_configuration), Ok(true)) {
+            continue;
+        }
         let outcome = stop.run_until_cancelled(propose_until_committed(consensus, command)).await;
         match outcome {
             None => return Ok(()),

@@ -79,6 +79,8 @@ async fn the_status_names_a_node_that_admits_clients_without_a_role() -> Result<
     let root = tempfile::tempdir()?;
     let (first, output) =
         start(root.path(), "eu1", &["cluster", "init", "--expect", "us", "--auth", "enforce"]).await?;
+    assert!(on_machine(&first, "access").await?.contains("mode:    enforce"), "the first node creates it closed");
+    on_machine(&first, "access open").await?;
     let _open = start(root.path(), "us1", &join_commands(&output)[0][..3]).await?;
     let is_notice = |line: &str| line.contains("without a role") && line.contains("us1") && !line.contains("eu1");
     wait_for(&first, "status", |status| status.lines().any(is_notice)).await?;
@@ -87,4 +89,19 @@ async fn the_status_names_a_node_that_admits_clients_without_a_role() -> Result<
     on_machine(&first, "user add alice --role admin").await?;
     on_machine(&first, "access enforce").await?;
     wait_for(&first, "status", |status| status.contains("us1") && !status.lines().any(is_notice)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_gets_the_mode_enforce_once_all_of_its_nodes_enforce_roles() -> Result<()> {
+    let root = tempfile::tempdir()?;
+    let (mut first, output) = start(root.path(), "eu1", &["cluster", "init", "--expect", "us"]).await?;
+    let join = [&join_commands(&output)[0][..3], &["--auth", "enforce"]].concat();
+    let (second, _) = start(root.path(), "us1", &join).await?;
+    wait_for(&first, "access", |access| access.contains("mode:    open") && access.contains("at us1")).await?;
+
+    first.kill().await?;
+    let config = first.folder.join("node.toml");
+    std::fs::write(&config, std::fs::read_to_string(&config)?.replace(r#"mode = "open""#, r#"mode = "enforce""#))?;
+    first.start_until_ready().await?;
+    wait_for(&second, "access", |access| access.contains("mode:    enforce")).await
 }

@@ -1,6 +1,7 @@
 //! Administration of the cluster: leadership transfer, and the end of an upgrade. From then on the cluster refuses the
 //! previous version, and uses the features that need the new one.
 
+use crate::configured_access::ConfiguredAccess;
 use portolan_consensus::{Consensus, IncompatibleNode, LeadershipTransferError};
 use portolan_meta::id::NodeId;
 use portolan_meta::level::NEWEST;
@@ -81,11 +82,12 @@ pub struct ClusterAdmin {
     consensus: Arc<Consensus>,
     reader: Arc<StateReader>,
     writer: StateWriter,
+    access: Arc<ConfiguredAccess>,
 }
 
 impl ClusterAdmin {
-    pub fn new(consensus: Arc<Consensus>, state: &StateServices) -> Self {
-        Self { consensus, reader: Arc::clone(&state.reader), writer: state.writer.clone() }
+    pub fn new(consensus: Arc<Consensus>, state: &StateServices, access: Arc<ConfiguredAccess>) -> Self {
+        Self { consensus, reader: Arc::clone(&state.reader), writer: state.writer.clone(), access }
     }
 
     /// The leader and the term, as far as this node knows.
@@ -154,6 +156,8 @@ impl ClusterAdmin {
     /// `Upgrade`: a node runs the previous version or does not answer, or no majority confirmed the end in time.
     pub async fn finish_upgrade(&self) -> Result<UpgradeReport, RegistryError> {
         self.consensus.finish_upgrade(self.writer.deadline()).await?;
+        // The next command of the operator may be a backup, which must have the new mode.
+        self.access.step().await?;
         self.upgrade()
     }
 

@@ -6,10 +6,12 @@
 //! - [`storage`]: the disks or the bucket of each region.
 //! - [`status`]: the status of the cluster, warnings, readiness, and the data that the loss of a region would destroy.
 //! - [`admin`]: leadership transfer, and the end of an upgrade.
+//! - [`configured_access`]: the mode `enforce` for a cluster whose nodes all enforce roles.
 //! - [`routing`]: the regions to which DNS and load balancers should lead clients.
 //! - [`recovery`]: backups, tags of the past, the scrub, drills, and recoveries from a lost majority.
 
 pub mod admin;
+pub mod configured_access;
 pub mod members;
 pub mod node_maintenance;
 pub mod recovery;
