@@ -5,7 +5,7 @@ use crate::server::client_info::ClientInfo;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use portolan_auth::{Action, Credentials, Identity};
+use portolan_auth::{Action, Credentials, Defect, Identity};
 use portolan_registry::{AccessMode, Caller, Registry};
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub async fn identify(
     if !matches!(credentials, Credentials::None) {
         // While this node was down, somebody may have revoked them.
         access.catch_up().await;
-        return Ok(access.identify_credentials(&credentials, client.ip()).await);
+        return Ok(within_networks(access.identify_credentials(&credentials, client.ip()).await, client));
     }
     let caller = Caller {
         authorization,
@@ -48,7 +48,17 @@ pub async fn identify(
         is_forwarded: client.is_forwarded,
         is_admin_api: is_admin(action),
     };
-    Ok(access.identify(&caller).await)
+    Ok(within_networks(access.identify(&caller).await, client))
+}
+
+/// Refuses a secret for a client outside its networks, although a balancer inside them has forwarded the request.
+fn within_networks(identity: Arc<Identity>, client: &ClientInfo) -> Arc<Identity> {
+    let Some(outside) = client.unverified.iter().find(|address| !identity.works_from(Some(**address))) else {
+        return identity;
+    };
+
+    let defect = Some(Defect::WrongNetwork { address: Some(*outside) });
+    Arc::new(Identity { defect, ..Identity::clone(&identity) })
 }
 
 /// The `Authorization` header. `is_strict`: a second one is an error.

@@ -6,6 +6,7 @@ use http::{HeaderMap, HeaderName};
 use std::net::{IpAddr, SocketAddr};
 
 pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
@@ -22,18 +23,8 @@ pub(crate) fn forwarded_for(peer: IpAddr, headers: &HeaderMap, trusted: &[ProxyN
     if !is_trusted(trusted, &peer) {
         return None;
     }
-    // Invalid bytes from the client must not hide a line, because the proxy appends its address to the same one.
-    let hops = |name: HeaderName, parse: fn(&str) -> Option<IpAddr>| -> Vec<Option<IpAddr>> {
-        let lines = headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
-        lines.flat_map(|line| line.split(',').map(parse).collect::<Vec<_>>()).collect()
-    };
-    let hops = if headers.contains_key(X_FORWARDED_FOR) {
-        hops(X_FORWARDED_FOR, address)
-    } else {
-        hops(FORWARDED, forwarded_element)
-    };
     let mut client = None;
-    for hop in hops.into_iter().rev() {
+    for hop in preferred_hops(headers).into_iter().rev() {
         // A hop without an address cannot be checked, so the addresses before it are not trusted.
         let Some(hop) = hop else { break };
         client = Some(hop);
@@ -42,6 +33,38 @@ pub(crate) fn forwarded_for(peer: IpAddr, headers: &HeaderMap, trusted: &[ProxyN
         }
     }
     client
+}
+
+/// The addresses that a sender names who is not a trusted proxy. Anybody can forge them, so they must never permit a
+/// request. But they may refuse one: if the sender is a balancer, one of them is the address of the real client.
+pub(crate) fn unverified_addresses(peer: IpAddr, headers: &HeaderMap, trusted: &[ProxyNetwork]) -> Vec<IpAddr> {
+    if !is_trusted(trusted, &peer) {
+        let all = [
+            hops(headers, &X_FORWARDED_FOR, address),
+            hops(headers, &FORWARDED, forwarded_element),
+            hops(headers, &X_REAL_IP, address),
+        ];
+        return all.into_iter().flatten().flatten().collect();
+    }
+
+    // The first hop that is left is the client, as a trusted proxy has seen it.
+    let is_proxy = |hop: &Option<IpAddr>| hop.is_some_and(|hop| is_trusted(trusted, &hop));
+    preferred_hops(headers).into_iter().rev().skip_while(is_proxy).skip(1).flatten().collect()
+}
+
+fn preferred_hops(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
+    if headers.contains_key(X_FORWARDED_FOR) {
+        hops(headers, &X_FORWARDED_FOR, address)
+    } else {
+        hops(headers, &FORWARDED, forwarded_element)
+    }
+}
+
+/// The addresses in a header, beginning with that of the client. `None` is a hop without an address.
+fn hops(headers: &HeaderMap, name: &HeaderName, parse: fn(&str) -> Option<IpAddr>) -> Vec<Option<IpAddr>> {
+    // Invalid bytes from the client must not hide a line, because the proxy appends its address to the same one.
+    let lines = headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+    lines.flat_map(|line| line.split(',').map(parse).collect::<Vec<_>>()).collect()
 }
 
 /// The `for` parameter of a `Forwarded` element.

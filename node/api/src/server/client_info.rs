@@ -1,6 +1,6 @@
 //! The client of a request, for the log and for access control: its address, the proxy before it, and the user agent.
 
-use crate::protocol::forwarded::{X_FORWARDED_FOR, forwarded_for, is_trusted};
+use crate::protocol::forwarded::{X_FORWARDED_FOR, forwarded_for, is_trusted, unverified_addresses};
 use crate::protocol::proxy_network::ProxyNetwork;
 use crate::server::serve::{ClientNames, RemoteAddress};
 use axum::extract::Request;
@@ -18,6 +18,8 @@ pub struct ClientInfo {
     pub address: Option<SocketAddr>,
     /// Address of the client according to a trusted proxy.
     pub forwarded_for: Option<IpAddr>,
+    /// Addresses of the client according to others. A secret with networks has to work from these too.
+    pub(crate) unverified: Vec<IpAddr>,
     pub user_agent: Option<String>,
     /// Whether the connection comes from a trusted proxy.
     pub is_behind_proxy: bool,
@@ -35,8 +37,10 @@ impl ClientInfo {
         let is_behind_proxy = address.is_some_and(|address| is_trusted(trusted, &address.ip()));
         let is_forwarded = [X_FORWARDED_FOR, FORWARDED].iter().any(|name| request.headers().contains_key(name));
         let names = request.extensions().get::<ClientNames>().filter(|_| !is_behind_proxy && !is_forwarded);
+        let unverified = address.map(|address| unverified_addresses(address.ip(), request.headers(), trusted));
         Self {
             address,
+            unverified: unverified.unwrap_or_default(),
             forwarded_for: address.and_then(|address| forwarded_for(address.ip(), request.headers(), trusted)),
             user_agent: request.headers().get(USER_AGENT).map(logged_agent),
             is_behind_proxy,

@@ -63,6 +63,31 @@ async fn a_secret_and_its_tokens_work_from_its_networks_only() {
 }
 
 #[tokio::test]
+async fn a_balancer_inside_the_networks_does_not_admit_clients_from_outside() {
+    let mut server = Server::with_access(Setup::default()).await;
+    let wanted = json!({"principal": "ci", "networks": ["127.0.0.0/8", "203.0.113.0/24"]});
+    let created = server.client(1).with_token(ADMIN_TOKEN).change("POST", "secrets", &wanted).await;
+    let secret = created["secret"].as_str().unwrap();
+    let untrusted = server.client(1).with_password("ci", secret);
+    let trusted = server.behind_proxy(1).await.with_password("ci", secret);
+
+    for proxy in [&untrusted, &trusted] {
+        assert_eq!(from(proxy, INSIDE, MANIFEST).await.status(), 200);
+        // The client has forged the first address, or a second balancer has added the last one.
+        for addresses in [OUTSIDE.to_owned(), format!("{INSIDE}, {OUTSIDE}"), format!("{OUTSIDE}, {INSIDE}")] {
+            assert_outside(from(proxy, &addresses, MANIFEST).await).await;
+            assert_outside(from(proxy, &addresses, "/v2/token").await).await;
+        }
+    }
+
+    for (name, value) in [("Forwarded", format!("for={OUTSIDE}")), ("X-Real-IP", OUTSIDE.to_owned())] {
+        let request = untrusted.request("GET", MANIFEST).header("X-Forwarded-For", INSIDE).header(name, value);
+        assert_outside(request.send().await.unwrap()).await;
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn a_replacement_keeps_the_networks_unless_the_request_has_others() {
     let server = Server::with_access(Setup::default()).await;
     let admin = server.client(1).with_token(ADMIN_TOKEN);
