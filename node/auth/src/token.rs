@@ -151,6 +151,9 @@ pub struct TokenClaims {
     pub epoch: u64,
     /// Text of the proof.
     pub proof: String,
+    /// Set if the token belongs to a session in the console: see [`portolan_meta::access::session_epoch`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<u64>,
 }
 
 /// A token of this cluster, whose signature is not verified yet.
@@ -204,6 +207,7 @@ mod tests {
             id: PrincipalId(7),
             epoch: 2,
             proof: "password".to_owned(),
+            session: None,
         }
     }
 

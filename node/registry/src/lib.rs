@@ -49,10 +49,10 @@ pub use portolan_registry_access::access::{
     AuditFilter, AuditHeadReport, AuditHeadsReport, AuditPage, AuditTrail, AuditValues, BrowserSignIn, Caller,
     DecisionKind, DeviceAnswer, DeviceProgress, DeviceRequest, DeviceSignIn, DeviceTokenRequest, Explanation,
     ExternalGroup, FormerMember, GrantFilter, GrantReport, GrantRequest, GrantsChange, GrantsReport, IssuedToken,
-    LdapSettings, OidcSettings, People, PrincipalChange, PrincipalReport, PrincipalRequest, PrincipalSettings,
-    PrincipalsReport, ProviderError, ProviderKind, ProviderReport, ProviderSettings, ProviderSummary, ProvidersReport,
-    Question, Readable, RepoAction, SearchSettings, SecretReport, SecretRequest, SecretSettings, SignedIn,
-    WorkloadIdentity, audit_values_text,
+    LdapSettings, Lifetime, OidcSettings, People, PrincipalChange, PrincipalReport, PrincipalRequest,
+    PrincipalSettings, PrincipalsReport, ProviderError, ProviderKind, ProviderReport, ProviderSettings,
+    ProviderSummary, ProvidersReport, Question, Readable, RepoAction, SearchSettings, SecretReport, SecretRequest,
+    SecretSettings, SignedIn, WorkloadIdentity, audit_values_text,
 };
 pub use portolan_registry_base::config::RegistryConfig;
 pub use portolan_registry_base::contents::ImageSearch;
@@ -79,6 +79,7 @@ pub use portolan_registry_base::{config, error, protections};
 pub use portolan_registry_cluster::admin::{
     ClusterAdmin, LeaderChange, LeaderChangeRequest, LeaderReport, UpgradeBlocker, UpgradeReport, UpgradeRequest,
 };
+pub use portolan_registry_cluster::configured_access::ConfiguredAccess;
 pub use portolan_registry_cluster::members::{
     ChangeOptions, MemberAction, MemberChange, MemberReport, Members, MembersReport, VoterMode, VoterSettings,
     VotersReport,

@@ -175,6 +175,7 @@ async fn finish_at_provider(
         let host = base.split_once("://").map_or(base.as_str(), |(_, host)| host);
         return Ok((page(StatusCode::OK, pages::signed_in(host, &person.name, &token)), identity));
     };
+    let token = state.registry.access.issue_session(&identity).await?;
     let mut response = redirect(next);
     let session = BrowserSession::cookie(Some(&BrowserSession::new(token)), is_secure(&base));
     response.headers_mut().insert(SET_COOKIE, session);

@@ -32,7 +32,9 @@ pub const LIST_ROLES: AdminEndpoint<GrantsReport> =
 
 pub const GRANT_ROLE: AdminEndpoint<GrantsChange, GrantRequest> =
     AdminRoute::new(&Method::PUT, "roles", "grantRole", AdminRight::PRINCIPALS)
-        .summary("Grant a role on a prefix of repositories. It replaces a grant of the same role there.")
+        .summary(
+            "Grant a role on a prefix of repositories. An existing role keeps its end, unless the request has one.",
+        )
         .takes(&[DRY_RUN])
         .accepts("GrantWanted")
         .returns(&[(

@@ -226,7 +226,7 @@ fn access(error: &AccessChangeError) -> ErrorResponse {
     match error {
         E::Unknown { .. } => ErrorResponse::new(StatusCode::NOT_FOUND, ErrorCode::AccessUnfit),
         E::Invalid { .. } => ErrorResponse::new(StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
-        E::SecretNotEnough => ErrorResponse::new(StatusCode::FORBIDDEN, ErrorCode::Denied),
+        E::SecretNotEnough | E::OutlastsRole { .. } => ErrorResponse::new(StatusCode::FORBIDDEN, ErrorCode::Denied),
         E::UpgradeFirst | E::TooMany { .. } | E::Refused(_) => {
             ErrorResponse::new(StatusCode::CONFLICT, ErrorCode::AccessUnfit)
         }

@@ -4,11 +4,13 @@
 
 mod access_admin;
 mod access_audit;
+mod access_configured;
 mod access_content;
 mod access_cut_off;
 mod access_door;
 mod access_guessing;
 mod access_keyless;
+mod access_lifetimes;
 mod access_networks;
 mod access_time;
 mod access_tokens;
@@ -31,6 +33,7 @@ mod console_image;
 mod console_images;
 mod console_overview;
 mod console_people;
+mod console_sessions;
 mod console_teams;
 mod contracts;
 mod cursors;

@@ -68,7 +68,8 @@ impl PageCall {
         }
         // `curl -u` works, too.
         let session = BrowserSession::find(&parts.headers, url.starts_with("https:"));
-        if let Some(session) = session.filter(|_| !parts.headers.contains_key(AUTHORIZATION)) {
+        let session = session.filter(|_| !parts.headers.contains_key(AUTHORIZATION));
+        if let Some(session) = &session {
             parts.headers.insert(AUTHORIZATION, session.authorization());
         }
         // Pages also show and change images, for which the registry API needs the newest roles.
@@ -77,8 +78,11 @@ impl PageCall {
         let action = Action::ReadAdmin { need: Need::Nothing, audit: AdminAudit::Usual };
         let identified = identify(&console.registry, &action, (&parts, &*client), Credentials::None).await;
         let mut identity = identified.map_err(|error| invalid(error.to_string()))?;
+        let is_outdated = identity.principal().is_some()
+            && session.is_some_and(|session| !console.registry.access.accepts_as_session(session.token()));
         // Without a leader or a provider, nobody can tell whether the session has ended. The API explains that.
-        let has_ended = identity.defect.as_ref().is_some_and(|defect| !matches!(defect, Defect::Undecided));
+        let has_ended =
+            is_outdated || identity.defect.as_ref().is_some_and(|defect| !matches!(defect, Defect::Undecided));
         if has_ended {
             identity = Arc::new(Identity::anonymous());
         }

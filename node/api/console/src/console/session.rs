@@ -1,5 +1,5 @@
-//! The sign-in of a browser. Its cookie has what docker would store: a sign-in token, or else the secret itself. So
-//! every node accepts it, and it ends with the token, the secret or the user.
+//! The sign-in of a browser. Its cookie has a sign-in token with the epoch of the account's sessions. So every node
+//! accepts it, and it is revoked by a sign-out, and with the password, the secret or the user.
 
 use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue};
@@ -8,7 +8,7 @@ use portolan_api::headers;
 
 const SESSION: BrowserCookie = BrowserCookie("portolan-session");
 
-/// A sign-in token or a secret.
+/// The token of a session.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct BrowserSession(String);
 
@@ -21,6 +21,10 @@ impl BrowserSession {
     pub(crate) fn find(headers: &HeaderMap, is_secure: bool) -> Option<Self> {
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         SESSION.find(cookies, is_secure).filter(|token| !token.is_empty()).map(|token| Self(token.to_owned()))
+    }
+
+    pub(crate) fn token(&self) -> &str {
+        &self.0
     }
 
     /// The value of `Authorization` for requests to the API.

@@ -1,11 +1,11 @@
 //! The sign-in of a browser with a password or a secret. It is that of `docker login`, so the same rules apply: the
-//! same limits for wrong passwords, the same line in the audit log, and the same token, which lasts 30 days. The page
-//! also has the way to the identity providers.
+//! same limits for wrong passwords, the same line in the audit log, and the same lifetime of 30 days. The page also has
+//! the way to the identity providers.
 
 use super::address::{HOME, LOGIN, LOGOUT, after_sign_in, with_query};
 use super::call::PageCall;
 use super::frame::ConsolePage;
-use super::parts::{command, empty, form, hidden, password, section, submit, user_name};
+use super::parts::{Tone, command, empty, form, hidden, notice, password, section, submit, user_name};
 use super::principals::forms::FormOutcome;
 use super::refusal::PageRefusal;
 use super::serve::{PageReply, PageResult, get_page, post_form};
@@ -25,6 +25,9 @@ use std::sync::Arc;
 /// What `docker login` asks for.
 const TOKEN: &str = "/v2/token?service=portolan&offline_token=true";
 
+/// Parameter of the page after a sign-out that not all nodes know.
+const SIGN_OUT: &str = "sign_out";
+
 pub(crate) fn routes() -> Router<ConsoleState> {
     Router::new().route(LOGIN, get_page(show).merge(post_form(sign_in))).route(LOGOUT, post_form(sign_out))
 }
@@ -43,9 +46,22 @@ async fn sign_in(call: Arc<PageCall>) -> PageResult {
     }
 }
 
-/// `POST /ui/logout`.
-async fn sign_out(_: Arc<PageCall>) -> PageResult {
-    Ok(PageReply::Session { session: None, next: HOME.to_owned() })
+/// `POST /ui/logout`. The browser loses its cookie even if the cluster cannot revoke the sessions.
+async fn sign_out(call: Arc<PageCall>) -> PageResult {
+    let is_complete = match call.identity.principal() {
+        Some(account) => match call.registry.principals.end_sessions(account).await {
+            Ok(unconfirmed) => unconfirmed.is_empty(),
+            Err(error) => {
+                tracing::warn!(account = &*account.name, %error, "cannot revoke the sessions of an account");
+                false
+            }
+        },
+        // Without a leader, the node may be unable to verify a session.
+        None => call.identity.defect.is_none(),
+    };
+
+    let next = if is_complete { HOME.to_owned() } else { with_query(LOGIN, &[(SIGN_OUT, "unconfirmed")]) };
+    Ok(PageReply::Session { session: None, next })
 }
 
 /// The part of the response that docker stores.
@@ -75,7 +91,12 @@ pub(crate) async fn begin_session(call: &PageCall, name: &str, password: &str) -
     if identity.principal().is_none() || identity.defect.is_some() {
         return Err(wrong());
     }
-    Ok(BrowserSession::new(token))
+
+    let session = call.registry.access.issue_session(&identity).await;
+    session.map(BrowserSession::new).map_err(|error| {
+        tracing::warn!(%error, "cannot issue the token of a session");
+        PageRefusal::new(StatusCode::SERVICE_UNAVAILABLE, "the registry cannot sign you in now; try again in a minute")
+    })
 }
 
 /// `next`: the address of the page that follows.
@@ -85,6 +106,7 @@ async fn page(call: &PageCall, next: Option<&str>, outcome: &FormOutcome) -> Con
     // A node that cannot tell shows only the form.
     let is_new = call.registry.access.has_principals().is_ok_and(|has_principals| !has_principals);
     let content = html! {
+        @if call.query.get(SIGN_OUT).is_some() { (unconfirmed_sign_out()) }
         @if is_new { (no_accounts()) }
         (form(LOGIN, &html! {
             (user_name(outcome.value(call, "name"), ""))
@@ -95,6 +117,16 @@ async fn page(call: &PageCall, next: Option<&str>, outcome: &FormOutcome) -> Con
         (providers)
     };
     outcome.page("Sign in", &content)
+}
+
+fn unconfirmed_sign_out() -> Html {
+    let text = html! {
+        p {
+            "This browser is signed out, but your other sessions may still work, because a node is unreachable or an "
+            "upgrade is not finished. To revoke them, sign in and out again later."
+        }
+    };
+    notice(Tone::Warning, &text)
 }
 
 fn no_accounts() -> Html {

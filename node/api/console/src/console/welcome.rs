@@ -14,7 +14,7 @@ use http::StatusCode;
 use maud::html;
 use portolan_api::endpoints::principals::CREATE_USER;
 use portolan_api::endpoints::roles::GRANT_ROLE;
-use portolan_registry::{GrantRequest, PrincipalRequest, RepoPrefix, Role};
+use portolan_registry::{GrantRequest, Lifetime, PrincipalRequest, RepoPrefix, Role};
 use std::sync::Arc;
 
 const WELCOME: &str = "/ui/welcome";
@@ -31,7 +31,9 @@ async fn show(call: Arc<PageCall>) -> PageResult {
 /// `POST /ui/welcome`.
 async fn create(call: Arc<PageCall>) -> PageResult {
     let entered = |field| call.form.get(field).unwrap_or_default();
-    let (code, name, password) = (entered("code"), entered("name").trim(), entered("password"));
+    let code = entered("code");
+    let name = entered("name").trim();
+    let password = entered("password");
     if name.is_empty() || password.is_empty() {
         let refusal = invalid("give a name and a password");
         return Ok(page(&call, code, &FormOutcome::refused(&refusal)).into());
@@ -45,8 +47,9 @@ async fn create(call: Arc<PageCall>) -> PageResult {
         let code = call.registry.access.next_link_code().unwrap_or_default();
         return Ok(page(&call, &code, &FormOutcome::refused(&refusal)).into());
     }
-    let (prefix, principal) = (RepoPrefix::default(), name.to_owned());
-    let role = GrantRequest { prefix, principal, role: Role::Admin, ttl_ms: None, ends_at: None };
+    let prefix = RepoPrefix::default();
+    let principal = name.to_owned();
+    let role = GrantRequest { prefix, principal, role: Role::Admin, ttl_ms: Lifetime::Omitted, ends_at: None };
     if let Err(refusal) = api.call(&GRANT_ROLE, &[]).body(&role).await {
         return Ok(without_role(name, &refusal).into());
     }

@@ -152,7 +152,7 @@ fn responses(full: bool) -> Vec<(&'static str, Value)> {
             }),
         ),
         ("Explanation", value(explanation)),
-        ("Providers", value(ProvidersReport { providers: vec![report], changed: [].into() })),
+        ("Providers", value(ProvidersReport { providers: vec![report], changed: [].into(), unconfirmed: Vec::new() })),
         ("AuditPage", value(AuditPage { node: "eu-1".to_owned(), lines: vec!["{}".to_owned()], next: 1, first: 1 })),
         (
             "AuditHeads",

@@ -24,7 +24,7 @@ use portolan_auth::{
 use portolan_meta::access;
 use portolan_meta::command::{AccessChange, AccessCommand, Author, Command};
 use portolan_meta::id::{NodeId, PrincipalId};
-use portolan_meta::level::{ACCESS, level};
+use portolan_meta::level::{ACCESS, CONSOLE_SESSIONS, level};
 use portolan_meta::outcome::{AccessRefusal, Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{AccessMode, Role};
@@ -406,6 +406,29 @@ impl AccessControl {
         self.issuer.sign_in((person, &row), provider).await
     }
 
+    /// Issues the token of a session in the console, for a client that has just signed in. A sign-out revokes it.
+    ///
+    /// # Errors
+    /// As [`Self::issue`].
+    pub async fn issue_session(&self, identity: &Identity) -> Result<String, RegistryError> {
+        // If this node does not know the last sign-out yet, the session expires immediately. Without a leader, that is
+        // better than no sign-in.
+        if !self.is_cut_off()
+            && let Err(error) = self.rows.confirm().await
+        {
+            tracing::debug!(%error, "cannot confirm the last sign-out of an account");
+        }
+        self.issuer.session(identity).await
+    }
+
+    /// Whether the console accepts this cookie of a user or robot. A sign-out could not revoke a secret or a login of
+    /// docker, which version 0.5 has put into cookies.
+    #[must_use]
+    pub fn accepts_as_session(&self, cookie: &str) -> bool {
+        self.issuer.session_epoch_of(cookie).is_some()
+            || self.rows.read(level).is_ok_and(|level| level < CONSOLE_SESSIONS)
+    }
+
     /// Whether the principal, its proof and its role still exist. A secret that has ended since the request still
     /// counts; a role that has ended does not.
     ///
@@ -484,7 +507,7 @@ impl AccessControl {
     }
 
     /// Proposes a change on behalf of this node.
-    async fn propose(&self, change: AccessChange) -> Result<(), RegistryError> {
+    pub(crate) async fn propose(&self, change: AccessChange) -> Result<(), RegistryError> {
         let command = AccessCommand { author: Author::Node, by: self.setup.node.clone(), change };
         match self.writer.propose(Command::Access(Box::new(command))).await? {
             // The principal or the secret was removed meanwhile.

@@ -27,6 +27,7 @@ use portolan_meta::limits::{ACCESS_TEXT_BYTES, TOKEN_KEY_KEPT_MS};
 use portolan_meta::row::{ExternalId, PrincipalKind, PrincipalRow, TokenKeyRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::RegistryError;
+use std::cmp::Ordering;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -439,6 +440,13 @@ impl Identifier {
         let (Ok(proof), true) = (claims.proof.parse::<Proof>(), claims.epoch >= row.epoch) else {
             return Ok(CheckedCredentials::refused(Defect::InvalidToken));
         };
+        if let Some(session) = claims.session {
+            match session.cmp(&access::session_epoch(view, claims.id)?) {
+                Ordering::Less => return Ok(CheckedCredentials::refused(Defect::InvalidToken)),
+                Ordering::Greater => return Ok(CheckedCredentials::unknown(Defect::InvalidToken)),
+                Ordering::Equal => {}
+            }
+        }
         let mut checked = self.judge(view, (claims.id, &row), proof, now_ms)?;
         if claims.epoch > row.epoch || checked.identity.defect.is_some() {
             let is_final = checked.is_final && claims.epoch == row.epoch;

@@ -35,10 +35,10 @@ pub use people::{BrowserSignIn, DeviceAnswer, People, ProviderError, SignedIn};
 pub use report::{
     AccessChanged, AccessReport, AccessSettings, AuditFilter, AuditHeadReport, AuditHeadsReport, AuditPage,
     DeviceProgress, DeviceRequest, DeviceSignIn, DeviceTokenRequest, Explanation, ExternalGroup, FormerMember,
-    GrantFilter, GrantReport, GrantRequest, GrantsChange, GrantsReport, LdapSettings, OidcSettings, PrincipalChange,
-    PrincipalReport, PrincipalRequest, PrincipalSettings, PrincipalsReport, ProviderKind, ProviderReport,
-    ProviderSettings, ProviderSummary, ProvidersReport, Question, RepoAction, SearchSettings, SecretReport,
-    SecretRequest, SecretSettings, WorkloadIdentity,
+    GrantFilter, GrantReport, GrantRequest, GrantsChange, GrantsReport, LdapSettings, Lifetime, OidcSettings,
+    PrincipalChange, PrincipalReport, PrincipalRequest, PrincipalSettings, PrincipalsReport, ProviderKind,
+    ProviderReport, ProviderSettings, ProviderSummary, ProvidersReport, Question, RepoAction, SearchSettings,
+    SecretReport, SecretRequest, SecretSettings, WorkloadIdentity,
 };
 pub use setup::AccessSetup;
 pub use trail::AuditTrail;

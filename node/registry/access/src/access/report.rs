@@ -7,7 +7,7 @@ use portolan_registry_base::credentials::SecretChanges;
 use portolan_registry_base::open_enum::OpenEnum;
 pub use requests::{
     AccessSettings, AuditFilter, DeviceRequest, DeviceTokenRequest, ExternalGroup, GrantFilter, GrantRequest,
-    LdapSettings, OidcSettings, PrincipalRequest, PrincipalSettings, ProviderSettings, Question, RepoAction,
+    LdapSettings, Lifetime, OidcSettings, PrincipalRequest, PrincipalSettings, ProviderSettings, Question, RepoAction,
     SearchSettings, SecretRequest, SecretSettings, WorkloadIdentity,
 };
 use schemars::JsonSchema;
@@ -235,6 +235,9 @@ pub struct ProvidersReport {
     /// The secrets that this request changes, by the names of their options.
     #[serde(default)]
     pub changed: SecretChanges,
+    /// After a change: the nodes that have not confirmed it, and may still use the previous settings.
+    #[serde(default)]
+    pub unconfirmed: Vec<String>,
 }
 
 /// An identity provider.

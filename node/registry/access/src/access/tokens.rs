@@ -7,8 +7,10 @@ use super::cache::AccessRows;
 use super::caller::IssuedToken;
 use super::keys::TokenKeys;
 use portolan_auth::{
-    AccessDenied, Defect, Identity, PrincipalRef, Proof, Scope, ScopeActions, ScopeTarget, SignInOrigin, TokenClaims,
+    AccessDenied, Defect, Identity, PrincipalRef, Proof, ReceivedToken, Scope, ScopeActions, ScopeTarget, SignInOrigin,
+    TokenClaims,
 };
+use portolan_meta::access::session_epoch;
 use portolan_meta::id::PrincipalId;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{AccessMode, PrincipalKind, PrincipalRow, Role};
@@ -33,6 +35,8 @@ struct TokenOwner<'a> {
     name: &'a str,
     epoch: u64,
     proof: &'a Proof,
+    /// See [`TokenClaims::session`].
+    session: Option<u64>,
 }
 
 pub(crate) struct TokenIssuer {
@@ -72,12 +76,17 @@ impl TokenIssuer {
         };
         let expires_in = self.token_s.saturating_sub(RENEWED_BEFORE_S).max(MIN_EXPIRY_S);
         let Some(principal) = principal.unwrap_or_default() else {
-            let nobody = TokenOwner { id: PrincipalId::ANYONE, name: "", epoch: 0, proof: &Proof::None };
+            let nobody = TokenOwner { id: PrincipalId::ANYONE, name: "", epoch: 0, proof: &Proof::None, session: None };
             let token = self.sign(nobody, Some(scopes.clone()), self.token_s).await?;
             return Ok(IssuedToken { token, scopes, expires_in, refresh_token: None });
         };
         let PrincipalRef { id, name, epoch, .. } = principal;
-        let owner = TokenOwner { id: *id, name, epoch: *epoch, proof: &identity.proof };
+        // A sign-out also revokes the access tokens that somebody has obtained with the cookie.
+        let session = match &principal.origin {
+            SignInOrigin::Token(token) => self.session_epoch_of(token),
+            SignInOrigin::Person | SignInOrigin::Machine => None,
+        };
+        let owner = TokenOwner { id: *id, name, epoch: *epoch, proof: &identity.proof, session };
         let token = self.sign(owner, Some(scopes.clone()), self.token_s).await?;
         let refresh_token = match &principal.origin {
             _ if !wants_sign_in => None,
@@ -100,7 +109,25 @@ impl TokenIssuer {
         provider: &str,
     ) -> Result<String, RegistryError> {
         let proof = Proof::Provider(provider.to_owned());
-        self.sign(TokenOwner { id, name: &person.name, epoch: person.epoch, proof: &proof }, None, SIGN_IN_S).await
+        let owner = TokenOwner { id, name: &person.name, epoch: person.epoch, proof: &proof, session: None };
+        self.sign(owner, None, SIGN_IN_S).await
+    }
+
+    /// Issues the token of a session in the console.
+    pub(crate) async fn session(&self, identity: &Identity) -> Result<String, RegistryError> {
+        let Some(PrincipalRef { id, name, kind, epoch, .. }) = principal(identity)? else {
+            return Err(AccessDenied::SignIn { scope: None, defect: Some(Defect::Wrong) }.into());
+        };
+
+        let session = Some(self.rows.read(|view| session_epoch(view, *id))?);
+        let owner = TokenOwner { id: *id, name, epoch: *epoch, proof: &identity.proof, session };
+        let is_job = *kind == PrincipalKind::Robot && matches!(identity.proof, Proof::Provider(_));
+        self.sign(owner, None, if is_job { JOB_SIGN_IN_S } else { SIGN_IN_S }).await
+    }
+
+    /// The epoch of the session that a token belongs to. This does not verify the token.
+    pub(crate) fn session_epoch_of(&self, token: &str) -> Option<u64> {
+        ReceivedToken::parse(token, &self.cluster_id)?.claims.session
     }
 
     /// Whether everybody may pull what a client asks for.
@@ -165,6 +192,7 @@ impl TokenIssuer {
             id: owner.id,
             epoch: owner.epoch,
             proof: owner.proof.to_string(),
+            session: owner.session,
         }))
     }
 }

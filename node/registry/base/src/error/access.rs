@@ -1,6 +1,7 @@
 //! The reasons why users, robots, groups, roles and providers were not changed.
 
 use portolan_meta::outcome::AccessRefusal;
+use portolan_meta::row::Role;
 
 /// Why a request about principals, roles or providers was refused. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +28,19 @@ pub enum AccessChangeError {
     /// A stolen secret or login must not create others.
     #[error("this needs the password itself, not a secret or a stored login; add `--user NAME --password-stdin`")]
     SecretNotEnough,
+    /// The change would give access for longer than the role of its author lasts.
+    #[error(
+        "your role {role} on {prefix} expires at {ends_at}, and this change would give access beyond that time; \
+         give an earlier end, or ask somebody whose role lasts longer"
+    )]
+    OutlastsRole {
+        /// The role that permits the change.
+        role: Role,
+        /// The prefix on which the author needs it, as in a command line.
+        prefix: String,
+        /// Its end.
+        ends_at: String,
+    },
     /// The change exceeds a limit of the state machine.
     #[error("too many {what}; the limit is {limit}")]
     TooMany {

@@ -1,6 +1,6 @@
 //! Secrets of users and robots, as several pages show them.
 
-use super::forms::{FormOutcome, changed, duration, invalid};
+use super::forms::{FormOutcome, changed, duration, invalid, warned};
 use crate::console::address::with_query;
 use crate::console::call::PageCall;
 use crate::console::client::ApiClient;
@@ -10,7 +10,7 @@ use crate::console::refusal::PageRefusal;
 use crate::console::times::time;
 use maud::{Html, html};
 use portolan_api::endpoints::principals::CREATE_SECRET;
-use portolan_registry::{PrincipalChange, PrincipalReport, SecretReport, SecretRequest, SourceNetwork};
+use portolan_registry::{Lifetime, PrincipalChange, PrincipalReport, SecretReport, SecretRequest, SourceNetwork};
 
 /// Whether the credentials and the roles count.
 pub(crate) fn state(report: &PrincipalReport) -> Html {
@@ -79,7 +79,8 @@ pub(crate) fn secret_fields(call: &PageCall, outcome: &FormOutcome, others: &[Se
 
 /// The field for the end of a secret or a role.
 pub(crate) fn lifetime_field(call: &PageCall, outcome: &FormOutcome) -> Html {
-    field("Ends after", "ttl", outcome.value(call, "ttl"), "Such as 12h or 90d. Empty: it does not end.")
+    let hint = "Such as 12h, 90d or none. Empty: as for the role or secret that this replaces, otherwise none.";
+    field("Ends after", "ttl", outcome.value(call, "ttl"), hint)
 }
 
 /// The field for the networks of a secret. It begins with those of the newest secret, which the new one may replace.
@@ -96,9 +97,12 @@ pub(crate) fn networks(call: &PageCall) -> Result<Vec<SourceNetwork>, PageRefusa
     networks.collect::<Result<Vec<_>, _>>().map_err(|error| invalid(format!("Works from: {error}")))
 }
 
-/// The lifetime in that field, in milliseconds.
-pub(crate) fn lifetime(call: &PageCall) -> Result<Option<u64>, PageRefusal> {
-    duration(call, "ttl", "Ends after")
+/// The lifetime in that field.
+pub(crate) fn lifetime(call: &PageCall) -> Result<Lifetime, PageRefusal> {
+    if call.entered("ttl") == "none" {
+        return Ok(Lifetime::Unlimited);
+    }
+    Ok(duration(call, "ttl", "Ends after")?.map_or(Lifetime::Omitted, Lifetime::Millis))
 }
 
 /// Creates the secret that a form describes. `principal`: its owner, unless that is the person.
@@ -136,6 +140,7 @@ pub(crate) fn new_secret(call: &PageCall, change: &PrincipalChange, back: &str, 
     );
     let content = html! {
         (changed(&html! { p { "The secret works now." } }, &change.unconfirmed))
+        (warned(&change.warnings))
         (note)
         (shown_once(secret))
         p { "Sign in with this command. It asks for a password, which is the secret:" }

@@ -148,6 +148,7 @@ pub(crate) async fn grant(call: &PageCall, wanted: &GrantRequest) -> Result<Html
     let text = html! {
         @for grant in &change.grants {
             p { (grant.principal) " is " (grant.role.to_string()) " of " (place(grant)) ". " (revoke_link(grant)) }
+            @if let Some(end) = &grant.ends_at { p { "End of the role: " (time(end, call.registry.calendar_ms())) } }
         }
     };
     Ok(html! { (changed(&text, &change.unconfirmed)) (warned(&change.warnings)) })

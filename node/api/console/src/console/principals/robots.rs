@@ -12,7 +12,7 @@ use crate::console::refusal::PageRefusal;
 use crate::console::serve::reasons;
 use maud::{Html, html};
 use portolan_api::endpoints::principals::CREATE_ROBOT;
-use portolan_registry::{GrantRequest, PrincipalKind, PrincipalRequest, RepoPrefix, Role, SecretSettings};
+use portolan_registry::{GrantRequest, Lifetime, PrincipalKind, PrincipalRequest, RepoPrefix, Role, SecretSettings};
 
 const ROLE_CHOICES: [(&str, &str); 3] =
     [("reader", "reader: pull"), ("writer", "writer: also push, and delete tags"), ("", "none yet")];
@@ -61,8 +61,13 @@ pub(crate) async fn create_robot(call: &PageCall) -> Result<ConsolePage, PageRef
     let note = match role {
         None => notice(Tone::Idle, &without_role),
         Some(role) => {
-            let wanted =
-                GrantRequest { prefix: home, principal: robot.name.clone(), role, ttl_ms: None, ends_at: None };
+            let wanted = GrantRequest {
+                prefix: home,
+                principal: robot.name.clone(),
+                role,
+                ttl_ms: Lifetime::Omitted,
+                ends_at: None,
+            };
             let failed = |refusal| notice(Tone::Bad, &html! { (reasons(&refusal)) (without_role) });
             grant(call, &wanted).await.unwrap_or_else(failed)
         }

@@ -8,9 +8,11 @@ use portolan_meta::id::PrincipalId;
 use portolan_meta::level::{ACCESS, level};
 use portolan_meta::outcome::{AccessRefusal, Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
+use portolan_meta::query::calendar;
 use portolan_meta::row::{GrantPlace, PrincipalKind, PrincipalRow, Role};
 use portolan_meta::view::ViewError;
 use portolan_registry_base::error::{AccessChangeError, RegistryError};
+use portolan_registry_base::protections::moment_text;
 use portolan_registry_base::state::{ChangeFence, StateWriter, refused};
 use portolan_sabotage::Sabotage;
 use std::sync::Arc;
@@ -121,6 +123,44 @@ impl AccessChanges {
         Ok(found.map(|found| found.place))
     }
 
+    /// The time at which the client loses the role for a change. `None`: the role never expires, or the client needs
+    /// none. This node may lag behind, so it confirms an end.
+    pub(super) async fn own_end_ms(&self, by: &Identity, right: &ChangeRight) -> Result<Option<u64>, RegistryError> {
+        let Some(own) = by.principal().filter(|own| right.owner != Some(own.id)) else { return Ok(None) };
+        let rows = self.control.rows();
+        let read = || -> Result<Option<u64>, RegistryError> {
+            Ok(rows.find(&rows.subjects(own)?, &right.prefix, right.needed)?.and_then(|found| found.until_ms))
+        };
+        if read()?.is_none() {
+            return Ok(None);
+        }
+
+        rows.confirm().await?;
+        read()
+    }
+
+    /// Refuses a change that gives access for longer than the client has the role for it.
+    pub(super) async fn check_delegation(
+        &self,
+        by: &Identity,
+        right: &ChangeRight,
+        change: &AccessChange,
+    ) -> Result<(), RegistryError> {
+        let Some(own) = by.principal() else { return Ok(()) };
+        let Some(own_end_ms) = self.own_end_ms(by, right).await? else { return Ok(()) };
+        if self.control.rows().read(|view| access::given_until_ms(view, own.id, change))? <= own_end_ms {
+            return Ok(());
+        }
+
+        let prefix = right.prefix.as_argument().to_owned();
+        Err(AccessChangeError::OutlastsRole { role: right.needed, prefix, ends_at: self.date(own_end_ms)? }.into())
+    }
+
+    /// A cluster time as a date by the clocks.
+    pub(super) fn date(&self, at_ms: u64) -> Result<String, ViewError> {
+        Ok(moment_text(self.control.rows().read(calendar)?.date_ms(at_ms)))
+    }
+
     /// Makes a change, and returns its outcome. The apply checks the author again: the grant may have been taken away
     /// since, but another one may permit the change too.
     pub async fn propose(
@@ -131,6 +171,7 @@ impl AccessChanges {
     ) -> Result<Outcome, RegistryError> {
         let author = self.author(by, right).await?;
         self.check_level().await?;
+        self.check_delegation(by, right, &change).await?;
         let name = by.to_string();
         let command =
             |author| Command::Access(Box::new(AccessCommand { author, by: name.clone(), change: change.clone() }));
@@ -140,6 +181,7 @@ impl AccessChanges {
         if matches!(outcome, Outcome::Refused(Refusal::Access(AccessRefusal::NotPermitted { .. }))) {
             self.control.rows().confirm().await?;
             let author = self.author(by, right).await?;
+            self.check_delegation(by, right, &change).await?;
             outcome = self.writer.propose(command(author)).await?;
         }
         match outcome {
@@ -193,14 +235,6 @@ impl AccessChanges {
             return Ok(Vec::new());
         }
         self.fence.wait_for_all().await
-    }
-
-    /// The time at which something with this lifetime ends.
-    pub fn ends_ms(&self, what: &'static str, ttl_ms: Option<u64>) -> Result<Option<u64>, AccessChangeError> {
-        match ttl_ms {
-            Some(0) => Err(invalid(what, "must be positive; omit it for no end")),
-            _ => Ok(ttl_ms.map(|ttl_ms| self.control.rows().now_ms().saturating_add(ttl_ms))),
-        }
     }
 
     /// [`Self::find`] for a change. Only admins may know which names do not exist. The others get the same response as

@@ -2,10 +2,11 @@
 
 use super::changes::{ChangeRight, invalid, unknown};
 use super::explain::explain;
+use super::lifetimes::ChosenEnd;
 use super::reports::grant_reports;
 use super::service::AccessAdmin;
 use super::viewer::{AccessViewer, VisibleAccess, prefixes_with};
-use crate::access::report::{Explanation, GrantFilter, GrantRequest, GrantsChange, GrantsReport, Question};
+use crate::access::report::{Explanation, GrantFilter, GrantRequest, GrantsChange, GrantsReport, Lifetime, Question};
 use portolan_auth::{AccessDenied, Identity, Need};
 use portolan_meta::access::{self, GrantEntry};
 use portolan_meta::command::AccessChange;
@@ -62,8 +63,8 @@ impl AccessAdmin {
         Ok(self.long_reads.run(move || view.read(list)).await??)
     }
 
-    /// Grants a role. Replaces an earlier grant of the same role on the same prefix. A dry run only checks whether that
-    /// is possible, and returns the role as it is.
+    /// Grants a role. If the request has no end, an existing role keeps its end, and an expired one its lifetime. A dry
+    /// run only checks whether that is possible, and returns the role as it is.
     ///
     /// # Errors
     /// `Denied`, `Access`, `NoQuorum`, `NotConfirmed`.
@@ -77,36 +78,57 @@ impl AccessAdmin {
         let right = ChangeRight::role(role.needed_to_grant(), prefix.clone());
         self.changes.author(by, &right).await?;
         let holder = self.holder(principal).await?;
-        let calendar = self.reader.local().read(calendar)?;
-        let until_ms = self.grant_end(wanted, calendar)?;
         let read = |view: &dyn View| grant_reports(view, &grants_on(view, holder, prefix, Some(*role))?);
-        let replaced = self.reader.local().read(read)?;
+
+        // This node may not know the end of the existing role yet.
+        let rows = self.changes.control.rows();
+        let keeps_end = wanted.ttl_ms == Lifetime::Omitted && wanted.ends_at.is_none();
+        if keeps_end {
+            rows.confirm().await?;
+            self.changes.author(by, &right).await?;
+        }
+        let old = rows.read(|view| grants_on(view, holder, prefix, Some(*role)))?.row.roles.pop();
+        let is_held = old.as_ref().is_some_and(|old| access::lasts(old.until_ms, rows.now_ms()));
+        if keeps_end && is_held {
+            // A proposal with the same end could undo a concurrent revocation.
+            let unconfirmed = if is_dry_run { Vec::new() } else { self.changes.unconfirmed().await? };
+            return Ok(GrantsChange { grants: rows.read(read)?, unconfirmed, warnings: Vec::new() });
+        }
+
+        let calendar = rows.read(calendar)?;
+        let ChosenEnd { until_ms, warning } = match &wanted.ends_at {
+            Some(ends_at) => ChosenEnd { until_ms: Some(self.given_end(wanted, ends_at, calendar)?), warning: None },
+            None => {
+                let kept_ms = old.as_ref().and_then(|old| Some(old.until_ms?.saturating_sub(old.at_ms)));
+                self.changes.choose_end(by, &right, wanted.ttl_ms, kept_ms).await?
+            }
+        };
         let date = |end_ms: u64| moment_text(calendar.date_ms(end_ms));
         let values = |end_ms: Option<u64>| SettingValues::new(&json!({ "ends_at": end_ms.map(date) }));
-        let old_end_ms = replaced.first().and_then(|old| parse_end(old.ends_at.as_ref()?, calendar));
-        let old = values(old_end_ms.filter(|end_ms| *end_ms > self.changes.control.rows().now_ms()));
-        let warnings = protections::warnings(keys::ROLE, &old, &values(until_ms));
+        let old_end_ms = old.filter(|_| is_held).and_then(|old| old.until_ms);
+        let mut warnings = protections::warnings(keys::ROLE, &values(old_end_ms), &values(until_ms));
+        warnings.extend(warning);
 
+        let change = AccessChange::Grant { principal: holder, prefix: prefix.clone(), role: *role, until_ms };
         if is_dry_run {
-            if let Some(reason) = self.reader.local().read(|view| access::grant_refusal(view, holder, prefix, *role))? {
+            self.changes.check_delegation(by, &right, &change).await?;
+            if let Some(reason) = rows.read(|view| access::grant_refusal(view, holder, prefix, *role))? {
                 return Err(AccessChangeError::Refused(reason).into());
             }
-            return Ok(GrantsChange { grants: replaced, unconfirmed: Vec::new(), warnings });
+            return Ok(GrantsChange { grants: rows.read(read)?, unconfirmed: Vec::new(), warnings });
         }
-        let change = AccessChange::Grant { principal: holder, prefix: prefix.clone(), role: *role, until_ms };
         self.changes.propose(by, &right, change).await?;
-        let grants = self.reader.local().read(read)?;
+        let grants = rows.read(read)?;
         Ok(GrantsChange { grants, unconfirmed: self.changes.unconfirmed().await?, warnings })
     }
 
-    /// The time at which a new role ends.
-    fn grant_end(&self, wanted: &GrantRequest, calendar: Calendar) -> Result<Option<u64>, AccessChangeError> {
-        let Some(ends_at) = &wanted.ends_at else { return self.changes.ends_ms("ttl_ms", wanted.ttl_ms) };
-        if wanted.ttl_ms.is_some() {
+    /// The cluster time of the end in a request.
+    fn given_end(&self, wanted: &GrantRequest, ends_at: &str, calendar: Calendar) -> Result<u64, AccessChangeError> {
+        if matches!(wanted.ttl_ms, Lifetime::Millis(_)) {
             return Err(invalid("ends_at", "give either this or ttl_ms"));
         }
         match parse_end(ends_at, calendar) {
-            Some(until_ms) if until_ms > self.changes.control.rows().now_ms() => Ok(Some(until_ms)),
+            Some(until_ms) if until_ms > self.changes.control.rows().now_ms() => Ok(until_ms),
             Some(until_ms) if until_ms > calendar.cluster_ms(self.reader.wall_ms()) => {
                 Err(invalid("ends_at", "is before the cluster time, which is ahead of the clocks; give a duration"))
             }

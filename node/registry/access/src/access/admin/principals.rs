@@ -6,7 +6,8 @@ use super::reports::principal_report;
 use super::service::AccessAdmin;
 use super::viewer::{AccessViewer, VisibleAccess};
 use crate::access::report::{
-    PrincipalChange, PrincipalReport, PrincipalRequest, PrincipalSettings, PrincipalsReport, WorkloadIdentity,
+    PrincipalChange, PrincipalReport, PrincipalRequest, PrincipalSettings, PrincipalsReport, SecretSettings,
+    WorkloadIdentity,
 };
 use portolan_auth::{AccessDenied, Identity, Need, PasswordHash, SecretRandom, SecretText, check_new};
 use portolan_meta::access;
@@ -110,10 +111,12 @@ impl AccessAdmin {
         let mut external = self.reader.local().read(|view| external_id(view, wanted))?;
         let random = SecretRandom::generate();
         let settings = wanted.secret.clone().or_else(|| (kind == PrincipalKind::Robot).then(Default::default));
+        let mut warnings = Vec::new();
         let secret = match settings {
-            Some(settings) => {
-                let until_ms = self.changes.ends_ms("ttl_ms", settings.ttl_ms)?;
-                Some(NewSecret { label: settings.label, hash: random.hash(), until_ms, networks: settings.networks })
+            Some(SecretSettings { label, ttl_ms, networks }) => {
+                let end = self.changes.choose_end(by, &right, ttl_ms, None).await?;
+                warnings.extend(end.warning);
+                Some(NewSecret { label, hash: random.hash(), until_ms: end.until_ms, networks })
             }
             None => None,
         };
@@ -122,7 +125,6 @@ impl AccessAdmin {
             (None, Some(old)) => Some(self.imported(old).await?),
             (None, None) => None,
         };
-        let mut warnings = Vec::new();
         if let Some(group) = external.as_mut().filter(|_| kind == PrincipalKind::Group) {
             warnings.extend(self.people.look_up_group(group).await);
         }

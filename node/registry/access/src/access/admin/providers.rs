@@ -32,7 +32,7 @@ impl AccessAdmin {
             let revision = state.read(|view| access::provider_revision(view, &name))?;
             providers.push(provider_report(name, row, has_secret, revision));
         }
-        Ok(ProvidersReport { providers, changed: SecretChanges::new() })
+        Ok(ProvidersReport { providers, changed: SecretChanges::new(), unconfirmed: Vec::new() })
     }
 
     /// Creates, replaces or removes an identity provider. Without `unchecked`, the node connects to new settings first,
@@ -105,10 +105,7 @@ impl AccessAdmin {
             }
             other => other,
         })?;
-        if !unconfirmed.is_empty() {
-            tracing::warn!(provider = name, ?unconfirmed, "nodes may still use the previous settings of a provider");
-        }
-        Ok(ProvidersReport { changed, ..self.providers()? })
+        Ok(ProvidersReport { changed, unconfirmed, ..self.providers()? })
     }
 
     fn changed_secret(&self, name: &str, new: ProviderRow) -> SecretChanges {

@@ -1,14 +1,17 @@
 //! Secrets of users and robots.
 
 use super::changes::{ChangeRight, KnownPrincipal, invalid};
+use super::lifetimes::ChosenEnd;
 use super::reports::principal_report;
 use super::service::AccessAdmin;
-use crate::access::report::{PrincipalChange, SecretRequest};
+use crate::access::report::{PrincipalChange, SecretRequest, SecretSettings};
 use portolan_auth::{Identity, Need, SecretRandom, SecretText};
 use portolan_meta::access;
 use portolan_meta::command::{AccessChange, NewSecret};
+use portolan_meta::id::PrincipalId;
 use portolan_meta::outcome::Outcome;
 use portolan_meta::query;
+use portolan_meta::row::SecretRow;
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::tasks::blocking;
 use portolan_store::StoreError;
@@ -24,24 +27,38 @@ impl AccessAdmin {
     /// # Errors
     /// `Denied`; `Access`, also if a user with a secret asks for another one; `NoQuorum`, `NotConfirmed`.
     pub async fn add_secret(&self, by: &Identity, wanted: &SecretRequest) -> Result<PrincipalChange, RegistryError> {
-        let until_ms = self.changes.ends_ms("ttl_ms", wanted.ttl_ms)?;
         let known = self.secret_owner(by, wanted.principal.as_deref()).await?;
+        let right = ChangeRight::credentials(&known);
+        self.changes.author(by, &right).await?;
+
+        // A secret that replaces others must not work longer, or in more places, only because the request omits that.
+        let replaced = if wanted.overlap_ms.is_some() { self.newest_secret(known.0).await? } else { None };
+        let kept_ms = replaced.as_ref().and_then(|secret| Some(secret.until_ms?.saturating_sub(secret.created_ms)));
+        let networks = wanted.networks.clone().or(replaced.map(|secret| secret.networks));
+        let ChosenEnd { until_ms, warning } = self.changes.choose_end(by, &right, wanted.ttl_ms, kept_ms).await?;
+
         let now_ms = self.changes.control.rows().now_ms();
         let others_until_ms = wanted.overlap_ms.map(|overlap_ms| now_ms.saturating_add(overlap_ms));
         let random = SecretRandom::generate();
-        // A secret that replaces others must not work in more places only because the request does not name them.
-        let replaced = known.1.secrets.last().filter(|_| wanted.overlap_ms.is_some());
-        let networks = wanted.networks.clone().or_else(|| replaced.map(|secret| secret.networks.clone()));
-        let (label, networks) = (wanted.label.clone(), networks.unwrap_or_default());
-        let secret = NewSecret { label, hash: random.hash(), until_ms, networks };
+        let label = wanted.label.clone();
+        let secret = NewSecret { label, hash: random.hash(), until_ms, networks: networks.unwrap_or_default() };
         let change = AccessChange::AddSecret { principal: known.0, secret, others_until_ms };
-        match self.changes.propose(by, &ChangeRight::credentials(&known), change).await? {
+        match self.changes.propose(by, &right, change).await? {
             Outcome::PrincipalChanged { principal, secret: Some(number) } => {
                 let text = SecretText::new(principal, number, &random).to_string();
-                self.changed(&known.1.name, principal, Some(text)).await
+                let change = self.changed(&known.1.name, principal, Some(text)).await?;
+                Ok(PrincipalChange { warnings: Vec::from_iter(warning), ..change })
             }
             _ => Err(RegistryError::Outcome("AddSecret")),
         }
+    }
+
+    /// The secret that a rotation replaces, even if it is revoked. This node may not have applied it yet.
+    async fn newest_secret(&self, owner: PrincipalId) -> Result<Option<SecretRow>, RegistryError> {
+        let state = self.reader.linearizable().await?;
+        let current = state.read(|view| access::principal(view, owner))?.and_then(|mut row| row.secrets.pop());
+        let revoked = state.read(|view| access::revoked_secret(view, owner))?;
+        Ok(current.or(revoked.filter(|secret| secret.label != SecretSettings::UNUSED)))
     }
 
     /// Revokes one secret or all, of the client itself without `principal`. Works without a leader too: then this node

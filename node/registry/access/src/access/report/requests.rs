@@ -76,17 +76,65 @@ pub struct ExternalGroup {
     pub group: String,
 }
 
+/// The lifetime that a request gives to a secret or a role. In JSON, the field is absent, `null`, or a number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Option<u64>", into = "Option<u64>")]
+pub enum Lifetime {
+    /// That of the secret or role that it replaces, if there is one, but no longer than the role of the client lasts.
+    #[default]
+    Omitted,
+    /// It never expires.
+    Unlimited,
+    /// It expires after this many milliseconds.
+    Millis(u64),
+}
+
+impl Lifetime {
+    const fn is_omitted(&self) -> bool {
+        matches!(self, Self::Omitted)
+    }
+}
+
+impl From<Option<u64>> for Lifetime {
+    fn from(ms: Option<u64>) -> Self {
+        ms.map_or(Self::Unlimited, Self::Millis)
+    }
+}
+
+impl From<Lifetime> for Option<u64> {
+    fn from(lifetime: Lifetime) -> Self {
+        match lifetime {
+            Lifetime::Millis(ms) => Some(ms),
+            Lifetime::Omitted | Lifetime::Unlimited => None,
+        }
+    }
+}
+
 /// Settings of a new secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SecretSettings {
     /// What the secret is for.
     pub label: String,
-    /// Lifetime in milliseconds. Absent or `null`: it does not end.
-    pub ttl_ms: Option<u64>,
+    /// Lifetime in milliseconds. `null`: it never expires. Absent: it expires with the role of the client.
+    #[serde(default, skip_serializing_if = "Lifetime::is_omitted")]
+    #[schemars(with = "Option<u64>")]
+    pub ttl_ms: Lifetime,
     /// Networks from which the secret works, such as `10.0.0.0/8`. Absent or empty: it works everywhere.
     #[schemars(with = "Vec<String>")]
     pub networks: Vec<SourceNetwork>,
+}
+
+impl SecretSettings {
+    /// The label of [`Self::unused`].
+    pub(crate) const UNUSED: &'static str = "(never shown)";
+
+    /// The first secret of a robot that needs none. A node creates each robot with a secret, so the client revokes this
+    /// one immediately. It expires even if the client is killed, and a rotation does not keep its lifetime.
+    #[must_use]
+    pub fn unused() -> Self {
+        Self { label: Self::UNUSED.to_owned(), ttl_ms: Lifetime::Millis(60_000), networks: Vec::new() }
+    }
 }
 
 /// Changes of a user, robot or group. Fields that are absent or `null` stay as they are.
@@ -145,8 +193,11 @@ pub struct SecretRequest {
     pub principal: Option<String>,
     /// What the secret is for.
     pub label: String,
-    /// Lifetime in milliseconds. Absent or `null`: it does not end.
-    pub ttl_ms: Option<u64>,
+    /// Lifetime in milliseconds. `null`: it never expires. Absent: if the other secrets end, the lifetime of the newest
+    /// one, otherwise no end; but it expires no later than the role with which the client creates it.
+    #[serde(default, skip_serializing_if = "Lifetime::is_omitted")]
+    #[schemars(with = "Option<u64>")]
+    pub ttl_ms: Lifetime,
     /// Time after which all other secrets end, in milliseconds. Absent or `null`: they stay.
     pub overlap_ms: Option<u64>,
     /// Networks from which the secret works, such as `10.0.0.0/8`. Empty: it works everywhere. Absent or `null`: if the
@@ -168,13 +219,23 @@ pub struct GrantRequest {
     /// The role.
     #[schemars(with = "OpenEnum<Role>")]
     pub role: Role,
-    /// Time until the role ends, in milliseconds. Absent or `null`: it does not end.
-    #[serde(default)]
-    pub ttl_ms: Option<u64>,
+    /// Time until the role expires, in milliseconds. `null`: it never expires. Absent: an existing role keeps its end,
+    /// and a new one expires with the role of the client.
+    #[serde(default, skip_serializing_if = "Lifetime::is_omitted")]
+    #[schemars(with = "Option<u64>")]
+    pub ttl_ms: Lifetime,
     /// End of the role, in UTC, in the format of RFC 3339, instead of `ttl_ms`.
     #[serde(default)]
     #[schemars(extend("format" = "date-time"))]
     pub ends_at: Option<String>,
+}
+
+impl GrantRequest {
+    /// A request for a role with exactly this end, or without one, as a file describes it.
+    #[must_use]
+    pub const fn exact(prefix: RepoPrefix, principal: String, role: Role, ends_at: Option<String>) -> Self {
+        Self { prefix, principal, role, ttl_ms: Lifetime::Unlimited, ends_at }
+    }
 }
 
 /// Settings of an identity provider. Nodes never return secrets.
