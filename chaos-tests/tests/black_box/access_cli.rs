@@ -106,6 +106,63 @@ async fn an_operator_closes_an_open_cluster() -> Result<()> {
     Ok(())
 }
 
+/// Commands in the order in which they run while a node is down, each with its exit code.
+const WHILE_A_NODE_IS_DOWN: [(&str, i32); 25] = [
+    ("robot add ci --role reader:team", 0),
+    ("role grant team ci writer", 0),
+    ("role revoke team ci writer", 1),
+    ("role apply roles.json --prune team", 1),
+    ("robot rotate ci --overlap 1h", 0),
+    ("robot rotate ci --json", 1),
+    ("secret rm ci 3", 1),
+    ("robot revoke ci", 1),
+    ("settings apply grants.toml --yes", 0),
+    ("settings apply disables.toml --yes", 1),
+    ("robot set ci --enable", 0),
+    ("robot rm ci", 1),
+    ("user add bob", 0),
+    ("group add devs", 0),
+    ("group set devs --add bob", 0),
+    ("group set devs --remove bob", 1),
+    ("group rm devs", 1),
+    ("user set bob --password-stdin", 1),
+    ("user set bob --disable", 1),
+    ("provider set id --oidc https://127.0.0.1:1 --unchecked", 0),
+    ("provider rm id", 1),
+    ("user add root --role admin", 0),
+    ("access rotate-keys", 0),
+    ("access rotate-keys --now", 1),
+    ("access enforce", 1),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_that_takes_access_away_fails_and_names_the_node_that_has_not_confirmed_it() -> Result<()> {
+    let mut cluster = Cluster::start(Options::patient_with_changes()).await?;
+    cluster.kill(2).await?;
+    let operator = Operator { cluster: &cluster, home: tempfile::tempdir()? };
+    let data = cluster.nodes()[0].data.display().to_string();
+    let down = &cluster.nodes()[2].name;
+    let files = [
+        ("roles.json", r#"{"grants": []}"#),
+        ("grants.toml", "version = 1\nprefixes.team.roles.reader = ['ci']"),
+        ("disables.toml", "version = 1\nrobots.ci = { home = 'team', disabled = true }"),
+    ];
+
+    for (line, code) in WHILE_A_NODE_IS_DOWN {
+        let mut line = line.to_owned();
+        for (name, text) in files {
+            let path = operator.home.path().join(name);
+            fs::write(&path, text)?;
+            line = line.replace(name, &path.display().to_string());
+        }
+
+        let output = operator.run(0, &line, PASSWORD, &[("PORTOLAN_NODE_DATA_DIR", &data)]).await?;
+        let is_named = output.stderr.contains(&format!("{down} may still permit the previous access"));
+        assert_eq!((output.code, is_named), (Some(code), code == 1), "{line}: {}{}", output.stdout, output.stderr);
+    }
+    Ok(())
+}
+
 /// Replaces the roles below a prefix by those in a file, which an editor on Windows has saved.
 async fn apply_roles(operator: &Operator<'_>) -> Result<()> {
     const NOTHING: &str = "nothing to change: the cluster has these roles\n";
@@ -138,8 +195,8 @@ async fn import_and_remove(operator: &Operator<'_>) -> Result<()> {
     assert!(imported.stdout.starts_with("imported 1 user\nline 2 (eve): "), "{}", imported.stdout);
     let bob = [("PORTOLAN_USER", "bob"), ("PORTOLAN_PASSWORD", "password")];
     let question = "role explain bob pull team/app";
-    let answer = operator.run(2, question, "", &bob).await?.success_output()?;
-    assert!(answer.starts_with("no: "), "{answer}");
+    let answer = operator.run(2, question, "", &bob).await?;
+    assert!(answer.code == Some(1) && answer.stdout.starts_with("no: "), "{}{}", answer.stdout, answer.stderr);
     operator.signed_in(1, "user rm bob").await?.success_output()?;
     let removed = operator.run(2, question, "", &bob).await?;
     assert!(removed.stderr.contains("\n  bob: "), "the error names the user: {}", removed.stderr);

@@ -266,14 +266,14 @@ async fn accounts_roles_and_imports_have_the_same_warnings_in_each_way() -> Resu
         (&repeated, "upstream import hub --from images --every 1d", 0),
         (&import, "upstream import hub --from images --replace", 1),
         (limited, "role grant team ci reader --ttl 1d", 0),
-        ("prefixes.team.roles.reader = ['ci']", "role grant team ci reader", 1),
+        ("prefixes.team.roles.reader = ['ci']", "role grant team ci reader --ttl none", 1),
         (limited, "role grant team ci reader --ttl 1d", 0),
     ] {
         assert_eq!(change(&managed, &format!("version = 1\n{lines}"), command).await?.len(), count, "{command}");
     }
 
     for (lines, page, form, count) in [
-        ("prefixes.team.roles.reader = ['ci']", "/ui/roles", "prefix=team&principal=ci&role=reader", 1),
+        ("prefixes.team.roles.reader = ['ci']", "/ui/roles", "prefix=team&principal=ci&role=reader&ttl=none", 1),
         ("robots.ci.disabled = true", "/ui/robots/ci", "change=disable", 0),
         ("robots.ci.disabled = false", "/ui/robots/ci", "change=enable", 1),
     ] {

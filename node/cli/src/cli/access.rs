@@ -2,9 +2,9 @@
 
 use super::arguments::{MergeArgs, QueryArgs, duration, explicit_prefix, repo_prefix};
 use super::audit::AccessReportArgs;
-use super::principals::{principal, principal_or_everybody};
+use super::principals::{lifetime, principal, principal_or_everybody};
 use clap::{Args, Subcommand};
-use portolan_registry::{RepoAction, RepoPrefix, Role};
+use portolan_registry::{Lifetime, RepoAction, RepoPrefix, Role};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -105,9 +105,10 @@ pub struct RoleGrantArgs {
     /// Role to grant: reader, writer, maintainer, admin, operator or auditor; see below
     #[arg(value_name = "ROLE")]
     pub(crate) role: Role,
-    /// Time until the role expires, such as 12h or 7d [default: it never expires]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
-    pub(crate) ttl: Option<Duration>,
+    /// Time until the role expires, such as 12h or 7d, or none [default: an existing role keeps its end; a new role
+    /// expires only if your own role does]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    pub(crate) ttl: Option<Lifetime>,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
 }

@@ -3,7 +3,7 @@
 use super::arguments::{QueryArgs, duration, explicit_prefix};
 use clap::{Args, Subcommand};
 use portolan_meta::row::{BUILT_IN, is_principal_name};
-use portolan_registry::{RepoPrefix, Role, SourceNetwork, WorkloadIdentity};
+use portolan_registry::{Lifetime, RepoPrefix, Role, SourceNetwork, WorkloadIdentity};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -146,9 +146,9 @@ pub struct RobotAddArgs {
     /// repeatable [default: no role]
     #[arg(long = "role", value_name = "ROLE[:PREFIX]", value_parser = placed_role)]
     pub(crate) roles: Vec<(Role, Option<RepoPrefix>)>,
-    /// Lifetime of the secret, such as 12h or 90d [default: it never expires]
-    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with_all = ["certificate", "identity"])]
-    pub(crate) ttl: Option<Duration>,
+    /// Lifetime of the secret, such as 12h or 90d, or none [default: it expires only if your own role does]
+    #[arg(long, value_name = "TIME", value_parser = lifetime, conflicts_with_all = ["certificate", "identity"])]
+    pub(crate) ttl: Option<Lifetime>,
     /// Accept the secret only from clients in these networks, such as 10.0.0.0/8,2001:db8::/32 [default: any network]
     #[arg(long, value_name = "A,B", value_delimiter = ',', conflicts_with_all = ["certificate", "identity"])]
     pub(crate) networks: Vec<SourceNetwork>,
@@ -161,6 +161,16 @@ pub struct RobotAddArgs {
     pub(crate) identity: Vec<WorkloadIdentity>,
     #[command(flatten)]
     pub(crate) query: QueryArgs,
+}
+
+/// Parses the lifetime of a secret or a role.
+pub(super) fn lifetime(text: &str) -> Result<Lifetime, String> {
+    if text == "none" {
+        return Ok(Lifetime::Unlimited);
+    }
+
+    let time = duration(text).map_err(|error| format!("{error}, or none"))?;
+    Ok(Lifetime::Millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
 }
 
 /// Arguments of `portolan robot set`.
@@ -188,9 +198,9 @@ pub struct RobotRotateArgs {
     /// Time for which the old secrets remain valid, such as 12h or 7d [default: they expire immediately]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) overlap: Option<Duration>,
-    /// Lifetime of the new secret, such as 12h or 90d [default: it never expires]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
-    pub(crate) ttl: Option<Duration>,
+    /// Lifetime of the new secret, such as 12h or 90d, or none [default: the lifetime of the newest old secret]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    pub(crate) ttl: Option<Lifetime>,
     /// Accept the new secret only from clients in these networks, such as 10.0.0.0/8 [default: the networks of the
     /// newest old secret]
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
@@ -267,9 +277,9 @@ pub struct SecretAddArgs {
     /// Note on the purpose of the secret
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) label: String,
-    /// Lifetime of the secret, such as 12h or 90d [default: it never expires]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
-    pub(crate) ttl: Option<Duration>,
+    /// Lifetime of the secret, such as 12h or 90d, or none [default: it expires only if your own role does]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    pub(crate) ttl: Option<Lifetime>,
     /// Accept the secret only from clients in these networks, such as 10.0.0.0/8,2001:db8::/32 [default: any network]
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     pub(crate) networks: Vec<SourceNetwork>,

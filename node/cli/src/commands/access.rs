@@ -5,7 +5,7 @@ use super::audit;
 use super::formatting::milliseconds;
 use super::paged_report::read_all;
 use super::replacement::warn_if_weaker;
-use super::revocation::unconfirmed;
+use super::revocation::{require_confirmed, unconfirmed};
 use super::terminal::{Colour, paint, print_line};
 use crate::cli::{AccessArgs, AccessModeArgs, AccessSubcommand, CutOffLimit, QueryArgs, RotateKeysArgs};
 use crate::client::{ClientError, NodeClient};
@@ -72,7 +72,8 @@ async fn set(mode: AccessMode, args: &AccessModeArgs) -> Result<(), CommandError
     let change = client.call(&SET_ACCESS, &[]).body(&wanted).await?;
     warn_if_weaker(&old, &change.data.access);
     let exceptions = exceptions(&client, &change.data.access).await;
-    print_result(&args.query, &change, |change| render_change(change) + &exceptions)
+    print_result(&args.query, &change, |change| render_change(change) + &exceptions)?;
+    if mode == AccessMode::Enforce { require_confirmed(&change.data.unconfirmed) } else { Ok(()) }
 }
 
 /// Names the nodes whose configuration demands roles, although the cluster does not.
@@ -112,7 +113,9 @@ async fn rotate_keys(args: &RotateKeysArgs) -> Result<(), CommandError> {
         format!("{text}{}", unconfirmed(&change.unconfirmed, "accept tokens of the previous keys"))
     };
     let client = NodeClient::from_args(&args.query.server)?;
-    print_result(&args.query, &client.call(&ROTATE_KEYS, &[("now", &args.now.to_string())]).await?, render)
+    let change = client.call(&ROTATE_KEYS, &[("now", &args.now.to_string())]).await?;
+    print_result(&args.query, &change, render)?;
+    if args.now { require_confirmed(&change.data.unconfirmed) } else { Ok(()) }
 }
 
 fn render_change(change: &AccessChanged) -> String {

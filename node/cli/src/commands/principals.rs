@@ -8,7 +8,7 @@ use super::admin_api::print_result;
 use super::formatting::milliseconds;
 use super::import;
 use super::paged_report::read_all;
-use super::revocation::{revoke, unconfirmed};
+use super::revocation::{require_confirmed, revoke, unconfirmed};
 use super::roles::{grant_everywhere, grant_on};
 use super::terminal::{Colour, paint, print_line, print_report, print_warnings};
 use crate::cli::{
@@ -109,7 +109,7 @@ async fn add_robot(args: &RobotAddArgs) -> Result<(), CommandError> {
         certificate: args.certificate.clone(),
         secret: Some(SecretSettings {
             label: String::new(),
-            ttl_ms: args.ttl.map(milliseconds),
+            ttl_ms: args.ttl.unwrap_or_default(),
             networks: args.networks.clone(),
         }),
         ..PrincipalRequest::default()
@@ -140,7 +140,8 @@ async fn create_without_secret(
     wanted: &PrincipalRequest,
     identities: &[WorkloadIdentity],
 ) -> Result<ReportResponse<PrincipalChange>, CommandError> {
-    client.call(&CREATE_ROBOT, &[]).body(wanted).await?;
+    let wanted = PrincipalRequest { secret: Some(SecretSettings::unused()), ..wanted.clone() };
+    client.call(&CREATE_ROBOT, &[]).body(&wanted).await?;
     let name = &wanted.name;
     if !identities.is_empty() {
         let settings = PrincipalSettings { identities: Some(identities.to_vec()), ..PrincipalSettings::default() };
@@ -163,12 +164,16 @@ async fn rotate(args: &RobotRotateArgs) -> Result<(), CommandError> {
     let wanted = SecretRequest {
         principal: Some(args.name.clone()),
         label: String::new(),
-        ttl_ms: args.ttl.map(milliseconds),
+        ttl_ms: args.ttl.unwrap_or_default(),
         overlap_ms: Some(args.overlap.map_or(0, milliseconds)),
         networks: Some(args.networks.clone()).filter(|networks| !networks.is_empty()),
     };
     let change = client.call(&CREATE_SECRET, &[]).body(&wanted).await?;
-    print_result(&args.query, &change, |change| render::rotated(change, args.overlap.is_some()))
+    print_warnings(&change.data.warnings);
+    print_result(&args.query, &change, |change| render::rotated(change, args.overlap.is_some()))?;
+
+    // During an overlap, every node is meant to accept the old secrets.
+    if wanted.overlap_ms == Some(0) { require_confirmed(&change.data.unconfirmed) } else { Ok(()) }
 }
 
 async fn revoke_secrets(args: &PrincipalArgs) -> Result<(), CommandError> {
@@ -177,7 +182,8 @@ async fn revoke_secrets(args: &PrincipalArgs) -> Result<(), CommandError> {
     if change.data.principal.kind == PrincipalKind::User && change.data.principal.enabled {
         eprintln!("warning: the tokens of a user stay valid; `portolan user set {} --disable` revokes them", args.name);
     }
-    print_result(&args.query, &change, |change| revoked(change, &format!("all secrets of {}", args.name)))
+    print_result(&args.query, &change, |change| revoked(change, &format!("all secrets of {}", args.name)))?;
+    require_confirmed(&change.data.unconfirmed)
 }
 
 async fn add_group(args: &GroupAddArgs) -> Result<(), CommandError> {
@@ -246,7 +252,13 @@ async fn change(
     print_result(args, &change, |change| {
         let unconfirmed = unconfirmed(&change.unconfirmed, "decide by the previous state");
         format!("{verb} {kind} {}{unconfirmed}", paint(name, Colour::Strong))
-    })
+    })?;
+
+    let takes_access = wanted.enabled == Some(false)
+        || wanted.password.is_some()
+        || wanted.identities.is_some()
+        || !wanted.remove_members.is_empty();
+    if takes_access { require_confirmed(&change.data.unconfirmed) } else { Ok(()) }
 }
 
 /// A thief may have created another account with the stolen one. Lists that the caller cannot read are left out.
@@ -272,7 +284,8 @@ async fn remove(kind: PrincipalKind, args: &PrincipalArgs) -> Result<(), Command
     print_result(&args.query, &change, |change| {
         let unconfirmed = unconfirmed(&change.unconfirmed, &format!("accept {}", args.name));
         format!("removed {kind} {}{unconfirmed}", paint(&args.name, Colour::Strong))
-    })
+    })?;
+    require_confirmed(&change.data.unconfirmed)
 }
 
 async fn list(kind: PrincipalKind, args: &QueryArgs) -> Result<(), CommandError> {

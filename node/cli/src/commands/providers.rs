@@ -2,6 +2,7 @@
 
 use super::admin_api::print_result;
 use super::replacement::{SettingReplacement, incomplete};
+use super::revocation::require_confirmed;
 use super::settings::spellings::compared_attribute;
 use super::terminal::{print_report, render_table, table};
 use crate::cli::{ProviderCommand, ProviderRemoveArgs, ProviderSetArgs, QueryArgs};
@@ -34,6 +35,7 @@ async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let find = |all: &ProvidersReport| all.providers.iter().find(|one| one.name == args.name).cloned();
     let listed = client.call(&LIST_PROVIDERS, &[]).strict().await?;
+    let is_new = find(&listed.data).is_none();
     let old = SettingReplacement::new(&args.merging, find(&listed.data));
     let wanted = settings(args, old.kept().map(|old| old.settings.clone()))?;
 
@@ -42,13 +44,16 @@ async fn set(args: &ProviderSetArgs) -> Result<(), CommandError> {
     let request = request.if_match(old.etag_or_absent(|old| old.revision));
     let report = request.within(TIMEOUT.saturating_mul(TRIAL_FACTOR)).await?;
     old.with_secrets(&report.data.changed).print(&args.query, find(&report.data).as_ref())?;
-    print_result(&args.query, &report, |_| format!("provider {}: {checked}", args.name))
+    print_result(&args.query, &report, |_| format!("provider {}: {checked}", args.name))?;
+    // Other settings may admit fewer people.
+    if is_new { Ok(()) } else { require_confirmed(&report.data.unconfirmed) }
 }
 
 async fn remove(args: &ProviderRemoveArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let report = client.call(&REMOVE_PROVIDER, &parameters(&args.name, args.unchecked)).await?;
-    print_result(&args.query, &report, |_| format!("removed provider {}", args.name))
+    print_result(&args.query, &report, |_| format!("removed provider {}", args.name))?;
+    require_confirmed(&report.data.unconfirmed)
 }
 
 async fn list(args: &QueryArgs) -> Result<(), CommandError> {
@@ -230,7 +235,7 @@ mod tests {
             provider("github", &["--oidc", "https://token.example.org"]),
             provider("corp", &["--ldap", "ldaps://dc", "--users", "dc=corp"]),
         ];
-        let text = render_list(&ProvidersReport { providers, changed: [].into() });
+        let text = render_list(&ProvidersReport { providers, changed: [].into(), unconfirmed: Vec::new() });
         let rows: Vec<&str> = text.lines().skip(1).map(str::trim).collect();
         assert!(rows[0].starts_with("github") && rows[0].ends_with("jobs"), "{text}");
         assert!(rows[1].contains("ldaps://dc") && rows[1].ends_with("people"), "{text}");

@@ -5,6 +5,7 @@ use crate::endpoint_request::EndpointRequest;
 use crate::member_client::connect_directly;
 use crate::request::NodeRequest;
 use futures::future::join_all;
+use portolan_process::error::CommandError;
 use portolan_registry::{ClusterReport, PrincipalChange};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -67,6 +68,24 @@ pub(super) fn unconfirmed(nodes: &[String], risk: &str) -> String {
         return String::new();
     }
     format!("\nnot confirmed by {}, which may still {risk} until the next contact with the cluster", nodes.join(", "))
+}
+
+/// Ends a command that has taken access away. A script must not conclude that the access has ended while these nodes
+/// may still grant it.
+///
+/// # Errors
+/// Fails if a node has not confirmed the change.
+pub(super) fn require_confirmed(unconfirmed: &[String]) -> Result<(), CommandError> {
+    if unconfirmed.is_empty() {
+        return Ok(());
+    }
+
+    eprintln!(
+        "portolan: the change is made, but {} may still permit the previous access; reconnect or stop each such node, \
+         or keep clients away from it",
+        unconfirmed.join(", ")
+    );
+    Err(CommandError::NeedsAttention)
 }
 
 #[cfg(test)]

@@ -6,15 +6,17 @@ mod apply;
 mod texts;
 
 use super::admin_api::print_result;
-use super::formatting::{milliseconds, minute};
+use super::formatting::minute;
 use super::paged_report::read_all;
-use super::revocation::unconfirmed;
+use super::revocation::{require_confirmed, unconfirmed};
 use super::terminal::{Colour, paint, print_report, print_warnings, render_table, table};
 use crate::cli::{RoleCommand, RoleExplainArgs, RoleGrantArgs, RoleListArgs, RoleRevokeArgs};
 use crate::client::NodeClient;
 use portolan_api::endpoints::roles::{EXPLAIN_ROLE, GRANT_ROLE, LIST_ROLES, REVOKE_ROLE};
 use portolan_process::error::CommandError;
-use portolan_registry::{Explanation, GrantReport, GrantRequest, GrantsChange, GrantsReport, RepoPrefix, Role};
+use portolan_registry::{
+    Explanation, GrantReport, GrantRequest, GrantsChange, GrantsReport, Lifetime, RepoPrefix, Role,
+};
 pub(super) use texts::describe;
 use texts::{end, sentence};
 
@@ -37,7 +39,7 @@ async fn grant(args: &RoleGrantArgs) -> Result<(), CommandError> {
         prefix: args.prefix.clone(),
         principal: args.principal.clone(),
         role: args.role,
-        ttl_ms: args.ttl.map(milliseconds),
+        ttl_ms: args.ttl.unwrap_or_default(),
         ends_at: None,
     };
     let client = NodeClient::from_args(&args.query.server)?;
@@ -54,14 +56,14 @@ pub async fn grant_everywhere(client: &NodeClient, name: &str, role: Role) -> Re
     grant_on(client, name, role, RepoPrefix::default()).await
 }
 
-/// Grants a role without an end, and returns the sentence about it.
+/// Grants a role for as long as the client may, and returns the sentence about it.
 pub(super) async fn grant_on(
     client: &NodeClient,
     name: &str,
     role: Role,
     prefix: RepoPrefix,
 ) -> Result<String, CommandError> {
-    let wanted = GrantRequest { prefix, principal: name.to_owned(), role, ttl_ms: None, ends_at: None };
+    let wanted = GrantRequest { prefix, principal: name.to_owned(), role, ttl_ms: Lifetime::Omitted, ends_at: None };
     Ok(render_granted(&client.call(&GRANT_ROLE, &[]).body(&wanted).await?.data))
 }
 
@@ -70,7 +72,9 @@ async fn revoke(args: &RoleRevokeArgs) -> Result<(), CommandError> {
     let mut parameters = vec![("prefix", args.prefix.as_str()), ("principal", &args.principal)];
     parameters.extend(role.as_deref().map(|role| ("role", role)));
     let client = NodeClient::from_args(&args.query.server)?;
-    print_result(&args.query, &client.call(&REVOKE_ROLE, &parameters).await?, render_revoked)
+    let change = client.call(&REVOKE_ROLE, &parameters).await?;
+    print_result(&args.query, &change, render_revoked)?;
+    require_confirmed(&change.data.unconfirmed)
 }
 
 async fn list(args: &RoleListArgs) -> Result<(), CommandError> {
@@ -84,7 +88,8 @@ async fn explain(args: &RoleExplainArgs) -> Result<(), CommandError> {
     let RoleExplainArgs { principal, action, repo, query } = args;
     let question = [("principal", principal.as_str()), ("action", action.name()), ("repo", repo)];
     let report = NodeClient::from_args(&query.server)?.call(&EXPLAIN_ROLE, &question).await?;
-    Ok(print_report(&report, query.json, render_explanation)?)
+    print_report(&report, query.json, render_explanation)?;
+    if report.data.allowed { Ok(()) } else { Err(CommandError::NeedsAttention) }
 }
 
 fn render_granted(change: &GrantsChange) -> String {

@@ -1,10 +1,10 @@
 //! `portolan secret`: the secrets of users and robots.
 
 use super::admin_api::print_result;
-use super::formatting::{milliseconds, minute};
+use super::formatting::minute;
 use super::principals::revoked;
-use super::revocation::{revoke, unconfirmed};
-use super::terminal::{print_report, render_table, table};
+use super::revocation::{require_confirmed, revoke, unconfirmed};
+use super::terminal::{print_report, print_warnings, render_table, table};
 use crate::cli::{SecretAddArgs, SecretCommand, SecretListArgs, SecretRemoveArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
 use portolan_api::endpoints::principals::{CREATE_SECRET, READ_ROBOT, READ_USER, REVOKE_SECRETS};
@@ -27,12 +27,14 @@ async fn add(args: &SecretAddArgs) -> Result<(), CommandError> {
     let wanted = SecretRequest {
         principal: args.principal.clone(),
         label: args.label.clone(),
-        ttl_ms: args.ttl.map(milliseconds),
+        ttl_ms: args.ttl.unwrap_or_default(),
         overlap_ms: None,
         networks: Some(args.networks.clone()),
     };
     let client = NodeClient::from_args(&args.query.server)?;
-    print_result(&args.query, &client.call(&CREATE_SECRET, &[]).body(&wanted).await?, render_new)
+    let change = client.call(&CREATE_SECRET, &[]).body(&wanted).await?;
+    print_warnings(&change.data.warnings);
+    print_result(&args.query, &change, render_new)
 }
 
 async fn remove(args: &SecretRemoveArgs) -> Result<(), CommandError> {
@@ -41,7 +43,8 @@ async fn remove(args: &SecretRemoveArgs) -> Result<(), CommandError> {
     parameters.extend(args.principal.as_deref().map(|name| ("principal", name)));
     let client = NodeClient::from_args(&args.query.server)?;
     let change = revoke(client.call(&REVOKE_SECRETS, &parameters)).await?;
-    print_result(&args.query, &change, |change| revoked(change, &format!("secret {number} of {}", change.name)))
+    print_result(&args.query, &change, |change| revoked(change, &format!("secret {number} of {}", change.name)))?;
+    require_confirmed(&change.data.unconfirmed)
 }
 
 async fn list(args: &SecretListArgs) -> Result<(), CommandError> {

@@ -23,9 +23,15 @@ pub(super) fn rotated(change: &PrincipalChange, overlaps: bool) -> String {
         Some(end) => format!("the old secrets end at the latest on {}", minute(end)),
         None => "all old secrets are refused".to_owned(),
     };
+    let new = match change.principal.secrets.last().and_then(|secret| secret.ends_at.as_deref()) {
+        Some(end) => format!("it expires on {}", minute(end)),
+        None => "it never expires".to_owned(),
+    };
+
+    let name = paint(&change.name, Colour::Strong);
     let secret = change.secret.as_deref().unwrap_or_default();
     let unconfirmed = unconfirmed(&change.unconfirmed, "accept the old secrets");
-    format!("the new secret of {}, shown only now:\n{secret}\n{old}{unconfirmed}", paint(&change.name, Colour::Strong))
+    format!("the new secret of {name}, shown only now:\n{secret}\n{new}; {old}{unconfirmed}")
 }
 
 /// A revocation of `what`, such as `all secrets of ci`.
@@ -157,15 +163,19 @@ mod tests {
 
     #[test]
     fn a_rotation_names_the_end_of_the_old_secrets() {
-        let (new, end) = (secret(3, None, None), Some("2026-12-31T12:00:00.000Z"));
+        let new = secret(3, None, None);
+        let end = Some("2026-12-31T12:00:00.000Z");
         for (old, overlaps, expected) in [
             (vec![secret(2, end, None)], true, "the old secrets end at the latest on 2026-12-31 12:00 UTC"),
             (vec![secret(2, end, None)], false, "all old secrets are refused"),
             (vec![], true, "all old secrets are refused"),
         ] {
             let text = rotated(&change(Some("ptl_x"), [old, vec![new.clone()]].concat()), overlaps);
-            assert_eq!(text, format!("the new secret of ci, shown only now:\nptl_x\n{expected}"));
+            assert_eq!(text, format!("the new secret of ci, shown only now:\nptl_x\nit never expires; {expected}"));
         }
+
+        let text = rotated(&change(Some("ptl_x"), vec![secret(3, end, None)]), false);
+        assert!(text.contains("\nit expires on 2026-12-31 12:00 UTC; "), "{text}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::cli::RoleApplyArgs;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::formatting::now_ms;
 use crate::commands::paged_report::read_all;
-use crate::commands::revocation::unconfirmed;
+use crate::commands::revocation::{require_confirmed, unconfirmed};
 use crate::commands::terminal::print_line;
 use futures::future::join_all;
 use portolan_api::endpoints::roles::{GRANT_ROLE, LIST_ROLES, REVOKE_ROLE};
@@ -90,11 +90,12 @@ pub(super) async fn run(args: &RoleApplyArgs) -> Result<(), CommandError> {
     }
     let silent = if args.dry_run { BTreeSet::new() } else { difference.apply(&client).await? };
     let silent: Vec<String> = silent.into_iter().collect();
-    Ok(print_line(&if args.query.json {
+    print_line(&if args.query.json {
         difference.to_json(args.dry_run, &silent).to_string()
     } else {
         format!("{}{}", difference.render(args.dry_run), unconfirmed(&silent, "decide by the previous roles"))
-    })?)
+    })?;
+    if difference.revoked.is_empty() { Ok(()) } else { require_confirmed(&silent) }
 }
 
 /// Reads the roles, or says what is wrong with the text.
@@ -112,7 +113,7 @@ fn parse(text: &str) -> Result<Vec<WantedRole>, Vec<String>> {
         if let Some(first) = lines.insert((prefix.to_string(), principal.clone(), role), line) {
             problems.push(format!("line {line}: line {first} has the same role"));
         }
-        roles.push(WantedRole { line, request: GrantRequest { prefix, principal, role, ttl_ms: None, ends_at } });
+        roles.push(WantedRole { line, request: GrantRequest::exact(prefix, principal, role, ends_at) });
     }
     if problems.is_empty() { Ok(roles) } else { Err(problems) }
 }

@@ -12,6 +12,7 @@ use super::values::SecretReading;
 use crate::cli::SettingsApplyArgs;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::formatting::counted;
+use crate::commands::revocation::require_confirmed;
 use crate::commands::terminal::{print_line, print_warnings, require_confirmation};
 use crate::commands::unused_prefix::warn_if_unused;
 use futures::future::join_all;
@@ -39,8 +40,14 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
     PlanChecks { plan: &plan, live: &live, regions, caller: client.user_name().await? }.run(&mut file.problems);
     file.problems.check(path)?;
 
-    let mut run =
-        SettingsRun { client, changes: PlannedChanges::of(&plan), plan, expiring: Vec::new(), warned: BTreeSet::new() };
+    let mut run = SettingsRun {
+        client,
+        changes: PlannedChanges::of(&plan),
+        plan,
+        expiring: Vec::new(),
+        warned: BTreeSet::new(),
+        unconfirmed: BTreeSet::new(),
+    };
     let writes = run.rehearse(&mut file.problems).await?;
     file.problems.check(path)?;
     run.announce(is_json, &live)?;
@@ -63,7 +70,8 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
             format!("\nnot done:\n{open}{progress}; correct the cause, and run the command again")
         }
     })?;
-    summary.map(drop)
+    let confirmed = require_confirmed(&Vec::from_iter(run.unconfirmed));
+    summary.and(confirmed)
 }
 
 struct SettingsRun {
@@ -73,6 +81,8 @@ struct SettingsRun {
     /// Lines about what new retention rules delete now.
     expiring: Vec<String>,
     warned: BTreeSet<String>,
+    /// The nodes that have not confirmed a write that takes access away.
+    unconfirmed: BTreeSet<String>,
 }
 
 impl SettingsRun {
@@ -185,7 +195,12 @@ impl SettingsRun {
             for (write, answer) in some.iter().zip(self.send(&some, false).await) {
                 let name = &write.name;
                 match answer {
-                    Ok(effects) => progress.suspend(|| self.warn(name, &effects)),
+                    Ok(effects) => {
+                        progress.suspend(|| self.warn(name, &effects));
+                        if write.takes_access() {
+                            self.unconfirmed.extend(effects.unconfirmed);
+                        }
+                    }
                     Err(error) => {
                         progress.suspend(|| eprintln!("portolan: {name}: {error}"));
                         has_failed = true;

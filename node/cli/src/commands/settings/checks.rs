@@ -73,6 +73,7 @@ impl PlanChecks<'_> {
         if let Some((name, access)) = self.plan.target.get_key_value(&SettingKind::Access.named(""))
             && access.text("mode").as_deref() == Some("enforce")
             && !self.has_lasting_admin()
+            && !self.awaits_first_admin()
         {
             let advice =
                 r#"no admin is sure to be able to sign in; add a user to prefixes."".roles.admin, without an end"#;
@@ -237,6 +238,13 @@ impl PlanChecks<'_> {
         };
         entries.get(&SettingKind::Robot.named(caller)).is_none_or(|robot| !robot.has("disabled"))
             && names(entries, ADMIN).any(|holder| holder == caller || is_member(holder))
+    }
+
+    /// A cluster that its nodes have closed by `auth.mode` has no admin at first. A file cannot lock anybody out of it.
+    fn awaits_first_admin(&self) -> bool {
+        let [old, new] = [&self.plan.current, &self.plan.target]
+            .map(|entries| entries.get(&SettingKind::Access.named("")).map(|access| &access.values));
+        old == new && !self.plan.current.keys().any(|name| name.kind == ADMIN)
     }
 
     /// The cluster does not count groups, which can become empty. A new robot has no secret.

@@ -108,13 +108,14 @@ impl SettingSender<'_> {
         let mut effects = WriteEffects::default();
         match kind {
             SettingKind::Provider => {
-                effects.secrets = self.call(&SET_PROVIDER).body(&requests::provider(entry)).await?.data.changed;
+                let report = self.call(&SET_PROVIDER).body(&requests::provider(entry)).await?.data;
+                effects.secrets = report.changed;
+                effects.unconfirmed = report.unconfirmed;
             }
             SettingKind::Robot => return self.set_account(PrincipalKind::Robot, entry).await,
             SettingKind::Group => return self.set_account(PrincipalKind::Group, entry).await,
             SettingKind::Role(role) => {
-                let grant =
-                    GrantRequest { prefix, principal: name, role, ttl_ms: None, ends_at: entry.text("ends_at") };
+                let grant = GrantRequest::exact(prefix, name, role, entry.text("ends_at"));
                 effects.unconfirmed = self.call(&GRANT_ROLE).body(&grant).await?.data.unconfirmed;
             }
             SettingKind::Signer => drop(self.call(&SET_SIGNER).body(&requests::signer(entry)).await?),
@@ -199,9 +200,7 @@ impl SettingSender<'_> {
                 .text("provider")
                 .zip(entry.text("group"))
                 .map(|(provider, group)| ExternalGroup { provider, group }),
-            // A node creates each robot with a secret. This one ends even if the command is killed.
-            secret: (kind == PrincipalKind::Robot)
-                .then(|| SecretSettings { ttl_ms: Some(60_000), ..SecretSettings::default() }),
+            secret: (kind == PrincipalKind::Robot).then(SecretSettings::unused),
             ..PrincipalRequest::default()
         };
         let created = self.call(&PrincipalEndpoints::of(kind).create).body(&wanted).await?;
@@ -216,7 +215,7 @@ impl SettingSender<'_> {
             SettingKind::Robot => return Ok(self.call(&REMOVE_ROBOT).await?.data.unconfirmed),
             SettingKind::Group => return Ok(self.call(&REMOVE_GROUP).await?.data.unconfirmed),
             SettingKind::Role(_) => return Ok(self.call(&REVOKE_ROLE).await?.data.unconfirmed),
-            SettingKind::Provider => drop(self.call(&REMOVE_PROVIDER).await?),
+            SettingKind::Provider => return Ok(self.call(&REMOVE_PROVIDER).await?.data.unconfirmed),
             SettingKind::Signer => drop(self.call(&REMOVE_SIGNER).await?),
             SettingKind::Upstream => drop(self.call(&REMOVE_UPSTREAM).await?),
             SettingKind::Gate => drop(self.call(&REMOVE_GATE).await?),

@@ -55,6 +55,21 @@ impl SettingWrite {
             && (self.is_second || self.after.as_ref().is_none_or(|entry| entry.has("disabled")))
     }
 
+    /// Whether a node that lacks this write may permit more than the file does.
+    pub(super) fn takes_access(&self) -> bool {
+        let [old, new] = [&self.before, &self.after].map(Option::as_ref);
+        match self.name.kind {
+            SettingKind::Access => new.and_then(|entry| entry.text("mode")).as_deref() == Some("enforce"),
+            _ if old.is_none() => false,
+            SettingKind::Provider => true,
+            _ => {
+                let [before, after] =
+                    [old, new].map(|entry| entry.map(|entry| entry.list("identity")).unwrap_or_default());
+                self.revokes() || before.iter().any(|identity| !after.contains(identity))
+            }
+        }
+    }
+
     /// Whether both may be sent at the same time.
     pub(super) fn is_beside(&self, other: &Self) -> bool {
         let rank = |one: &Self| (one.name.kind, depth(&one.name), one.after.is_some(), one.is_second);

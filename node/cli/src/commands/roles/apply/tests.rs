@@ -39,7 +39,10 @@ fn the_output_of_the_list_is_a_file() {
     let [found] = &parse(&list).unwrap()[..] else { panic!("{list}") };
     let request = &found.request;
     assert_eq!((found.line, request.prefix.as_str(), request.principal.as_str()), (1, "team", "ci"));
-    assert_eq!((request.role, request.ttl_ms, request.ends_at.as_deref()), (Role::Writer, None, Some(FUTURE)));
+    assert_eq!(
+        (request.role, request.ttl_ms, request.ends_at.as_deref()),
+        (Role::Writer, portolan_registry::Lifetime::Unlimited, Some(FUTURE))
+    );
     let lines: Vec<usize> = parse(&file(&[role("a", "ci", "reader"), role("b", "ci", "reader")]))
         .unwrap()
         .iter()
