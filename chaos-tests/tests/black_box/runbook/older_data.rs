@@ -126,8 +126,9 @@ async fn a_restore_of_an_earlier_time_keeps_later_decisions_or_warns() -> Result
     leak.operator.type_in("AS_ROOT portolan backup /mnt/backup").await?;
     for (option, then, expected) in [
         ("--keep-decisions", None, [401, 401, 404]),
-        ("", Some(""), [401, 401, 404]),
-        ("", Some("--dismiss"), [200; 3]),
+        ("", None, [401, 401, 404]),
+        ("--undo-decisions", Some(""), [401, 401, 404]),
+        ("--undo-decisions", Some("--dismiss"), [200; 3]),
     ] {
         lose_all(&mut leak.operator).await?;
         leak.operator.restore_with(&format!("--at {moment} {option}")).await?;

@@ -56,7 +56,7 @@ pub struct BackupArgs {
     #[arg(long)]
     pub metadata_only: bool,
     /// Omit the keys that decrypt stored credentials, such as the logins of upstreams; after a restore, you must set
-    /// these credentials again
+    /// these credentials again [default: a new target gets these keys only if a master key encrypts them]
     #[arg(long)]
     pub without_keys: bool,
     /// Permit creating the target folder on the disk that holds the node's data; such a backup does not survive the
@@ -98,10 +98,14 @@ pub struct RestoreArgs {
     /// changes that were stored after this backup [default: the latest backup that is not later than --at]
     #[arg(long, value_name = "ID")]
     pub backup: Option<String>,
-    /// Repeat the protective decisions, such as revoked secrets and purged images, that were made after the restored
-    /// time. Otherwise the restore undoes them [default: ask, if run on a terminal]
+    /// Keep the protective decisions, such as revoked secrets and purged images, that were made after the restored time;
+    /// this is the default
     #[arg(long)]
     pub keep_decisions: bool,
+    /// Undo the protective decisions that were made after the restored time: revoked secrets work again, and purged
+    /// images return
+    #[arg(long, conflicts_with = "keep_decisions")]
+    pub undo_decisions: bool,
     /// Restore images even if their setting `repo set --never-outside` forbids storing them in the region of this node
     #[arg(long)]
     pub ignore_never_outside: bool,
@@ -199,8 +203,8 @@ pub struct DrillArgs {
 #[derive(Debug, Args)]
 #[command(after_help = ADMIN_TOKEN_HELP)]
 pub struct ScrubArgs {
-    /// Check all blobs now, and show the progress until the scrub has finished; after Ctrl-C, the scrub continues in
-    /// the background
+    /// Check all blobs now, and show the progress until the scrub has finished; exit with 1 if a blob has no copy
+    /// left. After Ctrl-C, the scrub continues in the background
     #[arg(long)]
     pub(crate) now: bool,
     #[command(flatten)]

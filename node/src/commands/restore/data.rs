@@ -28,7 +28,6 @@ use portolan_meta::storage::{BucketRow, credentials_name};
 use portolan_meta::webhook::webhooks;
 use portolan_registry::{DecisionReport, forbidden_prefixes};
 use portolan_store::{Blobs, StateDatabase, StoreConfig};
-use std::io::{IsTerminal, stdin};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -169,12 +168,10 @@ async fn carry_decisions(
         }
         latest => latest?,
     };
-    let choice = match args.keep_decisions {
-        true => DecisionChoice::Keep,
-        false if !args.node.json && stdin().is_terminal() => DecisionChoice::Ask,
-        false => DecisionChoice::Undo,
-    };
-    let (state, is_unrecorded) = (Arc::clone(state), stored_level < DECISIONS);
+
+    let choice = if args.undo_decisions { DecisionChoice::Undo } else { DecisionChoice::Keep };
+    let state = Arc::clone(state);
+    let is_unrecorded = stored_level < DECISIONS;
     let settling = move || {
         let lost = state.read(|earlier| latest.read(|later| find_lost(earlier, later, latest_end, is_unrecorded)))?;
         let mut offline = OfflineState { state: &state, end };

@@ -1,8 +1,6 @@
 //! Carries the protective decisions of the latest stored state into an earlier one. Everything here blocks.
 
 use crate::commands::backup::error::BackupError;
-use portolan_cli::commands::decisions::render_decisions;
-use portolan_cli::commands::terminal::confirm;
 use portolan_consensus::{ReplayEnd, replay};
 use portolan_meta::codec::{encode, encode_proposal};
 use portolan_meta::command::{Command, DeletionCommand, Proposal, ProposalKey, RecoveryCommand};
@@ -26,7 +24,6 @@ use std::collections::BTreeSet;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DecisionChoice {
     Keep,
-    Ask,
     Undo,
 }
 
@@ -55,20 +52,17 @@ pub(super) struct OfflineState<'a> {
 }
 
 impl OfflineState<'_> {
-    /// Repeats the decisions if the operator wants that, and stores the remaining ones for the status of the cluster.
+    /// Repeats the decisions unless the operator undoes them, and stores the remaining ones for the status of the cluster.
     pub(super) fn settle(
         &mut self,
         lost: &[LostDecision],
         choice: DecisionChoice,
     ) -> Result<Vec<DecisionReport>, BackupError> {
         let mut reports: Vec<DecisionReport> = lost.iter().map(DecisionReport::from).collect();
-        let question =
-            || render_decisions("These protective decisions were made later:", &reports) + "\nKeep them in effect?";
-        if choice == DecisionChoice::Keep
-            || choice == DecisionChoice::Ask && !lost.is_empty() && confirm(&question()).map_err(BackupError::Output)?
-        {
+        if choice == DecisionChoice::Keep {
             self.repeat(lost)?;
         }
+
         let mut writes = Writes::default();
         for (LostDecision { row, .. }, report) in lost.iter().zip(&mut reports) {
             report.repeated = self.state.read(|view| lacks(view, row))?.is_none();
