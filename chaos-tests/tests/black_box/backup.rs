@@ -64,6 +64,15 @@ impl Place {
         run(self.command(cluster, options)).await
     }
 
+    /// Makes this an existing target of a cluster, as version 0.5 describes one.
+    pub(crate) async fn describe_as_released(&self, cluster: &Cluster) -> Result<()> {
+        let (_, status) = cluster.request(0, reqwest::Method::GET, "cluster", None).await?;
+        let record = json!({"format": 1, "cluster_id": serde_json::from_str::<Value>(&status)?["cluster_id"]});
+
+        std::fs::create_dir_all(&self.files)?;
+        Ok(std::fs::write(self.files.join("portolan-backup.json"), record.to_string())?)
+    }
+
     /// Ids of the complete backups.
     pub(crate) fn backups(&self) -> Vec<String> {
         let Ok(folders) = std::fs::read_dir(self.files.join("backups")) else { return Vec::new() };

@@ -31,6 +31,10 @@ pub struct TargetRecord {
     /// Version of the format.
     pub format: u32,
     pub cluster_id: String,
+    /// Whether the target gets only data keys that a master key encrypts. False for a target from before version 0.6,
+    /// whose operator may rely on its plain keys.
+    #[serde(default)]
+    pub omits_plain_keys: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -377,7 +377,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let target = BackupTarget::open(folder.path().to_str().unwrap(), Default::default()).unwrap();
         assert_eq!(target.read_json::<TargetRecord>(TARGET_FILE).await.unwrap(), None);
-        let record = TargetRecord { format: FORMAT, cluster_id: "c".to_owned() };
+        let record = TargetRecord { format: FORMAT, cluster_id: "c".to_owned(), omits_plain_keys: true };
         target.write_json(TARGET_FILE, &record).await.unwrap();
         assert_eq!(target.read_json(TARGET_FILE).await.unwrap(), Some(record));
         std::fs::write(folder.path().join(TARGET_FILE), "{").unwrap();
@@ -458,7 +458,7 @@ mod tests {
         std::fs::write(folder.path().join("bad"), "content").unwrap();
         // Without its description, the folder may be that of a disk that is no longer mounted.
         assert!(matches!(target.read_part("bad", 0..7).await, Err(BackupTargetError::Store { .. })));
-        let record = TargetRecord { format: FORMAT, cluster_id: "c".to_owned() };
+        let record = TargetRecord { format: FORMAT, cluster_id: "c".to_owned(), omits_plain_keys: true };
         target.write_json(TARGET_FILE, &record).await.unwrap();
         let unreadable = target.read_part("bad", 0..7).await.unwrap_err();
         assert!(unreadable.is_damage(), "{unreadable:?}");
@@ -481,7 +481,13 @@ mod tests {
             target.write_json(&backup_record_path(id), &backup).await.unwrap();
         }
         assert!(stored_backups(&target).await.is_err(), "the disk may not be mounted any more");
-        target.write_json(TARGET_FILE, &TargetRecord { format: FORMAT, cluster_id: "c".to_owned() }).await.unwrap();
+        target
+            .write_json(
+                TARGET_FILE,
+                &TargetRecord { format: FORMAT, cluster_id: "c".to_owned(), omits_plain_keys: true },
+            )
+            .await
+            .unwrap();
         let found = stored_backups(&target).await.unwrap();
         let complete: Vec<&str> = found.complete.iter().map(|backup| backup.id.as_str()).collect();
         assert_eq!(complete, ["c", "a"]);

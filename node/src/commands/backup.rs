@@ -32,7 +32,7 @@ use portolan_backup::{BackupTarget, stored_backups};
 use portolan_cli::cli::BackupArgs;
 use portolan_cli::client::{ClientError, NodeClient};
 use portolan_cli::commands::admin_api::print_result;
-use portolan_cli::commands::formatting::milliseconds;
+use portolan_cli::commands::formatting::{counted, milliseconds};
 use portolan_cli::commands::terminal::print_line;
 use portolan_config::own_node::own_data_dir;
 use portolan_process::error::{CommandError, UsageError, chain};
@@ -219,6 +219,14 @@ async fn complete_backup(
     } else {
         report.render(session.target.place())
     })?;
+    if !created.omitted_credentials.is_empty() && !args.without_keys {
+        eprintln!(
+            "warning: no master key encrypts this backup, so it omits the keys of {} for other systems, which you would \
+             have to set again after a restore. To include the keys, back up to a new target with --key-file",
+            counted(created.omitted_credentials.len() as u64, "credential")
+        );
+    }
+
     let damaged = verified.map_or(0, |verified| verified.damaged.len());
     if damaged > 0 {
         return Err(BackupError::DamageFound(damaged));

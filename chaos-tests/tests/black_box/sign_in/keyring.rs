@@ -2,6 +2,7 @@
 
 use super::ldap::{Directory, PASSWORD};
 use super::shared::{WITHIN, begin_push};
+use crate::backup::Place;
 use crate::upgrade::binary_or_skip;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Machines, Options, fast_changes};
@@ -168,6 +169,7 @@ async fn a_restore_has_the_keys_of_later_rotations_or_names_the_credentials_to_s
     let home = tool::Home::new()?;
     let node = &old.nodes()[0];
     let [whole, keyless] = ["whole", "keyless"].map(|name| home.path().join(name).display().to_string());
+    Place::folder(&home.path().join("whole")).describe_as_released(&old).await?;
 
     // The cluster is closed, so the admin token reads no images.
     old.command(0, &["backup", &keyless, "--same-disk", "--metadata-only", "--without-keys"]).await?;

@@ -7,6 +7,7 @@ use portolan_meta::codec::decode;
 use portolan_meta::family::Family;
 use portolan_meta::id::RepoId;
 use portolan_meta::key::{self, split_digest, split_number};
+use portolan_meta::keyring::sealed_key;
 use portolan_meta::row::{BlobRow, BlobState, ChildKind, ClusterRow, PinRow, RepoRow};
 use portolan_meta_archive::ArchiveFrame;
 use portolan_oci::{Digest, RepoName};
@@ -25,6 +26,8 @@ pub(super) struct StateContents {
     pub(super) level: u32,
     /// Newest log index that the state includes; `None` while the state is incomplete.
     pub(super) index: Option<u64>,
+    /// The names of the encrypted credentials that a restored cluster uses. It forgets those of buckets.
+    pub(super) credentials: Vec<String>,
     repos: HashMap<RepoId, RepoName>,
     blobs: HashMap<Digest, ReferencedBlob>,
 }
@@ -54,6 +57,10 @@ impl StateContents {
             Family::Sys if key == key::CLOCK => self.clock_ms = split_number(value).map_or(0, |(clock_ms, _)| clock_ms),
             Family::Sys if key == key::CLUSTER => self.cluster = Some(decode(family, key, value)?),
             Family::Sys if key == key::LEVEL => self.level = decode(family, key, value)?,
+            Family::Sys => {
+                let name = key.strip_prefix(&sealed_key("")[..]).filter(|name| !name.starts_with(b"bucket/"));
+                self.credentials.extend(name.map(|name| String::from_utf8_lossy(name).into_owned()));
+            }
             Family::Repos => {
                 let name = key.strip_prefix(&key::repos()[..]).and_then(|name| std::str::from_utf8(name).ok());
                 if let Some(name) = name.and_then(|name| name.parse().ok()) {

@@ -28,6 +28,8 @@ pub(super) struct CreatedBackup {
     pub(super) blobs: BackupBlobs,
     pub(super) took: Duration,
     pub(super) is_encrypted: bool,
+    /// The credentials whose keys the backup lacks.
+    pub(super) omitted_credentials: Vec<String>,
 }
 
 #[derive(Default)]
@@ -51,7 +53,8 @@ pub(super) async fn create_backup(
     log: &mut LogFollower,
 ) -> Result<CreatedBackup, BackupError> {
     // Ids sort by time. Some systems refuse colons in the names of files.
-    let (began, id) = (Instant::now(), rfc3339(now_ms()).replace(':', ""));
+    let id = rfc3339(now_ms()).replace(':', "");
+    let began = Instant::now();
     let cluster = session.client.cluster().await?.data;
     if cluster.leader.is_none() {
         let node = session.client.server();
@@ -66,13 +69,12 @@ pub(super) async fn create_backup(
         return Err(BackupError::Truncated);
     };
     if cluster.cluster_id != session.cluster_id {
-        let (place, found) = (session.target.place().to_owned(), session.cluster_id.clone());
+        let place = session.target.place().to_owned();
+        let found = session.cluster_id.clone();
         return Err(BackupError::OtherCluster { place, found, cluster: cluster.cluster_id.clone() });
     }
     // The state may need keys that did not exist before it was read.
-    if contents.level >= KEYRING {
-        session.keys.store(&session.client, &session.target).await?;
-    }
+    let lacks_keys = contents.level >= KEYRING && !session.keys.store(&session.client, &session.target).await?;
     let moment = LogMoment { epoch: cluster.epoch, index, at_ms: contents.clock_ms };
     log.begin(moment);
     let (list, blobs) = if session.is_metadata_only {
@@ -107,7 +109,10 @@ pub(super) async fn create_backup(
     }
     mark_log_end(&session.target, None).await?;
     session.target.write_record(&backup_record_path(&record.id), &stored).await?;
-    Ok(CreatedBackup { record, blobs, took: began.elapsed(), is_encrypted: session.target.is_encrypted() })
+
+    let omitted_credentials = if lacks_keys { contents.credentials } else { Vec::new() };
+    let is_encrypted = session.target.is_encrypted();
+    Ok(CreatedBackup { record, blobs, took: began.elapsed(), is_encrypted, omitted_credentials })
 }
 
 /// Stores the state of the node, and evaluates it on the way.

@@ -3,7 +3,7 @@
 use super::error::BackupError;
 use parking_lot::Mutex;
 use portolan_api::endpoints::encryption::READ_DATA_KEYS;
-use portolan_backup::{BackupTarget, BackupTargetError, key_path};
+use portolan_backup::{BackupTarget, BackupTargetError, TARGET_FILE, TargetRecord, key_path};
 use portolan_cli::cli::{BackupArgs, MasterKeyArgs};
 use portolan_cli::client::NodeClient;
 use portolan_config::master_key::MasterKeySource;
@@ -114,8 +114,11 @@ struct KeyUpdate {
 /// Keeps the keys in a target up to date.
 pub(super) enum BackupKeys {
     Omitted,
-    /// For a plain target. The cluster wraps the keys if it has a master key, so the command needs none.
-    Copied,
+    /// For a plain target. The cluster wraps the keys if it has a master key, so the command needs none. Anyone who
+    /// reads a plain key can decrypt the credentials in the backup.
+    Copied {
+        with_plain_keys: bool,
+    },
     Encrypting(Mutex<CommandKeys>),
 }
 
@@ -126,10 +129,15 @@ impl BackupKeys {
         client: &NodeClient,
         target: BackupTarget,
     ) -> Result<(Self, BackupTarget), BackupError> {
-        let (report, place) = (cluster_keys(client).await?, target.place().to_owned());
+        let report = cluster_keys(client).await?;
+        let place = target.place().to_owned();
         let has_option = matches!(args.master_key.source(), MasterKeySource::File(_) | MasterKeySource::Command(_));
         match (target.detect_encryption().await?, has_option || report.encrypts_backups) {
-            (None | Some(false), false) => Ok((if args.without_keys { Self::Omitted } else { Self::Copied }, target)),
+            (None | Some(false), false) if args.without_keys => Ok((Self::Omitted, target)),
+            (None | Some(false), false) => {
+                let record = target.read_json::<TargetRecord>(TARGET_FILE).await?;
+                Ok((Self::Copied { with_plain_keys: record.is_some_and(|record| !record.omits_plain_keys) }, target))
+            }
             (Some(false), true) => Err(UsageError::PlainTarget(place).into()),
             _ if args.without_keys => Err(UsageError::EncryptionWithoutKeys.into()),
             _ => {
@@ -152,14 +160,16 @@ impl BackupKeys {
     }
 
     /// Stores the keys that are missing, damaged or wrapped by an earlier master key. Each file is replaced atomically,
-    /// so after a crash each key has one of the two master keys.
-    pub(super) async fn store(&self, client: &NodeClient, target: &BackupTarget) -> Result<(), BackupError> {
+    /// so after a crash each key has one of the two master keys. Returns whether the target has the cluster's keys.
+    pub(super) async fn store(&self, client: &NodeClient, target: &BackupTarget) -> Result<bool, BackupError> {
         let keys = match self {
-            Self::Omitted => return Ok(()),
-            Self::Copied => return copy_keys(client, target).await,
+            Self::Omitted => return Ok(false),
+            Self::Copied { with_plain_keys } => return copy_keys(client, target, *with_plain_keys).await,
             Self::Encrypting(keys) => keys.lock().clone(),
         };
-        let (began, mut report) = (Instant::now(), cluster_keys(client).await?);
+
+        let began = Instant::now();
+        let mut report = cluster_keys(client).await?;
         // Without a leader, the key never comes, and the target gets its own.
         while report.encrypts_backups && report.backup_key.is_none() && began.elapsed() < KEY_WAIT[0] {
             tokio::time::sleep(KEY_WAIT[1]).await;
@@ -170,7 +180,7 @@ impl BackupKeys {
             target.write_json(&path, &text).await?;
         }
         target.encrypt_with(update.active, keys.masters);
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -182,13 +192,18 @@ async fn cluster_keys(client: &NodeClient) -> Result<DataKeysReport, BackupError
     }
 }
 
-async fn copy_keys(client: &NodeClient, target: &BackupTarget) -> Result<(), BackupError> {
-    for text in cluster_keys(client).await?.keys {
+async fn copy_keys(client: &NodeClient, target: &BackupTarget, with_plain_keys: bool) -> Result<bool, BackupError> {
+    let report = cluster_keys(client).await?;
+    if report.master_key.is_none() && !with_plain_keys {
+        return Ok(false);
+    }
+
+    for text in report.keys {
         let path = key_path(text.split(':').next().unwrap_or_default());
         // A wrapped key has a new nonce in each response, so it always replaces a file that this command cannot check.
         if target.read_json::<String>(&path).await.ok().flatten().as_ref() != Some(&text) {
             target.write_json(&path, &text).await?;
         }
     }
-    Ok(())
+    Ok(true)
 }

@@ -26,6 +26,8 @@ pub(super) struct BackupReport<'a> {
     new_bytes: u64,
     seconds: f64,
     encrypted: bool,
+    /// Credentials for other systems that a restored cluster cannot decrypt.
+    omitted_credentials: &'a [String],
     /// Blobs that the cluster could not return.
     missing: &'a [MissingBlob],
     /// The result of `--verify`.
@@ -40,7 +42,7 @@ impl<'a> BackupReport<'a> {
         verified: Option<&'a VerificationReport>,
         restored: Option<&'a TrialResult>,
     ) -> Self {
-        let CreatedBackup { record, blobs, took, is_encrypted } = created;
+        let CreatedBackup { record, blobs, took, is_encrypted, omitted_credentials } = created;
         Self {
             id: &record.id,
             at: rfc3339(record.at_ms),
@@ -51,6 +53,7 @@ impl<'a> BackupReport<'a> {
             new_bytes: blobs.new_bytes,
             seconds: took.as_secs_f64(),
             encrypted: *is_encrypted,
+            omitted_credentials,
             missing: &record.missing,
             verified,
             restored,
@@ -132,6 +135,7 @@ mod tests {
             new_bytes: 240_000_000,
             seconds: 3.0,
             encrypted: false,
+            omitted_credentials: &[],
             missing: &[],
             verified: None,
             restored: None,

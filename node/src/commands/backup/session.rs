@@ -53,7 +53,7 @@ impl BackupSession {
             Some(_) => {}
             None => {
                 let format = if target.is_encrypted() { ENCRYPTED_FORMAT } else { FORMAT };
-                let record = TargetRecord { format, cluster_id: cluster_id.clone() };
+                let record = TargetRecord { format, cluster_id: cluster_id.clone(), omits_plain_keys: true };
                 target.write_json(TARGET_FILE, &record).await?;
             }
         }

@@ -3,7 +3,7 @@
 use super::shared::{APP, COPY, TargetKind, TargetRegistry, WITHIN, expect, one_node, retry, three_nodes, wait_state};
 use crate::backup::Place;
 use portolan_test_kit::Result;
-use portolan_test_kit::cluster::{Cluster, Machines, Options};
+use portolan_test_kit::cluster::{Cluster, Machines, MasterKeyFile, Options};
 use portolan_test_kit::image::Image;
 
 const GOOD: u64 = 1;
@@ -68,11 +68,13 @@ async fn a_restored_cluster_rolls_nothing_back_before_a_sync() -> Result<()> {
     let place = Place::folder(&folder.path().join("backup"));
 
     release(&old, &target).await?;
-    place.back_up(&old, &["--same-disk"]).await?.success_output()?;
+    let key = MasterKeyFile::create()?;
+    place.back_up(&old, &["--same-disk", "--key-file", key.path()]).await?.success_output()?;
     correct(&old, 0).await?;
     old.kill_all().await?;
 
-    let mut restored = Cluster::restore(Machines::loopback(&["eu"]), Options::patient(), &[&place.target]).await?;
+    let arguments = [&place.target, "--key-file", key.path()];
+    let mut restored = Cluster::restore(Machines::loopback(&["eu"]), Options::patient(), &arguments).await?;
     check_pause(&restored, &target).await?;
     restored.kill_all().await
 }

@@ -4,7 +4,7 @@ use crate::clients::upstreams::origin::{assert_fails, run, until, words};
 use portolan_chaos_tests::receiver::EventReceiver;
 use portolan_test_kit::Result;
 use portolan_test_kit::binary::binary;
-use portolan_test_kit::cluster::{Cluster, Machines, Options, fast_changes};
+use portolan_test_kit::cluster::{Cluster, Machines, MasterKeyFile, Options, fast_changes};
 use portolan_test_kit::data_folder::files_of;
 use portolan_test_kit::image::Image;
 use portolan_test_kit::tool::Home;
@@ -159,13 +159,15 @@ async fn a_restored_cluster_calls_nobody_until_it_is_resumed() -> Result<()> {
     let (receiver, backup) = (subscribe(&old, "ci").await?, folder.path().join("backup").display().to_string());
     receiver.respond(|_| StatusCode::BAD_GATEWAY);
     push(&old, "kept", 1).await?;
-    old.command(0, &["backup", &backup, "--same-disk"]).await?;
+    let key = MasterKeyFile::create()?;
+    old.command(0, &["backup", &backup, "--same-disk", "--key-file", key.path()]).await?;
     push(&old, "undone", 2).await?;
     let undone = old.portolan(0, &words("events --on image.pushed --tags undone")).await?["id"].take();
     old.stop().await?;
     receiver.respond(|_| StatusCode::OK);
 
-    let mut cluster = Cluster::restore(Machines::loopback(&["eu"]), Options::patient(), &[&backup]).await?;
+    let arguments = [&backup, "--key-file", key.path()];
+    let mut cluster = Cluster::restore(Machines::loopback(&["eu"]), Options::patient(), &arguments).await?;
     let later = subscribe(&cluster, "later").await?;
     push(&cluster, "new", 3).await?;
     expect_tags(&later, "new").await?;
