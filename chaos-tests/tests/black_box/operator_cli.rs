@@ -41,6 +41,12 @@ impl CommandOutput {
     pub(crate) fn json(self) -> Result<Value> {
         Ok(serde_json::from_str(&self.success_output()?)?)
     }
+
+    /// The JSON of a command that has printed its result, and has then exited with 1.
+    pub(crate) fn json_of_failure(self) -> Result<Value> {
+        assert_eq!(self.code, Some(1), "{}{}", self.stdout, self.stderr);
+        Ok(serde_json::from_str(&self.stdout)?)
+    }
 }
 
 /// Variables that would change the behavior of the program.

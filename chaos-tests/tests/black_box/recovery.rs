@@ -36,7 +36,12 @@ async fn report(cluster: &Cluster, at: usize, path: &str) -> std::result::Result
     serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))
 }
 
-async fn report_until(cluster: &Cluster, at: usize, path: &str, wanted: impl Fn(&Value) -> bool) -> Result<Value> {
+pub(crate) async fn report_until(
+    cluster: &Cluster,
+    at: usize,
+    path: &str,
+    wanted: impl Fn(&Value) -> bool,
+) -> Result<Value> {
     wait::until(path, WITHIN, async || {
         let report = report(cluster, at, path).await?;
         if wanted(&report) { Ok(report) } else { Err(report.to_string()) }

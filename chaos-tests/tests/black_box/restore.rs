@@ -184,6 +184,31 @@ async fn a_moment_between_two_pushes_has_the_first_image() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plain_target_gets_the_keys_of_credentials_only_if_it_is_from_before_version_0_6() -> Result<()> {
+    let mut old = small_cluster().await?;
+    let root = tempfile::tempdir()?;
+    old.command(0, &["webhook", "set", "team", "ci", "--url", &format!("http://{}", old.nodes()[0].registry)]).await?;
+    let [new, earlier] = ["new", "earlier"].map(|name| Place::folder(&root.path().join(name)));
+    earlier.describe_as_released(&old).await?;
+
+    // The second backup finds a target that exists.
+    for _ in 0..2 {
+        let output = new.back_up(&old, &["--same-disk", "--json"]).await?;
+        assert!(output.stderr.contains("omits the keys of"), "{}", output.stderr);
+        assert_ne!(output.json()?["omitted_credentials"], json!([]));
+    }
+    assert!(!new.files.join("keys").exists());
+    assert_eq!(earlier.back_up(&old, &["--same-disk", "--json"]).await?.json()?["omitted_credentials"], json!([]));
+    old.stop().await?;
+
+    for (name, place, is_readable) in [("a", &new, false), ("b", &earlier, true)] {
+        let summary = Machine::new(root.path(), name)?.restore(place, &[]).await?.json()?;
+        assert_eq!(summary["unreadable"] == json!([]), is_readable, "{summary}");
+    }
+    Ok(())
+}
+
 /// The options that the error of a damaged backup advises.
 fn advised_options(output: &CommandOutput) -> Result<Vec<&str>> {
     let (_, options) = output.stderr.split_once(", add ").ok_or_else(|| output.stderr.clone())?;
@@ -278,7 +303,13 @@ async fn a_damaged_backup_is_named_with_the_latest_intact_one() -> Result<()> {
     let (_, path) = place.blobs()?.into_iter().find(|(digest, _)| *digest == lost.to_string()).ok_or("no blob")?;
     std::fs::remove_file(path)?;
     let mut node = Machine::new(root.path(), "incomplete")?;
-    let summary = node.restore(&place, &[]).await?.json()?;
+    let output = node.restore(&place, &[]).await?;
+    assert!(
+        output.stderr.contains("the cluster is restored, but the backup lacks blobs of 1 image"),
+        "{}",
+        output.stderr
+    );
+    let summary = output.json_of_failure()?;
     assert_eq!(summary["missing"], json!([format!("{REPO}:v2")]), "{summary}");
     node.start().await?;
     node.registry().pull_and_compare(REPO, "v1", &images[0]).await?;

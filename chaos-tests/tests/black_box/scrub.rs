@@ -1,5 +1,6 @@
 //! Damaged and missing copies of blobs, found without a pull.
 
+use crate::operator_cli::{program, run};
 use portolan_oci::Digest;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::data_folder::files_of;
@@ -67,5 +68,24 @@ async fn a_check_repairs_copies_that_nobody_pulls() -> Result<()> {
     let text = cluster.command(2, &["scrub"]).await?;
     assert!(cluster.nodes().iter().all(|node| text.contains(&node.name)), "{text}");
     cluster.stop().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scrub_and_the_rpo_fail_and_name_the_image_while_a_blob_has_no_copy() -> Result<()> {
+    let cluster = Cluster::start(Options { regions: vec!["eu"], ..Options::patient() }).await?;
+    wait_checked(&cluster, 0).await?;
+    let image = Image::seeded(1, &[2_000]);
+    cluster.registry(0).push(REPO, "v1", &image).await?;
+    cluster.command(0, &["rpo"]).await?;
+
+    let node = &cluster.nodes()[0];
+    fs::remove_file(&files_of(&node.data, &image.layers[0].digest)?[0])?;
+    let token = node.data.join("admin.token").display().to_string();
+    for command in [&["scrub", "--now"][..], &["scrub", "--now", "--json"], &["rpo"], &["rpo", "--json"]] {
+        let output = run(program(&[command, &["--server", &node.registry, "--token-file", &token]].concat())).await?;
+        let text = output.stdout + &output.stderr;
+        assert!(output.code == Some(1) && text.contains("scrub/app:v1"), "{command:?}: {text}");
+    }
     Ok(())
 }

@@ -185,7 +185,8 @@ pub enum CliCommand {
     /// Restore deleted images, and manage the garbage collection
     #[command(subcommand)]
     Gc(GcCommand),
-    /// Show for each region which blobs and images would be lost if that region were destroyed now
+    /// Show for each region which blobs and images would be lost if that region were destroyed now; exit with 1 if a
+    /// blob has no copy left
     Rpo(QueryArgs),
     /// Back up the cluster to a folder or a bucket
     Backup(BackupArgs),

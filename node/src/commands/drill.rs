@@ -61,7 +61,8 @@ const REMOVAL_WITHIN: Duration = Duration::from_secs(10);
 /// Rehearses the failure of a region.
 ///
 /// # Errors
-/// Fails if the user does not confirm it, the cluster refuses, or the nodes of the region do not return in time.
+/// Fails if the user does not confirm it, the cluster refuses, an acknowledged push is lost, or the nodes of the region
+/// do not return in time.
 pub(crate) async fn run(args: &DrillArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     let site = DrillSite::survey(&client, &args.region).await?;
@@ -98,7 +99,7 @@ pub(crate) async fn run(args: &DrillArgs) -> Result<(), CommandError> {
         eprintln!("warning: some images of the drill stay in {}: {error}", plan.repo);
     }
     let result = summarize(site, conducted, &histories, pushes);
-    finish(args, DrillResult { tested_images: plan.images.len(), excluded_images, refused_prefixes, ..result })
+    finish(args, &DrillResult { tested_images: plan.images.len(), excluded_images, refused_prefixes, ..result })
 }
 
 /// The error after Ctrl-C.
@@ -108,19 +109,17 @@ fn stopped(drill: &DrillReport) -> DrillError {
 }
 
 /// Prints the result, and writes the report.
-fn finish(args: &DrillArgs, result: DrillResult) -> Result<(), CommandError> {
+fn finish(args: &DrillArgs, result: &DrillResult) -> Result<(), CommandError> {
     let page = result.to_markdown();
     // Nobody repeats a drill because of a full disk, so the other output follows in any case.
     let written = args.report.as_ref().map(|path| std::fs::write(path, &page).map_err(CommandError::file(path)));
     print_line(&if args.query.json {
-        serde_json::to_string(&result).map_err(io::Error::other)?
+        serde_json::to_string(result).map_err(io::Error::other)?
     } else {
         page.trim_end().to_owned()
     })?;
     written.transpose()?;
-    let missing: Vec<String> =
-        result.nodes.into_iter().filter(|node| node.ready_at.is_none()).map(|node| node.node).collect();
-    if missing.is_empty() { Ok(()) } else { Err(DrillError::NotBack(missing.join(", ")).into()) }
+    Ok(result.verdict()?)
 }
 
 /// The blobs that only this region has.

@@ -15,6 +15,7 @@ mod trial;
 
 use super::blocked_pushes;
 use super::new_node::{NewNode, wait_for_service};
+use crate::commands::backup::error::BackupError;
 use crate::commands::backup::keys::CommandKeys;
 use bucket::RestoreBucket;
 use cluster::{RestoredCluster, restore_cluster};
@@ -39,7 +40,8 @@ const MAX_LISTED_IMAGES: usize = 20;
 /// Creates a cluster from a backup, with this machine as its first node.
 ///
 /// # Errors
-/// The backup is damaged, the data folder is in use, or the target or the disk failed.
+/// The backup is damaged, the data folder is in use, or the target or the disk failed. If images lack
+/// blobs, the command fails after it has created the cluster.
 pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     let mut keys = CommandKeys::read(args.node.master_key.source()).await?;
     keys.of_bucket = Box::pin(RestoreBucket::stored_keys(args, &keys.masters)).await?;
@@ -76,7 +78,8 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
         summary["decisions"] = serde_json::json!(restored.data.later.decisions);
         summary["not_examined"] = restored.data.later.not_examined.as_slice().into();
         print_line(&summary.to_string())?;
-        return wait_for_service(has_service, true);
+        wait_for_service(has_service, true)?;
+        return require_blobs(&restored.data);
     }
     let id = &restored.cluster.id;
     let name = paint(&node.name, Colour::Strong);
@@ -84,7 +87,19 @@ pub(crate) async fn run(args: &RestoreArgs) -> Result<(), CommandError> {
     let text =
         format!("created cluster {id} with the node {name} in {}, as of {at}\n{}", args.region, describe(&restored));
     print_line(&format!("{text}\n{}", restored.cluster.start(node)))?;
-    wait_for_service(has_service, false)
+    wait_for_service(has_service, false)?;
+    require_blobs(&restored.data)
+}
+
+/// Fails if images lack blobs. A missing blob of an unfinished push is no loss.
+fn require_blobs(data: &RestoredData) -> Result<(), CommandError> {
+    if data.incomplete.is_empty() && data.all_named {
+        return Ok(());
+    }
+
+    let count = counted(data.incomplete.len() as u64, "image");
+    let images = if data.all_named { count } else { format!("at least {count}") };
+    Err(BackupError::IncompleteRestore(images).into())
 }
 
 fn warn_about_times(data: &RestoredData, args: &RestoreArgs) {

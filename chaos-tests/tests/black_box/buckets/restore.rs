@@ -99,7 +99,7 @@ async fn a_restore_into_a_new_bucket_continues_after_a_kill() -> Result<()> {
     first.kill().await?;
     minio.proxy.pause([]);
 
-    let summary = run(restore(&machine, &place, &bucket, &[])).await?.json()?;
+    let summary = run(restore(&machine, &place, &bucket, &[])).await?.json_of_failure()?;
     assert_eq!(summary["missing"], json!([format!("{REPO}:damaged")]), "{summary}");
     for (blob, objects) in [(&image.layers[0], 1), (&image.layers[1], 2), (&damaged.layers[0], 0)] {
         assert_eq!(objects_of(&minio, &blob.digest).await?.len(), objects);

@@ -73,5 +73,7 @@ async fn each_write_requests_the_encryption_that_a_policy_demands() -> Result<()
     place.back_up(&cluster, &["--same-disk", "--metadata-only"]).await?.success_output()?;
     cluster.command(0, &PURGE).await?;
     cluster.kill(0).await?;
-    run(restore(&machine, &place, &bucket, &TAKE_OVER)).await?.success_output().map(drop)
+    let summary = run(restore(&machine, &place, &bucket, &TAKE_OVER)).await?.json_of_failure()?;
+    assert_eq!(summary["missing"], json!([format!("{REPO}:old")]), "the purge has removed its objects");
+    Ok(())
 }

@@ -4,6 +4,7 @@ use super::shared::{
     REGION, WITHIN, check_objects, empty_caches, hurried, objects_of, options, restart, set_storage, start, status,
     wait_in_bucket, wait_status,
 };
+use crate::recovery::report_until;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use portolan_test_kit::bucket::{BucketFault, Minio};
 use portolan_test_kit::cluster::Cluster;
@@ -220,7 +221,7 @@ async fn reports_count_a_bucket_as_the_copy_of_its_region_until_it_is_abandoned(
 
     let before = keys(&minio).await?;
     set_storage(&cluster, &[], &["--disks", "--abandon", "--yes", "--wait"]).await?;
-    wait_report(&cluster, &["rpo"], |rpo| rpo["damaged_blobs"] == 2).await?;
+    report_until(&cluster, 0, "rpo", |rpo| rpo["damaged_blobs"] == 2).await?;
     assert_eq!(status(&cluster).await?["kind"], "disks");
     assert_eq!(keys(&minio).await?, before);
     // The first listing of the bucket finds the objects again.

@@ -248,7 +248,7 @@ async fn flipped_swapped_and_cut_files_are_named_and_replaced() -> Result<()> {
     change(&cut, |content| content.truncate(content.len() - 28))?;
     change(&flipped, |content| content[CHUNK] ^= 1)?;
     change(&swapped, |content| content[84..][..2 * (CHUNK + 28)].rotate_left(CHUNK + 28))?;
-    let summary = Machine::new(root.path(), "partial")?.restore(&place, &with_key).await?.json()?;
+    let summary = Machine::new(root.path(), "partial")?.restore(&place, &with_key).await?.json_of_failure()?;
     assert_eq!(summary["missing"], json!(["cut", "flipped", "swapped"].map(|tag| format!("{REPO}:{tag}"))));
 
     // The size of the cut file is wrong, so the backup copies it before the verification.

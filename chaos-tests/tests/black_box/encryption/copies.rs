@@ -1,7 +1,7 @@
 //! Layers that reach a disk without a push: from upstreams, for scans, and in the quarantine.
 
 use super::shared::{REPO, check_encrypted, options, wait_plain};
-use crate::clients::upstreams::origin::{OriginFault, OriginProxy, run, until};
+use crate::clients::upstreams::origin::{OriginFault, OriginProxy, assert_fails, run, until};
 use crate::scanning::fixtures::{findings, report, script, start, trivy_or_skip, vulnerable, wait_status};
 use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{Cluster, MasterKeyFile};
@@ -65,7 +65,7 @@ async fn a_plain_file_that_is_damaged_leaves_no_sample_in_the_quarantine() -> Re
     // The scrub finds the damage of the first layer, and the conversion that of the second.
     damage(&image.layers[0])?;
     until("the quarantine", async || {
-        run(&cluster, "scrub --now").await?;
+        assert_fails(run(&cluster, "scrub --now").await, "no copy left");
         Ok(!samples.search(&data.join("quarantine"))?.is_empty())
     })
     .await?;

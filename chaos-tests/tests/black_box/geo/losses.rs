@@ -5,6 +5,7 @@ use portolan_test_kit::geo::{self, Geo, Plan};
 use portolan_test_kit::image::{Blob, Image};
 use portolan_test_kit::plain_http::http_client;
 use portolan_test_kit::{Result, tool, wait};
+use reqwest::Method;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -19,7 +20,7 @@ fn files(geo: &Geo, at: usize, blob: &Blob) -> Vec<PathBuf> {
 }
 
 async fn damaged(geo: &Geo, at: usize) -> std::result::Result<Vec<String>, String> {
-    let report = geo.command(at, &["rpo", "--json"]).await.map_err(|error| error.to_string())?;
+    let (_, report) = geo.cluster.request(at, Method::GET, "rpo", None).await.map_err(|error| error.to_string())?;
     let report: Value = serde_json::from_str(&report).map_err(|error| error.to_string())?;
     let images = report["damaged"].as_array().ok_or("no list of damaged images")?;
     Ok(images.iter().filter_map(|image| image["image"].as_str().map(str::to_owned)).collect())

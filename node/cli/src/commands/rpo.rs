@@ -1,6 +1,6 @@
 //! `portolan rpo`: the data that the loss of each region would destroy now, unreachable data, and lost data.
 
-use super::admin_api::print_result;
+use super::admin_api::finish;
 use super::formatting;
 use super::terminal::{Colour, align_right, paint, render_marked_table, table};
 use crate::cli::QueryArgs;
@@ -12,13 +12,27 @@ use portolan_registry::{RegionRpo, RpoReport};
 /// Number of images that are printed per region. The JSON has more.
 const MAX_LISTED_IMAGES: usize = 10;
 
+/// Some blobs have no copy left.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct LostBlobs(String);
+
+/// Fails, and names the images, if a blob has no copy left.
+pub(super) fn require_copies(report: &RpoReport) -> Result<(), CommandError> {
+    if report.damaged_blobs == 0 {
+        return Ok(());
+    }
+    Err(CommandError::Recovery(Box::new(LostBlobs(damaged(report).trim_start().to_owned()))))
+}
+
 /// Prints the report.
 ///
 /// # Errors
-/// Fails if the node does not answer.
+/// Fails if the node does not answer, or if a blob has no copy left.
 pub async fn run(args: &QueryArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.server)?;
-    print_result(args, &client.call(&READ_RPO, &[]).await?, render)
+    let report = client.call(&READ_RPO, &[]).await?;
+    finish(args, &report.json, &[render(&report.data)], report.data.damaged_blobs == 0)
 }
 
 fn render(report: &RpoReport) -> String {

@@ -3,16 +3,18 @@
 mod display;
 
 use super::formatting::{age, distance, grouped, now_ms};
+use super::rpo::require_copies;
 use super::terminal::{Colour, align_right, paint, print_line, render_marked_table, table};
 use crate::cli::ScrubArgs;
 use crate::client::{ClientError, NodeClient};
 use crate::member_client::MemberClient;
 use display::ScrubDisplay;
 use futures::future::join_all;
+use portolan_api::endpoints::rpo::READ_RPO;
 use portolan_api::endpoints::scrub::{READ_SCRUB, REQUEST_SCRUB};
 use portolan_meta::row::NodeRole;
 use portolan_process::error::CommandError;
-use portolan_registry::ScrubReport;
+use portolan_registry::{RpoReport, ScrubReport};
 use portolan_units::time::parse_moment;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -24,6 +26,8 @@ use tokio::time::{Instant, sleep};
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which the command does not wait for nodes with unknown progress any more, if all others are done.
 const SILENT_AFTER: Duration = Duration::from_secs(30);
+/// Time in which each node learns that another one has removed a damaged copy.
+const COUNTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Some nodes may not have checked their copies yet.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +45,8 @@ struct ScrubOverview {
 /// Shows the progress of the scrub. With `--now`, requests one and waits for its end.
 ///
 /// # Errors
-/// Fails if the given node refuses the request or does not answer, or if another one may not have carried it out.
+/// Fails if the given node refuses the request or does not answer, if another one may not have carried it out, or if a
+/// blob has no copy left.
 pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
     let client = NodeClient::from_args(&args.query.server)?;
     if !args.now {
@@ -50,10 +55,26 @@ pub async fn run(args: &ScrubArgs) -> Result<(), CommandError> {
     let requested = client.call(&REQUEST_SCRUB, &[]).await?.data;
     let overview = wait(&nodes(&client).await?, &requested, args.query.json).await?;
     print(&overview, args.query.json)?;
+
+    require_copies(&losses(&client, &overview).await?)?;
     if overview.unknown.is_empty() {
         Ok(())
     } else {
         Err(CommandError::Recovery(Box::new(UncheckedNodes(overview.unknown.into_keys().collect()))))
+    }
+}
+
+/// Reads which blobs have no copy left. A node counts a blob as lost a moment after the removal of its last copy.
+async fn losses(client: &NodeClient, overview: &ScrubOverview) -> Result<RpoReport, ClientError> {
+    let has_damage = overview.nodes.iter().any(|node| node.damaged > 0);
+    let began = Instant::now();
+    loop {
+        let report = client.call(&READ_RPO, &[]).await?.data;
+        let limit = if report.incomplete { SILENT_AFTER } else { COUNTED_WITHIN };
+        if !has_damage || began.elapsed() >= limit {
+            return Ok(report);
+        }
+        sleep(UPDATE_INTERVAL).await;
     }
 }
 

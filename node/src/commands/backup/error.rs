@@ -151,6 +151,9 @@ pub(crate) enum BackupError {
     /// The cluster could not return all blobs.
     #[error("the backup lacks {0} blobs that the cluster could not return")]
     Incomplete(usize),
+    /// A restore has created the cluster, but this number of images lacks blobs.
+    #[error("the cluster is restored, but the backup lacks blobs of {0}; push the images that the output lists again")]
+    IncompleteRestore(String),
     /// Files of the backup are damaged.
     #[error("damaged files in the backup: {0}")]
     DamageFound(usize),

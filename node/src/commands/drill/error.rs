@@ -42,6 +42,9 @@ pub(super) enum DrillError {
         /// The planned end.
         ends_at: String,
     },
+    /// The cluster has acknowledged pushes during the drill, and does not return them afterwards.
+    #[error("these acknowledged pushes are missing or different after the drill: {0}; see `portolan cluster status`")]
+    LostPushes(String),
     /// Some nodes have not returned.
     #[error("these nodes are not ready again: {0}; check their logs, with systemd by `sudo journalctl -u portolan`")]
     NotBack(String),

@@ -1,5 +1,6 @@
 //! The result of a drill: as JSON for programs, and as a Markdown page for auditors.
 
+use super::error::DrillError;
 use super::record::{Availability, Period, ProbeHistory, pull_failures};
 use portolan_cli::commands::formatting::{bytes, counted, grouped, milliseconds, prefix_label};
 use portolan_registry::{DrillReport, RegionRpo};
@@ -157,6 +158,17 @@ impl FailedImage {
 }
 
 impl DrillResult {
+    /// Fails if the cluster has lost a push, or if a node has not returned.
+    pub(super) fn verdict(&self) -> Result<(), DrillError> {
+        if !self.rpo.lost_pushes.is_empty() {
+            return Err(DrillError::LostPushes(self.rpo.lost_pushes.join(", ")));
+        }
+
+        let absent = self.nodes.iter().filter(|node| node.ready_at.is_none());
+        let names: Vec<&str> = absent.map(|node| node.node.as_str()).collect();
+        if names.is_empty() { Ok(()) } else { Err(DrillError::NotBack(names.join(", "))) }
+    }
+
     /// Renders the result as a page.
     pub(super) fn to_markdown(&self) -> String {
         let (region, until_end) = (&self.region, "not until the end of the measurement");
@@ -300,6 +312,19 @@ mod tests {
         ] {
             assert!(page.lines().any(|found| found == line), "{line}\n\n{page}");
         }
+    }
+
+    #[test]
+    fn a_drill_fails_with_the_lost_pushes_or_the_absent_nodes() {
+        let failure = |result: &DrillResult| result.verdict().err().map(|error| error.to_string());
+        let mut result = result();
+        assert_eq!(failure(&result), None);
+
+        result.nodes[0].ready_at = None;
+        assert!(failure(&result).is_some_and(|text| text.contains("not ready again: eu-1")));
+
+        result.rpo.lost_pushes.push("us-7 (404 Not Found)".to_owned());
+        assert!(failure(&result).is_some_and(|text| text.contains("after the drill: us-7 (404 Not Found)")));
     }
 
     #[test]
