@@ -8,6 +8,7 @@ mod following;
 mod orders;
 mod poor_links;
 mod reports;
+mod residency;
 mod room;
 mod selection;
 mod versions;

@@ -120,6 +120,9 @@ fn followed_changes(change: &UpstreamChange, writes: &Writes) -> Vec<AutomaticCh
         FollowChange::Record(_)
         | FollowChange::Readmit { .. }
         | FollowChange::ConfirmPulls(_)
+        | FollowChange::MarkLost(_)
+        | FollowChange::UnmarkLost(_)
+        | FollowChange::SetResidency(_)
         | FollowChange::BarBlobs { .. }
         | FollowChange::ReadmitBlobs(_) => Vec::new(),
     }

@@ -56,6 +56,8 @@
 //! | 6 | without an ack policy, a push waits for two regions: [`crate::placement::ack_across_regions`] |
 //! | 6 | two changes of a setting at once lose neither: [`EXCLUSIVE_CHANGES`] |
 //! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`REVOKED_SECRETS`] |
+//! | 6 | sites keep the orders that their hub has lost: [`crate::site::LostOrder`] |
+//! | 6 | sites respect the `never-outside` of their hub: [`crate::site::residency`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -177,6 +179,12 @@ pub const CONFIGURED_ACCESS: u32 = 6;
 
 /// Introduces the record of the secret that an account had last, whose limits a rotation keeps.
 pub const REVOKED_SECRETS: u32 = 6;
+
+/// Introduces the record of the quarantines and purges that a site keeps although its hub has lost them.
+pub const LOST_ORDERS: u32 = 6;
+
+/// Introduces sites that skip the images which `never-outside` at their hub forbids in their regions.
+pub const SITE_RESIDENCY: u32 = 6;
 
 impl StorageCommand {
     /// The committed level that the command requires.

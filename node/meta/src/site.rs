@@ -10,17 +10,19 @@
 //!           "meta.site.count"                           number of these
 //!           "meta.site.lineage"                         after a restore, the id of the first cluster with this data
 //! site  sys "meta.site.progress" prefix                 FollowProgress
+//!           "meta.site.lost" prefix                     set of the LostOrders that it keeps
 //!           "meta.site.pulled" prefix 0 repo '@' digest PulledImage that the hub does not know yet
 //! ```
 //!
 //! Revisions are no numbers of events: a purge has no event, and most events change nothing for a site.
 
+pub mod residency;
 mod rows;
 
 pub use rows::{
     ChangeRow, ChangedSubjects, FollowChange, FollowProgress, FollowedMove, FollowerRun, HubCommand, HubIdentity,
-    HubState, OriginAge, OriginAges, PrefixRevisions, PulledImage, PurgedBlobRow, PurgedRow, Revision, SiteCursor,
-    SiteName, SiteRow, SiteStatement,
+    HubState, LostOrder, OriginAge, OriginAges, PrefixRevisions, PulledImage, PurgedBlobRow, PurgedRow, ResidencyRules,
+    Revision, SiteCursor, SiteName, SiteRow, SiteStatement,
 };
 
 use crate::codec::{encode, read};
@@ -31,6 +33,7 @@ use crate::query::{self, list};
 use crate::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName, Tag};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
 
 /// Maximum number of sites of a hub, and of prefixes that one robot follows.
 pub const MAX_SITES: usize = 10_000;
@@ -86,6 +89,10 @@ pub fn report_key(name: &SiteName) -> Vec<u8> {
 
 pub fn progress_key(prefix: &RepoPrefix) -> Vec<u8> {
     format!("meta.site.progress{prefix}").into()
+}
+
+pub fn lost_orders_key(prefix: &RepoPrefix) -> Vec<u8> {
+    format!("meta.site.lost{prefix}").into()
 }
 
 pub fn pulled_keys(prefix: &RepoPrefix) -> Vec<u8> {
@@ -165,11 +172,14 @@ pub fn purged_blobs(view: &dyn View) -> Result<Vec<PurgedBlobRow>, ViewError> {
     Ok(rows)
 }
 
+/// Returns a site with its whole last report.
 pub fn site(view: &dyn View, name: &SiteName) -> Result<Option<SiteRow>, ViewError> {
-    read(view, Family::Sys, &report_key(name))
+    let Some(mut row) = read::<SiteRow>(view, Family::Sys, &report_key(name))? else { return Ok(None) };
+    row.last.regions = residency::reported_regions(view, name)?;
+    Ok(Some(row))
 }
 
-/// Returns the sites whose prefixes overlap this one.
+/// Returns the sites whose prefixes overlap this one, without their [`SiteStatement::regions`].
 pub fn sites(view: &dyn View, prefix: &RepoPrefix) -> Result<Vec<SiteRow>, ViewError> {
     let mut all = list(view, Family::Sys, REPORTS, None, MAX_SITES, |_, row: SiteRow| Some(row))?;
     all.retain(|row| prefix.overlaps(&row.last.name.prefix));
@@ -188,6 +198,11 @@ pub fn has_room(view: &dyn View, principal: PrincipalId) -> Result<bool, ViewErr
 
 pub fn progress(view: &dyn View, prefix: &RepoPrefix) -> Result<FollowProgress, ViewError> {
     Ok(read(view, Family::Sys, &progress_key(prefix))?.unwrap_or_default())
+}
+
+/// Returns the orders that the site at a prefix keeps although its hub has lost them.
+pub fn lost_orders(view: &dyn View, prefix: &RepoPrefix) -> Result<BTreeSet<LostOrder>, ViewError> {
+    Ok(read(view, Family::Sys, &lost_orders_key(prefix))?.unwrap_or_default())
 }
 
 pub fn unreported_pulls(view: &dyn View, prefix: &RepoPrefix, limit: usize) -> Result<Vec<PulledImage>, ViewError> {

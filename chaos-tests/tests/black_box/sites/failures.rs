@@ -113,6 +113,30 @@ async fn a_site_takes_over_the_tags_of_a_restored_hub_and_keeps_the_newer_images
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_keeps_the_quarantine_and_the_purge_that_its_restored_hub_has_lost() -> Result<()> {
+    let mut fleet = Fleet::of(Cluster::start(Site::one_node()).await?, Site::one_node(), &[]).await?;
+    let quarantined = fleet.deliver("v1").await?;
+    let purged = fleet.deliver("v2").await?;
+    let folder = tempfile::tempdir()?;
+    let backup = folder.path().join("backup").display().to_string();
+    fleet.at_hub(&format!("backup {backup} --same-disk")).await?;
+    fleet.at_hub("image quarantine fleet/app:v1 --reason malware --yes").await?;
+    fleet.at_hub("image purge fleet/app:v2 --reason leak --yes").await?;
+    fleet.wait_current().await?;
+
+    fleet.replace_hub(Cluster::restore(Machines::loopback(&["site"]), Options::patient(), &[&backup]).await?)?;
+    fleet.deliver("v3").await?;
+    fleet.wait_listed("", |site| site["state"] == "failing" && has_error(site, "the hub has lost")).await?;
+    super::wait_status(&fleet.site, &quarantined, 403).await?;
+    super::wait_status(&fleet.site, &purged, 404).await?;
+
+    fleet.at_site("upstream set fleet --merge --accept-older").await?;
+    fleet.wait_current().await?;
+    fleet.site.client.pull_and_compare(APP, "v1", &quarantined).await?;
+    Ok(fleet.site.client.pull_and_compare(APP, "v2", &purged).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_hub_orders_the_purge_of_a_layer_that_its_site_has_missed() -> Result<()> {
     let mut fleet = Fleet::with_short_pins(false).await?;
     let leaked = fleet.deliver("v1").await?;

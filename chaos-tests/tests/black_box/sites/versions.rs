@@ -34,7 +34,7 @@ async fn check_fleet(hub: PathBuf, site: PathBuf) -> Result<Fleet> {
     Ok(fleet)
 }
 
-async fn replace_program(cluster: &mut Cluster) -> Result<()> {
+pub(super) async fn replace_program(cluster: &mut Cluster) -> Result<()> {
     cluster.terminate(0).await?;
     cluster.replace_program(0, &binary());
     cluster.restart(0)?;

@@ -84,8 +84,15 @@ pub struct UpstreamSetArgs {
     /// With --follow, platforms to download before clients pull them, such as linux/arm64, or all [default: all]
     #[arg(long, value_name = "PLATFORMS", value_delimiter = ',', value_parser = platform_or_all)]
     pub(crate) platforms: Vec<PlatformChoice>,
+    /// With --follow, also store the images that `repo set --never-outside` at the hub forbids in the regions of this
+    /// cluster [default: skip these images]
+    #[arg(long)]
+    pub(crate) ignore_never_outside: bool,
+    /// Turn off --ignore-never-outside
+    #[arg(long, conflicts_with = "ignore_never_outside")]
+    pub(crate) respect_never_outside: bool,
     /// Let a site follow a cluster that has an older state, or selects fewer tags, than the cluster that it followed
-    /// before. This may lift quarantines, bring back purged images, and delete tags at the site
+    /// before, such as a restored hub. This may lift quarantines, bring back purged images, and delete tags at the site
     #[arg(long)]
     pub(crate) accept_older: bool,
     /// Maximum rate per second at which each node of a site downloads images before clients pull them, such as 2MB or

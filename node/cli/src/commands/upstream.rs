@@ -84,6 +84,8 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         tags: old.value(args.tags.clone().map(String::from), |old| old.tags.clone()),
         bytes_per_second: old.value(args.rate, |old| old.bytes_per_second),
         platforms: platforms.map_or(Vec::new(), |given| old.list(&given, |old| old.platforms.clone())),
+        ignore_never_outside: old
+            .flag(args.ignore_never_outside, args.respect_never_outside, |old| old.ignore_never_outside == Some(true)),
         accept_older: args.accept_older,
     };
     args.tags.iter().flat_map(TagPattern::mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
@@ -117,7 +119,19 @@ async fn set(args: &UpstreamSetArgs) -> Result<(), CommandError> {
         lines
             .push("readers of this prefix get everything that the credentials can pull; --only limits that".to_owned());
     }
-    finish(&args.query, &report.json, &lines, true)
+    finish(&args.query, &report.json, &lines, check_residency(args, site))
+}
+
+/// Returns false if the command has asked for a protection that the site cannot give yet.
+fn check_residency(args: &UpstreamSetArgs, site: Option<&UpstreamReport>) -> bool {
+    let is_too_early = args.respect_never_outside && site.is_some_and(|site| site.ignore_never_outside.is_none());
+    if is_too_early {
+        eprintln!(
+            "portolan: the site ignores never-outside until its upgrade is finished; run `portolan cluster upgrade \
+             finish`, and repeat this command"
+        );
+    }
+    !is_too_early
 }
 
 /// A site fetches the tags that it does not select when a client pulls them, and no gate checks these.
@@ -330,6 +344,11 @@ fn following(site: &UpstreamReport) -> String {
     parts.extend(site.tags.iter().map(|tags| format!("tags {tags}")));
     parts.extend((!site.platforms.is_empty()).then(|| format!("platforms {}", site.platforms.join(","))));
     parts.extend(site.bytes_per_second.map(|rate| format!("at most {}/s", bytes(rate as f64))));
+    parts.extend((site.ignore_never_outside == Some(true)).then(|| "ignores never-outside".to_owned()));
+    if !site.restricted.is_empty() {
+        let prefixes: Vec<&str> = site.restricted.iter().map(|prefix| prefix_label(prefix)).collect();
+        parts.push(format!("skipped because of never-outside at the hub: {}", prefixes.join(" ")));
+    }
     if !site.withheld.is_empty() {
         parts.push(format!(
             "waiting for the end of a quarantine of the hub in their release: {}",

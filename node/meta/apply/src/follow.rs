@@ -7,13 +7,15 @@ use portolan_meta::events::EventCause;
 use portolan_meta::family::Family;
 use portolan_meta::gate::{GateChange, GateCommand, QuarantineRow, quarantines_of};
 use portolan_meta::immutable::immutable;
-use portolan_meta::level::{FLEETS, level};
+use portolan_meta::level::{FLEETS, LOST_ORDERS, SITE_RESIDENCY, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::ManifestPlace;
+use portolan_meta::site::residency::{self, SiteResidency};
 use portolan_meta::site::{
-    self, ChangedSubjects, FollowChange, FollowProgress, FollowedMove, ITEMS_PER_CHANGE, OriginAges, PulledImage,
+    self, ChangedSubjects, FollowChange, FollowProgress, FollowedMove, ITEMS_PER_CHANGE, LostOrder, OriginAges,
+    PulledImage, ResidencyRules,
 };
 use portolan_meta::upstream::{self, UPSTREAM_AUTHOR, UpstreamRow};
 use portolan_meta::view::ViewError;
@@ -36,10 +38,34 @@ pub(super) fn begin(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, revision: 
 pub(super) fn accept_older_source(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow) -> Result<Outcome, ViewError> {
     let known = site::progress(tx.view(), &row.prefix)?;
     if row.follow.is_some() {
-        let progress = FollowProgress { run: 0, origins: OriginAges::default(), ..known };
+        let mut progress = FollowProgress { run: 0, origins: OriginAges::default(), ..known };
+        if level(tx.view())? >= LOST_ORDERS {
+            // Only a complete inventory shows which orders the hub lacks.
+            progress.done = None;
+            tx.delete(Family::Sys, site::lost_orders_key(&row.prefix));
+        }
         tx.put(Family::Sys, site::progress_key(&row.prefix), &progress);
     }
     Ok(Outcome::Done)
+}
+
+/// Records whether the site at a prefix respects `never-outside`. `None` if the prefix is no site from now on.
+pub(super) fn note_settings(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    is_respected: Option<bool>,
+) -> Result<(), ViewError> {
+    if level(tx.view())? < SITE_RESIDENCY {
+        return Ok(());
+    }
+
+    let known = residency::of_site(tx.view(), prefix)?;
+    let row = is_respected.map(|is_respected| SiteResidency { is_respected, ..known });
+    tx.set(residency::site_key(prefix), row.as_ref());
+    if row.is_none() {
+        tx.delete(Family::Sys, site::lost_orders_key(prefix));
+    }
+    Ok(())
 }
 
 pub(super) fn change(
@@ -86,6 +112,45 @@ pub(super) fn change(
                 hub::forget_purged_blob(tx, digest, Some(&row.prefix))?;
             }
         }
+        FollowChange::MarkLost(orders) | FollowChange::UnmarkLost(orders) => {
+            let is_lost = matches!(change, FollowChange::MarkLost(_));
+            return crate::level::from(tx, LOST_ORDERS, |tx| mark_orders(tx, &row.prefix, orders, is_lost));
+        }
+        FollowChange::SetResidency(rules) => {
+            return crate::level::from(tx, SITE_RESIDENCY, |tx| set_residency(tx, &row.prefix, rules));
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+fn mark_orders(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    orders: &[LostOrder],
+    is_lost: bool,
+) -> Result<Outcome, ViewError> {
+    let mut lost = site::lost_orders(tx.view(), prefix)?;
+    if is_lost {
+        lost.extend(orders.iter().cloned());
+    } else {
+        lost.retain(|order| !orders.contains(order));
+    }
+
+    tx.set(site::lost_orders_key(prefix), Some(&lost).filter(|lost| !lost.is_empty()));
+    Ok(Outcome::Done)
+}
+
+fn set_residency(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    rules: &ResidencyRules,
+) -> Result<Outcome, ViewError> {
+    let row = SiteResidency { rules: rules.clone(), ..residency::of_site(tx.view(), prefix)? };
+    tx.put(Family::Sys, residency::site_key(prefix), &row);
+    hub::revise_residency(tx, prefix)?;
+
+    if row.is_respected {
+        compare_again(tx, prefix)?;
     }
     Ok(Outcome::Done)
 }
@@ -164,7 +229,7 @@ pub(super) fn note_command(tx: &mut ApplyTransaction<'_>, command: &Command) -> 
 }
 
 /// After a change by a client of the site, its cursor no longer says what it has.
-fn compare_again(tx: &mut ApplyTransaction<'_>, changed: &RepoPrefix) -> Result<(), ViewError> {
+pub(super) fn compare_again(tx: &mut ApplyTransaction<'_>, changed: &RepoPrefix) -> Result<(), ViewError> {
     for row in upstream::upstreams(tx.view())? {
         if row.follow.is_some() && row.prefix.overlaps(changed) {
             let progress = FollowProgress { run: 0, done: None, ..site::progress(tx.view(), &row.prefix)? };

@@ -7,7 +7,7 @@ use portolan_meta::deletion::{protection_time_ms, stored_manifest};
 use portolan_meta::events::{EVENTS_PER_TRIM, EventRow, EventType};
 use portolan_meta::family::Family;
 use portolan_meta::id::{PrincipalId, RepoId};
-use portolan_meta::level::{DOWNSTREAMS, FLEETS, SITES, level};
+use portolan_meta::level::{DOWNSTREAMS, FLEETS, SITE_RESIDENCY, SITES, level};
 use portolan_meta::limits::DECISION_KEPT_MS;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
@@ -15,7 +15,7 @@ use portolan_meta::query::{self, list};
 use portolan_meta::row::ManifestPlace;
 use portolan_meta::site::{
     self, ChangeRow, ChangedSubjects, HubCommand, ITEMS_PER_CHANGE, PrefixRevisions, PurgedBlobRow, PurgedRow,
-    REPORTS_PER_COMMAND, Revision, SHARED_MS, SITES_PER_PRINCIPAL, SiteRow, SiteStatement,
+    REPORTS_PER_COMMAND, Revision, SHARED_MS, SITES_PER_PRINCIPAL, SiteRow, SiteStatement, residency,
 };
 use portolan_meta::upstream::is_cached;
 use portolan_meta::view::ViewError;
@@ -111,6 +111,25 @@ fn revise_orders(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix) -> Result<(
     let (revision, _) = revise(tx, prefix, |row| &mut row.quarantines_within)?;
     let row = PrefixRevisions { own_quarantines: revision, ..site::revisions(tx.view(), prefix)? };
     tx.put(Family::Sys, site::revisions_key(prefix), &row);
+    Ok(())
+}
+
+/// Makes the sites that overlap a prefix read its `never-outside` again, which an inventory lists with the quarantines.
+pub(super) fn revise_residency(tx: &mut ApplyTransaction<'_>, prefix: &RepoPrefix) -> Result<(), ViewError> {
+    if level(tx.view())? >= SITE_RESIDENCY {
+        revise_orders(tx, prefix)?;
+        let revision = site::revisions(tx.view(), prefix)?.own_quarantines;
+        tx.put(Family::Sys, residency::revision_key(prefix), &revision);
+    }
+    Ok(())
+}
+
+/// Makes the sites read the `never-outside` settings that exist already.
+pub(super) fn announce_residency(tx: &mut ApplyTransaction<'_>) -> Result<(), ViewError> {
+    let all = RepoPrefix::default();
+    if !residency::published_rules(tx.view(), &all)?.0.is_empty() {
+        revise_orders(tx, &all)?;
+    }
     Ok(())
 }
 
@@ -247,8 +266,10 @@ pub(super) fn change(tx: &mut ApplyTransaction<'_>, command: &HubCommand) -> Res
 }
 
 fn record(tx: &mut ApplyTransaction<'_>, report: &SiteStatement) -> Result<(), ViewError> {
-    let (owner, now_ms) = (report.name.principal, tx.now_ms);
-    let last = if level(tx.view())? >= FLEETS { report.clone() } else { report.clone().for_level_4() };
+    let owner = report.name.principal;
+    let now_ms = tx.now_ms;
+    let mut last = if level(tx.view())? >= FLEETS { report.clone() } else { report.clone().for_level_4() };
+    let regions = std::mem::take(&mut last.regions);
     let mut row = SiteRow {
         newest: last.follower,
         last,
@@ -268,6 +289,9 @@ fn record(tx: &mut ApplyTransaction<'_>, report: &SiteStatement) -> Result<(), V
 
     row.failing_ms = (report.error.is_some() || row.is_shared).then(|| row.failing_ms.unwrap_or(now_ms));
     tx.put(Family::Sys, site::report_key(&report.name), &row);
+    if level(tx.view())? >= SITE_RESIDENCY {
+        tx.set(residency::regions_key(&report.name), Some(&regions).filter(|regions| !regions.is_empty()));
+    }
     Ok(())
 }
 
@@ -305,6 +329,7 @@ fn continue_row(row: &mut SiteRow, known: &SiteRow) {
 }
 
 pub(super) fn remove_sites(tx: &mut ApplyTransaction<'_>, principal: PrincipalId) -> Result<(), ViewError> {
+    tx.delete_below(&residency::regions_keys(principal), SITES_PER_PRINCIPAL)?;
     let removed = tx.delete_below(&site::report_keys(principal), SITES_PER_PRINCIPAL)?;
     if removed > 0 {
         tx.put(Family::Sys, site::COUNT.to_vec(), &site::count(tx.view())?.saturating_sub(removed));

@@ -2,14 +2,15 @@
 
 use super::deletion::settings;
 use super::tx::{ApplyTransaction, refused};
-use super::{keyring, member, recovery};
+use super::{follow, hub, keyring, member, recovery};
 use portolan_meta::codec::corrupt;
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::level::{
-    CONDITIONAL_SETTINGS, DELETION, EXCLUSIVE_CHANGES, KEYRING, MEMBERS, NEWEST, RECOVERY, level,
+    CONDITIONAL_SETTINGS, DELETION, EXCLUSIVE_CHANGES, KEYRING, MEMBERS, NEWEST, RECOVERY, SITE_RESIDENCY, level,
 };
 use portolan_meta::outcome::{Outcome, Refusal};
+use portolan_meta::policy::RepoPrefix;
 use portolan_meta::view::{View, ViewError};
 
 /// Whether a command expects another revision than the current one. Earlier versions do not see the condition.
@@ -56,6 +57,11 @@ pub(super) fn raise(tx: &mut ApplyTransaction<'_>, to: u32) -> Result<Outcome, V
     if to == KEYRING {
         // Also without providers: the log may have the secret of a removed one.
         keyring::erase_plain(tx)?;
+    }
+    if to == SITE_RESIDENCY {
+        hub::announce_residency(tx)?;
+        // A site could not record the settings of its hub before, and only a complete inventory repeats them.
+        follow::compare_again(tx, &RepoPrefix::default())?;
     }
     tx.topology_changed();
     Ok(Outcome::Done)

@@ -1,5 +1,6 @@
 //! Policies of prefixes, and bandwidth limits.
 
+use super::hub;
 use super::tx::{ApplyTransaction, refused};
 use portolan_meta::family::Family;
 use portolan_meta::key;
@@ -11,6 +12,7 @@ use portolan_meta::policies::Policies;
 use portolan_meta::policy::{PolicyRow, Regions, RepoPrefix, TagReads};
 use portolan_meta::query;
 use portolan_meta::row::BandwidthRow;
+use portolan_meta::site::residency::own_limit;
 use portolan_meta::view::{View, ViewError};
 use portolan_sabotage::Sabotage;
 use std::collections::BTreeSet;
@@ -43,6 +45,9 @@ pub(super) fn set(
             return refused(Refusal::TooMany { what: "prefixes with settings".to_owned(), limit });
         }
         tx.put(Family::Repos, key, policy);
+    }
+    if own_limit(&before, prefix) != own_limit(&Policies::read(tx.view())?, prefix) {
+        hub::revise_residency(tx, prefix)?;
     }
     tx.topology_changed();
     Ok(Outcome::Done)

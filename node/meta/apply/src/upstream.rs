@@ -45,11 +45,11 @@ pub(super) fn change(
 ) -> Result<Outcome, ViewError> {
     let known: Option<UpstreamRow> = read(tx.view(), Family::Sys, &upstream::settings_key(prefix))?;
     match (change, known) {
-        (UpstreamChange::Set { row, credentials, expected }, known) => {
+        (UpstreamChange::Set { row, credentials, expected, respects_residency }, known) => {
             if crate::level::is_outdated(tx.view(), *expected, known.as_ref().map_or(0, |known| known.revision))? {
                 return refused(Refusal::RevisionChanged);
             }
-            return set(tx, row, credentials.as_ref(), known);
+            return set(tx, row, credentials.as_ref(), *respects_residency, known);
         }
         (_, None) => return conflict("the upstream has been removed"),
         (UpstreamChange::SetTrouble { revision, error }, Some(row)) => {
@@ -108,6 +108,7 @@ fn set(
     tx: &mut ApplyTransaction<'_>,
     row: &UpstreamRow,
     credentials: Option<&Sealed>,
+    respects_residency: bool,
     known: Option<UpstreamRow>,
 ) -> Result<Outcome, ViewError> {
     if let Some(reason) = objection(tx.view(), row)? {
@@ -140,6 +141,8 @@ fn set(
         }
         None => {}
     }
+
+    follow::note_settings(tx, &row.prefix, row.follow.is_some().then_some(respects_residency))?;
 
     let mut row = row.clone();
     let former = known.as_ref().map(|old| former_selections(old, &row, tx.now_ms)).unwrap_or_default();
@@ -247,6 +250,7 @@ fn remove(tx: &mut ApplyTransaction<'_>, row: &UpstreamRow, force: bool) -> Resu
         return Ok(Outcome::MoreToDo);
     }
     forget_progress(tx, row);
+    follow::note_settings(tx, prefix, None)?;
     if level(tx.view())? >= UPSTREAM_RECORDS {
         record_end(tx, prefix, passed.filter(|_| !force))?;
     }

@@ -162,6 +162,9 @@ pub struct SiteStatement {
     /// A site of version 0.4 names none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follower: Option<FollowerRun>,
+    /// Its regions, if it respects `never-outside`. Requires level 6, which stores them under a key of their own.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub regions: BTreeSet<String>,
 }
 
 impl SiteStatement {
@@ -302,6 +305,28 @@ pub struct FollowedMove {
     pub evidence: TagEvidence,
 }
 
+/// An order that a site has carried out, and that its hub lacks after a restore or a recovery. Its absence from an
+/// inventory does not end it. Repositories and prefixes have their names at the site.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LostOrder {
+    Quarantine(RepoPrefix, Digest),
+    Purge(RepoName, Digest),
+    BlobPurge(Digest),
+}
+
+/// The only regions that may store the images below each prefix; `None` for all. The longest prefix decides.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ResidencyRules(pub BTreeMap<RepoPrefix, Option<BTreeSet<String>>>);
+
+impl ResidencyRules {
+    /// Returns the only regions that may store the images directly below a prefix.
+    #[must_use]
+    pub fn regions(&self, prefix: &RepoPrefix) -> Option<&BTreeSet<String>> {
+        prefix.with_ancestors().iter().rev().find_map(|above| self.0.get(above))?.as_ref()
+    }
+}
+
 /// A step with which a site follows its hub.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FollowChange {
@@ -341,4 +366,11 @@ pub enum FollowChange {
     },
     /// Ends that.
     ReadmitBlobs(Vec<Digest>),
+    /// Records orders that the hub has lost. Requires level 6.
+    MarkLost(Vec<LostOrder>),
+    /// Ends that, because the hub has repeated the orders or the site has lifted them. Requires level 6.
+    UnmarkLost(Vec<LostOrder>),
+    /// Records the `never-outside` settings of the hub. If the site respects them, it then compares everything again.
+    /// Requires level 6.
+    SetResidency(ResidencyRules),
 }

@@ -180,6 +180,9 @@ pub enum UpstreamChange {
         /// From level 5 on, the change is refused unless the settings have this revision; 0 if they must not exist.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         expected: Option<u64>,
+        /// From level 6 on, a site skips the images that `never-outside` at its hub forbids in its regions.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        respects_residency: bool,
     },
     /// Records why the settings of this revision fail, or that they work again.
     SetTrouble {
@@ -229,6 +232,7 @@ pub enum UpstreamChange {
         run: u64,
         change: FollowChange,
     },
-    /// Lets a site follow a source that is older than what it has seen. Requires level 5.
+    /// Lets a site follow a source that is older than what it has seen. Requires level 5. From level 6 on, the site also
+    /// gives up the orders that its hub has lost.
     AcceptOlderSource,
 }

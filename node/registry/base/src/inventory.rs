@@ -1,7 +1,7 @@
 //! The request of a site to its hub, and the response. Both ignore unknown fields, because their versions differ.
 
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{HubState, OriginAge, SiteCursor};
+use portolan_meta::site::{HubState, OriginAge, ResidencyRules, SiteCursor};
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_oci::{Digest, Platform, RepoName, Tag};
 use schemars::JsonSchema;
@@ -85,6 +85,9 @@ pub struct SiteProgressReport {
     pub follower: Option<u32>,
     /// Time since then.
     pub following_ms: u64,
+    /// Its regions, if it skips the images that `never-outside` forbids there.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub regions: BTreeSet<String>,
     #[serde(flatten)]
     #[schemars(skip)]
     pub unknown: BTreeMap<String, Value>,
@@ -109,6 +112,11 @@ pub struct Inventory {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<BTreeMap<String, Vec<String>>>")]
     pub purged_blobs: Option<InventoryPurgedBlobs>,
+    /// The only regions that may store the images below each prefix; `null` for all. The longest prefix decides. Present
+    /// together with `quarantines`, from version 0.6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<BTreeMap<String, Option<Vec<String>>>>")]
+    pub never_outside: Option<ResidencyRules>,
     /// In the order of their names.
     pub repositories: Vec<InventoryRepository>,
     /// If the hub is a site itself: how new its images are, by the ids of the hubs from which they come.

@@ -3,10 +3,10 @@
 use crate::selection::{InventorySelection, RepoChanges};
 use portolan_meta::deletion::{all_repos_below, stored_manifest};
 use portolan_meta::id::RepoId;
-use portolan_meta::level::level;
+use portolan_meta::level::{SITE_RESIDENCY, level};
 use portolan_meta::limits::{QUARANTINED_DIGESTS, TAG_HISTORY};
 use portolan_meta::row::{ManifestPlace, TagEntry, TagRow};
-use portolan_meta::site::{self, OriginAge, Revision};
+use portolan_meta::site::{self, OriginAge, Revision, residency};
 use portolan_meta::site_images::{attachments, attachments_with_attestations, tags_in};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{decisions, gate, query, upstream};
@@ -24,10 +24,12 @@ const MAX_ENTRIES: usize = 100_000;
 impl InventorySelection {
     /// Returns the response to a request that does not wait.
     pub fn read(&self, view: &dyn View) -> Result<Inventory, RegistryError> {
-        let (caches, cursor) = (self.caches(view)?, site::cursor(view, &self.prefix)?);
+        let caches = self.caches(view)?;
+        let cursor = site::cursor(view, &self.prefix)?;
         let after = self.after.and_then(|after| after.within(cursor));
         let has_orders = Some(site::quarantine_revision(view, &self.prefix)?) > after;
         let has_images = Some(site::revisions(view, &self.prefix)?.images) > after;
+        let has_residency = has_orders && level(view)? >= SITE_RESIDENCY;
         Ok(Inventory {
             cluster: site::lineage(view)?,
             caches,
@@ -35,6 +37,7 @@ impl InventorySelection {
             complete: after.is_none(),
             quarantines: has_orders.then(|| self.quarantines(view)).transpose()?,
             purged_blobs: (has_orders && self.accepts_partial).then(|| self.purged_blobs(view)).transpose()?,
+            never_outside: has_residency.then(|| residency::published_rules(view, &self.prefix)).transpose()?,
             repositories: if has_images { self.repositories(view, after)? } else { Vec::new() },
             origins: self.origins(view)?.into_iter().map(|(hub, age)| (hub, age.into())).collect(),
             selections: if after.is_none() { self.own_selections(view)? } else { Vec::new() },

@@ -5,7 +5,7 @@ use portolan_meta::access::principal_name;
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::gate::quarantine_within;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{self, RecentChanges, Revision, SHARED_MS, SILENT_MS, SiteRow, SiteStatement};
+use portolan_meta::site::{self, RecentChanges, Revision, SHARED_MS, SILENT_MS, SiteRow, SiteStatement, residency};
 use portolan_meta::site_images::{ImageSelection, attachments, subject_of};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, upstream};
@@ -17,7 +17,7 @@ use portolan_units::text::printable;
 use portolan_units::time::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const SHARED_ROBOT: &str = "several clusters use this robot, or copies of one disk; give each site its own robot, and \
                             then run `portolan site rm` for this one";
@@ -74,7 +74,7 @@ pub struct SiteReport {
     pub error: Option<String>,
     /// Since when it reports errors, in RFC 3339.
     pub failing_since: Option<String>,
-    /// Whether it serves the requested image; `null` without one, or if the site does not select it.
+    /// Whether it serves the requested image; `null` without one, or if the site does not select it or must not store it.
     pub has_image: Option<bool>,
     /// Number of tags that it has not moved, because an image of their release is quarantined; 0 while it fetches.
     #[serde(default)]
@@ -274,6 +274,9 @@ struct RolledOutImage {
     changed_ms: u64,
     /// Whether it has one of these platforms. Most sites of a fleet select the same ones.
     has_platform: HashMap<Vec<Platform>, bool>,
+    /// The only regions that may store it, and the last change of that.
+    permitted_regions: Option<BTreeSet<String>>,
+    residency_revision: Revision,
 }
 
 impl RolledOutImage {
@@ -301,7 +304,17 @@ impl RolledOutImage {
         // Pushes from before level 4 have no revision.
         let revised_ms = site::revisions(view, &repo.into())?.images.at_ms();
         let changed_ms = attachments(view, row.id, digest, &[])?.changed_ms.min(revised_ms);
-        Ok(Self { repo: repo.clone(), digest, tags, changed_ms, has_platform: HashMap::new() })
+
+        let prefix = RepoPrefix::from(repo);
+        Ok(Self {
+            repo: repo.clone(),
+            digest,
+            tags,
+            changed_ms,
+            has_platform: HashMap::new(),
+            permitted_regions: residency::published_rules(view, &prefix)?.regions(&prefix).cloned(),
+            residency_revision: residency::revision(view, &prefix)?,
+        })
     }
 
     fn has_platform(&mut self, view: &dyn View, platforms: &[Platform]) -> Result<bool, ViewError> {
@@ -320,6 +333,13 @@ impl RolledOutImage {
         site: &SiteStatement,
         done: Option<Revision>,
     ) -> Result<Option<bool>, ViewError> {
+        let regions = residency::reported_regions(view, &site.name)?;
+        if self.permitted_regions.as_ref().is_some_and(|permitted| !regions.is_subset(permitted)) {
+            return Ok(None);
+        }
+
+        // The site may have skipped the image under an earlier `never-outside`.
+        let done = done.filter(|done| regions.is_empty() || *done >= self.residency_revision);
         let has_platform = self.has_platform(view, &site.platforms)?;
         let selected = self.tags.iter().filter(|(tag, _)| site.tags.as_ref().is_none_or(|tags| tags.matches(tag)));
         let has_tag = selected.map(|(tag, moved)| {

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use portolan_meta::codec::encode;
 use portolan_meta::command::Command;
 use portolan_meta::id::PrincipalId;
-use portolan_meta::level::{FLEETS, level};
+use portolan_meta::level::{FLEETS, SITE_RESIDENCY, level};
 use portolan_meta::limits::LOG_ENTRY_BYTES;
 use portolan_meta::row::ChildKind;
 use portolan_meta::site::{
@@ -18,7 +18,7 @@ use portolan_registry_base::image::ImageRef;
 use portolan_registry_base::inventory::{ERROR_CHARS, MAX_LACKING, MAX_PULLED, SiteProgressReport};
 use portolan_registry_base::tasks::unless_leaderless;
 use portolan_registry_content::services::ContentServices;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -50,7 +50,8 @@ impl ReportCollector {
         selection: &InventorySelection,
         report: SiteProgressReport,
     ) -> Result<(), RegistryError> {
-        let (state, now_ms) = (self.node.state.reader.local(), self.node.state.reader.now_ms());
+        let state = self.node.state.reader.local();
+        let now_ms = self.node.state.reader.now_ms();
         if report.pulled.len() > MAX_PULLED || report.lacking.len() > MAX_LACKING {
             let limits = format!("the limits are {MAX_PULLED} pulled images and {MAX_LACKING} lacking tags");
             return Err(EventError::invalid("report", limits).into());
@@ -80,6 +81,7 @@ impl ReportCollector {
             platforms: selection.platforms.clone(),
             without_platform: Some(report.without_platform).filter(|tags| *tags > 0),
             follower: report.follower.map(|id| FollowerRun { id, began_ms, reported_ms: now_ms }),
+            regions: if state.read(level)? >= SITE_RESIDENCY { report.regions } else { BTreeSet::new() },
         };
         self.keep(if state.read(level)? >= FLEETS { statement } else { statement.for_level_4() })
     }

@@ -8,12 +8,12 @@ use crate::report::{
     DeselectedTags, ImportFailure, ImportReport, ImportRequest, TagComparison, UpstreamReport, UpstreamSettings,
     UpstreamState, UpstreamsReport,
 };
-use crate::site_settings::{checked_following, deselected};
+use crate::site_settings::{checked_following, deselected, ignores_residency, restricted_prefixes};
 use crate::table::Upstreams;
 use crate::upstream::{Upstream, within};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use portolan_meta::keyring::sealed;
-use portolan_meta::level::{FLEETS, SITES, UPSTREAM_RECORDS, UPSTREAMS};
+use portolan_meta::level::{FLEETS, SITE_RESIDENCY, SITES, UPSTREAM_RECORDS, UPSTREAMS};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::NodeRow;
 use portolan_meta::site;
@@ -70,8 +70,11 @@ impl Upstreams {
             let given = wanted.credentials.take();
             check_login(given.as_deref(), wanted.credential_helper.as_deref())?;
             let accepts_older = wanted.accept_older;
+            let ignores_residency = wanted.ignore_never_outside;
             let mut row = checked_row(prefix, wanted)?;
-            self.check_levels(&row, accepts_older).await?;
+            self.check_levels(&row, accepts_older, ignores_residency).await?;
+            let respects_residency = row.follow.is_some() && !ignores_residency;
+            let change = |row, credentials| UpstreamChange::Set { row, credentials, expected, respects_residency };
 
             let has_new_login = given.is_some() || row.credential_helper.is_some();
             let state = node.state.reader.at_level(UPSTREAMS, "upstreams").await?;
@@ -99,7 +102,7 @@ impl Upstreams {
             let changed = secret_changes("credentials", old, login.as_deref().unwrap_or_default());
             let trial = Upstream::new(row.clone(), node, &self.workers);
             if is_dry_run {
-                trial.rehearse(UpstreamChange::Set { row: Box::new(row), credentials: None, expected }).await?;
+                trial.rehearse(change(Box::new(row), None)).await?;
                 return Ok(UpstreamsReport { changed, deselected, ..self.report().await? });
             }
             let are_kept = !has_new_login && (kept.is_some() || row.credential_helper.is_some());
@@ -109,7 +112,7 @@ impl Upstreams {
                 Some(login) => Some(node.credentials.encrypt(&name, &login).await?),
                 None => None,
             };
-            trial.change(UpstreamChange::Set { row: Box::new(row), credentials, expected }).await?;
+            trial.change(change(Box::new(row), credentials)).await?;
             if accepts_older {
                 trial.change(UpstreamChange::AcceptOlderSource).await?;
             }
@@ -118,12 +121,18 @@ impl Upstreams {
         })
     }
 
-    async fn check_levels(&self, row: &UpstreamRow, accepts_older: bool) -> Result<(), RegistryError> {
+    async fn check_levels(
+        &self,
+        row: &UpstreamRow,
+        accepts_older: bool,
+        ignores_residency: bool,
+    ) -> Result<(), RegistryError> {
         let features = [
             (row.credential_helper.is_some(), UPSTREAM_RECORDS, "credential helpers"),
             (row.follow.is_some(), SITES, "sites"),
             (row.follow.as_ref().is_some_and(|follow| !follow.platforms.is_empty()), FLEETS, "the platforms of sites"),
             (accepts_older, FLEETS, "the ages of the sources of sites"),
+            (ignores_residency, SITE_RESIDENCY, "the never-outside settings of hubs"),
         ];
         for (_, level, feature) in features.into_iter().filter(|(is_used, ..)| *is_used) {
             self.node.state.reader.at_level(level, feature).await?;
@@ -320,12 +329,14 @@ impl Upstream {
     }
 
     async fn report(self: Arc<Self>) -> Result<UpstreamReport, RegistryError> {
-        let (row, health) = (&self.row, self.health().await?);
+        let row = &self.row;
+        let health = self.health().await?;
         let progress = self.read(|view| site::progress(view, &row.prefix))?;
         let pass = self.read(|view| upstream::import(view, &row.prefix))?;
         // Commands poll the report of a migration, whose list may be long.
         let from = if row.migrates { Vec::new() } else { self.read(|view| upstream::import_list(view, &row.prefix))? };
-        let (now_ms, has_counts) = (self.node.state.reader.now_ms(), self.is_upgraded()?);
+        let now_ms = self.node.state.reader.now_ms();
+        let has_counts = self.is_upgraded()?;
         let import = |pass: ImportRow| ImportReport {
             waiting: health.import_wait.filter(|_| pass.ended_ms.is_none()),
             ..import_report(ImportRow { is_last: pass.is_last && has_counts, ..pass }, now_ms)
@@ -350,6 +361,8 @@ impl Upstream {
             tags: row.follow.as_ref().and_then(|follow| follow.tags.clone()).map(String::from),
             bytes_per_second: row.follow.as_ref().and_then(|follow| follow.bytes_per_second),
             platforms: platforms_of(row),
+            ignore_never_outside: self.read(|view| ignores_residency(view, row))?,
+            restricted: self.read(|view| restricted_prefixes(view, row))?,
             current: health.following.is_current,
             current_as_of: health.following.current_ms.or(progress.current_ms).map(rfc3339),
             delta_saved_bytes: progress.saved_bytes,

@@ -53,6 +53,9 @@ pub struct UpstreamSettings {
     /// Up to 16 platforms that a site fetches ahead, such as `linux/arm64`; empty for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<String>,
+    /// Lets a site store images that `never-outside` at its hub forbids in its regions. Otherwise it skips them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_never_outside: bool,
     /// Lets a site follow an older or narrower source. That may undo quarantines and purges, and delete tags. It is not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_older: bool,
@@ -155,6 +158,12 @@ pub struct UpstreamReport {
     /// The platforms that it fetches ahead; empty for all.
     #[serde(default)]
     pub platforms: Vec<String>,
+    /// Whether a site stores images that `never-outside` at its hub forbids in its regions. `null` until the upgrade to
+    /// version 0.6 is finished; until then, each site stores them.
+    pub ignore_never_outside: Option<bool>,
+    /// The prefixes whose images a site skips for that reason.
+    #[serde(default)]
+    pub restricted: Vec<String>,
     /// Whether a site has all changes of its hub.
     #[serde(default)]
     pub current: bool,

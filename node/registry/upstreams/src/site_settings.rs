@@ -2,6 +2,8 @@
 
 use crate::report::{DeselectedTags, UpstreamSettings};
 use portolan_meta::deletion::all_repos_below;
+use portolan_meta::level::{SITE_RESIDENCY, level};
+use portolan_meta::site::residency;
 use portolan_meta::site_images::tags_in;
 use portolan_meta::tag_pattern::TagPattern;
 use portolan_meta::upstream::{FollowSettings, UpstreamRow};
@@ -24,8 +26,9 @@ pub(crate) fn checked_following(wanted: &UpstreamSettings) -> Result<Option<Foll
     };
 
     let follows = wanted.follow == Some(true);
-    if !follows && (settings != FollowSettings::default() || wanted.accept_older) {
-        return Err(UpstreamError::invalid("follow", "--tags, --platforms, --rate and --accept-older need --follow"));
+    if !follows && (settings != FollowSettings::default() || wanted.accept_older || wanted.ignore_never_outside) {
+        let reason = "--tags, --platforms, --rate, --ignore-never-outside and --accept-older need --follow";
+        return Err(UpstreamError::invalid("follow", reason));
     }
     if follows && wanted.migrate {
         return Err(UpstreamError::invalid("follow", "a site accepts no pushes; give either --follow or --migrate"));
@@ -35,6 +38,22 @@ pub(crate) fn checked_following(wanted: &UpstreamSettings) -> Result<Option<Foll
         return Err(UpstreamError::invalid("platforms", format_args!("the limit is {MAX_PLATFORMS}; omit it for all")));
     }
     Ok(follows.then_some(settings))
+}
+
+/// Whether an upstream is a site with `--ignore-never-outside`; `None` while the cluster does not know that option.
+pub(crate) fn ignores_residency(view: &dyn View, row: &UpstreamRow) -> Result<Option<bool>, ViewError> {
+    let is_ignored = row.follow.is_some() && !residency::of_site(view, &row.prefix)?.is_respected;
+    Ok((level(view)? >= SITE_RESIDENCY).then_some(is_ignored))
+}
+
+/// Returns the prefixes that a site skips because of `never-outside` at its hub.
+pub(crate) fn restricted_prefixes(view: &dyn View, row: &UpstreamRow) -> Result<Vec<String>, ViewError> {
+    let known = residency::of_site(view, &row.prefix)?;
+    let mut prefixes = Vec::new();
+    for prefix in known.rules.0.keys() {
+        prefixes.extend(known.restriction(view, prefix)?.map(|_| prefix.as_str().to_owned()));
+    }
+    Ok(prefixes)
 }
 
 /// Returns the stored tags that a site selects with its old settings, and not with the new ones.

@@ -10,6 +10,7 @@ use portolan_meta::command::Command;
 use portolan_meta::id::NodeId;
 use portolan_meta::level::{UPSTREAM_RECORDS, level};
 use portolan_meta::row::{Child, ChildKind, NodeRow};
+use portolan_meta::site::residency;
 use portolan_meta::upstream::{self, ImportRow, UpstreamChange, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{query, site};
@@ -224,8 +225,19 @@ impl Upstream {
         Ok(self.client.get_or_init(|| client))
     }
 
+    /// Each request for the content of a repository gets its name here, so a site fetches nothing that it must not store.
     pub(crate) fn remote_name(&self, repo: &RepoName) -> Result<String, UpstreamError> {
-        self.row.remote_name(repo).ok_or(UpstreamError::NotFound)
+        let name = self.row.remote_name(repo).ok_or(UpstreamError::NotFound)?;
+        let restriction = self
+            .read(|view| Ok(residency::of_site(view, &self.row.prefix)?.restriction(view, &repo.into())?.cloned()))?;
+
+        let Some(permitted) = restriction else { return Ok(name) };
+        Err(UpstreamError::Denied(format!(
+            "never-outside at the hub restricts {repo} to the regions [{}], so this site must not store it; pull it from \
+             the hub, or let an admin run `portolan upstream set {} --merge --ignore-never-outside` at the site",
+            Vec::from_iter(permitted).join(", "),
+            self.row.prefix.as_argument()
+        )))
     }
 
     /// See [`ranked`].

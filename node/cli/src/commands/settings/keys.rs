@@ -111,6 +111,7 @@ const UPSTREAM: &[SettingKey] = &[
     key("tags", Text(spellings::globs), "Tags that a site fetches ahead").needs(&["follow"]),
     key("platforms", Set(spellings::platform), "Platforms that a site fetches ahead").needs(&["follow"]),
     key("rate", Text(spellings::fetch_rate), "Limit of these fetches per second and node").needs(&["follow"]),
+    key("ignore_never_outside", Flag, "Also store images that never_outside at the hub restricts").needs(&["follow"]),
 ];
 
 const DOWNSTREAM: &[SettingKey] = &[

@@ -292,6 +292,7 @@ pub(super) fn upstream(report: &UpstreamReport) -> Value {
         "follow": report.follow,
         "tags": report.tags,
         "platforms": report.platforms,
+        "ignore_never_outside": report.ignore_never_outside,
         "rate": report.bytes_per_second.map(|rate| format!("{rate}B")),
     })
 }

@@ -91,6 +91,7 @@ pub(super) fn upstream(entry: &SettingEntry) -> UpstreamSettings {
         tags: entry.text("tags"),
         bytes_per_second: entry.parsed("rate", crate::cli::fetch_rate),
         platforms: entry.list("platforms"),
+        ignore_never_outside: entry.has("ignore_never_outside"),
         accept_older: false,
     }
 }

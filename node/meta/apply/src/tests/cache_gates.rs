@@ -21,7 +21,12 @@ fn of_upstream(change: UpstreamChange) -> Command {
 
 fn with_cache(level: u32) -> World {
     let mut world = raised(World::at_level_3(), level);
-    let set = UpstreamChange::Set { row: Box::<UpstreamRow>::default(), credentials: None, expected: None };
+    let set = UpstreamChange::Set {
+        row: Box::<UpstreamRow>::default(),
+        credentials: None,
+        expected: None,
+        respects_residency: false,
+    };
     assert_eq!(world.run(1, of_upstream(set)), Outcome::Done);
     world
 }

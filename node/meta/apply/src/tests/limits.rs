@@ -58,7 +58,7 @@ fn create_unchecked(world: &mut World, change: AccessChange) -> PrincipalId {
 
 fn set_upstream(world: &mut World, name: &str) -> Outcome {
     let row = Box::new(UpstreamRow { prefix: prefix(name), ..UpstreamRow::default() });
-    let change = Box::new(UpstreamChange::Set { row, credentials: None, expected: None });
+    let change = Box::new(UpstreamChange::Set { row, credentials: None, expected: None, respects_residency: false });
     world.run(1, Command::Upstream { prefix: prefix(name), change })
 }
 

@@ -34,7 +34,7 @@ fn with_upstream(level: u32, migrates: bool) -> World {
     let mut world = World::at_level_3();
     world.run(1, Command::RaiseLevel { level });
     let row = Box::new(UpstreamRow { migrates, ..UpstreamRow::default() });
-    change(&mut world, UpstreamChange::Set { row, credentials: None, expected: None });
+    change(&mut world, UpstreamChange::Set { row, credentials: None, expected: None, respects_residency: false });
     fetch(&mut world, "a");
     world
 }
@@ -96,7 +96,7 @@ fn a_cache_that_becomes_a_migration_fetches_evicted_tags_again() {
         let mut world = with_upstream(level, false);
         world.run(1, Command::DeleteTag { repo: repo("app"), tag: tag("v1"), by: format!("{RULE_AUTHOR}unused\"") });
         let row = Box::new(UpstreamRow { migrates: true, ..UpstreamRow::default() });
-        change(&mut world, UpstreamChange::Set { row, credentials: None, expected: None });
+        change(&mut world, UpstreamChange::Set { row, credentials: None, expected: None, respects_residency: false });
         fetch(&mut world, "b");
         assert_eq!(followed(&world).digest, expected, "level {level}");
     }
@@ -111,7 +111,7 @@ fn a_prefix_can_be_a_cache_again_once_it_has_no_images() {
         let row = Box::new(UpstreamRow { prefix: prefix.clone(), ..UpstreamRow::default() });
         let set = Command::Upstream {
             prefix,
-            change: Box::new(UpstreamChange::Set { row, credentials: None, expected: None }),
+            change: Box::new(UpstreamChange::Set { row, credentials: None, expected: None, respects_residency: false }),
         };
         assert!(matches!(world.run(1, set.clone()), Outcome::Refused(_)));
         world

@@ -98,6 +98,7 @@ pub const UPSTREAM: &[ProtectedKey] = &[
     key("tags", WeakerIf::Replaced, "the site fetches and keeps other tags"),
     key("platforms", WeakerIf::LimitNarrows, "the site cannot serve other platforms offline"),
     optional("rate"),
+    key("ignore_never_outside", WeakerIf::Set, "the site stores repositories that never-outside at its hub restricts"),
     key("migrate", WeakerIf::Dropped, "the prefix refuses pushes"),
 ];
 

@@ -5,7 +5,7 @@ use super::writer::FollowWriter;
 use flate2::read::GzDecoder;
 use portolan_meta::glob::excluded;
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE, PulledImage, SiteCursor};
+use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE, PulledImage, SiteCursor, residency};
 use portolan_meta::upstream::UpstreamRow;
 use portolan_registry_base::config::ms;
 use portolan_registry_base::error::RegistryError;
@@ -162,7 +162,7 @@ impl HubLink {
         wait: u64,
         news: &mpsc::Sender<HubNews>,
     ) -> Result<Option<SiteCursor>, UpstreamError> {
-        let report = Some(self.next_report(pulled));
+        let report = Some(self.next_report(pulled)?);
         let upstream = &self.writer.upstream;
         let client = upstream.client()?;
         let request = InventoryRequest { after: self.after, wait, report, ..selection(&upstream.row)? };
@@ -188,11 +188,15 @@ impl HubLink {
         }
     }
 
-    fn next_report(&mut self, pulled: &[PulledImage]) -> SiteProgressReport {
+    fn next_report(&mut self, pulled: &[PulledImage]) -> Result<SiteProgressReport, RegistryError> {
         let upstream = &self.writer.upstream;
+        let is_respected = upstream.read(|view| residency::of_site(view, &upstream.row.prefix))?.is_respected;
+        let regions = is_respected.then(|| upstream.read(residency::storing_regions)).transpose()?;
+
         let now_ms = upstream.node.state.reader.now_ms();
         let remote = |image: &PulledImage| Some(format!("{}@{}", upstream.row.remote_name(&image.repo)?, image.digest));
-        SiteProgressReport {
+        Ok(SiteProgressReport {
+            regions: regions.unwrap_or_default(),
             cluster: upstream.node.layers.consensus.cluster_id().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             follower: Some(self.id),
@@ -200,6 +204,6 @@ impl HubLink {
             lag_ms: upstream.follow_status().current_ms.map(|current_ms| now_ms.saturating_sub(current_ms)),
             pulled: pulled.iter().filter_map(remote).collect(),
             ..self.report.borrow_and_update().clone()
-        }
+        })
     }
 }

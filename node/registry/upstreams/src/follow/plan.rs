@@ -3,12 +3,13 @@
 //! An inventory only adds to the open work. Each decision compares that work with the state, so it does not matter
 //! which steps of the previous one were carried out.
 //!
-//! Reading order: `terms`; `failures`; `sources`; `memory`; `orders`; `survey`; `releases`; `slots`; `deletions`;
+//! Reading order: `terms`; `failures`; `sources`; `lost`; `memory`; `orders`; `survey`; `releases`; `slots`; `deletions`;
 //! `room`; `decision`. The test in `model` runs it against a hub.
 
 mod decision;
 mod deletions;
 mod failures;
+mod lost;
 mod memory;
 #[cfg(test)]
 mod model;

@@ -23,7 +23,7 @@ fn judged(subject: impl std::fmt::Display, result: Result<(), RegistryError>) ->
 impl FollowWriter {
     pub(super) async fn carry_out(&self, step: FollowStep) -> StepResult {
         match step {
-            FollowStep::Record(progress) => self.commit(FollowChange::Record(progress)).await.map(Ok),
+            FollowStep::Record(change) => self.commit(change).await.map(Ok),
             FollowStep::Obey(orders) => self.obey(orders).await,
             FollowStep::Move(release) => self.move_release(release).await,
             FollowStep::Delete(deletion) => self.delete(deletion.into()).await,

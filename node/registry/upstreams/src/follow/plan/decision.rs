@@ -8,7 +8,7 @@ use super::terms::{
 };
 use super::{deletions, orders, room};
 use portolan_meta::level::{FLEETS, level};
-use portolan_meta::site::{self, FollowProgress, OriginAges, SiteCursor};
+use portolan_meta::site::{self, FollowChange, FollowProgress, OriginAges, SiteCursor};
 use portolan_meta::view::ViewError;
 use portolan_oci::RepoName;
 use portolan_registry_base::inventory::{ERROR_CHARS, MAX_LACKING, SiteProgressReport};
@@ -35,10 +35,15 @@ pub(crate) fn decide(
         memory.note(event, site, &mut progress)?;
     }
 
-    let mut outcome = match memory.due_orders(site)? {
-        // The orders change what everything else would be compared with.
-        Some(orders) => Assessment::of_orders(orders, &mut progress),
-        None => memory.assess(site)?,
+    // Each of these changes what everything after it would be compared with.
+    let lost = orders::in_chunks(std::mem::take(&mut memory.lost), FollowChange::MarkLost);
+    let residency = memory.residency.take().map(FollowChange::SetResidency);
+    let outcome = if !lost.is_empty() || residency.is_some() {
+        Assessment { is_busy: true, ..Assessment::default() }
+    } else if let Some(orders) = memory.due_orders(site)? {
+        Assessment::of_orders(orders, &mut progress)
+    } else {
+        memory.assess(site)?
     };
     let report = memory.conclude(site, &outcome, &mut progress);
 
@@ -49,11 +54,11 @@ pub(crate) fn decide(
     if progress != recorded || is_old || memory.status.outage.is_some() {
         progress.current_ms = memory.status.current_ms;
     }
-    if progress != recorded {
-        outcome.steps.insert(0, FollowStep::Record(progress));
-    }
 
-    let Assessment { steps, fetches, .. } = outcome;
+    // Once the progress is recorded, no later inventory shows that orders were lost. New rules may end this follower.
+    let records = lost.into_iter().chain((progress != recorded).then_some(FollowChange::Record(progress)));
+    let steps = records.chain(residency).map(FollowStep::Record).chain(outcome.steps).collect();
+    let fetches = outcome.fetches;
     Ok(FollowDecision { steps, fetches, status: memory.status.clone(), report, rejection: memory.rejection.clone() })
 }
 

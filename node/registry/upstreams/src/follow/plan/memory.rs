@@ -1,16 +1,19 @@
 //! The open work of a follower, and how events change it.
 
 use super::failures::Failures;
-use super::sources;
 use super::terms::{
     FailureKind, FetchResult, FollowEvent, Release, SiteFacts, SiteTag, StepFailure, WantedTag, WorkItem,
 };
+use super::{lost, sources};
 use crate::questions::FollowStatus;
 use portolan_meta::deletion::all_repos_below;
 use portolan_meta::glob::{excluded, matches_glob};
-use portolan_meta::level::FLEETS;
+use portolan_meta::level::{FLEETS, SITE_RESIDENCY, level};
 use portolan_meta::limits::TAG_HISTORY;
-use portolan_meta::site::{self, FollowProgress, HubIdentity, OriginAge, SiteCursor};
+use portolan_meta::policy::RepoPrefix;
+use portolan_meta::site::{
+    self, FollowProgress, HubIdentity, LostOrder, OriginAge, ResidencyRules, SiteCursor, residency,
+};
 use portolan_meta::site_images::{subject_of, tags_in};
 use portolan_meta::view::ViewError;
 use portolan_meta::{query, upstream};
@@ -89,6 +92,9 @@ impl OpenWork {
 pub(crate) struct FollowMemory {
     pub(super) heard: Option<HeardInventory>,
     pub(super) rejection: Option<String>,
+    /// Orders that the hub has lost, and its changed `never-outside` settings. The next decision records both.
+    pub(super) lost: BTreeSet<LostOrder>,
+    pub(super) residency: Option<ResidencyRules>,
     pub(super) work: OpenWork,
     pub(super) failures: Failures,
     /// Images that a fetch has found complete and durable.
@@ -173,6 +179,11 @@ impl FollowMemory {
         site: &SiteFacts<'_>,
         progress: &mut FollowProgress,
     ) -> Result<(), ViewError> {
+        self.lost.extend(lost::lost_by(site, &progress.origins, &inventory)?);
+        if let Some(rules) = &inventory.never_outside {
+            self.residency = changed_residency(site, rules)?;
+        }
+
         let origins = sources::note_states(&mut progress.origins, &inventory, site.now_ms);
         let Inventory { cluster, caches, cursor, complete, quarantines, purged_blobs, repositories, level, .. } =
             inventory;
@@ -225,7 +236,7 @@ impl FollowMemory {
         Ok(())
     }
 
-    fn accept_repository(&mut self, listed: InventoryRepository, site: &SiteFacts<'_>) -> Result<(), ViewError> {
+    fn accept_repository(&mut self, mut listed: InventoryRepository, site: &SiteFacts<'_>) -> Result<(), ViewError> {
         let local = site.row.local_name(listed.name.as_str()).unwrap_or_default();
         let is_selected = upstream::selects_name(&site.row.prefix, &site.row.only, &local);
         let name = match local.parse::<RepoName>() {
@@ -248,6 +259,11 @@ impl FollowMemory {
         let [only, tags] = &mut self.unmatched;
         only.retain(|glob| !upstream::selects(&site.row.prefix, std::slice::from_ref(glob), &name));
         tags.retain(|glob| !listed.tags.iter().any(|entry| matches_glob(entry.tag.as_str(), glob)));
+
+        // The tags that the site has from before the restriction go like those that the hub has deleted.
+        if residency::of_site(site.view, &site.row.prefix)?.restriction(site.view, &(&name).into())?.is_some() {
+            listed.tags.clear();
+        }
 
         let in_repo = |tag: Tag| SiteTag { repo: name.clone(), tag };
         let mut replaced = BTreeMap::new();
@@ -352,6 +368,16 @@ impl FollowMemory {
         }
         self.work.tags.insert(wanted.name.clone(), OpenTag { wanted: Arc::new(wanted), ..known });
     }
+}
+
+/// Returns the rules of the hub with the names of the site, if the site has yet to record them.
+fn changed_residency(site: &SiteFacts<'_>, listed: &ResidencyRules) -> Result<Option<ResidencyRules>, ViewError> {
+    let local = |prefix: &RepoPrefix| RepoPrefix::parse(&site.row.local_name(prefix.as_str())?).ok();
+    let rules = listed.0.iter().filter_map(|(prefix, regions)| Some((local(prefix)?, regions.clone())));
+    let rules = ResidencyRules(rules.collect());
+
+    let is_new = rules != residency::of_site(site.view, &site.row.prefix)?.rules;
+    Ok((is_new && level(site.view)? >= SITE_RESIDENCY).then_some(rules))
 }
 
 /// Removes the tags of one repository.

@@ -7,11 +7,12 @@
 //! 3. A quarantined or purged image never returns without a newer decision.
 //! 4. A held image goes only by a purge that names it, or its content in its repository.
 //!
-//! Reading order: `cluster`; `hub`; `site`; `world`.
+//! Reading order: `cluster`; `hub`; `site`; `world`. `protections` has the histories with a restore or a `never-outside`.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod cluster;
 mod hub;
+mod protections;
 mod site;
 mod world;
 

@@ -1,18 +1,18 @@
 //! The changes with which a site takes over the quarantines and purges of its hub.
 
+use super::lost::taken_over;
 use super::memory::{OpenOrders, PurgeOrders};
 use super::terms::{HubOrder, SiteFacts};
 use portolan_meta::deletion::{hold_names, owning_subject, stored_manifest, unfinished_purges};
-use portolan_meta::gate::{self, QuarantineRow};
+use portolan_meta::gate::QuarantineRow;
 use portolan_meta::id::RepoId;
 use portolan_meta::level::{FLEETS, level};
-use portolan_meta::limits::QUARANTINED_DIGESTS;
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::query;
 use portolan_meta::row::{ChildKind, ManifestPlace};
-use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE};
+use portolan_meta::site::{self, FollowChange, ITEMS_PER_CHANGE, LostOrder};
 use portolan_meta::site_images::subject_of;
-use portolan_meta::upstream::{UPSTREAM_AUTHOR, UpstreamRow, upstreams};
+use portolan_meta::upstream::{UPSTREAM_AUTHOR, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use portolan_registry_base::contents::contents;
@@ -22,9 +22,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns what the state lacks of the orders.
 pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<HubOrder>, ViewError> {
+    let lost = site::lost_orders(site.view, &site.row.prefix)?;
     let mut orders = Vec::new();
     if let Some(listed) = &open.quarantines {
-        orders.extend(quarantine_changes(site, listed)?.into_iter().map(HubOrder::Change));
+        orders.extend(quarantine_changes(site, listed, &lost)?.into_iter().map(HubOrder::Change));
     }
 
     let blobs = open.blobs.as_ref().map(|listed| with_local_names(site.row, listed));
@@ -34,7 +35,7 @@ pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<Hub
     let interrupted: Vec<ManifestPlace> =
         unfinished.into_iter().filter(|(_, purge)| purge.nodes.contains(&site.node)).map(|(image, _)| image).collect();
     for name in BTreeSet::from_iter(open.purges.keys().chain(with_blobs.keys())) {
-        let purges = RepoPurges { view: site.view, name, interrupted: &interrupted };
+        let purges = RepoPurges { view: site.view, name, interrupted: &interrupted, lost: &lost };
         let unnamed = with_blobs.get(name).map_or(&[][..], Vec::as_slice);
         orders.extend(purges.orders(open.purges.get(name).unwrap_or(&PurgeOrders::default()), unnamed)?);
     }
@@ -43,13 +44,17 @@ pub(super) fn lacking(site: &SiteFacts<'_>, open: &OpenOrders) -> Result<Vec<Hub
     if let Some(blobs) = &blobs
         && level(site.view)? >= FLEETS
     {
-        orders.extend(blob_records(site, blobs)?.into_iter().map(HubOrder::Change));
+        orders.extend(blob_records(site, blobs, &lost)?.into_iter().map(HubOrder::Change));
     }
     Ok(orders)
 }
 
-/// Lifts only quarantines that have come from the hub.
-fn quarantine_changes(site: &SiteFacts<'_>, listed: &[InventoryQuarantine]) -> Result<Vec<FollowChange>, ViewError> {
+/// Lifts only quarantines that have come from the hub, and that the hub has not lost.
+fn quarantine_changes(
+    site: &SiteFacts<'_>,
+    listed: &[InventoryQuarantine],
+    lost: &BTreeSet<LostOrder>,
+) -> Result<Vec<FollowChange>, ViewError> {
     let by_subject = |row: QuarantineRow| ((row.prefix.clone(), row.image), row);
     let wanted: BTreeMap<_, _> =
         listed.iter().filter_map(|one| local_quarantine(site.row, one)).map(by_subject).collect();
@@ -61,16 +66,15 @@ fn quarantine_changes(site: &SiteFacts<'_>, listed: &[InventoryQuarantine]) -> R
             changes.push(FollowChange::Quarantine(row));
         }
     }
-    changes.extend(known.into_keys().map(|(prefix, image)| FollowChange::Lift { prefix, image }));
-    Ok(changes)
-}
 
-fn taken_over(view: &dyn View, own: &UpstreamRow) -> Result<Vec<QuarantineRow>, ViewError> {
-    let all = upstreams(view)?;
-    let (mut rows, _) = gate::quarantines(view, None, QUARANTINED_DIGESTS)?;
-    let owner = |prefix: &RepoPrefix| all.iter().rfind(|row| row.follow.is_some() && row.prefix.contains(prefix));
-    rows.retain(|row| row.by == UPSTREAM_AUTHOR && owner(&row.prefix).is_some_and(|owner| owner.id == own.id));
-    Ok(rows)
+    let mut ended: BTreeSet<_> = lost.iter().filter(|order| matches!(order, LostOrder::Quarantine(..))).collect();
+    for (prefix, image) in known.into_keys() {
+        if !ended.remove(&LostOrder::Quarantine(prefix.clone(), image)) {
+            changes.push(FollowChange::Lift { prefix, image });
+        }
+    }
+    changes.extend(in_chunks(ended.into_iter().cloned().collect(), FollowChange::UnmarkLost));
+    Ok(changes)
 }
 
 fn local_quarantine(own: &UpstreamRow, listed: &InventoryQuarantine) -> Option<QuarantineRow> {
@@ -140,7 +144,11 @@ fn is_in_held_image(view: &dyn View, name: &RepoName, repo: RepoId, manifest: Di
 }
 
 /// The record of the purged blobs is for the sites of this site, and for partial downloads.
-fn blob_records(site: &SiteFacts<'_>, listed: &InventoryPurgedBlobs) -> Result<Vec<FollowChange>, ViewError> {
+fn blob_records(
+    site: &SiteFacts<'_>,
+    listed: &InventoryPurgedBlobs,
+    lost: &BTreeSet<LostOrder>,
+) -> Result<Vec<FollowChange>, ViewError> {
     let mut rows = site::purged_blobs(site.view)?;
     rows.retain(|row| row.prefixes.contains(&site.row.prefix));
     let mut known: InventoryPurgedBlobs = rows.into_iter().map(|row| (row.digest, row.repos)).collect();
@@ -156,12 +164,16 @@ fn blob_records(site: &SiteFacts<'_>, listed: &InventoryPurgedBlobs) -> Result<V
     for (repos, blobs) in unrecorded {
         changes.extend(in_chunks(blobs, |blobs| FollowChange::BarBlobs { repos: repos.clone(), blobs }));
     }
+
+    let mut ended: BTreeSet<_> = lost.iter().filter(|order| matches!(order, LostOrder::BlobPurge(_))).collect();
+    known.retain(|blob, _| !ended.remove(&LostOrder::BlobPurge(*blob)));
     changes.extend(in_chunks(known.into_keys().collect(), FollowChange::ReadmitBlobs));
+    changes.extend(in_chunks(ended.into_iter().cloned().collect(), FollowChange::UnmarkLost));
     Ok(changes)
 }
 
-fn in_chunks(digests: BTreeSet<Digest>, change: impl Fn(Vec<Digest>) -> FollowChange) -> Vec<FollowChange> {
-    Vec::from_iter(digests).chunks(ITEMS_PER_CHANGE).map(|chunk| change(chunk.to_vec())).collect()
+pub(super) fn in_chunks<T: Clone>(items: BTreeSet<T>, change: impl Fn(Vec<T>) -> FollowChange) -> Vec<FollowChange> {
+    Vec::from_iter(items).chunks(ITEMS_PER_CHANGE).map(|chunk| change(chunk.to_vec())).collect()
 }
 
 /// Returns the stored ones of these manifests, each after the indexes that list it. The site may have kept an index
@@ -196,6 +208,7 @@ struct RepoPurges<'a> {
     name: &'a RepoName,
     /// The purges whose bytes this node may still have.
     interrupted: &'a [ManifestPlace],
+    lost: &'a BTreeSet<LostOrder>,
 }
 
 impl RepoPurges<'_> {
@@ -210,8 +223,11 @@ impl RepoPurges<'_> {
             barred.extend(site::purged(self.view, self.name, digest)?.is_none().then_some(*digest));
         }
 
+        let order = |digest: &Digest| LostOrder::Purge(self.name.clone(), *digest);
+        let repeated = open.purged.iter().map(order).filter(|order| self.lost.contains(order)).collect();
+
         let mut readmitted = &barred - &open.purged;
-        for digest in &open.readmitted {
+        for digest in open.readmitted.iter().filter(|digest| !self.lost.contains(&order(digest))) {
             readmitted.extend(self.is_from_hub(digest)?.then_some(*digest));
         }
 
@@ -223,7 +239,8 @@ impl RepoPurges<'_> {
         }
 
         let bars = in_chunks(barred, |digests| FollowChange::Bar { repo: self.name.clone(), digests });
-        let ends = in_chunks(readmitted, |digests| FollowChange::Readmit { repo: self.name.clone(), digests });
+        let mut ends = in_chunks(readmitted, |digests| FollowChange::Readmit { repo: self.name.clone(), digests });
+        ends.extend(in_chunks(repeated, FollowChange::UnmarkLost));
         let purges = purges.into_iter().map(|digest| HubOrder::Purge(self.name.clone(), digest));
         Ok(bars.into_iter().map(HubOrder::Change).chain(purges).chain(ends.into_iter().map(HubOrder::Change)).collect())
     }

@@ -4,6 +4,7 @@ use super::terms::WantedTag;
 use crate::resolver::MAX_MANIFESTS;
 use crate::upstream::is_usable;
 use portolan_meta::row::ChildKind;
+use portolan_meta::site::{self, LostOrder};
 use portolan_meta::upstream::{self, UPSTREAM_AUTHOR, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{gate, query};
@@ -86,12 +87,36 @@ impl ImageWalk<'_> {
         self.found.obstacle.get_or_insert_with(|| ImageObstacle::Refused(reason.to_string()));
     }
 
+    fn is_lost(&self, order: &LostOrder) -> Result<bool, ViewError> {
+        Ok(site::lost_orders(self.view, &self.row.prefix)?.contains(order))
+    }
+
     fn check_quarantine(&mut self, digest: &Digest) -> Result<(), ViewError> {
         let repo = &self.tag.name.repo;
         match gate::quarantine(self.view, repo, digest)? {
+            Some(row) if self.is_lost(&LostOrder::Quarantine(row.prefix.clone(), row.image))? => {
+                self.refuse(format_args!(
+                    "the hub has lost the quarantine of {}, which this site keeps; quarantine the image again at the \
+                     hub, or lift the quarantine at the site",
+                    row.image
+                ));
+            }
             Some(row) if row.by == UPSTREAM_AUTHOR => drop(self.found.obstacle.get_or_insert(ImageObstacle::Withheld)),
             Some(row) => self.refuse(GateError::from(row.refusal(repo, row.image))),
             None => {}
+        }
+        Ok(())
+    }
+
+    fn refuse_purged(&mut self, digest: Digest) -> Result<(), ViewError> {
+        if self.is_lost(&LostOrder::Purge(self.tag.name.repo.clone(), digest))? {
+            self.refuse(format_args!(
+                "the hub has lost the purge of {digest}, which this site keeps; purge it again at the hub, or run \
+                 `portolan upstream set {} --merge --accept-older` at the site",
+                self.row.prefix.as_argument()
+            ));
+        } else {
+            self.refuse(format_args!("{digest} was purged at this site"));
         }
         Ok(())
     }
@@ -107,7 +132,7 @@ impl ImageWalk<'_> {
 
         let Some(stored) = query::manifest(self.view, repo, &digest)? else {
             if upstream::is_deleted(self.view, self.row, repo, &digest)? {
-                self.refuse(format_args!("{digest} was purged at this site"));
+                self.refuse_purged(digest)?;
             }
             self.found.missing_manifests.push(digest);
             return Ok(());

@@ -2,7 +2,7 @@
 
 use crate::questions::FollowStatus;
 use portolan_meta::id::NodeId;
-use portolan_meta::site::{FollowChange, FollowProgress};
+use portolan_meta::site::FollowChange;
 use portolan_meta::site_images::ImageSelection;
 use portolan_meta::upstream::{FollowSettings, UPSTREAM_AUTHOR, UpstreamRow};
 use portolan_meta::view::{View, ViewError};
@@ -158,7 +158,8 @@ impl From<Deletion> for FollowChange {
 /// omitted.
 #[derive(Debug)]
 pub(crate) enum FollowStep {
-    Record(FollowProgress),
+    /// What the site knows about its hub. A failure ends the follower.
+    Record(FollowChange),
     /// All are tried, also after a failure.
     Obey(Vec<HubOrder>),
     Move(ReleaseMove),

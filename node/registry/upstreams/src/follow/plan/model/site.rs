@@ -28,6 +28,7 @@ pub(super) struct Selection {
     pub(super) only: &'static [&'static str],
     pub(super) tags: Option<&'static str>,
     pub(super) is_arm_only: bool,
+    pub(super) ignores_residency: bool,
     /// The position of its source.
     pub(super) source: usize,
 }
@@ -98,11 +99,14 @@ impl ModelSite {
             follow: Some(follow),
             ..UpstreamRow::default()
         };
-        assert_eq!(
-            self.propose(UpstreamChange::Set { row: Box::new(row), credentials: None, expected: None }),
-            Outcome::Done
-        );
+        let respects_residency = !selection.ignores_residency;
+        let set = UpstreamChange::Set { row: Box::new(row), credentials: None, expected: None, respects_residency };
+        assert_eq!(self.propose(set), Outcome::Done);
         self.restart();
+    }
+
+    pub(super) fn accept_older(&mut self) {
+        assert_eq!(self.propose(UpstreamChange::AcceptOlderSource), Outcome::Done);
     }
 
     fn row(&self) -> UpstreamRow {
@@ -163,6 +167,10 @@ impl ModelSite {
 
     /// Gets an inventory, decides, carries that out, and continues its fetches.
     pub(super) fn tick(&mut self, source: &ModelCluster) {
+        if Some(self.progress().run) != self.run {
+            self.restart();
+        }
+
         self.cluster.0.now_ms += TICK_MS;
         let inventory = self.next_inventory(source).ok().filter(|_| self.is_online);
         let cursor = inventory.as_ref().map(|inventory| inventory.cursor);
@@ -201,7 +209,7 @@ impl ModelSite {
 
     fn carry_out(&mut self, step: FollowStep) -> Result<(), StepFailure> {
         match step {
-            FollowStep::Record(progress) => assert_eq!(self.change(FollowChange::Record(progress)), Outcome::Done),
+            FollowStep::Record(change) => assert_eq!(self.change(change), Outcome::Done),
             FollowStep::Obey(orders) => orders.into_iter().for_each(|order| self.obey(order)),
             FollowStep::Move(release) => {
                 for tags in [release.attached, release.images] {
