@@ -126,6 +126,8 @@ pub enum Command {
     },
     /// Replaces the policy of a repository prefix. An empty policy removes it.
     SetPolicy { prefix: RepoPrefix, policy: PolicyRow },
+    /// The same, if the prefix still has the policy that the client has read. Requires level 6.
+    ReplacePolicy { prefix: RepoPrefix, policy: PolicyRow, expected: Box<PolicyRow> },
     /// Replaces the bandwidth limits between regions.
     SetBandwidth(BandwidthRow),
     /// Replaces the bandwidth limits only if they are still `old`. Requires level 6.
@@ -201,13 +203,13 @@ pub enum Command {
         /// Identity of the client.
         by: String,
     },
-    /// Removes a blob from a repository, and images in the trash that need it.
+    /// Removes a blob from a repository. Images in the trash keep it; below level 6, they are removed with it.
     DeleteBlob {
         /// The repository.
         repo: RepoName,
         /// Digest of the blob.
         digest: Digest,
-        /// How long the other blobs of these images stay pinned, in milliseconds. Ignored below level 2.
+        /// How long the other blobs of removed images stay pinned, in milliseconds. Only levels 2 to 5 use it.
         #[serde(default, skip_serializing_if = "is_zero_ms")]
         pin_ms: u64,
     },
@@ -289,6 +291,7 @@ impl Command {
             Self::DropLocation { .. } => "DropLocation",
             Self::Unlinked { .. } => "Unlinked",
             Self::SetPolicy { .. } => "SetPolicy",
+            Self::ReplacePolicy { .. } => "ReplacePolicy",
             Self::SetBandwidth(_) => "SetBandwidth",
             Self::ReplaceBandwidth { .. } => "ReplaceBandwidth",
             Self::MountBlob { .. } => "MountBlob",

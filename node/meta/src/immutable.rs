@@ -11,6 +11,12 @@ use crate::view::{View, ViewError};
 use crate::{key, lifecycle, query};
 use portolan_oci::{Digest, RepoName, Tag};
 
+/// Whether the settings of a repository make a tag immutable. The tag need not exist.
+pub fn is_immutable(view: &dyn View, name: &RepoName, tag: &Tag) -> Result<bool, ViewError> {
+    let pattern = lifecycle::effective(view, name)?.immutable;
+    Ok(pattern.is_some_and(|pattern| pattern.matches(tag)) && attached_tag(tag).is_none())
+}
+
 /// Returns a refusal if one of the tags is immutable and belongs to another manifest. A deleted tag belongs to the
 /// manifest that it pointed to last. Tags such as `sha256-….sig` are never immutable, because clients push them again
 /// to add a signature or an SBOM to an image.

@@ -4,6 +4,7 @@
 //! family            key                                              value
 //! sys               "meta.clock"                                     u64
 //!                   "meta.cluster"                                   ClusterRow
+//!                   "meta.former_ids"                                list of cluster ids
 //!                   "meta.bandwidth"                                 BandwidthRow
 //!                   "meta.level"                                     u32, MessagePack
 //!                   "meta.start" node:8                              StartRow
@@ -53,6 +54,7 @@
 //!                   "meta.freed" hour:8                              u64, MessagePack
 //!                   "meta.pull_report" node:8                        u64, MessagePack
 //!                   "meta.trash" repo:8 digest [tag]                 TrashRow
+//!                   "meta.hidden" digest repo:8    (deleted blob)    -
 //!                   "meta.purge" 'i' repo:8 digest                   PurgeRow
 //!                   "meta.purge" 'b' repo:8 digest part:2            blobs with their sizes
 //! nodes             node:8                                           NodeRow

@@ -58,6 +58,9 @@
 //! | 6 | access: [`LIMITED_DELEGATION`], [`CONSOLE_SESSIONS`], [`CONFIGURED_ACCESS`], [`REVOKED_SECRETS`] |
 //! | 6 | sites keep the orders that their hub has lost: [`crate::site::LostOrder`] |
 //! | 6 | sites respect the `never-outside` of their hub: [`crate::site::residency`] |
+//! | 6 | conditional changes of policies: [`crate::command::Command::ReplacePolicy`] |
+//! | 6 | roles for the end of inherited protections and for the deletion of immutable tags: [`GUARDED_PROTECTIONS`] |
+//! | 6 | the trash keeps a blob that a client deletes: [`HIDDEN_BLOBS`] |
 
 use crate::command::RecoveryCommand;
 use crate::family::Family;
@@ -137,6 +140,12 @@ pub const CONDITIONAL_SETTINGS: u32 = 5;
 pub const EXCLUSIVE_CHANGES: u32 = 6;
 /// Introduces the role that a longer prefix needs to widen an inherited `never-outside`.
 pub const GUARDED_RESIDENCY: u32 = 5;
+/// Introduces that role for the other inherited protections, and the role that deletes an immutable tag.
+pub const GUARDED_PROTECTIONS: u32 = 6;
+/// Introduces changes of a policy that name the policy that they replace.
+pub const CONDITIONAL_POLICIES: u32 = 6;
+/// Introduces deleted blobs that a repository hides, but keeps for the images in its trash.
+pub const HIDDEN_BLOBS: u32 = 6;
 
 /// Introduces results that depend on all rows, however many there are: the placement of a blob, the repositories of a
 /// scanned image, the indexes that await a platform, the attachments of a removed image, and quarantined platforms. No

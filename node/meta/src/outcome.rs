@@ -235,7 +235,7 @@ pub enum Refusal {
     /// The settings are not those that the proposer has read.
     #[error("the settings of the encryption have changed")]
     EncryptionChanged,
-    /// An upstream or a provider does not have the revision that the command expects.
+    /// An upstream, a provider or a policy is not the one that the command expects.
     #[error("the settings have changed")]
     RevisionChanged,
 }

@@ -217,7 +217,9 @@ pub fn prefetch_keys(proposal: &Proposal) -> Vec<(Family, Vec<u8>)> {
             keys.push((Family::Loc, key::location(digest, *store, *file)));
         }
         Command::Unlinked { store, .. } => keys.push((Family::Stores, key::store(*store))),
-        Command::SetPolicy { prefix, .. } => keys.push((Family::Repos, key::policy(prefix))),
+        Command::SetPolicy { prefix, .. } | Command::ReplacePolicy { prefix, .. } => {
+            keys.push((Family::Repos, key::policy(prefix)));
+        }
         Command::Maintenance(_) => keys.push((Family::Sys, key::MAINTENANCE.to_vec())),
         Command::Authority(_) => keys.push((Family::Sys, key::TRUST.to_vec())),
         Command::Access(_) => keys.push((Family::Sys, key::access::COUNTS.to_vec())),

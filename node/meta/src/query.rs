@@ -7,8 +7,8 @@ use crate::id::{FileId, NodeId, RepoId, StoreId};
 use crate::key;
 use crate::limits;
 use crate::row::{
-    BandwidthRow, BlobRow, BlobState, ChildKind, ClusterRow, Location, LocationRow, ManifestRow, NodeRow, PinRow,
-    ReclaimRow, ReferrerRow, RepoRow, StartRow, StoreRow, TagEntry, TagHistoryRow, TagRow,
+    BandwidthRow, BlobRow, BlobState, ChildKind, ClusterRow, Location, LocationRow, ManifestPlace, ManifestRow,
+    NodeRow, PinRow, ReclaimRow, ReferrerRow, RepoRow, StartRow, StoreRow, TagEntry, TagHistoryRow, TagRow,
 };
 use crate::time_lead::{Calendar, TimeLead};
 use crate::view::{Row, View, ViewError};
@@ -387,7 +387,7 @@ pub fn blob(view: &dyn View, digest: &Digest) -> Result<Option<BlobRow>, ViewErr
     read(view, Family::Blobs, &key::blob(digest))
 }
 
-/// Returns a Live blob if the repository shows it, by an edge or an unexpired pin.
+/// Returns a Live blob if the repository shows it: it has an edge or an unexpired pin, and no client has deleted it.
 ///
 /// # Errors
 /// See [`clock_ms`].
@@ -403,6 +403,29 @@ pub fn visible_blob(view: &dyn View, name: &RepoName, digest: &Digest) -> Result
 /// # Errors
 /// See [`clock_ms`].
 pub fn visible_blob_in(view: &dyn View, repo: RepoId, digest: &Digest) -> Result<Option<VisibleBlob>, ViewError> {
+    match kept_blob(view, repo, digest)? {
+        Some(blob) if blob.until_ms.is_none() && is_hidden(view, repo, digest)? => Ok(None),
+        found => Ok(found),
+    }
+}
+
+/// Whether a client has deleted a blob, and only images in the trash list it.
+fn is_hidden(view: &dyn View, repo: RepoId, blob: &Digest) -> Result<bool, ViewError> {
+    if view.get(Family::Sys, &key::deletion::hidden_blob(blob, repo))?.is_none() {
+        return Ok(false);
+    }
+
+    // The restore of a manifest with groups of children leaves their marks, because it may write only so many rows.
+    for digest in parents(view, ChildKind::Blob, blob, repo, usize::MAX)? {
+        if view.get(Family::Sys, &key::deletion::trash(&ManifestPlace { repo, digest }))?.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns a Live blob if it has an edge or an unexpired pin in the repository.
+fn kept_blob(view: &dyn View, repo: RepoId, digest: &Digest) -> Result<Option<VisibleBlob>, ViewError> {
     let Some(row) = blob(view, digest)?.filter(|row| row.state == BlobState::Live) else {
         return Ok(None);
     };
@@ -413,7 +436,7 @@ pub fn visible_blob_in(view: &dyn View, repo: RepoId, digest: &Digest) -> Result
     Ok(end.map(|end| VisibleBlob { row, until_ms: Some(end) }))
 }
 
-/// Returns at most `limit` repositories that show a blob, oldest first.
+/// Returns at most `limit` repositories that show a blob or hide it for their trash, oldest first.
 ///
 /// # Errors
 /// See [`clock_ms`].
@@ -429,7 +452,7 @@ pub fn repos_showing(view: &dyn View, digest: &Digest, limit: usize) -> Result<V
         let Some(id) = next else { break };
         after = Some(id);
         if let Some(name) = repo_name(view, id)?
-            && visible_blob_in(view, id, digest)?.is_some()
+            && kept_blob(view, id, digest)?.is_some()
         {
             shown.push(name);
         }

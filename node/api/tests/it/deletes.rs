@@ -2,7 +2,7 @@
 
 use crate::support::{IMAGE, INDEX, Server, assert_error, descriptor, manifest, random};
 use portolan_oci::Digest;
-use portolan_registry::{DeletionError, RegistryError, RestoreRequest, TrashTarget};
+use portolan_registry::{RestoreRequest, TrashTarget};
 use serde_json::json;
 
 #[tokio::test]
@@ -50,12 +50,14 @@ async fn referenced_content_cannot_be_deleted() {
     // The blobs of a deleted manifest stay visible until it is removed from the trash, and can now be deleted.
     assert_eq!(client.get(&blob).await.bytes().await.unwrap(), layer);
     assert_eq!(client.send("DELETE", &blob).await.status(), 202);
-    // This removes the images in the trash that need the blob, because nobody could pull them after a restore.
-    let target = TrashTarget::Image(format!("a@{index}").parse().unwrap());
-    let restored = server.cluster.registry(1).gc.restore(&target, &RestoreRequest::default(), "").await;
-    assert!(matches!(restored, Err(RegistryError::Deletion(DeletionError::NotInTrash(_)))), "{restored:?}");
     assert_error(client.get(&blob).await, 404, "BLOB_UNKNOWN").await;
     assert_error(client.send("DELETE", &blob).await, 404, "BLOB_UNKNOWN").await;
+
+    // The trash has kept the blob.
+    let target = TrashTarget::Image(format!("a@{index}").parse().unwrap());
+    server.cluster.registry(1).gc.restore(&target, &RestoreRequest::default(), "").await.unwrap();
+    assert_eq!(client.get("/v2/a/manifests/index").await.status(), 200);
+    assert_eq!(client.get(&blob).await.bytes().await.unwrap(), layer);
     server.stop().await;
 }
 

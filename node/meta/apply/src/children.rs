@@ -97,6 +97,13 @@ pub(super) fn remove_edges(
         tx.delete(Family::Edges, edge);
         match pin {
             _ if child.kind == ChildKind::Manifest => {}
+            // A pin that lasts would show the deleted blob again.
+            _ if tx.is_hidden(&child.digest, repo)? => {
+                tx.end_pin(&child.digest, repo);
+                if query::parents(tx.view(), ChildKind::Blob, &child.digest, repo, 1)?.is_empty() {
+                    tx.unhide(&child.digest, repo)?;
+                }
+            }
             RemainingPin::For(ms) => tx.pin(&child.digest, repo, ms)?,
             RemainingPin::Ended => tx.end_pin(&child.digest, repo),
         }

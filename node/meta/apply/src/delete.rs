@@ -12,7 +12,7 @@ use portolan_meta::deletion::{active_parents, is_ready};
 use portolan_meta::events::EventType;
 use portolan_meta::family::Family;
 use portolan_meta::key;
-use portolan_meta::level::{DELETION, level};
+use portolan_meta::level::{DELETION, HIDDEN_BLOBS, level};
 use portolan_meta::limits;
 use portolan_meta::manifest_tree;
 use portolan_meta::outcome::{Outcome, Refusal};
@@ -124,8 +124,8 @@ fn remove(
     scanned::forget(tx, place)
 }
 
-/// Removes a blob from a repository, and with it the images in the trash that need the blob. If no other repository
-/// references the blob, its files go too. The other blobs of these images stay pinned for `pin_ms`.
+/// Removes a blob from a repository. If no other repository references the blob, its files go too. A blob that images in
+/// the trash need is only hidden. Below level 6, these images are removed, and their other blobs stay pinned for `pin_ms`.
 pub(super) fn blob(
     tx: &mut ApplyTransaction<'_>,
     name: &RepoName,
@@ -147,9 +147,15 @@ pub(super) fn blob(
         tx.visibility_changed(digest);
         return Ok(Outcome::Done);
     }
-    if let Some(outcome) = forget::forget_images_with(tx, repo.id, digest, pin_ms)? {
-        return Ok(outcome);
+
+    if level(tx.view())? < HIDDEN_BLOBS {
+        if let Some(outcome) = forget::forget_images_with(tx, repo.id, digest, pin_ms)? {
+            return Ok(outcome);
+        }
+    } else if !query::parents(tx.view(), ChildKind::Blob, digest, repo.id, 1)?.is_empty() {
+        tx.put_raw(Family::Sys, key::deletion::hidden_blob(digest, repo.id), Vec::new());
     }
+
     tx.end_pin(digest, repo.id);
     collect::collect_now(tx, digest)?;
     Ok(Outcome::Done)

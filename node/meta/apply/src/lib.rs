@@ -6,6 +6,7 @@
 //! - every child of a manifest has its edge, and every group of children belongs to a manifest or to an incomplete one
 //!   with a [`portolan_meta::row::PartialManifestRow`];
 //! - a manifest is in the trash exactly if it has a [`portolan_meta::row::TrashRow`], and has no tags then;
+//! - a hidden blob has an edge in its repository, and no pin that lasts;
 //! - only a manifest that exists or is in the trash has uses, results of scans and holds;
 //! - only a manifest that exists or is in the trash is withheld, and none that its cache has served;
 //! - a file that must be unlinked has no location;
@@ -69,8 +70,8 @@ mod webhook;
 use dedupe::DedupeResult;
 use portolan_meta::command::{Command, Proposal};
 use portolan_meta::level::{
-    CACHE_GATES, COMPLETE_SCANS, DOWNSTREAMS, DOWNTIME, EVENTS, GEO_READS, KEYRING, ROUTING, SCANNING, SIGNING, STATS,
-    UPSTREAMS,
+    CACHE_GATES, COMPLETE_SCANS, CONDITIONAL_POLICIES, DOWNSTREAMS, DOWNTIME, EVENTS, GEO_READS, KEYRING, ROUTING,
+    SCANNING, SIGNING, STATS, UPSTREAMS,
 };
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::query;
@@ -134,6 +135,9 @@ fn dispatch(tx: &mut ApplyTransaction<'_>, command: &Command) -> Result<Outcome,
         Command::DropLocation { digest, store, file, reason } => location::drop(tx, digest, *store, *file, *reason),
         Command::Unlinked { store, files } => location::unlinked(tx, *store, files),
         Command::SetPolicy { prefix, policy } => level::from(tx, policy.level(), |tx| policy::set(tx, prefix, policy)),
+        Command::ReplacePolicy { prefix, policy, expected } => {
+            level::from(tx, CONDITIONAL_POLICIES, |tx| policy::replace(tx, prefix, policy, expected))
+        }
         Command::SetBandwidth(row) => policy::set_bandwidth(tx, row),
         Command::ReplaceBandwidth { old, new } => policy::replace_bandwidth(tx, old, new),
         Command::MountBlob { repo, from, digest, pin_ms } => blob::mount(tx, repo, from, digest, *pin_ms),

@@ -2,6 +2,7 @@
 
 use super::hub;
 use super::tx::{ApplyTransaction, refused};
+use portolan_meta::codec::read;
 use portolan_meta::family::Family;
 use portolan_meta::key;
 use portolan_meta::lease::ALL_REPOS;
@@ -51,6 +52,17 @@ pub(super) fn set(
     }
     tx.topology_changed();
     Ok(Outcome::Done)
+}
+
+/// Replaces the policy of a prefix, if it is the expected one.
+pub(super) fn replace(
+    tx: &mut ApplyTransaction<'_>,
+    prefix: &RepoPrefix,
+    policy: &PolicyRow,
+    expected: &PolicyRow,
+) -> Result<Outcome, ViewError> {
+    let current: PolicyRow = read(tx.view(), Family::Repos, &key::policy(prefix))?.unwrap_or_default();
+    if current == *expected { set(tx, prefix, policy) } else { refused(Refusal::RevisionChanged) }
 }
 
 /// Maximum number of prefixes with a policy, and of those with lifecycle settings.

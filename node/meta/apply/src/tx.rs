@@ -150,8 +150,10 @@ impl<'a> ApplyTransaction<'a> {
         Ok(repo)
     }
 
-    /// Pins a blob in a repository for `for_ms` from now. Never shortens an existing pin.
+    /// Pins a blob in a repository for `for_ms` from now, which also shows a hidden one. Never shortens an existing pin.
     pub(super) fn pin(&mut self, digest: &Digest, repo: RepoId, for_ms: u64) -> Result<(), ViewError> {
+        self.unhide(digest, repo)?;
+
         let key = key::pin(digest, repo);
         let until_ms = self.now_ms.saturating_add(for_ms);
         let existing: Option<PinRow> = read(self.view(), Family::Pins, &key)?;
@@ -168,6 +170,19 @@ impl<'a> ApplyTransaction<'a> {
     pub(super) fn end_pin(&mut self, digest: &Digest, repo: RepoId) {
         self.put(Family::Pins, key::pin(digest, repo), &PinRow { until_ms: self.now_ms });
         self.visibility_changed(digest);
+    }
+
+    /// Whether a blob has the mark that a client has deleted it, and that the repository keeps it only for its trash.
+    pub(super) fn is_hidden(&self, digest: &Digest, repo: RepoId) -> Result<bool, ViewError> {
+        Ok(self.view().get(Family::Sys, &key::deletion::hidden_blob(digest, repo))?.is_some())
+    }
+
+    /// Removes that mark, if the blob has it.
+    pub(super) fn unhide(&mut self, digest: &Digest, repo: RepoId) -> Result<(), ViewError> {
+        if self.is_hidden(digest, repo)? {
+            self.delete(Family::Sys, key::deletion::hidden_blob(digest, repo));
+        }
+        Ok(())
     }
 
     /// Changes the recorded uses of a manifest, which must exist or be in the trash.

@@ -36,7 +36,9 @@ pub fn decisions_of(command: &Command, before: &dyn View, after: &dyn View) -> D
         Command::Access(command) if command.author == Author::Node && !command.change.is_made_once() => Ok(Vec::new()),
         Command::Access(command) => of_access(&command.change, before, after),
         Command::Deletion(command) => of_deletion(command, before, after),
-        Command::SetPolicy { prefix, .. } => changed(before, after, |view| residency(view, prefix)),
+        Command::SetPolicy { prefix, .. } | Command::ReplacePolicy { prefix, .. } => {
+            changed(before, after, |view| residency(view, prefix))
+        }
         Command::WithIntent { command, .. } => decisions_of(command, before, after),
         Command::Webhook { name, change } => Ok(of_webhook(name, change).into_iter().collect()),
         Command::Gate(command) => Ok(vec![of_gates(&command.change)]),

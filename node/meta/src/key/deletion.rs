@@ -6,7 +6,7 @@ use crate::family::Family;
 use crate::id::{NodeId, RepoId};
 use crate::policy::RepoPrefix;
 use crate::row::ManifestPlace;
-use portolan_oci::Tag;
+use portolan_oci::{Digest, Tag};
 
 /// Key of the state of the garbage collection, in `sys`.
 pub const GC: &[u8] = b"meta.gc";
@@ -25,6 +25,9 @@ pub const PULL_REPORTS: &[u8] = b"meta.pull_report";
 
 /// Prefix of the trash, in `sys`.
 pub const TRASH: &[u8] = b"meta.trash";
+
+/// Prefix of the blobs that clients have deleted, and that images in the trash still need, in `sys`.
+pub const HIDDEN_BLOBS: &[u8] = b"meta.hidden";
 
 /// Prefix of all rows of unfinished purges, in `sys`.
 pub const PURGES: &[u8] = b"meta.purge";
@@ -80,6 +83,12 @@ pub fn split_trash(key: &[u8]) -> Option<(ManifestPlace, Option<Tag>)> {
         return Some((place, None));
     }
     Some((place, Some(std::str::from_utf8(tag).ok()?.parse().ok()?)))
+}
+
+/// Key that marks a blob which a client has deleted from a repository, and which images in its trash still need.
+#[must_use]
+pub fn hidden_blob(blob: &Digest, repo: RepoId) -> Vec<u8> {
+    [HIDDEN_BLOBS, &KeyBuilder::new().digest(blob).number(repo.0).0].concat()
 }
 
 /// Key of an unfinished purge.
@@ -184,8 +193,8 @@ fn of_manifest(kind: u8, place: &ManifestPlace) -> Vec<u8> {
 #[allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 mod tests {
     use super::{
-        FREED, GC, PULL_REPORTS, PURGES, TRASH, hold, holds, lifecycle, lifecycles, pull_report, split_trash, trash,
-        trash_in, trashed_manifest, trashed_tag, uses,
+        FREED, GC, HIDDEN_BLOBS, PULL_REPORTS, PURGES, TRASH, hold, holds, lifecycle, lifecycles, pull_report,
+        split_trash, trash, trash_in, trashed_manifest, trashed_tag, uses,
     };
     use crate::id::{NodeId, RepoId};
     use crate::key;
@@ -222,6 +231,7 @@ mod tests {
         let in_sys = [
             GC,
             FREED,
+            HIDDEN_BLOBS,
             PULL_REPORTS,
             PURGES,
             TRASH,

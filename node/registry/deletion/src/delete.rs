@@ -36,8 +36,8 @@ pub struct Deletions {
     fence: ChangeFence,
     /// Time for which the blobs of a manifest stay available if it is removed immediately.
     grace_ms: u64,
-    /// Time for which the other blobs of images in the trash stay available after a blob that these images need was
-    /// deleted.
+    /// Below level 6: time for which the other blobs of images in the trash stay available after a blob that these
+    /// images need was deleted.
     pin_ms: u64,
 }
 
@@ -152,11 +152,11 @@ impl Deletions {
         Ok(())
     }
 
-    /// Deletes a blob from a repository, and with it the images in the trash that need the blob. The nodes delete their
-    /// files if no other repository needs the blob.
+    /// Deletes a blob from a repository. The nodes delete their files when neither an image in the trash nor another
+    /// repository needs the blob.
     ///
     /// # Errors
-    /// `BlobUnknown`, `ReferredTo`, `Deletion` (a hold keeps an image in the trash), `NoQuorum`.
+    /// `BlobUnknown`, `ReferredTo`, `NoQuorum`; below level 6, `Deletion` (a hold keeps an image in the trash).
     pub async fn delete_blob(&self, repo: &RepoName, digest: &Digest) -> Result<DeleteResult, RegistryError> {
         let deadline = self.writer.deadline();
         let mut has_begun = false;

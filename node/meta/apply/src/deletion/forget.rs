@@ -65,8 +65,8 @@ pub(super) fn forget(
     }
 }
 
-/// Removes the images in the trash that list a blob, because a client deletes the blob. Returns `None` when none is
-/// left.
+/// Removes the images in the trash that list a blob, because a client deletes the blob below level 6. Returns `None`
+/// when none is left.
 pub(crate) fn forget_images_with(
     tx: &mut ApplyTransaction<'_>,
     repo: RepoId,
@@ -141,7 +141,7 @@ fn remove_one(
     if let Some(step) = trash_platforms(tx, place, &row.children, removal)? {
         return Ok(step);
     }
-    if !tx.has_room() {
+    if !has_room_for_edges(tx, place.repo, &row.children)? {
         return Ok(RemovalStep::MoreToDo);
     }
     remove_rest(tx, place, &row, removal)?;
@@ -149,6 +149,15 @@ fn remove_one(
         decisions::record_purge(tx, place)?;
     }
     Ok(RemovalStep::Removed)
+}
+
+/// Whether this apply may remove the edges of these children. Each hidden blob takes a further row.
+fn has_room_for_edges(tx: &ApplyTransaction<'_>, repo: RepoId, children: &[Child]) -> Result<bool, ViewError> {
+    let mut hidden = 0;
+    for child in children {
+        hidden += usize::from(tx.is_hidden(&child.digest, repo)?);
+    }
+    Ok(tx.has_room() && tx.has_room_for(hidden))
 }
 
 /// Removes tags of the manifest from the trash. Returns whether none is left.
@@ -178,7 +187,7 @@ fn remove_groups(
         if let Some(step) = trash_platforms(tx, place, &children, removal)? {
             return Ok(Some(step));
         }
-        if !tx.has_room() {
+        if !has_room_for_edges(tx, place.repo, &children)? {
             return Ok(Some(RemovalStep::MoreToDo));
         }
         mark_incomplete(tx, place)?;

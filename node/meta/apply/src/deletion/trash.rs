@@ -95,6 +95,9 @@ pub(crate) fn restore_manifest(
 ) -> Result<(), ViewError> {
     tx.delete(Family::Manifests, ManifestState::Trashed.key(place));
     tx.delete(Family::Sys, key::deletion::trash(place));
+    for child in &row.children {
+        tx.unhide(&child.digest, place.repo)?;
+    }
     show(tx, name, place, row)
 }
 

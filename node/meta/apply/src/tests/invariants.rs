@@ -34,6 +34,7 @@ pub(super) fn check(state: &MemoryState) {
     awaited_blobs_match_their_manifests(state, &stored);
     pinned_and_listed_blobs_are_live(state, &stored, &groups);
     every_blob_can_be_collected_later(state);
+    hidden_blobs_have_an_edge(state);
     active_indexes_list_active_manifests(&active, &groups);
     the_trash_is_complete(state, &trashed, &stored);
     tags_point_at_manifests(state, &active, &repos);
@@ -192,6 +193,14 @@ fn pinned_and_listed_blobs_are_live(state: &MemoryState, manifests: &Manifests, 
         let (digest, _) = key::split_digest(key).unwrap();
         decode::<PinRow>(Family::Pins, key, value).unwrap();
         assert!(live(&digest), "{digest} has a pin, but is not Live");
+    }
+}
+
+fn hidden_blobs_have_an_edge(state: &MemoryState) {
+    for rest in state.rows(Family::Sys).filter_map(|(key, _)| key.strip_prefix(key::deletion::HIDDEN_BLOBS)) {
+        let (blob, rest) = key::split_digest(rest).unwrap();
+        let repo = RepoId(key::split_number(rest).unwrap().0);
+        assert_eq!(query::parents(state, ChildKind::Blob, &blob, repo, 1).unwrap().len(), 1, "{blob} stays hidden");
     }
 }
 

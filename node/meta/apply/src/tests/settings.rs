@@ -1,8 +1,9 @@
 //! Tests of policies and their effect on targets, copies and pushes.
 
-use super::world::{World, digest, image, repo};
+use super::world::{World, digest, image, raised, repo};
 use portolan_meta::command::{Command, DropReason, NewCopy};
 use portolan_meta::id::{FileId, NodeId, StoreId};
+use portolan_meta::level::CONDITIONAL_POLICIES;
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::placement::{Topology, desired_placement, durability, placement_status};
 use portolan_meta::policies::effective;
@@ -277,4 +278,24 @@ fn the_first_matching_bandwidth_limit_applies_and_zero_is_refused() {
     for (from, to, class, expected) in cases {
         assert_eq!(known.limit(from, to, class), expected, "{from} {to} {class:?}");
     }
+}
+
+#[test]
+fn from_level_6_a_policy_replaces_only_the_expected_one() {
+    let replacement = |policy: PolicyRow, expected: PolicyRow| Command::ReplacePolicy {
+        prefix: RepoPrefix::default(),
+        policy,
+        expected: Box::new(expected),
+    };
+    let first = replacement(never_outside("eu"), PolicyRow::default());
+    let mut world = raised(World::ready(), CONDITIONAL_POLICIES - 1);
+    assert!(matches!(world.run(1, first.clone()), Outcome::Refused(Refusal::LevelTooLow { .. })));
+
+    assert_eq!(world.run(1, Command::RaiseLevel { level: CONDITIONAL_POLICIES }), Outcome::Done);
+    assert_eq!(world.run(1, first), Outcome::Done);
+    let concurrent = replacement(only(&["us"]), PolicyRow::default());
+    assert_eq!(world.run(1, concurrent), Outcome::Refused(Refusal::RevisionChanged));
+    assert_eq!(effective(&world.state, &repo("app")).unwrap().regions, never_outside("eu").regions.unwrap());
+
+    assert_eq!(world.run(1, replacement(PolicyRow::default(), never_outside("eu"))), Outcome::Done);
 }

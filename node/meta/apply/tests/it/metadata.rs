@@ -207,6 +207,9 @@ pub(crate) trait Metadata: Clone {
     /// Whether a repository keeps the blob at a time, by an edge or by a pin that lasts.
     fn refers(&self, repo: usize, at: u8) -> bool;
 
+    /// Whether a repository keeps a deleted blob only for its trash.
+    fn hides(&self, repo: usize) -> bool;
+
     fn image(&self, repo: usize, at: u8) -> ImageStatus;
 
     /// The file of the blob on a node.

@@ -212,6 +212,12 @@ impl Metadata for RealState {
         })
     }
 
+    fn hides(&self, repo: usize) -> bool {
+        let Some(id) = self.repo(repo) else { return false };
+        let mark = key::deletion::hidden_blob(&blob().digest, id);
+        self.state.rows(Family::Sys).any(|(key, _)| *key == *mark)
+    }
+
     fn image(&self, repo: usize, at: u8) -> ImageStatus {
         let Some(place) = self.place(repo) else { return ImageStatus::Absent };
         match deletion::trashed(&self.state, &place).unwrap() {

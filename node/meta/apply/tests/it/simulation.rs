@@ -92,6 +92,11 @@ impl Metadata for ComparedState {
         self.small.refers(repo, at)
     }
 
+    fn hides(&self, repo: usize) -> bool {
+        assert_eq!(self.real.hides(repo), self.small.hides(repo));
+        self.small.hides(repo)
+    }
+
     fn image(&self, repo: usize, at: u8) -> ImageStatus {
         self.small.image(repo, at)
     }

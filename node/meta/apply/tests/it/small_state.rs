@@ -27,6 +27,8 @@ pub(crate) struct SmallState {
     generations: u8,
     images: [StoredImage; 2],
     edges: [bool; 2],
+    /// Whether a client has deleted the blob that the image in the trash needs.
+    hidden: [bool; 2],
     /// End of the pin in each repository.
     pins: [Option<u8>; 2],
     locations: [Option<u8>; 2],
@@ -57,12 +59,14 @@ impl SmallState {
     }
 
     fn shows(&self, repo: usize, at: u8) -> bool {
-        self.blob.is_some() && (self.edges[repo] || self.pins[repo].is_some_and(|until| until > at))
+        let is_kept = self.edges[repo] || self.pins[repo].is_some_and(|until| until > at);
+        self.blob.is_some() && is_kept && !self.hidden[repo]
     }
 
     /// Never shortens a pin.
     fn pin(&mut self, repo: usize, until: u8) {
         self.pins[repo] = self.pins[repo].max(Some(until));
+        self.hidden[repo] = false;
     }
 
     fn commit_blob(&mut self, node: usize, repo: usize, file: u8, at: u8) -> Answer {
@@ -116,7 +120,7 @@ impl SmallState {
             && (until <= at || is_purge)
         {
             self.images[repo] = StoredImage::Absent;
-            let pin = if safeguards.has(Safeguard::PinsOfEndedImages) { PIN } else { 0 };
+            let pin = if safeguards.has(Safeguard::PinsOfEndedImages) && !self.hidden[repo] { PIN } else { 0 };
             self.end_edge(safeguards, repo, at + pin);
             if is_purge {
                 self.pins[repo] = self.pins[repo].map(|_| at);
@@ -134,11 +138,7 @@ impl SmallState {
             self.pins[repo] = None;
             return Answer::Done;
         }
-        // An image in the trash that needs the blob cannot be restored any more.
-        if self.images[repo] != StoredImage::Active {
-            self.images[repo] = StoredImage::Absent;
-        }
-        self.edges[repo] = false;
+        self.hidden[repo] = self.edges[repo];
         self.pins[repo] = Some(at);
         self.collect(safeguards, at);
         Answer::Done
@@ -198,7 +198,10 @@ impl SmallState {
                 (self.images[repo], self.edges[repo]) = (StoredImage::Active, true);
             }
             Step::RestoreImage { repo } => match self.images[repo] {
-                StoredImage::Trashed { until } if until > at => self.images[repo] = StoredImage::Active,
+                StoredImage::Trashed { until } if until > at => {
+                    self.images[repo] = StoredImage::Active;
+                    self.hidden[repo] = false;
+                }
                 _ => return Answer::Refused,
             },
             Step::Collect { ends_audit } => {
@@ -246,6 +249,10 @@ impl Metadata for SmallState {
 
     fn refers(&self, repo: usize, at: u8) -> bool {
         self.edges[repo] || self.pins[repo].is_some_and(|until| until > at)
+    }
+
+    fn hides(&self, repo: usize) -> bool {
+        self.hidden[repo]
     }
 
     fn image(&self, repo: usize, at: u8) -> ImageStatus {

@@ -329,7 +329,8 @@ impl<M: Metadata> World<M> {
         });
         let reserve = if safeguards.has(Safeguard::Reserve) { RESERVE } else { 0 };
         let state = &self.nodes[node].state;
-        !(is_removed && node == FOLLOWER) && state.generation().is_some() && state.refers(repo, self.now + reserve)
+        let is_shown = state.generation().is_some() && state.refers(repo, self.now + reserve) && !state.hides(repo);
+        !(is_removed && node == FOLLOWER) && is_shown
     }
 
     fn add_disk_actions(&self, safeguards: Safeguards, node: usize, actions: &mut Vec<Action>) {

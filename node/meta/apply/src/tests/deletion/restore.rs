@@ -1,11 +1,12 @@
-use super::super::world::{PIN_MS, digest, image, index, tag};
+use super::super::world::{PIN_MS, World, digest, image, index, raised, tag};
 use super::{
-    WINDOW_MS, delete, delete_tag, deleted, hold, is_active, place, progress, purge, ready_world, refused, restore,
-    restore_tags, set_lifecycle, trash,
+    WINDOW_MS, delete, delete_tag, deleted, forget, hold, is_active, place, progress, purge, ready_world, refused,
+    restore, restore_tags, set_lifecycle, trash,
 };
 use portolan_meta::command::{Command, PutManifest};
 use portolan_meta::deletion::ages;
 use portolan_meta::family::Family;
+use portolan_meta::level::HIDDEN_BLOBS;
 use portolan_meta::outcome::{DeletionRefusal, Outcome, Refusal};
 use portolan_meta::query;
 use portolan_meta::row::LifecycleRow;
@@ -121,7 +122,7 @@ fn an_image_with_a_hold_can_be_restored_after_its_window() {
 }
 
 #[test]
-fn deleting_a_blob_first_removes_the_images_in_the_trash_that_need_it() {
+fn below_level_6_deleting_a_blob_first_removes_the_images_in_the_trash_that_need_it() {
     let mut world = ready_world();
     for blob in ["layer", "other"] {
         world.upload(1, "app", blob);
@@ -146,4 +147,58 @@ fn deleting_a_blob_first_removes_the_images_in_the_trash_that_need_it() {
     assert_eq!(restore(&mut world, "unrelated", None), progress(0, 1));
     assert_eq!(world.run(1, delete_blob("layer")), Outcome::Refused(Refusal::UnknownBlob));
     assert_eq!(purge(&mut world, &["unrelated"]), progress(0, 0), "an active image is not purged");
+}
+
+/// The images `m` and `n` are in the trash, and a client has deleted their layer.
+fn with_deleted_layer() -> World {
+    let mut world = raised(ready_world(), HIDDEN_BLOBS);
+    world.upload(1, "app", "layer");
+    for name in ["m", "n"] {
+        world.put_ok(image(name, &["layer"], &[]));
+        assert_eq!(delete(&mut world, name), deleted(0));
+    }
+
+    let deletion = Command::DeleteBlob { repo: app(), digest: digest("layer"), pin_ms: PIN_MS };
+    assert_eq!(world.run(1, deletion.clone()), Outcome::Done);
+    assert_eq!(world.run(1, deletion), Outcome::Refused(Refusal::UnknownBlob));
+    world.check();
+    world
+}
+
+#[test]
+fn a_deleted_blob_is_hidden_until_its_image_is_restored() {
+    let mut world = with_deleted_layer();
+    assert!(!world.visible("app", "layer"));
+    assert_eq!(world.collect(&["layer"]), 0);
+    assert_eq!(query::repos_showing(&world.state, &digest("layer"), 1).unwrap(), [app()], "its loss would count");
+
+    let mount = Command::MountBlob { repo: "other".parse().unwrap(), from: app(), digest: digest("layer"), pin_ms: 1 };
+    assert_eq!(world.run(1, mount), Outcome::Refused(Refusal::UnknownBlob));
+    let unknown = Outcome::Refused(Refusal::ChildrenUnknown(vec![digest("layer")]));
+    assert_eq!(world.put(image("new", &["layer"], &[])), unknown);
+
+    assert_eq!(restore(&mut world, "m", None), progress(0, 1));
+    assert!(world.visible("app", "layer"));
+    assert_eq!(delete(&mut world, "m"), deleted(0));
+    assert!(world.visible("app", "layer"), "a push may rely on the blob again");
+}
+
+#[test]
+fn an_upload_shows_a_hidden_blob_again() {
+    let mut world = with_deleted_layer();
+    world.upload(1, "app", "layer");
+    world.check();
+    assert!(world.visible("app", "layer"));
+}
+
+#[test]
+fn a_hidden_blob_is_collected_when_its_last_image_leaves_the_trash() {
+    let mut world = with_deleted_layer();
+    world.now_ms += WINDOW_MS;
+
+    for (name, collected) in [("m", 0), ("n", 1)] {
+        assert_eq!(forget(&mut world, &[name]), progress(0, 1));
+        assert!(!world.visible("app", "layer"), "{name}");
+        assert_eq!(world.collect(&["layer"]), collected, "{name}");
+    }
 }
