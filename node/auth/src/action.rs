@@ -142,7 +142,8 @@ pub enum Access {
 }
 
 impl Action {
-    /// Returns what the action requires in the modes `rehearse` and `enforce`.
+    /// Returns what the action requires in the modes `rehearse` and `enforce`. The deletion of an immutable tag also
+    /// requires the role `maintainer`, which depends on the state.
     #[must_use]
     pub const fn need(&self) -> Need<'_> {
         match self {

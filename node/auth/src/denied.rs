@@ -44,14 +44,20 @@ pub enum AccessDenied {
         /// The lowest role that permits the action.
         needed: Role,
     },
-    /// The client would widen the `never-outside` of a shorter prefix.
+    /// The client would end a protection that a shorter prefix has set.
     #[error(
-        "{prefix} has --never-outside; only a maintainer of {prefix} or an operator can permit further regions below it"
+        "the prefix {prefix} has {protection}; keep that protection, or ask an operator, or somebody else who may change \
+         the settings of {prefix}"
     )]
-    GuardedResidency {
+    InheritedProtection {
         /// The prefix on which the client lacks the role.
         prefix: String,
+        /// The setting of that prefix, such as `--immutable 'v*'`.
+        protection: String,
     },
+    /// A writer would delete an immutable tag.
+    #[error("the tag is immutable, so you need the role maintainer to delete it; `portolan role ls` shows your roles")]
+    ImmutableTag,
     /// Somebody guesses passwords or secrets.
     #[error("too many wrong passwords or secrets; wait {retry_after_s} s")]
     Guessing {
@@ -71,7 +77,7 @@ impl AccessDenied {
             Self::SignIn { .. } | Self::AnonymousToken { .. } | Self::NeedsAdminToken => "sign_in",
             Self::InvalidToken { .. } => "invalid_token",
             Self::InsufficientScope { .. } => "insufficient_scope",
-            Self::Forbidden { .. } | Self::GuardedResidency { .. } => "forbidden",
+            Self::Forbidden { .. } | Self::InheritedProtection { .. } | Self::ImmutableTag => "forbidden",
             Self::Guessing { .. } => "guessing",
             Self::Undecided => "undecided",
         }
@@ -86,7 +92,7 @@ impl AccessDenied {
             | Self::InvalidToken { .. }
             | Self::AnonymousToken { .. }
             | Self::InsufficientScope { .. } => ErrorCode::Unauthorized,
-            Self::Forbidden { .. } | Self::GuardedResidency { .. } => ErrorCode::Denied,
+            Self::Forbidden { .. } | Self::InheritedProtection { .. } | Self::ImmutableTag => ErrorCode::Denied,
             Self::Guessing { .. } => ErrorCode::TooManyRequests,
             Self::Undecided => ErrorCode::Unavailable,
         }

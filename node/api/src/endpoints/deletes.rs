@@ -24,18 +24,20 @@ pub struct DeletedReference {
 
 pub const DELETE_TAG: AdminEndpoint<DeletedReference, (), ImageRef> =
     AdminRoute::new(&Method::DELETE, "tags", "deleteTag", AdminRight::WRITERS)
-        .summary("Move a tag to the trash. Its image stays.")
+        .summary("Move a tag to the trash. Its image stays. An immutable tag requires the role maintainer.")
         .takes(&[IMAGE])
         .returns(&[(200, "The tag is deleted.")])
         .refuses(&[BAD_DELETION, NO_SUCH_IMAGE, DELETION_KEPT])
         .handled_by(|call, image, ()| {
             Box::pin(async move {
-                if matches!(image.reference, Reference::Digest(_)) {
+                let Reference::Tag(tag) = &image.reference else {
                     return Err(ApiError::Query {
                         key: "image",
                         reason: "must name a tag; `portolan image rm` takes a digest".to_owned(),
                     });
-                }
+                };
+
+                call.registry.access.permit_tag_deletion(&call.identity, &image.repo, tag).await?;
                 delete(&call, image).await
             })
         });

@@ -1,6 +1,6 @@
 //! `/api/v1/lifecycle`: retention rules, immutable tags, quota and restore window of repositories, by prefix.
 
-use super::repos::visible_prefixes;
+use super::repos::{permit_ends, visible_prefixes};
 use super::shared::{
     BAD_DELETION, BAD_REQUEST, DELETION_KEPT, DRY_RUN, IF_MATCH, PREFIX, PREFIX_BELOW, SETTINGS_CHANGED, UPGRADE_FIRST,
 };
@@ -52,7 +52,8 @@ pub const SET_LIFECYCLE: AdminEndpoint<TaggedReply<LifecycleChange>, LifecycleSe
     AdminRoute::new(&Method::PUT, "lifecycle", "setLifecycle", AdminRight::MAINTAINERS_OR_OPERATORS)
         .summary(
             "Replace these settings. Settings that are absent or null are inherited. A changed quota requires the \
-             role operator.",
+             role operator. To weaken an inherited immutable, restore_ms or keep rule, the client needs its role on the \
+             prefix that sets it.",
         )
         .takes(&[PREFIX, DRY_RUN, SET_LIFECYCLE_ALL, IF_MATCH])
         .accepts("LifecycleWanted")
@@ -109,7 +110,8 @@ async fn change(
     let options = (call.is_dry_run()?, call.flag("all")?);
     let fields = audited_fields(&prefix, &settings, options.0);
     call.detail.set(&fields.iter().map(|(name, value)| (*name, value.as_str())).collect::<Vec<_>>());
-    let (lifecycle, only_if) = (&call.registry.lifecycle, headers::settings_condition(&call.parts.headers));
+    let lifecycle = &call.registry.lifecycle;
+    let only_if = headers::settings_condition(&call.parts.headers);
     let before = lifecycle.settings(&prefix).await?.settings;
     // First, because a client that has read another quota does not mean to change it.
     if only_if.as_ref().is_some_and(|digests| !digests.contains(&before.digest())) {
@@ -118,6 +120,8 @@ async fn change(
     if before.quota_bytes != settings.quota_bytes {
         call.registry.access.permit_need(&call.identity, Need::Cluster(QUOTA_ROLES)).await?;
     }
+    permit_ends(&call, lifecycle.guarded_protections(&prefix, &settings).await?).await?;
+
     // New rules are evaluated for all images below the prefix.
     let _slot = call.transfers.reports.take().await?;
     let change = match only_if {

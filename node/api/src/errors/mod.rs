@@ -210,7 +210,7 @@ fn refused(denied: &AccessDenied, realm: Option<&str>) -> ErrorResponse {
         | AccessDenied::InsufficientScope { .. } => {
             ErrorResponse::new(StatusCode::UNAUTHORIZED, denied.code()).with(WWW_AUTHENTICATE, challenge(denied, realm))
         }
-        AccessDenied::Forbidden { .. } | AccessDenied::GuardedResidency { .. } => {
+        AccessDenied::Forbidden { .. } | AccessDenied::InheritedProtection { .. } | AccessDenied::ImmutableTag => {
             ErrorResponse::new(StatusCode::FORBIDDEN, denied.code())
         }
         AccessDenied::Guessing { retry_after_s } => ErrorResponse::new(StatusCode::TOO_MANY_REQUESTS, denied.code())

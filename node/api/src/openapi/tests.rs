@@ -411,6 +411,11 @@ fn every_response_field_is_described() {
     let root = description();
     let change = |full: bool| SettingsChange {
         inherited: [("team".to_owned(), RepoSettings::default())].into(),
+        ended_protections: vec![portolan_registry::protections::EndedProtection {
+            prefix: "team".to_owned().try_into().unwrap(),
+            setting: "never_outside".to_owned(),
+            options: "--never-outside eu".to_owned(),
+        }],
         prefix: "a".to_owned().try_into().unwrap(),
         before: settings(!full, false),
         settings: settings(full, true),

@@ -39,7 +39,8 @@ pub(crate) fn challenge(denied: &AccessDenied, realm: Option<&str>) -> HeaderVal
         }
         AccessDenied::NeedsAdminToken
         | AccessDenied::Forbidden { .. }
-        | AccessDenied::GuardedResidency { .. }
+        | AccessDenied::InheritedProtection { .. }
+        | AccessDenied::ImmutableTag
         | AccessDenied::Guessing { .. }
         | AccessDenied::Undecided => (None, None),
     };

@@ -129,7 +129,7 @@ async fn the_page_of_a_deletion_names_the_immutable_tags() {
     let server = Server::with_access(Setup::default()).await;
     server.as_user(1, "mona").change("PUT", "lifecycle?prefix=team", &serde_json::json!({ "immutable": "1" })).await;
     let page = Browser::sign_in(&server, "alice").await.get("/ui/delete?image=team/app:1").await;
-    page.expect(200, &["immutable, which does not prevent their deletion: <code>team/app:1"]);
+    page.expect(200, &["immutable, so only maintainers may delete them: <code>team/app:1", "You may not delete all"]);
     server.stop().await;
 }
 

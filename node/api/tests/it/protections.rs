@@ -1,6 +1,6 @@
 //! Protections that neither a longer prefix, a later command nor a concurrent one may end.
 
-use crate::support::{ADMIN_TOKEN, Client, Server};
+use crate::support::{ADMIN_TOKEN, Client, Server, assert_error, header};
 use portolan_testing::Setup;
 use serde_json::{Value, json};
 
@@ -32,6 +32,92 @@ async fn from_level_5_only_the_prefix_that_sets_never_outside_widens_it() {
         app.change("PUT", "repos?prefix=team/app", &json!({ "regions": "all", "copies": 1 })).await;
         server.stop().await;
     }
+}
+
+#[tokio::test]
+async fn from_level_6_only_the_prefix_that_sets_a_protection_ends_it() {
+    for (level, status) in [(5, 200), (6, 403)] {
+        let server = Server::with_access(Setup { level, ..Setup::default() }).await;
+        let [root, team, app] = ["root", "mona", "bob"].map(|name| server.as_user(1, name));
+        root.change("PUT", "roles", &json!({ "prefix": "team/app", "principal": "bob", "role": "maintainer" })).await;
+
+        let ack = |copies: u32| json!({ "ack": { "regions": 1, "copies": copies } });
+        for (noun, strong, weak) in [
+            ("lifecycle", json!({ "immutable": "v*" }), json!({ "immutable": "stable" })),
+            ("lifecycle", json!({ "restore_ms": 1_000 }), json!({ "restore_ms": 0 })),
+            ("lifecycle", json!({ "retention": ["keep v* always"] }), json!({ "retention": ["expire * older 9d"] })),
+            ("repos", ack(2), ack(1)),
+        ] {
+            let target = format!("{noun}?prefix=team/app");
+            team.change("PUT", &format!("{noun}?prefix=team"), &strong).await;
+            let preview = team.change("PUT", &format!("{target}&dry_run=true"), &weak).await;
+            assert_eq!(preview["ended_protections"][0]["prefix"], "team", "{weak}");
+
+            assert_eq!(put(&app, &format!("{target}&dry_run=true"), &weak, "*").await, status, "{weak}");
+            assert_eq!(put(&app, &target, &weak, "*").await, status, "{weak}");
+
+            // An override that exists may stay.
+            team.change("PUT", &target, &weak).await;
+            assert_eq!(app.change("PUT", &target, &weak).await["ended_protections"], json!([]), "{weak}");
+            app.change("DELETE", &target, &json!({})).await;
+        }
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn only_an_operator_ends_a_protection_of_all_repositories() {
+    let server = Server::with_access(Setup::default()).await;
+    server.as_user(1, "root").change("PUT", "lifecycle?prefix=", &json!({ "immutable": "v*" })).await;
+
+    let weak = json!({ "immutable": "stable" });
+    let refused = server.as_user(1, "mona").request("PUT", "/api/v1/lifecycle?prefix=team").json(&weak).send().await;
+    let message = assert_error(refused.unwrap(), 403, "DENIED").await.errors.remove(0).message;
+    assert!(message.starts_with("the prefix / has --immutable 'v*'; "), "{message}");
+
+    server.as_user(1, "olga").change("PUT", "lifecycle?prefix=team", &weak).await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn from_level_6_only_a_maintainer_deletes_an_immutable_tag() {
+    for (level, statuses) in [(5, [202, 200]), (6, [403, 403])] {
+        let server = Server::with_access(Setup { level, ..Setup::default() }).await;
+        let writer = server.as_user(1, "alice");
+        server.as_user(1, "mona").change("PUT", "lifecycle?prefix=team", &json!({ "immutable": "v*" })).await;
+        for (seed, tag) in (10..).zip(["v1", "v2", "v3", "main"]) {
+            writer.push_image("team/app", tag, seed).await;
+        }
+
+        for (target, status) in
+            ["/v2/team/app/manifests/v1", "/api/v1/tags?image=team/app:v2"].into_iter().zip(statuses)
+        {
+            assert_eq!(writer.send("DELETE", target).await.status(), status, "{target}");
+        }
+        assert_eq!(writer.send("DELETE", "/v2/team/app/manifests/main").await.status(), 202);
+
+        let maintainer = server.client(1).with_token(&server.token(1, "mona", "repository:team/app:pull,push").await);
+        assert_eq!(maintainer.send("DELETE", "/v2/team/app/manifests/v3").await.status(), 202);
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn of_two_placements_that_have_read_the_same_settings_one_is_refused() {
+    let server = Server::start().await;
+    let client = server.client(1).with_token(ADMIN_TOKEN);
+    let [fewer, strict] = [json!({ "copies": 1 }), json!({ "partition": "fail" })];
+
+    for number in 0..10 {
+        let target = format!("repos?prefix=p{number}");
+        let etag = header(&client.get(&format!("/api/v1/{target}")).await, "ETag");
+        let statuses = tokio::join!(put(&client, &target, &fewer, &etag), put(&client, &target, &strict, &etag));
+        assert!(matches!(statuses, (200, 412) | (412, 200)), "{statuses:?}");
+
+        let removal = client.request("DELETE", &format!("/api/v1/{target}")).header("If-Match", &etag);
+        assert_eq!(removal.send().await.unwrap().status(), 412);
+    }
+    server.stop().await;
 }
 
 #[tokio::test]

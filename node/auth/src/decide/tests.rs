@@ -54,7 +54,7 @@ fn on(identity: &Identity, repo: &str, role: Role, is_of_session: bool) -> &'sta
     match decided(identity, &Need::Repository { repo: &repo, role }, is_of_session) {
         Ok(permission) if permission.is_public => "public",
         Ok(_) => "allowed",
-        Err(AccessDenied::GuardedResidency { .. }) => "residency",
+        Err(AccessDenied::InheritedProtection { .. } | AccessDenied::ImmutableTag) => "protected",
         Err(AccessDenied::SignIn { scope, defect }) => {
             assert_eq!(scope, Some(Scope::needed(&repo, role)), "the challenge names what to ask for");
             if defect.is_some() { "wrong" } else { "sign in" }

@@ -129,7 +129,7 @@ pub enum RegistryError {
         /// Digest of that manifest; `None` if there is none.
         now: Option<Digest>,
     },
-    /// An upstream, a webhook or a provider does not have the revision that the client has read.
+    /// An upstream, a webhook, a provider or a placement is not the one that the client has read.
     #[error(
         "another client has changed these settings since you read them, so nothing was changed; repeat the command"
     )]

@@ -91,7 +91,7 @@ async fn read_settings(
     Ok(settings)
 }
 
-/// Names the immutable tags of the images, because other registries refuse to delete such tags.
+/// Names the immutable tags of the images, which writers cannot delete.
 fn immutable_tags(found: &[ImageOutcome<ImageDetails>], settings: &BTreeMap<RepoName, LifecycleSettings>) -> Html {
     let mut names = BTreeSet::new();
     for (ImageRef { repo, .. }, details) in found {
@@ -105,7 +105,7 @@ fn immutable_tags(found: &[ImageOutcome<ImageDetails>], settings: &BTreeMap<Repo
     html! {
         @if !names.is_empty() {
             (notice(Tone::Warning, &html! {
-                p { "These tags are immutable, which does not prevent their deletion: " code { (listed(&names)) } }
+                p { "These tags are immutable, so only maintainers may delete them: " code { (listed(&names)) } }
             }))
         }
     }
@@ -195,7 +195,7 @@ fn forms(call: &PageCall, found: &[ImageOutcome<ImageDetails>]) -> Html {
         // Without a leader, nobody may delete anything, and the top of the page says so.
         @if !may_remove && !may_delete && !call.registry.access.is_cut_off() {
             (notice(Tone::Warning, &html! {
-                p { "You may not delete all of them. Writers remove tags, and maintainers delete images." }
+                p { "You may not delete all of them. Writers remove tags, and maintainers delete images and immutable tags." }
             }))
         }
     }

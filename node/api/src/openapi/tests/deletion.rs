@@ -134,6 +134,11 @@ fn lifecycle(full: bool) -> (LifecycleReport, LifecycleChange) {
     let report = LifecycleReport { prefix: prefix(), settings: settings(full), effective: settings(!full), from };
     let change = LifecycleChange {
         inherited: [("team".to_owned(), LifecycleSettings::default())].into(),
+        ended_protections: vec![portolan_registry::protections::EndedProtection {
+            prefix: "team".to_owned().try_into().unwrap(),
+            setting: "restore".to_owned(),
+            options: "--restore 30d".to_owned(),
+        }],
         prefix: prefix(),
         before: settings(!full),
         settings: settings(full),

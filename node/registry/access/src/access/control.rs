@@ -24,12 +24,13 @@ use portolan_auth::{
 use portolan_meta::access;
 use portolan_meta::command::{AccessChange, AccessCommand, Author, Command};
 use portolan_meta::id::{NodeId, PrincipalId};
-use portolan_meta::level::{ACCESS, CONSOLE_SESSIONS, level};
+use portolan_meta::immutable::is_immutable;
+use portolan_meta::level::{ACCESS, CONSOLE_SESSIONS, GUARDED_PROTECTIONS, level};
 use portolan_meta::outcome::{AccessRefusal, Outcome, Refusal};
 use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{AccessMode, Role};
 use portolan_meta::view::ViewError;
-use portolan_oci::RepoName;
+use portolan_oci::{RepoName, Tag};
 use portolan_registry_base::error::RegistryError;
 use portolan_registry_base::layers::LowerLayers;
 use portolan_registry_base::state::{StateServices, StateWriter, refused};
@@ -235,7 +236,8 @@ impl AccessControl {
     /// # Errors
     /// `Denied`, `View`.
     pub async fn permit(&self, identity: &Identity, action: &Action) -> Result<Permission, RegistryError> {
-        let (need, class) = (action.need(), RequestClass::of(action));
+        let need = action.need();
+        let class = RequestClass::of(action);
         if class == RequestClass::Content && !self.rows.is_founded()? && self.rows.confirm().await.is_err() {
             // The mode of the cluster is unknown, and nothing is stored here.
             return match need {
@@ -243,7 +245,54 @@ impl AccessControl {
                 _ => Ok(Permission::without_grant()),
             };
         }
-        self.permit_class(identity, need, class, action.is_of_session()).await
+
+        let permission = self.permit_class(identity, need, class, action.is_of_session()).await?;
+        match action {
+            Action::DeleteTag { repo, tag } if self.mode() != AccessMode::Open && permission.rehearsed.is_none() => {
+                // On the heap, so that all other requests stay small.
+                match Box::pin(self.permit_tag_deletion(identity, repo, tag)).await {
+                    Err(RegistryError::Denied(denied)) if self.mode() == AccessMode::Rehearse => Ok(rehearsed(denied)),
+                    result => result.map(|()| permission),
+                }
+            }
+            _ => Ok(permission),
+        }
+    }
+
+    /// Checks that a writer of a repository may delete this tag: an immutable tag needs the role `maintainer`.
+    ///
+    /// # Errors
+    /// `Denied`, `NotConfirmed`, `View`.
+    pub async fn permit_tag_deletion(
+        &self,
+        identity: &Identity,
+        repo: &RepoName,
+        tag: &Tag,
+    ) -> Result<(), RegistryError> {
+        if self.is_maintainer(identity, repo)? {
+            return Ok(());
+        }
+
+        // This node may lack the newest settings and roles.
+        self.rows.confirm().await?;
+        if self.is_guarded(repo, tag)? && !self.is_maintainer(identity, repo)? {
+            telemetry::access_refusals(if self.mode() == AccessMode::Rehearse { "rehearsed" } else { "forbidden" })
+                .increment(1);
+            return Err(AccessDenied::ImmutableTag.into());
+        }
+        Ok(())
+    }
+
+    /// Ignores the scopes of a token, because clients ask for the same scope to delete any tag.
+    fn is_maintainer(&self, identity: &Identity, repo: &RepoName) -> Result<bool, ViewError> {
+        let unscoped = Identity { scopes: None, ..identity.clone() };
+        let need = Need::Repository { repo, role: Role::Maintainer };
+        Ok(matches!(identity.who, Who::AdminToken) || self.decide(&unscoped, &need, false)?.is_ok())
+    }
+
+    /// Whether only maintainers may delete a tag.
+    fn is_guarded(&self, repo: &RepoName, tag: &Tag) -> Result<bool, ViewError> {
+        self.rows.read(|view| Ok(level(view)? >= GUARDED_PROTECTIONS && is_immutable(view, repo, tag)?))
     }
 
     /// Checks that a client has what a handler needs.
@@ -343,6 +392,13 @@ impl AccessControl {
     /// # Errors
     /// `View`.
     pub fn may(&self, identity: &Identity, action: &Action) -> Result<bool, RegistryError> {
+        if let Action::DeleteTag { repo, tag } = action
+            && self.mode() == AccessMode::Enforce
+            && self.is_guarded(repo, tag)?
+            && !self.is_maintainer(identity, repo)?
+        {
+            return Ok(false);
+        }
         self.may_class(identity, &action.need(), RequestClass::of(action))
     }
 

@@ -7,12 +7,15 @@
 //! - `values`: a setting as the keys and values of the settings file, with inheritance.
 //! - `rule`: the kinds of weakening. `retention`: the one for retention rules.
 //! - [`keys`]: the rule of each key.
+//! - `inherited`: the weakenings that need a role on a shorter prefix.
 
+mod inherited;
 pub mod keys;
 mod retention;
 mod rule;
 mod values;
 
+pub use inherited::{EndedProtection, ended_protections};
 pub use rule::ProtectedKey;
 pub use values::{SettingValues, duration_text, moment_text, size_text};
 
@@ -22,7 +25,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Keys with which people mean to protect everything below a prefix.
-const FOR_WHOLE_PREFIX: [&str; 3] = ["never_outside", "immutable", "retention"];
+const FOR_WHOLE_PREFIX: [&str; 4] = ["never_outside", "immutable", "retention", "restore"];
 const NAMED_PREFIXES: usize = 10;
 
 /// A key whose new value may protect less than the old one.

@@ -1,6 +1,6 @@
 //! Finds what new retention rules can delete sooner than the old ones, whichever images exist.
 
-use super::values::amount;
+use super::values::{SettingValues, amount};
 use portolan_meta::tag_pattern::{TagPattern, example_tags};
 
 const WHOLE_IMAGES: &str = "keep whole images";
@@ -55,6 +55,55 @@ pub(super) fn deleted_sooner(old: &[&str], new: &[&str]) -> Option<String> {
         lost.push("images without a tag".to_owned());
     }
     (!lost.is_empty()).then(|| lost.join(" and "))
+}
+
+/// Whether new rules can delete a tag that a `keep` rule of the first list protects, and that no later list exposes.
+pub(super) fn ends_keep_rule(earlier: &[SettingValues], new: &SettingValues) -> bool {
+    let earlier = Vec::from_iter(earlier.iter().map(RuleList::of));
+    let new = RuleList::of(new);
+    let is_whole = earlier[0].keeps_whole_images;
+    let spares_images = |list: &RuleList<'_>| list.keeps_whole_images || !list.expires();
+    if is_whole && earlier.iter().all(spares_images) && !spares_images(&new) {
+        return true;
+    }
+
+    let all_rules = earlier.iter().chain([&new]).flat_map(|list| &list.rules);
+    let examples = example_tags(all_rules.map(|rule| &rule.tags));
+    earlier[0].rules.iter().filter(|rule| rule.keeps).any(|kept| {
+        let Some(examples) = &examples else {
+            return new.expires() && !new.rules.iter().any(|rule| rule.keeps && rule.keeps_all_of(kept));
+        };
+        examples.iter().filter(|tag| kept.tags.selects(tag)).any(|tag| {
+            new.exposes(tag, kept, is_whole) && !earlier.iter().any(|list| list.exposes(tag, kept, is_whole))
+        })
+    })
+}
+
+/// The retention rules that apply to a prefix.
+struct RuleList<'t> {
+    rules: Vec<TagRule<'t>>,
+    keeps_whole_images: bool,
+}
+
+impl<'t> RuleList<'t> {
+    fn of(values: &'t SettingValues) -> Self {
+        let texts = values.items("retention");
+        let rules = texts.iter().copied().filter_map(TagRule::split).collect();
+        Self { rules, keeps_whole_images: texts.contains(&WHOLE_IMAGES) }
+    }
+
+    fn expires(&self) -> bool {
+        self.rules.iter().any(|rule| !rule.keeps)
+    }
+
+    /// Whether these rules can delete a tag that the rule `kept` protects, or with `is_whole` another tag of its image.
+    fn exposes(&self, tag: &str, kept: &TagRule<'_>, is_whole: bool) -> bool {
+        let can_expire = self.rules.iter().any(|rule| !rule.keeps && (is_whole || rule.tags.selects(tag)));
+        let protects = |rule: &TagRule<'_>| {
+            rule.keeps && rule.tags.selects(tag) && (rule.measure == "always" || rule.keeps_all_of(kept))
+        };
+        can_expire && !self.rules.iter().any(protects)
+    }
 }
 
 fn untagged_ms(rules: &[&str]) -> u64 {

@@ -31,7 +31,7 @@ impl SettingValues {
 
     /// The values that apply directly below a prefix. `own` returns those that a prefix sets itself.
     pub fn of_prefix(prefix: &RepoPrefix, own: impl Fn(&RepoPrefix) -> Option<Value>) -> Self {
-        let mut effective = Self::new(&json!({
+        let defaults = Self::new(&json!({
             "regions": "all",
             "copies": COPIES_PER_REGION,
             "ack_regions": DEFAULT_ACK.regions,
@@ -40,7 +40,15 @@ impl SettingValues {
             "blob_checks": "linearizable",
             "restore": duration_text(RESTORE_MS),
         }));
+        Self::inherit(defaults, prefix, own)
+    }
 
+    /// The same without defaults: only the values that some prefix sets.
+    pub(super) fn without_defaults(prefix: &RepoPrefix, own: impl Fn(&RepoPrefix) -> Option<Value>) -> Self {
+        Self::inherit(Self::default(), prefix, own)
+    }
+
+    fn inherit(mut effective: Self, prefix: &RepoPrefix, own: impl Fn(&RepoPrefix) -> Option<Value>) -> Self {
         for above in prefix.with_ancestors() {
             for (key, value) in Self::new(&own(&above).unwrap_or_default()).values {
                 if REGION_KEYS.contains(&key.as_str()) {

@@ -11,13 +11,14 @@ mod repos;
 use crate::config::LimitSettings;
 use crate::error::{PolicyError, RegistryError};
 use crate::layers::LowerLayers;
+use crate::protections::EndedProtection;
 use crate::state::{ChangeFence, FreshView, LongReads, Staleness, StateReader, StateServices, StateWriter, refused};
 pub use bandwidth::{BandwidthSetting, BandwidthSettings};
 pub use check::can_hold;
 use check::{ValidationContext, check};
 use portolan_consensus::Consensus;
 use portolan_meta::command::Command;
-use portolan_meta::level::{GUARDED_RESIDENCY, level};
+use portolan_meta::level::{CONDITIONAL_POLICIES, GUARDED_PROTECTIONS, GUARDED_RESIDENCY, level};
 use portolan_meta::outcome::{Outcome, Refusal};
 use portolan_meta::placement::Topology;
 use portolan_meta::policies::Policies;
@@ -25,7 +26,7 @@ use portolan_meta::policy::{PolicyRow, RepoPrefix};
 use portolan_meta::row::{BandwidthRow, NodeRow, NodeState};
 use portolan_meta::view::{View, ViewError};
 use portolan_meta::{access, query};
-use portolan_oci::RepoName;
+use portolan_oci::{Digest, RepoName};
 pub use repos::{
     AckSetting, PrefixReport, RepoReport, RepoSettings, ReposReport, SettingsChange, SettingsOrigin, TagReadsSetting,
 };
@@ -125,14 +126,15 @@ impl ReplicatedSettings {
 
     /// Replaces the settings of a prefix. Empty settings remove the prefix. Each node decides by its own state how
     /// fresh a read must be, so this waits until the other nodes have applied the change. The warnings name the nodes
-    /// that have not confirmed it.
+    /// that have not confirmed it. With `only_if`, the current settings must have one of these digests.
     ///
     /// # Errors
-    /// `Policy`, `NotConfirmed`, `NoQuorum`.
+    /// `Policy`, `SettingsChanged`, `NotConfirmed`, `NoQuorum`.
     pub async fn set_repos(
         &self,
         prefix: &RepoPrefix,
         settings: RepoSettings,
+        only_if: Option<&[Digest]>,
         is_dry_run: bool,
     ) -> Result<SettingsChange, RegistryError> {
         let row = PolicyRow::from(settings.clone());
@@ -143,22 +145,28 @@ impl ReplicatedSettings {
             let voters: Vec<NodeRow> =
                 query::nodes(view)?.into_iter().filter(|node| status.voters.contains(&node.id)).collect();
             let policies = topology.policies().around(prefix);
+            check_condition(&policies, prefix, only_if)?;
             let context = ValidationContext { topology: &topology, policies: &policies, voters: &voters };
             let warnings = check(&context, prefix, &row)?;
             Ok::<_, RegistryError>((policies, warnings))
         })?;
         warnings.extend(inheritance::weakened(&policies, prefix, &row));
 
-        let command = Command::SetPolicy { prefix: prefix.clone(), policy: row };
+        let before = own_settings(&policies, prefix).unwrap_or_default();
+        let command = if only_if.is_some() && view.read(level)? >= CONDITIONAL_POLICIES {
+            Command::ReplacePolicy { prefix: prefix.clone(), policy: row, expected: Box::new(before.clone().into()) }
+        } else {
+            Command::SetPolicy { prefix: prefix.clone(), policy: row }
+        };
         match self.writer.propose_or_rehearse(command, is_dry_run).await? {
             Outcome::Done => {
                 if !is_dry_run {
                     tracing::info!(%prefix, ?settings, "repository settings changed");
                     warnings.extend(self.unconfirmed_warning().await?);
                 }
-                let before = own_settings(&policies, prefix).unwrap_or_default();
+                let ended_protections = inheritance::ended(&policies, prefix, &settings);
                 let inherited = inheritance::inherited(&policies, prefix);
-                Ok(SettingsChange { prefix: prefix.clone(), before, settings, inherited, warnings })
+                Ok(SettingsChange { prefix: prefix.clone(), before, settings, inherited, ended_protections, warnings })
             }
             Outcome::Refused(Refusal::Policy(reason)) => Err(PolicyError::Refused(reason).into()),
             Outcome::Refused(Refusal::TooMany { limit, .. }) => Err(PolicyError::Prefixes { limit }.into()),
@@ -167,21 +175,23 @@ impl ReplicatedSettings {
         }
     }
 
-    /// The shorter prefix whose `never-outside` these settings would override. The change needs a role there.
+    /// The inherited protections that these settings would end. The change needs a role on the prefix of each.
     ///
     /// # Errors
     /// `NotConfirmed`.
-    pub async fn overridden_residency(
+    pub async fn guarded_protections(
         &self,
         prefix: &RepoPrefix,
         settings: &RepoSettings,
-    ) -> Result<Option<RepoPrefix>, RegistryError> {
-        let Some(regions) = &settings.regions else { return Ok(None) };
+    ) -> Result<Vec<EndedProtection>, RegistryError> {
         let state = self.reader.linearizable().await?;
-        if state.read(level)? < GUARDED_RESIDENCY {
-            return Ok(None);
-        }
-        Ok(inheritance::overridden_residency(&state.read(Policies::read)?, prefix, regions))
+        let committed = state.read(level)?;
+
+        let mut ended = inheritance::ended(&state.read(Policies::read)?, prefix, settings);
+        ended.retain(|one| {
+            committed >= if one.setting == EndedProtection::RESIDENCY { GUARDED_RESIDENCY } else { GUARDED_PROTECTIONS }
+        });
+        Ok(ended)
     }
 
     /// A warning with the nodes that may still use older settings: those that did not confirm the change in time, and
@@ -202,12 +212,18 @@ impl ReplicatedSettings {
     ///
     /// # Errors
     /// `PolicyUnknown`, and as [`Self::set_repos`]: longer prefixes may depend on the settings.
-    pub async fn clear_repos(&self, prefix: &RepoPrefix, is_dry_run: bool) -> Result<SettingsChange, RegistryError> {
+    pub async fn clear_repos(
+        &self,
+        prefix: &RepoPrefix,
+        only_if: Option<&[Digest]>,
+        is_dry_run: bool,
+    ) -> Result<SettingsChange, RegistryError> {
         let policies = self.reader.linearizable().await?.read(|view| Policies::read(view))?;
+        check_condition(&policies, prefix, only_if)?;
         if own_settings(&policies, prefix).is_none() {
             return Err(RegistryError::PolicyUnknown(prefix.clone()));
         }
-        self.set_repos(prefix, RepoSettings::default(), is_dry_run).await
+        self.set_repos(prefix, RepoSettings::default(), only_if, is_dry_run).await
     }
 
     /// The bandwidth limits. The leader always confirms them, whatever the policy says about reads: a client changes
@@ -253,4 +269,10 @@ impl ReplicatedSettings {
             _ => Err(RegistryError::Outcome("SetBandwidth")),
         }
     }
+}
+
+/// Refuses a change whose client has read other settings than the prefix has now.
+fn check_condition(policies: &Policies, prefix: &RepoPrefix, only_if: Option<&[Digest]>) -> Result<(), RegistryError> {
+    let current = own_settings(policies, prefix).unwrap_or_default().digest();
+    if only_if.is_none_or(|digests| digests.contains(&current)) { Ok(()) } else { Err(RegistryError::SettingsChanged) }
 }

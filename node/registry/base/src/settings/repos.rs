@@ -1,11 +1,13 @@
 //! Settings of repositories in requests and responses. They belong to prefixes, and longer prefixes inherit them.
 
 use crate::open_enum::OpenEnum;
+use crate::protections::EndedProtection;
+use portolan_meta::codec::encode;
 use portolan_meta::limits::{POLICY_BOUND_MS, POLICY_COPIES, POLICY_REGIONS};
 use portolan_meta::policies::Policies;
 use portolan_meta::policy::{self, BlobChecks, PartitionContract, PolicyRow, Regions, RepoPrefix};
 use portolan_meta::row::AckPolicy;
-use portolan_oci::RepoName;
+use portolan_oci::{Digest, RepoName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -45,6 +47,12 @@ pub struct RepoSettings {
 }
 
 impl RepoSettings {
+    /// Identifies these settings in the condition of a change.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        Digest::sha256_of(&encode(self))
+    }
+
     /// These settings with the keys and spellings of the settings file.
     #[must_use]
     pub fn values(&self) -> Value {
@@ -197,6 +205,9 @@ pub struct SettingsChange {
     /// The own settings of the shorter prefixes, from which this one inherits.
     #[serde(default)]
     pub inherited: BTreeMap<String, RepoSettings>,
+    /// The protections of shorter prefixes that the change ends for this prefix.
+    #[serde(default)]
+    pub ended_protections: Vec<EndedProtection>,
     /// Warnings about the change: it weakens a protection, a region has fewer nodes than copies, or some nodes have not
     /// confirmed the change.
     pub warnings: Vec<String>,

@@ -10,7 +10,7 @@ use super::report::{
 };
 use super::rules::{invalid, parse_immutable, parse_rule, rule_text};
 use portolan_meta::command::{Command, DeletionCommand};
-use portolan_meta::level::{DELETION, SETTINGS_FILES, level};
+use portolan_meta::level::{DELETION, GUARDED_PROTECTIONS, SETTINGS_FILES, level};
 use portolan_meta::lifecycle::{Lifecycle, Lifecycles};
 use portolan_meta::limits::{LIFECYCLE_MS, RETENTION_RULES};
 use portolan_meta::outcome::Outcome;
@@ -18,7 +18,7 @@ use portolan_meta::policy::RepoPrefix;
 use portolan_meta::row::{LifecycleRow, RetentionRule};
 use portolan_meta::view::{View, ViewError};
 use portolan_registry_base::error::{DeletionError, RegistryError};
-use portolan_registry_base::protections::prefix_warnings;
+use portolan_registry_base::protections::{EndedProtection, ended_protections, prefix_warnings};
 use portolan_registry_base::state::{ChangeFence, LongReads, StateReader, StateServices, StateWriter, refused};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +37,7 @@ pub struct LifecycleAdmin {
 struct SettingsPreview {
     before: LifecycleRow,
     inherited: BTreeMap<String, LifecycleSettings>,
+    ended_protections: Vec<EndedProtection>,
     plan: Option<RetentionReport>,
     warnings: Vec<String>,
 }
@@ -94,6 +95,24 @@ impl LifecycleAdmin {
         })
     }
 
+    /// The inherited protections that these settings would end. The change needs a role on the prefix of each.
+    ///
+    /// # Errors
+    /// `Deletion` for invalid settings; `NotConfirmed`.
+    pub async fn guarded_protections(
+        &self,
+        prefix: &RepoPrefix,
+        settings: &LifecycleSettings,
+    ) -> Result<Vec<EndedProtection>, RegistryError> {
+        let row = parsed_settings(settings)?;
+        let state = self.reader.linearizable().await?;
+        if state.read(level)? < GUARDED_PROTECTIONS {
+            return Ok(Vec::new());
+        }
+
+        Ok(ended(&state.read(|view| Lifecycles::around(view, prefix))?, prefix, &row))
+    }
+
     /// Replaces the settings of a prefix. New rules are evaluated first. With `is_dry_run`, it changes nothing. With
     /// `has_all`, it lists all tags.
     ///
@@ -136,7 +155,8 @@ impl LifecycleAdmin {
             let row = row.clone();
             move || view.read(|view| preview(view, &prefix, &row, has_all))
         };
-        let SettingsPreview { before: own, inherited, plan, mut warnings } = self.long_reads.run(read).await??;
+        let SettingsPreview { before: own, inherited, ended_protections, plan, mut warnings } =
+            self.long_reads.run(read).await??;
         let has_new_quota = own.quota_bytes != row.quota_bytes;
         let before = shown_settings(&own);
         warnings.extend(surprises::of_minutes(&before, &settings));
@@ -152,7 +172,16 @@ impl LifecycleAdmin {
                 warnings.extend(self.unconfirmed_warning().await?);
             }
         }
-        Ok(LifecycleChange { prefix: prefix.clone(), before, settings, inherited, plan, dry_run: is_dry_run, warnings })
+        Ok(LifecycleChange {
+            prefix: prefix.clone(),
+            before,
+            settings,
+            inherited,
+            ended_protections,
+            plan,
+            dry_run: is_dry_run,
+            warnings,
+        })
     }
 
     async fn propose(
@@ -206,7 +235,17 @@ fn preview(
 
     let above = lifecycles.iter().filter(|(other, _)| *other != prefix && other.contains(prefix));
     let inherited = above.map(|(other, row)| (other.to_string(), shown_settings(row))).collect();
-    Ok(SettingsPreview { before, inherited, plan, warnings })
+    Ok(SettingsPreview { before, inherited, ended_protections: ended(&lifecycles, prefix, row), plan, warnings })
+}
+
+/// The inherited protections that new settings of a prefix end.
+fn ended(lifecycles: &Lifecycles, prefix: &RepoPrefix, row: &LifecycleRow) -> Vec<EndedProtection> {
+    let before = |one: &RepoPrefix| Some(shown_settings(&own_row(lifecycles, one)).values());
+    ended_protections(
+        prefix,
+        before,
+        |one| if one == prefix { Some(shown_settings(row).values()) } else { before(one) },
+    )
 }
 
 /// The verdicts for the repositories that the rules of a prefix apply to. Longer prefixes may have their own.

@@ -4,7 +4,7 @@ use portolan_meta::codec::encode;
 use portolan_meta::limits::{LIFECYCLE_MS, RETENTION_RULES, TAG_PATTERN_BYTES};
 use portolan_meta::policy::RepoPrefix;
 use portolan_oci::Digest;
-use portolan_registry_base::protections::{duration_text, size_text};
+use portolan_registry_base::protections::{EndedProtection, duration_text, size_text};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -104,6 +104,9 @@ pub struct LifecycleChange {
     /// The own settings of the shorter prefixes, from which this one inherits.
     #[serde(default)]
     pub inherited: BTreeMap<String, LifecycleSettings>,
+    /// The protections of shorter prefixes that the change ends for this prefix.
+    #[serde(default)]
+    pub ended_protections: Vec<EndedProtection>,
     /// What the new retention rules delete; `null` if the rules stay the same.
     pub plan: Option<RetentionReport>,
     /// Whether nothing was changed.

@@ -20,9 +20,12 @@ pub(super) fn preview(change: &LifecycleChange, entered: &LifecycleForm, now_ms:
     let save = html! {
         (entered.hidden())
         (hidden("step", "save"))
-        (submit("Save the settings"))
+        (submit(if change.ended_protections.is_empty() { "Save the settings" } else { "Save, and end the protection" }))
     };
     html! {
+        @for ended in &change.ended_protections {
+            (notice(Tone::Bad, &html! { p { "These settings end an inherited protection: " code { (ended.to_string()) } } }))
+        }
         (warnings(change))
         (section("New settings", &differences(&change.before, &change.settings, &change.inherited)))
         @if let Some(plan) = &change.plan { (section("Images that expire now", &expiring(plan, now_ms))) }
