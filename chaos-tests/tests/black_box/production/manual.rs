@@ -87,8 +87,8 @@ async fn a_drill_measures_each_region_or_names_the_nodes_that_it_does_not_reach(
     let drill = replace_required(drill.trim_end(), "--for 5m", "--for 10s --yes")?;
 
     production.route_to("us-east").await?;
-    let only_there = "portolan repo set only --regions us-east --ack-regions 1 --ack-copies 1
-        portolan repo set legal --never-outside us-east --ack-regions 1 --ack-copies 1
+    let only_there = "portolan repo set only --regions us-east --ack-regions 1 --ack-copies 1 --yes
+        portolan repo set legal --never-outside us-east --ack-regions 1 --ack-copies 1 --yes
         push team/app:v1
         push only/small:v1
         push only/large:v1 40M

@@ -67,7 +67,7 @@ impl Section<'_> {
         if !["repo", "robot", "access"].iter().any(|noun| line.starts_with(noun)) {
             words.push("--replace".to_owned());
         }
-        words.extend(line.starts_with("gate").then(|| "--yes".to_owned()));
+        words.extend((line.starts_with("gate") || line.starts_with("repo")).then(|| "--yes".to_owned()));
         words.join(" ")
     }
 }

@@ -109,7 +109,7 @@ pub(crate) struct LifecycleArgs {
     /// List all tags that the new retention rules affect [default: list only a sample of them]
     #[arg(long)]
     pub(crate) all: bool,
-    /// Do not ask for a confirmation of new retention rules
+    /// Do not ask for a confirmation of new retention rules, or of the end of an inherited protection
     #[arg(long)]
     pub(crate) yes: bool,
 }

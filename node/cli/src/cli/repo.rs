@@ -108,6 +108,12 @@ pub struct RepoSetArgs {
     /// Remove this setting from the prefix, so that the value of a shorter prefix or the default applies; repeatable
     #[arg(long, value_name = "SETTING", value_enum)]
     pub(crate) inherit: Vec<InheritableSetting>,
+    /// Keep the current values of the options that you omit; this is the default
+    #[arg(long, conflicts_with = "replace")]
+    pub(crate) merge: bool,
+    /// Remove the settings whose options you omit, so that the prefix inherits them
+    #[arg(long)]
+    pub(crate) replace: bool,
     #[command(flatten)]
     pub(crate) lifecycle: LifecycleArgs,
     #[command(flatten)]

@@ -1,5 +1,6 @@
 //! `portolan repo`: placement, durability and lifecycle of repositories.
 
+mod approval;
 mod lifecycle;
 mod settings;
 
@@ -10,6 +11,7 @@ use super::terminal::{Colour, align_right, paint, print_line, print_report, prin
 use super::unused_prefix::warn_if_unused;
 use crate::cli::{BelowPrefixArgs, RepoSetArgs, RepoShowArgs};
 use crate::client::{NodeClient, ReportResponse};
+use approval::{confirm_ends, repeat_if_outdated};
 use comfy_table::Table;
 use portolan_api::endpoints::lifecycle::LIST_LIFECYCLES;
 use portolan_api::endpoints::repos::{CLEAR_REPOS, READ_REPOS, SET_REPOS};
@@ -76,7 +78,7 @@ pub async fn show(args: &RepoShowArgs) -> Result<(), CommandError> {
     Ok(print_report(&report, args.query.json, |report| render(report, lifecycle.as_ref()))?)
 }
 
-/// Changes the given settings of a prefix, and keeps the others.
+/// Changes the given settings of a prefix. It keeps the others, except with `--replace`.
 ///
 /// # Errors
 /// Fails if there is nothing to change, or the node refuses the change or does not answer.
@@ -85,7 +87,7 @@ pub async fn set(args: &RepoSetArgs) -> Result<(), CommandError> {
     let is_dry_run = args.lifecycle.dry_run;
     let client = NodeClient::from_args(&query.server)?;
     if !lifecycle::is_addressed(args) {
-        match set_placement(&client, args, is_dry_run).await? {
+        match set_placement(&client, args, args.lifecycle.yes).await? {
             Some(change) => {
                 print_result(query, &change, |change| render_placement(change, is_dry_run))?;
                 warn(&change.json, &change.data.warnings);
@@ -118,12 +120,16 @@ fn warn(json: &str, warnings: &[String]) {
 /// Each half is a request of its own, so the second one is checked before the first one is made.
 async fn set_both(client: &NodeClient, args: &RepoSetArgs) -> Result<(), CommandError> {
     let is_dry_run = args.lifecycle.dry_run;
-    let mut placed = set_placement(client, args, true).await?;
+    let mut placed = preview_placement(client, args).await?;
+    if let Some(preview) = placed.as_ref().filter(|_| !is_dry_run && !args.lifecycle.yes) {
+        confirm_ends(&preview.data.ended_protections)?;
+    }
+
     let changed = lifecycle::set(client, args).await?.data;
     print_warnings(&changed.warnings);
     let mut lines = vec![lifecycle::render(&changed)];
     if !is_dry_run {
-        placed = set_placement(client, args, false)
+        placed = set_placement(client, args, true)
             .await
             .inspect_err(|_| eprintln!("only this has changed: {}", lines[0]))?;
     }
@@ -138,27 +144,76 @@ async fn set_both(client: &NodeClient, args: &RepoSetArgs) -> Result<(), Command
 }
 
 /// `None` if the prefix has no such settings, and gets none.
+type PlacementChange = Option<ReportResponse<SettingsChange>>;
+
+async fn preview_placement(client: &NodeClient, args: &RepoSetArgs) -> Result<PlacementChange, CommandError> {
+    let replacement = PlacementReplacement::read(client, args).await?;
+    // This fails until the upgrade is finished. A node of version 0.3 would make the change.
+    client.call(&LIST_LIFECYCLES, &[("prefix", args.prefix.as_str())]).await?;
+    replacement.send(client, args, true).await
+}
+
 async fn set_placement(
     client: &NodeClient,
     args: &RepoSetArgs,
-    is_dry_run: bool,
-) -> Result<Option<ReportResponse<SettingsChange>>, CommandError> {
-    let mut parameters = vec![("prefix", args.prefix.as_str())];
-    let report = client.call(&READ_REPOS, &parameters).strict().await?.data;
-    let before = report.prefixes.into_iter().next().map(|prefix| prefix.settings).unwrap_or_default();
-    let after = apply_arguments(&before, args).map_err(CommandError::Usage)?;
-    if is_dry_run {
-        // This fails until the upgrade is finished. A node of version 0.3 would make the change.
-        client.call(&LIST_LIFECYCLES, &parameters).await?;
-        parameters.push(("dry_run", "true"));
+    is_confirmed: bool,
+) -> Result<PlacementChange, CommandError> {
+    if args.lifecycle.dry_run {
+        return preview_placement(client, args).await;
     }
-    Ok(if after != RepoSettings::default() {
-        Some(client.call(&SET_REPOS, &parameters).body(&after).await?)
-    } else if before != RepoSettings::default() {
-        Some(client.call(&CLEAR_REPOS, &parameters).await?)
-    } else {
-        None
+
+    repeat_if_outdated(|| async {
+        let replacement = PlacementReplacement::read(client, args).await?;
+        if !is_confirmed
+            && replacement.may_end_protection()
+            && let Some(preview) = replacement.send(client, args, true).await?
+        {
+            confirm_ends(&preview.data.ended_protections)?;
+        }
+        replacement.send(client, args, false).await
     })
+    .await
+}
+
+/// The placement of a prefix before and after a command.
+struct PlacementReplacement {
+    before: RepoSettings,
+    after: RepoSettings,
+    etag: Option<String>,
+}
+
+impl PlacementReplacement {
+    async fn read(client: &NodeClient, args: &RepoSetArgs) -> Result<Self, CommandError> {
+        let current = client.call(&READ_REPOS, &[("prefix", args.prefix.as_str())]).strict().await?;
+        let before = current.data.prefixes.into_iter().next().map(|prefix| prefix.settings).unwrap_or_default();
+        let after = apply_arguments(&before, args).map_err(CommandError::Usage)?;
+        Ok(Self { before, after, etag: current.etag })
+    }
+
+    /// Only a new value of its own ends what a prefix inherits.
+    fn may_end_protection(&self) -> bool {
+        let Self { before, after, .. } = self;
+        after.regions.is_some() && after.regions != before.regions || after.ack.is_some() && after.ack != before.ack
+    }
+
+    async fn send(
+        &self,
+        client: &NodeClient,
+        args: &RepoSetArgs,
+        is_dry_run: bool,
+    ) -> Result<PlacementChange, CommandError> {
+        let mut parameters = vec![("prefix", args.prefix.as_str())];
+        parameters.extend(is_dry_run.then_some(("dry_run", "true")));
+        let etag = self.etag.clone().filter(|_| !is_dry_run);
+
+        Ok(if self.after != RepoSettings::default() {
+            Some(client.call(&SET_REPOS, &parameters).body(&self.after).if_match(etag).await?)
+        } else if self.before != RepoSettings::default() {
+            Some(client.call(&CLEAR_REPOS, &parameters).if_match(etag).await?)
+        } else {
+            None
+        })
+    }
 }
 
 fn render_placement(change: &SettingsChange, is_dry_run: bool) -> String {

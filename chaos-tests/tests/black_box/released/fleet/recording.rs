@@ -170,7 +170,7 @@ async fn write_settings_file(hub: &ManagedCluster) -> Result<()> {
         .replace("\\\n", "")
         // The root keeps the ack policy of `cluster create`, which a prefix with one region has to override.
         .replace("repo set / ", "repo set tools ")
-        .replace("repo set prod ", "repo set prod --ack-regions 1 --ack-copies 1 ")
+        .replace("repo set prod ", "repo set prod --ack-regions 1 --ack-copies 1 --yes ")
         // The command line compares the end of a role with the real clock.
         .replace("--for 30d", "--for 36500d");
     for line in commands.lines() {

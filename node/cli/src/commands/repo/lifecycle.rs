@@ -1,5 +1,6 @@
 //! Retention rules, immutable tags, quota and restore window of a prefix: `portolan repo set` and `portolan repo show`.
 
+use super::approval::{confirm_ends, repeat_if_outdated};
 use super::settings::own_or_inherited;
 use crate::cli::{InheritableSetting, LifecycleArgs, RepoSetArgs};
 use crate::client::{ClientError, NodeClient, ReportResponse};
@@ -31,10 +32,11 @@ const FIELDS: [InheritableSetting; 4] = [
 
 /// Whether a command names one of these settings.
 pub(super) fn is_addressed(args: &RepoSetArgs) -> bool {
-    FIELDS.iter().any(|field| is_set(args, *field) || args.inherit.contains(field))
+    args.replace || FIELDS.iter().any(|field| is_set(args, *field) || args.inherit.contains(field))
 }
 
-/// Changes the given settings of a prefix, and keeps the others. On a terminal, the user confirms new rules.
+/// Changes the given settings of a prefix. The user confirms the end of an inherited protection, and on a terminal also
+/// new rules.
 ///
 /// # Errors
 /// Fails if the arguments are invalid, the node refuses the change or does not answer, or the user does not confirm it.
@@ -45,33 +47,50 @@ pub(super) async fn set(
     check(args).map_err(CommandError::Usage)?;
     // An unusable file is reported before any request.
     let policy = args.lifecycle.retention_from.as_deref().map(PolicyFile::read).transpose()?;
+    repeat_if_outdated(|| replace(client, args, policy.as_ref())).await
+}
+
+/// Reads the settings, and writes them back with the changes of the command.
+async fn replace(
+    client: &NodeClient,
+    args: &RepoSetArgs,
+    policy: Option<&PolicyFile<'_>>,
+) -> Result<ReportResponse<LifecycleChange>, CommandError> {
     let prefix = ("prefix", args.prefix.as_str());
     let current = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
     let LifecycleReport { settings: before, effective, .. } = current.data;
-    let mut etag = current.etag;
     let immutable = args.lifecycle.immutable.as_ref().or(effective.immutable.as_ref()).map(String::as_str);
     let imported = policy.map(|policy| policy.rules(immutable)).transpose()?.unwrap_or_default();
-    let mut after = apply_arguments(before.clone(), args, imported.clone());
+    let after = apply_arguments(before.clone(), args, imported);
+
     let preview = client.call(&SET_LIFECYCLE, &[prefix, ("dry_run", "true"), ("all", &args.lifecycle.all.to_string())]);
     let preview = preview.body(&after).within(CHANGE_TIMEOUT);
     if args.lifecycle.dry_run {
         return Ok(preview.await?);
     }
+
     // Without any rule, nothing can expire.
     let has_new_rules = after.retention != before.retention && after.retention != Some(Vec::new());
-    if has_new_rules && !args.lifecycle.yes && io::stdin().is_terminal() {
-        let change = preview.await?.data;
-        eprintln!("{}", render_preview(&change, now_ms()));
-        print_warnings(&change.warnings);
-        if !confirm("Apply these rules?")? {
-            return Err(CommandError::NotApproved);
-        }
-        // Others may have changed other settings meanwhile.
-        let newest = client.call(&READ_LIFECYCLE, &[prefix]).strict().await?;
-        after = apply_arguments(newest.data.settings, args, imported);
-        etag = newest.etag;
+    let shows_rules = has_new_rules && io::stdin().is_terminal();
+    let may_end_protection = !args.prefix.is_empty()
+        && (has_new_rules || after.immutable != before.immutable || after.restore_ms != before.restore_ms);
+    if !args.lifecycle.yes && (shows_rules || may_end_protection) {
+        confirm_preview(&preview.await?.data, shows_rules)?;
     }
-    Ok(client.call(&SET_LIFECYCLE, &[prefix]).body(&after).within(CHANGE_TIMEOUT).if_match(etag).await?)
+    Ok(client.call(&SET_LIFECYCLE, &[prefix]).body(&after).within(CHANGE_TIMEOUT).if_match(current.etag).await?)
+}
+
+/// Asks at most one question.
+fn confirm_preview(change: &LifecycleChange, shows_rules: bool) -> Result<(), CommandError> {
+    if shows_rules {
+        eprintln!("{}", render_preview(change, now_ms()));
+        print_warnings(&change.warnings);
+    }
+
+    if !shows_rules || !change.ended_protections.is_empty() {
+        return confirm_ends(&change.ended_protections);
+    }
+    if confirm("Apply these rules?")? { Ok(()) } else { Err(CommandError::NotApproved) }
 }
 
 pub(super) fn render(change: &LifecycleChange) -> String {
@@ -156,9 +175,9 @@ fn check(args: &RepoSetArgs) -> Result<(), UsageError> {
     FIELDS.iter().find(is_both).map_or(Ok(()), |field| Err(UsageError::SetAndInherited(field.name())))
 }
 
-/// The settings of a prefix after a command. Settings that it does not name stay the same.
+/// The settings of a prefix after a command. Settings that it does not name stay the same, except with `--replace`.
 fn apply_arguments(before: LifecycleSettings, args: &RepoSetArgs, imported: Vec<String>) -> LifecycleSettings {
-    let kept = |field: InheritableSetting| !args.inherit.contains(&field);
+    let kept = |field: InheritableSetting| !args.replace && !args.inherit.contains(&field);
     let LifecycleArgs { retention, immutable, quota, restore, .. } = &args.lifecycle;
     let rules = || retention.iter().filter(|rule| !rule.is_empty()).cloned().chain(imported).collect();
     LifecycleSettings {

@@ -91,7 +91,8 @@ pub(super) const fn default_text(field: InheritableSetting) -> &'static str {
 
 /// Whether a command names one of these settings.
 pub(super) fn is_addressed(args: &RepoSetArgs) -> bool {
-    args.regions.is_some()
+    args.replace
+        || args.regions.is_some()
         || !args.never_outside.is_empty()
         || args.copies.is_some()
         || args.ack_regions.is_some()
@@ -102,12 +103,13 @@ pub(super) fn is_addressed(args: &RepoSetArgs) -> bool {
         || args.inherit.iter().any(|field| FIELDS.contains(field))
 }
 
-/// The settings of a prefix after a command. Settings that it does not name stay the same.
+/// The settings of a prefix after a command. Settings that it does not name stay the same, except with `--replace`.
 ///
 /// # Errors
 /// Fails if the command names no setting, or contradicts itself.
 pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Result<RepoSettings, UsageError> {
-    let mut after = before.clone();
+    let kept = if args.replace { RepoSettings::default() } else { before.clone() };
+    let mut after = kept.clone();
     for field in &args.inherit {
         match field {
             InheritableSetting::Regions => after.regions = None,
@@ -125,7 +127,7 @@ pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Resu
     }
     let never_outside = || Regions::NeverOutside(args.never_outside.iter().cloned().collect());
     let regions = args.regions.clone().or_else(|| (!args.never_outside.is_empty()).then(never_outside));
-    let ack = ack(before, args)?;
+    let ack = ack(&kept, args)?;
     let set = [
         (InheritableSetting::Regions, regions.is_some()),
         (InheritableSetting::Copies, args.copies.is_some()),
@@ -137,7 +139,7 @@ pub(super) fn apply_arguments(before: &RepoSettings, args: &RepoSetArgs) -> Resu
     if let Some((field, _)) = set.iter().find(|(field, set)| *set && args.inherit.contains(field)) {
         return Err(UsageError::SetAndInherited(field.name()));
     }
-    if args.inherit.is_empty() && !set.iter().any(|(_, set)| *set) {
+    if !args.replace && args.inherit.is_empty() && !set.iter().any(|(_, set)| *set) {
         return Err(UsageError::NothingToSet);
     }
     after.regions = regions.or(after.regions);

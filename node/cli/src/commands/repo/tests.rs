@@ -39,6 +39,9 @@ fn only_the_given_settings_change() {
             json!({"copies": 2, "tag_reads": {"bounded_ms": 2000}, "partition": "fail"}),
         ),
         (&["--inherit", "regions", "--inherit", "copies", "--inherit", "ack"], json!({})),
+        (&["--merge", "--regions", "all"], before.clone()),
+        (&["--replace", "--copies", "1"], json!({"copies": 1})),
+        (&["--replace"], json!({})),
     ] {
         let got = apply_arguments(&settings(before.clone()), &args(arguments)).unwrap();
         assert_eq!(got, settings(want), "{arguments:?}");

@@ -36,6 +36,8 @@ fn only_the_given_settings_change() {
             json!({"immutable": "v*", "quota_bytes": 5, "restore_ms": 1_209_600_000}),
         ),
         (&["--inherit", "retention", "--inherit", "immutable", "--inherit", "quota"], json!({})),
+        (&["--replace", "--immutable", "v*"], json!({"immutable": "v*"})),
+        (&["--replace", "--copies", "1"], json!({})),
     ] {
         let args = args(arguments);
         assert_eq!(check(&args), Ok(()), "{arguments:?}");
@@ -96,6 +98,7 @@ fn change(plan: Option<RetentionReport>, dry_run: bool) -> LifecycleChange {
         before: settings(json!({"quota_bytes": 1_000_000_000})),
         settings: settings(json!({"retention": ["untagged 7d"], "quota_bytes": 1_000_000_000})),
         inherited: [("team".to_owned(), settings(json!({"retention": ["untagged 9d"]})))].into(),
+        ended_protections: Vec::new(),
         plan,
         dry_run,
         warnings: vec!["beware".to_owned()],
