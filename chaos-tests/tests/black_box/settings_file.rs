@@ -2,6 +2,7 @@
 
 mod cache_gates;
 mod drift;
+mod protections;
 mod proxy;
 pub(crate) mod round_trip;
 mod warnings;

@@ -40,8 +40,14 @@ pub(crate) async fn add_inputs(managed: &ManagedCluster, other: &str) -> Result<
     managed.save("root", &SigstoreInstance::new("own").trusted_root())
 }
 
+/// An export without the line that binds it to its cluster.
+fn for_any_cluster(export: &str) -> String {
+    export.lines().filter(|line| !line.starts_with("cluster = ")).map(|line| format!("{line}\n")).collect()
+}
+
 /// Each secret comes from the file with the name of its key. The providers do not exist.
 pub(crate) fn for_empty_cluster(export: &str) -> String {
+    let export = for_any_cluster(export);
     let lines = export.lines().map(|line| match line.split_once(" = { stored = true").map(|(key, _)| key) {
         Some(key) => format!("{key} = {{ file = '{key}' }}\n"),
         None if line.starts_with("[providers.") => format!("{line}\nunchecked = true\n"),
@@ -79,7 +85,7 @@ async fn an_export_gives_equal_settings_and_only_a_rotated_secret_is_written_aga
     second.run("settings apply file --dry-run").await?;
     assert_eq!(second.run("settings export").await?, empty);
     second.run("settings apply file").await?;
-    assert_eq!(second.run("settings export").await?, export);
+    assert_eq!(for_any_cluster(&second.run("settings export").await?), for_any_cluster(&export));
     check_rotation(&second).await?;
 
     second.save("file", &format!("{empty}access.mode = 'open'"))?;

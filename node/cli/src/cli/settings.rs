@@ -42,14 +42,15 @@ Exit codes:
   1  a request has failed; run the same command again to make the remaining changes
   2  the file is invalid, the cluster refuses it, or a required confirmation (--yes) is missing; nothing has changed")]
 pub struct SettingsApplyArgs {
-    /// Also remove entries, such as gates, robots or roles, that exist in the cluster but not in the file
+    /// Also remove entries, such as gates, robots or roles, that exist in the cluster but not in the file, and overrides
+    /// that weaken a key of the file below a delegated prefix
     #[arg(long)]
     pub(crate) prune: bool,
     /// Let the cluster validate the file, show what would change, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Do not ask for a confirmation. The command otherwise asks before it removes entries, sets retention rules that
-    /// delete images immediately, or changes the access mode from enforce to another mode
+    /// delete images immediately, ends an inherited protection, or changes the access mode from enforce to another mode
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]

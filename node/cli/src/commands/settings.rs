@@ -17,8 +17,10 @@ mod entry;
 mod export;
 mod file;
 mod gate_defaults;
+mod identity;
 mod keys;
 mod live;
+mod overrides;
 mod ownership;
 mod plan;
 mod requests;
@@ -29,7 +31,7 @@ mod steps;
 mod values;
 
 use super::formatting::counted;
-use super::terminal::{print_line, print_warnings};
+use super::terminal::print_line;
 use crate::cli::{SettingsCommand, SettingsExportArgs, SettingsFileArgs};
 use crate::client::NodeClient;
 use changes::PlannedChanges;
@@ -56,7 +58,7 @@ async fn print_export(args: &SettingsExportArgs) -> Result<(), CommandError> {
     let live = LiveSettings::read(&NodeClient::from_args(&args.query.server)?).await?;
     let file = SettingsDocument { unmanaged: args.unmanaged.iter().cloned().collect(), ..SettingsDocument::default() };
     let entries = gate_defaults::spelled_out(SettingsPlan::new(&file, &live, false).current, &live);
-    let mut text = export::render(&entries, &file.unmanaged);
+    let mut text = export::render(&live.cluster.id, &entries, &file.unmanaged);
     if args.query.json {
         text = toml::from_str::<serde_json::Value>(&text).map_err(io::Error::other)?.to_string();
     }
@@ -67,6 +69,8 @@ async fn diff(args: &SettingsFileArgs) -> Result<(), CommandError> {
     let file = SettingsDocument::read(&args.file, SecretReading::Skipped)?;
     file.problems.check(&args.file)?;
     let live = LiveSettings::read(&NodeClient::from_args(&args.query.server)?).await?;
+    live.cluster.check(&file, &args.file, args.query.json)?;
+
     let plan = SettingsPlan::new(&file, &live, false);
     let mut changes = PlannedChanges::of(&plan);
     changes.add_origins(&plan);
@@ -77,7 +81,6 @@ async fn diff(args: &SettingsFileArgs) -> Result<(), CommandError> {
     for name in live.suspended.iter().filter(|name| plan.current.contains_key(name)) {
         eprintln!("warning: {}", super::gates::suspension(name.prefix.as_str()));
     }
-    print_warnings(&file.override_warnings(&live.entries));
     let skipped =
         plan.wanted.values().flat_map(|entry| entry.values.values()).filter(|value| value.is_object()).count();
     let mut summary =

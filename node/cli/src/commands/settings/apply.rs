@@ -35,6 +35,8 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
     let mut file = SettingsDocument::read(path, SecretReading::Read)?;
     let client = NodeClient::from_args(&args.source.query.server)?;
     let live = LiveSettings::read(&client).await.or_else(|error| file.problems.check(path).and(Err(error)))?;
+    live.cluster.check(&file, path, is_json)?;
+
     let plan = SettingsPlan::new(&file, &live, args.prune);
     let regions = client.cluster().await?.data.nodes.into_iter().map(|node| node.region).collect();
     PlanChecks { plan: &plan, live: &live, regions, caller: client.user_name().await? }.run(&mut file.problems);
@@ -52,14 +54,13 @@ pub(super) async fn run(args: &SettingsApplyArgs) -> Result<(), CommandError> {
     file.problems.check(path)?;
     run.announce(is_json, &live)?;
     run.warn_once(Vec::from_iter(file.delegation_warning(&live.entries).filter(|_| args.prune)));
-    run.warn_once(file.override_warnings(&live.entries));
     run.check_new_prefixes().await;
     let summary = if writes.is_empty() {
         Ok("nothing to change")
     } else if args.dry_run {
         Ok("the cluster would accept this; nothing was changed")
     } else {
-        run.confirm(args.yes)?;
+        run.confirm(args, &live)?;
         run.write(&writes).await.map(|()| "the changes are made")
     };
     print_line(&match &summary {
@@ -167,17 +168,25 @@ impl SettingsRun {
         }
     }
 
-    fn confirm(&self, is_confirmed: bool) -> Result<(), CommandError> {
+    fn confirm(&self, args: &SettingsApplyArgs, live: &LiveSettings) -> Result<(), CommandError> {
         let [enforces, will_enforce] = [&self.plan.current, &self.plan.target].map(|entries| {
             entries.get(&SettingKind::Access.named("")).and_then(|access| access.text("mode")).as_deref()
                 == Some("enforce")
         });
-        let removes = self.plan.removed().any(|(name, _)| name.kind != SettingKind::Import);
-        let is_risky = removes || !self.expiring.is_empty() || enforces && !will_enforce;
-        if is_confirmed || !is_risky {
+        let removes = self.plan.removed().any(|(name, _)| name.kind != SettingKind::Import)
+            || args.prune && !self.plan.overrides.is_empty();
+        let ended = self.plan.ended_protections(&live.entries);
+        let is_risky = removes || !ended.is_empty() || !self.expiring.is_empty() || enforces && !will_enforce;
+        if args.yes || !is_risky {
             return Ok(());
         }
-        eprintln!("this removes entries, deletes images or opens the cluster; nothing has changed yet");
+
+        for (name, protection) in ended {
+            eprintln!("{name} ends an inherited protection: {protection}");
+        }
+        eprintln!(
+            "this removes entries, deletes images, ends a protection or opens the cluster; nothing has changed yet"
+        );
         require_confirmation("Make these changes?")
     }
 

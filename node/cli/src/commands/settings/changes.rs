@@ -4,10 +4,9 @@ use super::comparison::with_defaults;
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
 use super::keys::{KeyForm, SettingKey};
 use super::live::LiveSettings;
-use super::plan::SettingsPlan;
+use super::plan::{SettingsPlan, own_values};
 use crate::commands::terminal::print_line;
 use portolan_oci::Digest;
-use portolan_registry::RepoPrefix;
 use portolan_registry::protections::{self, SettingValues};
 use portolan_units::text::printable;
 use serde::Serialize;
@@ -16,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
 
 const STAYS_DISABLED: &str = "it stays disabled until the file says `disabled = false`";
+const OVERRIDE_ENDS: &str = "it weakens a key of the file";
+const OVERRIDE_STAYS: &str = "it weakens a key of the file, and stays without --prune";
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -56,7 +57,23 @@ impl PlannedChanges {
                 note: Some(STAYS_DISABLED),
             });
         }
+        changes.add_overrides(plan);
         changes
+    }
+
+    fn add_overrides(&mut self, plan: &SettingsPlan) {
+        for (name, keys) in &plan.overrides {
+            let own = self.0.entry(name.clone()).or_default();
+            for (key, value) in keys {
+                let path = format!("{name}.{key}");
+                own.retain(|change| change.path != path);
+
+                let stays = plan.target.get(name).is_some_and(|entry| entry.has(key));
+                let note = Some(if stays { OVERRIDE_STAYS } else { OVERRIDE_ENDS });
+                let from = Some(value.clone());
+                own.push(PlannedChange { action: PlannedAction::Remove, path, from, to: None, done: false, note });
+            }
+        }
     }
 
     /// Adds a change of a secret that both sides have.
@@ -77,7 +94,9 @@ impl PlannedChanges {
     }
 
     pub(super) fn mark_done(&mut self, name: &SettingName) {
-        self.0.get_mut(name).into_iter().flatten().for_each(|change| change.done = change.note != Some(STAYS_DISABLED));
+        for change in self.0.get_mut(name).into_iter().flatten() {
+            change.done = !matches!(change.note, Some(STAYS_DISABLED | OVERRIDE_STAYS));
+        }
     }
 
     fn all(&self) -> impl Iterator<Item = &PlannedChange> {
@@ -124,10 +143,8 @@ impl PlannedChanges {
 /// The warnings about an entry that the plan changes. Only prefixes and gates protect less when they are removed.
 fn plan_warnings(plan: &SettingsPlan, live: &SettingEntries, name: &SettingName) -> Vec<String> {
     let [old, new] = match (name.kind, plan.current.get(name), plan.wanted.get(name)) {
-        (SettingKind::Prefix, ..) => [live, &plan.target].map(|entries| {
-            let own = |prefix: &RepoPrefix| Some(json!(entries.get(&SettingKind::Prefix.at(prefix, ""))?.values));
-            SettingValues::of_prefix(&name.prefix, own)
-        }),
+        (SettingKind::Prefix, ..) => [live, &plan.target]
+            .map(|entries| SettingValues::of_prefix(&name.prefix, |prefix| own_values(entries, prefix))),
         (kind, Some(old), Some(new)) => [old, new].map(|entry| SettingValues::new(&with_defaults(kind, entry))),
         (SettingKind::Gate, Some(old), None) if !plan.target.contains_key(name) => {
             let caches = if old.has("caches") { ", and caches serve new images without a check" } else { "" };

@@ -85,7 +85,7 @@ impl PlanChecks<'_> {
 
     /// Refuses to remove what an entry outside of the file needs.
     fn check_unmanaged(&self, problems: &mut FileProblems) {
-        let SettingsPlan { current, wanted, target } = self.plan;
+        let SettingsPlan { current, wanted, target, .. } = self.plan;
         for (name, entry) in target.iter().filter(|(name, _)| !wanted.contains_key(name)) {
             let signers = requirements(entry).into_iter().flat_map(|one| one.signers);
             let needed: Vec<SettingName> = match name.kind {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A longer list has a line for each item, so that a review shows what changes.
 const LINE_CHARS: usize = 100;
 
-pub(super) fn render(entries: &SettingEntries, unmanaged: &BTreeSet<RepoPrefix>) -> String {
+pub(super) fn render(cluster_id: &str, entries: &SettingEntries, unmanaged: &BTreeSet<RepoPrefix>) -> String {
     let mut tables: BTreeMap<Vec<&str>, Vec<String>> = BTreeMap::new();
     let mut roles: BTreeMap<Vec<&str>, Vec<Value>> = BTreeMap::new();
     for (name, entry) in entries {
@@ -30,7 +30,7 @@ pub(super) fn render(entries: &SettingEntries, unmanaged: &BTreeSet<RepoPrefix>)
         let (prefix, role) = path.split_at(2);
         tables.entry(prefix.to_vec()).or_default().push(assignment(&dotted(role), &Value::Array(holders)));
     }
-    let mut lines = vec!["version = 1".to_owned()];
+    let mut lines = vec!["version = 1".to_owned(), assignment("cluster", &json!(cluster_id))];
     lines.extend((!unmanaged.is_empty()).then(|| assignment("unmanaged", &json!(unmanaged))));
     for (path, assignments) in tables {
         lines.push(format!("\n[{}]", dotted(&path)));

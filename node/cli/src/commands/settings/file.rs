@@ -13,8 +13,8 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-const TOP_KEYS: [&str; 8] =
-    ["version", "unmanaged", "delegated", "access", "providers", "robots", "groups", "prefixes"];
+const TOP_KEYS: [&str; 9] =
+    ["version", "cluster", "unmanaged", "delegated", "access", "providers", "robots", "groups", "prefixes"];
 const PREFIX_TABLES: [&str; 6] = ["roles", "signers", "upstream", "downstreams", "gate", "webhooks"];
 const MAX_PROBLEMS: usize = 10_000;
 const MAX_NAME_CHARS: usize = 128;
@@ -67,8 +67,16 @@ pub(super) fn unknown<'a>(what: &str, word: &str, known: impl Iterator<Item = &'
     }
 }
 
+/// The key `cluster`: the ids of the clusters that the file is for.
+pub(super) struct NamedClusters {
+    pub(super) ids: BTreeSet<String>,
+    pub(super) line: usize,
+}
+
 #[derive(Default)]
 pub(super) struct SettingsDocument {
+    /// `None`: the file is for any cluster.
+    pub(super) clusters: Option<NamedClusters>,
     pub(super) entries: SettingEntries,
     pub(super) unmanaged: BTreeSet<RepoPrefix>,
     pub(super) delegated: BTreeSet<RepoPrefix>,
@@ -164,6 +172,7 @@ impl DocumentReader<'_> {
             match field.key {
                 "version" if number_of(field.value.get_ref()) == Some(1) => {}
                 "version" => self.report(field.line, "version: expected the number 1, without quotation marks"),
+                "cluster" => self.document.clusters = Some(self.clusters(&field)),
                 "unmanaged" => self.document.unmanaged = self.prefix_list(&field),
                 "delegated" => self.document.delegated = self.prefix_list(&field),
                 "access" => drop(self.entry(SettingKind::Access.named(""), &field, &[])),
@@ -173,6 +182,16 @@ impl DocumentReader<'_> {
                 _ => self.fields(&field, &[]).iter().for_each(|prefix| self.prefix(prefix)),
             }
         }
+    }
+
+    /// Reads one id, or a list of them.
+    fn clusters(&mut self, field: &TomlField<'_, '_>) -> NamedClusters {
+        let values = match field.value.get_ref().as_array() {
+            Some(items) => Vec::from_iter(items.iter()),
+            None => vec![field.value],
+        };
+        let ids = values.into_iter().filter_map(|value| self.valid(field.line, field.key, text_of(value.get_ref())));
+        NamedClusters { ids: ids.collect(), line: field.line }
     }
 
     fn prefix_list(&mut self, list: &TomlField<'_, '_>) -> BTreeSet<RepoPrefix> {

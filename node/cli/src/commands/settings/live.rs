@@ -1,6 +1,7 @@
 //! Reads the settings of the cluster as entries.
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName, stored};
+use super::identity::ClusterIdentity;
 use super::spellings::requirement_text;
 use crate::client::{ClientError, NodeClient};
 use crate::commands::paged_report::read_all;
@@ -27,6 +28,7 @@ use std::io;
 
 #[derive(Default)]
 pub(super) struct LiveSettings {
+    pub(super) cluster: ClusterIdentity,
     /// Gates name each signer with its prefix.
     pub(super) entries: SettingEntries,
     /// With the names of their groups.
@@ -109,7 +111,11 @@ impl LiveSettings {
         for one in client.call(&LIST_PROVIDERS, &[]).strict().await?.data.providers {
             self.add(SettingKind::Provider.named(&one.name), &provider(&one));
         }
-        self.add(SettingKind::Access.named(""), &access(&client.call(&READ_ACCESS, &[]).strict().await?.data));
+
+        let report = client.call(&READ_ACCESS, &[]).strict().await?.data;
+        self.cluster = ClusterIdentity::of(&report, client.server());
+        self.add(SettingKind::Access.named(""), &access(&report));
+
         let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for user in read_all(client, &LIST_USERS, &[]).await?.data.principals {
             user.groups.iter().for_each(|group| members.entry(group.clone()).or_default().push(user.name.clone()));

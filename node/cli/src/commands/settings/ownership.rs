@@ -2,19 +2,23 @@
 
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName};
 use super::file::SettingsDocument;
-use super::plan::upwards;
 use portolan_registry::{RepoPrefix, Role};
 use serde_json::json;
 use std::collections::BTreeSet;
 
 /// These keys replace each other.
 const PLACEMENT: [&str; 2] = ["regions", "never_outside"];
-/// Each quota applies, and the retention rules are what teams are meant to choose.
-const NO_OVERRIDES: [&str; 2] = ["quota", "retention"];
 
 impl SettingsDocument {
     pub(super) fn is_unmanaged(&self, name: &SettingName, entry: &SettingEntry) -> bool {
         place(name, entry).is_some_and(|prefix| is_below(&self.unmanaged, &prefix))
+    }
+
+    /// Whether the plain keys of a prefix belong to a team, as far as the file omits them.
+    pub(super) fn is_delegated_prefix(&self, name: &SettingName) -> bool {
+        name.kind == SettingKind::Prefix
+            && is_below(&self.delegated, &name.prefix)
+            && !is_below(&self.unmanaged, &name.prefix)
     }
 
     /// Whether the file decides about an entry of the cluster. Below a delegated prefix, it has to name the entry.
@@ -36,41 +40,13 @@ impl SettingsDocument {
 
     /// Gives a delegated prefix the values of the cluster for the plain keys that the file omits.
     pub(super) fn keep_omitted_keys(&self, name: &SettingName, new: &mut SettingEntry, old: &SettingEntry) {
-        if name.kind != SettingKind::Prefix || !is_below(&self.delegated, &name.prefix) {
+        if !self.is_delegated_prefix(name) {
             return;
         }
 
         for key in Vec::from_iter(old.values.keys().filter(|key| !decides(new, key))) {
             new.copy(key, old);
         }
-    }
-
-    /// Warns about each value with which a team replaces one that the file gives to a shorter prefix.
-    pub(super) fn override_warnings(&self, live: &SettingEntries) -> Vec<String> {
-        let is_of_team = |(name, entry): &(&SettingName, &SettingEntry)| {
-            name.kind == SettingKind::Prefix
-                && is_below(&self.delegated, &name.prefix)
-                && !self.is_unmanaged(name, entry)
-        };
-
-        let mut warnings = Vec::new();
-        for (name, entry) in live.iter().filter(is_of_team) {
-            for (key, value) in entry.values.iter().filter(|(key, _)| !NO_OVERRIDES.contains(key)) {
-                let nearest = upwards(&name.prefix)
-                    .filter_map(|prefix| self.entries.get_key_value(&SettingKind::Prefix.at(&prefix, "")))
-                    .find(|(_, stated)| decides(stated, key));
-
-                if let Some((above, stated)) = nearest
-                    && above != name
-                    && stated.values.get(key) != Some(value)
-                {
-                    warnings.push(format!(
-                        "{name}.{key} = {value} overrides {above}; to enforce a value there, add it to the file"
-                    ));
-                }
-            }
-        }
-        warnings
     }
 
     /// Warns about the prefixes whose maintainers lose their changes to `--prune`.

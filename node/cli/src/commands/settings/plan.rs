@@ -3,12 +3,14 @@
 use super::entry::{SettingEntries, SettingEntry, SettingKind, SettingName, stored};
 use super::file::SettingsDocument;
 use super::live::LiveSettings;
+use super::overrides::{WeakeningOverrides, weakening_overrides};
 use super::spellings::requirement_text;
 use crate::cli::{attested, signed_by};
 use crate::commands::formatting::{is_over, now_ms};
 use portolan_registry::RepoPrefix;
 use portolan_registry::gates::RequirementSettings;
-use serde_json::json;
+use portolan_registry::protections::{EndedProtection, ended_protections};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::iter::successors;
 
@@ -19,6 +21,8 @@ pub(super) struct SettingsPlan {
     pub(super) wanted: SettingEntries,
     /// All entries that the cluster has afterwards.
     pub(super) target: SettingEntries,
+    /// They are differences, although the file does not name their keys.
+    pub(super) overrides: WeakeningOverrides,
 }
 
 /// A prefix, and then each shorter one.
@@ -32,7 +36,9 @@ pub(super) fn requirements(gate: &SettingEntry) -> Vec<RequirementSettings> {
 
 impl SettingsPlan {
     pub(super) fn new(file: &SettingsDocument, live: &LiveSettings, prunes: bool) -> Self {
-        let (mut wanted, mut target, now_ms) = (file.entries.clone(), live.entries.clone(), now_ms());
+        let mut wanted = file.entries.clone();
+        let mut target = live.entries.clone();
+        let now_ms = now_ms();
         let has_ended = |entry: &SettingEntry| entry.text("ends_at").is_some_and(|end| is_over(&end, now_ms));
         for entries in [&mut wanted, &mut target] {
             entries.retain(|_, entry| !has_ended(entry));
@@ -62,13 +68,31 @@ impl SettingsPlan {
                 None => {}
             }
         }
+
+        let overrides = weakening_overrides(file, &live.entries);
+        for (name, keys) in overrides.iter().filter(|_| prunes) {
+            let old = current.entry(name.clone()).or_insert_with(|| live.entries[name].clone());
+            let new = wanted.entry(name.clone()).or_insert_with(|| old.clone());
+            new.values.retain(|key, _| keys.iter().all(|(overriding, _)| overriding != key));
+        }
+
         target.extend(wanted.clone());
         super::gate_defaults::resolve(&mut wanted, live, &target);
         target.extend(wanted.clone());
         for (name, gate) in current.iter_mut().chain(&mut wanted).filter(|(name, _)| name.kind == SettingKind::Gate) {
             shorten_signers(&target, &name.prefix, gate);
         }
-        Self { current, wanted, target }
+        Self { current, wanted, target, overrides }
+    }
+
+    /// The protections that prefixes inherit now, and that the file ends for them with values of their own.
+    pub(super) fn ended_protections(&self, live: &SettingEntries) -> Vec<(&SettingName, EndedProtection)> {
+        let mut ended = Vec::new();
+        for name in self.wanted.keys().filter(|name| name.kind == SettingKind::Prefix) {
+            let own = ended_protections(&name.prefix, |one| own_values(live, one), |one| own_values(&self.target, one));
+            ended.extend(own.into_iter().map(|protection| (name, protection)));
+        }
+        ended
     }
 
     /// Whether an account stays disabled although the file does not say so.
@@ -79,6 +103,11 @@ impl SettingsPlan {
     pub(super) fn removed(&self) -> impl DoubleEndedIterator<Item = (&SettingName, &SettingEntry)> {
         self.current.iter().filter(|(name, _)| !self.target.contains_key(name))
     }
+}
+
+/// The plain keys that a prefix sets itself.
+pub(super) fn own_values(entries: &SettingEntries, prefix: &RepoPrefix) -> Option<Value> {
+    Some(json!(entries.get(&SettingKind::Prefix.at(prefix, ""))?.values))
 }
 
 /// Takes the values that the file leaves to the cluster.

@@ -32,6 +32,7 @@ pub(super) fn schema() -> Value {
         "additionalProperties": false,
         "properties": {
             "version": { "const": 1 },
+            "cluster": { "anyOf": [text(), list(&text())] },
             "unmanaged": list(&text()),
             "delegated": list(&text()),
             "access": entry(SettingKind::Access),

@@ -19,6 +19,7 @@ use portolan_api::endpoints::repos::SET_REPOS;
 use portolan_api::endpoints::roles::{GRANT_ROLE, REVOKE_ROLE};
 use portolan_api::endpoints::upstreams::{CANCEL_IMPORT, REMOVE_UPSTREAM, SET_UPSTREAM, START_IMPORT};
 use portolan_api::endpoints::webhooks::{REMOVE_WEBHOOK, SET_WEBHOOK};
+use portolan_oci::Digest;
 use portolan_registry::{
     ExternalGroup, GrantRequest, PrincipalKind, PrincipalRequest, PrincipalSettings, RetentionReport, Role,
     SecretChanges, SecretSettings,
@@ -153,13 +154,21 @@ impl SettingSender<'_> {
     }
 
     async fn set_prefix(&self, new: &SettingEntry) -> Result<WriteEffects, ClientError> {
-        let (old, mut effects) = (self.write.before.clone().unwrap_or_default(), WriteEffects::default());
-        let (placement, lifecycle) = (requests::placement(new), requests::lifecycle(new));
-        if placement != requests::placement(&old) {
-            effects.warnings = self.call(&SET_REPOS).body(&placement).await?.data.warnings;
+        let old = self.write.before.clone().unwrap_or_default();
+        let mut effects = WriteEffects::default();
+        // The entry of a delegated prefix repeats the values of its team, which may have changed them meanwhile.
+        let condition = |digest: Digest| Some(format!("\"{digest}\""));
+
+        let [old_placement, placement] = [&old, new].map(requests::placement);
+        if placement != old_placement {
+            let request = self.call(&SET_REPOS).body(&placement).if_match(condition(old_placement.digest()));
+            effects.warnings = request.await?.data.warnings;
         }
-        if lifecycle != requests::lifecycle(&old) {
-            let change = self.call(&SET_LIFECYCLE).body(&lifecycle).await?.data;
+
+        let [old_lifecycle, lifecycle] = [&old, new].map(requests::lifecycle);
+        if lifecycle != old_lifecycle {
+            let request = self.call(&SET_LIFECYCLE).body(&lifecycle).if_match(condition(old_lifecycle.digest()));
+            let change = request.await?.data;
             effects.warnings.extend(change.warnings);
             effects.retention = change.plan;
         }

@@ -267,7 +267,7 @@ fn after_each_write_a_repository_has_its_old_or_its_new_rules_with_their_window(
                 }
             }
             entries.retain(|_, entry| !entry.values.is_empty());
-            assert_eq!(render(&entries, &file.unmanaged), render(&file.entries, &file.unmanaged));
+            assert_eq!(render("c", &entries, &file.unmanaged), render("c", &file.entries, &file.unmanaged));
         }
     }
 }
@@ -278,8 +278,8 @@ fn each_damaged_file_is_refused_or_exported_and_read_alike() {
         for inserted in ["", "\"", "\\\\", "\n", "ü", "[", "{", "'", "0"] {
             let read = file(&[&SAMPLE[..at], inserted, &SAMPLE[at + 1..]].concat());
             if read.problems.check(Path::new("")).is_ok() {
-                let text = render(&read.entries, &read.unmanaged);
-                assert_eq!(render(&parse(&text).entries, &read.unmanaged), text);
+                let text = render("c", &read.entries, &read.unmanaged);
+                assert_eq!(render("c", &parse(&text).entries, &read.unmanaged), text);
             }
         }
     }
@@ -404,26 +404,54 @@ fn pruning_spares_a_group_to_which_a_team_has_granted_a_role() {
 }
 
 #[test]
-fn a_team_cannot_override_a_value_of_the_file_unnoticed() {
-    let stated = format!("{DELEGATING}never_outside = [\"eu-west\"]\nimmutable = \"v*\"\nretention = []\n");
-    let warnings = |stated: &str, own: &str| {
-        file(stated).override_warnings(&cluster(&format!("{TEAM}[prefixes.\"shop/app\"]\n{own}")).entries)
-    };
+fn an_override_that_weakens_a_key_of_the_file_is_a_difference() {
+    let limits = "quota = '5GB'\nnever_outside = ['eu-west']\nimmutable = 'v*'\nack_regions = 2\nack_copies = 1\n\
+                  retention = ['expire * older 90d', 'keep v* always']\n";
+    let stated = format!("delegated = ['shop']\n[prefixes.shop]\n{limits}");
 
-    for (own, expected) in [
-        ("regions = \"all\"", Some("prefixes.\"shop/app\".regions = \"all\" overrides prefixes.shop;")),
-        ("immutable = \"!*\"", Some("prefixes.\"shop/app\".immutable = \"!*\" overrides prefixes.shop;")),
-        ("immutable = \"v*\"", None),
-        ("restore = \"1d\"\nquota = \"9TB\"\nretention = [\"untagged 1d\"]", None),
+    for (own, overriding) in [
+        ("regions = 'all'", &["regions: all"][..]),
+        ("immutable = '!*'", &["immutable: !*"]),
+        ("ack_regions = 1\nack_copies = 2", &["ack_copies: 2", "ack_regions: 1"]),
+        ("retention = ['expire * older 1d']", &["retention: expire * older 1d"]),
+        ("quota = '9TB'", &["quota: 9TB"]),
+        ("immutable = 'v*,stable'\nnever_outside = ['eu-west']\nack_regions = 2\nack_copies = 2", &[]),
+        ("restore = '1d'\nquota = '1GB'\nretention = ['untagged 1d', 'expire pr-* older 1d']", &[]),
     ] {
-        let found = warnings(&stated, own);
-        assert_eq!(found.len(), usize::from(expected.is_some()), "{own}: {found:?}");
-        assert!(found.iter().zip(expected).all(|(found, expected)| found.starts_with(expected)), "{found:?}");
-    }
+        let live = format!("[prefixes.shop]\n{limits}[prefixes.'shop/app']\ncopies = 3\n{own}");
+        let lines = |note: &str| -> String {
+            overriding.iter().map(|text| format!("- prefixes.\"shop/app\".{text} ({note})\n")).collect()
+        };
+        assert_eq!(changes(&live, &stated), lines("it weakens a key of the file, and stays without --prune"));
+        assert_eq!(pruned(&live, &stated), lines("it weakens a key of the file"));
 
-    // Then it is a difference, which `apply` removes.
-    let enforced = format!("{stated}[prefixes.\"shop/app\"]\nimmutable = \"v*\"");
-    assert_eq!(warnings(&enforced, "immutable = \"!*\""), [""; 0]);
+        let target = SettingsPlan::new(&file(&stated), &cluster(&live), true).target;
+        let kept = &target[&SettingKind::Prefix.at(&RepoPrefix::parse("shop/app").unwrap(), "")];
+        assert_eq!(kept.values.len(), 1 + own.lines().count() - overriding.len(), "{own}");
+
+        assert_eq!(pruned(&live, &format!("{stated}[prefixes.'shop/app']\n{own}")), "", "the file may permit it");
+        assert_eq!(pruned(&live, &format!("unmanaged = ['shop/app']\n{stated}")), "");
+    }
+}
+
+#[test]
+fn an_override_is_also_found_on_a_prefix_that_the_file_names() {
+    let stated = "prefixes.''.restore = '30d'\nprefixes.shop.quota = '5GB'\n";
+    let live = format!("{stated}prefixes.shop.restore = '1d'");
+    let removal = "- prefixes.shop.restore: 1d (it weakens a key of the file)\n";
+    assert_eq!(pruned(&live, &format!("delegated = ['shop']\n{stated}")), removal);
+}
+
+#[test]
+fn a_file_ends_only_a_protection_that_applies_now() {
+    let protected = "prefixes.a.immutable = 'v*'\n";
+    let overridden = format!("{protected}prefixes.'a/b'.immutable = 'stable'");
+
+    for (before, count) in [(protected, 1), (&overridden, 0), ("", 0)] {
+        let live = cluster(before);
+        let plan = SettingsPlan::new(&file(&overridden), &live, false);
+        assert_eq!(plan.ended_protections(&live.entries).len(), count, "{before}");
+    }
 }
 
 #[test]
