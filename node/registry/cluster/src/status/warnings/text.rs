@@ -35,9 +35,7 @@ fn text(warning: &Warning) -> String {
         Warning::DecisionsUndone => recovery::decisions_undone(&command),
         Warning::OutsideRegions { prefix, regions } => recovery::outside_regions(prefix, regions, &command),
         Warning::BackupOverdue { target, last_ms, every_ms } => overdue(target, *last_ms, *every_ms, &command),
-        Warning::NoBackup => {
-            format!("the cluster knows no backup of its images from the last 8 days; make one with `{command}`")
-        }
+        Warning::NoBackup => format!("the cluster knows no backup from the last 8 days; make one with `{command}`"),
         Warning::RecoveryUnsettled { awaited, until } => recovery::unsettled(awaited, *until, &command),
         Warning::OneMoreFailure { answering, voters, missing, .. } => no_margin(*answering, *voters, missing, &command),
         Warning::StatesDiffer { nodes, index } => states_differ(nodes, *index, &command),
