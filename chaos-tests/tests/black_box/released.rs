@@ -8,6 +8,7 @@ pub(crate) mod capabilities;
 mod description;
 pub(crate) mod fixture;
 mod fleet;
+pub(crate) mod gateway;
 mod joined;
 mod recording;
 pub(crate) mod world;
@@ -21,6 +22,7 @@ use portolan_test_kit::cluster::{Cluster, MasterKeyFile, Options, PATIENT};
 use portolan_test_kit::data_folder::{BlobFile, blob_files};
 use portolan_test_kit::plain_http::http_builder;
 use portolan_test_kit::samples::Samples;
+use portolan_test_kit::site::eventually;
 use portolan_test_kit::{Result, state_hash, wait};
 use recording::{RecordedCommand, RecordedResponse};
 use reqwest::StatusCode;
@@ -61,6 +63,8 @@ async fn data_folders_of_released_versions_are_served_completely() -> Result<()>
             .await?;
         }
         finish_upload(&cluster, &fixture.upload).await.map_err(|error| format!("{commit}: {error}"))?;
+        // With data of 0.5 or later, `cluster status` exits with 1 during the wait after a long stop.
+        eventually("the end of the wait", || cluster.command(0, &["gc", "run", "--end-wait"])).await?;
         for call in &fixture.calls {
             check_call(&cluster, call).await.map_err(|error| format!("{commit}: {error}"))?;
         }
@@ -218,5 +222,6 @@ async fn record() -> Result<()> {
     fixture::record(Path::new(&folder)).await?;
     joined::record(Path::new(&folder)).await?;
     capabilities::record(Path::new(&folder)).await?;
-    fleet::record(Path::new(&folder)).await
+    fleet::record(Path::new(&folder)).await?;
+    gateway::record(Path::new(&folder)).await
 }

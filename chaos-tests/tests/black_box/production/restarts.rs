@@ -48,12 +48,12 @@ async fn a_rolling_upgrade_from_the_latest_release_fails_no_request() -> Result<
         production.nodes.iter().try_for_each(|node| node.install(&binary()))?;
         restart_all(&production).await?;
 
-        let import =
-            "portolan cluster trust rotate --ca-cert /mnt/company/issuing.pem --ca-key /mnt/company/issuing.key";
-        production.workstation.run(&format!("refused 'upgrade finish' {import}")).await?;
         for step in ["upgrade status", "upgrade finish"] {
             production.workstation.run(&format!("eventually {}", example("docs/upgrade.md", "sh", step)?)).await?;
         }
+
+        let import =
+            "portolan cluster trust rotate --ca-cert /mnt/company/issuing.pem --ca-key /mnt/company/issuing.key";
         production.workstation.run(&format!("refused 'do not lead to' {import}; portolan audit verify")).await.map(drop)
     };
     under_load(&production, "5000", upgrade).await

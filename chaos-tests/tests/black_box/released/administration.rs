@@ -98,7 +98,15 @@ const COMMANDS: &[&str] = &[
     "tag rm TEAM/spare:first --yes",
     "image purge TEAM/spare:second --reason token --dry-run",
     "image rm TEAM/spare:second --yes",
+    // From 0.5 on.
+    "image restore TEAM/spare:second",
+    "image ls TEAM/app",
+    "robot add TEAM-deploy --home TEAM --role reader",
+    "group show TEAM-staff",
+    "whoami",
 ];
+/// Options that `CHANGELOG.md` tells operators to add to these commands. The recordings name a command without them.
+const UPGRADE_STEPS: [(&str, &str); 1] = [("image quarantine TEAM/prod/app:hotfix", "--prefix TEAM/prod/app")];
 const PROVIDER_SECRET: &str = "the secret of a recorded provider";
 
 /// The user that [`add_admin`] creates.
@@ -132,7 +140,8 @@ impl Round {
         team: &str,
         is_wanted: fn(&str) -> bool,
     ) -> Result<Self> {
-        let (registry, repo) = (cluster.admin_registry(at, WITHIN), format!("{team}/app"));
+        let registry = cluster.admin_registry(at, WITHIN);
+        let repo = format!("{team}/app");
         for tag in ["v1", "pr-1", "leak", "trashed", "restored"] {
             let image = Image::seeded(seed_of(&format!("{repo}:{tag}")), &[700]);
             registry.push(&repo, tag, &image).await?;
@@ -143,11 +152,16 @@ impl Round {
                 http_client().delete(url).basic_auth(name, Some(secret)).send().await?.error_for_status()?;
             }
         }
-        let (key, released) = (CosignKey::generate(), Image::seeded(seed_of(&format!("{repo}:v1")), &[700]).manifest);
+
+        let key = CosignKey::generate();
+        let released = Image::seeded(seed_of(&format!("{repo}:v1")), &[700]).manifest;
         attach(&registry, &repo, &released.digest, &key.bundle(&released.digest, SIGNATURE)).await?;
-        let (secret, key_file) = (tempfile::NamedTempFile::new()?, tempfile::NamedTempFile::new()?);
+
+        let secret = tempfile::NamedTempFile::new()?;
+        let key_file = tempfile::NamedTempFile::new()?;
         std::fs::write(&secret, PROVIDER_SECRET)?;
         std::fs::write(&key_file, key.public())?;
+
         let argument = |word: &str| match word {
             "SECRET" => secret.path().display().to_string(),
             "KEY" => key_file.path().display().to_string(),
@@ -155,9 +169,13 @@ impl Round {
         };
         let mut outputs = Vec::new();
         for line in COMMANDS.iter().copied().filter(|line| is_wanted(line)) {
-            let arguments: Vec<String> = line.split(' ').map(argument).collect();
-            outputs
-                .push((line, cluster.portolan(at, &arguments.iter().map(String::as_str).collect::<Vec<_>>()).await?));
+            let steps = UPGRADE_STEPS.iter().filter(|(command, _)| line.starts_with(command));
+            let words = line.split(' ').chain(steps.flat_map(|(_, options)| options.split(' ')));
+            let arguments: Vec<String> = words.map(argument).collect();
+            let output = cluster.portolan(at, &arguments.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+            // Some fields have the name of a prefix, which differs between the rounds.
+            let output = output.to_string().replace(&format!("\"{team}\":"), "\"TEAM\":");
+            outputs.push((line, serde_json::from_str(&output)?));
         }
         Ok(Self(outputs))
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 /// Commits of all released versions with recorded files, oldest first.
-pub(crate) const RELEASED: [&str; 4] = ["e2c0929", "c9531511", "6d68b630", "2084bf5c"];
+pub(crate) const RELEASED: [&str; 5] = ["e2c0929", "c9531511", "6d68b630", "2084bf5c", "71aaf1b1"];
 pub(crate) const LATEST: &str = RELEASED[RELEASED.len() - 1];
 
 pub(super) const WITHIN: Duration = Duration::from_secs(60);

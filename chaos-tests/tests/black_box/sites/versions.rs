@@ -13,6 +13,9 @@ use portolan_test_kit::site::Site;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
+/// Version 0.4.
+const FIRST_WITH_SITES: &str = "2084bf5c";
+
 /// Starts a fleet with these programs, and sends it a delta, a quarantine, a purge and the deletion of a tag.
 async fn check_fleet(hub: PathBuf, site: PathBuf) -> Result<Fleet> {
     let hub = Cluster::start(Options { program: Some(hub), access: true, ..Site::one_node() }).await?;
@@ -57,6 +60,15 @@ async fn a_site_of_the_latest_release_follows_a_current_hub_before_and_after_its
     let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
     let mut fleet = check_fleet(binary(), released).await?;
     replace_program(&mut fleet.site.cluster).await?;
+    finish_upgrade(&fleet.site.cluster).await?;
+    check_still_follows(&fleet).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_refuses_the_options_of_level_5_until_its_upgrade_is_finished() -> Result<()> {
+    let Some(released) = binary_or_skip(FIRST_WITH_SITES) else { return Ok(()) };
+    let mut fleet = check_fleet(binary(), released).await?;
+    replace_program(&mut fleet.site.cluster).await?;
     for line in [
         "upstream set fleet --merge --platforms linux/arm64",
         "upstream set fleet --merge --accept-older",
@@ -96,25 +108,34 @@ async fn push_build(fleet: &Fleet, tag: &str, seed: u64) -> Result<Image> {
     Ok(attestation)
 }
 
+/// Checks which attestations a site stores if it selects two of three builds.
+async fn check_builds(hub: PathBuf, site: PathBuf, stores_unselected: bool) -> Result<()> {
+    let programs = format!("hub {}, site {}", hub.display(), site.display());
+    let hub = Cluster::start(Options { program: Some(hub), access: true, ..Site::one_node() }).await?;
+    let fleet = Fleet::of(hub, Options { program: Some(site), ..Site::one_node() }, &["--tags", "v*"]).await?;
+    let mut attestations = Vec::new();
+    for (seed, tag) in (1..).zip(["dev", "v1", "v2"]) {
+        attestations.push(push_build(&fleet, tag, seed).await?);
+        fleet.wait_current().await?;
+    }
+
+    fleet.site.set_offline(true);
+    assert_eq!(fleet.tags(APP).await?, ["v1", "v2"]);
+    for (image, is_stored) in attestations.iter().zip([stores_unselected, true, true]) {
+        let found = fleet.site.client.manifest(APP, &image.manifest.digest.to_string()).await;
+        assert_eq!(found.is_ok(), is_stored, "{programs}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_site_keeps_its_builds_and_a_current_fleet_sends_no_provenance_of_others() -> Result<()> {
-    let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
-    for (hub, site) in [(binary(), binary()), (binary(), released.clone()), (released, binary())] {
-        let is_mixed = hub != site;
-        let hub = Cluster::start(Options { program: Some(hub), access: true, ..Site::one_node() }).await?;
-        let fleet = Fleet::of(hub, Options { program: Some(site), ..Site::one_node() }, &["--tags", "v*"]).await?;
-        let mut attestations = Vec::new();
-        for (seed, tag) in (1..).zip(["dev", "v1", "v2"]) {
-            attestations.push(push_build(&fleet, tag, seed).await?);
-            fleet.wait_current().await?;
-        }
+    check_builds(binary(), binary(), false).await?;
 
-        fleet.site.set_offline(true);
-        assert_eq!(fleet.tags(APP).await?, ["v1", "v2"]);
-        for (image, is_stored) in attestations.iter().zip([is_mixed, true, true]) {
-            let found = fleet.site.client.manifest(APP, &image.manifest.digest.to_string()).await;
-            assert_eq!(found.is_ok(), is_stored, "mixed: {is_mixed}");
-        }
+    for (commit, stores_unselected) in [(FIRST_WITH_SITES, true), (LATEST, false)] {
+        let Some(released) = binary_or_skip(commit) else { continue };
+        check_builds(binary(), released.clone(), stores_unselected).await?;
+        check_builds(released, binary(), stores_unselected).await?;
     }
     Ok(())
 }

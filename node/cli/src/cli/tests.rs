@@ -167,11 +167,12 @@ fn the_owner_of_a_secret_may_be_left_out() {
 }
 
 /// Each command of a released version with each of its flags.
-const RELEASED_CALLS: [&str; 4] = [
+const RELEASED_CALLS: [&str; 5] = [
     include_str!("../../../../chaos-tests/released/e2c0929/calls.txt"),
     include_str!("../../../../chaos-tests/released/c9531511/calls.txt"),
     include_str!("../../../../chaos-tests/released/6d68b630/calls.txt"),
     include_str!("../../../../chaos-tests/released/2084bf5c/calls.txt"),
+    include_str!("../../../../chaos-tests/released/71aaf1b1/calls.txt"),
 ];
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use toml::Value;
 
 /// Files of each released version. Together they have every key of that version.
-const RELEASED: [[(&str, &str); 3]; 4] = [
+const RELEASED: [[(&str, &str); 3]; 5] = [
     [
         ("e2c0929/every-key.toml", include_str!("../../../../chaos-tests/released/e2c0929/config/every-key.toml")),
         ("e2c0929/readme.toml", include_str!("../../../../chaos-tests/released/e2c0929/config/readme.toml")),
@@ -26,6 +26,11 @@ const RELEASED: [[(&str, &str); 3]; 4] = [
         ("2084bf5c/every-key.toml", include_str!("../../../../chaos-tests/released/2084bf5c/config/every-key.toml")),
         ("2084bf5c/joining.toml", include_str!("../../../../chaos-tests/released/2084bf5c/config/joining.toml")),
         ("2084bf5c/init.toml", include_str!("../../../../chaos-tests/released/2084bf5c/config/init.toml")),
+    ],
+    [
+        ("71aaf1b1/every-key.toml", include_str!("../../../../chaos-tests/released/71aaf1b1/config/every-key.toml")),
+        ("71aaf1b1/joining.toml", include_str!("../../../../chaos-tests/released/71aaf1b1/config/joining.toml")),
+        ("71aaf1b1/init.toml", include_str!("../../../../chaos-tests/released/71aaf1b1/config/init.toml")),
     ],
 ];
 

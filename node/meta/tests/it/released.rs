@@ -16,18 +16,22 @@ use portolan_meta::row::{
     self, BandwidthRow, BlobRow, ChildKind, ClusterRow, DedupeRow, LocationRow, ManifestRow, NodeRow, PinRow,
     ReclaimRow, ReferrerRow, RepoRow, StagedRow, StoreRow, TagHistoryRow, TagRow,
 };
-use portolan_meta::{events, gate, key, keyring, lease, scan, site, stats, storage, upstream, webhook};
+use portolan_meta::{
+    cache_gate, continuation, deletion, downstream, events, gate, key, keyring, lease, scan, site, stats, storage,
+    time_lead, upstream, webhook,
+};
 use portolan_oci::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One file for each released version, with what it adds to the earlier ones.
-const RELEASED: [&str; 4] = [
+const RELEASED: [&str; 5] = [
     include_str!("../../../../chaos-tests/released/e2c0929/stored.txt"),
     include_str!("../../../../chaos-tests/released/c9531511/stored.txt"),
     include_str!("../../../../chaos-tests/released/6d68b630/stored.txt"),
     include_str!("../../../../chaos-tests/released/2084bf5c/stored.txt"),
+    include_str!("../../../../chaos-tests/released/71aaf1b1/stored.txt"),
 ];
 
 /// Decodes a value and encodes it again.
@@ -128,6 +132,18 @@ const TYPES: &[(&str, Rewrite)] = &[
     ("PurgedRow", rewrite::<site::PurgedRow>),
     ("Revision", rewrite::<site::Revision>),
     ("SiteRow", rewrite::<site::SiteRow>),
+    ("CachedImageRow", rewrite::<cache_gate::CachedImageRow>),
+    ("ChangeRow", rewrite::<site::ChangeRow>),
+    ("Continuation", rewrite::<continuation::Continuation>),
+    ("DownstreamProgress", rewrite::<downstream::DownstreamProgress>),
+    ("DownstreamRow", rewrite::<downstream::DownstreamRow>),
+    ("DowntimeRow", rewrite::<deletion::DowntimeRow>),
+    ("OpenItem", rewrite::<downstream::OpenItem>),
+    ("PurgedBlobRow", rewrite::<site::PurgedBlobRow>),
+    ("Regions", rewrite::<BTreeSet<String>>),
+    ("SentTagRow", rewrite::<downstream::SentTagRow>),
+    ("TimeLead", rewrite::<time_lead::TimeLead>),
+    ("WaitingTag", rewrite::<cache_gate::WaitingTag>),
 ];
 
 fn rewrite<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -302,6 +318,42 @@ fn keys_of_level_4() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
+/// The same for the keys of level 5.
+fn keys_of_level_5() -> Vec<(&'static str, Vec<u8>)> {
+    use downstream::OpenKind::{Failed, Quarantined, Withdrawn};
+
+    let name = "team/app".parse().unwrap();
+    let tag = "v1".parse().unwrap();
+    let digest = Digest::sha256_of(b"a");
+    let place = row::ManifestPlace { repo: RepoId(5), digest };
+    let copy = downstream::DownstreamName { prefix: RepoPrefix::parse("team").unwrap(), name: "copy".to_owned() };
+    vec![
+        ("time_lead", key::TIME_LEAD.to_vec()),
+        ("continuation", continuation::continuation_key(9)),
+        ("unrouted", key::UNROUTED.to_vec()),
+        ("stolen_authority", key::stolen_authority(&[7; 32])),
+        ("recent_image", key::recent_image(&place, 9)),
+        ("access.disabled_by_file", key::access::disabled_by_file(PrincipalId(7))),
+        ("deletion.downtime", key::deletion::DOWNTIME.to_vec()),
+        ("deletion.lifecycle_count", key::deletion::LIFECYCLE_COUNT.to_vec()),
+        ("deletion.written", key::deletion::written(&place)),
+        ("site.change", site::change_key(rmp_serde::from_slice(&encode(&9)).unwrap())),
+        ("site.purged_blob", site::purged_blob_key(&digest)),
+        ("cache_gate.revision", cache_gate::REVISION.to_vec()),
+        ("cache_gate.image", cache_gate::image_key(&name, &digest)),
+        ("cache_gate.mark", cache_gate::mark_key(&name, &digest)),
+        ("cache_gate.tag", cache_gate::tag_key(&name, &tag)),
+        ("downstream.settings", downstream::settings_key(&copy)),
+        ("downstream.credential", keyring::sealed_key(&downstream::credential_name(&copy))),
+        ("downstream.progress", downstream::progress_key(9)),
+        ("downstream.failed", downstream::open_key(9, Failed, "team/app:v1")),
+        ("downstream.quarantined", downstream::open_key(9, Quarantined, "team/app:v1")),
+        ("downstream.withdrawn", downstream::open_key(9, Withdrawn, &format!("team/app@{digest}"))),
+        ("downstream.sent", downstream::sent_key(9, &name, &tag)),
+        ("downstream.ended", downstream::ended_key(9)),
+    ]
+}
+
 /// The lines of a file, each as type and bytes.
 fn lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
     file.lines().filter(|line| !line.starts_with('#')).map(|line| line.split_once(' ').unwrap())
@@ -355,7 +407,7 @@ fn later_fields_of_released_types_are_encoded_only_with_a_value() {
 
 #[test]
 fn keys_and_column_families_match_released_versions() {
-    let keys = [keys(), keys_of_level_2(), keys_of_level_3(), keys_of_level_4()];
+    let keys = [keys(), keys_of_level_2(), keys_of_level_3(), keys_of_level_4(), keys_of_level_5()];
     for (file, keys) in RELEASED.into_iter().zip(keys) {
         let released: Vec<_> =
             lines(file).filter_map(|(name, text)| Some((name.strip_prefix("key.")?, text))).collect();

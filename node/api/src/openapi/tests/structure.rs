@@ -19,6 +19,7 @@ fn operation_ids_are_unique_and_stay_as_released() {
         include_str!("../../../../../chaos-tests/released/c9531511/openapi.json"),
         include_str!("../../../../../chaos-tests/released/6d68b630/openapi.json"),
         include_str!("../../../../../chaos-tests/released/2084bf5c/openapi.json"),
+        include_str!("../../../../../chaos-tests/released/71aaf1b1/openapi.json"),
     ];
     for operation in released.into_iter().flat_map(|text| ids(serde_json::from_str(text).unwrap())) {
         assert!(current.contains(&operation), "{operation:?}");
