@@ -16,6 +16,7 @@ use crate::operator_cli::{finish_upgrade, portolan};
 use crate::released::administration::{Round, add_admin};
 use crate::released::capabilities::RecordedCluster;
 use crate::released::fixture::{LATEST, RELEASED};
+use crate::released::gateway::RecordedGateway;
 use crate::released::world;
 use leaders::change_leaders;
 use load::Load;
@@ -23,6 +24,7 @@ use portolan_oci::Digest;
 use portolan_test_kit::binary::binary;
 use portolan_test_kit::cluster::{Cluster, Machines, Options, PATIENT, fast_changes};
 use portolan_test_kit::image::Image;
+use portolan_test_kit::site::eventually;
 use portolan_test_kit::{Result, seed, state_hash, tool, wait};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -112,6 +114,27 @@ async fn a_cluster_with_a_bucket_and_encryption_returns_to_the_latest_release() 
     recorded.check_content().await?;
     recorded.check_work_continues().await?;
     recorded.cluster.stop().await?;
+    Ok(())
+}
+
+/// Both versions withhold the same images, and take turns in sending the pushes of the load to a downstream.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_with_a_gated_cache_and_downstreams_returns_to_the_latest_release() -> Result<()> {
+    let Some(released) = binary_or_skip(LATEST) else { return Ok(()) };
+    let mut gateway = RecordedGateway::start(LATEST, Some(released.clone())).await?;
+    gateway.check_unchanged().await?;
+    gateway.add_downstream("upgrade").await?;
+
+    let steps = [Version::Current, Version::Released, Version::Current].map(|to| [0, 1, 2].map(|node| (node, to)));
+    upgrade(&mut gateway.managed.cluster, &released, steps.as_flattened()).await?;
+
+    for line in ["downstream ls upgrade --wait 30s", "downstream sync upgrade copy --dry-run"] {
+        eventually(line, || gateway.managed.run(line)).await?;
+    }
+    gateway.managed.run("downstream rm upgrade copy").await?;
+    gateway.check_unchanged().await?;
+    gateway.check_work_continues().await?;
+    gateway.managed.cluster.stop().await?;
     Ok(())
 }
 
