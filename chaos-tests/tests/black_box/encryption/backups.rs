@@ -210,10 +210,10 @@ async fn a_key_option_encrypts_the_backups_of_a_plain_cluster() -> Result<()> {
 
     let mut machine = Machine::new(root.path(), "new")?;
     if let Some(released) = binary_or_skip("c9531511") {
-        // The first one reads the format of the target, and the second one that of a backup of level 5.
+        // The first one reads the format of the target, and the second one that of a backup of level 6.
         let backup = place.command(&old, &[]);
         let restore = machine.set_up(&["restore", &place.target], &[]);
-        for (current, refusal) in [(backup, "has the format 2"), (restore, "has the format 4")] {
+        for (current, refusal) in [(backup, "has the format 2"), (restore, "has the format 5")] {
             let output = Command::new(&released).args(current.as_std().get_args()).output().await?;
             assert!(String::from_utf8_lossy(&output.stderr).contains(refusal), "{output:?}");
         }
