@@ -26,6 +26,7 @@ async fn a_purge_and_a_quarantine_fail_while_a_promoted_copy_remains() -> Result
         ("image quarantine staging/app:v1 --reason malware --yes --prefix staging/app", 0, true),
         ("image quarantine prod/app:v1 --reason malware --yes", 0, false),
         ("image purge staging/app:v1 --reason token --dry-run", 0, true),
+        ("image rm prod/app:v1 --yes", 0, false),
         ("image purge staging/app:v1 --reason token --yes", 1, true),
         ("image purge prod/app:v1 --reason token --yes", 0, false),
     ] {

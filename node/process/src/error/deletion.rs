@@ -25,7 +25,7 @@ pub enum UnfinishedDeletion {
     #[error("images of this registry that are not held, because you lack a role: {0}; get the role, and try again")]
     HoldDenied(usize),
     /// Other repositories have copies of a purged image.
-    #[error("clients can still pull the image from other repositories; purge each remaining copy too")]
+    #[error("other repositories still have the image, perhaps in their trash; purge each remaining copy too")]
     PurgedCopies,
     /// Other repositories have copies of a quarantined image.
     #[error(

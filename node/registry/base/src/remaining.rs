@@ -2,9 +2,9 @@
 //!
 //! Neither command extends to them, because that would stop pulls which nobody has named. Both report them instead.
 
-use portolan_meta::deletion::all_repos_below;
+use portolan_meta::deletion::{ManifestState, all_repos_below, stored_manifest};
 use portolan_meta::policy::RepoPrefix;
-use portolan_meta::query;
+use portolan_meta::row::ManifestPlace;
 use portolan_meta::view::{View, ViewError};
 use portolan_oci::{Digest, RepoName};
 use schemars::JsonSchema;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of images that a report names.
 const MAX_NAMED: usize = 100;
 
-/// Copies of an image, or of one of its platforms, that clients can still pull from other repositories.
+/// Copies of an image, or of one of its platforms, that remain in other repositories.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RemainingCopies {
     /// Up to 100 of the copies, each as `repository@digest`.
@@ -23,8 +23,8 @@ pub struct RemainingCopies {
 }
 
 impl RemainingCopies {
-    /// Searches all repositories for an image, or else for its platforms. `is_handled` says whether the command has
-    /// dealt with a manifest there. Only the copies below the `readable` prefixes are named.
+    /// Searches all repositories for an image, or else for its platforms. `is_handled` says whether a manifest there
+    /// needs no report. Only the copies below the `readable` prefixes are named.
     ///
     /// # Errors
     /// A read fails, or a row is invalid.
@@ -33,14 +33,16 @@ impl RemainingCopies {
         image: &Digest,
         platforms: &[Digest],
         readable: &[RepoPrefix],
-        is_handled: impl Fn(&RepoName, &Digest) -> Result<bool, ViewError>,
+        is_handled: impl Fn(&RepoName, &Digest, ManifestState) -> Result<bool, ViewError>,
     ) -> Result<Self, ViewError> {
         let mut copies = Self::default();
 
         for entry in all_repos_below(view, &RepoPrefix::default(), None) {
             let (name, repo) = entry?;
             for digest in [image].into_iter().chain(platforms) {
-                if query::manifest_row(view, repo.id, digest)?.is_none() || is_handled(&name, digest)? {
+                let place = ManifestPlace { repo: repo.id, digest: *digest };
+                let Some((state, _)) = stored_manifest(view, &place)? else { continue };
+                if is_handled(&name, digest, state)? {
                     continue;
                 }
 

@@ -3,7 +3,7 @@
 use crate::admin::{GateEdit, commit, invalid};
 use crate::report::{AffectedImage, QuarantineChange, QuarantineReport, QuarantinesReport};
 use crate::signatures::resolve;
-use portolan_meta::deletion::{ages, all_repos_below, hold_names};
+use portolan_meta::deletion::{ManifestState, ages, all_repos_below, hold_names};
 use portolan_meta::gate::{self, GateChange, QuarantineRow};
 use portolan_meta::level::SIGNING;
 use portolan_meta::limits::QUARANTINED_PLATFORMS;
@@ -182,9 +182,10 @@ fn uncovered_copies(
     readable: &[RepoPrefix],
     is_in_repository: bool,
 ) -> Result<RemainingCopies, ViewError> {
-    RemainingCopies::find(view, &row.image, &row.platforms, readable, |name, digest| {
+    RemainingCopies::find(view, &row.image, &row.platforms, readable, |name, digest, state| {
         let is_hidden = !is_in_repository && !readable.iter().any(|prefix| prefix.covers(name));
-        Ok(is_hidden || row.prefix.covers(name) || gate::quarantine(view, name, digest)?.is_some())
+        let is_covered = row.prefix.covers(name) || gate::quarantine(view, name, digest)?.is_some();
+        Ok(is_hidden || is_covered || state == ManifestState::Trashed)
     })
 }
 

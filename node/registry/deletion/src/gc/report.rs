@@ -334,7 +334,7 @@ pub struct PurgeReport {
     pub freed_bytes: u64,
     /// Blobs of the image that stay, because other images reference them. Empty for the trash below a prefix.
     pub shared: Vec<SharedBlob>,
-    /// Copies of the image in other repositories, which clients can still pull.
+    /// Copies of the image in other repositories, or in their trash.
     #[serde(default)]
     pub remaining: RemainingCopies,
     /// Files of removed blobs that nodes have not deleted yet.

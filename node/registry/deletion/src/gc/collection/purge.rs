@@ -131,7 +131,7 @@ impl Purges {
         let repo = repo.clone();
         let search = move |view: &dyn View| {
             let other = other_name(view, &repo)?;
-            let is_purged = |name: &RepoName, _: &Digest| Ok(*name == repo || Some(name) == other.as_ref());
+            let is_purged = |name: &RepoName, _: &Digest, _| Ok(*name == repo || Some(name) == other.as_ref());
             RemainingCopies::find(view, &image, &platforms, &readable, is_purged)
         };
         self.steps.read(search).await
