@@ -1,5 +1,6 @@
 //! What the recording and the tests share: names, the servers around the cluster, and commands.
 
+use crate::operator_cli::portolan;
 use crate::released::recording::RecordedCommand;
 use crate::s3::BucketServer;
 use portolan_chaos_tests::receiver::EventReceiver;
@@ -7,6 +8,7 @@ use portolan_test_kit::Result;
 use portolan_test_kit::cluster::{Cluster, Options};
 use portolan_test_kit::wan::proxy::{Faults, Proxy};
 use reqwest::StatusCode;
+use serde_json::Value;
 use std::path::Path;
 
 /// Paths in the recorded folder.
@@ -90,8 +92,23 @@ pub(super) async fn run_commands(cluster: &Cluster, root: &Path) -> Result<Vec<R
     for line in COMMANDS {
         let arguments: Vec<String> =
             line.split(' ').map(|word| word.replace("ROOT", &root.to_string_lossy())).collect();
-        let output = cluster.portolan(0, &arguments.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        let output = if line.starts_with("scan find") {
+            search(cluster, &arguments).await?
+        } else {
+            cluster.portolan(0, &arguments).await?
+        };
         calls.push(RecordedCommand::of(line, &output));
     }
     Ok(calls)
+}
+
+/// Runs `scan find`, which exits with 1 while an image awaits its scan. The reopened cluster has no scanner.
+async fn search(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
+    let node = &cluster.nodes()[0];
+    let token = node.data.join("admin.token").display().to_string();
+    let options = ["--json", "--server", node.registry.as_str(), "--token-file", token.as_str()];
+
+    let output = portolan(&[arguments, options.as_slice()].concat()).await?;
+    if output.code == Some(0) { output.json() } else { output.json_of_failure() }
 }

@@ -53,8 +53,9 @@ pub(crate) async fn record(recorded: &Path) -> Result<()> {
     push_signed_images(&hub).await?;
     release(&hub, "quarantined").await?;
     release(&hub, "purged").await?;
-    hub.run("image quarantine fleet/app:quarantined --reason backdoor --yes").await?;
-    hub.run("image purge staging/app:purged --reason leak --yes").await?;
+    hub.run("image quarantine fleet/app:quarantined --prefix fleet/app --reason backdoor --yes").await?;
+    // From 0.6 on, this exits with 1, because the promoted copy remains. The next purge succeeds only without any copy.
+    let _ = hub.run("image purge staging/app:purged --reason leak --yes").await;
     hub.run("image purge fleet/app:purged --reason leak --yes").await?;
     release(&hub, "v1").await?;
     write_settings_file(&hub).await?;
